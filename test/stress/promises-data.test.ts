@@ -279,7 +279,7 @@ for (const release of RELEASES) {
   });
 }
 
-test('version 0.1.0, then 0.2.0, then this one', async t => {
+test('every release in turn, then this version', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   const node = new DataNode(t, address, temporaryDirectory(t), ['--id', '1', '--snapshot-threshold', '150']);
   let written = new Map<string, Content>();

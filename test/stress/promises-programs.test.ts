@@ -24,6 +24,13 @@ const GUIDES: Readonly<Record<Release['version'], Guides>> = {
     server: '127.0.0.1:9010',
     corrections: DATES,
   },
+  '0.3.0': {
+    documents: [
+      'README.md',
+      ...['MEMBERS', 'SECURITY', 'CLIENT', 'INSTANCES', 'TOOLS', 'ORMS', 'BACKUP'].map(name => `docs/${name}.md`),
+    ],
+    server: '127.0.0.1:9010',
+  },
 };
 
 for (const release of RELEASES) {
@@ -36,14 +43,16 @@ for (const release of RELEASES) {
   });
 }
 
-test('programs of version 0.2.0 with embedded nodes and HTTPS servers', async t => {
-  const env = { ...process.env, GUIDES: releaseFolder(RELEASES[1]) };
-  const file = path.join(ROOT, 'dist/test/programs.test.js');
-  // As a child of a test, Node would report to the parent's runner.
-  const { code, stdout } = await run(t, process.execPath, [file], {
-    env: { ...env, NODE_TEST_CONTEXT: undefined },
-    deadlineMs: 300_000,
+for (const release of RELEASES.slice(1)) {
+  test(`programs of version ${release.version} with embedded nodes and HTTPS servers`, async t => {
+    const env = { ...process.env, GUIDES: releaseFolder(release) };
+    const file = path.join(ROOT, 'dist/test/programs.test.js');
+    // As a child of a test, Node would report to the parent's runner.
+    const { code, stdout } = await run(t, process.execPath, [file], {
+      env: { ...env, NODE_TEST_CONTEXT: undefined },
+      deadlineMs: 300_000,
+    });
+    assert.equal(code, 0, stdout);
+    assert.match(stdout, /pass [1-9]/);
   });
-  assert.equal(code, 0, stdout);
-  assert.match(stdout, /pass [1-9]/);
-});
+}
