@@ -16,7 +16,9 @@ import { blocksOf, commandsOf } from './support/readme.ts';
 /** These use the nodes and the database of those before them. */
 const PLAYED = [
   'README.md',
-  ...['MEMBERS', 'SECURITY', 'CLIENT', 'INSTANCES', 'TOOLS', 'ORMS', 'BACKUP'].map(name => `docs/${name}.md`),
+  ...['MEMBERS', 'SECURITY', 'CLIENT', 'migrations', 'INSTANCES', 'TOOLS', 'ORMS', 'BACKUP'].map(
+    name => `docs/${name}.md`,
+  ),
 ];
 const blocks = PLAYED.flatMap(name => blocksOf(name));
 /** Their commands cannot run in a test, but exist. */
