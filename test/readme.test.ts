@@ -16,7 +16,7 @@ import { blocksOf, commandsOf } from './support/readme.ts';
 /** These use the nodes and the database of those before them. */
 const PLAYED = [
   'README.md',
-  ...['MEMBERS', 'SECURITY', 'CLIENT', 'migrations', 'INSTANCES', 'TOOLS', 'ORMS', 'BACKUP'].map(
+  ...['MEMBERS', 'SECURITY', 'CLIENT', 'migrations', 'INSTANCES', 'TOOLS', 'ORMS', 'undo', 'BACKUP', 's3'].map(
     name => `docs/${name}.md`,
   ),
 ];
