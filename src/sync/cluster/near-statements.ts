@@ -52,7 +52,9 @@ export function readRows(
     for (; code === SQLITE_ROW; code = statement.step()) {
       if (rows.push(rowOf(compiled, names.length, bigints)) === limit) break;
     }
-    if (code !== SQLITE_ROW && code !== SQLITE_DONE && !mayStop()) throw connection.error(code);
+    // A write with RETURNING commits when it is reset, and that can fail.
+    if (code === SQLITE_ROW) code = statement.reset();
+    if (code !== SQLITE_OK && code !== SQLITE_DONE && !mayStop()) throw connection.error(code);
     return { names, generation, rows };
   } finally {
     statement.reset();

@@ -23,6 +23,7 @@ export class NearTransaction {
   #settings: string[] = [];
   #isOpen = false;
   #hasWritten = false;
+  #isAlone = false;
 
   /** `id`: of the opened database. */
   constructor(thread: NodeThread, id: number, near: NearConnection) {
@@ -99,20 +100,16 @@ export class NearTransaction {
     this.#close();
   }
 
-  /** Runs work as a transaction of its own. */
+  /** Runs one statement in SQLite's autocommit mode, so that SQLite decides what a failed statement leaves behind. */
   alone<T>(work: () => T): T | typeof AT_LEADER {
     if (!this.begin()) return AT_LEADER;
-    this.#near.runEnd('BEGIN');
-    let result: T;
+    this.#isAlone = true;
     try {
-      result = work();
-    } catch (error) {
-      if (this.#isOpen) this.#end();
-      throw error;
+      return work();
+    } finally {
+      this.#isAlone = false;
+      if (!this.#near.isOpen) this.#end();
     }
-    this.#near.runEnd('COMMIT');
-    this.#end();
-    return result;
   }
 
   #work<T>(work: () => T): T {
@@ -122,7 +119,7 @@ export class NearTransaction {
     } catch (error) {
       if (this.#near.hasLostLock) throw lost();
       // SQLite has ended the transaction by itself, for instance after OR ROLLBACK.
-      if (!this.#near.isOpen) this.#end();
+      if (!this.#isAlone && !this.#near.isOpen) this.#end();
       throw error;
     } finally {
       this.#thread.works(this.#id);
