@@ -121,6 +121,19 @@ for (const [name, [end, code]] of Object.entries(ENDS)) {
   });
 }
 
+test('a moved transaction fails cleanly if leadership is lost while it waits for an earlier commit', async () => {
+  const { world, client, other } = await worldWithRows();
+  other.exec('PRAGMA user_version = 1');
+  world.turn();
+  client.exec('BEGIN; DELETE FROM t; COMMIT');
+  world.turn();
+  world.loseLeadership();
+  assert.equal(client.take().kind, 'failure');
+  world.lead();
+  assert.deepEqual(countRows(world, world.connect('x')), ALL);
+  world.close();
+});
+
 test('large changes are taken over in several turns of the event loop, or not at all', async () => {
   const { world, client, other } = await worldWithRows();
   const { store } = world.database('x');

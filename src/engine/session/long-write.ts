@@ -123,10 +123,9 @@ export class LongWrite implements RemoteWrite, LockOwner {
     this.#level = client.level;
   }
 
-  /** Takes over the client's write lock, and runs the write when everything before it is committed. */
+  /** Runs the write when everything before it is committed. The client must have passed its write lock to it. */
   begin(): void {
     const { database, engine } = this.#client;
-    this.#client.passLock(this);
     // The thread reads pages for a long time, so they must not be undone.
     database.whenAllCommitted(error => {
       if (this.#isOver) return;

@@ -83,9 +83,12 @@ export class MovedWrite {
     }
     this.#response.enter('inLongWrite');
     const job = writeJobOf(client, this.#request, offset, usedParameters, isTransaction);
-    this.#long = new LongWrite(client, job, outcome => this.#ended(outcome, isTransaction));
-    this.#long.begin();
+    const long = new LongWrite(client, job, outcome => this.#ended(outcome, isTransaction));
+    this.#long = long;
+    client.passLock(long);
+    // First end the statement here: the write may fail before `begin` returns.
     ended();
+    long.begin();
   }
 
   /** Ends the write, if there is one. The caller must end the request or fail it. */
@@ -116,7 +119,8 @@ export class MovedWrite {
     if (version > 0) response.published(version);
     if (!isTransaction && computedMs < maxFastWriteMs / 2) database.longTexts.delete(this.#request.key);
     if (error === undefined) return this.#succeeded(outcome);
-    if (outcome.isOpen && !client.isClosed) client.rollBack(error.message);
+    // The transaction was rolled back on the client's connection before it moved. An undo may have closed that since.
+    if (outcome.isOpen) client.refuseUntilRollback(error.message);
     // "Not leader" tells the client to repeat the request, unless a part of it is done.
     if (error.code === SQLITE_IOERR_NOT_LEADER) response.failNow(error);
     else response.fail(error);
