@@ -41,7 +41,7 @@ const SHOWN: Readonly<Record<string, readonly (readonly [name: string, file: str
 
 /** Members that only other parts of the package use: by name, and those whose types are internal. */
 const HIDDEN: readonly string[] = ['Executor.iterate', 'Statement.plan'].concat(
-  ['settled', 'close', 'abandon', 'idle'].map(name => `Transaction.${name}`),
+  ['settled', 'close', 'abandon', 'idle', 'isBusy', 'endedBy'].map(name => `Transaction.${name}`),
   // Kysely calls them.
   ['Adapter', 'Driver', 'Introspector', 'QueryCompiler'].map(name => `DqliteDialect.create${name}`),
   // Prisma uses them.

@@ -10,7 +10,7 @@ import { decodeFailure, responseType, type Failure, type Frame } from '../protoc
 import type { Receiver, ServerConnection } from './connection.ts';
 import type { Plan } from './plan.ts';
 import { RowDecoder, type RowFormat } from './row-decoder.ts';
-import { withJson } from './result.ts';
+import { lazyResult, withJson } from './result.ts';
 import type { Column, ExecResult, Integers } from './types.ts';
 
 /** How a call ended. */
@@ -34,10 +34,16 @@ const DONE: CallEnd = { kind: 'done' };
 const STOPPED: CallEnd = { kind: 'stopped', tookEffect: false };
 const DROPPED: CallEnd = { kind: 'stopped', tookEffect: true };
 
+const NO_ROWIDS: readonly bigint[] = [];
+
 export abstract class Call implements Receiver {
   readonly plan: Plan;
   rowsAffected = 0;
-  lastInsertId = 0n;
+  #lastInsertId = 0n;
+  /** Reads the rowid instead, in an optimistic transaction. */
+  provisionalId: (() => bigint) | undefined = undefined;
+  /** The rowids that a COMMIT has reassigned. */
+  newRowids: readonly bigint[] = NO_ROWIDS;
   /** The values for `last_insert_rowid()` and `changes()` on the connection afterwards, if the server has sent them. */
   counters: { readonly lastInsertId: bigint; readonly changes: number } | undefined = undefined;
   rowCount = 0;
@@ -68,8 +74,20 @@ export abstract class Call implements Receiver {
     return this.plan.isRead;
   }
 
+  /** Whether the result has the rowid of an inserted row. */
+  get #hasInserted(): boolean {
+    return this.plan.insertsRows && (this.rowsAffected > 0 || this.plan.statements.length > 1);
+  }
+
+  get lastInsertId(): bigint {
+    return this.#hasInserted ? (this.provisionalId?.() ?? this.#lastInsertId) : 0n;
+  }
+
   /** What the statement has changed, as its caller gets it. */
   get result(): ExecResult {
+    if (this.provisionalId !== undefined && this.#hasInserted) {
+      return withJson(lazyResult(this.rowsAffected, this.provisionalId), this.#integers);
+    }
     const { rowsAffected, lastInsertId } = this;
     return withJson({ rowsAffected, lastInsertId }, this.#integers);
   }
@@ -131,8 +149,10 @@ export abstract class Call implements Receiver {
         this.counters = counters;
         // The connection may have done this for another caller.
         if (this.plan.changesRows) this.rowsAffected = counters.changes;
-        if (this.plan.insertsRows && (this.rowsAffected > 0 || this.plan.statements.length > 1))
-          this.lastInsertId = counters.lastInsertId;
+        this.#lastInsertId = counters.lastInsertId;
+        if (body.length > 16) {
+          this.newRowids = Array.from({ length: body.length / 8 - 2 }, (_, i) => view.getBigInt64(16 + 8 * i, true));
+        }
         this.#takeAnswer(DONE);
         return true;
       }

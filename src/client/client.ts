@@ -6,11 +6,11 @@
 import { Locks, migrate, once, type LockOptions, type MigrateOptions, type OnceOptions } from '../instances/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 import type { Collected } from './call.ts';
-import { Cancellation, orCancelled } from './cancellation.ts';
+import { Cancellation } from './cancellation.ts';
 import { Cluster } from './cluster.ts';
 import { clientChannels, type Channels } from './events.ts';
 import { Executor } from './executor.ts';
-import { isBusy, mayRunElsewhere, Overtaken, withEffect } from './failure.ts';
+import { Overtaken, withEffect } from './failure.ts';
 import type { Fragment } from './fragment.ts';
 import type { ClientHost } from './host.ts';
 import { LeaderFinder } from './leader.ts';
@@ -20,14 +20,13 @@ import { Plan, Plans, type Bound } from './plan.ts';
 import { Pool, type PoolState } from './pool.ts';
 import { askToken } from './read-token.ts';
 import { Reserved } from './reserved.ts';
-import { Retries, type Patience } from './retries.ts';
+import { Retries } from './retries.ts';
 import type { OpenedStream } from './row-iterator.ts';
-import { BEGIN, type Mode, type Session } from './session.ts';
+import { BEGIN, type Session } from './session.ts';
 import { isTransactionControl } from '../lib/sql/statements.ts';
-import { SQLITE_BUSY_SNAPSHOT } from '../lib/sqlite-codes.ts';
 import { resultOf, withJson } from './result.ts';
-import type { CallTrace } from './trace.ts';
-import { Transaction, type Observer, type Pinned } from './transaction.ts';
+import { runTransaction, type TransactionOwner } from './transaction-runner.ts';
+import type { Observer, Pinned, Transaction } from './transaction.ts';
 import type {
   BatchStatement,
   CallOptions,
@@ -54,6 +53,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** The copy of the program's own node, if reads may use it. */
   readonly #copy: LocalCopy | undefined;
   readonly #retries: Retries;
+  readonly #owner: TransactionOwner;
   readonly #plans: Plans;
   readonly #closed: () => void;
   readonly #locks: Locks;
@@ -83,6 +83,17 @@ export class Client extends Executor implements AsyncDisposable {
     this.#pool = new Pool({ ...settings, host }, finder, channels);
     this.#copy = own && new LocalCopy(settings, own, host, finder, channels);
     this.#retries = new Retries(settings, host, channels, this.#pool, this.#copy);
+    this.#owner = {
+      host,
+      retries: this.#retries,
+      timeoutMs: settings.timeoutMs,
+      pinned: session => this.#pinned(session),
+      ended: (session, startMs, failure) => {
+        this.#copy?.written(session, failure === undefined);
+        this.#pool.release(session, failure);
+        this.#publishTransaction(startMs, failure);
+      },
+    };
     this.cluster = new Cluster(host, finder, settings);
   }
 
@@ -264,7 +275,7 @@ export class Client extends Executor implements AsyncDisposable {
       for (const one of all) results.push(await transaction.collect(one, {}));
       return resultOf(results, integers);
     };
-    return this.#pool.traces.transaction(trace => this.#transaction(inTurn, options, trace));
+    return this.#pool.traces.transaction(trace => runTransaction(this.#owner, inTurn, options, trace));
   }
 
   /** Asks the leader something that changes nothing. */
@@ -290,72 +301,9 @@ export class Client extends Executor implements AsyncDisposable {
    * with DqliteError, whose `committed` says whether the transaction was committed.
    */
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options: TransactionOptions = {}): Promise<T> {
-    return this.#pool.traces.transaction(trace => this.#pool.run(() => this.#transaction(work, options, trace)));
-  }
-
-  async #transaction<T>(
-    work: (transaction: Transaction) => Promise<T>,
-    options: TransactionOptions,
-    trace: CallTrace | undefined,
-  ): Promise<T> {
-    const { retries = 0, signal, timeoutMs = this.defaults.timeoutMs } = options;
-    const { mode = retries > 0 ? 'concurrent' : 'immediate' } = options;
-    if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode is ${mode}, not one of ${MODES.join(', ')}`);
-    const cancellation = Cancellation.of(this.#host.clock, signal, timeoutMs);
-    const patience = this.#retries.patience();
-    try {
-      for (let attempt = 1; ; attempt++) {
-        const startMs = this.#host.clock.monotonicMs();
-        // The last attempt takes the lock, so that it cannot meet another conflict.
-        const isLast = retries > 0 && attempt > retries;
-        // Beginning has its own retries.
-        const session = await this.#begin(mode === 'concurrent' && isLast ? 'immediate' : mode, cancellation, patience);
-        trace?.sentTo(session.address);
-        try {
-          return await this.#transact(session, work, startMs, cancellation);
-        } catch (error) {
-          if (attempt > retries || cancellation?.error !== undefined || !hadNoEffect(error)) throw error;
-          await this.#retries.pause(attempt, error);
-        }
-      }
-    } finally {
-      cancellation?.end();
-    }
-  }
-
-  async #begin(mode: Mode, cancellation: Cancellation | undefined, patience: Patience): Promise<Session> {
-    const run = async (session: Session): Promise<Session> => {
-      await session.begin(mode, cancellation);
-      return session;
-    };
-    return this.#retries.run(BEGIN.plan, cancellation, run, patience);
-  }
-
-  async #transact<T>(
-    session: Session,
-    work: (transaction: Transaction) => Promise<T>,
-    startMs: number,
-    cancellation: Cancellation | undefined,
-  ): Promise<T> {
-    const transaction = new Transaction(this.#pinned(session), cancellation);
-    let failure: unknown;
-    try {
-      const result = await orCancelled(work(transaction), cancellation, false);
-      await transaction.settled();
-      transaction.close(undefined);
-      await transaction.idle();
-      await session.commit(cancellation);
-      return result;
-    } catch (error) {
-      failure = await session.causeOf(error);
-      await transaction.leave(error);
-      if (session.inTransaction) await session.rollback();
-      throw failure;
-    } finally {
-      this.#copy?.written(session, failure === undefined);
-      this.#pool.release(session, failure);
-      this.#publishTransaction(startMs, failure);
-    }
+    return this.#pool.traces.transaction(trace =>
+      this.#pool.run(() => runTransaction(this.#owner, work, options, trace)),
+    );
   }
 
   #publishTransaction(startMs: number, error: unknown): void {
@@ -486,14 +434,4 @@ export class Client extends Executor implements AsyncDisposable {
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
-}
-
-const MODES: readonly Mode[] = ['immediate', 'concurrent', 'deferred'];
-
-/** Returns whether a transaction that failed with this error had no effect, so that it can be run again. */
-function hadNoEffect(error: unknown): boolean {
-  if (!(error instanceof DqliteError) || error.committed === 'unknown') return false;
-  return (
-    isBusy(error) || mayRunElsewhere(error) || error.sqliteCode === SQLITE_BUSY_SNAPSHOT || error.code === 'NO_LEADER'
-  );
 }

@@ -24,6 +24,7 @@ import type { ClientHost } from './host.ts';
 import type { NearCalls } from './near-calls.ts';
 import { MAX_SCHEMA_0_PARAMETERS, refuseNul, writeParameters } from './parameters.ts';
 import { Plan, type Bound } from './plan.ts';
+import { ProvisionalIds } from './provisional-ids.ts';
 import type { RowFormat } from './row-decoder.ts';
 import { RowStream } from './row-stream.ts';
 import type { DateParameters, Parameter, TransactionOptions } from './types.ts';
@@ -75,8 +76,8 @@ export class Session {
   inTransaction = false;
   /** The answer to the last BEGIN CONCURRENT. */
   #begun: Promise<unknown> = Promise.resolve();
-  /** Whether the server knows concurrent transactions; undefined: it was not asked yet. */
-  #knowsConcurrent: boolean | undefined = undefined;
+  /** The rowids of the open transaction, if it is optimistic. */
+  provisionalIds: ProvisionalIds | undefined = undefined;
   /** Whether a statement with `altersConnection` in its plan has run since a caller reserved this connection. */
   isAltered = false;
   /** Whether it may have temporary tables. */
@@ -113,6 +114,7 @@ export class Session {
         feature.keptRows |
         feature.readsAhead |
         feature.changes |
+        feature.provisionalIds |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
         (options.readsLocally === true ? feature.localReads : 0);
@@ -361,8 +363,14 @@ export class Session {
     connection.submit(call);
   }
 
-  readonly #over = ({ counters }: Call): void => {
+  readonly #over = (call: Call): void => {
+    const { counters, plan } = call;
     if (counters !== undefined) this.counters = counters;
+    const ids = this.provisionalIds;
+    if (ids !== undefined && plan !== BEGIN_CONCURRENT.plan) {
+      if (counters !== undefined) call.provisionalId = ids.add(counters.lastInsertId);
+      else ids.isExposed ||= plan.insertsRows && plan.first.returning;
+    }
     this.#running.shift();
     this.#finalizeAll();
   };
@@ -466,30 +474,19 @@ export class Session {
   // --- Transactions ---------------------------------------------------------------------------------------------
 
   /**
-   * Begins a transaction. A concurrent one takes the lock on servers that do not know such transactions. Where they are
-   * known, BEGIN travels with the first statement: if it fails, the server refuses all statements until ROLLBACK.
+   * Begins a transaction. An optimistic one takes the lock on C dqlite, and on 0.3.0, whose optimistic transactions can
+   * differ from locked ones. Elsewhere its BEGIN travels with the first statement: if BEGIN fails, the server rejects all
+   * statements until ROLLBACK.
    */
   async begin(mode: Mode, cancellation: Cancellation | undefined): Promise<void> {
-    if (mode !== 'concurrent' || this.#knowsConcurrent === false) {
-      await this.execute(mode === 'deferred' ? BEGIN : BEGIN_IMMEDIATE, STORED, cancellation);
-    } else {
+    if (mode === 'concurrent' && (this.#features & feature.provisionalIds) !== 0) {
       this.#begun = this.execute(BEGIN_CONCURRENT, STORED, cancellation);
       this.#begun.catch(() => {});
-      if (this.#knowsConcurrent === undefined) await this.#learnsConcurrent(cancellation);
+      this.provisionalIds = new ProvisionalIds();
+    } else {
+      await this.execute(mode === 'deferred' ? BEGIN : BEGIN_IMMEDIATE, STORED, cancellation);
     }
     this.inTransaction = true;
-  }
-
-  async #learnsConcurrent(cancellation: Cancellation | undefined): Promise<void> {
-    try {
-      await this.#begun;
-      this.#knowsConcurrent = true;
-    } catch (error) {
-      // C dqlite answers so.
-      if (!(error instanceof DqliteError) || !error.message.startsWith('near "CONCURRENT"')) throw error;
-      this.#knowsConcurrent = false;
-      await this.execute(BEGIN_IMMEDIATE, STORED, cancellation);
-    }
   }
 
   /** Returns the error of BEGIN, if the server has refused a statement because of it; otherwise the same error. */
@@ -507,10 +504,16 @@ export class Session {
    */
   async commit(cancellation?: Cancellation): Promise<void> {
     this.inTransaction = false;
+    const ids = this.provisionalIds;
+    this.provisionalIds = undefined;
+    const commit = ids === undefined ? COMMIT : { plan: COMMIT.plan, parameters: ids.commit() };
     try {
-      await this.execute(COMMIT, STORED, cancellation);
+      const { newRowids } = await this.execute(commit, STORED, cancellation);
+      ids?.settle(newRowids);
     } catch (error) {
-      if (error instanceof DqliteError && error.committed === false) await this.rollback();
+      const isRolledBack = error instanceof DqliteError && error.committed === false;
+      ids?.settle(isRolledBack ? [] : 'unknown');
+      if (isRolledBack) await this.rollback();
       else this.close();
       throw error;
     }
@@ -519,6 +522,7 @@ export class Session {
   /** Rolls the transaction back. If that fails, closes the connection, which also rolls it back. Never rejects. */
   async rollback(): Promise<void> {
     this.inTransaction = false;
+    this.provisionalIds = undefined;
     const timer = this.closeLater();
     try {
       await this.execute(ROLLBACK, STORED);

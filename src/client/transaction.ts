@@ -124,6 +124,11 @@ export class Transaction extends Executor {
     return this.#pinned.session.address;
   }
 
+  /** Whether a statement is still running. */
+  get isBusy(): boolean {
+    return this.#running.size > 0;
+  }
+
   override collect(bound: Bound, options: QueryOptions): Promise<Collected> {
     return this.#track(() => this.#pinned.traces.query(bound, traced => this.#collect(traced, options)));
   }
@@ -302,7 +307,7 @@ export class Transaction extends Executor {
       inner.close(error);
       if (inner.#line.abandon()) await inner.#drained(inner.idle());
       else await inner.idle();
-      this.#closed ??= inner.#closedBySqlite;
+      this.#closed ??= inner.endedBy;
       if (this.#refusal === undefined) {
         await run(`ROLLBACK TO ${name}`);
         await run(`RELEASE ${name}`);
@@ -314,7 +319,8 @@ export class Transaction extends Executor {
     return result;
   }
 
-  get #closedBySqlite(): DqliteError | undefined {
+  /** The error with which the server or the connection has ended the transaction. */
+  get endedBy(): DqliteError | undefined {
     return this.#closed instanceof DqliteError ? this.#closed : undefined;
   }
 

@@ -165,9 +165,9 @@ export interface ConnectOptions extends PoolOptions, Protection {
 export interface TransactionOptions extends CallOptions {
   /**
    * `immediate` (default without `retries`): takes the write lock at once, and waits for it if necessary. `concurrent`
-   * (default with `retries`): takes no lock while the function runs. If another client changes what it has read, COMMIT
-   * fails with SQLITE_BUSY_SNAPSHOT, and the function runs again; the last time with the lock. `deferred`: for reads that
-   * must all see the same state.
+   * (default with `retries`): an optimistic transaction, which takes no lock while the function runs. If another client
+   * changes what the function has read, or takes a rowid that it has read, COMMIT fails with SQLITE_BUSY_SNAPSHOT and the
+   * function runs again; the last time with the lock. `deferred`: for reads that must all see the same state.
    */
   readonly mode?: 'immediate' | 'concurrent' | 'deferred' | undefined;
   /**

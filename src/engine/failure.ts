@@ -60,3 +60,7 @@ export const cannotShrink = (): SqliteError => new SqliteError(SQLITE_IOERR_WRIT
 /** The server has ended the transaction. The client must send ROLLBACK (design rules, "Aborted transactions"). */
 export const transactionAborted = (cause: string): SqliteError =>
   new SqliteError(SQLITE_ABORT_ROLLBACK, `the transaction was rolled back: ${cause}; send ROLLBACK to go on`);
+
+/** SQLite's own error for a BEGIN inside a transaction. */
+export const nestedBegin = (): SqliteError =>
+  new SqliteError(SQLITE_ERROR, 'cannot start a transaction within a transaction');

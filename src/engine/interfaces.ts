@@ -12,7 +12,6 @@ import type { EntryBuffers } from './database/entry-buffers.ts';
 import type { LongTexts } from './text/long-texts.ts';
 import type { EngineOptions } from './options.ts';
 import type { Pause } from './database/pause.ts';
-import type { Rowids } from './database/rowids.ts';
 import type { LongReads } from './runners/remote-read.ts';
 import type { LongWrites } from './runners/write-messages.ts';
 import type { UnreadAnswers } from './unread.ts';
@@ -104,7 +103,6 @@ export interface DatabaseUser {
 /** The database as its write group sees it. */
 export interface GroupDatabase {
   readonly longTexts: LongTexts;
-  readonly rowids: Rowids;
   readonly store: PageStore;
   readonly lock: WriteLock;
   readonly changes: Changes;

@@ -40,7 +40,8 @@ export function executionRequest(
 export interface Answer {
   /** `tail`: offset in the text after the statement. */
   prepared(parameterCount: number, tail: number): void;
-  result(lastInsertId: bigint, changes: number): void;
+  /** `newRowids`: the rowids that the COMMIT of an optimistic transaction has reassigned. */
+  result(lastInsertId: bigint, changes: number, newRowids?: readonly bigint[]): void;
   rows(source: RowSource): void;
   failed(error: SqliteError): void;
 }

@@ -28,7 +28,16 @@ export function agree(id: bigint, wanted: number | undefined, clusterId: string 
     feature;
   const features =
     (wanted &
-      (storedValues | strictNames | keptRows | localReads | report | uploads | readsAhead | lockTimeout | changes)) |
+      (storedValues |
+        strictNames |
+        keptRows |
+        localReads |
+        report |
+        uploads |
+        readsAhead |
+        lockTimeout |
+        changes |
+        feature.provisionalIds)) |
     (cluster === undefined ? 0 : feature.clusterId);
   return {
     granted: { features, cluster },

@@ -383,8 +383,8 @@ export class Gateway implements Answer {
     this.#sendAnswer();
   }
 
-  result(lastInsertId: bigint, changes: number): void {
-    writeResult(this.#node.writer, lastInsertId, changes);
+  result(lastInsertId: bigint, changes: number, newRowids?: readonly bigint[]): void {
+    writeResult(this.#node.writer, lastInsertId, changes, newRowids);
     this.#sendAnswer();
   }
 

@@ -32,6 +32,7 @@ import {
   DBSTATUS_MEMORY,
   DBSTATUS_SCHEMA,
   FLAG_DEFENSIVE,
+  FLAG_DEFER_FOREIGN_KEYS,
   FLAG_WRITABLE_SCHEMA,
   LIMIT_LENGTH,
   LIMIT_LIKE_PATTERN_LENGTH,
@@ -449,12 +450,15 @@ export class Connection implements OpenConnection, StatementOwner {
   readSchema(): void {
     const cookie = this.file.schemaCookie;
     if (cookie === this.#schemaCookie || this.#trusted) return;
+    // Outside of a transaction, each read resets `defer_foreign_keys`. The client did not ask for this one.
+    const deferred = this.flags & FLAG_DEFER_FOREIGN_KEYS;
     this.#schemaProbe ??= this.prepareOwn('SELECT 1 FROM sqlite_schema LIMIT 0');
     const code = this.#schemaProbe.step();
     this.#schemaProbe.reset();
     if (code !== SQLITE_DONE && code !== SQLITE_ROW) throw this.error(code);
     this.#schemaCookie = cookie;
     this.#findVirtualTables();
+    this.flags |= deferred;
   }
 
   /** Makes SQLite parse the schema again, although its cookie may be the same. Compiled statements stay valid. */

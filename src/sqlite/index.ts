@@ -27,8 +27,6 @@ export {
   VALUE_TEXT,
   type ValueLayout,
 } from './internals/value-layout.ts';
-export { chooseRowid, returnRowid, rowidChoiceOf } from './rowid-choice.ts';
-export type { RowidChoice } from './internals/program.ts';
 export { SharedBudget } from './temp-file.ts';
 export type { CallbackName, Environment, Moment } from './vfs.ts';
 export { instantiate, type Exports, type Pointer, type SqliteModule } from './internals/wasm.ts';

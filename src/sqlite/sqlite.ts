@@ -13,7 +13,6 @@ import { enlargeStack } from './internals/stack.ts';
 import { boundFunctions } from './bounded-functions.ts';
 import { STATUS_MEMORY_USED } from './constants.ts';
 import type { CounterOffsets } from './internals/counters.ts';
-import type { ProgramLayout } from './internals/program.ts';
 import type { QuoteFlags } from './internals/double-quotes.ts';
 import { InstanceBroken, SqliteError } from './error.ts';
 import { Heap } from './internals/heap.ts';
@@ -112,7 +111,6 @@ export class Sqlite {
   /** The position of values in a result row, found with the first connection. */
   valueLayout: ValueLayout | undefined = undefined;
   /** The position of instructions in a statement, found at first need. */
-  programLayout: ProgramLayout | undefined = undefined;
   readonly stringFunctions: StringFunctions;
   readonly #stackTop: Pointer;
   /** Scratch memory. Its content is valid until the next call that uses it. */

@@ -2,8 +2,9 @@
 
 import assert from 'node:assert/strict';
 import path from 'node:path';
+import { inspect } from 'node:util';
 import { after, before, test } from 'node:test';
-import type { Client } from '../../src/client/index.ts';
+import type { Client, ExecResult } from '../../src/client/index.ts';
 import { Node } from '../../src/node/index.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -56,4 +57,74 @@ test('every increment of a row that all callers change counts once', async () =>
   for (const { reason } of failed) assert.equal(reason.sqliteName, 'SQLITE_BUSY_SNAPSHOT');
   const [{ n }] = (await db.query('SELECT n FROM account WHERE id = 2')) as [{ n: number }];
   assert.equal(n, 62 - failed.length);
+});
+
+test('rowids rise in commit order, and those that nobody has read cause no conflict', async () => {
+  await db.exec('CREATE TABLE outbox (id INTEGER PRIMARY KEY AUTOINCREMENT, event)');
+  const results = await db.transaction(
+    async tx => {
+      const first = await tx.exec("INSERT INTO outbox (event) VALUES ('slow 1')");
+      await tx.exec('UPDATE account SET n = n WHERE id = 1');
+      const second = await tx.sql`INSERT INTO outbox (event) VALUES ('slow 2')`.result();
+      await db.exec("INSERT INTO outbox (event) VALUES ('quick')");
+      return [first, second] as const;
+    },
+    { mode: 'concurrent' },
+  );
+  const events = await db.query('SELECT * FROM outbox', [], { rows: 'array' });
+  assert.deepEqual(events.flat(), [1, 'quick', 2, 'slow 1', 3, 'slow 2']);
+  assert.deepEqual(results[0], { rowsAffected: 1, lastInsertId: 2n });
+  assert.equal(inspect(results[0]), '{ rowsAffected: 1, lastInsertId: 2n }');
+  assert.equal(JSON.stringify(results[0]), '{"rowsAffected":1,"lastInsertId":2}');
+  assert.equal(results[1].lastInsertId, 3n);
+});
+
+test('a rowid that the function has read never changes, and its conflict is retried with the lock', async () => {
+  await db.exec('CREATE TABLE parent (id INTEGER PRIMARY KEY, name); CREATE TABLE child (parent, name)');
+  let runs = 0;
+  const add = (name: number): Promise<void> =>
+    db.transaction(
+      async tx => {
+        runs++;
+        const { lastInsertId } = await tx.exec('INSERT INTO parent (name) VALUES (?)', [name]);
+        await tx.exec('INSERT INTO child VALUES (?, ?)', [lastInsertId, name]);
+      },
+      { retries: 20 },
+    );
+  await Promise.all(Array.from({ length: 20 }, (_, name) => add(name)));
+  const pairs = 'SELECT count(*) AS n FROM parent JOIN child ON id = parent AND parent.name = child.name';
+  assert.deepEqual(await db.query(pairs), [{ n: 20 }]);
+  assert.ok(runs > 20 && runs <= 40, `${runs} runs`);
+});
+
+test('the rowid of a statement that the function did not await is kept', async () => {
+  await db.exec('CREATE TABLE late (name)');
+  let other: Promise<unknown> | undefined;
+  let inserted: Promise<ExecResult> | undefined;
+  await db.transaction(
+    async tx => {
+      await tx.query('SELECT 1 FROM late WHERE 0');
+      await (other ??= db.exec("INSERT INTO late VALUES ('other')"));
+      inserted = tx.exec("INSERT INTO late VALUES ('mine')").then(async result => {
+        await new Promise(resolve => setImmediate(resolve));
+        return { ...result };
+      });
+    },
+    { retries: 3 },
+  );
+  assert.equal((await inserted!).lastInsertId, 2n);
+});
+
+test('a function that hides a conflict behind its own error runs again', async () => {
+  let runs = 0;
+  await db.transaction(
+    async tx => {
+      await tx.exec('UPDATE account SET n = n WHERE id = 1');
+      await tx.query('SELECT n FROM account WHERE id = 1');
+      if (runs++ === 0) await db.exec('UPDATE account SET n = n + 1 WHERE id = 1');
+      await tx.query('PRAGMA user_version').catch(() => Promise.reject(new Error('query failed')));
+    },
+    { retries: 3 },
+  );
+  assert.equal(runs, 2);
 });

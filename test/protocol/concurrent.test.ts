@@ -156,47 +156,97 @@ test('a text may have the whole transaction, and the rest of a transaction', asy
   ]);
 });
 
-test('transactions that insert into one table at the same time all commit, with the rowids that they were told', async () => {
-  const clients = await fresh(8);
-  const [first] = clients;
-  const form = "'sixteen' || ?";
-  await first.exec('CREATE TABLE plain (v); CREATE TABLE counted (id INTEGER PRIMARY KEY AUTOINCREMENT, v)');
-  await first.exec(
-    'CREATE TABLE named (id INTEGER PRIMARY KEY, v UNIQUE); INSERT INTO counted VALUES (50, 0); DELETE FROM counted',
-  );
-  const texts = [
-    `INSERT INTO plain VALUES (${form})`,
-    `INSERT INTO counted (v) VALUES (${form})`,
-    `INSERT OR REPLACE INTO named (id, v) VALUES (NULL, ${form})`,
-    `INSERT INTO named VALUES (NULL, ${form}) ON CONFLICT (v) DO NOTHING`,
-  ];
-  const told = new Set<string>();
-  for (let round = 0; round < 5; round++) {
-    await Promise.all(clients.map(client => client.exec('BEGIN CONCURRENT')));
-    for (const text of texts) {
-      const table = /INTO (\w+)/.exec(text)![1];
-      for (const client of clients) {
-        const value = `${round} ${text.length} ${clients.indexOf(client)}`;
-        const { lastInsertId } = await client.exec(text.replace('?', `'${value}'`));
-        told.add(`${table} ${lastInsertId} sixteen${value}`);
-      }
+test('a rowid that the client was told is a conflict if another client commits it first', async () => {
+  const [one, two] = await fresh();
+  await one.exec('CREATE TABLE counted (id INTEGER PRIMARY KEY AUTOINCREMENT, n)');
+  for (const table of ['t', 'counted']) {
+    for (const tail of ['', ' RETURNING id']) {
+      await one.exec('BEGIN CONCURRENT');
+      const insert = `INSERT INTO ${table} (n) VALUES ('slow')${tail}`;
+      await (tail === '' ? one.exec(insert) : one.query(insert));
+      await two.exec(`INSERT INTO ${table} (n) VALUES ('quick')`);
+      await fails(one.exec('COMMIT'), BUSY_SNAPSHOT, CONFLICT);
+      await one.exec('ROLLBACK');
     }
-    await first.exec('COMMIT');
-    const { lastInsertId } = await first.exec("INSERT INTO plain VALUES ('alone')");
-    told.add(`plain ${lastInsertId} alone`);
-    for (const client of clients.slice(1)) await client.exec('COMMIT');
   }
-  const stored: unknown[][] = [];
-  for (const table of ['plain', 'counted', 'named']) {
-    stored.push(...(await first.query(`SELECT '${table} ' || rowid || ' ' || v FROM ${table}`)));
+});
+
+test('COMMIT reassigns only the rowids that its parameters allow', async () => {
+  const [one, two] = await fresh();
+  for (const [count, seen, commits] of [
+    [2, 1, true],
+    [2, 0, true],
+    [2, 2, false],
+    [3, 1, false],
+    [2, -1, false],
+  ] as const) {
+    await one.exec('BEGIN CONCURRENT');
+    await one.exec('UPDATE t SET n = 1 WHERE id = 1');
+    await one.exec("INSERT INTO t (n) VALUES ('slow')");
+    await two.exec("INSERT INTO t (n) VALUES ('quick')");
+    const commit = one.exec('COMMIT', count, seen);
+    await (commits ? commit : fails(commit, BUSY_SNAPSHOT, CONFLICT).then(() => one.exec('ROLLBACK')));
+    assert.deepEqual(await two.query('SELECT n FROM t ORDER BY id DESC LIMIT 1'), [[commits ? 'slow' : 'quick']]);
   }
-  assert.deepEqual(new Set(stored.flat()), told);
-  assert.equal(stored.length, 5 * (8 * 4 + 1));
-  assert.deepEqual(await first.query('PRAGMA integrity_check'), [['ok']]);
-  assert.deepEqual(await first.query('SELECT min(id) FROM counted'), [[51]]);
-  // Without concurrent transactions, the next rowid is the one after the largest.
-  const [[largest]] = (await first.query('SELECT max(rowid) FROM plain')) as [[number]];
-  assert.equal(Number((await first.exec('INSERT INTO plain VALUES (1)')).lastInsertId), largest + 1);
+});
+
+test('long reads and full-text searches see the writes of their transaction', async () => {
+  const [one] = await fresh();
+  await one.exec('CREATE VIRTUAL TABLE note USING fts5(text)');
+  await one.exec("BEGIN CONCURRENT; INSERT INTO note VALUES ('tea')");
+  assert.deepEqual(await one.query("SELECT count(*) FROM note WHERE note MATCH 'tea'"), [[1]]);
+  await one.exec('COMMIT');
+});
+
+test('a result that is too large to record arrives whole', async () => {
+  const [one] = await fresh();
+  await one.exec('BEGIN CONCURRENT');
+  const numbers = 'WITH RECURSIVE c (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 60)';
+  const found = await one.query(`SELECT * FROM (${numbers} SELECT x, zeroblob(40000) FROM c)`);
+  assert.deepEqual([found.length, found[0]![0]], [60, 1]);
+  await one.exec('COMMIT');
+});
+
+test('a temporary table stays, and hides a table with the same name', async () => {
+  const [one, two] = await fresh();
+  await one.exec('BEGIN CONCURRENT');
+  await one.exec('CREATE TEMP TABLE t AS SELECT * FROM main.t');
+  await one.exec('DELETE FROM t WHERE id = 1');
+  await one.exec('COMMIT');
+  assert.deepEqual(await rows(one), [[2, 2, 0]]);
+  assert.equal((await rows(two)).length, 2);
+});
+
+test('the replay uses the settings and temporary triggers that the statements ran with', async () => {
+  const FAMILY = `CREATE TABLE child (parent REFERENCES t ON DELETE CASCADE); INSERT INTO child VALUES (1);
+    CREATE TABLE log (n); CREATE TRIGGER again AFTER INSERT ON log WHEN new.n < 3 BEGIN INSERT INTO log VALUES (new.n + 1); END`;
+  const trigger = 'CREATE TEMP TRIGGER gone AFTER DELETE ON t BEGIN INSERT INTO log VALUES (9); END';
+  for (const [before, statements, expected] of [
+    ['PRAGMA foreign_keys = OFF', ['DELETE FROM t WHERE id = 1'], [1, 0]],
+    [trigger, ['DELETE FROM t WHERE id = 1'], [0, 1]],
+    ['PRAGMA defer_foreign_keys = ON', ['INSERT INTO child VALUES (7)', 'INSERT INTO t (id) VALUES (7)'], [2, 0]],
+    ['SELECT 1 WHERE 0', ['INSERT INTO log VALUES (0)', 'PRAGMA recursive_triggers = ON'], [1, 2]],
+  ] as const) {
+    const [one, two] = await fresh();
+    await two.exec(FAMILY);
+    await one.exec(`BEGIN; SELECT 1 FROM t WHERE 0; COMMIT; ${before}; BEGIN CONCURRENT`);
+    for (const sql of statements) {
+      await one.exec(sql);
+      if (sql === statements[0]) await two.exec('UPDATE t SET n = n + 1 WHERE id = 2');
+    }
+    await one.exec('COMMIT');
+    assert.deepEqual(await two.query('SELECT count(*), (SELECT count(*) FROM log) FROM child'), [expected], before);
+  }
+});
+
+test('failed statements and a nested BEGIN take no lock', async () => {
+  const [one, two] = await fresh();
+  await one.exec('BEGIN CONCURRENT');
+  await fails(one.exec('INSERT INTO t (a) VALUES (2)'), 2067, /UNIQUE/);
+  await fails(one.exec("UPDATE t SET id = 'text' WHERE id = 1"), 20, /mismatch/);
+  await fails(one.exec('BEGIN'), 1, 'cannot start a transaction within a transaction');
+  await two.exec('UPDATE t SET n = 1');
+  await one.exec('COMMIT');
 });
 
 test('if BEGIN CONCURRENT fails, statements that were sent with it change nothing', async t => {
@@ -212,36 +262,6 @@ test('if BEGIN CONCURRENT fails, statements that were sent with it change nothin
   assert.deepEqual(await rows(one), [[2, 2, 0]]);
 });
 
-test('no row is overwritten by an INSERT beside concurrent transactions, whatever its table is called and has', async () => {
-  const [one, two, three] = (await fresh(3)) as [Connection, Connection, Connection];
-  await one.exec('CREATE TABLE a (rowid INT, x TEXT); CREATE INDEX a_x ON a (x)');
-  await one.exec('CREATE TABLE b (rowid, _rowid_, oid, x)');
-  await one.exec('CREATE TABLE u (x); CREATE TABLE noise (x)');
-  for (const table of ['a', 'b', 'u']) await one.exec(`INSERT INTO ${table} (x) VALUES ('old 1'), ('old 2')`);
-  // This one stays open, so that rowids are given to all.
-  await three.exec('BEGIN CONCURRENT');
-  await three.exec('INSERT INTO t (a) VALUES (3)');
-  // The same text means a temporary table for one client.
-  await two.exec('CREATE TEMPORARY TABLE u (x)');
-  for (const table of ['a', 'b', 'u']) {
-    for (const client of [two, one, two]) await client.exec(`INSERT INTO ${table} (x) VALUES ('new')`);
-    await two.exec(`INSERT INTO main.${table} (x) VALUES ('new')`);
-    await one.exec('BEGIN CONCURRENT');
-    await one.exec(`INSERT INTO ${table} (x) VALUES ('new')`);
-    await one.exec('COMMIT');
-  }
-  await three.exec('COMMIT');
-  for (const [table, count] of [
-    ['a', 7],
-    ['b', 7],
-    ['u', 5],
-  ]) {
-    assert.deepEqual(await one.query(`SELECT count(*), sum(x LIKE 'old%') FROM ${table}`), [[count, 2]], `${table}`);
-  }
-  assert.deepEqual(await two.query('SELECT count(*) FROM u'), [[2]]);
-  assert.deepEqual(await one.query('PRAGMA integrity_check'), [['ok']]);
-});
-
 test('AUTOINCREMENT gives no rowid twice, also if another client has chosen it meanwhile', async () => {
   const [one, two] = await fresh();
   await one.exec('CREATE TABLE c (id INTEGER PRIMARY KEY AUTOINCREMENT, v)');
@@ -252,62 +272,4 @@ test('AUTOINCREMENT gives no rowid twice, also if another client has chosen it m
   await fails(one.exec('COMMIT'), BUSY_SNAPSHOT, CONFLICT);
   await one.exec('ROLLBACK');
   assert.equal(Number((await one.exec('INSERT INTO c (v) VALUES (1)')).lastInsertId), 2);
-});
-
-test('INSERTs with RETURNING into one table do not hinder each other', async () => {
-  const [one, two] = await fresh();
-  for (const client of [one, two]) await client.exec('BEGIN CONCURRENT');
-  const ids = [];
-  for (const client of [one, two]) ids.push(await client.query('INSERT INTO t (n) VALUES (1) RETURNING id'));
-  assert.deepEqual(ids, [[[3]], [[4]]]);
-  for (const client of [one, two]) await client.exec('COMMIT');
-});
-
-test('rowids beside concurrent transactions follow every change of the schema', async () => {
-  const [one, two, busy] = (await fresh(3)) as [Connection, Connection, Connection];
-  await busy.exec('BEGIN CONCURRENT');
-  await busy.exec('INSERT INTO t (a) VALUES (3)');
-  const check = async (table: string, expected: readonly string[]): Promise<void> => {
-    const found = await two.query(`SELECT x FROM ${table} NOT INDEXED ORDER BY _rowid_`);
-    assert.deepEqual(found.flat(), expected, table);
-    assert.deepEqual(await two.query('PRAGMA integrity_check'), [['ok']]);
-  };
-  const add = async (client: Connection, table: string, x: string): Promise<unknown> =>
-    client.exec(`INSERT INTO ${table} (x) VALUES (?)`, x);
-  // A migration makes a table anew, with a column that is called as the rowid was.
-  await one.exec('CREATE TABLE a (x)');
-  for (const client of [one, two]) await add(client, 'a', 'old');
-  await one.exec('CREATE TABLE a2 (rowid INT, x); INSERT INTO a2 (x) SELECT x FROM a; DROP TABLE a');
-  await one.exec('ALTER TABLE a2 RENAME TO a; CREATE INDEX a_x ON a (x)');
-  for (const client of [one, two, one]) await add(client, 'a', 'new');
-  await check('a', ['old', 'old', 'new', 'new', 'new']);
-  // One that is rolled back.
-  await one.exec("CREATE TABLE b (rowid INT, x); INSERT INTO b (x) VALUES ('old'), ('old'), ('old')");
-  await one.exec('BEGIN; DROP TABLE b; CREATE TABLE b (x)');
-  await add(one, 'b', 'gone');
-  await one.exec('ROLLBACK');
-  for (const client of [one, two]) await add(client, 'b', 'new');
-  await check('b', ['old', 'old', 'old', 'new', 'new']);
-  // Within one transaction.
-  await one.exec('CREATE TABLE c (x)');
-  await one.exec('BEGIN');
-  await add(one, 'c', 'gone');
-  await one.exec("DROP TABLE c; CREATE TABLE c (rowid INT, x); INSERT INTO c (x) VALUES ('old'), ('old')");
-  await add(one, 'c', 'new');
-  await one.exec('COMMIT');
-  await check('c', ['old', 'old', 'new']);
-  // A trigger that adds rows to the same table first.
-  await one.exec('CREATE TABLE e (x)');
-  await one.exec(
-    "CREATE TRIGGER first BEFORE INSERT ON e WHEN new.x <> 'old' BEGIN INSERT INTO e (x) VALUES ('old'); END",
-  );
-  for (const client of [one, two]) await add(client, 'e', 'new');
-  await check('e', ['old', 'new', 'old', 'new']);
-  // AUTOINCREMENT that comes later.
-  await one.exec('CREATE TABLE d (id INTEGER PRIMARY KEY, x)');
-  await add(one, 'd', 'gone');
-  await one.exec('DROP TABLE d; CREATE TABLE d (id INTEGER PRIMARY KEY AUTOINCREMENT, x); INSERT INTO d VALUES (2, 0)');
-  await one.exec('DELETE FROM d');
-  assert.ok(Number(((await add(one, 'd', 'new')) as { lastInsertId: bigint }).lastInsertId) > 2);
-  await busy.exec('COMMIT');
 });

@@ -3,7 +3,7 @@
  * commits, on a plain SQLite connection. What a client sends next depends on all answers that it has had, so a
  * transaction with one wrong answer becomes another transaction.
  *
- * INSERTs get the rowids that their clients were told. Compared are all answers, and what is left in the tables.
+ * All answers are compared, rowids included, and the final content of the tables.
  */
 
 import assert from 'node:assert/strict';
@@ -62,16 +62,6 @@ const ALONE: readonly number[] = [0, 1, 2, 3, 4, 5, 6, 7, 17];
 /** At the COMMIT, or when a statement before it has needed the lock. */
 const CONFLICT: ReadonlySet<number> = new Set([517, 516]);
 const NEEDS_LOCK = /^(?:CREATE|PRAGMA)/;
-
-/** Columns that are not the rowid, of statements that add one row. */
-const INSERTED = /^(INSERT (?:OR REPLACE )?INTO \w+) (?:\(([^)]*)\) VALUES \(|VALUES \(NULL, )/;
-
-/** Returns the same INSERT with the rowid that its client was told. */
-function withRowid(sql: string, told: bigint): string {
-  return sql.replace(INSERTED, (_, head: string, columns: string | undefined) =>
-    columns === undefined ? `${head} VALUES (${told}, ` : `${head} (id, ${columns}) VALUES (${told}, `,
-  );
-}
 
 interface Answered extends Step {
   readonly outcome: Outcome;
@@ -228,9 +218,7 @@ export class ConcurrentHistory {
     serial.continueCounting(player.counters);
     for (const step of steps) {
       const outcome = 'outcome' in step ? step.outcome : undefined;
-      const told = outcome === undefined || this.#updates(step.sql) ? undefined : toldBy(outcome);
-      const text = told === undefined ? step.sql : withRowid(step.sql, told);
-      const { rows, code, message } = attempt(serial, text);
+      const { rows, code, message } = attempt(serial, step.sql);
       if (outcome === undefined) continue;
       const context = [...steps.map(({ sql }) => sql), `at ${step.sql}`].join('; ');
       if (outcome.kind === 'failure') assert.deepEqual([code, message], [outcome.code, outcome.message], context);
@@ -244,12 +232,6 @@ export class ConcurrentHistory {
     player.counters = { lastInsertId, changes, totalChanges };
   }
 
-  /** Whether an INSERT with ON CONFLICT updates a row. Then its answer tells the rowid of an earlier INSERT. */
-  #updates(sql: string): boolean {
-    const [, z] = /(\d+)\) ON CONFLICT/.exec(sql) ?? [];
-    return z !== undefined && attempt(this.#serial, `SELECT 1 FROM b WHERE z = ${z}`).rows?.length === 1;
-  }
-
   #compareTables(client: EngineClient): void {
     for (const table of TABLES) {
       const { rows } = attempt(this.#serial, `SELECT * FROM ${table}`);
@@ -257,10 +239,4 @@ export class ConcurrentHistory {
     }
     assert.deepEqual(this.#world.query(client, 'PRAGMA integrity_check'), [['ok']]);
   }
-}
-
-/** The rowid in an answer to an INSERT: that of RETURNING has it as its first column. */
-function toldBy(outcome: Outcome): bigint | undefined {
-  if (outcome.kind === 'result') return outcome.lastInsertId;
-  return outcome.kind === 'rows' ? BigInt(Number(outcome.rows[0]?.[0] ?? 0)) : undefined;
 }

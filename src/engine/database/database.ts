@@ -32,7 +32,6 @@ import { LongTexts } from '../text/long-texts.ts';
 import { Changes } from './changes.ts';
 import { inPartOrder, isLast, isPartial, obstacleOf, type Piece } from './pieces.ts';
 import { Readers } from './readers.ts';
-import { Rowids } from './rowids.ts';
 import { SchemaSize } from './schema-size.ts';
 import { SharedReaders } from './shared-readers.ts';
 import { keyBytes } from '../text/sql-text.ts';
@@ -59,7 +58,6 @@ export class Database implements GroupDatabase, RestingDatabase {
   readonly lock: WriteLock;
   readonly schemaSize: SchemaSize = new SchemaSize();
   readonly longTexts: LongTexts = new LongTexts();
-  readonly rowids: Rowids = new Rowids();
   readonly sessions: Set<DatabaseUser> = new Set();
   readonly #engine: DatabaseEngine<Database>;
   /** In the order of their versions. */

@@ -71,9 +71,7 @@ export class GroupStatements {
     const connection = this.connection;
     const { sqlite } = connection;
     const { maxStepMs, maxFastWriteMs } = this.#options;
-    const { rowids } = this.#database;
     connection.continueCounting(counters);
-    const given = rowids.isInUse ? rowids.give(statement, request) : undefined;
     let error: SqliteError | undefined;
     try {
       const limits = mayMove ? ({ maxStepMs, grantedMs: maxFastWriteMs, refusal: 'pages' } as const) : { maxStepMs };
@@ -85,8 +83,6 @@ export class GroupStatements {
     } catch (failure) {
       if (!(failure instanceof SqliteError)) throw failure;
       error = failure;
-    } finally {
-      rowids.takeBack(statement, given);
     }
     const { lastInsertId, changes, totalChanges } = connection;
     statement.reset();

@@ -41,6 +41,19 @@ export function parametersAfter(tuple: ParameterTuple | undefined, count: number
   return cursor;
 }
 
+/** Returns the leading parameters that are integers. */
+export function integersOf(tuple: ParameterTuple | undefined): number[] {
+  const integers: number[] = [];
+  if (tuple === undefined) return integers;
+  try {
+    const cursor = new ParameterCursor(tuple);
+    while (cursor.next() && cursor.type === valueType.integer) integers.push(Number(cursor.int64()));
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+  }
+  return integers;
+}
+
 /** Binds as many values as the statement has parameters; missing ones are NULL. */
 function bindValues(statement: Statement, cursor: ParameterCursor): void {
   for (let index = 1; index <= statement.parameterCount; index++) {

@@ -120,8 +120,9 @@ export class ClientState implements ClientCounters {
 
   /** Begins to record the transaction that has just been opened. */
   beginConcurrent(): void {
-    this.#connection!.file.isPrivate = true;
-    this.concurrent = new ConcurrentTransaction(this);
+    const connection = this.#connection!;
+    connection.file.isPrivate = true;
+    this.concurrent = new ConcurrentTransaction(this, connection);
   }
 
   /** The open transaction goes on as an ordinary one, or has ended. */
@@ -254,7 +255,7 @@ export class ClientState implements ClientCounters {
     this.mayHaveWritten = false;
   }
 
-  /** BEGIN has failed, and the client may have sent the first statement of its transaction already. */
+  /** A transaction has failed while none is open here, and the client may have sent more of its statements already. */
   refuseUntilRollback(cause: string): void {
     if (!this.inTransaction) this.#abortCause ??= cause;
   }

@@ -4,6 +4,7 @@
  */
 
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
+import { commitRefusal } from '../text/refusal.ts';
 import type { ClientState } from './client-state.ts';
 import type { ConcurrentTransaction } from './concurrent-transaction.ts';
 import { GroupRequest } from './group-request.ts';
@@ -19,7 +20,7 @@ export class ConcurrentCommit extends GroupRequest {
 
   /** Runs the record in the open group, or begins one. Returns false if the transaction needs the lock for itself. */
   join(): boolean {
-    return this.#transaction.mayJoin && this.client.engine.writeRefusal() === undefined && this.joinGroup();
+    return this.#transaction.mayJoin && commitRefusal(this.client) === undefined && this.joinGroup();
   }
 
   run(statements: GroupStatements): GroupOutcome | undefined {
@@ -35,7 +36,8 @@ export class ConcurrentCommit extends GroupRequest {
       client.statementEnded('commit', error);
     }
     this.response.groupPublished(version, isOwn && error === undefined);
-    if (error === undefined) this.response.succeed(false);
-    else this.response.fail(error);
+    if (error !== undefined) return this.response.fail(error);
+    this.response.newRowids = this.#transaction.newRowids;
+    this.response.succeed(false);
   }
 }

@@ -1,14 +1,12 @@
 /**
- * A transaction that holds no lock while its client thinks (`BEGIN CONCURRENT`; design rules, "Concurrent
- * transactions").
+ * An optimistic transaction (`BEGIN CONCURRENT`; design rules, "Concurrent transactions").
  *
- * Its statements run on the committed version and change only private pages. Each is recorded with its answer. Before
- * the COMMIT the private pages are dropped, and the record runs again on the newest version, under the write lock. If
- * every answer is the same, the client cannot tell the two runs apart: its transaction happens now. If one differs,
- * nothing has happened, and the client must begin again.
+ * Its statements run on the committed version without the write lock, and change only private pages. Each statement is
+ * recorded with its answer. At COMMIT the private pages are dropped and the record is replayed on the newest version,
+ * under the write lock. If every answer is the same, the transaction takes effect at that point. Otherwise it conflicts.
  *
- * A statement that cannot run in this way takes the lock in the same manner. The transaction goes on as one that began
- * with BEGIN IMMEDIATE.
+ * A statement that cannot be recorded triggers the same replay early. The transaction then continues with the lock, as if
+ * it had begun with BEGIN IMMEDIATE.
  */
 
 import { Writer } from '../../lib/bytes.ts';
@@ -34,11 +32,10 @@ import {
 } from '../../sqlite/index.ts';
 import type { SessionEngine } from '../interfaces.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
-import type { GivenRowid, Rowids } from '../database/rowids.ts';
-import { bindParameters, parametersAfter } from '../rows/bind.ts';
+import { bindParameters, integersOf, parametersAfter } from '../rows/bind.ts';
 import { Cursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
-import { runWrite, undoesItself } from '../rows/run-to-end.ts';
+import { runWrite } from '../rows/run-to-end.ts';
 import { MAX_CONCURRENT_BYTES, SLICE_MS } from '../options.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
 import type { OwnStatement } from '../text/compile.ts';
@@ -51,8 +48,9 @@ interface Compiler {
 /** The client as its transaction sees it. */
 interface Client extends ClientCounters, Compiler {
   readonly engine: SessionEngine;
-  readonly database: { readonly store: PageStore; readonly rowids: Rowids };
+  readonly database: { readonly store: PageStore };
   readonly storedValues: boolean;
+  readonly isSticky: boolean;
   takeCounters(counters: ClientCounters): void;
 }
 
@@ -69,10 +67,14 @@ export interface Part {
 interface Recorded {
   /** Its request outlives the message. */
   readonly part: Part;
+  /** The time and the random numbers that the statement saw. */
   readonly moment: Moment;
-  readonly given: GivenRowid | undefined;
-  /** What the client was answered. */
+  /** A digest of the answer, without the rowid. */
   readonly answer: string;
+  readonly hasFailed: boolean;
+  /** `last_insert_rowid()` after the first run, and after the latest replay. */
+  readonly rowid: bigint;
+  replayedRowid: bigint;
 }
 
 /** What a statement has returned. */
@@ -82,13 +84,13 @@ export interface Outcome {
   readonly error: SqliteError | undefined;
 }
 
-/** Statements with other facts need the lock. */
+/** Statements with other facts are not recorded. */
 const PRIVATE_FACTS = FACT_SESSION | FACT_RANDOM | FACT_KEY_ACTION;
 const PRIVATE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
 /** Errors that depend only on the statement and on what is in the database. */
 const REPEATABLE: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_RANGE]);
 
-/** The memory for one recorded statement, beside its text and parameters. */
+/** The memory for one recorded statement, in addition to its text and parameters. */
 const RECORD_BYTES = 300;
 
 const conflict = (): SqliteError =>
@@ -99,9 +101,14 @@ const conflict = (): SqliteError =>
 
 export class ConcurrentTransaction {
   readonly #client: Client;
-  /** The client's counters at BEGIN. */
+  /** The client's counters and settings at BEGIN. */
   readonly #before: ClientCounters;
+  readonly #flags: number;
   readonly #recorded: Recorded[] = [];
+  /** For each request that was answered with RESULT, the length of the record at that point. */
+  readonly #results: number[] = [];
+  /** How many of those results have a rowid that the application may have seen. */
+  #seenResults = Infinity;
   /** The memory for the record and the private pages. */
   #bytes = 0;
   #pageBytes = 0;
@@ -112,43 +119,40 @@ export class ConcurrentTransaction {
   #computedMs = 0;
   /** A statement uses what belongs to one connection, such as `changes()` or a savepoint. */
   #needsConnection = false;
-  /** A write has failed half-way on the private version, which cannot be published as it is. */
+  /** A write was stopped halfway on the private version, which must not be published. */
   #isTorn = false;
-  /** The position in the record while it runs again. */
+  /** The position in the record during a replay. */
   #position: number | undefined = undefined;
   /** The client has read something that is not recorded: the version must still be the newest at the COMMIT. */
   hasReadMore = false;
   hasWritten = false;
 
-  constructor(client: Client) {
+  constructor(client: Client, connection: Connection) {
     this.#client = client;
     this.#before = countersOf(client);
-    client.database.rowids.begun();
+    this.#flags = connection.flags;
   }
 
-  /**
-   * Runs a statement on the private version, and records it. Returns undefined if it must run in another way; then it
-   * has changed nothing that matters.
-   */
+  /** Runs a statement on the private version and records it. Returns undefined if it must run in another way. */
   run(statement: Statement, part: Part): Outcome | undefined {
     const { connection, facts, isReadOnly } = statement;
     if ((facts & FACT_SESSION) !== 0) this.#needsConnection = true;
-    if (!PRIVATE_KINDS.has(part.kind) || (facts & ~PRIVATE_FACTS) !== 0 || statement.isExplain) return undefined;
+    if (!PRIVATE_KINDS.has(part.kind) || (facts & ~PRIVATE_FACTS) !== 0) return undefined;
     const { engine } = this.#client;
     const { maxFastMs, maxFastWriteMs } = engine.options;
     if (engine.concurrentBytes >= MAX_CONCURRENT_BYTES) return undefined;
     const moment = engine.sqlite.moment();
     connection.continueCounting(this.#client);
-    const { rowids } = this.#client.database;
-    const given = isReadOnly || part.offset > 0 ? undefined : rowids.give(statement, part.request);
     const startMs = engine.clock.monotonicMs();
-    const outcome = this.#execute(statement, part, moment, isReadOnly ? maxFastMs : maxFastWriteMs);
+    const outcome = this.#execute(statement, part, moment, isReadOnly ? maxFastMs : maxFastWriteMs, true);
     this.#computedMs += engine.clock.monotonicMs() - startMs;
-    rowids.takeBack(statement, given);
-    if (outcome === undefined) return undefined;
+    if (outcome === undefined) {
+      this.#isTorn ||= !isReadOnly;
+      return undefined;
+    }
     this.hasWritten ||= !isReadOnly;
     this.#client.takeCounters(connection);
-    this.#record(part, moment, given, answerOf(outcome, connection));
+    this.#record(part, moment, outcome);
     const pageBytes = (connection.file.set?.pageCount ?? 0) * PAGE_SIZE;
     this.#count(pageBytes - this.#pageBytes);
     this.#pageBytes = pageBytes;
@@ -157,25 +161,39 @@ export class ConcurrentTransaction {
 
   /** Records that a statement could not be compiled. */
   refused(part: Part, error: SqliteError): void {
-    this.#record(
-      part,
-      this.#client.engine.sqlite.moment(),
-      undefined,
-      answerOf({ rows: undefined, error }, this.#client),
-    );
+    this.#record(part, this.#client.engine.sqlite.moment(), { rows: undefined, error });
   }
 
-  /** Forgets the record, because the transaction has ended or is an ordinary one now. */
-  end(): void {
-    this.#client.engine.concurrentBytes -= this.#bytes;
-    this.#bytes = 0;
-    this.#recorded.length = 0;
-    this.#client.database.rowids.ended();
+  /** Notes that the last recorded statement ends a request whose answer is RESULT. */
+  resultSent(): void {
+    this.#results.push(this.#recorded.length);
   }
 
   /**
-   * Makes this an ordinary transaction on the newest version. The client must have the write lock. Returns false if
-   * other clients must have their turn first: then call it again. Throws SqliteError if an answer is another one now.
+   * Takes the parameters of COMMIT, with which a client allows the replay to assign other rowids than those that its
+   * application has not read (wire spec section 3.2.1). Ignores them if the client has counted other results.
+   */
+  allowNewRowids({ parameters }: ExecutionRequest): void {
+    const [count, seen] = integersOf(parameters);
+    if (count === this.#results.length && seen !== undefined && seen >= 0) this.#seenResults = seen;
+  }
+
+  /** The final rowids of the results that the application has not read; undefined if the replay has changed none. */
+  get newRowids(): bigint[] | undefined {
+    const unseen = this.#results.slice(this.#seenResults).map(length => this.#recorded[length - 1]!);
+    const isSame = unseen.every(({ rowid, replayedRowid }) => rowid === replayedRowid);
+    return isSame ? undefined : unseen.map(({ replayedRowid }) => replayedRowid);
+  }
+
+  /** Releases the memory of the record, because the transaction has ended or holds the lock now. */
+  end(): void {
+    this.#client.engine.concurrentBytes -= this.#bytes;
+    this.#bytes = 0;
+  }
+
+  /**
+   * Makes this a locked transaction on the newest version. The client must have the write lock. Returns false if other
+   * clients must have their turn first: then call it again. Throws SqliteError if an answer differs.
    */
   takeOver(connection: Connection): boolean {
     const { engine, database } = this.#client;
@@ -187,15 +205,21 @@ export class ConcurrentTransaction {
       if (!mayStay && !connection.autocommit) connection.rollBack();
       file.isPrivate = false;
       file.ticket = true;
-      if (mayStay) return true;
+      if (mayStay) {
+        // A replay in a write group that was rolled back may have assigned other rowids.
+        for (const recorded of this.#recorded) recorded.replayedRowid = recorded.rowid;
+        return true;
+      }
       connection.lookAt('newest');
       connection.execute('BEGIN IMMEDIATE');
+      // The rollback has reset `defer_foreign_keys`.
+      connection.flags = this.#flags;
       connection.continueCounting(this.#before);
       this.#position = 0;
     }
     const endMs = engine.clock.monotonicMs() + SLICE_MS;
     while (this.#position < this.#recorded.length) {
-      if (!this.#isSame(connection, this.#recorded[this.#position]!)) throw conflict();
+      if (!this.#replay(connection, this.#position)) throw conflict();
       this.#position++;
       if (engine.clock.monotonicMs() >= endMs) return false;
     }
@@ -203,23 +227,25 @@ export class ConcurrentTransaction {
     return true;
   }
 
-  /** Whether the record can run again in a write group, where nothing may take long. */
+  /**
+   * Whether the record can be replayed in a write group. Nothing may take long there, and the group's connection has
+   * neither the settings nor the temporary triggers of the client.
+   */
   get mayJoin(): boolean {
-    const { maxFastWriteMs } = this.#client.engine.options;
-    return (
-      this.#position === undefined && !this.#needsConnection && !this.hasReadMore && this.#computedMs < maxFastWriteMs
-    );
+    const { engine, isSticky } = this.#client;
+    if (isSticky || this.#needsConnection || this.hasReadMore) return false;
+    return this.#position === undefined && this.#computedMs < engine.options.maxFastWriteMs;
   }
 
   /**
-   * Runs the record again in the open transaction of a group. Returns undefined if it must run alone. If an answer is
-   * another one now, nothing of it stays, and the outcome has the error.
+   * Replays the record in the open transaction of a group. If an answer differs, the replay is rolled back and the
+   * outcome has the error.
    */
-  runInGroup(statements: GroupStatements): GroupOutcome | undefined {
+  runInGroup(statements: GroupStatements): GroupOutcome {
     const { connection } = statements;
     connection.savepoint('begin');
     connection.continueCounting(this.#before);
-    const isSame = this.#recorded.every(recorded => this.#isSame(connection, recorded, statements));
+    const isSame = this.#recorded.every((_, position) => this.#replay(connection, position, statements));
     const counters = countersOf(connection);
     // Without memory or space SQLite has ended the transaction of the whole group.
     if (connection.autocommit) return outcomeOf(counters, conflict(), true);
@@ -229,8 +255,9 @@ export class ConcurrentTransaction {
   }
 
   /** Runs a recorded statement again. Returns whether its answer is the same. */
-  #isSame(connection: Connection, recorded: Recorded, compiler: Compiler = this.#client): boolean {
-    const { part, given, moment, answer } = recorded;
+  #replay(connection: Connection, position: number, compiler: Compiler = this.#client): boolean {
+    const recorded = this.#recorded[position]!;
+    const { part, moment, answer, hasFailed } = recorded;
     const { request, offset } = part;
     let own: OwnStatement | undefined;
     try {
@@ -240,22 +267,30 @@ export class ConcurrentTransaction {
       return answerOf({ rows: undefined, error }, connection) === answer;
     }
     if (own === undefined) return false;
-    const { statement } = own;
-    const { rowids } = this.#client.database;
-    const isFree = given === undefined || rowids.giveAgain(statement, given);
-    const outcome = isFree ? this.#execute(statement, part, moment, this.#client.engine.options.maxStepMs) : undefined;
-    rowids.takeBack(statement, given);
+    // A statement that succeeded needs no savepoint: if it fails now, the whole replay is rolled back.
+    const outcome = this.#execute(own.statement, part, moment, this.#client.engine.options.maxStepMs, hasFailed);
     const isSame = outcome !== undefined && answerOf(outcome, connection) === answer;
+    recorded.replayedRowid = connection.lastInsertId;
     compiler.finish(request.key, own);
-    return isSame;
+    return isSame && (hasFailed || recorded.replayedRowid === recorded.rowid || position >= this.#seenStatements);
+  }
+
+  /** How many recorded statements must keep their rowids. */
+  get #seenStatements(): number {
+    return this.#seenResults === 0 ? 0 : (this.#results[this.#seenResults - 1] ?? Infinity);
   }
 
   /**
-   * Returns undefined if the statement took longer than `grantedMs`, failed for a reason outside of the database, or may
-   * have left some of its changes. An ordinary transaction would undo these with a savepoint around each statement. Here
-   * all of it runs again instead.
+   * Returns undefined if the statement took longer than `grantedMs`, or failed for a reason outside of the database.
+   * `isAtomic`: a write that fails leaves nothing, as in a locked transaction.
    */
-  #execute(statement: Statement, part: Part, moment: Moment, grantedMs: number): Outcome | undefined {
+  #execute(
+    statement: Statement,
+    part: Part,
+    moment: Moment,
+    grantedMs: number,
+    isAtomic: boolean,
+  ): Outcome | undefined {
     const { request, usedParameters, kind } = part;
     const { engine, storedValues } = this.#client;
     const { sqlite, options } = engine;
@@ -263,7 +298,6 @@ export class ConcurrentTransaction {
     const { maxStepMs, maxRowBytes, maxSpoolBytes } = options;
     const isQuery = mode === 'query';
     let rows: Writer | undefined;
-    let error: SqliteError | undefined;
     const runAtMoment = (): void =>
       sqlite.at(moment, () => {
         bindParameters(statement, request, parametersAfter(parameters, usedParameters));
@@ -277,27 +311,30 @@ export class ConcurrentTransaction {
         if (form === undefined ? isQuery : statement.columnCount > 0) rows = new Writer(512);
         const limits = { maxSpoolBytes, maxStepMs, grantedMs, admit: () => {} };
         const { lastInsertId, changes, totalChanges } = statement.connection;
-        runWrite(statement, kind, rows, limits, { lastInsertId, changes, totalChanges, storedValues }, { form });
+        const client = { lastInsertId, changes, totalChanges, storedValues };
+        runWrite(statement, kind, rows, limits, client, { inTransaction: isAtomic, form });
       });
     try {
       sqlite.limited({ maxStepMs, grantedMs }, runAtMoment);
-    } catch (failure) {
-      if (!(failure instanceof SqliteError)) throw failure;
-      error = failure;
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      return sqlite.wasLate || !REPEATABLE.has(error.code & 0xff) ? undefined : { rows: undefined, error };
     }
-    if (error === undefined && !sqlite.wasLate) return { rows, error };
-    // Writes that return rows have a savepoint.
-    const isTorn =
-      !statement.isReadOnly && statement.columnCount === 0 && !(error !== undefined && undoesItself(error));
-    this.#isTorn ||= isTorn;
-    return isTorn || sqlite.wasLate || !REPEATABLE.has(error!.code & 0xff) ? undefined : { rows: undefined, error };
+    return sqlite.wasLate ? undefined : { rows, error: undefined };
   }
 
-  #record(part: Part, moment: Moment, given: GivenRowid | undefined, answer: string): void {
+  #record(part: Part, moment: Moment, outcome: Outcome): void {
     const { offset, usedParameters, kind } = part;
+    const rowid = this.#client.lastInsertId;
     this.#count(RECORD_BYTES);
-    const kept = { request: this.#copyOf(part.request), offset, usedParameters, kind };
-    this.#recorded.push({ part: kept, moment, given, answer });
+    this.#recorded.push({
+      part: { request: this.#copyOf(part.request), offset, usedParameters, kind },
+      moment,
+      answer: answerOf(outcome, this.#client),
+      hasFailed: outcome.error !== undefined,
+      rowid,
+      replayedRowid: rowid,
+    });
   }
 
   #copyOf(request: ExecutionRequest): ExecutionRequest {
@@ -328,9 +365,8 @@ const outcomeOf = (
   isDoubtful: boolean,
 ): GroupOutcome => ({ error, lastInsertId, changes, totalChanges, isDoubtful });
 
-/** Returns all that a client learns from an answer, in short. */
-function answerOf({ rows, error }: Outcome, { lastInsertId, changes }: ClientCounters): string {
+/** Returns a digest of what a client learns from an answer, except the rowid. */
+function answerOf({ rows, error }: Outcome, { changes }: ClientCounters): string {
   if (error !== undefined) return `${error.code} ${error.message}`;
-  const counters = `${changes} ${lastInsertId}`;
-  return rows === undefined ? counters : `${counters} ${fingerprint(rows.written())}`;
+  return rows === undefined ? `${changes}` : `${changes} ${fingerprint(rows.written())}`;
 }

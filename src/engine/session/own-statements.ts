@@ -21,13 +21,14 @@ import {
   LOCK_SHARED,
   SqliteError,
   type Connection,
+  type Statement,
 } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { ConcurrentCommit } from './concurrent-commit.ts';
 import type { ConcurrentTransaction, Part } from './concurrent-transaction.ts';
 import type { OwnStatement } from '../text/compile.ts';
 import { Cursor, noRows } from '../rows/cursor.ts';
-import { emptyStatement, statementTail, transactionAborted } from '../failure.ts';
+import { emptyStatement, nestedBegin, statementTail, transactionAborted } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
 import { commitRefusal, deletionRefusal, rightRefusal, writeRefusal } from '../text/refusal.ts';
 import { LockWait, type LockedWrite } from './lock-wait.ts';
@@ -38,7 +39,7 @@ import type { Response } from './response.ts';
 import { rowWriter } from '../rows/row-writer.ts';
 import { runWrite } from '../rows/run-to-end.ts';
 import { LEVEL, lacksRight } from '../rights.ts';
-import { concurrentBegin, hasStatement, statementKind } from '../text/sql-text.ts';
+import { concurrentBegin, hasStatement, mayActWhenCompiled, statementKind } from '../text/sql-text.ts';
 import { TextPosition } from './text-position.ts';
 import { moveOf } from './transaction-read.ts';
 import { wantsKeysOff } from '../text/useless-pragma.ts';
@@ -131,6 +132,8 @@ export class OwnStatements {
       response.retryAfterPause(() => response.guard(() => this.run()));
       return 'stop';
     }
+    // The replay must not run with a setting that the client changed afterwards.
+    if (client.concurrent !== undefined && mayActWhenCompiled(sql, offset)) return this.#takeLockEarly(kind);
     const connection = client.connection();
     const { inTransaction } = client;
     // All of a script runs on the newest version, because its first write needs that version.
@@ -314,34 +317,50 @@ export class OwnStatements {
     const client = this.#client;
     const position = this.#position;
     const { statement, tail } = own;
-    const refusal = statement.needsLock ? rightRefusal(client, statement, kind) : undefined;
+    // Clients send BEGIN after an error to find out whether their transaction is still open. That needs no lock.
+    const refusal =
+      kind === 'begin' ? nestedBegin() : statement.needsLock ? rightRefusal(client, statement, kind) : undefined;
     if (refusal !== undefined) {
       this.#finish(own);
       throw refusal;
     }
     if (kind === 'commit') {
       this.#finish(own);
-      return this.#commitInGroup(transaction, tail)
-        ? 'stop'
-        : this.#takeLock({ own: undefined, kind, isTakeover: true });
+      transaction.allowNewRowids(this.#request);
+      return this.#commitInGroup(transaction, tail) ? 'stop' : this.#takeLockEarly(kind);
     }
     const outcome = transaction.run(statement, this.#part(kind));
     if (outcome === undefined) {
-      if (!statement.needsLock && kind === 'other' && !transaction.hasWritten) {
+      // A replay would undo anything but a read, temporary tables and ATTACH included.
+      if (isRead(statement) && !transaction.hasWritten) {
+        statement.reset();
         transaction.hasReadMore = true;
         return undefined;
       }
       this.#finish(own);
-      return this.#takeLock({ own: undefined, kind, isTakeover: true });
+      return this.#takeLockEarly(kind);
+    }
+    if (!statement.isReadOnly) {
+      client.mayHaveWritten = true;
+      if (outcome.error === undefined) client.transactionWrites++;
     }
     position.goTo(position.offset, position.usedParameters + statement.parameterCount);
     this.#finish(own);
     client.statementEnded(kind, outcome.error);
     if (outcome.error !== undefined) throw outcome.error;
     if (position.goesOn(tail)) return 'next';
-    if (outcome.rows === undefined || this.#request.mode !== 'query') this.#response.succeed(false);
-    else this.#response.deliverRows(outcome.rows, false);
+    if (outcome.rows === undefined || this.#request.mode !== 'query') {
+      transaction.resultSent();
+      this.#response.succeed(false);
+    } else {
+      this.#response.deliverRows(outcome.rows, false);
+    }
     return 'stop';
+  }
+
+  /** Takes the lock for an optimistic transaction, which then replays its record. */
+  #takeLockEarly(kind: StatementKind): Outcome {
+    return this.#takeLock({ own: undefined, kind, isTakeover: true });
   }
 
   /** Commits a concurrent transaction together with the writes of other clients. Returns false if it needs the lock. */
@@ -370,7 +389,7 @@ export class OwnStatements {
     }
     response.seesNewest();
     try {
-      const refusal = client.engine.writeRefusal();
+      const refusal = commitRefusal(client);
       if (refusal !== undefined) throw refusal;
       if (!concurrent.takeOver(client.connection())) {
         const goOn = (): void => {
@@ -386,6 +405,7 @@ export class OwnStatements {
       }
       throw error;
     }
+    response.newRowids = concurrent.newRowids;
     client.endConcurrent();
     return 'next';
   }
@@ -394,6 +414,7 @@ export class OwnStatements {
 
   #runStatement(own: OwnStatement, kind: StatementKind): Outcome {
     const isQuery = this.#request.mode === 'query';
+    const isOptimistic = this.#client.concurrent !== undefined;
     const run = this.#step(own, kind);
     if (run === 'streams') return 'stop';
     const { spool, failure, isLong } = run;
@@ -406,8 +427,10 @@ export class OwnStatements {
     if (failure !== undefined) throw failure;
     if (this.#position.goesOn(own.tail)) return 'next';
     // BEGIN, SAVEPOINT and ROLLBACK reveal nothing, so their answer need not wait. At the end of a script it does,
-    // because the statements before them must be committed first.
-    const atOnce = this.#position.offset === 0 && (kind === 'begin' || kind === 'savepoint' || kind === 'rollback');
+    // because the statements before them must be committed first. The ROLLBACK of an optimistic transaction waits too:
+    // it confirms what the transaction has read.
+    const revealsNothing = kind === 'begin' || kind === 'savepoint' || (kind === 'rollback' && !isOptimistic);
+    const atOnce = this.#position.offset === 0 && revealsNothing;
     if (spool === undefined || !isQuery) this.#response.succeed(atOnce);
     else this.#response.deliverRows(spool, atOnce);
     return 'stop';
@@ -426,9 +449,6 @@ export class OwnStatements {
     const grantedMs = mayMove ? maxFastWriteMs : maxStepMs;
     file.published = 0;
     statement.connection.continueCounting(client);
-    const { rowids } = database;
-    const mayGive = rowids.isInUse && this.#position.offset === 0 && !statement.isReadOnly;
-    const given = mayGive ? rowids.give(statement, this.#request) : undefined;
     const startMs = clock.monotonicMs();
     try {
       return sqlite.limited({ maxStepMs, grantedMs, refusal: mayMove ? 'pages' : undefined }, () => {
@@ -450,7 +470,6 @@ export class OwnStatements {
       return { spool: undefined, failure: error, isLong };
     } finally {
       pause.stepped(startMs);
-      rowids.takeBack(statement, given);
     }
   }
 
@@ -463,8 +482,8 @@ export class OwnStatements {
     const request = this.#request;
     const { statement } = own;
     const isCheck = (statement.facts & FACT_CHECK) !== 0;
-    const isRead = kind !== 'pragma' || (isCheck && moveOf(statement, request, client) !== undefined);
-    const onlyReads = statement.isReadOnly && isRead && (statement.facts & FACT_MAY_WRITE) === 0;
+    const mayStream = kind !== 'pragma' || (isCheck && moveOf(statement, request, client) !== undefined);
+    const onlyReads = statement.isReadOnly && mayStream && (statement.facts & FACT_MAY_WRITE) === 0;
     if (client.inTransaction && !onlyReads) client.mayHaveWritten = true;
     if (request.mode !== 'query' || !onlyReads || statement.columnCount === 0) return false;
     const { maxRowBytes, maxStepMs } = client.engine.options;
@@ -506,7 +525,8 @@ export class OwnStatements {
     const { sql } = this.#request;
     const isConcurrent =
       kind === 'begin' && failure === undefined && concurrentBegin(sql, position.offset) !== undefined;
-    if (isConcurrent) client.beginConcurrent();
+    // A client that may only read must never get the lock. Its transaction is a deferred one.
+    if (isConcurrent && client.level >= LEVEL.write) client.beginConcurrent();
     client.takeCounters(connection);
     this.#finish(own);
     position.usedParameters += parameterCount;
@@ -554,3 +574,7 @@ export class OwnStatements {
     else this.#response.succeed(atOnce);
   }
 }
+
+/** Whether a statement returns rows and changes nothing, not even on its connection. */
+const isRead = (statement: Statement): boolean =>
+  statement.isReadOnly && !statement.needsLock && statement.columnCount > 0;

@@ -59,6 +59,8 @@ export class Response implements StreamResponse {
   #state: RequestState = 'running';
   /** Whether the request has ever been in the queue for the write lock. */
   hasWaitedForLock = false;
+  /** The rowids that the COMMIT of an optimistic transaction has reassigned. */
+  newRowids: readonly bigint[] | undefined = undefined;
   #stream: RowStream | undefined = undefined;
   /** The newest version that the answer could depend on. */
   #version: number;
@@ -165,7 +167,7 @@ export class Response implements StreamResponse {
   /** Answers RESULT. `atOnce`: the answer reveals nothing about the database. */
   succeed(atOnce: boolean): void {
     const { lastInsertId, changes } = this.#client;
-    const deliver = (): void => this.#answer.result(lastInsertId, changes);
+    const deliver = (): void => this.#answer.result(lastInsertId, changes, this.newRowids);
     if (!atOnce) {
       this.#send(deliver);
       return;

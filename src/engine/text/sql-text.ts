@@ -86,6 +86,12 @@ export function statementKind(sql: Uint8Array, offset = 0): StatementKind {
   return next.text === 'TO' ? 'rollbackTo' : 'rollback';
 }
 
+/** Whether the statement at `offset` is a PRAGMA or an EXPLAIN, which may explain one. SQLite runs many pragmas while it compiles them. */
+export function mayActWhenCompiled(sql: Uint8Array, offset: number): boolean {
+  const { text } = word(sql, skipBlank(sql, offset, true));
+  return text === 'PRAGMA' || text === 'EXPLAIN';
+}
+
 /** Returns the offset after the statement `BEGIN CONCURRENT [TRANSACTION]`; undefined for any other statement. */
 export function concurrentBegin(sql: Uint8Array, offset: number): number | undefined {
   const begin = word(sql, skipBlank(sql, offset, true));

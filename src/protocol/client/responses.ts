@@ -64,10 +64,16 @@ export function encodeResponse(writer: Writer, response: Response): void {
   codecs[response.kind].encode(writer, response);
 }
 
-export function writeResult(writer: Writer, lastInsertId: bigint, rowsAffected: number): void {
+export function writeResult(
+  writer: Writer,
+  lastInsertId: bigint,
+  rowsAffected: number,
+  newRowids?: readonly bigint[],
+): void {
   const start = beginMessage(writer, responseType.result);
   writer.int64(lastInsertId);
   writer.safeUint64(rowsAffected);
+  if (newRowids !== undefined) for (const rowid of newRowids) writer.int64(rowid);
   endMessage(writer, start);
 }
 

@@ -9,7 +9,6 @@ import { watchAllocations } from './allocations.ts';
 import { limitFullText, replaceBuiltIn, wildcards } from './built-ins.ts';
 import { findCounters, readCounter, writeCounter } from './counters.ts';
 import { Heap } from './heap.ts';
-import { chooseRowid, findProgramLayout, returnRowid, rowidChoice, type Instruction } from './program.ts';
 import {
   findValueLayout,
   VALUE_BLOB,
@@ -252,40 +251,4 @@ assumption(9, 'full-text search offers its functions version 4 of their interfac
   const code = build.run("SELECT snippet(f, 0, '', '', '', 5) FROM f WHERE f MATCH 'x'");
   assert.ok(isAsked, 'snippet() does not ask for matches by xInst, method 9');
   assert.equal(code & 0xff, SQLITE_INTERRUPT, 'snippet() does not report the error of xInst');
-});
-
-assumption(10, 'the instructions of a statement lie side by side, as EXPLAIN lists them', build => {
-  const { exports, heap } = build;
-  const explain = (sql: string): Instruction[] => {
-    const statement = build.prepare(`EXPLAIN ${sql}`);
-    const program: Instruction[] = [];
-    while (statement.step() === SQLITE_ROW) {
-      const [p1, p2, p3] = [2, 3, 4].map(column => Number(exports.sqlite3_column_int64(statement.pointer, column)));
-      const name = heap.string(exports.sqlite3_column_text(statement.pointer, 1))!;
-      program.push({ name, p1: p1!, p2: p2!, p3: p3! });
-    }
-    statement.finalize();
-    return program;
-  };
-  const layout = findProgramLayout(heap, build.prepare, explain);
-  build.run('CREATE TABLE t (id INTEGER PRIMARY KEY, a)');
-  const text = 'INSERT INTO t VALUES (NULL, 1)';
-  const choice = rowidChoice(explain(text));
-  assert.ok(choice !== undefined, 'an INSERT does not choose its rowid by NewRowid');
-  const statement = build.prepare(text);
-  for (const rowid of [77, 70, undefined]) {
-    const isChosen = rowid === undefined || chooseRowid(heap, layout, statement.pointer, choice, rowid);
-    assert.ok(isChosen, 'another instruction is in this place');
-    assert.equal(statement.step(), SQLITE_DONE);
-    exports.sqlite3_reset(statement.pointer);
-    if (rowid !== undefined) assert.ok(returnRowid(heap, layout, statement.pointer, choice, rowid));
-  }
-  statement.finalize();
-  assert.equal(
-    build.integer('SELECT json_group_array(id) = json_array(70, 77, 78) FROM t'),
-    1,
-    'the rowids are others',
-  );
-  const several = ['VALUES (1, 1), (2, 2)', 'SELECT NULL, id FROM t', 'VALUES (1, 1), (NULL, 2), (NULL, 3)'];
-  for (const rows of several) assert.equal(rowidChoice(explain(`INSERT INTO t ${rows}`)), undefined, rows);
 });
