@@ -25,6 +25,7 @@ export {
   commitOwn,
   countersOf,
   leaveOwn,
+  memberOf,
   type BroughtPages,
   type OwnTransaction,
 } from './own-transactions.ts';

@@ -4,7 +4,7 @@
  */
 
 import { DqliteError } from '../lib/errors.ts';
-import { SQLITE_ABORT_ROLLBACK } from '../lib/sqlite-codes.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../lib/sqlite-codes.ts';
 import { withEffect } from './failure.ts';
 import { Plan, type Bound } from './plan.ts';
 import { sessionOf, type Reserved } from './reserved.ts';
@@ -14,8 +14,8 @@ import { BEGIN_IMMEDIATE, STORED, type Session } from './session.ts';
 export interface OwnTransaction {
   /** The counters of the connection before. */
   readonly counters: Pick<BroughtPages, 'lastInsertId' | 'changes' | 'totalChanges'>;
-  /** The last entry of the log that was committed before. Undefined: nobody has asked. */
-  readonly index: number | undefined;
+  /** The last entry of the log that was committed before. */
+  readonly index: number;
 }
 
 export interface BroughtPages {
@@ -38,12 +38,16 @@ const COUNT: Bound = { plan: new Plan('SELECT last_insert_rowid(), changes(), to
 const ROLLBACK: Bound = { plan: new Plan('ROLLBACK'), parameters: [] };
 const COMMIT: Bound = { plan: new Plan('COMMIT'), parameters: [] };
 
-/** Asks how far the copy of a member must be to have everything that is committed. Undefined: it is complete. */
-async function askIndex({ connection }: Session, member: bigint | undefined): Promise<number | undefined> {
-  if (member === undefined) return undefined;
-  const answer = await connection.call({ kind: 'readIndex', id: member });
-  if (answer.kind !== 'readIndex') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to READINDEX`);
-  return answer.index;
+/** Asks how far the replica of a member must be to have everything that is committed. Undefined: it gets no data. */
+async function askIndex({ connection }: Session, member: bigint): Promise<number | undefined> {
+  try {
+    const answer = await connection.call({ kind: 'readIndex', id: member });
+    if (answer.kind !== 'readIndex') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to READINDEX`);
+    return answer.index;
+  } catch (error) {
+    if (error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR) return undefined;
+    throw error;
+  }
 }
 
 /** Returns the results, or throws the first error when all have their answers. */
@@ -63,19 +67,23 @@ export function abandon(connection: Reserved, reason: string): void {
 /** Returns what the server has said last of the counters of a connection. */
 export const countersOf = (connection: Reserved): Session['counters'] => sessionOf(connection)?.counters;
 
+/** Returns the address that the server of a connection has in its cluster. */
+export const memberOf = (connection: Reserved): string | undefined => sessionOf(connection)?.connection.memberAddress;
+
 /**
- * Gets the write lock. `member`: the own node, if another one leads. Resolves with undefined if the leader must run the
- * transaction, because it runs C dqlite or an earlier version.
+ * Gets the write lock. `member`: the node whose replica the application reads, if there is one. Resolves with undefined if
+ * the leader must run the transaction: it runs C dqlite or an earlier version, or sends no data to that node.
  */
 export async function beginOwn(connection: Reserved, member: bigint | undefined): Promise<OwnTransaction | undefined> {
   const session = sessionOf(connection);
-  if (!session.takesPages) {
+  if (!session.takesPages || member === undefined) {
     await session.execute(BEGIN_IMMEDIATE, STORED);
     return undefined;
   }
   const locked = session.execute(BEGIN_IMMEDIATE, STORED);
   try {
     const [, { rows }, index] = await together([locked, session.execute(COUNT, STORED), askIndex(session, member)]);
+    if (index === undefined) return undefined;
     const [lastInsertId, changes, totalChanges] = rows[0] as [bigint, bigint, bigint];
     return { counters: { lastInsertId, changes: Number(changes), totalChanges: Number(totalChanges) }, index };
   } catch (error) {
@@ -88,25 +96,41 @@ export async function beginOwn(connection: Reserved, member: bigint | undefined)
 /** Ends the transaction without changes. The program's own connection may have counted. */
 export async function leaveOwn(connection: Reserved, counters: Omit<BroughtPages, 'size' | 'pages'>): Promise<void> {
   const session = sessionOf(connection);
-  const counted = { kind: 'changes', database: 0, size: 0, ...counters, pages: new Uint8Array() } as const;
+  const counted = {
+    kind: 'changes',
+    database: 0,
+    size: 0,
+    ...counters,
+    base: undefined,
+    pages: new Uint8Array(),
+  } as const;
   await together([session.connection.call(counted), session.execute(ROLLBACK, STORED)]);
 }
 
 /**
- * Commits the pages. Resolves with the last committed entry of the log, if that is known. Rejects with an error that says
- * whether the transaction was committed.
+ * Commits pages that were built on the state after the log entry `baseIndex`. With `member`, resolves with the last committed
+ * entry, if that is known. Rejects with an error that says whether the transaction was committed.
  */
 export async function commitOwn(
   connection: Reserved,
   brought: BroughtPages,
+  baseIndex: number,
   member: bigint | undefined,
 ): Promise<number | undefined> {
   const session = sessionOf(connection);
   const { pages, totalChanges, ...rest } = brought;
+  const base = session.checksBase ? baseIndex : undefined;
   const step = PAGES_AT_ONCE * (8 + PAGE_SIZE);
   const send = (from: number, counted: number): Promise<unknown> => {
     const piece = pages.subarray(from, from + step);
-    return session.connection.call({ kind: 'changes', database: 0, ...rest, totalChanges: counted, pages: piece });
+    return session.connection.call({
+      kind: 'changes',
+      database: 0,
+      ...rest,
+      totalChanges: counted,
+      base,
+      pages: piece,
+    });
   };
   let from = 0;
   try {
@@ -116,7 +140,8 @@ export async function commitOwn(
   }
   const sent = send(from, totalChanges);
   const committed = session.execute(COMMIT, STORED);
-  const [refusal, outcome, index] = await Promise.allSettled([sent, committed, askIndex(session, member)]);
+  const asked = member === undefined ? undefined : askIndex(session, member);
+  const [refusal, outcome, index] = await Promise.allSettled([sent, committed, asked]);
   // Only the answer to the COMMIT says whether it took effect.
   if (outcome.status === 'fulfilled') return index.status === 'fulfilled' ? index.value : undefined;
   const error = outcome.reason as DqliteError;

@@ -114,6 +114,7 @@ export class Session {
         feature.keptRows |
         feature.readsAhead |
         feature.changes |
+        feature.changesBase |
         feature.provisionalIds |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
@@ -144,6 +145,11 @@ export class Session {
   /** Whether a transaction can take pages that the client has changed itself. */
   get takesPages(): boolean {
     return (this.#features & feature.changes) !== 0;
+  }
+
+  /** Whether the server checks which version such pages were built on. */
+  get checksBase(): boolean {
+    return (this.#features & feature.changesBase) !== 0;
   }
 
   /** The statement whose answer comes next. */

@@ -83,6 +83,8 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
   readRunners: ReadRunners | undefined = undefined;
   writeRunners: WriteRunners | undefined = undefined;
   #mayShrink = true;
+  /** The last command that was applied, or the last entry of the snapshot that was restored. */
+  #appliedIndex = 0;
   readonly rights: Rights = new Rights(this);
   readonly unfinished: Unfinished = new Unfinished();
 
@@ -377,7 +379,9 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
    */
   apply(index: number, data: Uint8Array | undefined): Obstacle | undefined {
     const own = this.#proposer.entryCommitted(index);
+    this.#appliedIndex = index;
     if (own !== undefined) {
+      own.database.changedIndex = index;
       const obstacle = own.database.committed(own.piece);
       this.#maintenance.recycle(own.database.store);
       this.dropIfUnused(own.database);
@@ -387,6 +391,7 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
     const command = decodeCommand(data);
     if (command.kind !== 'frames') return undefined;
     const database = this.#database(bytesKey(command.name));
+    database.changedIndex = index;
     const obstacle = database.apply(command);
     this.dropIfUnused(database);
     return obstacle;
@@ -396,6 +401,8 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
     let database = this.#databases.get(key);
     if (database === undefined) {
       database = new Database(key, this);
+      // An earlier database with this name may have been deleted.
+      database.changedIndex = this.#appliedIndex;
       database.store.mayShrink = this.#mayShrink;
       if (this.#isHandingOver) database.lock.pause('handover');
       if (key === RIGHTS_DATABASE) database.changes.listen({ committed: () => this.rights.renew() });
@@ -437,6 +444,12 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
       if (!keys.has(database.key)) database.empty();
       this.dropIfUnused(database);
     }
+  }
+
+  /** Must be called when the databases have the content of a snapshot that ends with this entry. */
+  restored(index: number): void {
+    this.#appliedIndex = index;
+    for (const database of this.#databases.values()) database.changedIndex = index;
   }
 
   /** Returns a receiver for the content of a snapshot, for an engine without databases. */

@@ -59,6 +59,7 @@ export function gatewayNode(
       return () => replica.appliedListeners.delete(listener);
     },
     getsData: id => getsData(raft, id),
+    knowsThisLeader: id => id === raft.id || (raft.progress?.get(id)?.match ?? 0) > 0,
     clusterId: () => reporter.clusterId,
     report: () => toJson(reporter.report()),
     change: (change, finished) => replica.change(change, finished),

@@ -191,7 +191,8 @@ export class LocalNode implements RunningNode {
   }
 
   hold(database: string): ReturnType<RunningNode['hold']> {
-    return this.#parts.engine.hold(bytesKey(encodeUtf8(database)));
+    const held = this.#parts.engine.hold(bytesKey(encodeUtf8(database)));
+    return held && { ...held, index: this.#services.replica.appliedIndex };
   }
 
   close(): Promise<void> {

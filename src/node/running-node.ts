@@ -41,8 +41,8 @@ export interface RunningNode {
   reach(index: number, timeoutMs: number): Promise<boolean>;
   /**
    * Holds the newest committed version of a database for a transaction of such a thread, until `release`. Undefined: that
-   * is not possible here.
+   * is not possible here. `index`: the last log entry that this node has applied.
    */
-  hold(database: string): (HeldVersion & { readonly release: () => void }) | undefined;
+  hold(database: string): (HeldVersion & { readonly index: number; readonly release: () => void }) | undefined;
   close(): Promise<void>;
 }

@@ -100,6 +100,7 @@ function pastNode(engine: Engine, clock: Clock, index: number, refusal: string):
     appliedIndex: () => index,
     whenApplied: () => () => {},
     getsData: () => true,
+    knowsThisLeader: () => true,
     clusterId: () => undefined,
     report: () => '{}',
     change: (_change, finished) => finished('cannotChange'),

@@ -39,6 +39,7 @@ export class Applier {
     this.#identity = identity;
     this.#lastIndex = lastIndex;
     this.#events = events;
+    loop.engine.restored(lastIndex);
   }
 
   /** The last applied entry. */
@@ -154,6 +155,7 @@ export class Applier {
   /** Must be called when the databases have the content of a snapshot. The next `apply` begins after its last entry. */
   resume(snapshotIndex: Index): void {
     this.#lastIndex = snapshotIndex;
+    this.#loop.engine.restored(snapshotIndex);
     this.#isPaused = false;
   }
 }

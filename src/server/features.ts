@@ -6,6 +6,9 @@ import { EXTENSION_ID, feature, type Response } from '../protocol/client/index.t
 /** The fields of WELCOME that only clients of this project get. */
 type Granted = Pick<Extract<Response, { kind: 'welcome' }>, 'features' | 'cluster'>;
 
+/** All features except the cluster identity, which a node may not know yet. */
+const ALWAYS_GRANTED = Object.values(feature).reduce<number>((all, one) => all | one, 0) & ~feature.clusterId;
+
 export interface Agreement {
   readonly granted: Granted;
   /** For the databases that the client opens from now on. */
@@ -24,25 +27,15 @@ export function agree(id: bigint, wanted: number | undefined, clusterId: string 
   if (id !== EXTENSION_ID || wanted === undefined) return undefined;
   const has = (one: number): boolean => (wanted & one) !== 0;
   const cluster = has(feature.clusterId) ? clusterId : undefined;
-  const { storedValues, strictNames, keptRows, localReads, report, uploads, readsAhead, lockTimeout, changes } =
-    feature;
-  const features =
-    (wanted &
-      (storedValues |
-        strictNames |
-        keptRows |
-        localReads |
-        report |
-        uploads |
-        readsAhead |
-        lockTimeout |
-        changes |
-        feature.provisionalIds)) |
-    (cluster === undefined ? 0 : feature.clusterId);
+  const features = (wanted & ALWAYS_GRANTED) | (cluster === undefined ? 0 : feature.clusterId);
   return {
     granted: { features, cluster },
-    dialect: { storedValues: has(storedValues), strictNames: has(strictNames), isLocal: has(localReads) },
-    statesKeptRows: has(keptRows),
-    hasLockTimeout: has(lockTimeout),
+    dialect: {
+      storedValues: has(feature.storedValues),
+      strictNames: has(feature.strictNames),
+      isLocal: has(feature.localReads),
+    },
+    statesKeptRows: has(feature.keptRows),
+    hasLockTimeout: has(feature.lockTimeout),
   };
 }

@@ -39,6 +39,8 @@ export interface GatewayNode {
   whenApplied(listener: () => void): () => void;
   /** Whether the leader sends all data to a member: it is a voter or a standby. */
   getsData(id: ServerId): boolean;
+  /** Whether a member is this leader, or has acknowledged it. Such a member cannot believe that it leads an earlier term. */
+  knowsThisLeader(id: ServerId): boolean;
   /** Returns the identity of the cluster, if it has one. */
   clusterId(): string | undefined;
   change(change: Change, finished: (error: RaftErrorCode | undefined) => void): void;

@@ -94,6 +94,8 @@ export class Gateway implements Answer {
   #clientEnded = false;
   #gone = false;
   #isLeaving = false;
+  /** The last answer to LEADER named this node, so the client expects the leader's data. */
+  #hasClaimedToLead = false;
 
   constructor(inbound: ClientStream, node: GatewayNode, legacy: boolean, requester: Requester) {
     this.#requester = requester;
@@ -254,10 +256,7 @@ export class Gateway implements Answer {
       case 'http':
         return this.#inbound.takeOver(connection => node.httpConnected(connection));
       case 'dump':
-        return this.#attempt(() => {
-          this.#source = DumpStream.of(node.engine, request.name, this.#requester.user);
-          this.#sendPiece(this.#source);
-        });
+        return this.#dump(request.name);
       case 'upload':
         return this.#whenServing(() => this.#attempt(() => this.#receive(request)));
       case 'changes':
@@ -267,9 +266,47 @@ export class Gateway implements Answer {
       case 'heartbeat':
         // Never reached: `decodeRequest` refuses this request.
         return this.#answerFailure(DQLITE_PARSE, 'unrecognized request type');
+      case 'readIndex':
+        if (this.#answerIndexUnderLock(request.id)) return;
+        break;
+      case 'leader':
+        this.#hasClaimedToLead = node.leader()?.id === node.id;
+        break;
       default:
-        return answerNodeRequest(request, node, this.#requester, this.#legacy, () => this.#sendAnswer());
     }
+    return answerNodeRequest(request, node, this.#requester, this.#legacy, () => this.#sendAnswer());
+  }
+
+  /**
+   * Answers READINDEX for a transaction that holds the write lock on a committed version. This needs no confirmation of
+   * leadership: the transaction's reads and its COMMIT have their own. Returns false for any other READINDEX.
+   */
+  #answerIndexUnderLock(member: bigint): boolean {
+    const node = this.#node;
+    const session = this.#openSession();
+    if (session?.ownsWriteLock !== true || session.client.database.hasUncommitted) return false;
+    if (!node.getsData(member)) return false;
+    const index = node.commitIndex();
+    // Version 0.3.0 does not wait for the index while its own node believes that it leads.
+    if (node.knowsThisLeader(member)) session.client.assumedBase = index;
+    encodeResponse(node.writer, { kind: 'readIndex', index });
+    this.#sendAnswer();
+    return true;
+  }
+
+  /** Any member sends its own copy. But a client that came for the leader must not get the data of a deposed one. */
+  #dump(name: Uint8Array): void {
+    const { engine } = this.#node;
+    const send = (refusal?: SqliteError): void => {
+      if (this.#gone) return;
+      if (refusal !== undefined) return this.failed(refusal);
+      this.#attempt(() => {
+        this.#source = DumpStream.of(engine, name, this.#requester.user);
+        this.#sendPiece(this.#source);
+      });
+    };
+    if (this.#hasClaimedToLead) engine.whenReady(() => engine.whenSendable(send));
+    else send();
   }
 
   /** Runs `work`. If it throws SqliteError, that is the answer. */
@@ -360,7 +397,7 @@ export class Gateway implements Answer {
   #bringPages(request: Extract<Request, { kind: 'changes' }>): void {
     const session = request.database === 0 ? this.#openSession() : undefined;
     if (session === undefined) throw noDatabase();
-    session.bringPages(request);
+    session.bringPages(request, this.#node.commitIndex());
     this.#answerEmpty();
   }
 

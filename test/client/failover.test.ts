@@ -509,7 +509,7 @@ for (const [kind, committed] of LOST_ANSWERS) {
     server.react = ({ kind: asked }, sql) =>
       asked === kind && (sql === '' || sql === 'COMMIT') ? 'hang up' : 'default';
     const brought = { size: 1, pages: new Uint8Array(4104), lastInsertId: 0n, changes: 1, totalChanges: 1 };
-    const commit = commitOwn(connection, brought, 1n);
+    const commit = commitOwn(connection, brought, 1, 1n);
     if (committed === true) assert.equal(await commit, undefined);
     else await assert.rejects(commit, { code: 'CONNECTION', committed });
   });

@@ -5,8 +5,9 @@ import { after, before, test } from 'node:test';
 import { SqliteError, type Session } from '../../src/engine/index.ts';
 import { EXTENSION_ID, feature, type Request } from '../../src/protocol/client/index.ts';
 import { ask } from '../support/http.ts';
-import { TestNode } from '../support/node.ts';
+import { NODE_ID, TestNode } from '../support/node.ts';
 import { fails, requests, type Connection } from '../support/connection.ts';
+import { until } from '../support/wait.ts';
 
 let node: TestNode;
 /** The pages of a database with a table. */
@@ -35,13 +36,15 @@ const pagesOf = (content: Buffer): Page[] =>
     content: content.subarray(4096 * i, 4096 * (i + 1)),
   }));
 
-function changes(pages: readonly Page[], size = file.length / 4096): Request {
+/** By default the pages are built on everything that is committed now. */
+function changes(pages: readonly Page[], size = file.length / 4096): Extract<Request, { kind: 'changes' }> {
   const bytes = Buffer.alloc(pages.length * 4104);
   for (const [i, { number, content }] of pages.entries()) {
     bytes.writeUInt32LE(number, 4104 * i);
     bytes.set(content, 4104 * i + 8);
   }
-  return { kind: 'changes', database: 0, size, lastInsertId: 7n, changes: 2, totalChanges: 5, pages: bytes };
+  const base = node.node.metrics().appliedIndex;
+  return { kind: 'changes', database: 0, size, lastInsertId: 7n, changes: 2, totalChanges: 5, base, pages: bytes };
 }
 
 /** Opens a database with one table. */
@@ -116,5 +119,55 @@ test('a transaction has its usual limits', async () => {
   const connection = await node.raw();
   const welcome = await connection.call(requests.client(EXTENSION_ID, feature.changes));
   assert.ok(welcome.kind === 'welcome' && welcome.features === feature.changes);
-  await fails(connection.call({ ...changes([]), database: 0 } as Request), 12, /no database opened/);
+  await fails(connection.call(changes([])), 12, /no database opened/);
+});
+
+test('pages are rejected unless their base has the newest version of the database', async () => {
+  const [client, elsewhere] = [await open('base'), await node.connect('elsewhere')];
+  const outdated = changes(pagesOf(file));
+  await client.exec("INSERT INTO t VALUES ('acknowledged')");
+  const current = changes(pagesOf(file));
+  for (const request of [outdated, { ...current, base: current.base! + 1 }]) {
+    await client.exec('BEGIN IMMEDIATE');
+    // An index that the client has asked for does not make up for the base that it states.
+    await client.call({ kind: 'readIndex', id: NODE_ID });
+    await fails(client.call(request), 516, /was not up to date/);
+    await fails(client.exec('COMMIT'), 516, /was not up to date/);
+    await client.exec('ROLLBACK');
+  }
+  assert.deepEqual(await client.query('SELECT v FROM t'), [['old'], ['acknowledged']]);
+  await elsewhere.exec('CREATE TABLE t (v)');
+  await client.exec('BEGIN IMMEDIATE');
+  await client.call(current);
+  await client.exec('COMMIT');
+  assert.deepEqual(await client.query('SELECT v FROM t'), [['brought']]);
+});
+
+test('pages are rejected while an earlier write is not committed', async () => {
+  const [client, other] = [await open('pending'), await node.connect('pending')];
+  node.host.files.hold();
+  const written = other.exec("INSERT INTO t VALUES ('pending')");
+  await until(() => node.database('pending').hasUncommitted, 'the write is executed');
+  await client.exec('BEGIN IMMEDIATE');
+  await fails(client.call(changes(pagesOf(file))), 516, /was not up to date/);
+  node.host.files.release();
+  await written;
+  await client.exec('ROLLBACK');
+});
+
+test('pages without a base need a READINDEX in the same transaction', async () => {
+  const client = await open('unstated');
+  const request = { ...changes(pagesOf(file)), base: undefined };
+  const askIndex = (): Promise<unknown> => client.call({ kind: 'readIndex', id: NODE_ID });
+  await askIndex();
+  await client.exec('BEGIN IMMEDIATE');
+  await fails(client.call(request), 516, /may not have been up to date/);
+  await askIndex();
+  await client.exec('ROLLBACK; BEGIN IMMEDIATE');
+  await fails(client.call(request), 516, /may not have been up to date/);
+  await client.exec('ROLLBACK; BEGIN IMMEDIATE');
+  await askIndex();
+  await client.call(request);
+  await client.exec('COMMIT');
+  assert.deepEqual(await client.query('SELECT v FROM t'), [['brought']]);
 });

@@ -253,6 +253,7 @@ export class EngineWorld implements Replicator {
       appliedIndex: () => this.#lastIndex,
       whenApplied: () => () => {},
       getsData: () => true,
+      knowsThisLeader: () => true,
       clusterId: () => undefined,
       change() {},
       transfer() {},

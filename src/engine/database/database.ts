@@ -77,6 +77,8 @@ export class Database implements GroupDatabase, RestingDatabase {
   /** The newest version that was handed to raft. */
   #proposedVersion = 0;
   unusedSinceMs: number | undefined;
+  /** No committed log entry after this one has changed the database. Set by the engine. */
+  changedIndex = 0;
   /** How often uncommitted versions were dropped. */
   undoCount = 0;
   /** The number of open `DatabaseImage`s. */

@@ -1,11 +1,17 @@
 /**
  * A client can run a transaction itself, on its own copy of the database (wire spec section 3.25). It holds the write lock
- * here meanwhile, so its copy is the newest version. Before COMMIT it sends the pages that it has changed. They become what
- * its connection here has written, and take effect with the COMMIT.
+ * here meanwhile. Before COMMIT it sends the pages that it has changed, and their base: the last log entry that its copy had
+ * applied. They become what its connection here has written, and take effect with the COMMIT.
  */
 
 import { Reader } from '../../lib/bytes.ts';
-import { SQLITE_FULL, SQLITE_IOERR_WRITE, SQLITE_MISUSE, SQLITE_NOTADB } from '../../lib/sqlite-codes.ts';
+import {
+  SQLITE_ABORT_ROLLBACK,
+  SQLITE_FULL,
+  SQLITE_IOERR_WRITE,
+  SQLITE_MISUSE,
+  SQLITE_NOTADB,
+} from '../../lib/sqlite-codes.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStored, type WriteSet } from '../../pages/index.ts';
 import type { Request } from '../../protocol/client/index.ts';
 import { databasesFull, SqliteError, type MainFile } from '../../sqlite/index.ts';
@@ -14,7 +20,11 @@ import { LEVEL, lacksRight } from '../rights.ts';
 import type { ClientState } from './client-state.ts';
 
 /** Adds pages to the open transaction. Throws SqliteError. */
-export function bringPages(client: ClientState, request: Extract<Request, { kind: 'changes' }>): void {
+export function bringPages(
+  client: ClientState,
+  request: Extract<Request, { kind: 'changes' }>,
+  commitIndex: number,
+): void {
   const { database, engine, level } = client;
   const refusal = engine.writeRefusal() ?? (level < LEVEL.owner ? lacksRight(database.key, 'owner') : undefined);
   if (refusal !== undefined) throw refusal;
@@ -26,6 +36,7 @@ export function bringPages(client: ClientState, request: Extract<Request, { kind
       'changed pages need a transaction that began with BEGIN IMMEDIATE and has not written anything else';
     throw new SqliteError(SQLITE_MISUSE, message);
   }
+  if (request.size > 0 || request.pages.length > 0) checkBase(client, request.base ?? client.assumedBase, commitIndex);
   client.hasPages = true;
   const { store } = file;
   write(file, file.set, request.pages, engine.options.sqlite.maxTransactionBytes / PAGE_SIZE);
@@ -38,6 +49,13 @@ export function bringPages(client: ClientState, request: Extract<Request, { kind
   if (request.size > 0) file.set.truncate(request.size);
   const { lastInsertId, changes, totalChanges } = request;
   client.takeCounters({ lastInsertId, changes, totalChanges: client.totalChanges + totalChanges });
+}
+
+/** Pages fit only the version that they were built on. On any other they would corrupt the database. Throws SqliteError. */
+function checkBase({ database }: ClientState, base: number | undefined, commitIndex: number): void {
+  if (base !== undefined && base >= database.changedIndex && base <= commitIndex && !database.hasUncommitted) return;
+  const reason = base === undefined ? 'may not have been' : 'was not';
+  throw new SqliteError(SQLITE_ABORT_ROLLBACK, `the transaction ran on a replica that ${reason} up to date`);
 }
 
 function write(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: number): void {

@@ -70,6 +70,8 @@ export class ClientState implements ClientCounters {
   wantsKeysOff = false;
   /** The open transaction has pages that the client has changed itself (`brought-pages.ts`). */
   hasPages = false;
+  /** The base of pages that state none: the index that READINDEX returned in the open transaction. */
+  assumedBase: number | undefined = undefined;
   /**
    * They have another schema. SQLite must forget the one that it has parsed: for some statements, such as ALTER TABLE, it
    * does not look whether that is the newest.
@@ -248,6 +250,7 @@ export class ClientState implements ClientCounters {
     this.deleteOnCommit = false;
     this.wantsKeysOff = false;
     this.hasPages = false;
+    this.assumedBase = undefined;
     if (this.hasNewSchema) this.#connection?.forgetSchema();
     this.hasNewSchema = false;
     this.pagesRefusal = undefined;

@@ -164,11 +164,11 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
   }
 
   /** Takes pages that the client has changed in its open transaction. Throws SqliteError. */
-  bringPages(request: Parameters<typeof bringPages>[1]): void {
+  bringPages(request: Parameters<typeof bringPages>[1], commitIndex: number): void {
     assert(this.#execution === undefined, 'a client has one request at a time');
     this.#idleSinceMs = this.#engine.clock.monotonicMs();
     try {
-      bringPages(this.client, request);
+      bringPages(this.client, request, commitIndex);
     } catch (error) {
       if (error instanceof SqliteError && this.client.inTransaction) this.client.pagesRefusal = error;
       throw error;

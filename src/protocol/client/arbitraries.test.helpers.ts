@@ -98,6 +98,7 @@ export const request: fc.Arbitrary<Request> = fc.oneof(
     lastInsertId: int64,
     changes: word,
     totalChanges: word,
+    base: fc.option(word, { nil: undefined }),
     pages: wholeWords,
   }),
   message('follow', { name: textBytes, maxBytes: word }),

@@ -86,6 +86,8 @@ export const feature = {
   lockTimeout: 256,
   /** The server answers CHANGES. */
   changes: 512,
+  /** The server accepts CHANGES with a base, and rejects pages that were built on an outdated version. */
+  changesBase: 1024,
   /** Optimistic transactions assign rowids in commit order, and their COMMIT may name rowids that can be reassigned. */
   provisionalIds: 2048,
 } as const;

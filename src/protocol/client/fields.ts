@@ -45,8 +45,8 @@ export interface FieldTypes {
   parameters: ParameterTuple;
   /** The schema from the message's header, for messages whose sender chooses it. */
   schema: number;
-  /** Only in schema 1. */
-  tailOffset: number | undefined;
+  /** A word that only schema 1 of the message has. */
+  schema1Word: number | undefined;
   servers: readonly ServerInfo[];
   serversV0: readonly ServerAddress[];
   files: readonly DumpedFile[];
@@ -138,7 +138,7 @@ export const fieldCodecs: { readonly [Name in keyof FieldTypes]: FieldCodec<Fiel
     encode: () => {},
     schemaOf: value => value,
   },
-  tailOffset: {
+  schema1Word: {
     decode: (reader, name, schema) => (schema === 0 ? undefined : decodeWord(reader, name)),
     encode: (writer, value) => {
       if (value !== undefined) encodeWord(writer, value);

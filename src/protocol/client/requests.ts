@@ -51,8 +51,8 @@ const requestFields = {
   /** Sends the next piece of an SQLite file, which becomes the content of a database. `options`: `uploadOption`. */
   upload: { name: 'textBytes', options: 'word', content: 'rest' },
   /**
-   * Adds pages that the client has changed to its open transaction. `size`: that of the database, in pages. `pages`: for
-   * each one its number and its content.
+   * Adds pages that the client has changed to its open transaction. `size`: that of the database, in pages. `base`: the
+   * last log entry that the client's replica had applied. `pages`: for each one its number and its content.
    */
   changes: {
     database: 'word',
@@ -60,6 +60,7 @@ const requestFields = {
     lastInsertId: 'int64',
     changes: 'word',
     totalChanges: 'word',
+    base: 'schema1Word',
     pages: 'rest',
   },
   /** Asks for a copy of a database, if it has at most `maxBytes`, and for all changes from then on. */

@@ -19,7 +19,7 @@ const responseFields = {
   servers: { servers: 'servers' },
   serversV0: { servers: 'serversV0' },
   db: { database: 'uint32', unused: 'unused32' },
-  stmt: { database: 'uint32', statement: 'uint32', parameterCount: 'word', tailOffset: 'tailOffset' },
+  stmt: { database: 'uint32', statement: 'uint32', parameterCount: 'word', tailOffset: 'schema1Word' },
   result: { lastInsertId: 'int64', rowsAffected: 'word' },
   rows: { body: 'rest' },
   empty: { unused: 'unused64' },

@@ -140,7 +140,7 @@ export class FollowedCopy implements OwnCopy {
     const { newest } = this.#readers;
     if (newest === undefined) return undefined;
     const mark = this.#store.pin(this.#store.committed);
-    return { ...newest, release: () => this.#store.unpin(mark) };
+    return { ...newest, index: this.#index, release: () => this.#store.unpin(mark) };
   }
 
   async close(): Promise<void> {

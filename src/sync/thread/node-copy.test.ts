@@ -14,7 +14,7 @@ async function catchUp(code: ErrorCode): Promise<{ asked: number; ms: number }> 
     asked++;
     return Promise.reject(new DqliteError(code, 'no answer'));
   };
-  const node = { isLeader: false, id: 1n, connect: () => Promise.resolve({ token }) };
+  const node = { isLeader: true, id: 1n, connect: () => Promise.resolve({ token }) };
   const copy = new NodeCopy(node as unknown as Node, clock, 'x.db');
   const startMs = clock.monotonicMs();
   await copy.catchUp(startMs + 200, undefined);

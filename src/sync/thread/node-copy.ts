@@ -1,4 +1,7 @@
-/** The copy of the node in this process. */
+/**
+ * The replica of the node in this process. Whether that node believes it leads proves nothing, because it may have been
+ * deposed. So the replica is up to date only when it has applied an index that the current leader returned.
+ */
 
 import type { Client } from '../../client/index.ts';
 import { sleep } from '../../client/internal.ts';
@@ -10,8 +13,6 @@ import type { Node } from '../../node/index.ts';
 import { runningNodeOf } from '../../node/node.ts';
 import type { OwnCopy } from './own-copy.ts';
 
-/** The node may begin to lead while it waits. */
-const STEP_MS = 100;
 /** Between two questions when there is no leader. */
 const PAUSE_MS = 50;
 
@@ -32,28 +33,31 @@ export class NodeCopy implements OwnCopy {
     this.#client = node.connect(database, { reads: 'local' });
   }
 
-  get member(): bigint | undefined {
-    return this.#node.isLeader ? undefined : this.#node.id;
+  get member(): bigint {
+    return this.#node.id;
   }
 
   /** Without a leader, nobody knows how far the write is. */
   async catchUp(endMs: number, index: number | undefined): Promise<void> {
     this.isBehind = true;
-    const leftMs = (): number => Math.ceil(endMs - this.#clock.monotonicMs());
-    let needed = index;
-    // What a leader has answered is in its own copy.
-    while (!this.#node.isLeader) {
-      if (leftMs() <= 0) return;
-      if (needed !== undefined && (await runningNodeOf(this.#node).reach(needed, Math.min(leftMs(), STEP_MS)))) break;
+    const needed = index ?? (await this.#committedIndex(endMs));
+    if (needed === undefined) return;
+    const leftMs = Math.max(0, Math.ceil(endMs - this.#clock.monotonicMs()));
+    this.isBehind = !(await runningNodeOf(this.#node).reach(needed, leftMs));
+  }
+
+  async #committedIndex(endMs: number): Promise<number | undefined> {
+    for (;;) {
+      const timeoutMs = Math.ceil(endMs - this.#clock.monotonicMs());
+      if (timeoutMs <= 0) return undefined;
       try {
-        needed ??= parseToken(await (await this.#client).token({ timeoutMs: leftMs() }))!.index;
+        return parseToken(await (await this.#client).token({ timeoutMs }))!.index;
       } catch (error) {
-        // A leader of an earlier version does not know it either.
-        if (error instanceof DqliteError && error.code === 'UNSUPPORTED') return;
+        // C dqlite and version 0.1.0 have no READINDEX.
+        if (error instanceof DqliteError && error.code === 'UNSUPPORTED') return undefined;
         await sleep(this.#clock, PAUSE_MS);
       }
     }
-    this.isBehind = false;
   }
 
   share(database: string, port: MessagePort): void {

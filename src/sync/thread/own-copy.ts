@@ -3,12 +3,19 @@
 import type { MessagePort } from '../../host/mailbox.ts';
 import type { HeldVersion } from '../../near/index.ts';
 
+/** A version that stays readable for a transaction of the application, until `release`. */
+export interface Held extends HeldVersion {
+  /** The version has the state after this log entry. */
+  readonly index: number;
+  readonly release: () => void;
+}
+
 export interface OwnCopy {
   /** The copy may lack something that the program has written. */
   readonly isBehind: boolean;
   /** `catchUp` is under way. */
   readonly isCatchingUp: boolean;
-  /** The member whose log the copy follows; undefined if it leads, because then the copy is complete. */
+  /** The member whose log the copy follows; undefined until a mirror has arrived. */
   readonly member: bigint | undefined;
   /**
    * Waits until the copy has an entry of the log, and all that was committed before now if `index` is undefined. Gives up at
@@ -18,6 +25,6 @@ export interface OwnCopy {
   /** Lets the program read a database. `port`: that of `NearSqlite.open`. */
   share(database: string, port: MessagePort): void;
   /** Holds the newest version of a database for a transaction of the program, until `release`. */
-  hold(database: string): (HeldVersion & { readonly release: () => void }) | undefined;
+  hold(database: string): Held | undefined;
   close(): Promise<void>;
 }

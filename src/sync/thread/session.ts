@@ -11,6 +11,7 @@ import {
   countersOf,
   holdLock,
   leaveOwn,
+  memberOf,
   sleep,
   type BroughtPages,
   type OwnTransaction,
@@ -79,6 +80,8 @@ export class Session {
   hasWritten = false;
   /** The entry of the log that has what the last call has written, if that is known. */
   index: number | undefined = undefined;
+  /** The address of the member that answered the last call. Undefined if the answer does not show that it is up to date. */
+  answeredBy: string | undefined = undefined;
   /** What the last failure has done to the transaction. */
   outcome: 'rolled back' | undefined = undefined;
 
@@ -209,14 +212,14 @@ export class Session {
 
   /**
    * Begins a transaction that the program runs itself. Resolves with undefined if the leader must run the statements.
-   * `member`: the own node, if another one leads.
+   * `member`: the node whose replica the application reads.
    */
   begin(member: bigint | undefined): Promise<OwnTransaction | undefined> {
     return this.#attempt(BEGIN, connection => beginOwn(connection, member));
   }
 
-  /** Commits such a transaction. */
-  async commit(brought: BroughtPages, member: bigint | undefined): Promise<void> {
+  /** Commits such a transaction, which ran on the state after the log entry `base`. */
+  async commit(brought: BroughtPages, base: number, member: bigint | undefined): Promise<void> {
     this.outcome = undefined;
     this.hasWritten = false;
     this.#counted(brought);
@@ -225,7 +228,7 @@ export class Session {
         throw new DqliteError('CONNECTION', 'the connection was lost', { committed: false });
       }
       const connection = this.#connection;
-      this.index = await this.#heard(connection, () => commitOwn(connection, brought, member));
+      this.index = await this.#heard(connection, () => commitOwn(connection, brought, base, member));
       this.hasWritten = true;
       this.#transaction.ended();
     } catch (error) {
@@ -263,6 +266,8 @@ export class Session {
   async hold(): Promise<void> {
     await this.run(BEGIN, []);
     this.#isHolding = true;
+    // A deposed leader answers BEGIN too.
+    this.answeredBy = undefined;
   }
 
   async resume(): Promise<void> {
@@ -285,6 +290,7 @@ export class Session {
     }
     // The next read must see what the last owner has written.
     this.hasWritten = true;
+    this.answeredBy = undefined;
   }
 
   async unlock(name: string): Promise<void> {
@@ -340,12 +346,12 @@ export class Session {
     let isReported = false;
     this.outcome = undefined;
     this.hasWritten = false;
-    this.index = undefined;
     this.#checkNotLost(sql, statements);
     const isWrite = !statements.every(({ isRead }) => isRead);
     for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
       try {
         const connection = (this.#connection ??= await this.#connect());
+        this.answeredBy = memberOf(connection);
         const result = await this.#heard(connection, () => work(connection));
         this.hasWritten = isWrite;
         if (statements.length === 1) this.#transaction.ran(sql, statements[0]!);

@@ -5,7 +5,7 @@
 
 import type { MessagePort } from 'node:worker_threads';
 import { connect, type Client, type ConnectOptions } from '../../client/index.ts';
-import { sleep } from '../../client/internal.ts';
+import { sleep, type BroughtPages } from '../../client/internal.ts';
 import type { ThreadHost, ThreadPort } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { Node } from '../../node/index.ts';
@@ -27,7 +27,7 @@ import {
   type Started,
 } from '../cluster/messages.ts';
 import type { ThreadNodeOptions } from '../cluster/options.ts';
-import type { OwnCopy } from './own-copy.ts';
+import type { Held, OwnCopy } from './own-copy.ts';
 import { Session } from './session.ts';
 import { leaderFound, START_MS } from './start.ts';
 import { succeedTo } from './succession.ts';
@@ -40,6 +40,8 @@ const STAY_MS = 5000;
 const LEADER_MS = 5000;
 /** A program that waits for locks for less than this expects them, and deals with them itself. */
 const PATIENT_MS = 5000;
+/** The least that a call waits for the copy, whatever its `timeout` is. */
+const CATCH_UP_MS = 1000;
 
 /** Called by the host of the thread. */
 export function main(_port: ThreadPort, { clock }: ThreadHost): (message: unknown) => void {
@@ -72,8 +74,8 @@ class SyncThread {
   /** Undefined: the node of this directory runs in another process or thread. */
   #node: Node | undefined = undefined;
   #starting: Promise<boolean> | undefined = undefined;
-  /** Free the versions that are held for transactions of the program. */
-  readonly #held = new Map<Session, () => void>();
+  /** The versions that are held for transactions of the program. */
+  readonly #held = new Map<Session, Held>();
   /** The databases that have worked in transactions since the leaders last heard of them, by their ids. */
   readonly #workers = new Set<number>();
   #work = 0;
@@ -189,7 +191,8 @@ class SyncThread {
       if (method === 'begin') return this.#begin(opened);
       if (method === 'copy') return this.#copy(opened);
       if (method === 'wait') return this.#wait(opened, rest[0]!);
-      return Reflect.apply(call, session, method === 'commit' ? [rest[0], this.#copyOf(database)?.member] : rest);
+      if (method === 'commit') return this.#commit(opened, rest[0]!);
+      return Reflect.apply(call, session, rest);
     };
     if (method !== 'close') {
       if (this.#node === undefined) this.#copies.used(database, () => opened.client);
@@ -221,14 +224,25 @@ class SyncThread {
     const inTransaction = session?.inTransaction ?? false;
     if (!inTransaction && session !== undefined) this.#letGo(session);
     const copy = opened === undefined ? undefined : this.#copyOf(opened.database);
-    const mayBeBehind = session?.hasWritten === true || (copy?.isBehind === true && !copy.isCatchingUp);
-    if (copy !== undefined && !inTransaction && mayBeBehind) {
-      const caughtUp = copy.catchUp(startMs + session!.timeoutMs, session!.index);
-      session!.hasWritten = false;
-      // Until a copy of another process has it, the leader runs the reads.
-      if (this.#node !== undefined || session!.isHolding) await caughtUp;
-    }
+    if (copy !== undefined && !inTransaction) await this.#catchUp(session!, copy, startMs);
+    if (session !== undefined) session.index = undefined;
     this.#send({ ...answer, inTransaction, isBehind: copy?.isBehind ?? true });
+  }
+
+  /** Lets the copy catch up with what the call that began at `startMs` has written. */
+  async #catchUp(session: Session, copy: OwnCopy, startMs: number): Promise<void> {
+    // A node has applied a write before it acknowledges it.
+    const isMissing = session.hasWritten && !this.#isAtOwnNode(session);
+    session.hasWritten = false;
+    if (!isMissing && (!copy.isBehind || copy.isCatchingUp)) return;
+    const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + CATCH_UP_MS);
+    const caughtUp = copy.catchUp(endMs, session.index);
+    // Until a copy of another process has it, the leader runs the reads.
+    if (this.#node !== undefined || session.isHolding) await caughtUp;
+  }
+
+  #isAtOwnNode({ answeredBy }: Session): boolean {
+    return answeredBy !== undefined && answeredBy === this.#node?.address;
   }
 
   /** Lets the program run a transaction on its copy, when that has everything before it. */
@@ -241,9 +255,14 @@ class SyncThread {
     await copy.catchUp(endMs, begun.index);
     const held = copy.isBehind ? undefined : copy.hold(database);
     if (held === undefined) return undefined;
-    this.#held.set(session, held.release);
+    this.#held.set(session, held);
     const { table, version } = held;
     return { table, version, counters: begun.counters };
+  }
+
+  #commit({ session, database }: Opened, brought: BroughtPages): Promise<void> {
+    const member = this.#isAtOwnNode(session) ? undefined : this.#copyOf(database)?.member;
+    return session.commit(brought, this.#held.get(session)!.index, member);
   }
 
   /** Makes sure that there is a copy of the database here, if that is possible. */
@@ -266,7 +285,7 @@ class SyncThread {
   }
 
   #letGo(session: Session): void {
-    this.#held.get(session)?.();
+    this.#held.get(session)?.release();
     this.#held.delete(session);
   }
 
