@@ -17,7 +17,7 @@ import { assert } from '../lib/assert.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { Log, Snapshot } from '../log/index.ts';
 import type { Index, ServerId, Term } from '../raft/index.ts';
-import { endOfRun, readCatalog, type Catalog } from './catalog.ts';
+import { endOfRun, namesBelow, readCatalog, type Catalog } from './catalog.ts';
 import { ensureKey } from './keys.ts';
 import { encodePiece } from './log-piece.ts';
 import { formatPiece, logFolder, partName, stateFolder, type PieceName, type StateName } from './names.ts';
@@ -321,7 +321,7 @@ export class Archiver {
     const state = { index, term, timeMs: timestampMs, node: node.id };
     const folder = stateFolder(node.clusterId!);
     // A process before this one may have begun with the same snapshot.
-    const present = new Set(await objects.list(folder));
+    const present = new Set(await namesBelow(objects, folder));
     const stream = await node.log.openSnapshot();
     let number = 0;
     try {

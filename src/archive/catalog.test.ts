@@ -9,7 +9,8 @@ const CLUSTER = '0123456789abcdef0123456789abcdef';
 function objectsWith(names: readonly string[]): Objects {
   return {
     name: 'a place',
-    list: async folder => names.filter(name => name.startsWith(folder)).map(name => name.slice(folder.length)),
+    list: async folder =>
+      names.filter(name => name.startsWith(folder)).map(name => ({ name: name.slice(folder.length), size: 1 })),
     read: async () => undefined,
     write: async () => {},
     remove: async () => {},

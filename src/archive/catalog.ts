@@ -38,12 +38,24 @@ const CLUSTER = /^([\da-f]{32})\//;
 
 /** Returns the identities of the clusters that have an archive here. */
 export async function clustersIn(objects: Objects): Promise<string[]> {
-  const names = await objects.list('');
-  return [...new Set(names.flatMap(name => CLUSTER.exec(name)?.[1] ?? []))];
+  return (await objects.list('')).flatMap(({ name }) => CLUSTER.exec(name)?.[1] ?? []);
+}
+
+/** Returns the names of all objects below a folder. */
+export async function namesBelow(objects: Objects, folder: string): Promise<string[]> {
+  const names: string[] = [];
+  for (const { name } of await objects.list(folder)) {
+    if (!name.endsWith('/')) names.push(name);
+    else for (const inner of await namesBelow(objects, folder + name)) names.push(name + inner);
+  }
+  return names;
 }
 
 export async function readCatalog(objects: Objects, cluster: string): Promise<Catalog> {
-  const [logNames, stateNames] = [await objects.list(logFolder(cluster)), await objects.list(stateFolder(cluster))];
+  const [logNames, stateNames] = [
+    await namesBelow(objects, logFolder(cluster)),
+    await namesBelow(objects, stateFolder(cluster)),
+  ];
   const pieces = logNames.flatMap(name => parsePiece(name) ?? []);
   return {
     cluster,

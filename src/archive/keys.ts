@@ -6,6 +6,7 @@
 import { decrypted, encrypted, secretName, type Objects, type Random } from '../host/index.ts';
 import { encodeHex } from '../lib/bytes.ts';
 import { DqliteError } from '../lib/errors.ts';
+import { namesBelow } from './catalog.ts';
 import { keyFolder } from './names.ts';
 
 const KEY_BYTES = 32;
@@ -18,7 +19,7 @@ export async function readKeys(
   secrets: readonly Uint8Array[],
 ): Promise<Map<string, Uint8Array>> {
   const keys = new Map<string, Uint8Array>();
-  const names = await objects.list(keyFolder(cluster));
+  const names = await namesBelow(objects, keyFolder(cluster));
   for (const secret of secrets) {
     const suffix = `-${secretName(secret)}.key`;
     for (const name of names.filter(candidate => candidate.endsWith(suffix))) {
@@ -50,7 +51,7 @@ export async function ensureKey(
     random.fill(id);
     keys.set(encodeHex(id), key);
   }
-  const names = await objects.list(keyFolder(cluster));
+  const names = await namesBelow(objects, keyFolder(cluster));
   for (const [id, key] of keys) {
     for (const secret of secrets) {
       const name = `${id}-${secretName(secret)}.key`;

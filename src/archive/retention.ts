@@ -4,7 +4,7 @@
  */
 
 import type { Clock, Logger, Objects } from '../host/types.ts';
-import { readCatalog } from './catalog.ts';
+import { namesBelow, readCatalog } from './catalog.ts';
 import { formatPiece, logFolder, stateFolder } from './names.ts';
 
 const DAY_MS = 86_400_000;
@@ -38,11 +38,11 @@ export class Retention {
     const oldPieces = pieces
       .filter(({ last }) => last <= base.index)
       .map(piece => logFolder(cluster) + formatPiece(piece));
-    const names = await objects.list(stateFolder(cluster));
+    const names = await namesBelow(objects, stateFolder(cluster));
     const oldParts = names
       .filter(name => Number(name.slice(0, 16)) < base.index)
       .map(name => stateFolder(cluster) + name);
-    for (const name of [...oldPieces, ...oldParts]) await objects.remove(name);
+    await objects.remove([...oldPieces, ...oldParts]);
     const removed = oldPieces.length + oldParts.length;
     if (removed > 0) logger.info({ removed, first: base.index }, 'old moments were removed from the archive');
   }

@@ -1,24 +1,45 @@
-/**
- * Objects in a folder. The last part of an object's name has a point, and the folders before it have none. So a listing
- * tells them apart without asking for each.
- */
+/** An object store in a directory. */
 
+import { opendir, rmdir, stat } from 'node:fs/promises';
 import { DqliteError } from '../lib/errors.ts';
-import { FileError, type Files, type Objects, type Random } from './types.ts';
+import { fileError } from './node-files.ts';
+import { codeOf } from './system-text.ts';
+import {
+  FileError,
+  type ByteRange,
+  type Files,
+  type ListedObject,
+  type ListOptions,
+  type Objects,
+  type Random,
+  type WriteOptions,
+} from './types.ts';
 
-/** What an archive leaves free on its disk, which may be that of the data directory: this part, and at least `FREE_BYTES`. */
-const FREE_PART = 0.1;
-const FREE_BYTES = 1024 ** 3;
+/** The data directory may be on the same file system, so this share of its bytes and inodes stays free. */
+const RESERVED_SHARE = 0.1;
+const MIN_RESERVED_BYTES = 1024 ** 3;
+const MIN_RESERVED_INODES = 1000;
 const TEMPORARY = '.part-';
+/** A temporary file of this age was left by a crash. */
+const ABANDONED_MS = 86_400_000;
+const MAX_REMEMBERED_TEMPORARIES = 1000;
+const DIRECTORY_BUFFER_ENTRIES = 1024;
 
-/** Returns the size of the disk of a folder, and what is free on it, in bytes. Rejects if there is no such folder. */
-export type DiskSpace = (folder: string) => Promise<{ readonly freeBytes: number; readonly totalBytes: number }>;
+/** Returns the capacity of a directory's file system. `totalInodes` is 0 if it has no limit. Rejects if the directory is missing. */
+export type DiskSpace = (folder: string) => Promise<{
+  readonly freeBytes: number;
+  readonly totalBytes: number;
+  readonly freeInodes: number;
+  readonly totalInodes: number;
+}>;
 
 export class FolderObjects implements Objects {
   readonly name: string;
   readonly #files: Files;
   readonly #random: Random;
   readonly #space: DiskSpace;
+  /** Temporary files that listings have seen. `remove` deletes the abandoned ones, so a reader changes nothing. */
+  readonly #temporaries = new Set<string>();
 
   constructor(files: Files, random: Random, space: DiskSpace, folder: string) {
     this.name = folder;
@@ -27,37 +48,47 @@ export class FolderObjects implements Objects {
     this.#space = space;
   }
 
-  async list(folder: string): Promise<string[]> {
-    const found: string[] = [];
-    await this.#list(folder, '', found);
-    return found.toSorted();
-  }
-
-  async #list(folder: string, inside: string, found: string[]): Promise<void> {
-    for (const name of await this.#namesIn(folder, inside)) {
-      if (!name.includes('.')) await this.#list(folder, `${inside}${name}/`, found);
-      else if (!name.includes(TEMPORARY)) found.push(inside + name);
+  async list(folder: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
+    const listed: ListedObject[] = [];
+    // One at a time: the log's writes share Node's thread pool with these calls.
+    for (const name of await this.#firstNames(folder, after, limit)) {
+      const stats = name.endsWith('/') ? undefined : await stat(this.#path(folder + name)).catch(() => undefined);
+      listed.push({ name, size: stats?.size ?? 0 });
     }
+    return listed;
   }
 
-  async #namesIn(folder: string, inside: string): Promise<string[]> {
+  /** A directory is not sorted, so this reads all of it, but holds at most twice `limit` names. */
+  async #firstNames(folder: string, after: string, limit: number): Promise<string[]> {
+    const path = this.#path(folder);
+    let names: string[] = [];
+    let bound: string | undefined;
     try {
-      return await this.#files.list(this.#path(folder + inside));
+      for await (const entry of await opendir(path, { bufferSize: DIRECTORY_BUFFER_ENTRIES })) {
+        if (entry.name.includes(TEMPORARY)) {
+          if (this.#temporaries.size < MAX_REMEMBERED_TEMPORARIES) this.#temporaries.add(folder + entry.name);
+          continue;
+        }
+        const isFolder = entry.isDirectory() || (entry.isSymbolicLink() && !entry.name.includes('.'));
+        const name = isFolder ? `${entry.name}/` : entry.name;
+        if (name <= after || (bound !== undefined && name > bound)) continue;
+        if (names.push(name) < 2 * limit) continue;
+        names = names.toSorted().slice(0, limit);
+        bound = names.at(-1);
+      }
     } catch (error) {
-      if (!(error instanceof FileError)) throw error;
-      // Files of others can be in the folder. `OTHER`: what has no point in its name is no folder.
-      if (error.code === 'ENOENT' || (error.code === 'OTHER' && inside !== '')) return [];
-      throw error;
+      if (codeOf(error) !== 'ENOENT') throw fileError(error as NodeJS.ErrnoException, path);
     }
+    return names.toSorted().slice(0, limit);
   }
 
-  async read(name: string): Promise<Uint8Array | undefined> {
+  async read(name: string, range?: ByteRange): Promise<Uint8Array | undefined> {
+    const { offset = 0, size = Infinity } = range ?? {};
     try {
       const file = await this.#files.open(this.#path(name), { mode: 'read' });
       try {
-        const bytes = new Uint8Array(await file.size());
-        const size = await file.read(bytes, 0);
-        return bytes.subarray(0, size);
+        const bytes = new Uint8Array(Math.max(0, Math.min(size, (await file.size()) - offset)));
+        return bytes.subarray(0, await file.read(bytes, offset));
       } finally {
         await file.close();
       }
@@ -67,18 +98,9 @@ export class FolderObjects implements Objects {
     }
   }
 
-  async write(name: string, bytes: Uint8Array): Promise<void> {
-    const folder = this.#path(name.slice(0, name.lastIndexOf('/') + 1));
-    const { freeBytes, totalBytes } = await this.#space(folder).catch(async () => {
-      await this.#files.makeDirectory(folder);
-      return this.#space(folder);
-    });
-    const needed = Math.max(FREE_BYTES, FREE_PART * totalBytes);
-    if (freeBytes - bytes.length < needed) {
-      throw new DqliteError('LIMIT', `${this.name}: only ${Math.floor(freeBytes / 1024 ** 2)} MiB are free`, {
-        hint: `an archive leaves a tenth of its disk free, here ${Math.ceil(needed / 1024 ** 2)} MiB: make room, or use another disk`,
-      });
-    }
+  async write(name: string, bytes: Uint8Array, { mayUseReserve = false }: WriteOptions = {}): Promise<void> {
+    const folder = this.#path(folderOf(name));
+    await this.#checkSpace(folder, bytes.length, mayUseReserve ? 0.5 : 1);
     const path = this.#path(name);
     const temporary = `${path}${TEMPORARY}${this.#random.uint32().toString(16)}`;
     const file = await this.#files.open(temporary, { mode: 'create' });
@@ -97,15 +119,55 @@ export class FolderObjects implements Objects {
     await this.#files.syncDirectory(folder);
   }
 
-  async remove(name: string): Promise<void> {
-    try {
-      await this.#files.remove(this.#path(name));
-    } catch (error) {
-      if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
+  /** Creates the folder if it is missing. `share`: how much of the reserve must stay free. */
+  async #checkSpace(folder: string, size: number, share: number): Promise<void> {
+    const { freeBytes, totalBytes, freeInodes, totalInodes } = await this.#space(folder).catch(async () => {
+      await this.#files.makeDirectory(folder);
+      return this.#space(folder);
+    });
+    const bytes = Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * totalBytes);
+    if (freeBytes - size < share * bytes) {
+      throw new DqliteError('LIMIT', `${this.name}: only ${Math.floor(freeBytes / 1024 ** 2)} MiB are free`, {
+        hint: `an archive leaves a tenth of its disk free, here ${Math.ceil(bytes / 1024 ** 2)} MiB: free some space, or use another disk`,
+      });
     }
+    const inodes = Math.max(MIN_RESERVED_INODES, Math.ceil(RESERVED_SHARE * totalInodes));
+    if (totalInodes > 0 && freeInodes <= share * inodes) {
+      throw new DqliteError('LIMIT', `${this.name}: only ${freeInodes} inodes are free`, {
+        hint: `an archive leaves a tenth of the inodes free, here ${inodes}: delete files, or use another disk`,
+      });
+    }
+  }
+
+  async remove(names: readonly string[]): Promise<void> {
+    const all = [...names, ...(await this.#abandonedTemporaries())];
+    for (const name of all) {
+      try {
+        await this.#files.remove(this.#path(name));
+      } catch (error) {
+        if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
+      }
+    }
+    // An empty directory takes an inode, and appears in listings. This fails unless it is empty.
+    for (const folder of new Set(all.map(folderOf))) if (folder !== '') await rmdir(this.#path(folder)).catch(() => {});
+  }
+
+  async #abandonedTemporaries(): Promise<string[]> {
+    const seen = [...this.#temporaries];
+    this.#temporaries.clear();
+    const abandoned: string[] = [];
+    for (const name of seen) {
+      const stats = await stat(this.#path(name)).catch(() => undefined);
+      if (stats !== undefined && Date.now() - stats.mtimeMs > ABANDONED_MS) abandoned.push(name);
+    }
+    return abandoned;
   }
 
   #path(name: string): string {
     return this.#files.join(this.name, ...name.split('/').filter(part => part !== ''));
   }
+}
+
+function folderOf(name: string): string {
+  return name.slice(0, name.lastIndexOf('/') + 1);
 }

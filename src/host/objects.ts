@@ -6,8 +6,8 @@ import { absolutePath } from './node-files.ts';
 import type { Clock, Files, Objects, ObjectsLocation, Random } from './types.ts';
 
 const spaceAt: DiskSpace = async folder => {
-  const { bavail, blocks, bsize } = await statfs(folder);
-  return { freeBytes: bavail * bsize, totalBytes: blocks * bsize };
+  const { bavail, blocks, bsize, ffree, files } = await statfs(folder);
+  return { freeBytes: bavail * bsize, totalBytes: blocks * bsize, freeInodes: ffree, totalInodes: files };
 };
 
 interface Parts {

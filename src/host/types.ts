@@ -119,23 +119,50 @@ export interface S3Keys {
   readonly session?: string | undefined;
 }
 
+/** An object in a listing, or a subfolder: then the name ends in a slash and the size is 0. */
+export interface ListedObject {
+  /** Relative to the listed folder. */
+  readonly name: string;
+  readonly size: number;
+}
+
+export interface ListOptions {
+  /** Return only names that sort after this one. It need not exist. */
+  readonly after?: string | undefined;
+  /** Return at most this many names. Default: all. */
+  readonly limit?: number | undefined;
+}
+
+export interface ByteRange {
+  readonly offset: number;
+  /** At least 1. */
+  readonly size: number;
+}
+
+export interface WriteOptions {
+  /** The write allows other objects to be removed, so a directory may use half of the space that it keeps free. */
+  readonly mayUseReserve?: boolean | undefined;
+}
+
 /**
- * Objects that are written once and never changed. A name has folders, separated by slashes; its last part has a point,
- * and the folders have none. Methods reject with DqliteError or `FileError`. They repeat what may succeed later.
+ * An object store. Objects are written once and never changed. Slashes in a name separate folders. Methods may run
+ * concurrently, retry transient failures, and reject with DqliteError or `FileError`. `test/support/object-store.ts`
+ * checks this contract.
  */
 export interface Objects {
-  /** Where they are, for messages. It has no keys. */
+  /** The location, for messages. It contains no credentials. */
   readonly name: string;
   /**
-   * Returns the names below a folder, in order, without the folder. `folder` is empty or ends in a slash. An object that
-   * was just written may be missing.
+   * Returns the objects and subfolders directly in `folder`, which is empty or ends in a slash, sorted by name. Returns
+   * fewer than `limit` only if no more follow. An object that was just written may be missing.
    */
-  list(folder: string): Promise<string[]>;
-  /** Returns undefined if there is no such object. */
-  read(name: string): Promise<Uint8Array | undefined>;
+  list(folder: string, options?: ListOptions): Promise<ListedObject[]>;
+  /** Returns undefined if the object does not exist. A range is cut off at the end of the object. */
+  read(name: string, range?: ByteRange): Promise<Uint8Array | undefined>;
   /** Writes an object completely or not at all. It is durable when this resolves. */
-  write(name: string, bytes: Uint8Array): Promise<void>;
-  remove(name: string): Promise<void>;
+  write(name: string, bytes: Uint8Array, options?: WriteOptions): Promise<void>;
+  /** Removes any number of objects, in any order. Missing ones are ignored. After a failure, some may be removed. */
+  remove(names: readonly string[]): Promise<void>;
 }
 
 /** One end of a byte stream. Its handlers are never called from within a call of its methods. */

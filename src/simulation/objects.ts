@@ -1,71 +1,119 @@
 /**
- * Objects that the machines of a simulation share, as S3 has them: requests take time, some fail, of some only the answer
- * is lost, and a listing can lack the newest objects.
+ * An object store that the machines of a simulation share. As in S3, requests take time, some fail, some lose only
+ * their response, and a listing can miss the newest objects.
  */
 
-import type { Clock, Objects } from '../host/types.ts';
-import { assert } from '../lib/assert.ts';
+import type { Clock, ListedObject, ListOptions, Objects } from '../host/types.ts';
 import { DqliteError } from '../lib/errors.ts';
 import type { SeededRandom } from '../lib/random.ts';
 
 interface Stored {
   readonly bytes: Uint8Array;
-  /** From when on listings have it. */
+  /** Time at which the object first appears in listings. */
   readonly listedMs: number;
 }
 
 export interface ObjectFaults {
-  /** The part of the requests that fail. In half of these cases only the answer is lost. */
+  /** The share of requests that fail. Half of them take effect and lose only the response. */
   readonly failures: number;
-  /** A new object is missing in listings for up to this time. */
+  /** A new object is missing from listings for up to this time. */
   readonly listLagMs: number;
 }
 
+export interface ObjectRequest {
+  readonly kind: 'list' | 'read' | 'write' | 'remove';
+  /** The folder or the objects. */
+  readonly names: readonly string[];
+  /** The location that the caller has opened. */
+  readonly caller: string;
+}
+
 const REQUEST_MS = 30;
+/** S3's limit for one listing and for one bulk delete. */
+const PAGE_KEYS = 1000;
 
 export class SimulatedObjects {
   readonly stored: Map<string, Stored> = new Map();
   faults: ObjectFaults = { failures: 0, listLagMs: 0 };
+  /** Returns the time until a request takes effect. Called once for each request. */
+  delayMs: (request: ObjectRequest) => number = () => this.#random.float() * REQUEST_MS;
+  /** Called when a request has taken effect. `size`: the bytes read, or the names listed. */
+  served: (request: ObjectRequest, size: number) => void = () => {};
   readonly #random: SeededRandom;
 
   constructor(random: SeededRandom) {
     this.#random = random;
   }
 
-  /** Returns the objects as one process sees them. After its end no request resolves. */
-  at(name: string, clock: Clock): Objects {
-    const request = <Result>(work: () => Result): Promise<Result> =>
-      new Promise((resolve, reject) => {
-        clock.setTimer(this.#random.float() * REQUEST_MS, () => {
-          const fails = this.#random.float() < this.faults.failures;
-          const result = fails && this.#random.chance(0.5) ? undefined : { value: work() };
-          clock.setTimer(this.#random.float() * REQUEST_MS, () => {
-            if (fails || result === undefined) reject(new DqliteError('IO', `${name}: no answer`));
-            else resolve(result.value);
-          });
-        });
-      });
-    const isListed = ({ listedMs }: Stored): boolean => listedMs <= clock.wallMs();
+  /** Returns the store as one process sees it. After the process has ended, no request resolves. */
+  at(caller: string, clock: Clock): Objects {
+    const send = <Result extends { length: number } | undefined>(
+      kind: ObjectRequest['kind'],
+      names: readonly string[],
+      work: () => Result,
+    ): Promise<Result> => this.#send(clock, { kind, names, caller }, work);
     return {
-      name,
-      list: folder =>
-        request(() =>
-          [...this.stored]
-            .filter(([key, object]) => key.startsWith(folder) && isListed(object))
-            .map(([key]) => key.slice(folder.length))
-            .toSorted(),
+      name: caller,
+      list: async (folder, { after = '', limit = Infinity } = {}) => {
+        const found: ListedObject[] = [];
+        for (;;) {
+          const page = { after: found.at(-1)?.name ?? after, limit: Math.min(PAGE_KEYS, limit - found.length) };
+          const listed = await send('list', [folder], () => this.#list(folder, page, clock.wallMs()));
+          found.push(...listed);
+          if (listed.length < page.limit || found.length === limit) return found;
+        }
+      },
+      read: (name, range) =>
+        send('read', [name], () =>
+          this.stored.get(name)?.bytes.slice(range?.offset, range && range.offset + range.size),
         ),
-      read: key => request(() => this.stored.get(key)?.bytes.slice()),
-      write: (key, bytes) => {
-        const copy = bytes.slice();
-        return request(() => {
-          const present = this.stored.get(key);
-          assert(present === undefined || present.bytes.length > 0, 'an object has content');
-          const listedMs = clock.wallMs() + this.#random.float() * this.faults.listLagMs;
-          this.stored.set(key, present ?? { bytes: copy, listedMs });
+      write: async (name, bytes) => {
+        const copy = new Uint8Array(bytes);
+        await send('write', [name], () => {
+          const listedMs =
+            this.stored.get(name)?.listedMs ?? clock.wallMs() + this.#random.float() * this.faults.listLagMs;
+          this.stored.set(name, { bytes: copy, listedMs });
+          return copy;
         });
       },
-      remove: key => request(() => void this.stored.delete(key)),
+      remove: async names => {
+        for (let start = 0; start < names.length; start += PAGE_KEYS) {
+          const batch = names.slice(start, start + PAGE_KEYS);
+          await send('remove', batch, () => batch.filter(name => this.stored.delete(name)));
+        }
+      },
     };
+  }
+
+  #send<Result extends { length: number } | undefined>(
+    clock: Clock,
+    request: ObjectRequest,
+    work: () => Result,
+  ): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      clock.setTimer(this.delayMs(request), () => {
+        const fails = this.#random.float() < this.faults.failures;
+        const result = fails && this.#random.chance(0.5) ? undefined : { value: work() };
+        if (result !== undefined) this.served(request, result.value?.length ?? 0);
+        clock.setTimer(this.#random.float() * REQUEST_MS, () => {
+          if (fails || result === undefined) reject(new DqliteError('IO', `${request.caller}: no answer`));
+          else resolve(result.value);
+        });
+      });
+    });
+  }
+
+  #list(folder: string, { after = '', limit }: ListOptions, nowMs: number): ListedObject[] {
+    const sizes = new Map<string, number>();
+    for (const [key, { bytes, listedMs }] of this.stored) {
+      if (!key.startsWith(folder) || (this.faults.listLagMs > 0 && listedMs > nowMs)) continue;
+      const slash = key.indexOf('/', folder.length);
+      const name = key.slice(folder.length, slash === -1 ? undefined : slash + 1);
+      if (name > after) sizes.set(name, slash === -1 ? bytes.length : 0);
+    }
+    return [...sizes.keys()]
+      .toSorted()
+      .slice(0, limit)
+      .map(name => ({ name, size: sizes.get(name)! }));
   }
 }

@@ -8,6 +8,7 @@ import { nodeHost } from '../../src/host/index.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import { tryArchive } from '../support/archive.ts';
 import { Child } from '../support/child.ts';
+import { checkObjectStore } from '../support/object-store.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
@@ -44,6 +45,7 @@ test('an archive in S3', async t => {
   const env = { AWS_ACCESS_KEY_ID: KEYS.id, AWS_SECRET_ACCESS_KEY: KEYS.secret };
   const created = await nodeHost().objectsAt({ url: 's3://archives/team', endpoint, keys: KEYS });
   await created.write('first/object.x', Buffer.from('content'));
+  await checkObjectStore(t, await nodeHost().objectsAt({ url: 's3://archives/contract', endpoint, keys: KEYS }));
   await tryArchive(t, 's3://archives/team', { args: ['--s3-endpoint', endpoint], env });
 
   await t.test('wrong keys and a wrong bucket are named', async () => {
