@@ -153,9 +153,9 @@ export function apiReference(dist: string): string {
   for (const [module, file] of MODULES) {
     parts.push(`## ${module}`);
     const internals = (SHOWN[module] ?? []).map(([name, source]) => ({ name, ownName: name, file: source }));
-    const names = [...exportsOf(dist, file), ...internals].filter(({ name }) => !seen.has(name));
+    // A type and a value may share a name.
+    const names = [...exportsOf(dist, file), ...internals].filter(({ name }) => !seen.has(name) && seen.add(name));
     for (const { name, doc, code } of inOrder(names.map(exported => declarationOf(dist, exported)))) {
-      seen.add(name);
       parts.push(`### ${name}`);
       if (doc !== '') parts.push(doc);
       parts.push(`\`\`\`ts\n${code}\n\`\`\``);

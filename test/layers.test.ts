@@ -116,14 +116,8 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   client: { may: ['instances', 'lib', 'lib/sql', 'host', 'protocol/client'] },
   drivers: { may: ['client:types'] },
   'drivers/drizzle': {
-    may: ['client:types'],
-    packages: [
-      'drizzle-orm',
-      'drizzle-orm/batch',
-      'drizzle-orm/cache/core',
-      'drizzle-orm/sqlite-core',
-      'drizzle-orm/sqlite-proxy',
-    ],
+    may: ['client'],
+    packages: ['drizzle-orm', 'drizzle-orm/batch', 'drizzle-orm/sqlite-core', 'drizzle-orm/sqlite-proxy'],
   },
   'drivers/kysely': { may: ['lib/sql', 'client', 'drivers'], packages: ['kysely'] },
   'drivers/prisma': { may: ['client', 'drivers'], packages: ['@prisma/driver-adapter-utils'] },

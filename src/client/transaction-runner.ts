@@ -106,7 +106,9 @@ const isConflict = (error: unknown): boolean =>
   error instanceof DqliteError && error.sqliteCode === SQLITE_BUSY_SNAPSHOT;
 
 /** Returns whether a transaction that failed with this error had no effect, so that it can be run again. */
-function hadNoEffect(error: unknown): boolean {
+function hadNoEffect(thrown: unknown): boolean {
+  // An ORM that runs inside the transaction wraps the client's error in its own.
+  const error = thrown instanceof Error && !(thrown instanceof DqliteError) ? thrown.cause : thrown;
   if (!(error instanceof DqliteError) || error.committed === 'unknown') return false;
   return isBusy(error) || mayRunElsewhere(error) || isConflict(error) || error.code === 'NO_LEADER';
 }

@@ -56,6 +56,12 @@ after(async () => {
 const names = async (): Promise<string[]> =>
   (await db.select({ name: author.name }).from(author).orderBy(author.id)).map(({ name }) => name);
 
+async function restart(): Promise<void> {
+  const { address } = node;
+  await node.close();
+  node = await Node.start({ address, directory });
+}
+
 /** What a query of Drizzle failed with. */
 const failure = async (query: PromiseLike<unknown>): Promise<DqliteError> => {
   const error = await Promise.resolve(query).then(
@@ -139,15 +145,20 @@ test('a transaction whose connection is lost says that it had no effect, and run
       },
       { retries, behavior: 'immediate' },
     );
-  const restart = async (): Promise<void> => {
-    const { address } = node;
-    await node.close();
-    node = await Node.start({ address, directory });
-  };
   assert.equal((await failure(loseOne(0))).committed, false);
   assert.ok(!(await names()).includes('lost 0'));
   runs = 0;
   await loseOne(3);
   assert.equal(runs, 2);
   assert.ok((await names()).includes('lost 3'));
+});
+
+test('once retries a transaction in which a query of Drizzle lost its connection', async () => {
+  let runs = 0;
+  await db.$client.once('lost', async tx => {
+    if (++runs === 1) await restart();
+    await drizzle(tx, { schema }).insert(author).values({ name: 'once' });
+  });
+  assert.equal(runs, 2);
+  assert.equal(await db.$count(author, eq(author.name, 'once')), 1);
 });

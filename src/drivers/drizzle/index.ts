@@ -1,76 +1,47 @@
 /**
- * Drizzle on this project's client. It needs no HTTP, and repeats statements that had no effect, as the client does.
- * Published as `dqlite-node/drizzle`.
+ * Drizzle 0.x or 1.0 on this project's client. It needs no HTTP, and retries statements that had no effect, as the client
+ * does. Published as `dqlite-node/drizzle`.
  */
 
-import {
-  createTableRelationsHelpers,
-  DefaultLogger,
-  extractTablesRelationalConfig,
-  type DrizzleConfig,
-  type ExtractTablesWithRelations,
-  type RelationalSchemaConfig,
-} from 'drizzle-orm';
-import type { BatchItem, BatchResponse } from 'drizzle-orm/batch';
-import { BaseSQLiteDatabase, SQLiteAsyncDialect, type SQLiteTransaction } from 'drizzle-orm/sqlite-core';
-import type { Client, ExecResult } from '../../client/index.ts';
-import { Session, type TransactionConfig } from './session.ts';
+import type { DrizzleConfig } from 'drizzle-orm';
+import type * as core from 'drizzle-orm/sqlite-core';
+import type { Client, Transaction } from '../../client/index.ts';
+import { Database0 } from './database-0.ts';
+import { Database1 } from './database-1.ts';
+import { MAJOR } from './installed.ts';
+import type * as v1 from './types-1.ts';
 
-export type { TransactionConfig } from './session.ts';
+export type { TransactionConfig } from './executor.ts';
 
-type Schema = Record<string, unknown>;
+/** Selects a type by the version of Drizzle that the application has installed. */
+type ByVersion<Zero, One> = 'SQLiteAsyncDatabase' extends keyof typeof core ? One : Zero;
+type Schema = ByVersion<Record<string, unknown>, v1.Relations>;
+type NoSchema = ByVersion<Record<string, never>, v1.NoRelations>;
+type Config<S extends Schema> = ByVersion<DrizzleConfig<S>, v1.Config1<S>>;
 
-/** Like the databases of Drizzle's own drivers. */
-export class DqliteDatabase<S extends Schema = Record<string, never>> extends BaseSQLiteDatabase<
-  'async',
-  ExecResult,
-  S
-> {
-  readonly $client: Client;
-  readonly #session: Session<S, ExtractTablesWithRelations<S>>;
+/**
+ * Like the databases of Drizzle's own drivers, with `batch` and `$client`. `transaction` takes a `TransactionConfig`. `S`
+ * is the type of `schema` in Drizzle 0.x, and of `relations` in 1.0.
+ */
+export type DqliteDatabase<S extends Schema = NoSchema, C extends Client | Transaction = Client> = ByVersion<
+  Database0<S, C>,
+  v1.Database1<S, C>
+>;
 
-  constructor(client: Client, { schema, logger, casing, cache }: DrizzleConfig<S>) {
-    const dialect = new SQLiteAsyncDialect(casing === undefined ? {} : { casing });
-    const relations = schema && relationsOf(schema);
-    const ownLogger = logger === true ? new DefaultLogger() : logger || undefined;
-    const session = new Session<S, ExtractTablesWithRelations<S>>(client, {
-      dialect,
-      schema: relations,
-      logger: ownLogger,
-      cache,
-    });
-    super('async', dialect, session, relations);
-    if (cache !== undefined) this.$cache = { invalidate: changed => cache.onMutate(changed) };
-    this.$client = client;
-    this.#session = session;
-  }
+export const DqliteDatabase: new <S extends Schema = NoSchema, C extends Client | Transaction = Client>(
+  client: C,
+  config: Config<S>,
+) => DqliteDatabase<S, C> = MAJOR === 1 ? (Database1 as never) : Database0;
 
-  /** Runs queries as one transaction, and returns their results. */
-  batch<U extends BatchItem<'sqlite'>, T extends Readonly<[U, ...U[]]>>(queries: T): Promise<BatchResponse<T>> {
-    return this.#session.batch(queries) as Promise<BatchResponse<T>>;
-  }
-
-  /** Takes the write lock when it begins, unless `behavior` or `retries` is given. */
-  override transaction<T>(
-    work: (transaction: SQLiteTransaction<'async', ExecResult, S, ExtractTablesWithRelations<S>>) => Promise<T>,
-    config?: TransactionConfig,
-  ): Promise<T> {
-    return this.#session.transaction(work, config);
-  }
-}
-
-function relationsOf<S extends Schema>(schema: S): RelationalSchemaConfig<ExtractTablesWithRelations<S>> {
-  const { tables, tableNamesMap } = extractTablesRelationalConfig<ExtractTablesWithRelations<S>>(
-    schema,
-    createTableRelationsHelpers,
-  );
-  return { fullSchema: schema, schema: tables, tableNamesMap };
-}
-
-/** A database of Drizzle on a client of `connect` or `node.connect`. Close the client when it is not needed any more. */
-export function drizzle<S extends Schema = Record<string, never>>(
-  client: Client,
-  config: DrizzleConfig<S> = {},
-): DqliteDatabase<S> {
-  return new DqliteDatabase(client, config);
-}
+/**
+ * Returns a Drizzle database on a client of `connect` or `node.connect`; close the client when you are done. Given a
+ * transaction, such as the argument of `once`, it runs all queries in that transaction. Throws DqliteError UNSUPPORTED if
+ * the installed version of Drizzle is too old.
+ */
+export const drizzle: {
+  <S extends Schema = NoSchema, C extends Client | Transaction = Transaction>(
+    client: C,
+    config?: Config<S>,
+  ): DqliteDatabase<S, C>;
+  <S extends Schema = NoSchema>(client: Client, config?: Config<S>): DqliteDatabase<S>;
+} = (client: Client | Transaction, config = {}) => new DqliteDatabase(client, config) as never;

@@ -1,36 +1,21 @@
-/** What Drizzle calls a session: it runs statements on the client, or in one of its transactions. */
+/** The session for Drizzle 0.x: it runs statements on the client, or in one of its transactions. */
 
-import {
-  DrizzleQueryError,
-  NoopLogger,
-  type DrizzleConfig,
-  type Logger,
-  type Query,
-  type RelationalSchemaConfig,
-  type TablesRelationalConfig,
-} from 'drizzle-orm';
+import type { DrizzleConfig, Logger, Query, RelationalSchemaConfig, TablesRelationalConfig } from 'drizzle-orm';
 import type { BatchItem } from 'drizzle-orm/batch';
-import { NoopCache } from 'drizzle-orm/cache/core';
-import {
-  SQLiteSession,
-  SQLiteTransaction,
-  type SQLiteAsyncDialect,
-  type SQLiteTransactionConfig,
-} from 'drizzle-orm/sqlite-core';
-import { RemotePreparedQuery, type PreparedQueryConfig } from 'drizzle-orm/sqlite-proxy';
-import type { Client, ExecResult, Parameter, Transaction, TransactionOptions } from '../../client/index.ts';
+import type * as core from 'drizzle-orm/sqlite-core';
+import type { PreparedQueryConfig } from 'drizzle-orm/sqlite-proxy';
+import type { ExecResult } from '../../client/index.ts';
+import { execute, transact, type TransactionConfig, type Executor, type RowForm } from './executor.ts';
+import { exportsOf, type Drizzle0 } from './installed.ts';
 
-/** How a transaction begins, and how often its function may run again, both as for the client's own transactions. */
-export type TransactionConfig = SQLiteTransactionConfig & Pick<TransactionOptions, 'retries'>;
-
-interface Executor {
-  readonly query: Client['query'];
-  transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T>;
-}
+const drizzle = exportsOf<Drizzle0>(0);
+const SQLiteSession: Drizzle0['SQLiteSession'] = drizzle.SQLiteSession;
+const SQLiteTransaction: Drizzle0['SQLiteTransaction'] = drizzle.SQLiteTransaction;
+const RemotePreparedQuery: Drizzle0['RemotePreparedQuery'] = drizzle.RemotePreparedQuery;
 
 /** What the sessions of a database share. */
 export interface Shared<S extends TablesRelationalConfig> {
-  readonly dialect: SQLiteAsyncDialect;
+  readonly dialect: core.SQLiteAsyncDialect;
   readonly schema: RelationalSchemaConfig<S> | undefined;
   readonly logger: Logger | undefined;
   readonly cache: DrizzleConfig['cache'];
@@ -56,16 +41,16 @@ export class Session<F extends Full, S extends TablesRelationalConfig> extends S
 
   override prepareQuery(
     ...[query, fields, method, isArrayMode, mapper, metadata, cacheConfig]: Parameters<
-      SQLiteSession<'async', ExecResult, F, S>['prepareQuery']
+      core.SQLiteSession<'async', ExecResult, F, S>['prepareQuery']
     >
   ): Prepared {
-    const { logger = new NoopLogger(), cache = new NoopCache() } = this.#shared;
+    const { logger = new drizzle.NoopLogger(), cache } = this.#shared;
     // Without fields it is SQL of the program, which gets objects.
     const rows = fields === undefined && mapper === undefined ? 'object' : 'array';
     return new Prepared(this.#executor, rows, [
       query,
       logger,
-      cache,
+      cache!, // Drizzle takes undefined for no cache
       metadata,
       cacheConfig,
       fields,
@@ -102,27 +87,17 @@ export class Session<F extends Full, S extends TablesRelationalConfig> extends S
     return rows;
   }
 
-  override async transaction<T>(
-    work: (transaction: SQLiteTransaction<'async', ExecResult, F, S>) => Promise<T>,
-    { behavior, retries }: TransactionConfig = {},
+  override transaction<T>(
+    work: (transaction: core.SQLiteTransaction<'async', ExecResult, F, S>) => Promise<T>,
+    config?: TransactionConfig,
   ): Promise<T> {
-    let failure: DrizzleQueryError | undefined;
-    const run = async (transaction: Transaction): Promise<T> => {
-      const session = new Session<F, S>(transaction, this.#shared);
-      try {
-        return await work(new DqliteTransaction('async', this.#shared.dialect, session, this.#shared.schema));
-      } catch (error) {
-        if (!(error instanceof DrizzleQueryError)) throw error;
-        failure = error;
-        throw error.cause; // shows the client whether the function can run again
-      }
-    };
-    const mode = behavior === 'exclusive' ? 'immediate' : behavior;
-    try {
-      return await this.#executor.transaction(run, { mode, retries });
-    } catch (error) {
-      throw failure?.cause === error ? failure : error;
-    }
+    const { dialect, schema } = this.#shared;
+    return transact(
+      this.#executor,
+      transaction =>
+        work(new DqliteTransaction('async', dialect, new Session<F, S>(transaction, this.#shared), schema)),
+      config,
+    );
   }
 }
 
@@ -137,9 +112,9 @@ type Rest = ConstructorParameters<typeof RemotePreparedQuery> extends [unknown, 
 
 /** Drizzle's own query for drivers of others, with the client behind it. */
 class Prepared extends RemotePreparedQuery<PreparedQueryConfig & { type: 'async' }> {
-  readonly rows: 'object' | 'array';
+  readonly rows: RowForm;
 
-  constructor(executor: Executor, rows: 'object' | 'array', rest: Rest) {
+  constructor(executor: Executor, rows: RowForm, rest: Rest) {
     super((sql, parameters, method) => answer(executor, rows, { sql, params: parameters }, method), ...rest);
     this.rows = rows;
   }
@@ -150,17 +125,7 @@ interface Answer {
   readonly rows: unknown[];
 }
 
-async function answer(
-  executor: Executor,
-  form: 'object' | 'array',
-  { sql, params }: Query,
-  method: Method,
-): Promise<Answer> {
-  const options = { integers: 'number', dates: 'stored', blobs: 'bytes' } as const;
-  const query =
-    form === 'array' || method === 'values'
-      ? executor.query(sql, params as Parameter[], { ...options, rows: 'array' })
-      : executor.query(sql, params as Parameter[], options);
-  const result = await query.result();
+async function answer(executor: Executor, form: RowForm, { sql, params }: Query, method: Method): Promise<Answer> {
+  const result = await execute(executor, sql, params, method === 'values' ? 'array' : form);
   return method === 'get' ? { rows: result.rows[0] as unknown[] } : result;
 }

@@ -1,0 +1,55 @@
+/** The database for Drizzle 0.x. */
+
+import type { DrizzleConfig, ExtractTablesWithRelations, RelationalSchemaConfig } from 'drizzle-orm';
+import type { BatchItem, BatchResponse } from 'drizzle-orm/batch';
+import type { SQLiteTransaction } from 'drizzle-orm/sqlite-core';
+import type { ExecResult } from '../../client/index.ts';
+import type { Executor, TransactionConfig } from './executor.ts';
+import { exportsOf, type Drizzle0 } from './installed.ts';
+import { Session } from './session-0.ts';
+
+const drizzle = exportsOf<Drizzle0>(0);
+const BaseSQLiteDatabase: Drizzle0['BaseSQLiteDatabase'] = drizzle.BaseSQLiteDatabase;
+
+type Schema = Record<string, unknown>;
+
+export class Database0<S extends Schema, C extends Executor> extends BaseSQLiteDatabase<'async', ExecResult, S> {
+  readonly $client: C;
+  readonly #session: Session<S, ExtractTablesWithRelations<S>>;
+
+  constructor(client: C, { schema, logger, casing, cache }: DrizzleConfig<S>) {
+    const dialect = new drizzle.SQLiteAsyncDialect(casing === undefined ? {} : { casing });
+    const relations = schema && relationsOf(schema);
+    const session = new Session<S, ExtractTablesWithRelations<S>>(client, {
+      dialect,
+      schema: relations,
+      logger: logger === true ? new drizzle.DefaultLogger() : logger || undefined,
+      cache,
+    });
+    super('async', dialect, session, relations);
+    if (cache !== undefined) this.$cache = { invalidate: changed => cache.onMutate(changed) };
+    this.$client = client;
+    this.#session = session;
+  }
+
+  /** Runs queries as one transaction, and returns their results. */
+  batch<U extends BatchItem<'sqlite'>, T extends Readonly<[U, ...U[]]>>(queries: T): Promise<BatchResponse<T>> {
+    return this.#session.batch(queries) as Promise<BatchResponse<T>>;
+  }
+
+  /** Takes the write lock when it begins, unless `behavior` or `retries` is given. */
+  override transaction<T>(
+    work: (transaction: SQLiteTransaction<'async', ExecResult, S, ExtractTablesWithRelations<S>>) => Promise<T>,
+    config?: TransactionConfig,
+  ): Promise<T> {
+    return this.#session.transaction(work, config);
+  }
+}
+
+function relationsOf<S extends Schema>(schema: S): RelationalSchemaConfig<ExtractTablesWithRelations<S>> {
+  const { tables, tableNamesMap } = drizzle.extractTablesRelationalConfig<ExtractTablesWithRelations<S>>(
+    schema,
+    drizzle.createTableRelationsHelpers,
+  );
+  return { fullSchema: schema, schema: tables, tableNamesMap };
+}

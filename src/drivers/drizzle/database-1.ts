@@ -1,0 +1,125 @@
+/** The database for Drizzle 1.0: Drizzle's proxy driver, with the client's transactions in place of BEGIN and COMMIT. */
+
+import type { Logger } from 'drizzle-orm';
+import { execute, transact, type Executor, type RowForm, type TransactionConfig } from './executor.ts';
+import { exportsOf } from './installed.ts';
+
+type Base = new (...parts: unknown[]) => object;
+type Normalize = (value: never) => unknown;
+
+/** What this file uses of Drizzle 1.0. */
+interface Drizzle1 {
+  readonly DefaultLogger: new () => Logger;
+  readonly SQLiteDialect: Base;
+  readonly SQLiteRemoteSession: Base;
+  readonly SQLiteAsyncTransaction: Base;
+  readonly SqliteRemoteDatabase: Base;
+  readonly jitCompatCheck: (wanted: boolean | undefined) => boolean;
+  readonly refineSqliteCodecs: (codecs: Record<string, { normalize: Normalize }>) => unknown;
+  readonly booleanFromInteger: Normalize;
+  readonly dateFromStoredSeconds: Normalize;
+  readonly dateFromStoredMilliseconds: Normalize;
+  readonly bufferFromBinary: Normalize;
+}
+
+const drizzle = exportsOf<Drizzle1>(1);
+const SqliteRemoteDatabase: Base = drizzle.SqliteRemoteDatabase;
+
+interface Config {
+  readonly relations?: object;
+  readonly logger?: boolean | Logger;
+  readonly jit?: boolean;
+  readonly codecs?: unknown;
+}
+
+/** What the sessions of a database share. */
+interface Shared {
+  readonly dialect: object;
+  readonly relations: object;
+  readonly options: object;
+}
+
+const utf8 = new TextDecoder();
+const textOf = (value: Uint8Array | string): string => (typeof value === 'string' ? value : utf8.decode(value));
+
+/** In Drizzle 1.0 the driver converts stored values to the types of columns. */
+function defaultCodecs(): unknown {
+  const conversions: Record<string, Normalize> = {
+    integer: Number,
+    'integer:boolean': drizzle.booleanFromInteger,
+    'integer:timestamp': drizzle.dateFromStoredSeconds,
+    'integer:timestamp_ms': drizzle.dateFromStoredMilliseconds,
+    real: Number,
+    'text:json': JSON.parse,
+    blob: drizzle.bufferFromBinary,
+    'blob:json': (value: Uint8Array | string): unknown => JSON.parse(textOf(value)),
+    'blob:bigint': (value: Uint8Array | string) => BigInt(textOf(value)),
+    numeric: String,
+    'numeric:number': Number,
+    'numeric:bigint': BigInt,
+  };
+  const codecs = Object.entries(conversions).map(([type, normalize]) => [type, { normalize }] as const);
+  return drizzle.refineSqliteCodecs(Object.fromEntries(codecs));
+}
+
+type Method = 'all' | 'get' | 'run';
+
+interface BatchQuery {
+  readonly sql: string;
+  readonly params: unknown[];
+  readonly method: Method;
+  readonly rowMode?: RowForm;
+}
+
+async function answer(executor: Executor, { sql, params, method, rowMode = 'object' }: BatchQuery): Promise<unknown> {
+  const result = await execute(executor, sql, params, rowMode);
+  if (method === 'run') return result;
+  return method === 'get' ? result.rows[0] : result.rows;
+}
+
+/** Returns the functions through which the proxy driver runs statements. */
+function callbacksOf(executor: Executor): object {
+  const callback =
+    (method: Method) =>
+    (sql: string, params: unknown[], rowMode: RowForm = 'object'): Promise<unknown> =>
+      answer(executor, { sql, params, method, rowMode });
+  const batch = (queries: readonly BatchQuery[]): Promise<unknown[]> =>
+    executor.transaction(async transaction => {
+      const results: unknown[] = [];
+      for (const query of queries) results.push(await answer(transaction, query));
+      return results;
+    });
+  return { all: callback('all'), get: callback('get'), run: callback('run'), batch };
+}
+
+class Session extends drizzle.SQLiteRemoteSession {
+  readonly #executor: Executor;
+  readonly #shared: Shared;
+
+  constructor(executor: Executor, shared: Shared) {
+    super(callbacksOf(executor), shared.dialect, shared.relations, shared.options);
+    this.#executor = executor;
+    this.#shared = shared;
+  }
+
+  transaction<T>(work: (transaction: object) => Promise<T>, config?: TransactionConfig): Promise<T> {
+    const { dialect, relations } = this.#shared;
+    return transact(
+      this.#executor,
+      transaction =>
+        work(new drizzle.SQLiteAsyncTransaction('async', dialect, new Session(transaction, this.#shared), relations)),
+      config,
+    );
+  }
+}
+
+export class Database1 extends SqliteRemoteDatabase {
+  readonly $client: Executor;
+
+  constructor(client: Executor, { relations = {}, logger, jit, codecs = defaultCodecs(), ...rest }: Config) {
+    const dialect = new drizzle.SQLiteDialect({ codecs, useJitMappers: drizzle.jitCompatCheck(jit) });
+    const options = { ...rest, logger: logger === true ? new drizzle.DefaultLogger() : logger || undefined };
+    super('async', dialect, new Session(client, { dialect, relations, options }), relations);
+    this.$client = client;
+  }
+}

@@ -1,0 +1,54 @@
+/** Runs Drizzle's statements and transactions on a client, or in one of its transactions. */
+
+import type { SQLiteTransactionConfig } from 'drizzle-orm/sqlite-core';
+import type { Client, Parameter, QueryResult, Transaction, TransactionOptions } from '../../client/index.ts';
+
+export interface Executor {
+  readonly query: Client['query'];
+  transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T>;
+}
+
+export type RowForm = 'object' | 'array';
+
+/** How a transaction begins, and how often its function may run again, both as for the client's own transactions. */
+export type TransactionConfig = SQLiteTransactionConfig & Pick<TransactionOptions, 'retries'>;
+
+const STORED = { integers: 'number', dates: 'stored', blobs: 'bytes' } as const;
+
+export function execute(
+  executor: Executor,
+  sql: string,
+  parameters: unknown[],
+  form: RowForm,
+): Promise<QueryResult<unknown>> {
+  const query =
+    form === 'array'
+      ? executor.query(sql, parameters as Parameter[], { ...STORED, rows: 'array' })
+      : executor.query(sql, parameters as Parameter[], STORED);
+  return query.result();
+}
+
+/** On a transaction, runs `work` in a savepoint. */
+export async function transact<T>(
+  executor: Executor,
+  work: (transaction: Transaction) => Promise<T>,
+  { behavior, retries }: TransactionConfig = {},
+): Promise<T> {
+  let failure: Error | undefined;
+  const run = async (transaction: Transaction): Promise<T> => {
+    try {
+      return await work(transaction);
+    } catch (error) {
+      // A DrizzleQueryError. Not every version exports that class.
+      if (!(error instanceof Error && 'query' in error && error.cause instanceof Error)) throw error;
+      failure = error;
+      throw error.cause; // shows the client whether the function can run again
+    }
+  };
+  const mode = behavior === 'exclusive' ? 'immediate' : behavior;
+  try {
+    return await executor.transaction(run, { mode, retries });
+  } catch (error) {
+    throw failure !== undefined && failure.cause === error ? failure : error;
+  }
+}

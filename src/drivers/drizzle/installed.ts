@@ -1,0 +1,39 @@
+/**
+ * The installed Drizzle. Versions 0.x and 1.0 export different classes, and a named import of a missing export fails
+ * when the module is linked. So exports that differ are looked up by name.
+ */
+
+import * as orm from 'drizzle-orm';
+import * as core from 'drizzle-orm/sqlite-core';
+import * as proxy from 'drizzle-orm/sqlite-proxy';
+import { DqliteError } from '../../client/index.ts';
+
+/** What this project compiles against: Drizzle 0.45. */
+export type Drizzle0 = typeof orm & typeof core & typeof proxy;
+
+const EXPORTS: Readonly<Record<string, unknown>> = { ...orm, ...core, ...proxy };
+
+/** The major version. Undefined for versions that this driver does not support. */
+export const MAJOR: 0 | 1 | undefined = majorVersion();
+
+function majorVersion(): 0 | 1 | undefined {
+  // Codecs came with 1.0.0-rc.5, and the query cache with 0.44.
+  if ('defineRelations' in EXPORTS) return 'refineSqliteCodecs' in EXPORTS ? 1 : undefined;
+  return 'queryWithCache' in core.SQLitePreparedQuery.prototype ? 0 : undefined;
+}
+
+/** The base of the classes that are written for another version than the installed one. */
+function Unsupported(): never {
+  throw unsupported();
+}
+
+/** Returns the exports of one major version. With any other version installed, each of them throws when it is used. */
+export function exportsOf<Exports extends object>(major: 0 | 1): Exports {
+  return (major === MAJOR ? EXPORTS : new Proxy({}, { get: () => Unsupported })) as Exports;
+}
+
+function unsupported(): DqliteError {
+  return new DqliteError('UNSUPPORTED', 'dqlite-node/drizzle does not support the installed version of drizzle-orm', {
+    hint: 'install drizzle-orm 0.44 or a later 0.x, or 1.0.0-rc.5 or later',
+  });
+}

@@ -1,0 +1,134 @@
+/** `dqlite-node/drizzle` on whichever version of Drizzle is installed. Usage: node drizzle-driver.mjs <address of a node> */
+
+import assert from 'node:assert/strict';
+import { connect } from 'dqlite-node/client';
+import { DqliteDatabase, drizzle } from 'dqlite-node/drizzle';
+import * as orm from 'drizzle-orm';
+import { blob, integer, numeric, real, sqliteTable, text } from 'drizzle-orm/sqlite-core';
+
+const { count, defineRelations, eq, relations, sql } = { ...orm };
+const author = sqliteTable('author', { id: integer().primaryKey(), name: text().notNull().unique() });
+const book = sqliteTable('book', {
+  id: integer().primaryKey(),
+  authorId: integer().notNull(),
+  price: real(),
+  exact: numeric(),
+  amount: numeric({ mode: 'number' }),
+  large: numeric({ mode: 'bigint' }),
+  facts: text({ mode: 'json' }),
+  notes: blob({ mode: 'json' }),
+  serial: blob({ mode: 'bigint' }),
+  cover: blob({ mode: 'buffer' }),
+  boughtAt: integer({ mode: 'timestamp' }),
+  lentAt: integer({ mode: 'timestamp_ms' }),
+  isRare: integer({ mode: 'boolean' }),
+});
+const config = defineRelations
+  ? {
+      relations: defineRelations({ author, book }, r => ({
+        author: { books: r.many.book({ from: r.author.id, to: r.book.authorId }) },
+      })),
+    }
+  : {
+      schema: {
+        author,
+        book,
+        ofAuthor: relations(author, ({ many }) => ({ books: many(book) })),
+        ofBook: relations(book, ({ one }) => ({
+          author: one(author, { fields: [book.authorId], references: [author.id] }),
+        })),
+      },
+    };
+
+const client = await connect({ servers: [process.argv[2]], database: 'drizzle.db' });
+const logged = [];
+const db = drizzle(client, { ...config, logger: { logQuery: query => logged.push(query) } });
+assert.ok(db instanceof DqliteDatabase);
+assert.equal(db.$client, client);
+await db.run(sql`CREATE TABLE author (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE)`);
+await db.run(sql`CREATE TABLE book (id INTEGER PRIMARY KEY, authorId INTEGER, price REAL, exact NUMERIC, amount NUMERIC,
+  large NUMERIC, facts TEXT, notes BLOB, serial BLOB, cover BLOB, boughtAt INTEGER, lentAt INTEGER, isRare INTEGER)`);
+assert.equal(logged.length, 2);
+const names = async () => (await db.select().from(author).orderBy(author.id)).map(({ name }) => name);
+
+// Every kind of column.
+const written = {
+  id: 1,
+  authorId: 1,
+  price: 2,
+  exact: '1.25',
+  amount: 3.5,
+  large: 12n,
+  facts: { pages: [1, 2] },
+  notes: ['ä'],
+  serial: 2n ** 70n,
+  cover: Buffer.from([0, 255]),
+  boughtAt: new Date('2026-02-03T04:05:06Z'),
+  lentAt: new Date('2026-02-03T04:05:06.789Z'),
+  isRare: true,
+};
+assert.equal((await db.insert(author).values({ name: 'Ada' })).rowsAffected, 1);
+assert.deepEqual(await db.insert(book).values(written).returning(), [written]);
+const byId = db
+  .select()
+  .from(book)
+  .where(eq(book.id, sql.placeholder('id')))
+  .prepare();
+assert.deepEqual([await byId.get({ id: 1 }), await byId.get({ id: 2 })], [written, undefined]);
+assert.deepEqual(await db.query.author.findMany({ with: { books: { columns: { isRare: true, lentAt: true } } } }), [
+  { id: 1, name: 'Ada', books: [{ isRare: true, lentAt: written.lentAt }] },
+]);
+
+// Raw SQL and errors.
+assert.deepEqual(await db.all(sql`SELECT name, 1 AS one FROM author`), [{ name: 'Ada', one: 1 }]);
+assert.deepEqual(await db.get(sql`SELECT name FROM author`), { name: 'Ada' });
+assert.deepEqual(await db.values(sql`SELECT name FROM author`), [['Ada']]);
+const isDuplicate = ({ cause }) => cause.sqliteName === 'SQLITE_CONSTRAINT_UNIQUE';
+await assert.rejects(db.insert(author).values({ name: 'Ada' }), isDuplicate);
+
+// A batch is one transaction.
+const [inserted, totals, first, raw] = await db.batch([
+  db.insert(author).values({ name: 'Grace' }),
+  db.select({ authors: count() }).from(author),
+  db.query.author.findFirst({ columns: { name: true } }),
+  db.all(sql`SELECT max(id) AS last FROM author`),
+]);
+assert.deepEqual([inserted.rowsAffected, totals, first, raw], [1, [{ authors: 2 }], { name: 'Ada' }, [{ last: 2 }]]);
+await assert.rejects(db.batch([db.delete(book), db.insert(author).values({ name: 'Ada' })]), /UNIQUE/);
+assert.equal(await db.$count(book), 1);
+
+// Transactions, with savepoints.
+await db.transaction(async tx => {
+  await tx.insert(author).values({ name: 'Jean' });
+  const inner = tx.transaction(async inner => {
+    await inner.delete(book);
+    inner.rollback();
+  });
+  await assert.rejects(inner, orm.TransactionRollbackError);
+  assert.equal((await tx.query.author.findMany()).length, 3);
+  assert.deepEqual(await names(), ['Ada', 'Grace']);
+});
+const refused = db.transaction(async tx => {
+  await tx.delete(book);
+  await tx.insert(author).values({ name: 'Ada' });
+});
+await assert.rejects(refused, isDuplicate);
+assert.equal(await db.$count(book), 1);
+
+// A conflict runs the function again.
+let runs = 0;
+await db.transaction(
+  async tx => {
+    const { price } = await tx.select().from(book).get();
+    if (++runs === 1) await db.update(book).set({ price: 10 });
+    await tx.update(book).set({ price: price + 1 });
+  },
+  { retries: 3 },
+);
+assert.deepEqual([runs, (await db.select().from(book).get()).price], [2, 11]);
+
+// In a transaction of the client.
+const add = () => client.once('key', tx => drizzle(tx, config).insert(author).values({ name: 'Radia' }).returning());
+assert.deepEqual([await add(), await add()], Array(2).fill([{ id: 4, name: 'Radia' }]));
+assert.deepEqual(await names(), ['Ada', 'Grace', 'Jean', 'Radia']);
+await client.close();

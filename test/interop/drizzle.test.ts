@@ -1,0 +1,70 @@
+/** `dqlite-node/drizzle` and its types with each line of Drizzle that it supports. */
+
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test } from 'node:test';
+import { Node } from '../../src/node/index.ts';
+import { run } from '../support/child.ts';
+import { projectWith } from '../support/packages.ts';
+import { ROOT } from '../support/paths.ts';
+import { freePort } from '../support/ports.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+
+const PROGRAM = 'drizzle-driver.mjs';
+const DEADLINE_MS = 120_000;
+
+const SCHEMA = 'const config = { schema: { seat } }; type Db = DqliteDatabase<typeof config.schema>;';
+const RELATIONS = `import { defineRelations } from 'drizzle-orm';
+const config = { relations: defineRelations({ seat }) }; type Db = DqliteDatabase<typeof config.relations>;`;
+
+/** `exactly` rejects `any`, which is what an unresolved declaration becomes. */
+const typedProgram = (config: string): string => `
+import type { Client } from 'dqlite-node/client';
+import { drizzle, DqliteDatabase } from 'dqlite-node/drizzle';
+import { integer, sqliteTable } from 'drizzle-orm/sqlite-core';
+declare const client: Client;
+declare function exactly<T>(): <U extends T>(value: U, ...notAny: 0 extends 1 & U ? [never] : []) => void;
+const seat = sqliteTable('seat', { number: integer().primaryKey() });
+${config}
+const db = drizzle(client, config);
+exactly<Db>()(db);
+exactly<Db>()(new DqliteDatabase(client, config));
+exactly<Client>()(db.$client);
+exactly<Client>()((null! as ReturnType<typeof drizzle>).$client);
+exactly<number>()((await db.insert(seat).values({ number: 1 })).rowsAffected);
+exactly<number>()((await drizzle(client).select().from(seat))[0].number);
+exactly<number>()((await db.batch([db.query.seat.findMany()]))[0][0].number);
+exactly<number>()(await db.transaction(async tx => (await tx.query.seat.findFirst())!.number, { retries: 3 }));
+await client.once('key', async tx => exactly<number>()((await drizzle(tx, config).query.seat.findFirst())!.number));
+// @ts-expect-error
+db.query.nothing;
+// @ts-expect-error
+drizzle(client, { nothing: true });
+// @ts-expect-error
+drizzle('app.db');
+`;
+
+for (const [installed, config] of [
+  ['drizzle-orm-oldest', SCHEMA],
+  ['drizzle-orm', SCHEMA],
+  ['drizzle-orm-next', RELATIONS],
+] as const) {
+  test(`queries and transactions work on ${installed}`, async t => {
+    const node = await Node.start({ address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) });
+    t.after(() => node.close());
+    const cwd = projectWith(t, { 'drizzle-orm': installed }, [PROGRAM]);
+    const { code, stderr } = await run(t, process.execPath, [PROGRAM, node.address], { cwd, deadlineMs: DEADLINE_MS });
+    assert.equal(code, 0, stderr);
+  });
+
+  test(`types are inferred on ${installed}`, async t => {
+    const cwd = projectWith(t, { 'drizzle-orm': installed }, []);
+    const compilerOptions = { target: 'es2022', module: 'nodenext', strict: true, noEmit: true, skipLibCheck: true };
+    writeFileSync(path.join(cwd, 'program.mts'), typedProgram(config));
+    writeFileSync(path.join(cwd, 'tsconfig.json'), JSON.stringify({ compilerOptions, files: ['program.mts'] }));
+    const tsc = path.join(ROOT, 'node_modules/typescript/bin/tsc');
+    const { code, stdout } = await run(t, process.execPath, [tsc, '-p', cwd], { deadlineMs: DEADLINE_MS });
+    assert.equal(code, 0, stdout);
+  });
+}
