@@ -139,7 +139,9 @@ components:
     key:
       name: Idempotency-Key
       in: header
-      description: The first request with this key writes. The others get its answer, and run nothing
+      description: >-
+        The first request with this key writes. A retry runs nothing and gets the first response. A request with a different
+        endpoint, SQL or arguments gets status 422 with the code IDEMPOTENCY_KEY_REUSED
       schema: { type: string }
     reads:
       name: dqlite-reads

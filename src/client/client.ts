@@ -3,7 +3,16 @@
  * had no effect.
  */
 
-import { Locks, migrate, once, type LockOptions, type MigrateOptions, type OnceOptions } from '../instances/index.ts';
+import {
+  Locks,
+  migrate,
+  once,
+  type LockOptions,
+  type MigrateOptions,
+  type OnceOptions,
+  type KeyFor,
+  type OnceResult,
+} from '../instances/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 import type { Collected } from './call.ts';
 import { Cancellation } from './cancellation.ts';
@@ -38,7 +47,8 @@ import type {
 } from './types.ts';
 
 const DEFAULT_CLOSE_MS = 10_000;
-const KEEPER = { minConnections: 0, maxConnections: 2 };
+/** For the connections of locks. A renewal must keep its place in the queue for the write lock. */
+const KEEPER = { minConnections: 0, maxConnections: 8, lockTimeoutMs: undefined };
 /** A read that takes less time and returns fewer rows may share a connection with others, which wait for it. */
 const QUICK_MS = 50;
 const QUICK_ROWS = 100;
@@ -56,9 +66,10 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #owner: TransactionOwner;
   readonly #plans: Plans;
   readonly #closed: () => void;
-  readonly #locks: Locks;
-  /** Renews locks on connections of its own, which the program cannot occupy. */
-  #keeper: Client | undefined = undefined;
+  #locks: Locks | undefined = undefined;
+  /** Locks use dedicated connections, which the application cannot occupy. */
+  readonly #keepers: Client[] = [];
+  #isClosing = false;
 
   /**
    * Returns a client that opens its first connection when a call needs one. Calls `closed` when the client is closed.
@@ -79,7 +90,6 @@ export class Client extends Executor implements AsyncDisposable {
     this.#host = host;
     this.#channels = channels;
     this.#closed = closed;
-    this.#locks = new Locks(host);
     this.#pool = new Pool({ ...settings, host }, finder, channels);
     this.#copy = own && new LocalCopy(settings, own, host, finder, channels);
     this.#retries = new Retries(settings, host, channels, this.#pool, this.#copy);
@@ -358,27 +368,40 @@ export class Client extends Executor implements AsyncDisposable {
   // --- For several instances of a program ------------------------------------------------------------------------
 
   /**
-   * Runs a transaction that takes effect exactly once for a key, whatever is lost on the way. A repeated call, from any
-   * instance, returns the result of the first one as JSON, and runs nothing. The function can run more than once, but only
-   * one run is committed. Keys are kept for a day.
+   * Runs a transaction that takes effect exactly once for a key, across retries and failovers. A repeated call, from any
+   * instance, runs nothing and returns the result of the first one. The function can run more than once, but only one run is
+   * committed. Keys are kept for a day. Every call returns the result as parsed from JSON, so a Date becomes a string.
    *
    *     const order = await db.once(request.headers['idempotency-key'], tx => placeOrder(tx, cart));
    */
-  once<T>(key: string, work: (transaction: Transaction) => Promise<T>, options?: OnceOptions): Promise<T> {
-    return once<Transaction, T>(this, this.#host, key, work, options);
+  once<T>(
+    key: KeyFor<T>,
+    work: (transaction: Transaction) => Promise<T>,
+    options?: OnceOptions,
+  ): Promise<OnceResult<T>>;
+  /** For generic wrappers, in which `T` is a type parameter. Their callers must return only what JSON does not change. */
+  once<T>(key: string, work: (transaction: Transaction) => Promise<T>, options?: OnceOptions): Promise<T>;
+  once(key: string, work: (transaction: Transaction) => Promise<unknown>, options?: OnceOptions): Promise<unknown> {
+    return once<Transaction>(this, this.#host, key, work, options);
   }
 
   /**
-   * Runs a function while no other instance runs one with the same name: a nightly job, or somebody's migrator. An instance
-   * that dies frees the lock after 15 s. One that was only paused can overlap with the next, so `work` gets a signal that
-   * is aborted when the lock is lost, or the client is closed. What must never happen twice needs `once`. A lock inside of
-   * itself waits for ever.
+   * Runs a function while no other instance runs one under the same name. If an instance dies or is cut off, its lock is
+   * free after 15 s. The signal that `work` gets is aborted before that, and when the client is closed. A paused process
+   * can overlap with the next owner, so use `once` for what must never happen twice. Locks are not reentrant.
    *
    *     await db.lock('invoices', async signal => { ... });
    */
-  lock<T>(name: string, work: (signal: AbortSignal) => Promise<T>, options?: LockOptions): Promise<T> {
-    this.#keeper ??= new Client({ ...this.#settings, ...KEEPER }, this.#host, () => {}, undefined);
-    return this.#locks.run(this.#keeper, name, work, options);
+  async lock<T>(name: string, work: (signal: AbortSignal) => Promise<T>, options?: LockOptions): Promise<T> {
+    if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
+    this.#locks ??= new Locks(this.#host, { reads: this.#addKeeper(), writes: this.#addKeeper() });
+    return this.#locks.run(name, work, options);
+  }
+
+  #addKeeper(): Client {
+    const keeper = new Client({ ...this.#settings, ...KEEPER }, this.#host, () => {}, undefined);
+    this.#keepers.push(keeper);
+    return keeper;
   }
 
   /**
@@ -423,9 +446,10 @@ export class Client extends Executor implements AsyncDisposable {
    * `timeoutMs`), and closes all connections.
    */
   async close({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number } = {}): Promise<void> {
-    // Free the locks while there are connections for it.
-    await this.#locks.close(timeoutMs);
-    await this.#keeper?.close({ timeoutMs });
+    this.#isClosing = true;
+    // Release the locks while there are connections for it.
+    await this.#locks?.close(timeoutMs);
+    await Promise.all(this.#keepers.map(keeper => keeper.close({ timeoutMs })));
     await this.#pool.close(timeoutMs);
     this.#copy?.close();
     this.#closed();

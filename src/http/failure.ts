@@ -62,6 +62,15 @@ export class LeaderGone extends Failure {
   }
 }
 
+/** The member that would have to answer does not support HTTP. The request had no effect. */
+export class NoHttp extends Failure {
+  constructor(address: string) {
+    // Short, because the reason for closing a WebSocket has at most 123 bytes.
+    const message = `${address} is C dqlite or a version without HTTP: make another node the leader, or upgrade it`;
+    super('UNSUPPORTED', message, 501);
+  }
+}
+
 /** The leader has changed before an upload was complete. */
 export const interrupted = (): Failure => {
   const message = 'the leader changed during the upload, and the database is still empty: send the file again';

@@ -4,16 +4,10 @@
  */
 
 import http from 'node:http';
-import type { Duplex } from 'node:stream';
-import type { Net } from '../host/types.ts';
-import { Writer } from '../lib/bytes.ts';
-import { encodeRequest, protocolVersion } from '../protocol/client/index.ts';
 import { CLIENT_HEADER, PEER_HEADER, peerOf } from './access.ts';
-import { ConnectionStream } from './connection-stream.ts';
-import { Failure, LeaderGone } from './failure.ts';
+import { LeaderGone, NoHttp } from './failure.ts';
+import { MemberAgent, Unreachable, type AgentHost } from './member-agent.ts';
 
-const CONNECT_MS = 3000;
-const MAX_FREE_CONNECTIONS = 64;
 /** Headers that concern one connection, or only the member that the client has asked. */
 const HOP_HEADERS = [
   'connection',
@@ -27,50 +21,13 @@ const HOP_HEADERS = [
   PEER_HEADER,
 ];
 
-class Unreachable extends Error {}
-
-function greeting(): Uint8Array {
-  const writer = new Writer();
-  writer.uint64(protocolVersion.current);
-  encodeRequest(writer, { kind: 'http' });
-  return writer.copy();
-}
-
-/** Node's pool of HTTP connections, with members in place of hosts. */
-export class MemberAgent extends http.Agent {
-  readonly #net: Net;
-  readonly #address: string | undefined;
-
-  /** `address`: the member for all requests. By default the host of each request is the address of a member. */
-  constructor(net: Net, address?: string) {
-    super({ keepAlive: true, maxFreeSockets: MAX_FREE_CONNECTIONS });
-    this.#net = net;
-    this.#address = address;
-  }
-
-  override createConnection(
-    { host }: http.ClientRequestArgs,
-    created: (error: Error | null, stream: Duplex) => void = () => {},
-  ): undefined {
-    const stream = new ConnectionStream();
-    this.#net.connect(this.#address ?? host!, CONNECT_MS).then(
-      attach => {
-        stream.attach(attach(stream.handlers));
-        stream.write(greeting());
-        created(null, stream);
-      },
-      (error: unknown) => created(new Unreachable(String(error)), stream),
-    );
-  }
-}
-
 export type Body = Uint8Array | http.IncomingMessage;
 
 export class Forwarder {
   readonly #agent: MemberAgent;
 
-  constructor(net: Net) {
-    this.#agent = new MemberAgent(net);
+  constructor(host: AgentHost) {
+    this.#agent = new MemberAgent(host);
   }
 
   /**
@@ -102,7 +59,7 @@ export class Forwarder {
       });
       sent.on('error', error => {
         if (error instanceof Unreachable) resolve(undefined);
-        else if ('code' in error && String(error.code).startsWith('HPE_')) reject(tooOld(address));
+        else if (error instanceof NoHttp) reject(error);
         else reject(new LeaderGone(address));
       });
       if (body instanceof Uint8Array) sent.end(body);
@@ -115,10 +72,3 @@ export class Forwarder {
     this.#agent.destroy();
   }
 }
-
-const tooOld = (address: string): Failure =>
-  new Failure(
-    'UNSUPPORTED',
-    `the leader ${address} runs a version without HTTP: upgrade it, or make another node lead`,
-    501,
-  );

@@ -2,6 +2,7 @@
 
 import type { Clock, Net, Timer } from '../host/types.ts';
 import type { Engine } from '../engine/index.ts';
+import { Doubt } from './doubt.ts';
 import { endResponse, sendHead, type Exchange } from './exchange.ts';
 import { Failure, interrupted, LeaderGone, Misdirected } from './failure.ts';
 import { Forwarder, type Body } from './forwarder.ts';
@@ -28,6 +29,8 @@ export interface Work {
   readonly here: () => Promise<void>;
   /** Whether the request may be repeated if the leader fails while it runs. */
   readonly isRepeatable: () => boolean;
+  /** Whether the request has an idempotency key. */
+  readonly hasKey?: boolean;
   /** How long to wait for a leader. */
   readonly limitMs?: number;
 }
@@ -50,7 +53,7 @@ export class Leadership {
 
   constructor(node: LeadershipNode) {
     this.#node = node;
-    this.#forwarder = new Forwarder(node.net);
+    this.#forwarder = new Forwarder(node);
   }
 
   /**
@@ -77,10 +80,20 @@ export class Leadership {
   }
 
   /**
-   * Does the work if this node leads, otherwise forwards the request. Repeats a request that had no effect, and, if the
-   * leader fails meanwhile, one that only reads (once).
+   * Does the work if this node leads, otherwise forwards the request. Retries a request that had no effect. If the leader
+   * fails meanwhile, retries one that only reads (once) or has an idempotency key.
    */
-  async run(exchange: Exchange, { body, here, isRepeatable, limitMs = LEADER_MS }: Work): Promise<void> {
+  async run(exchange: Exchange, work: Work): Promise<void> {
+    const doubt = work.hasKey === true ? new Doubt() : undefined;
+    try {
+      await this.#run(exchange, work, doubt);
+    } catch (error) {
+      throw doubt === undefined ? error : doubt.final(error);
+    }
+  }
+
+  async #run(exchange: Exchange, work: Work, doubt: Doubt | undefined): Promise<void> {
+    const { body, here, isRepeatable, limitMs = LEADER_MS } = work;
     const { clock } = this.#node;
     let endMs = clock.monotonicMs() + limitMs;
     let isRepeated = false;
@@ -88,13 +101,14 @@ export class Leadership {
       const leader = await this.find(exchange.isForwarded, endMs - clock.monotonicMs());
       try {
         if (leader === 'here') return await here();
-        if (await this.forward(exchange, leader.address, body)) return;
+        if (await this.forward(exchange, leader.address, body, doubt)) return;
       } catch (error) {
+        const isDoubtful = doubt?.note(error) === true;
         if (error instanceof LeaderGone) {
           if (isRepeated || !isRepeatable()) throw error;
           isRepeated = true;
           endMs = clock.monotonicMs() + limitMs;
-        } else if (!(error instanceof Misdirected) || exchange.isForwarded) throw error;
+        } else if (!(error instanceof Misdirected || isDoubtful) || exchange.isForwarded) throw error;
       }
       if (!(body instanceof Uint8Array) && body.readableDidRead) throw interrupted();
       if (clock.monotonicMs() > endMs) throw noLeader();
@@ -106,7 +120,7 @@ export class Leadership {
    * Forwards a request and its response. Resolves with false if the request had no effect. Rejects with LeaderGone if
    * that is not known.
    */
-  async forward(exchange: Exchange, address: string, body: Body): Promise<boolean> {
+  async forward(exchange: Exchange, address: string, body: Body, doubt?: Doubt): Promise<boolean> {
     const { request, response, user } = exchange;
     const replaced = new AbortController();
     const watch = this.#watch(address, replaced);
@@ -118,6 +132,11 @@ export class Leadership {
       return true;
     }
     const { statusCode = 502, headers } = answer;
+    const failure = doubt?.insteadOf(statusCode);
+    if (failure !== undefined) {
+      answer.destroy();
+      throw failure;
+    }
     const { connection: _connection, 'keep-alive': _keepAlive, ...passed } = headers;
     sendHead(exchange, statusCode, passed);
     answer.pipe(response, { end: false });

@@ -1,6 +1,6 @@
 /**
  * Plain JSON writes that take effect once: those with an `Idempotency-Key`. Their keys and answers are those of the
- * client's `once` (`instances/once.ts`), in the same table.
+ * client's `once` (`instances/once-table.ts`), in the same table.
  */
 
 import type { IncomingMessage } from 'node:http';
@@ -8,7 +8,7 @@ import { SqliteError } from '../engine/index.ts';
 import { KEEP_SECONDS, missingRight, ONCE } from '../instances/index.ts';
 import { decodeUtf8, encodeUtf8, Writer } from '../lib/bytes.ts';
 import { SQLITE_PERM } from '../lib/sqlite-codes.ts';
-import { Failure, failureOf } from './failure.ts';
+import { Failure, failureOf, Misdirected } from './failure.ts';
 import type { PlainSql } from './plain.ts';
 import { endsTransaction, onlyReads } from './repeatable.ts';
 import type { Fields } from './shape.ts';
@@ -26,26 +26,49 @@ export function keyOf({ headers }: IncomingMessage, fields: Fields): string | un
   throw new Failure('REQUEST_INVALID', message);
 }
 
-/** Returns whether a request failed because the leader changed. With a key it can be sent to the next one. */
-export function isLeaderLost(error: unknown): boolean {
-  return ['OUTCOME_UNKNOWN', 'NOT_LEADER'].includes(failureOf(error).code);
+/** A plain JSON write with a key. */
+export interface KeyedRequest {
+  readonly key: string;
+  /** Resolves with a hash of what the request does. Rejects with Failure if it is malformed. */
+  readonly fingerprint: () => Promise<string>;
+  /** Runs the statements, and writes their answer. */
+  readonly run: () => Promise<void>;
 }
 
-/** Runs `work`, which writes an answer, in one transaction with its key. A repeated request gets the first answer. */
-export async function once(sql: PlainSql, key: string, output: Output, work: () => Promise<void>): Promise<void> {
-  const { writer } = output;
-  const start = writer.offset;
-  await rowsOf(sql, 'BEGIN IMMEDIATE');
+/**
+ * Runs a request in one transaction with its key. A repeated request gets the first answer. Rejects with Misdirected if
+ * this node has lost its leadership and the request certainly had no effect.
+ */
+export async function once(sql: PlainSql, request: KeyedRequest, output: Output): Promise<void> {
+  let isCommitting = false;
+  try {
+    await rowsOf(sql, 'BEGIN IMMEDIATE');
+    await answer(sql, request, output);
+    isCommitting = true;
+    await rowsOf(sql, 'COMMIT');
+  } catch (error) {
+    const { code } = failureOf(error);
+    throw code === 'NOT_LEADER' || (code === 'OUTCOME_UNKNOWN' && !isCommitting) ? new Misdirected() : error;
+  }
+}
+
+async function answer(sql: PlainSql, { key, fingerprint, run }: KeyedRequest, { writer }: Output): Promise<void> {
   const [taken] = await withTable(sql, () => rowsOf(sql, ONCE.take, key, KEEP_SECONDS, 0));
   if (taken === undefined) {
-    const [first] = await rowsOf(sql, ONCE.read, key);
-    writer.raw(encodeUtf8(String(first![0])));
-  } else {
-    await rowsOf(sql, ONCE.forget);
-    await work();
-    await rowsOf(sql, ONCE.keep, decodeUtf8(writer.bytes.subarray(start, writer.offset)), key);
+    const [stored, request] = (await rowsOf(sql, ONCE.readRequest, key))[0]!;
+    // The client's `once`, and nodes of version 0.3.0, store no fingerprint.
+    if (request !== null && request !== (await fingerprint())) {
+      const message = 'this Idempotency-Key was used with a different request, so nothing was run: send a new key';
+      throw new Failure('IDEMPOTENCY_KEY_REUSED', message, 422);
+    }
+    writer.raw(encodeUtf8(String(stored)));
+    return;
   }
-  await rowsOf(sql, 'COMMIT');
+  const start = writer.offset;
+  await rowsOf(sql, ONCE.forget);
+  await run();
+  await rowsOf(sql, ONCE.keep, key, decodeUtf8(writer.bytes.subarray(start, writer.offset)));
+  await rowsOf(sql, ONCE.keepRequest, key, await fingerprint());
 }
 
 async function rowsOf(sql: PlainSql, text: string, ...args: (string | number)[]): Promise<unknown[][]> {

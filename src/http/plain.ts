@@ -55,7 +55,7 @@ export class PlainSql {
 
   /** Runs one statement of a transaction that the caller ends. */
   step(statement: unknown, output: Output): Promise<void> {
-    const fields = typeof statement === 'string' ? { sql: statement } : object(statement, 'statement');
+    const fields = statementOf(statement);
     return this.#run(text(fields, 'sql'), 'query', parametersOf(fields, this.#json), output);
   }
 
@@ -127,6 +127,10 @@ export class PlainSql {
     }
   }
 }
+
+/** Returns the fields of a statement, which may also be just its SQL. */
+export const statementOf = (statement: unknown): Fields =>
+  typeof statement === 'string' ? { sql: statement } : object(statement, 'statement');
 
 /** Whether these arguments are none. */
 const isEmpty = (args: unknown): boolean =>

@@ -15,14 +15,15 @@ import { parsed, withBody } from './body.ts';
 import { Buffered } from './buffered.ts';
 import { ConnectionStream } from './connection-stream.ts';
 import { refuseUpgrade, sendFailure, sendJson, sendText, type Exchange } from './exchange.ts';
-import { Failure, failureOf, LeaderGone, Misdirected } from './failure.ts';
+import { Failure, failureOf, LeaderGone, Misdirected, NoHttp } from './failure.ts';
 import { receiveFile, sendFile } from './files.ts';
+import { fingerprintOf, type Endpoint } from './fingerprint.ts';
 import { cursor, pipeline, single, type StreamKeeper } from './hrana-http.ts';
 import { HranaStream, databaseKey } from './hrana.ts';
 import type { Loss } from './loss.ts';
 import { Leadership } from './leadership.ts';
 import { HttpMemory } from './memory.ts';
-import { isLeaderLost, keyOf, once } from './once.ts';
+import { keyOf, once } from './once.ts';
 import { OwnCopy, wantsCopy, type CopyState } from './own-copy.ts';
 import { Operators, type OperatedNode } from './operators.ts';
 import { answerPast, type PastReader } from './past.ts';
@@ -185,9 +186,9 @@ export class HttpService {
       case 'POST v3/cursor':
         return this.#hrana(exchange, first, 3, cursor);
       case 'POST query':
-        return this.#plain(exchange, first, (sql, fields, output) => sql.query(fields, output));
+        return this.#plain(exchange, first, 'query');
       case 'POST read':
-        return this.#plain(exchange, first, (sql, fields, output) => sql.query(fields, output), true);
+        return this.#plain(exchange, first, 'query', true);
       case 'POST rows':
         return withBody(exchange, this.#memory, async body => {
           const { fields, json } = await this.#parsed(body);
@@ -200,9 +201,9 @@ export class HttpService {
           return answerPast(exchange, engine, this.#node.past, first, fields);
         });
       case 'POST execute':
-        return this.#plain(exchange, first, (sql, fields, output) => sql.execute(fields, output));
+        return this.#plain(exchange, first, 'execute');
       case 'POST batch':
-        return this.#plain(exchange, first, (sql, fields, output) => sql.batch(fields, output));
+        return this.#plain(exchange, first, 'batch');
       case 'GET file':
         return this.#leadership.run(exchange, {
           ...NO_BODY,
@@ -229,7 +230,9 @@ export class HttpService {
         return send('ok\n');
       case 'ready': {
         const here = (): Promise<void> => this.#ready(exchange);
-        return this.#leadership.run(exchange, { ...NO_BODY, here, limitMs: READY_MS });
+        return this.#leadership.run(exchange, { ...NO_BODY, here, limitMs: READY_MS }).catch((error: unknown) => {
+          throw error instanceof NoHttp ? new Failure('NOT_READY', error.message, 503) : error;
+        });
       }
       case 'metrics':
         return send(this.#node.metrics(processFigures()), 'text/plain; version=0.0.4');
@@ -370,12 +373,7 @@ export class HttpService {
 
   // --- Plain requests -------------------------------------------------------------------------------------------
 
-  #plain(
-    exchange: Exchange,
-    database: string,
-    serve: (sql: PlainSql, fields: Fields, output: Buffered) => Promise<void>,
-    isReader = false,
-  ): Promise<void> {
+  #plain(exchange: Exchange, database: string, endpoint: Endpoint, isReader = false): Promise<void> {
     const { engine, clock } = this.#node;
     const { response, user } = exchange;
     return withBody(exchange, this.#memory, async body => {
@@ -390,11 +388,10 @@ export class HttpService {
         try {
           const output = Buffered.for(exchange, engine.unread);
           const sql = new PlainSql(session, clock, json);
-          if (key === undefined) await serve(sql, fields, output);
-          else await once(sql, key, output, () => serve(sql, fields, output));
+          const serve = (): Promise<void> => sql[endpoint](fields, output);
+          const fingerprint = (): Promise<string> => fingerprintOf(endpoint, fields, json, new Turns(clock));
+          await (key === undefined ? serve() : once(sql, { key, fingerprint, run: serve }, output));
           sendJson(exchange, output.writer);
-        } catch (error) {
-          throw key !== undefined && isLeaderLost(error) ? new Misdirected() : error;
         } finally {
           response.off('close', gone);
           session.forget(noDatabase());
@@ -402,7 +399,7 @@ export class HttpService {
       };
       if (await this.#isServedHere(exchange, fields, () => run(true))) return;
       const isRepeatable = (): boolean => isReader || key !== undefined || onlyReads(fields);
-      await this.#leadership.run(exchange, { body, here: () => run(false), isRepeatable });
+      await this.#leadership.run(exchange, { body, here: () => run(false), isRepeatable, hasKey: key !== undefined });
     });
   }
 }

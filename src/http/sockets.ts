@@ -4,17 +4,18 @@ import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
 import { WebSocket, WebSocketServer } from 'ws';
 import { UnreadAnswer } from '../engine/index.ts';
+import type { Net } from '../host/types.ts';
 import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type Access } from './access.ts';
 import { HeldRequest, MAX_BODY_BYTES } from './body.ts';
-import { Failure, failureOf } from './failure.ts';
-import { MemberAgent } from './forwarder.ts';
+import { Failure, failureOf, NoHttp } from './failure.ts';
 import { HranaSocket, type SocketHost } from './hrana-socket.ts';
 import type { Peer } from './leadership.ts';
+import { MemberAgent } from './member-agent.ts';
 import type { HttpMemory } from './memory.ts';
 import { object, type Fields } from './shape.ts';
 
 export interface SocketsNode extends Omit<SocketHost, 'database' | 'user' | 'version'> {
-  readonly net: ConstructorParameters<typeof MemberAgent>[0];
+  readonly net: Net;
 }
 
 const PROTOCOLS = ['hrana3', 'hrana2', 'hrana1'];
@@ -169,7 +170,7 @@ export class Sockets {
     const { inbox } = link;
     let unanswered = 0;
     link.isIdle = () => unanswered === 0;
-    const agent = new MemberAgent(this.#node.net, address);
+    const agent = new MemberAgent(this.#node, address);
     const leader = new WebSocket(`ws://member${url}`, client.protocol === '' ? [] : [client.protocol], {
       agent,
       headers: { [CLIENT_HEADER]: user, ...(peer !== undefined && { [PEER_HEADER]: peer }) },
@@ -202,7 +203,9 @@ export class Sockets {
       // `ws` throws before the connection is open.
       if (leader.readyState === leader.OPEN) leader.pong(data);
     });
-    leader.on('error', () => inbox.close(TRY_AGAIN, `the connection to ${address} broke`));
+    leader.on('error', error => {
+      inbox.close(TRY_AGAIN, error instanceof NoHttp ? error.message : `the connection to ${address} broke`);
+    });
     leader.on('close', (code, reason) => {
       agent.destroy();
       // Do not pass on other codes: 1005 and 1006 only say that no close message arrived, and must not be sent.

@@ -1,12 +1,18 @@
-/** The tables in which instances of a program agree. They are made at first use, by a client that may create tables. */
+/** The tables through which instances coordinate. They are created at first use, by a client that may create tables. */
 
 import { DqliteError } from '../lib/errors.ts';
-import { SQLITE_PERM } from '../lib/sqlite-codes.ts';
+import { SQLITE_BUSY, SQLITE_PERM } from '../lib/sqlite-codes.ts';
 import type { Statements } from './database.ts';
 
+const MAX_ATTEMPTS = 10;
+
+/** Returns whether a statement failed because the leader was lost or another client held the write lock. */
+export const isTransient = ({ code, sqliteCode = 0 }: DqliteError): boolean =>
+  ['CONNECTION', 'LEADERSHIP_LOST', 'NOT_LEADER'].includes(code) || (sqliteCode & 0xff) === SQLITE_BUSY;
+
 /**
- * Runs work that uses a table. If the table does not exist, creates it and runs the work again. `definition`: SQL that
- * may run at any time.
+ * Runs work that uses a table. If the table does not exist, creates it and runs the work again. `definition` must be
+ * idempotent.
  */
 export async function withTable<T>(
   db: Statements,
@@ -19,17 +25,31 @@ export async function withTable<T>(
   } catch (error) {
     if (!(error instanceof DqliteError) || !error.message.includes(`no such table: ${table}`)) throw error;
   }
-  try {
-    await db.exec(definition);
-  } catch (error) {
-    if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_PERM) throw error;
-    const { message, hint } = missingRight(table, definition);
-    throw new DqliteError('SQLITE', message, { hint, committed: false, cause: error });
-  }
+  await create(db, table, definition);
   return work();
 }
 
-/** Returns what a client learns that may not create a table. */
+/** Errors have `committed: false`, because they describe the caller's work, which has not run. */
+async function create(db: Statements, table: string, definition: string): Promise<void> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      await db.exec(definition);
+      return;
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      const { code, sqliteCode } = error;
+      if (attempt < MAX_ATTEMPTS && isTransient(error)) continue;
+      const effect = { committed: false, cause: error } as const;
+      if (sqliteCode !== SQLITE_PERM) {
+        throw new DqliteError(code, error.message, { ...effect, ...(sqliteCode === undefined ? {} : { sqliteCode }) });
+      }
+      const { message, hint } = missingRight(table, definition);
+      throw new DqliteError('SQLITE', message, { hint, ...effect });
+    }
+  }
+}
+
+/** Returns the error for a client that may not create a table. */
 export const missingRight = (
   table: string,
   definition: string,

@@ -3,4 +3,6 @@ export { Locks, type LockOptions } from './lock.ts';
 export { migrate, type MigrateOptions } from './migrate.ts';
 export { sleep } from './database.ts';
 export { missingRight } from './helper-table.ts';
-export { KEEP_SECONDS, once, ONCE, type OnceOptions } from './once.ts';
+export { once, type OnceOptions } from './once.ts';
+export type { KeyFor, OnceResult } from './once-result.ts';
+export { KEEP_SECONDS, ONCE } from './once-table.ts';

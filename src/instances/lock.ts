@@ -1,194 +1,47 @@
-/**
- * A lock for one instance of a program at a time. It is a row with an owner, who changes it every few seconds. An
- * instance that has seen no change for 15 s by its own clock takes the lock over, so machines need not agree on the
- * time, and an owner that was killed holds up the others only that long.
- *
- * A long write keeps the owner from changing its row, and others from taking the lock. So it ends no lease: an owner whose
- * change waits looks whether the row is still its own, and an instance that had to wait for the write lock looks again before
- * it takes over.
- *
- * A paused owner can go on after its lease. It learns of it by its signal when it wakes up. What must never happen twice
- * needs `once`.
- */
+/** Locks that one instance of an application holds at a time (design rules, "Locks"). */
 
-import { abortError, DqliteError } from '../lib/errors.ts';
 import { encodeHex } from '../lib/bytes.ts';
-import { SQLITE_BUSY } from '../lib/sqlite-codes.ts';
-import { sleep, type CallOptions, type Database, type Statements, type Timer, type World } from './database.ts';
-import { withTable } from './helper-table.ts';
+import { abortError, DqliteError } from '../lib/errors.ts';
+import type { Timer, World } from './database.ts';
+import { isTransient } from './helper-table.ts';
+import { Lease } from './lock-lease.ts';
+import { LockRow, ownerId, TIMING, type LockConnections, type LockState } from './lock-table.ts';
+import { LockWatch } from './lock-watch.ts';
 
 export interface LockOptions {
   /** Ends the wait for the lock, and aborts the signal that `work` has. */
   readonly signal?: AbortSignal | undefined;
-  /** How long an owner that shows no sign of life keeps the lock. Default 15 s. */
+  /** How long this call keeps the lock if its instance dies or is cut off: 100 ms to one day. Default 15 s. */
   readonly leaseMs?: number | undefined;
 }
 
-const TABLE = 'dqlite_lock';
-const DEFINITION = `CREATE TABLE IF NOT EXISTS ${TABLE} (name TEXT PRIMARY KEY, owner TEXT NOT NULL, renewals INTEGER NOT NULL) WITHOUT ROWID`;
 const LEASE_MS = 15_000;
 /** An owner must be able to renew its lease a few times on a busy machine. */
 const MIN_LEASE_MS = 100;
 const MAX_LEASE_MS = 86_400_000;
 const FIRST_PAUSE_MS = 20;
 const MAX_PAUSE_MS = 250;
+/** How long a call that gives up waits for its last writes, in case the process exits next. */
+const LEAVE_MS = 200;
+/** The client remembers this many locks. What it forgets is measured again, starting from the stored silence. */
+const MAX_WATCHES = 1000;
 
-interface Sign {
-  readonly owner: string;
-  readonly renewals: number;
-  /** When it was seen first, on this instance's monotonic clock. */
-  readonly sinceMs: number;
-}
-
-export class Lock {
-  readonly #db: Database<Statements>;
-  readonly #world: World;
-  readonly #name: string;
-  readonly #owner: string;
-  readonly #leaseMs: number;
-  readonly #controller = new AbortController();
-  #renewedMs = 0;
-  #timer: Timer | undefined = undefined;
-  #isReleased = false;
-
-  constructor(db: Database<Statements>, world: World, name: string, leaseMs: number) {
-    const bytes = new Uint8Array(16);
-    world.random.fill(bytes);
-    this.#db = db;
-    this.#world = world;
-    this.#name = name;
-    this.#owner = encodeHex(bytes);
-    this.#leaseMs = leaseMs;
-  }
-
-  /** Aborted when another instance may have the lock. */
-  get signal(): AbortSignal {
-    return this.#controller.signal;
-  }
-
-  async acquire(signal: AbortSignal | undefined): Promise<void> {
-    let seen: Sign | undefined;
-    for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS)) {
-      if (signal?.aborted === true) throw aborted(signal);
-      const nowMs = this.#world.clock.monotonicMs();
-      // Look first: a write could wait behind a long one of the owner.
-      const sign = await withTable(this.#db, TABLE, DEFINITION, () => this.#look());
-      const isSame = sign !== undefined && sign.owner === seen?.owner && sign.renewals === seen.renewals;
-      if (sign !== undefined && !isSame) seen = { ...sign, sinceMs: nowMs };
-      const isFree = sign === undefined || (isSame && nowMs - seen!.sinceMs >= this.#leaseMs);
-      if (isFree && (await this.#take(sign, signal))) {
-        this.#renewLater(this.#leaseMs / 5);
-        return;
-      }
-      await sleep(this.#world.clock, pauseMs);
-    }
-  }
-
-  /** Frees the lock. If that fails, it ends by itself. */
-  async release(): Promise<void> {
-    this.#isReleased = true;
-    this.#timer?.cancel();
-    await this.#db.exec(`DELETE FROM ${TABLE} WHERE name = ? AND owner = ?`, [this.#name, this.#owner]).catch(() => {});
-  }
-
-  abort(reason: unknown): void {
-    this.#controller.abort(reason);
-  }
-
-  /** Takes the lock if its row is still as it was seen. Returns whether it has. */
-  async #take(sign: Omit<Sign, 'sinceMs'> | undefined, signal: AbortSignal | undefined): Promise<boolean> {
-    const insert = `INSERT INTO ${TABLE} VALUES (?, ?, 0) ON CONFLICT DO NOTHING`;
-    const replace = `UPDATE ${TABLE} SET owner = ?, renewals = 0 WHERE name = ? AND owner = ? AND renewals = ?`;
-    const { clock } = this.#world;
-    const startMs = clock.monotonicMs();
-    const work = async (transaction: Statements): Promise<boolean> => {
-      // The owner has waited too, and changes its row next.
-      if (sign !== undefined && clock.monotonicMs() - startMs > this.#leaseMs / 5) return false;
-      this.#renewedMs = clock.monotonicMs();
-      const { rowsAffected } =
-        sign === undefined
-          ? await transaction.exec(insert, [this.#name, this.#owner])
-          : await transaction.exec(replace, [this.#owner, this.#name, sign.owner, sign.renewals]);
-      return rowsAffected === 1;
-    };
-    try {
-      return await this.#db.transaction(work, { signal });
-    } catch (error) {
-      if (signal?.aborted === true) throw aborted(signal);
-      if (!(error instanceof DqliteError)) throw error;
-      if (error.committed === 'unknown') return (await this.#look())?.owner === this.#owner;
-      if (((error.sqliteCode ?? 0) & 0xff) !== SQLITE_BUSY) throw error;
-      return false;
-    }
-  }
-
-  async #look(options: CallOptions = {}): Promise<Omit<Sign, 'sinceMs'> | undefined> {
-    const sql = `SELECT owner, renewals FROM ${TABLE} WHERE name = ?`;
-    const [row] = await this.#db.query(sql, [this.#name], { ...options, rows: 'array' });
-    return row && { owner: row[0] as string, renewals: row[1] as number };
-  }
-
-  #renewLater(delayMs: number): void {
-    this.#timer = this.#world.clock.setTimer(delayMs, () => {
-      // This process may have been paused.
-      this.#checkSilence();
-      if (this.signal.aborted) return;
-      void this.#renew().then(hasRenewed => {
-        this.#checkSilence();
-        // Others may wait for the same write: queue again before they do.
-        if (!this.#isReleased && !this.signal.aborted)
-          this.#renewLater(hasRenewed ? this.#leaseMs / 5 : FIRST_PAUSE_MS);
-      });
-    });
-  }
-
-  /** Returns whether the row was changed. */
-  async #renew(): Promise<boolean> {
-    const startMs = this.#world.clock.monotonicMs();
-    const sql = `UPDATE ${TABLE} SET renewals = renewals + 1 WHERE name = ? AND owner = ?`;
-    const options = { timeoutMs: this.#leaseMs / 3 };
-    let isOwn: boolean | undefined;
-    let hasRenewed = false;
-    try {
-      const { rowsAffected } = await this.#db.exec(sql, [this.#name, this.#owner], options);
-      isOwn = hasRenewed = rowsAffected === 1;
-    } catch {
-      const sign = await this.#look(options).catch(() => undefined);
-      isOwn = sign && sign.owner === this.#owner;
-    }
-    if (isOwn === true) this.#renewedMs = startMs;
-    else if (isOwn === false && !this.#isReleased) this.abort(this.#lost('another instance has it now'));
-    return hasRenewed;
-  }
-
-  #checkSilence(): void {
-    const silentMs = this.#world.clock.monotonicMs() - this.#renewedMs;
-    if (this.#isReleased || silentMs < this.#leaseMs) return;
-    this.abort(this.#lost(`it could not be renewed for ${Math.round(silentMs)} ms`));
-  }
-
-  #lost(reason: string): DqliteError {
-    return new DqliteError('ABORTED', `the lock "${this.#name}" is lost: ${reason}`);
-  }
-}
-
-/** A client that is closed says so in the reason. */
-const aborted = (signal: AbortSignal): DqliteError =>
-  signal.reason instanceof DqliteError ? signal.reason : abortError(signal);
-
-/** The functions of one client that run under a lock, or wait for one. */
+/** The calls of one client that hold a lock or wait for one. */
 export class Locks {
   readonly #world: World;
-  readonly #closing = new AbortController();
-  readonly #running = new Set<Promise<unknown>>();
+  readonly #connections: LockConnections;
+  /** The least recently used one comes first. */
+  readonly #watches = new Map<string, LockWatch>();
+  /** For each call, a promise that resolves when it has ended. */
+  readonly #calls = new Map<AbortController, Promise<unknown>>();
 
-  constructor(world: World) {
+  constructor(world: World, connections: LockConnections) {
     this.#world = world;
+    this.#connections = connections;
   }
 
   /** Runs `work` while no other instance has the lock. */
   async run<T>(
-    db: Database<Statements>,
     name: string,
     work: (signal: AbortSignal) => Promise<T>,
     { signal, leaseMs = LEASE_MS }: LockOptions = {},
@@ -196,43 +49,138 @@ export class Locks {
     if (!(leaseMs >= MIN_LEASE_MS && leaseMs <= MAX_LEASE_MS)) {
       throw new DqliteError('USAGE', `leaseMs is ${leaseMs}, not ${MIN_LEASE_MS} to ${MAX_LEASE_MS} (a day)`);
     }
-    const closing = this.#closing.signal;
-    const either = signal === undefined ? closing : AbortSignal.any([closing, signal]);
-    const running = this.#run(new Lock(db, this.#world, name, leaseMs), work, either);
-    const ended = running.then(
-      () => {},
-      () => {},
-    );
-    this.#running.add(ended);
+    // Not `AbortSignal.any`: on Node 20 it lets the garbage collector take a signal of `AbortSignal.timeout`.
+    const call = new AbortController();
+    const abort = (): void => call.abort(signal!.reason instanceof DqliteError ? signal!.reason : abortError(signal!));
+    if (signal?.aborted === true) abort();
+    signal?.addEventListener('abort', abort, { once: true });
+    const running = this.#run(name, work, Math.ceil(leaseMs), call.signal);
+    this.#calls.set(call, Promise.allSettled([running]));
     try {
       return await running;
     } finally {
-      this.#running.delete(ended);
+      signal?.removeEventListener('abort', abort);
+      this.#calls.delete(call);
     }
   }
 
-  async #run<T>(lock: Lock, work: (signal: AbortSignal) => Promise<T>, signal: AbortSignal): Promise<T> {
-    await lock.acquire(signal);
-    const abort = (): void => lock.abort(aborted(signal));
-    signal.addEventListener('abort', abort, { once: true });
+  async #run<T>(
+    name: string,
+    work: (signal: AbortSignal) => Promise<T>,
+    leaseMs: number,
+    signal: AbortSignal,
+  ): Promise<T> {
+    signal.throwIfAborted();
+    const lease = await new Acquisition(this.#world, this.#watch(name), leaseMs, signal).run();
+    signal.addEventListener('abort', () => lease.abort(signal.reason), { once: true });
     try {
-      if (signal.aborted) throw aborted(signal);
-      return await work(lock.signal);
+      signal.throwIfAborted();
+      return await work(lease.signal);
     } finally {
-      signal.removeEventListener('abort', abort);
-      await lock.release();
+      await lease.release();
     }
   }
 
-  /** Aborts the signals of all functions, and waits until they have freed their locks, at most for `timeoutMs`. */
-  async close(timeoutMs: number): Promise<void> {
-    this.#closing.abort(new DqliteError('CLOSED', 'the client was closed'));
-    if (this.#running.size === 0) return;
-    let timer: Timer | undefined;
-    const late = new Promise<void>(resolve => {
-      timer = this.#world.clock.setTimer(timeoutMs, resolve, true);
-    });
-    await Promise.race([Promise.all(this.#running), late]);
-    timer?.cancel();
+  #watch(name: string): LockWatch {
+    const watches = this.#watches;
+    const watch = watches.get(name) ?? new LockWatch(new LockRow(this.#connections, name), this.#world.clock);
+    watches.delete(name);
+    watches.set(name, watch);
+    if (watches.size > MAX_WATCHES) watches.delete(watches.keys().next().value!);
+    return watch;
   }
+
+  /** Aborts the signals of all calls, and waits until they have released their locks, at most for `timeoutMs`. */
+  async close(timeoutMs: number): Promise<void> {
+    for (const call of this.#calls.keys()) call.abort(new DqliteError('CLOSED', 'the client was closed'));
+    await within(this.#world, timeoutMs, Promise.all(this.#calls.values()));
+    for (const watch of this.#watches.values()) watch.stop();
+  }
+}
+
+/** The wait of one call for a lock. */
+class Acquisition {
+  readonly #world: World;
+  readonly #watch: LockWatch;
+  readonly #leaseMs: number;
+  readonly #signal: AbortSignal;
+  /** The id under which this call has last tried to take the lock, if that may have succeeded. */
+  #owner: string | undefined = undefined;
+
+  constructor(world: World, watch: LockWatch, leaseMs: number, signal: AbortSignal) {
+    this.#world = world;
+    this.#watch = watch;
+    this.#leaseMs = leaseMs;
+    this.#signal = signal;
+  }
+
+  async run(): Promise<Lease> {
+    const signal = this.#signal;
+    const watch = this.#watch;
+    try {
+      for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS)) {
+        const lease = await this.#tryOnce();
+        if (lease !== undefined) return lease;
+        await pause(this.#world, pauseMs, signal);
+      }
+    } catch (error) {
+      const released = this.#owner === undefined ? undefined : watch.row.release(this.#owner);
+      await within(this.#world, LEAVE_MS, Promise.all([released, watch.leave()]));
+      throw signal.aborted ? signal.reason : error;
+    }
+  }
+
+  async #tryOnce(): Promise<Lease | undefined> {
+    const { clock } = this.#world;
+    const watch = this.#watch;
+    // Read first: a write could wait behind a long write of the owner.
+    const state = await watch.poll(this.#leaseMs, { signal: this.#signal });
+    const isOwner = state !== undefined && state.owner === this.#owner;
+    if (!isOwner && state !== undefined && !watch.hasExpired(state)) return undefined;
+    const sentMs = clock.monotonicMs();
+    if (!(await this.#write(state, isOwner))) return undefined;
+    // After a slow write too little of the lease is left. The next attempt renews it.
+    if (clock.monotonicMs() - sentMs > (TIMING.afterRenewal - TIMING.renewal) * this.#leaseMs) return undefined;
+    return new Lease(watch.row, clock, this.#owner!, this.#leaseMs, sentMs);
+  }
+
+  /** Takes or renews the lock. Returns whether that is known to have succeeded. */
+  async #write(state: LockState | undefined, isOwner: boolean): Promise<boolean> {
+    const { row } = this.#watch;
+    const options = { signal: this.#signal };
+    // A new id each time, so that no state of the row ever comes back: waiters would take that for silence.
+    const owner = isOwner ? this.#owner! : ownerId(uniqueId(this.#world), this.#leaseMs);
+    this.#owner = owner;
+    try {
+      if (await (isOwner ? row.renew(owner, options) : row.take(owner, state, options))) return true;
+      this.#owner = undefined;
+    } catch (error) {
+      if (!(error instanceof DqliteError) || !isTransient(error)) throw error;
+    }
+    return false;
+  }
+}
+
+function uniqueId({ random }: World): string {
+  const bytes = new Uint8Array(16);
+  random.fill(bytes);
+  return encodeHex(bytes);
+}
+
+/** Waits for the work, at most for `limitMs`. */
+async function within({ clock }: World, limitMs: number, work: Promise<unknown>): Promise<void> {
+  let timer: Timer | undefined;
+  await Promise.race([work, new Promise<void>(resolve => (timer = clock.setTimer(limitMs, resolve, true)))]);
+  timer?.cancel();
+}
+
+/** Waits for `delayMs`. Throws the reason of the signal as soon as it is aborted. */
+async function pause(world: World, delayMs: number, signal: AbortSignal): Promise<void> {
+  signal.throwIfAborted();
+  let wake!: () => void;
+  const aborted = new Promise<void>(resolve => (wake = resolve));
+  signal.addEventListener('abort', wake);
+  await within(world, delayMs, aborted);
+  signal.removeEventListener('abort', wake);
+  signal.throwIfAborted();
 }

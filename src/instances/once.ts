@@ -1,93 +1,129 @@
 /**
- * Transactions that take effect exactly once, whatever is lost on the way. The first statement of the transaction writes
- * its key. If the client does not learn the outcome, it runs the transaction again: the key is there if, and only if,
- * the first attempt took effect. A new leader executes nothing before it has applied all entries of earlier ones, and an
- * attempt that still runs either has the write lock or finds the key when it commits.
+ * Transactions that take effect exactly once (design rules, "Idempotency keys"). The first statement of the transaction
+ * writes its key. If the client does not learn the outcome, it runs the transaction again: the key exists if, and only if,
+ * an attempt has committed.
  */
 
-import { DqliteError } from '../lib/errors.ts';
+import { DqliteError, type ErrorCode } from '../lib/errors.ts';
 import { sleep, type CallOptions, type Database, type Statements, type World } from './database.ts';
 import { withTable } from './helper-table.ts';
+import { KEEP_SECONDS, ONCE } from './once-table.ts';
 
 export interface OnceOptions extends CallOptions {
   /** How long the key and the result are kept. Default 24 hours. */
   readonly keepMs?: number | undefined;
 }
 
-const TABLE = 'dqlite_once';
-/** How long keys are kept by default. */
-export const KEEP_SECONDS: number = 24 * 60 * 60;
-/** The statements, also for HTTP requests with a key. */
-export const ONCE: Readonly<Record<'table' | 'definition' | 'take' | 'read' | 'forget' | 'keep', string>> = {
-  table: TABLE,
-  definition: `CREATE TABLE IF NOT EXISTS ${TABLE} (key TEXT PRIMARY KEY, until INTEGER NOT NULL, answer TEXT) WITHOUT ROWID;
-  CREATE INDEX IF NOT EXISTS dqlite_once_until ON ${TABLE} (until)`,
-  /**
-   * Returns a row if the key is new, or its time was over when the call began: so many seconds ago. An attempt of the same
-   * call counts, however long its outcome was unknown.
-   */
-  take: `INSERT INTO ${TABLE} (key, until) VALUES (?1, unixepoch() + ?2)
-  ON CONFLICT (key) DO UPDATE SET until = excluded.until, answer = NULL WHERE until < unixepoch() - ?3 RETURNING 1`,
-  read: `SELECT answer FROM ${TABLE} WHERE key = ?`,
-  /** Each call deletes at most so many old keys, so that none takes long. */
-  forget: `DELETE FROM ${TABLE} WHERE key IN (SELECT key FROM ${TABLE} WHERE until < unixepoch() ORDER BY until LIMIT 2)`,
-  keep: `UPDATE ${TABLE} SET answer = ? WHERE key = ?`,
-};
-/** Attempts of the transaction that provably had no effect, and what the caller waits between unknown outcomes. */
+/** Retries of a transaction that provably had no effect. */
 const RETRIES = 20;
+/** The pause after an unknown outcome. */
 const PAUSE_MS = 50;
+/** After these errors the caller does not want to wait, or no leader can be asked for the outcome. */
+const FINAL: readonly ErrorCode[] = ['ABORTED', 'TIMEOUT', 'CLOSED', 'NO_LEADER'];
+const ARRAYS = { rows: 'array' } as const;
 
-/**
- * Runs `work` in a transaction that takes effect once for each key. A repeated call returns the result of the first one,
- * as JSON has kept it, and runs nothing.
- */
-export async function once<Transaction extends Statements, T>(
+/** A result as the table stores it: JSON, or null for `undefined`. */
+type Answer = string | null;
+
+/** Runs `work` in a transaction that takes effect once for each key. Returns the first result, parsed from its JSON. */
+export async function once<Transaction extends Statements>(
   db: Database<Transaction>,
   world: World,
   key: string,
-  work: (transaction: Transaction) => Promise<T>,
+  work: (transaction: Transaction) => Promise<unknown>,
   options: OnceOptions = {},
-): Promise<T> {
+): Promise<unknown> {
   if (typeof key !== 'string' || key === '') {
-    throw new DqliteError('USAGE', 'once needs a key: a text that is the same when the same thing is tried again');
+    throw new DqliteError('USAGE', 'once needs a key: a string that stays the same when the operation is retried');
   }
-  const { keepMs = 1000 * KEEP_SECONDS, signal, timeoutMs } = options;
-  const call = { signal, timeoutMs, retries: RETRIES };
-  const keepSeconds = Math.ceil(keepMs / 1000);
-  const startMs = world.clock.monotonicMs();
-  /** Whether an attempt may have taken effect. The next one that reads the table of keys finds out. */
-  let isDoubtful = false;
-  const attempt = (): Promise<T> =>
-    db.transaction(async transaction => {
-      const seconds = isDoubtful ? Math.ceil((world.clock.monotonicMs() - startMs) / 1000) : 0;
-      const isNew = await transaction.query(ONCE.take, [key, keepSeconds, seconds], { rows: 'array' });
-      isDoubtful = false;
-      if (isNew.length === 0) {
-        const rows = await transaction.query(ONCE.read, [key], { rows: 'array' });
-        const [answer] = rows[0]!;
-        return answer === null ? (undefined as T) : (JSON.parse(answer as string) as T);
+  const answer = await new OnceCall(db, world, key, options).run(work);
+  return answer === null ? undefined : JSON.parse(answer);
+}
+
+class OnceCall<Transaction extends Statements> {
+  readonly #db: Database<Transaction>;
+  readonly #clock: World['clock'];
+  readonly #key: string;
+  readonly #keepSeconds: number;
+  readonly #options: CallOptions;
+  readonly #startMs: number;
+  /** Whether the latest attempt has reached its COMMIT. Errors before that say nothing about the key. */
+  #isCommitting = false;
+  /**
+   * The error of a COMMIT that may take effect. Only a later successful COMMIT settles that: a deposed leader answers
+   * the statements before it from a stale snapshot.
+   */
+  #doubt: DqliteError | undefined = undefined;
+
+  constructor(db: Database<Transaction>, { clock }: World, key: string, options: OnceOptions) {
+    const { keepMs = 1000 * KEEP_SECONDS, signal, timeoutMs } = options;
+    this.#db = db;
+    this.#clock = clock;
+    this.#key = key;
+    this.#keepSeconds = Math.ceil(keepMs / 1000);
+    this.#options = { signal, timeoutMs };
+    this.#startMs = clock.monotonicMs();
+  }
+
+  async run(work: (transaction: Transaction) => Promise<unknown>): Promise<Answer> {
+    const attempt = (): Promise<Answer> =>
+      this.#db.transaction(transaction => this.#attempt(transaction, work), { ...this.#options, retries: RETRIES });
+    for (;;) {
+      this.#isCommitting = false;
+      try {
+        return await withTable(this.#db, ONCE.table, ONCE.definition, attempt);
+      } catch (error) {
+        const isUnknown = this.#isCommitting && error instanceof DqliteError && error.committed === 'unknown';
+        if (isUnknown) this.#doubt = error;
+        if (this.#doubt === undefined) throw error;
+        if (error instanceof DqliteError && FINAL.includes(error.code)) throw unknownOutcome(error, error.cause);
+        if (!isUnknown) return this.#settle(this.#doubt, error);
+        await sleep(this.#clock, PAUSE_MS);
       }
-      await transaction.exec(ONCE.forget);
-      const result = await work(transaction);
-      const answer = result === undefined ? null : jsonOf(result);
-      await transaction.exec(ONCE.keep, [answer, key]);
-      return answer === null ? result : (JSON.parse(answer) as T);
-    }, call);
-  for (;;) {
-    try {
-      return await withTable(db, TABLE, ONCE.definition, attempt);
-    } catch (error) {
-      if (!(error instanceof DqliteError)) throw error;
-      isDoubtful ||= error.committed === 'unknown';
-      if (!isDoubtful) throw error;
-      if (error.committed !== 'unknown' || signal?.aborted === true || error.code === 'TIMEOUT') throw doubtful(error);
-      await sleep(world.clock, PAUSE_MS);
     }
+  }
+
+  async #attempt(transaction: Transaction, work: (transaction: Transaction) => Promise<unknown>): Promise<Answer> {
+    this.#isCommitting = false;
+    const taken = await transaction.query(ONCE.take, [this.#key, this.#keepSeconds, this.#graceSeconds], ARRAYS);
+    let answer: Answer;
+    if (taken.length === 0) {
+      const [row] = await transaction.query(ONCE.read, [this.#key], ARRAYS);
+      answer = row![0] as Answer;
+    } else {
+      await transaction.exec(ONCE.forget);
+      answer = jsonOf(await work(transaction));
+      await transaction.exec(ONCE.keep, [this.#key, answer]);
+    }
+    this.#isCommitting = true;
+    return answer;
+  }
+
+  /** A key that an earlier attempt of this call has stored counts, even if it has expired since. */
+  get #graceSeconds(): number {
+    return this.#doubt === undefined ? 0 : Math.ceil((this.#clock.monotonicMs() - this.#startMs) / 1000);
+  }
+
+  /**
+   * The retry after an unknown outcome has failed. Returns the result if the earlier attempt has committed. Otherwise
+   * fences that attempt, whose COMMIT may still be in flight, and throws the error of the retry.
+   */
+  async #settle(doubt: DqliteError, failure: unknown): Promise<Answer> {
+    const readOrFence = async (transaction: Transaction): Promise<Answer | undefined> => {
+      const [row] = await transaction.query(ONCE.read, [this.#key], ARRAYS);
+      if (row !== undefined && Number(row[1]) <= this.#graceSeconds) return row[0] as Answer;
+      await transaction.exec(ONCE.fence, [this.#key]);
+      return undefined;
+    };
+    const answer = await this.#db.transaction(readOrFence, this.#options).catch(() => {
+      throw unknownOutcome(doubt, failure);
+    });
+    if (answer === undefined) throw failure;
+    return answer;
   }
 }
 
-/** Returns the error of a call whose transaction may have taken effect. */
-function doubtful({ code, message, sqliteCode, cause }: DqliteError): DqliteError {
+function unknownOutcome({ code, message, sqliteCode }: DqliteError, cause: unknown): DqliteError {
   return new DqliteError(code, message, {
     hint: 'it may have taken effect: call once again with the same key, which returns its result or runs it',
     committed: 'unknown',
@@ -96,12 +132,12 @@ function doubtful({ code, message, sqliteCode, cause }: DqliteError): DqliteErro
   });
 }
 
-function jsonOf(result: unknown): string {
+function jsonOf(result: unknown): Answer {
   try {
-    return JSON.stringify(result);
+    return JSON.stringify(result) ?? null;
   } catch (cause) {
     throw new DqliteError('USAGE', 'the result of once cannot be kept as JSON', {
-      hint: 'return plain values: a bigint as a text, for example',
+      hint: 'return plain values: convert a bigint to a string, for example',
       committed: false,
       cause,
     });

@@ -37,6 +37,47 @@ interface User {
 
 /** None of these is ever called. */
 const compiled = {
+  async once(db: Client): Promise<void> {
+    expectType<User>()(await db.once('key', async (): Promise<User> => ({ id: 1, name: null })));
+    expectType<Row | undefined>()(await db.once('key', tx => tx.sql`SELECT 1`.first()));
+    expectType<void>()(await db.once('key', async () => {}));
+    expectType<unknown>()(await db.once<unknown>('key', async () => 1));
+    const literal: { state: 'paid' } = await db.once('key', async () => ({ state: 'paid' }));
+    const generic = <T>(work: (tx: Transaction) => Promise<T>): Promise<T> => db.once('key', work);
+    const bounded = <T extends { id: number }>(row: T): Promise<T[]> => db.once('key', async () => [row]);
+    const explicit = <T>(work: () => Promise<T>): Promise<T> => db.once<T>('key', work);
+    interface Tree {
+      readonly children: readonly Tree[];
+      note?: string;
+      data: unknown;
+    }
+    expectType<Tree>()(await db.once('key', async () => ({}) as Tree));
+    const inferred: { state: 'paid'; rows: User[] } = await db.once('key', async tx => ({
+      state: 'paid',
+      rows: await tx.query('SELECT 1'),
+    }));
+    const passed = <T>(work: (tx: Transaction) => Promise<T>): Promise<T> => db.once('key', tx => work(tx));
+    const stored: { at: string } = await db.once('key', async tx => ({ at: new Date(tx.server) }));
+    // @ts-expect-error -- it is a string
+    const date: { at: Date } = await db.once('key', async tx => ({ at: new Date(tx.server) }));
+    type Document = string | number | null | Document[] | { [key: string]: Document };
+    expectType<Document>()(await db.once('key', async (): Promise<Document> => 1));
+    type Nested = Date | Nested[];
+    await db.once('key', async (): Promise<Nested> => []);
+    const pair: [number, string] = await db.once('key', async tx => [1, tx.server]);
+    void [pair, inferred, passed, stored, date, literal, generic, bounded, explicit];
+
+    // What JSON changes has another type.
+    expectType<string>()(await db.once('key', async () => new Date()));
+    expectType<{ at: string | null; id: number }[]>()(
+      await db.once('key', async tx => tx.sql<{ at: Date | null; id: number }>`SELECT 1`),
+    );
+    expectType<{ at?: string }>()(await db.once<{ at?: Date }>('key', async () => ({})));
+    expectType<{ id: number }>()(await db.once('key', async () => ({ id: 1, total: () => 1 })));
+    expectType<{ tags: Record<string, never> }>()(await db.once('key', async () => ({ tags: new Set([1]) })));
+    expectType<number | string>()((await db.once('key', tx => tx.exec('INSERT'))).lastInsertId);
+  },
+
   async connecting(db: Client): Promise<void> {
     expectType<Promise<Client>>()(connect({ servers: ['a:1'], database: 'x' }));
     const options = { integers: 'bigint', dates: 'date', timeoutMs: 1, minConnections: 1, maxConnections: 2 } as const;

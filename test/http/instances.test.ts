@@ -31,8 +31,7 @@ test('a write with an Idempotency-Key takes effect once, and its repetitions get
   const count = async (): Promise<unknown> =>
     rowsOf(await send('query', { sql: 'SELECT count(*) FROM t' }, 'reads need no key'));
   assert.deepEqual(await count(), [[3]]);
-  // Only the key decides, and the same keys are those of other databases too.
-  assert.match((await send('query', { sql: 'DELETE FROM t' }, 'execute')).text, /"lastInsertId":"1"/);
+  assert.equal((await send('query', { sql: 'DELETE FROM t' }, 'execute')).status, 422);
   assert.deepEqual(await count(), [[3]]);
 
   // What failed can be tried again.
@@ -46,6 +45,39 @@ test('a write with an Idempotency-Key takes effect once, and its repetitions get
   assert.match((await send('query', insert, 'é')).text, /ASCII/);
   assert.match((await send('rows', { ...insert, changes: true }, 'rows')).text, /send the write to \/query/);
   assert.deepEqual(await count(), [[4]]);
+});
+
+test('a reused key is rejected with 422 if the SQL or the values differ, however the JSON is written', async t => {
+  const address = await httpNode(t);
+  await post(address, '/app/execute', { sql: 'CREATE TABLE t (a, b)' });
+  const send = async (key: string, body: string, path = 'query'): Promise<number> =>
+    (await ask(address, `/app/${path}`, { body, headers: { 'idempotency-key': key } })).status;
+  const positional = (args: string): string => `{"sql":"INSERT INTO t VALUES (?, ?)","args":${args}}`;
+  const named = (args: string): string => `{ "args": ${args}, "sql": "INSERT INTO t VALUES (:a, :b)" }`;
+  assert.equal(await send('one', positional('[1,"ab"]')), 200);
+  for (const args of ['[ 1, "\\u0061b" ]', '[{"integer":"1"},"ab"]', '[true,"ab"]']) {
+    assert.equal(await send('one', positional(args)), 200, args);
+  }
+  for (const args of ['[2,"ab"]', '["1","ab"]', '[{"real":1},"ab"]', '[1,{"base64":"YWI="}]', '[1,null]', '["ab",1]']) {
+    assert.equal(await send('one', positional(args)), 422, args);
+  }
+  assert.equal(await send('one', `{"statements":[${positional('[1,"ab"]')}]}`, 'batch'), 422);
+  assert.equal(await send('two', named('{"a":1,"b":2}')), 200);
+  assert.equal(await send('two', named('{"b":2,"a":1}')), 200);
+  assert.equal(await send('two', named('{"a":2,"b":1}')), 422);
+  const sql = '"INSERT INTO t VALUES (3, 3)"';
+  assert.equal(await send('three', `{"statements":[${sql}]}`, 'batch'), 200);
+  assert.equal(await send('three', `{"statements":[{"sql":${sql},"args":[]}]}`, 'batch'), 200);
+  assert.equal(await send('three', `{"statements":[${sql},${sql}]}`, 'batch'), 422);
+  assert.deepEqual(rowsOf(await post(address, '/app/query', { sql: 'SELECT count(*) FROM t' })), [[3]]);
+
+  // A node that stores no fingerprints has taken the key again after it had expired.
+  await post(address, '/app/query', { sql: "UPDATE dqlite_once SET until = until + 90000 WHERE key = 'one'" });
+  assert.equal(await send('one', positional('[5,5]')), 200);
+  await post(address, '/app/query', { sql: 'UPDATE dqlite_once SET until = 1' });
+  for (const key of ['four', 'five']) assert.equal(await send(key, positional('[4,4]')), 200);
+  const expired = { sql: 'SELECT count(*) FROM dqlite_once WHERE until = 1' };
+  assert.deepEqual(rowsOf(await post(address, '/app/query', expired)), [[0]]);
 });
 
 test('with a key, a counter is exact while leaders change and are cut off', async t => {

@@ -1,0 +1,96 @@
+/** The owner's side of a lock: renews the lease, and aborts a signal before it expires (design rules, "Locks"). */
+
+import { DqliteError } from '../lib/errors.ts';
+import type { Timer, World } from './database.ts';
+import { claimMs, TIMING, type LockRow } from './lock-table.ts';
+
+const RETRY_MS = 20;
+
+export class Lease {
+  readonly #row: LockRow;
+  readonly #clock: World['clock'];
+  readonly #owner: string;
+  readonly #leaseMs: number;
+  readonly #controller = new AbortController();
+  readonly #timers = new Map<'expiry' | 'renewal' | 'read', Timer>();
+  /** Until then, on the monotonic clock, no other instance can acquire the lock. */
+  #untilMs = -Infinity;
+  #renewedMs: number;
+  #isOver = false;
+
+  /** `sentMs`: when the successful write that took or renewed the lock was sent. */
+  constructor(row: LockRow, clock: World['clock'], owner: string, leaseMs: number, sentMs: number) {
+    this.#row = row;
+    this.#clock = clock;
+    this.#owner = owner;
+    this.#leaseMs = leaseMs;
+    this.#renewedMs = sentMs;
+    this.#renewed(sentMs);
+  }
+
+  /** Aborted before another instance can acquire the lock. */
+  get signal(): AbortSignal {
+    return this.#controller.signal;
+  }
+
+  /** Stops renewing, and aborts the signal. */
+  abort(reason: unknown): void {
+    if (this.#isOver) return;
+    this.#stop();
+    this.#controller.abort(reason);
+  }
+
+  release(): Promise<void> {
+    this.#stop();
+    return this.#row.release(this.#owner);
+  }
+
+  #stop(): void {
+    this.#isOver = true;
+    for (const timer of this.#timers.values()) timer.cancel();
+  }
+
+  #renewed(sentMs: number): void {
+    this.#renewedMs = sentMs;
+    this.#extend(sentMs + TIMING.afterRenewal * this.#leaseMs);
+    this.#at('renewal', sentMs + TIMING.renewal * this.#leaseMs, () => void this.#renew());
+    this.#at('read', sentMs + TIMING.claim * this.#leaseMs, () => void this.#read());
+  }
+
+  #extend(untilMs: number): void {
+    if (untilMs <= this.#untilMs) return;
+    this.#untilMs = untilMs;
+    this.#at('expiry', untilMs, () => {
+      const silentMs = Math.round(this.#clock.monotonicMs() - this.#renewedMs);
+      this.#lose(`it could not be renewed for ${silentMs} ms`);
+    });
+  }
+
+  async #renew(): Promise<void> {
+    const sentMs = this.#clock.monotonicMs();
+    const isOwner = await this.#row.renew(this.#owner, { timeoutMs: this.#leaseMs / 3 }).catch(() => undefined);
+    if (isOwner === true) this.#renewed(sentMs);
+    else if (isOwner === false) this.#lose('another instance has it now');
+    else this.#at('renewal', this.#clock.monotonicMs() + RETRY_MS, () => void this.#renew());
+  }
+
+  /** A long write blocks renewals, but it also blocks the claim that a waiter must store before it takes over. */
+  async #read(): Promise<void> {
+    const sentMs = this.#clock.monotonicMs();
+    this.#at('read', sentMs + TIMING.step * this.#leaseMs, () => void this.#read());
+    const state = await this.#row.read({ timeoutMs: this.#leaseMs / 3 }).catch(() => 'failed' as const);
+    if (state === 'failed') return;
+    if (state?.owner !== this.#owner) this.#lose('another instance has it now');
+    else if (state.silentMs < claimMs(this.#leaseMs)) this.#extend(sentMs + TIMING.afterRead * this.#leaseMs);
+  }
+
+  #lose(reason: string): void {
+    this.abort(new DqliteError('ABORTED', `the lock "${this.#row.name}" is lost: ${reason}`));
+  }
+
+  #at(purpose: 'expiry' | 'renewal' | 'read', timeMs: number, action: () => void): void {
+    this.#timers.get(purpose)?.cancel();
+    if (this.#isOver) return;
+    this.#timers.set(purpose, this.#clock.setTimer(Math.max(0, timeMs - this.#clock.monotonicMs()), action));
+  }
+}

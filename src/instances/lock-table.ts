@@ -1,0 +1,109 @@
+/**
+ * The table of locks. A held lock is a row with its owner and a counter of renewals.
+ *
+ * Clients of version 0.3.0 use the same table and insert into it without column names, so it cannot get another column. The
+ * lease is therefore part of the owner's id, and the silence that waiters have measured is a second row, whose name is a
+ * BLOB and never equals the name of a lock.
+ */
+
+import type { CallOptions, Statements } from './database.ts';
+import { withTable } from './helper-table.ts';
+
+const TABLE = 'dqlite_lock';
+const DEFINITION = `CREATE TABLE IF NOT EXISTS ${TABLE} (name TEXT PRIMARY KEY, owner TEXT NOT NULL, renewals INTEGER NOT NULL) WITHOUT ROWID`;
+const READ = `SELECT held.owner, held.renewals, coalesce(silence.renewals, 0) FROM ${TABLE} AS held LEFT JOIN ${TABLE} AS silence
+  ON silence.name = CAST(held.name AS BLOB) AND silence.owner = held.owner || ' ' || held.renewals WHERE held.name = ?`;
+const INSERT = `INSERT INTO ${TABLE} VALUES (?, ?, 0) ON CONFLICT DO NOTHING`;
+const REPLACE = `UPDATE ${TABLE} SET owner = ?2, renewals = 0 WHERE name = ?1 AND owner = ?3 AND renewals = ?4`;
+const RENEW = `UPDATE ${TABLE} SET renewals = renewals + 1 WHERE name = ? AND owner = ?`;
+const RECORD = `INSERT INTO ${TABLE} SELECT CAST(name AS BLOB), owner || ' ' || renewals, ?4 FROM ${TABLE}
+  WHERE name = ?1 AND owner = ?2 AND renewals = ?3 ON CONFLICT (name) DO UPDATE SET owner = excluded.owner, renewals = excluded.renewals
+  WHERE owner <> excluded.owner OR renewals < excluded.renewals`;
+const RELEASE = `DELETE FROM ${TABLE} WHERE name IN (?1, CAST(?1 AS BLOB)) AND (SELECT owner FROM ${TABLE} WHERE name = ?1) = ?2`;
+
+/**
+ * The timing of a lock, in fractions of its lease (design rules, "Locks"). Waiters act at `claim` and at 1. The owner gives
+ * up a tenth earlier, which covers late timers and clocks that run at different rates.
+ */
+export const TIMING: Readonly<Record<'renewal' | 'claim' | 'afterRenewal' | 'afterRead' | 'step', number>> = {
+  /** The owner renews this often. */
+  renewal: 0.2,
+  /** A waiter stores this much silence as its claim. The rest of the lease counts from then. */
+  claim: 0.4,
+  /** The owner holds the lock this long after it has sent a successful renewal. */
+  afterRenewal: 0.9,
+  /** The owner holds the lock this long after it has sent a read that found no claim. */
+  afterRead: 0.5,
+  /** An owner that cannot renew reads this often, and waiters store the silence in such steps. */
+  step: 0.1,
+};
+
+export interface LockState {
+  readonly owner: string;
+  readonly renewals: number;
+  /** A lower bound, stored by waiters, of the time since the last renewal. */
+  readonly silentMs: number;
+}
+
+/** Separate connections, so that writes which wait for the write lock do not delay reads. */
+export interface LockConnections {
+  readonly reads: Statements;
+  readonly writes: Statements;
+}
+
+/** Returns the id of an owner, which tells waiters its lease. */
+export const ownerId = (unique: string, leaseMs: number): string => `${unique}/${Math.ceil(leaseMs)}`;
+
+/** Returns the lease of an owner; undefined if its id does not state one. */
+export function leaseOf(owner: string): number | undefined {
+  const digits = /\/(\d+)$/.exec(owner)?.[1];
+  return digits === undefined ? undefined : Number(digits);
+}
+
+export const claimMs = (leaseMs: number): number => Math.ceil(TIMING.claim * leaseMs);
+
+/** The statements for one lock. Each is a transaction by itself, so a client that is cut off never holds the write lock. */
+export class LockRow {
+  readonly name: string;
+  readonly #connections: LockConnections;
+
+  constructor(connections: LockConnections, name: string) {
+    this.name = name;
+    this.#connections = connections;
+  }
+
+  /** Returns undefined if the lock is free. */
+  async read(options: CallOptions): Promise<LockState | undefined> {
+    const { reads, writes } = this.#connections;
+    const read = async (): Promise<readonly (readonly unknown[])[]> =>
+      reads.query(READ, [this.name], { ...options, rows: 'array' });
+    const [row] = await withTable(writes, TABLE, DEFINITION, read);
+    return row && { owner: row[0] as string, renewals: Number(row[1]), silentMs: Number(row[2]) };
+  }
+
+  /** Takes the lock if it is still in this state. Returns whether it did. */
+  take(owner: string, state: LockState | undefined, options: CallOptions): Promise<boolean> {
+    if (state === undefined) return this.#change(INSERT, [owner], options);
+    return this.#change(REPLACE, [owner, state.owner, state.renewals], options);
+  }
+
+  /** Returns false if the lock has another owner, or none. */
+  renew(owner: string, options: CallOptions): Promise<boolean> {
+    return this.#change(RENEW, [owner], options);
+  }
+
+  /** Stores the silence, unless the owner has renewed or more is stored already. */
+  async record({ owner, renewals, silentMs }: LockState, options: CallOptions): Promise<void> {
+    await this.#change(RECORD, [owner, renewals, silentMs], options);
+  }
+
+  /** Never rejects: if the release fails, the lease expires. */
+  async release(owner: string): Promise<void> {
+    await this.#change(RELEASE, [owner], {}).catch(() => {});
+  }
+
+  async #change(sql: string, values: readonly (string | number)[], options: CallOptions): Promise<boolean> {
+    const { rowsAffected } = await this.#connections.writes.exec(sql, [this.name, ...values], options);
+    return rowsAffected > 0;
+  }
+}
