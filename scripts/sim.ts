@@ -9,6 +9,7 @@ import { appendFileSync } from 'node:fs';
 import { numberOption, UsageError } from '../src/cli/usage.ts';
 import { synchronousWasm } from '../src/simulation/index.ts';
 import { DEFAULT_HAPPENINGS, simulateCluster } from '../test/simulation/cluster-simulation.ts';
+import { DEFAULT_FAULTS, simulateCoordination } from '../test/simulation/coordination/simulation.ts';
 import { DEFAULT_STEPS, simulate } from '../test/simulation/simulation.ts';
 import { freshSeed } from '../test/support/fresh-seed.ts';
 import { orUsage, scriptArguments } from './options.ts';
@@ -19,13 +20,14 @@ Runs whole nodes, and whole clusters, in a simulated world with faults, each run
 
   --seconds N            as many runs as fit in this time (default 10; with --seed: one)
   --seed N               the first seed (default: from the clock)
-  --kind node|cluster    runs of one kind only
-  --steps N              starts of the node in a run (default ${DEFAULT_STEPS}), or things that happen to a cluster (${DEFAULT_HAPPENINGS})
+  --kind KIND            runs of one kind only: node, cluster, or coordination (once and locks)
+  --steps N              starts of the node in a run (default ${DEFAULT_STEPS}), or faults of a cluster (${DEFAULT_HAPPENINGS}; coordination: ${DEFAULT_FAULTS})
   --trace                print what happens`;
 
 const KINDS = {
   node: { run: simulate, steps: DEFAULT_STEPS },
   cluster: { run: simulateCluster, steps: DEFAULT_HAPPENINGS },
+  coordination: { run: simulateCoordination, steps: DEFAULT_FAULTS },
 };
 type Kind = keyof typeof KINDS;
 
@@ -45,14 +47,14 @@ function settings(): Settings {
   const { values } = scriptArguments(options, USAGE);
   const { kind, trace = false } = values;
   if (kind !== undefined && !Object.hasOwn(KINDS, kind)) {
-    throw new UsageError(`--kind must be node or cluster, not "${kind}"`, USAGE);
+    throw new UsageError(`--kind must be one of ${Object.keys(KINDS).join(', ')}, not "${kind}"`, USAGE);
   }
   const seed = numberOption('seed', values.seed, ANY_NUMBER, USAGE);
   return {
     // A seed alone is one run.
     seconds: numberOption('seconds', values.seconds, ANY_NUMBER, USAGE) ?? (seed === undefined ? 10 : 0),
     firstSeed: seed ?? freshSeed(),
-    kinds: kind === undefined ? ['node', 'cluster'] : [kind as Kind],
+    kinds: kind === undefined ? (Object.keys(KINDS) as Kind[]) : [kind as Kind],
     steps: numberOption('steps', values.steps, ANY_NUMBER, USAGE),
     trace,
   };

@@ -1,0 +1,22 @@
+/** A few runs of the simulation of `once` and locks. `npm run sim -- --kind coordination` runs more. */
+
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { synchronousWasm } from '../../../src/simulation/index.ts';
+import { simulateCoordination } from './simulation.ts';
+
+const wasm = synchronousWasm();
+after(() => wasm[Symbol.dispose]());
+
+test('keys take effect once and locks have one owner, under random faults', async () => {
+  const { failure, counts } = await simulateCoordination({ seed: 1 });
+  assert.equal(failure, undefined, `npm run sim -- --kind coordination --seed 1: ${failure?.stack}`);
+  for (const what of ['once: result', 'once: runs again', 'HTTP: result', 'HTTP: different', 'locks: acquired']) {
+    assert.ok(counts[what]! > 0, `${what}: ${JSON.stringify(counts)}`);
+  }
+});
+
+test('the same seed gives the same run', async () => {
+  const { hash } = await simulateCoordination({ seed: 5, steps: 2 });
+  assert.equal((await simulateCoordination({ seed: 5, steps: 2 })).hash, hash);
+});

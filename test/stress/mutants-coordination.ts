@@ -1,0 +1,105 @@
+/** Bugs in `once`, idempotency keys and locks. `find` occurs once in the file of `dist/src`, and `replace` takes its place. */
+
+import type { Mutant } from './mutants.ts';
+
+export interface CoordinationMutant extends Mutant {
+  /** The violation that the simulation reports. */
+  readonly violation: RegExp;
+}
+
+const TOOK_EFFECT = /took effect although it failed/;
+const OVERLAP = /both hold the lock/;
+
+export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
+  {
+    what: 'once forgets an unknown outcome when a stale snapshot lacks the key',
+    file: 'instances/once',
+    find: 'let answer;',
+    replace: 'let answer; this.#doubt = undefined;',
+    violation: TOOK_EFFECT,
+  },
+  {
+    what: 'once does not fence a COMMIT that is still in flight',
+    file: 'instances/once',
+    find: 'await transaction.exec(ONCE.fence, [this.#key]);',
+    replace: '',
+    violation: TOOK_EFFECT,
+  },
+  {
+    what: 'once does not store its result',
+    file: 'instances/once',
+    find: 'await transaction.exec(ONCE.keep, [this.#key, answer]);',
+    replace: '',
+    violation: /got undefined/,
+  },
+  {
+    what: 'a key that is reused with a different request gets the first answer',
+    file: 'http/once',
+    find: 'request !== null &&',
+    replace: 'false &&',
+    violation: /request . got/,
+  },
+  {
+    what: 'requests are compared byte by byte',
+    file: 'http/fingerprint',
+    find: '.update(endpoint)',
+    replace: '.update(json)',
+    violation: /rejected as different/,
+  },
+  {
+    what: 'an HTTP request reports the error of its retry after an unknown outcome',
+    file: 'http/doubt',
+    find: 'this.#isRaised ||= isUnknown;',
+    replace: '',
+    violation: TOOK_EFFECT,
+  },
+  {
+    what: 'the signal of a lock is aborted only after a renewal has failed',
+    file: 'instances/lock-lease',
+    find: "this.#at('expiry', untilMs,",
+    replace: "this.#at('expiry', untilMs + this.#leaseMs / 3,",
+    violation: OVERLAP,
+  },
+  {
+    what: 'an owner that cannot renew ignores the claim of a waiter',
+    file: 'instances/lock-lease',
+    find: 'state.silentMs < claimMs(this.#leaseMs)',
+    replace: 'true',
+    violation: OVERLAP,
+  },
+  {
+    what: 'a waiter takes over without a claim',
+    file: 'instances/lock-watch',
+    find: 'silentMs < claimMs(leaseMs) ? claimMs(leaseMs) : Infinity',
+    replace: 'Infinity',
+    violation: OVERLAP,
+  },
+  {
+    what: "a waiter applies its own lease instead of the owner's",
+    file: 'instances/lock-watch',
+    find: 'leaseOf(state.owner) ?? defaultLeaseMs',
+    replace: 'defaultLeaseMs',
+    violation: OVERLAP,
+  },
+  {
+    what: 'a release deletes the row of the next owner',
+    file: 'instances/lock-table',
+    find: 'WHERE name = ?1) = ?2`',
+    replace: 'WHERE name = ?1) IN (?2, owner)`',
+    violation: OVERLAP,
+  },
+  {
+    what: 'each call of lock measures the silence anew',
+    file: 'instances/lock',
+    find: 'watches.get(name) ??',
+    replace: '',
+    violation: /impatient calls of one client/,
+  },
+  {
+    what: 'each client measures the silence anew',
+    file: 'instances/lock-watch',
+    find: 'this.#clock.monotonicMs() - state.silentMs;',
+    replace: 'this.#clock.monotonicMs();',
+    violation: /impatient new clients/,
+  },
+];
