@@ -30,11 +30,19 @@ function cell(value) {
 
 const sizeOf = base64 => Math.floor((base64.replaceAll('=', '').length * 3) / 4);
 
-/** Returns the rows as CSV, with BLOBs in base64. */
+/** Spreadsheets evaluate a cell that begins with one of these signs, also after blanks, quoted or not. */
+const FORMULA = /^[\s\p{Cc}]*[=+\-@＝＋－＠]|^[\t\r\n]/u;
+const NUMBER = /^[+-]?\d+(?:\.\d+)?(?:e[+-]?\d+)?$/i;
+/** In many locales a spreadsheet splits lines at semicolons or tabs, and then ignores the quotes around a field. */
+const FORMULA_AFTER_SEPARATOR = /[;\t\r\n](?=[ "]*[=+\-@＝＋－＠])/g;
+
+/** Returns the rows as CSV for spreadsheets, with BLOBs in base64. Text that could become a formula gets an apostrophe. */
 export function csvOf(columns, rows) {
   const field = value => {
-    const text = value === null ? '' : String(typeof value === 'object' ? (value.integer ?? value.base64) : value);
-    return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+    const exact = value === null ? '' : String(typeof value === 'object' ? (value.integer ?? value.base64) : value);
+    const prefix = FORMULA.test(exact) && !NUMBER.test(exact) ? "'" : '';
+    const text = prefix + exact.replaceAll(FORMULA_AFTER_SEPARATOR, "$&'");
+    return /[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
   };
   return [columns, ...rows].map(row => `${row.map(field).join(',')}\r\n`).join('');
 }
