@@ -5,7 +5,8 @@ import { Completion } from './shell/completion.ts';
 import { Editor } from './shell/editor.ts';
 import { Output, OutputClosed, textOf } from './shell/io.ts';
 import { MODES, type Mode } from './shell/modes.ts';
-import { Script, runText } from './shell/script.ts';
+import { Script } from './shell/script.ts';
+import { inTurn } from './shell/session.ts';
 import { Shell } from './shell/shell.ts';
 import { pastOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
@@ -23,8 +24,7 @@ ${CONNECTION_USAGE}
                        take a name in double quotes that is no column for a string, as old dumps need it; else it is an
                        error
   --foreign-keys on|off
-                       default: on, except in a script whose first change creates or drops a table; then they are
-                       checked at its end
+                       default: on, but a script that defines tables may load child rows first and rebuild tables
   --encoding NAME      of scripts that are not UTF-8 or UTF-16, such as windows-1252
 
   --at MOMENT              read the database as it was: "10 minutes ago", 2026-12-24T09:30, or the number of an entry. The
@@ -138,7 +138,7 @@ async function runScript(shell: Shell, text: string | undefined): Promise<number
     const isGood =
       text === undefined
         ? await new Script(shell, 'the input').file(textOf(process.stdin, 'the input', shell.options.encoding))
-        : await runText(shell, text);
+        : await new Script(shell, undefined).file(inTurn(text));
     if (isInterrupted && !isGood) return INTERRUPTED_EXIT;
     if (shell.isOver && shell.exitCode !== 0) return shell.exitCode;
     if (!isGood || shell.isOver || !shell.hasUnsaved) return isGood && !shell.hasFailed ? 0 : 1;

@@ -62,7 +62,8 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     usage: 'on|off',
     help: 'end scripts at the first error (on, the default) or go on after errors',
     count: [1, 1],
-    run: (shell, [value]) => {
+    run: async (shell, [value]) => {
+      if (!isOn(value!)) await shell.scriptKeys.settle();
       shell.stopsAtErrors = isOn(value!);
     },
   },

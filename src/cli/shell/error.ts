@@ -122,3 +122,14 @@ export function marked(sql: string, { start, end }: Place): string {
   const indent = ' '.repeat(label.length + displayWidth(before));
   return `  ${label}${before}${at}${after}\n  ${indent}${'^'.repeat(Math.max(1, displayWidth(at)))}`;
 }
+
+/** The error of an earlier statement of a script, which has turned out to be final only now. */
+export class EarlierFailure extends Error {
+  override readonly name = 'EarlierFailure';
+  readonly where: string;
+
+  constructor(cause: Error, where: string) {
+    super(cause.message, { cause });
+    this.where = where;
+  }
+}

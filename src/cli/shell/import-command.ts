@@ -1,5 +1,6 @@
 /** The command `.import`: its arguments, and what it reports. */
 
+import { stat } from 'node:fs/promises';
 import { DqliteError } from '../../lib/errors.ts';
 import { importRecords, type ImportOptions } from './import.ts';
 import type { DecimalSign } from './import-numbers.ts';
@@ -25,12 +26,23 @@ export const IMPORT_HELP: readonly string[] = [
 export async function importFile(shell: Shell, args: readonly string[]): Promise<void> {
   const options = readOptions(args);
   const { file, table, encoding } = options;
-  const rows = await importRecords(await shell.session(), table, fileText(file, encoding ?? shell.options.encoding), {
+  const settings = {
     ...options,
     separator: options.separator ?? separatorOfMode(shell.format),
     checkInterrupt: shell.checkInterrupt,
-    say: text => shell.say(text),
-  });
+    say: (text: string) => shell.say(text),
+  };
+  let rows = 0;
+  const insert = async (): Promise<void> => {
+    const text = fileText(file, encoding ?? shell.options.encoding);
+    rows = await importRecords(await shell.session(), table, text, settings);
+  };
+  // A pipe cannot be read twice, and batches that are committed would be inserted twice.
+  const isFile = await stat(file).then(
+    stats => stats.isFile(),
+    () => false,
+  );
+  await shell.scriptKeys.insert(insert, isFile && options.batch === 0);
   if (shell.options.isInteractive) shell.say(`(${rows} row${rows === 1 ? '' : 's'} imported)\n`);
 }
 

@@ -72,6 +72,8 @@ class Importer {
   /** Rows without any value, which spreadsheets write below a table. */
   #empty = 0;
   #firstEmptyLine = 0;
+  /** Empty lines that become rows if another row follows. */
+  #blankLines = 0;
   #waiting: { readonly line: number; readonly values: readonly string[] }[] = [];
   count = 0;
   committed = 0;
@@ -97,8 +99,19 @@ class Importer {
       if (await this.#begin(record)) return;
     }
     const columns = this.#columns!;
-    // In a table of one column, an empty line is an empty value.
+    // In a table of one column, an empty line is an empty value, unless only empty lines follow.
     if (record.isBlank && columns.names.length > 1) return;
+    if (record.isBlank && record.fields[0] === '') {
+      this.#blankLines++;
+      return;
+    }
+    for (; this.#blankLines > 0; this.#blankLines--) {
+      await this.#addRow(columns, { fields: [''], line: record.line - this.#blankLines, isBlank: true });
+    }
+    await this.#addRow(columns, record);
+  }
+
+  async #addRow(columns: ImportColumns, record: CsvRecord): Promise<void> {
     const values = columns.valuesOf(record);
     if (values.length > 1 && values.every(value => value === '') && this.#empty++ === 0) {
       this.#firstEmptyLine = record.line;

@@ -1,229 +1,239 @@
 /**
- * Foreign keys in scripts: standard input, and the files of `.read`. sqlite3 runs them without foreign keys, and many
- * scripts rely on it: dumps in which a child table comes first, and the usual way to change a table (create a new one,
- * copy the rows, drop the old one, rename the new one), where DROP TABLE would delete the rows of all child tables.
+ * Foreign keys in scripts: the SQL argument, standard input, and the files of `.read`.
  *
- * Here foreign keys are on. They are off for a script whose first change creates, renames or drops a table. When such a
- * script ends, they are checked. In other scripts, DROP TABLE fails if it would change rows of child tables.
+ * They are on, so ON DELETE actions run and orphans are rejected. But sqlite3 has them off, and many scripts rely on that:
+ * they load a child table before its parent, or rebuild a table (create, copy, drop, rename), where DROP TABLE would delete the
+ * rows of child tables. So in a script that defines tables, a statement that foreign keys obstruct starts a `PostponedCheck`.
+ *
+ * A script that sets `PRAGMA foreign_keys` gets what it asks for, and is told about orphans and lost rows.
  */
 
 import { DqliteError } from '../../lib/errors.ts';
 import { scanSql } from '../../lib/sql/statements.ts';
-import { tokensOf } from '../../lib/sql/tokens.ts';
-import { texts } from './dump.ts';
-import type { Rows } from './session.ts';
-import { quoteText } from './values.ts';
+import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import { childAtRisk, isAboutKeys, isSet, newViolations, violationsIn, type Violations } from './key-violations.ts';
+import { PostponedCheck, type SqlRunner } from './postponed-check.ts';
+import { foreignKeysSetting, tableDefinition, type TableDefinition } from './statement.ts';
+import { quoteName } from './values.ts';
 
-/** What this needs of the shell. */
-interface Runner {
+interface Runner extends SqlRunner {
   readonly options: { readonly foreignKeys: boolean | undefined };
-  readonly inTransaction: boolean;
-  readonly query: (sql: string) => Promise<Rows>;
-  run(sql: string): Promise<void>;
-  /** Runs statements without rows. */
-  exec(sql: string): Promise<void>;
-  rollback(): Promise<void>;
-  setForeignKeys(areOn: boolean): Promise<void>;
+  readonly stopsAtErrors: boolean;
+  /** Runs changes of rows in one request. Returns false if one has failed: then none has taken effect. */
+  runTogether(statements: readonly string[]): Promise<boolean>;
   say(text: string): void;
 }
 
-/** A script that runs. Scripts can run others. */
-export interface ScriptScope {
-  /** Whether a change has shown if the script needs foreign keys. */
-  isDecided: boolean;
+/** A script that is running. Scripts can run others. */
+interface Scope {
+  /** Whether its first change defines a table, as in a dump. Undefined until it changes something. */
+  isDump?: boolean;
+  /** The setting before its first `PRAGMA foreign_keys`. That of a dump ends with the dump. */
+  before?: { readonly areOn: boolean; readonly wanted: boolean | undefined };
 }
 
-/** The scripts without foreign keys that run now. */
-interface Off {
-  /** The outermost one: the check comes when it ends. */
-  readonly scope: ScriptScope;
-  /** The violations that were there before. */
-  readonly before: Violations;
-}
+/** Something that the script has run in its open transaction. It runs silently when it is replayed. */
+type Step = (isReplay: boolean) => Promise<unknown>;
 
-/** The number of violations, or the reason why a table cannot be checked, by what is wrong. */
-type Violations = ReadonlyMap<string, number>;
-
-/** How many kinds of violations are listed. */
-const MAX_LISTED = 5;
-
-const OFF = 'PRAGMA foreign_keys=OFF';
-const SETTING = /^PRAGMA\s+(?:main\s*\.\s*)?foreign_keys\s*[=(]\s*'?(\w+)/i;
+/** A transaction with more SQL than this many characters is not kept for a replay. */
+const MAX_REPLAY_LENGTH = 64 * 1024 * 1024;
+const DROP_HINT = '--foreign-keys off leaves them as they are, as sqlite3 does. --foreign-keys on changes them';
 
 export class ScriptKeys {
   readonly #shell: Runner;
-  readonly #scopes: ScriptScope[] = [];
-  #off: Off | undefined = undefined;
-  /** What the user has set before the script. Undefined: it was not looked up yet. */
-  #wereOn: boolean | undefined = undefined;
-  /** Whether the script itself has switched them on. */
-  #isWanted = false;
-  /**
-   * The statements of the open transaction that are not reads, to begin it again without foreign keys. Undefined: it began
-   * before the script.
-   */
-  #transaction: string[] | undefined = undefined;
-  /** Whether to switch them on as soon as no transaction is open. */
-  #mustRestore = false;
+  readonly #scopes: Scope[] = [];
+  /** What the script has set by PRAGMA. */
+  #wanted: boolean | undefined = undefined;
+  #definesTables = false;
+  #postponed: PostponedCheck | undefined = undefined;
+  /** The violations from before the script switched foreign keys off. `isDump` is undefined until it changes something. */
+  #unchecked: { readonly before: Violations; isDump?: boolean } | undefined = undefined;
+  /** Undefined if the open transaction cannot be replayed. */
+  #steps: Step[] | undefined = undefined;
+  #stepsLength = 0;
+  /** The setting to restore as soon as no transaction is open. */
+  #toRestore: boolean | undefined = undefined;
 
   constructor(shell: Runner) {
     this.#shell = shell;
   }
 
-  /** Whether `before` must see the next statement. */
-  get isUndecided(): boolean {
-    return this.#scopes.at(-1)?.isDecided === false;
+  /** Whether the script has opened a transaction. */
+  get inTransaction(): boolean {
+    return this.#postponed?.inScriptTransaction ?? this.#shell.inTransaction;
+  }
+
+  get #isActive(): boolean {
+    return this.#scopes.length > 0 && this.#shell.options.foreignKeys === undefined;
   }
 
   /** Must be called when a script begins. */
-  enter(): ScriptScope {
-    const scope = { isDecided: this.#off !== undefined || this.#shell.options.foreignKeys !== undefined };
-    if (this.#scopes.every(({ isDecided }) => isDecided)) {
-      this.#wereOn = undefined;
-      this.#isWanted = false;
-      this.#transaction = this.#shell.inTransaction ? undefined : [];
-    }
-    this.#scopes.push(scope);
-    return scope;
+  enter(): void {
+    if (this.#scopes.push({}) > 1) return;
+    this.#wanted = this.#steps = this.#unchecked = undefined;
+    this.#definesTables = false;
   }
 
-  /** Must be called before each statement of a script until that is decided. Rejects with DqliteError. */
-  async before(sql: string): Promise<void> {
+  /** Must be called when a script ends. Rejects if it has left violations. */
+  async leave(isGood: boolean): Promise<void> {
+    const { isDump, before } = this.#scopes.pop()!;
+    if (isDump === true && before !== undefined && this.#postponed === undefined) {
+      this.#wanted = before.wanted;
+      this.#toRestore = before.areOn;
+      await this.restore();
+    }
+    if (this.#scopes.length === 0) await (isGood ? this.finish() : this.settle());
+  }
+
+  /** Restores the setting after a dump, unless a transaction is open. */
+  async restore(): Promise<void> {
+    const areOn = this.#toRestore;
+    if (areOn === undefined || this.#shell.inTransaction) return;
+    this.#toRestore = undefined;
+    await this.#shell.setForeignKeys(areOn);
+  }
+
+  /** Ends a postponed check now. Rejects if the violations are not resolved. */
+  async settle(): Promise<void> {
+    const postponed = this.#postponed;
+    this.#postponed = undefined;
+    await postponed?.end();
+  }
+
+  /** Must be called when the script is done with a database. Reports the violations that it has left. */
+  async finish(): Promise<void> {
+    await this.settle();
+    const unchecked = this.#unchecked;
+    if (this.#shell.inTransaction) return;
+    this.#unchecked = undefined;
+    if (unchecked?.isDump === undefined) return;
+    const found = await newViolations(this.#shell.query, unchecked.before);
+    if (found === undefined) return;
+    const message = `the script ran to its end, but foreign keys are violated now: ${found}`;
+    if (!unchecked.isDump) return this.#shell.say(`(${message})\n`);
+    const hint = 'PRAGMA foreign_key_check lists the rows. --foreign-keys off skips this check';
+    throw new DqliteError('SQLITE', message, { hint });
+  }
+
+  /** Must be called when the shell has opened another database. */
+  opened(): void {
+    this.#wanted = this.#toRestore = undefined;
+    for (const scope of this.#scopes) delete scope.before;
+  }
+
+  /** Runs a statement. `where`: its position, for an error that is reported later. */
+  async run(sql: string, where: string): Promise<void> {
+    const shell = this.#shell;
     const [first] = scanSql(sql).statements;
-    if (first === undefined || first.isRead) return;
-    const { inTransaction } = this.#shell;
-    const setting = SETTING.exec(sql)?.[1];
-    if (setting !== undefined && !inTransaction) {
-      this.#wereOn ??= await this.#areOn();
-      this.#isWanted = /^(?:on|yes|true|[1-9]\d*)$/i.test(setting);
+    if (!this.#isActive || first === undefined || first.isRead) return shell.run(sql);
+    const setting = this.inTransaction ? undefined : foreignKeysSetting(sql);
+    if (setting !== undefined) return this.#set(setting);
+    if (first.verb === 'VACUUM') await this.settle();
+    else if (first.verb !== 'INSERT' && (await this.#postponed?.tryToEnd()) === true) this.#postponed = undefined;
+    const definition = tableDefinition(sql);
+    if (definition !== undefined || first.kind === 'change') this.#changes(definition !== undefined);
+    await this.#step(sql.length, where, async isReplay => {
+      if (this.#postponed !== undefined) return this.#postponed.run(sql, isReplay);
+      if (definition !== undefined) await this.#guard(definition);
+      return shell.run(sql);
+    });
+  }
+
+  /** Runs changes of rows in one request. Returns false if one has failed: then none has taken effect. */
+  async runTogether(statements: readonly string[]): Promise<boolean> {
+    const shell = this.#shell;
+    if (!this.#isActive) return shell.runTogether(statements);
+    this.#changes(false);
+    if (!(await shell.runTogether(statements))) return false;
+    const length = statements.reduce((sum, sql) => sum + sql.length, 0);
+    this.#record(length, () => shell.exec(statements.join('\n')));
+    return true;
+  }
+
+  /** Runs a command that inserts rows. `isRepeatable`: it can run again after it has failed or was rolled back. */
+  async insert(command: () => Promise<void>, isRepeatable: boolean): Promise<void> {
+    if (!this.#isActive) return command();
+    this.#changes(false);
+    if (isRepeatable) return this.#step(0, '', command);
+    this.#steps = undefined;
+    return command();
+  }
+
+  async #set(areOn: boolean): Promise<void> {
+    await this.settle();
+    this.#scopes.at(-1)!.before ??= { areOn: await isSet(this.#shell.query, 'foreign_keys'), wanted: this.#wanted };
+    if (!areOn) this.#unchecked ??= { before: await violationsIn(this.#shell.query) };
+    this.#wanted = areOn;
+    await this.#shell.setForeignKeys(areOn);
+  }
+
+  /** Must be called before each change. */
+  #changes(definesTable: boolean): void {
+    this.#definesTables ||= definesTable;
+    for (const scope of this.#scopes) scope.isDump ??= definesTable;
+    if (this.#wanted === false && this.#unchecked !== undefined)
+      this.#unchecked.isDump ??= this.#scopes.at(-1)!.isDump!;
+  }
+
+  async #step(length: number, where: string, step: Step): Promise<void> {
+    const shell = this.#shell;
+    if (!shell.inTransaction) [this.#steps, this.#stepsLength] = [[], 0];
+    try {
+      await step(false);
+      this.#record(length, step);
+    } catch (error) {
+      if (!this.#mayPostpone || !isAboutKeys(error) || !(await isSet(shell.query, 'foreign_keys'))) throw error;
+      const steps = this.#steps!;
+      this.#postponed = await PostponedCheck.begin(shell, { error, where });
+      for (const earlier of steps) await earlier(true);
+      await step(false);
     }
-    const definesTable = isTableDefinition(sql);
-    if (first.kind === 'change' || (definesTable && this.#isWanted)) {
-      this.#decide();
-    } else if (definesTable) {
-      await this.#switchOff();
-    } else {
-      if (!inTransaction && this.#transaction !== undefined) this.#transaction = [];
-      this.#transaction?.push(sql);
-    }
+  }
+
+  get #isAutomatic(): boolean {
+    return this.#wanted === undefined && this.#postponed === undefined;
+  }
+
+  /** Not with `.bail off`, where the later statements must not be lost because of this one. */
+  get #mayPostpone(): boolean {
+    return this.#definesTables && this.#isAutomatic && this.#shell.stopsAtErrors && this.#steps !== undefined;
+  }
+
+  #record(length: number, step: Step): void {
+    this.#stepsLength += length;
+    if (!this.#isAutomatic || !this.#shell.inTransaction || this.#stepsLength > MAX_REPLAY_LENGTH)
+      this.#steps = undefined;
+    this.#steps?.push(step);
   }
 
   /**
-   * Runs a statement of a script. The server refuses actions of foreign keys after an attempt to switch them off in a
-   * transaction.
+   * Takes the write lock, if a transaction is open: one that reads first fails when others write meanwhile. Returns false
+   * if the table is known not to exist.
    */
-  async run(sql: string): Promise<void> {
-    const shell = this.#shell;
-    const areOnByDefault = shell.options.foreignKeys === undefined && this.#off === undefined && !this.#isWanted;
-    if (!areOnByDefault || !/^DROP\s+TABLE\b/i.test(sql)) return shell.run(sql);
-    const { inTransaction } = shell;
+  async #lock(table: string): Promise<boolean> {
     try {
-      await shell.exec(inTransaction ? OFF : `BEGIN IMMEDIATE; ${OFF}; ${sql}\n; COMMIT`);
-      if (inTransaction) await shell.run(sql);
+      if (this.#shell.inTransaction) await this.#shell.exec(`DELETE FROM main.${quoteName(table)} WHERE 0`);
+      return true;
     } catch (error) {
-      if (!inTransaction) await shell.rollback();
-      if (!(error instanceof DqliteError) || !error.message.includes('foreign_keys=OFF')) throw error;
-      throw new DqliteError('SQLITE', 'DROP TABLE would delete or change rows of tables that refer to this one', {
-        hint: '--foreign-keys off leaves them as they are, as sqlite3 does in scripts. --foreign-keys on changes them',
-      });
-    } finally {
-      if (inTransaction && shell.inTransaction) await shell.exec('PRAGMA foreign_keys=ON');
+      if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_ERROR) throw error;
+      return error.message !== `no such table: main.${table}`;
     }
   }
 
-  /** Must be called when a script ends. Rejects with DqliteError if it has left new violations. */
-  async leave(scope: ScriptScope, isGood: boolean): Promise<void> {
-    this.#scopes.pop();
-    const off = this.#off;
-    if (off?.scope !== scope) return;
-    this.#off = undefined;
-    this.#mustRestore = true;
-    await this.restore();
-    if (!isGood || this.#mustRestore) return;
-    const found = [...(await this.#violations())].filter(([what, count]) => count > (off.before.get(what) ?? 0));
-    if (found.length === 0) return;
-    const listed = found.slice(0, MAX_LISTED).map(([what, count]) => what.replace('%', String(count)));
-    if (found.length > MAX_LISTED) listed.push(`${found.length - MAX_LISTED} more`);
-    throw new DqliteError(
-      'SQLITE',
-      `the script ran to its end, but foreign keys are violated now: ${listed.join('; ')}`,
-      {
-        hint: 'PRAGMA foreign_key_check lists the rows. --foreign-keys on refuses them, --foreign-keys off leaves out this check',
-      },
-    );
-  }
-
-  /** Switches them on again after a script, unless a transaction is open. */
-  async restore(): Promise<void> {
-    if (!this.#mustRestore || this.#shell.inTransaction) return;
-    this.#mustRestore = false;
-    await this.#shell.setForeignKeys(true);
-  }
-
-  #decide(): ScriptScope {
-    const undecided = this.#scopes.filter(({ isDecided }) => !isDecided);
-    for (const scope of undecided) scope.isDecided = true;
-    return undecided[0]!;
-  }
-
-  async #switchOff(): Promise<void> {
-    const shell = this.#shell;
-    const areOn = await this.#areOn();
-    const scope = this.#decide();
-    // The user has switched them off before the script.
-    if (!(this.#wereOn ?? areOn)) return;
-    const transaction = shell.inTransaction ? this.#transaction : [];
-    if (transaction === undefined) {
-      if (areOn) shell.say('(foreign keys stay on for this file, because a transaction was open before it)\n');
-      return;
-    }
-    // SQLite ignores the setting in a transaction. This one has changed no rows, so it can begin again.
-    if (shell.inTransaction) await shell.rollback();
-    if (areOn) await shell.setForeignKeys(false);
-    this.#off = { scope, before: await this.#violations() };
-    for (const sql of transaction) await shell.run(sql);
-  }
-
-  async #areOn(): Promise<boolean> {
-    return (await texts(this.#shell.query, "SELECT 'on' FROM pragma_foreign_keys WHERE foreign_keys")).length > 0;
-  }
-
-  async #violations(): Promise<Violations> {
+  /** Throws for the statements that would damage child tables without an error. */
+  async #guard({ verb, table }: TableDefinition): Promise<void> {
     const { query } = this.#shell;
-    const children = await texts(
-      query,
-      `SELECT DISTINCT name FROM sqlite_master AS t, pragma_foreign_key_list(t.name) WHERE t.type = 'table'`,
-    );
-    const found = new Map<string, number>();
-    for (const [child = ''] of children) {
-      try {
-        const rows = await texts(
-          query,
-          `SELECT parent, CAST(count(*) AS TEXT) FROM pragma_foreign_key_check(${quoteText(child)}) GROUP BY parent`,
-        );
-        for (const [parent, count] of rows) {
-          found.set(`${child} refers to missing rows of ${parent} (%)`, Number(count));
-        }
-      } catch (error) {
-        // The parent table has no such column, or no unique index for it.
-        if (!(error instanceof DqliteError) || !error.message.startsWith('foreign key mismatch')) throw error;
-        found.set(error.message, 1);
-      }
+    if (verb === 'CREATE' || this.#wanted === false) return;
+    if (!(await this.#lock(table)) || !(await isSet(query, 'foreign_keys'))) return;
+    const details = { sqliteCode: SQLITE_CONSTRAINT_FOREIGNKEY, hint: DROP_HINT };
+    if (verb === 'RENAME') {
+      // With legacy_alter_table, child tables keep the old name only while foreign keys are off.
+      if (!this.#mayPostpone || !(await isSet(query, 'legacy_alter_table'))) return;
+      throw new DqliteError('SQLITE', `other tables would refer to the missing table ${table}`, details);
     }
-    return found;
+    const child = await childAtRisk(query, table);
+    if (child === undefined) return;
+    if (this.#wanted === true) return this.#shell.say(`(DROP TABLE ${table} deletes or changes rows of ${child})\n`);
+    throw new DqliteError('SQLITE', 'DROP TABLE would delete or change rows of tables that refer to this one', details);
   }
-}
-
-/** Whether a statement creates, renames or drops a table that is not temporary. */
-function isTableDefinition(sql: string): boolean {
-  const words: string[] = [];
-  for (const { start, end } of tokensOf(sql)) {
-    words.push(sql.slice(start, end).toUpperCase());
-    if (words.length === 8) break;
-  }
-  const text = words.join(' ');
-  // With PRAGMA legacy_alter_table, child tables keep the old name only while foreign keys are off.
-  if (/^ALTER TABLE .* RENAME TO\b/.test(text)) return true;
-  const [, name] = /^(?:CREATE (?:VIRTUAL )?|DROP )TABLE (?:IF (?:NOT )?EXISTS )?(.*)$/.exec(text) ?? [];
-  return name !== undefined && !/^(?:TEMP|"TEMP") \./.test(name);
 }

@@ -92,16 +92,16 @@ export class Script {
     return rest === undefined || this.#run(rest);
   }
 
-  /** Runs a file until a statement fails or the shell ends. Returns false if one failed. */
+  /** Runs a script until a statement fails or the shell ends. Returns false if one failed. */
   async file(pieces: AsyncIterable<string>): Promise<boolean> {
     const { scriptKeys } = this.#shell;
-    const scope = scriptKeys.enter();
+    scriptKeys.enter();
     let isGood = false;
     try {
       isGood = await this.#lines(pieces);
     } finally {
-      const where = ` in ${this.#name}`;
-      if (!(await this.#attempt(() => scriptKeys.leave(scope, isGood), { where }))) isGood = false;
+      const where = this.#name === undefined ? '' : ` in ${this.#name}`;
+      if (!(await this.#attempt(() => scriptKeys.leave(isGood), { where }))) isGood = false;
     }
     return isGood;
   }
@@ -109,7 +109,7 @@ export class Script {
   async #lines(pieces: AsyncIterable<string>): Promise<boolean> {
     // A file whose first line ends with CR LF was saved on Windows. The line ends in its texts were LF before. In other
     // files, CR LF in a text is a part of that text.
-    let hasCrLf: boolean | undefined;
+    let hasCrLf = this.#name === undefined ? false : undefined;
     for await (const lines of linesOf(pieces)) {
       for (const line of lines) {
         hasCrLf ??= line.endsWith('\r\n');
@@ -146,9 +146,10 @@ export class Script {
   }
 
   #mayWait(sql: string): boolean {
-    const { isTimed, inTransaction, scriptKeys } = this.#shell;
-    if (this.#name === undefined || isTimed || scriptKeys.isUndecided || sql.length > MAX_TOGETHER) return false;
-    if (!(inTransaction ? CHANGE : INSERT).test(sql) || COUNTERS.test(sql)) return false;
+    const { isTimed, scriptKeys, options } = this.#shell;
+    const isTyped = this.#name === undefined && options.isInteractive;
+    if (isTyped || isTimed || sql.length > MAX_TOGETHER) return false;
+    if (!(scriptKeys.inTransaction ? CHANGE : INSERT).test(sql) || COUNTERS.test(sql)) return false;
     return !/\bRETURNING\b/i.test(sql) || scanSql(sql).statements[0]?.returning === false;
   }
 
@@ -162,7 +163,7 @@ export class Script {
     if (statements.length > 1) {
       const texts = statements.map(({ sql }) => sql);
       const where = this.#where(statements[0]!.line, statements.at(-1)!.line);
-      const work = async (): Promise<void> => void (areDone = await this.#shell.runTogether(texts));
+      const work = async (): Promise<void> => void (areDone = await this.#shell.scriptKeys.runTogether(texts));
       if (!(await this.#attempt(work, { where }))) return false;
     }
     // One has failed, and none has taken effect. Now the error names its line, and those before it are done.
@@ -173,16 +174,11 @@ export class Script {
   }
 
   #run({ sql, line }: Statement): Promise<boolean> {
+    const where = this.#where(line);
     const work = async (): Promise<void> => {
-      if (this.#name !== undefined) {
-        if (FILE_SETTING.test(sql)) return;
-        const { scriptKeys } = this.#shell;
-        if (scriptKeys.isUndecided) await scriptKeys.before(sql);
-        return scriptKeys.run(sql);
-      }
-      return this.#shell.run(sql);
+      if (this.#name === undefined || !FILE_SETTING.test(sql)) await this.#shell.scriptKeys.run(sql, where);
     };
-    return this.#attempt(work, { sql, where: this.#where(line) });
+    return this.#attempt(work, { sql, where });
   }
 
   async #attempt(
@@ -201,15 +197,4 @@ export class Script {
     if (this.#name === undefined) return '';
     return ` in ${this.#name}, ${last === line ? `line ${line}` : `lines ${line} to ${last}`}`;
   }
-}
-
-/** Runs a complete text. Returns false if a statement failed. */
-export async function runText(shell: Shell, text: string): Promise<boolean> {
-  const lines = text.match(/[^\n]*\n|[^\n]+$/g) ?? [];
-  const script = new Script(shell, undefined);
-  for (const line of lines) {
-    if (!(await script.line(line))) return false;
-    if (shell.isOver) return true;
-  }
-  return script.end();
 }

@@ -8,7 +8,7 @@ import { absentDatabase, LeaderAccess } from '../../client/internal.ts';
 import type { Host } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT, SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
-import { hintFor, marked, placeOf } from './error.ts';
+import { EarlierFailure, hintFor, marked, placeOf } from './error.ts';
 import { Output, OutputClosed } from './io.ts';
 import { formatter, type FormatSettings, type Mode } from './modes.ts';
 import { isInterrupted, SqlSession, type Outcome, type Rows } from './session.ts';
@@ -31,7 +31,7 @@ export interface ShellOptions {
   readonly headers: boolean | undefined;
   /** Whether a name in double quotes is a string if there is no such column. */
   readonly doubleQuotedStrings: boolean;
-  /** Whether foreign keys are enforced. Undefined: except in scripts that need them off (`ScriptKeys`). */
+  /** Whether foreign keys are enforced. Undefined: they are, and scripts may postpone the check (`ScriptKeys`). */
   readonly foreignKeys: boolean | undefined;
   /** The encoding of scripts without a byte-order mark. Undefined: UTF-8. */
   readonly encoding: string | undefined;
@@ -144,6 +144,7 @@ export class Shell {
 
   /** Opens another database of the cluster. If that fails, the one before stays. */
   async open(database: string): Promise<void> {
+    await this.scriptKeys.finish();
     if (this.inTransaction) {
       throw new DqliteError('USAGE', 'a transaction is open', {
         hint: 'COMMIT keeps its changes, ROLLBACK drops them',
@@ -153,6 +154,8 @@ export class Shell {
     this.close();
     this.#lastAddress = undefined;
     this.database = database;
+    this.#foreignKeys = this.options.foreignKeys;
+    this.scriptKeys.opened();
     try {
       await this.session();
     } catch (error) {
@@ -279,7 +282,8 @@ export class Shell {
       return true;
     } catch (error) {
       if (error instanceof OutputClosed) throw error;
-      if (!(error instanceof AlreadyReported)) await this.#report(error, context);
+      if (error instanceof EarlierFailure) await this.#report(error.cause, { where: error.where || context.where });
+      else if (!(error instanceof AlreadyReported)) await this.#report(error, context);
       return false;
     } finally {
       this.#isRunning = isInner;

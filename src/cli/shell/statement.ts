@@ -1,9 +1,10 @@
-/** Keeps track of whether a transaction is open, from the statements that have succeeded. */
+/** What the shell reads from the text of statements. */
 
 import type { Plan } from '../../client/internal.ts';
 import { isTransactionControl } from '../../lib/sql/statements.ts';
 import { tokensOf } from '../../lib/sql/tokens.ts';
 
+/** Keeps track of whether a transaction is open, from the statements that have succeeded. */
 export class TransactionWords {
   #hasBegun = false;
   #hasRead = false;
@@ -67,4 +68,48 @@ function lastName(sql: string): string {
     else if (kind === 'name' || kind === 'string') name = sql.slice(start + 1, end - 1);
   }
   return name.toLowerCase();
+}
+
+export interface TableDefinition {
+  readonly verb: 'CREATE' | 'DROP' | 'RENAME';
+  readonly table: string;
+}
+
+const DEFINITIONS = [
+  ['CREATE', /^CREATE (?:VIRTUAL )?TABLE (?:IF NOT EXISTS )?/],
+  ['DROP', /^DROP TABLE (?:IF EXISTS )?/],
+  ['RENAME', /^ALTER TABLE (?=.* RENAME TO\b)/],
+] as const;
+
+/** Returns undefined unless the statement creates, drops or renames a table that is not temporary. */
+export function tableDefinition(sql: string): TableDefinition | undefined {
+  const words = firstWords(sql, 9);
+  const text = words.join(' ').toUpperCase();
+  for (const [verb, pattern] of DEFINITIONS) {
+    const prefix = pattern.exec(text)?.[0];
+    if (prefix === undefined) continue;
+    const [first = '', dot, second = ''] = words.slice(prefix.split(' ').length - 1).map(unquoted);
+    if (dot !== '.') return { verb, table: first };
+    return first.toLowerCase() === 'temp' ? undefined : { verb, table: second };
+  }
+  return undefined;
+}
+
+/** Returns the value that a `PRAGMA foreign_keys` sets; undefined for other statements. */
+export function foreignKeysSetting(sql: string): boolean | undefined {
+  const text = firstWords(sql, 6).map(unquoted).join(' ');
+  const value = /^PRAGMA (?:\w+ \. )?foreign_keys [=(] (\w+)/i.exec(text)?.[1];
+  return value === undefined ? undefined : /^(?:on|yes|true|0*[1-9]\d*)$/i.test(value);
+}
+
+function firstWords(sql: string, count: number): string[] {
+  const words: string[] = [];
+  for (const { start, end } of tokensOf(sql)) if (words.push(sql.slice(start, end)) === count) break;
+  return words;
+}
+
+function unquoted(word: string): string {
+  const [mark = ''] = word;
+  if (mark === '[') return word.slice(1, -1);
+  return /["'`]/.test(mark) ? word.slice(1, -1).replaceAll(mark + mark, mark) : word;
 }

@@ -1,0 +1,67 @@
+/** Queries about the foreign keys of a database. */
+
+import { DqliteError } from '../../lib/errors.ts';
+import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_CONSTRAINT_TRIGGER } from '../../lib/sqlite-codes.ts';
+import { texts } from './dump.ts';
+import type { Rows } from './session.ts';
+import { quoteName, quoteText } from './values.ts';
+
+type Query = (sql: string) => Promise<Rows>;
+
+/** The number of violations, by their description. */
+export type Violations = ReadonlyMap<string, number>;
+
+const MAX_LISTED = 5;
+const KEYS = `sqlite_master AS t, pragma_foreign_key_list(t.name) AS k WHERE t.type = 'table'`;
+
+export async function violationsIn(query: Query): Promise<Violations> {
+  const found = new Map<string, number>();
+  for (const [child = ''] of await texts(query, `SELECT DISTINCT t.name FROM ${KEYS}`)) {
+    try {
+      const check = `pragma_foreign_key_check(${quoteText(child)})`;
+      const rows = await texts(query, `SELECT parent, CAST(count(*) AS TEXT) FROM ${check} GROUP BY parent`);
+      for (const [parent, count] of rows) found.set(`${child} refers to missing rows of ${parent}`, Number(count));
+    } catch (error) {
+      // The parent table has no such column, or no unique index for it.
+      if (!(error instanceof DqliteError) || !error.message.startsWith('foreign key mismatch')) throw error;
+      found.set(error.message, 1);
+    }
+  }
+  return found;
+}
+
+/** Describes the violations that have been added since `before`; undefined if there are none. */
+export async function newViolations(query: Query, before: Violations): Promise<string | undefined> {
+  const found = [...(await violationsIn(query))].filter(([what, count]) => count > (before.get(what) ?? 0));
+  const listed = found.slice(0, MAX_LISTED).map(([what, count]) => `${what} (${count})`);
+  if (found.length > MAX_LISTED) listed.push(`${found.length - MAX_LISTED} more`);
+  return found.length === 0 ? undefined : listed.join('; ');
+}
+
+/** Returns another table in which dropping `parent` would delete or change rows through an ON DELETE action. */
+export async function childAtRisk(query: Query, parent: string): Promise<string | undefined> {
+  const name = `${quoteText(parent)} COLLATE NOCASE`;
+  const actions = `k."table" = ${name} AND t.name <> ${name} AND k.on_delete NOT IN ('NO ACTION', 'RESTRICT')`;
+  const keys = await texts(query, `SELECT t.name, k."from" FROM ${KEYS} AND ${actions}`);
+  for (const [child = '', column = ''] of keys) {
+    const sql = `SELECT '' FROM main.${quoteName(child)} WHERE ${quoteName(column)} IS NOT NULL LIMIT 1`;
+    if ((await texts(query, sql)).length > 0) return child;
+  }
+  return undefined;
+}
+
+/** Returns the value of a boolean PRAGMA. */
+export async function isSet(query: Query, pragma: 'foreign_keys' | 'legacy_alter_table'): Promise<boolean> {
+  return (await texts(query, `SELECT '' FROM pragma_${pragma} WHERE ${pragma}`)).length > 0;
+}
+
+/** Returns whether a statement may have failed only because foreign keys are on. */
+export function isAboutKeys(error: unknown): error is DqliteError {
+  if (!(error instanceof DqliteError)) return false;
+  const { sqliteCode, message } = error;
+  if (sqliteCode === SQLITE_CONSTRAINT_FOREIGNKEY) return true;
+  // ON DELETE RESTRICT has the code of a trigger.
+  if (sqliteCode === SQLITE_CONSTRAINT_TRIGGER) return message.includes('FOREIGN KEY');
+  // SQLite names the schema of a missing parent table. The server mentions the PRAGMA if it was ignored in a transaction.
+  return /no such table: main\.|foreign key mismatch|foreign_keys=OFF/.test(message);
+}

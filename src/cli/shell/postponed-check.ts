@@ -1,0 +1,111 @@
+/**
+ * A part of a script that runs with foreign keys off, inside a transaction of the shell. It is committed only if it leaves no
+ * new violations. Transactions of the script become savepoints meanwhile.
+ */
+
+import { Plan } from '../../client/internal.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { EarlierFailure } from './error.ts';
+import { newViolations, violationsIn, type Violations } from './key-violations.ts';
+import type { Rows } from './session.ts';
+import { TransactionWords } from './statement.ts';
+
+/** The parts of the shell that run SQL. */
+export interface SqlRunner {
+  readonly inTransaction: boolean;
+  readonly query: (sql: string) => Promise<Rows>;
+  /** Runs a statement and prints its rows. */
+  run(sql: string): Promise<void>;
+  /** Runs statements and prints nothing. */
+  exec(sql: string): Promise<void>;
+  rollback(): Promise<void>;
+  setForeignKeys(areOn: boolean): Promise<void>;
+}
+
+/** The statement that could not run with foreign keys on. */
+export interface Obstacle {
+  readonly error: DqliteError;
+  readonly where: string;
+}
+
+const SAVEPOINT = 'dqlite_script';
+/** A check reads all child tables. After so many have found violations, the next one is the final one. */
+const MAX_CHECKS = 100;
+const HINT =
+  'nothing of this statement, its transaction, or later statements was saved. --foreign-keys off skips the check';
+
+export class PostponedCheck {
+  readonly #shell: SqlRunner;
+  readonly #obstacle: Obstacle;
+  readonly #before: Violations;
+  /** The transaction that the script believes to be open. */
+  readonly #script = new TransactionWords();
+  #checks = 0;
+
+  private constructor(shell: SqlRunner, obstacle: Obstacle, before: Violations) {
+    this.#shell = shell;
+    this.#obstacle = obstacle;
+    this.#before = before;
+  }
+
+  /** Rolls back the open transaction, because SQLite ignores `PRAGMA foreign_keys` in one. The caller must run it again. */
+  static async begin(shell: SqlRunner, obstacle: Obstacle): Promise<PostponedCheck> {
+    await shell.rollback();
+    const before = await violationsIn(shell.query);
+    try {
+      await shell.setForeignKeys(false);
+      await shell.run('BEGIN IMMEDIATE');
+    } catch (error) {
+      await shell.setForeignKeys(true);
+      throw error;
+    }
+    return new PostponedCheck(shell, obstacle, before);
+  }
+
+  get inScriptTransaction(): boolean {
+    return this.#script.isOpen;
+  }
+
+  /** Runs a statement of the script. */
+  async run(sql: string, isSilent: boolean): Promise<void> {
+    const plan = new Plan(sql);
+    const { kind } = plan.first;
+    const shell = this.#shell;
+    const script = this.#script;
+    const isBegin = !script.isOpen && (kind === 'begin' || kind === 'savepoint');
+    if (isBegin) await shell.exec(`SAVEPOINT ${SAVEPOINT}`);
+    if (kind === 'commit' || kind === 'rollback') {
+      if (!script.isOpen) throw new DqliteError('SQLITE', `cannot ${kind} - no transaction is active`);
+      await shell.exec(`${kind === 'rollback' ? `ROLLBACK TO ${SAVEPOINT};` : ''} RELEASE ${SAVEPOINT}`);
+    } else if (!isBegin || kind === 'savepoint') {
+      await (isSilent ? shell.exec(sql) : shell.run(sql));
+    }
+    script.run(plan);
+  }
+
+  /** Commits if the violations are resolved. Returns whether it did. */
+  async tryToEnd(): Promise<boolean> {
+    if (this.#script.isOpen || this.#checks++ >= MAX_CHECKS) return false;
+    if ((await newViolations(this.#shell.query, this.#before)) !== undefined) return false;
+    await this.#shell.run('COMMIT');
+    await this.#shell.setForeignKeys(true);
+    return true;
+  }
+
+  /** Commits if the violations are resolved. Otherwise rolls back, and throws the error of the original statement. */
+  async end(): Promise<void> {
+    const shell = this.#shell;
+    const { error, where } = this.#obstacle;
+    try {
+      // The transaction is also gone after a loss of the leader.
+      const mayCommit = shell.inTransaction && !this.#script.isOpen;
+      if (mayCommit && (await newViolations(shell.query, this.#before)) === undefined) return await shell.run('COMMIT');
+      const { code, message, sqliteCode } = error;
+      const details = { hint: HINT, ...(sqliteCode === undefined ? {} : { sqliteCode }) };
+      throw new EarlierFailure(new DqliteError(code, message, details), where);
+    } finally {
+      await shell.rollback();
+      await shell.setForeignKeys(true);
+    }
+  }
+}
