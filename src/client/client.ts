@@ -32,6 +32,7 @@ import { Reserved } from './reserved.ts';
 import { Retries } from './retries.ts';
 import type { OpenedStream } from './row-iterator.ts';
 import { BEGIN, type Session } from './session.ts';
+import { rejection, SoleCaller } from './sole-caller.ts';
 import { isTransactionControl } from '../lib/sql/statements.ts';
 import { resultOf, withJson } from './result.ts';
 import { runTransaction, type TransactionOwner } from './transaction-runner.ts';
@@ -60,6 +61,8 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #host: ClientHost;
   readonly #channels: Channels;
   readonly #pool: Pool;
+  /** Undefined if the pool has one connection. */
+  readonly #soleCaller: SoleCaller | undefined;
   /** The copy of the program's own node, if reads may use it. */
   readonly #copy: LocalCopy | undefined;
   readonly #retries: Retries;
@@ -90,7 +93,8 @@ export class Client extends Executor implements AsyncDisposable {
     this.#host = host;
     this.#channels = channels;
     this.#closed = closed;
-    this.#pool = new Pool({ ...settings, host }, finder, channels);
+    this.#soleCaller = settings.maxConnections > 1 ? new SoleCaller() : undefined;
+    this.#pool = new Pool({ ...settings, host, soleCaller: this.#soleCaller }, finder, channels);
     this.#copy = own && new LocalCopy(settings, own, host, finder, channels);
     this.#retries = new Retries(settings, host, channels, this.#pool, this.#copy);
     this.#owner = {
@@ -181,6 +185,7 @@ export class Client extends Executor implements AsyncDisposable {
   ): Promise<Collected> {
     const { plan } = bound;
     const startMs = this.#channels.query.hasSubscribers ? this.#host.clock.monotonicMs() : 0;
+    this.#soleCaller?.admit(session, plan);
     try {
       const collected = await session.execute(bound, this.format(options), cancellation);
       this.#observe(session, plan, startMs, collected.rowCount, undefined);
@@ -232,6 +237,7 @@ export class Client extends Executor implements AsyncDisposable {
     const { plan } = bound;
     const { clock } = this.#host;
     const startMs = clock.monotonicMs();
+    this.#soleCaller?.admit(session, plan);
     const stream = await session.stream(bound, this.format(options), cancellation);
     const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
     // Throw a failure before the first row here, so that `Retries` can repeat the query.
@@ -419,10 +425,14 @@ export class Client extends Executor implements AsyncDisposable {
     this.#copy?.pool.finalize(plan);
   }
 
-  /** Throws DqliteError USAGE for a text that gives wrong results on a connection that other calls use too. */
-  #checkSharing({ connectionUse: { defect }, sql }: Plan): void {
-    if (defect === undefined || this.#settings.maxConnections === 1) return;
-    throw new DqliteError('USAGE', defect.message, { hint: defect.hint, sql });
+  /** Throws DqliteError USAGE for a statement that cannot work on a pool, even if `SoleCaller` would admit it. */
+  #checkSharing(plan: Plan): void {
+    const { defect } = plan.connectionUse;
+    if (defect === undefined || this.#soleCaller === undefined) return;
+    // Reads on the local replica would not see a temporary table.
+    const isInvisible = defect.state === 'temporary' && this.#copy !== undefined;
+    if (defect.state === 'setting' || isInvisible) throw rejection(defect, plan.sql);
+    plan.needsLeader = true;
   }
 
   protected override checkPlan(plan: Plan, isPart = false): void {

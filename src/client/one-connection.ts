@@ -8,6 +8,7 @@ import { tokensOf } from '../lib/sql/tokens.ts';
 
 /** Why a text gives wrong results on a connection that others use too. */
 export interface Defect {
+  readonly state: 'setting' | 'counters' | 'temporary';
   readonly message: string;
   readonly hint: string;
 }
@@ -17,6 +18,10 @@ export interface ConnectionUse {
   readonly defect: Defect | undefined;
   /** Whether it leaves something temporary on its connection. */
   readonly leavesTemporary: boolean;
+  /** The temporary objects that it creates, with names in lower case. */
+  readonly created: readonly { readonly name: string; readonly isTrigger: boolean }[];
+  /** The name in lower case, if it is a single DROP statement. */
+  readonly dropped: string | undefined;
 }
 
 /**
@@ -30,38 +35,65 @@ const SETTING =
 const SUSPICIOUS = /\b(?:last_insert_rowid|changes|total_changes|temp|temporary)\b/i;
 const COUNTER = /\b(last_insert_rowid|changes|total_changes) \( \)/i;
 const TEMPORARY = /^CREATE (?:TEMP|TEMPORARY) |^CREATE (?:UNIQUE )?\w+ (?:IF NOT EXISTS )?temp \. /i;
+const OBJECT =
+  /\b(TABLE|VIEW|INDEX|TRIGGER) (?:IF (?:NOT )?EXISTS )?(?:temp \. )?("(?:[^"]|"")*"|`[^`]*`|\[[^\]]*\]|\S+)/i;
 
+const NONE: ConnectionUse = { defect: undefined, leavesTemporary: false, created: [], dropped: undefined };
 const OWN = 'use reserve() for a connection of your own';
 
 export function connectionUse(sql: string, statements: readonly StatementText[]): ConnectionUse {
   const setting = statements.some(({ kind }) => kind === 'pragma') ? SETTING.exec(sql)?.[1] : undefined;
-  if (setting !== undefined) return { defect: defect(`PRAGMA ${setting} changes`, OWN), leavesTemporary: false };
-  if (!SUSPICIOUS.test(sql)) return { defect: undefined, leavesTemporary: false };
+  if (setting !== undefined) return { ...NONE, defect: defect('setting', `PRAGMA ${setting} changes`, OWN) };
+  if (statements.length === 1 && statements[0]!.verb === 'DROP') {
+    return { ...NONE, dropped: objectOf(plainStatements(sql)[0]!).name };
+  }
+  if (!SUSPICIOUS.test(sql)) return NONE;
+  const created: ReturnType<typeof objectOf>[] = [];
+  const use = (found: Defect | undefined): ConnectionUse => ({
+    ...NONE,
+    defect: found,
+    created,
+    leavesTemporary: created.length > 0,
+  });
   let hasInserted = false;
   let hasChanged = false;
-  let leavesTemporary = false;
   let isUnused = false;
   for (const [i, text] of plainStatements(sql).entries()) {
     const statement = statements[i]!;
     if (isTransactionControl(statement)) continue;
     isUnused = TEMPORARY.test(text);
-    leavesTemporary ||= isUnused;
+    if (isUnused) created.push(objectOf(text));
     if (statement.verb === 'CREATE') continue; // a trigger has counters of its own
     const counter = COUNTER.exec(text)?.[1]!.toLowerCase();
     if (counter !== undefined && !(counter === 'last_insert_rowid' ? hasInserted : hasChanged)) {
       const result = counter === 'last_insert_rowid' ? 'lastInsertId' : 'rowsAffected';
       const hint = `use ${result} of the result, RETURNING, or transaction(); or ${OWN.slice(4)}`;
-      return { defect: defect(`${counter}() reads the state of`, hint), leavesTemporary };
+      return use(defect('counters', `${counter}() reads the state of`, hint));
     }
     hasChanged ||= statement.kind === 'change';
     hasInserted ||= statement.verb === 'INSERT' || statement.verb === 'REPLACE';
   }
-  const unused = isUnused ? defect('what is temporary belongs to', `${OWN}, or transaction()`) : undefined;
-  return { defect: unused, leavesTemporary };
+  return use(isUnused ? defect('temporary', 'what is temporary belongs to', `${OWN}, or transaction()`) : undefined);
 }
 
-function defect(what: string, hint: string): Defect {
-  return { message: `${what} one connection, and calls share several`, hint };
+/** Returns whether the text has this name, which is in lower case, outside of strings and comments. */
+export function mentions(sql: string, name: string): boolean {
+  for (const { kind, start, end } of tokensOf(sql)) {
+    if ((kind === 'word' || kind === 'name') && nameOf(sql.slice(start, end)) === name) return true;
+  }
+  return false;
+}
+
+/** Returns the object of a CREATE or DROP statement, from its plain text. */
+function objectOf(text: string): { readonly name: string; readonly isTrigger: boolean } {
+  const [, type = '', name = ''] = OBJECT.exec(text) ?? [];
+  return { name: nameOf(name), isTrigger: type.toUpperCase() === 'TRIGGER' };
+}
+
+const nameOf = (token: string): string => (/^["`[]/.test(token) ? token.slice(1, -1) : token).toLowerCase();
+
+function defect(state: Defect['state'], what: string, hint: string): Defect {
+  return { state, message: `${what} one connection, and calls share several`, hint };
 }
 
 /** Returns the statements of a text with one blank between their tokens, and without comments and the texts in strings. */

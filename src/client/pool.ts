@@ -15,6 +15,7 @@ import { sleep, type ClientHost } from './host.ts';
 import type { Plan } from './plan.ts';
 import { Session } from './session.ts';
 import { Sharing } from './sharing.ts';
+import type { SoleCaller } from './sole-caller.ts';
 import type { CallTrace } from './trace.ts';
 import { Traces } from './traces.ts';
 import type { DateParameters } from './types.ts';
@@ -51,6 +52,7 @@ export interface PoolSettings {
   readonly doubleQuotedStrings: boolean;
   readonly dateParameters: DateParameters;
   readonly lockTimeoutMs?: number | undefined;
+  readonly soleCaller?: SoleCaller | undefined;
   /** The servers read their own copies (`SessionOptions`). */
   readonly readsLocally?: boolean;
 }
@@ -127,6 +129,7 @@ export class Pool {
   /** Runs a call. `close` waits for it. Rejects with DqliteError CLOSED once `close` was called. */
   async run<T>(call: () => Promise<T>): Promise<T> {
     if (this.#phase !== 'open') throw closedError();
+    this.#settings.soleCaller?.begin(this.#calls);
     this.#calls++;
     try {
       return await call();
@@ -212,7 +215,7 @@ export class Pool {
     assert(this.#all.has(session), 'a session belongs to its pool');
     if (isLeaderLoss(error)) this.#leaderLost(session.connection);
     if (this.#sharing.leave(session)) return;
-    const isUnlike = session.hasTemporary && this.#settings.maxConnections > 1;
+    const isUnlike = session.hasTemporary && this.#settings.maxConnections > 1 && !this.#isHome(session);
     if (session.isBroken || isUnlike || !this.#finder.isLeader(session.connection)) {
       this.discard(session);
       return;
@@ -240,9 +243,16 @@ export class Pool {
       }
     } else if (this.#phase !== 'open') {
       this.#remove(session);
+    } else if (this.#isHome(this.#idle.at(-1))) {
+      this.#idle.splice(-1, 0, session);
     } else {
       this.#idle.push(session);
     }
+  }
+
+  /** Returns whether the connection has temporary tables that later calls use. It is kept, and used first. */
+  #isHome(session: Session | undefined): boolean {
+    return session !== undefined && this.#settings.soleCaller?.isHome(session) === true;
   }
 
   /** Closes the idle connections to a server that does not lead any more. */
@@ -360,7 +370,7 @@ export class Pool {
     const nowMs = host.clock.monotonicMs();
     for (const session of [...this.#idle]) {
       const idleMs = nowMs - session.usedMs;
-      if (idleMs >= idleTimeoutMs && this.#all.size > minConnections) {
+      if (idleMs >= idleTimeoutMs && this.#all.size > minConnections && !this.#isHome(session)) {
         this.#idle.splice(this.#idle.indexOf(session), 1);
         this.#remove(session);
       } else if (idleMs >= checkIntervalMs) {

@@ -27,6 +27,7 @@ import { Plan, type Bound } from './plan.ts';
 import { ProvisionalIds } from './provisional-ids.ts';
 import type { RowFormat } from './row-decoder.ts';
 import { RowStream } from './row-stream.ts';
+import type { SoleCaller } from './sole-caller.ts';
 import type { DateParameters, Parameter, TransactionOptions } from './types.ts';
 
 /** Limit of prepared statements per connection. Beyond it, the oldest one is freed. */
@@ -52,6 +53,8 @@ export interface SessionOptions {
   readonly dateParameters?: DateParameters;
   /** See `ConnectOptions`. */
   readonly lockTimeoutMs?: number | undefined;
+  /** Of the session's pool, if that has several connections. */
+  readonly soleCaller?: SoleCaller | undefined;
   /** Runs reads in this thread, if they are short. */
   readonly near?: NearCalls | undefined;
   /** The server reads its own copy for this session, whether it leads or not, and refuses everything else. */
@@ -215,10 +218,11 @@ export class Session {
     return stream.end !== undefined && isIgnored(stream.end) ? this.#startStream(bound, format, false) : stream;
   }
 
-  #note({ altersConnection, connectionUse }: Plan): void {
-    if (!altersConnection) return;
+  #note(plan: Plan): void {
+    this.#options.soleCaller?.running(this, plan);
+    if (!plan.altersConnection) return;
     this.isAltered = true;
-    if (connectionUse.leavesTemporary) this.hasTemporary = true;
+    if (plan.connectionUse.leavesTemporary) this.hasTemporary = true;
   }
 
   #startStream(bound: Bound, format: RowFormat, wantsRows: boolean): RowStream {

@@ -697,27 +697,67 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await client.sql`PRAGMA foreign_keys`, [{ foreign_keys: 1 }]);
   });
 
-  suiteTest('temporary tables and counters of a connection are refused where calls share several', async () => {
+  suiteTest(
+    'a sequential caller reads the counters of its own writes, and concurrent callers are rejected',
+    async () => {
+      await using client = await fresh();
+      const add = "INSERT INTO t (v) VALUES ('a'), ('b')";
+      const uses = ['SELECT last_insert_rowid() AS n', 'SELECT changes() AS n', 'SELECT total_changes() > 0 AS n'];
+      const addAndRead = async (text: string): Promise<unknown> => {
+        await client.exec(add);
+        return (await client.query(text))[0]!['n'];
+      };
+      for (const [i, text] of uses.entries()) {
+        assert.equal(await addAndRead(text), [10 * i + 2, 2, 1][i]);
+        const shared = { code: 'USAGE', message: /calls share several$/ } as const;
+        const errors = await Promise.all([1, 2, 3, 4].map(() => rejects(addAndRead(text), shared)));
+        assert.match(errors[0]!.hint!, /lastInsertId|rowsAffected/);
+      }
+      await client.transaction(transaction => transaction.exec(add));
+      assert.deepEqual(await client.prepare(uses[0]!).query(), [{ n: 32 }]);
+    },
+  );
+
+  suiteTest('a sequential caller keeps its temporary tables, and no call uses a permanent one instead', async () => {
+    await using client = await fresh();
+    await client.exec("INSERT INTO t (v) VALUES ('permanent')");
+    await client.exec('CREATE TEMP TABLE "T" (v)');
+    await Promise.all([1, 2, 3].map(n => client.query(`SELECT ${n}`)));
+    await client.transaction(transaction => transaction.exec("INSERT INTO t VALUES ('temporary')"));
+    assert.deepEqual(await client.sql`SELECT v FROM t`, [{ v: 'temporary' }]);
+    const shared = { code: 'USAGE', message: /one connection, and calls share several$/ } as const;
+    await client.transaction(
+      async () => {
+        await rejects(client.exec('DELETE FROM t'), shared);
+        await rejects(client.exec('CREATE TEMP TABLE other (v)'), shared);
+      },
+      { mode: 'deferred' },
+    );
+    await client.exec('DROP TABLE t');
+    const reads = await Promise.all([1, 2].map(() => client.sql`SELECT v FROM t`));
+    assert.deepEqual(reads.flat(), [{ v: 'permanent' }, { v: 'permanent' }]);
+
+    await client.exec('CREATE TEMP TABLE t (v)');
+    // A connection whose settings were changed is closed when it is released.
+    const reserved = await client.reserve();
+    await reserved.exec('PRAGMA foreign_keys = OFF');
+    await reserved.release();
+    await rejects(client.exec('DELETE FROM t'), { code: 'USAGE', message: /was lost with its connection$/ });
+  });
+
+  suiteTest('counters and temporary tables work within one script, batch or transaction', async () => {
     await using client = await fresh();
     await using single = await fresh({ maxConnections: 1 });
-    const uses = ['SELECT last_insert_rowid() AS n', 'SELECT changes() AS n', 'SELECT 1 + total_changes() AS n'];
-    for (const text of uses) {
-      const error = await rejects(client.query(text).then(), { code: 'USAGE', message: /calls share several$/ });
-      assert.match(error.hint!, /lastInsertId|rowsAffected/);
-    }
     const add = "INSERT INTO t (v) VALUES ('a')";
     const addNext = 'INSERT INTO t (v) VALUES (last_insert_rowid())';
-    await rejects(client.exec(addNext), { code: 'USAGE' });
     for (const db of [client, single]) {
       await db.exec(`${add}; ${addNext}`);
       await db.batch([add, addNext]);
       assert.deepEqual(await db.sql`SELECT v FROM t`, [{ v: 'a' }, { v: 1 }, { v: 'a' }, { v: 3 }]);
     }
-    assert.deepEqual(await single.query(uses[0]!), [{ n: 4 }]);
+    assert.deepEqual(await single.query('SELECT last_insert_rowid() AS n'), [{ n: 4 }]);
 
     const temporary = 'CREATE TEMP TABLE basket (item)';
-    const error = await rejects(client.exec(temporary), { code: 'USAGE', message: /^what is temporary/ });
-    assert.match(error.hint!, /reserve\(\)/);
     for (let again = 0; again < 3; again++) {
       await client.exec(
         `${temporary}; INSERT INTO basket SELECT v FROM t; INSERT INTO t SELECT NULL, item FROM basket`,
