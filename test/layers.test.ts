@@ -160,7 +160,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   },
   bundle: { may: ['archive', 'engine', 'host', 'node', 'past', 'sync'] },
   tools: {
-    may: ['archive', 'lib', 'host', 'raft', 'protocol/disk', 'log', 'pages', 'sqlite', 'engine', 'client'],
+    may: ['archive', 'lib', 'lib/sql', 'host', 'raft', 'protocol/disk', 'log', 'pages', 'sqlite', 'engine', 'client'],
   },
   past: {
     may: ['archive', 'lib', 'host', 'raft:types', 'engine', 'server', 'client', 'cluster', 'node', 'tools'],

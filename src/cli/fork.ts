@@ -1,8 +1,9 @@
 /** `dqlite-node fork`: copies a database of a running cluster to another name, as it is or as it was. */
 
+import { checkForkTarget } from '../tools/index.ts';
 import { pastOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
-import { CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
-import { momentOption } from './moment.ts';
+import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
+import { atOption } from './moment.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node fork -s <host:port,...> <database> --as <name> [--at <moment>]
@@ -33,7 +34,8 @@ export async function forkCommand(args: string[]): Promise<number> {
   const [database] = namedWords(positionals, ['database'], USAGE);
   const { as } = values;
   if (as === undefined || as === '') throw new UsageError('--as is needed: the name of the copy', USAGE);
-  const at = momentOption(values.at, Date.now(), USAGE);
+  const at = atOption(values.at, USAGE);
+  await checkForkTarget({ ...connectionOf(values, USAGE), database: as });
   const past = await pastOf(values, at, USAGE);
   try {
     await past.fork(database!, as);

@@ -9,7 +9,7 @@ import { withProgress } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText } from './command-text.ts';
 import { addressOption, protectionOf } from './connection-options.ts';
-import { momentOption } from './moment.ts';
+import { atOption } from './moment.ts';
 import { checkOutputPath } from './output-path.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
@@ -55,7 +55,7 @@ export async function restoreCommand(args: string[]): Promise<number> {
   const { from, dir, address, database, force = false } = values;
   if (from === undefined || from === '') throw new UsageError('--from is needed: the place of the archive', USAGE);
   const options = { ...protectionOf(values, USAGE), archive: placeOf(from, values), cluster: values.cluster };
-  const at = momentOption(values.at, Date.now(), USAGE);
+  const at = atOption(values.at, USAGE);
   if (values.list === true) {
     return database === undefined ? list(options) : showChanges({ ...options, at }, database, '--at');
   }

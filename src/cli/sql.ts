@@ -10,7 +10,7 @@ import { inTurn } from './shell/session.ts';
 import { Shell } from './shell/shell.ts';
 import { pastOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
-import { momentOption } from './moment.ts';
+import { atOption } from './moment.ts';
 import { UsageError, readArguments } from './usage.ts';
 
 const USAGE = `dqlite-node sql -s <host:port,...> <database> [sql] [options]
@@ -61,7 +61,7 @@ export async function sql(args: string[]): Promise<number> {
     console.log(USAGE);
     return 0;
   }
-  const at = momentOption(values.at, Date.now(), USAGE);
+  const at = atOption(values.at, USAGE);
   const stray = Object.keys(PAST_OPTIONS).find(name => values[name as keyof typeof PAST_OPTIONS] !== undefined);
   if (at === undefined && stray !== undefined) throw new UsageError(`--${stray} needs --at`, USAGE);
   const access = connectionOf(values, USAGE);

@@ -1,7 +1,8 @@
 /** Parses command lines. */
 
 import { parseArgs, type ParseArgsConfig } from 'node:util';
-import { messageOf } from '../lib/errors.ts';
+import { parseTime } from '../host/index.ts';
+import { DqliteError, messageOf } from '../lib/errors.ts';
 
 /** The command line is wrong. The error also has the usage of the command. */
 export class UsageError extends Error {
@@ -96,22 +97,18 @@ export function numberOption(
   return value;
 }
 
-const ISO_TIME = /^(\d{4})-(\d\d)-(\d\d)(T\d\d:\d\d(?::\d\d(?:[.,]\d+)?)?)?(?:(Z)|([+-]\d\d):?(\d\d)?)?$/;
+/** Turns the DqliteError USAGE of a parser into a UsageError. */
+export function asUsage<T>(parse: () => T, usage: string): T {
+  try {
+    return parse();
+  } catch (error) {
+    throw error instanceof DqliteError && error.code === 'USAGE' ? new UsageError(error.message, usage) : error;
+  }
+}
 
-/**
- * Returns a time in the form of ISO 8601; undefined if the option is missing. A date alone begins at midnight in UTC, and
- * a time of day without an offset is local time. Throws UsageError.
- */
+/** Returns undefined if the option is missing. Throws UsageError. */
 export function timeOption(name: string, text: string | undefined, usage: string): Date | undefined {
-  if (text === undefined) return undefined;
-  const [, year, month, day, clock = '', utc = '', hours, minutes = '00'] = ISO_TIME.exec(text) ?? [];
-  const offset = hours === undefined ? utc : `${hours}:${minutes}`;
-  const ofDay = clock === '' && offset !== '' ? 'T00:00' : clock.replace(',', '.');
-  const time = new Date(`${year}-${month}-${day}${ofDay}${offset}`);
-  // JavaScript takes 31 February for a day in March.
-  const exists = Number(day) <= new Date(Date.UTC(Number(year), Number(month), 0)).getUTCDate();
-  if (!Number.isNaN(time.getTime()) && exists) return time;
-  throw new UsageError(`--${name} must be a time as in ISO 8601, such as 2026-12-31T12:00Z, not "${text}"`, usage);
+  return text === undefined ? undefined : asUsage(() => parseTime(text, `--${name}`), usage);
 }
 
 /** Returns a 64-bit id; undefined if the option is missing. Throws UsageError. */

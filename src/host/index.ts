@@ -9,6 +9,7 @@ export {
   serverAddresses,
   type ParsedAddress,
 } from './address.ts';
+export { parseRestorePoint, parseTime, timeText } from './time-text.ts';
 export { systemText } from './system-text.ts';
 export { absolutePath } from './node-files.ts';
 export { nodeHost, sameBytes } from './node.ts';

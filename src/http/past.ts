@@ -4,12 +4,16 @@
  */
 
 import type { Engine } from '../engine/index.ts';
-import { messageOf } from '../lib/errors.ts';
+import { parseRestorePoint, timeText } from '../host/index.ts';
+import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { PastMoment, PastProgress, PastTask } from '../lib/past-question.ts';
 import type { Exchange } from './exchange.ts';
 import { Failure } from './failure.ts';
 import { databaseKey } from './hrana.ts';
 import { isWanted, list, text, type Fields } from './shape.ts';
+
+/** A browser computes times by its own clock. */
+const CLOCK_SKEW_MS = 5 * 60_000;
 
 export interface PastReader {
   /** Resolves with JSON, rejects with DqliteError. */
@@ -30,14 +34,17 @@ export async function answerPast(
     throw new Failure('NO_ARCHIVE', 'this node has no archive: start it with --archive', 404);
   }
   const at = task.kind === 'changes' ? undefined : momentOf(fields['at']);
+  const understood = typeof at === 'string' ? `,"at":"${timeText(new Date(at))}"` : '';
   response.writeHead(200, { 'content-type': 'application/x-ndjson' });
   try {
     const answer = await past.ask(at, task, ({ entry, last }) =>
       response.write(`{"restored":${entry},"of":${last}}\n`),
     );
-    response.end(`{"result":${answer}}\n`);
+    response.end(`{"result":${answer}${understood}}\n`);
   } catch (error) {
-    response.end(`${JSON.stringify({ error: { code: 'PAST', message: messageOf(error) } })}\n`);
+    // The hints are shared with the command line.
+    const hint = error instanceof DqliteError ? error.hint?.replace(/--at (\d+)/, '"at":$1') : undefined;
+    response.end(`{"error":${JSON.stringify({ code: 'PAST', message: messageOf(error), hint })}${understood}}\n`);
   }
 }
 
@@ -45,20 +52,24 @@ export async function answerPast(
 function taskOf(database: string, fields: Fields): PastTask {
   if (fields['sql'] !== undefined) return { database, kind: 'read', sql: text(fields, 'sql') };
   const kind = text(fields, 'do');
-  if (kind === 'compare' || kind === 'changes') return { database, kind };
-  if (kind !== 'undo') throw new Failure('REQUEST_INVALID', '"do" is compare, changes or undo');
+  if (kind === 'changes') return { database, kind };
+  if (kind !== 'compare' && kind !== 'undo') throw new Failure('REQUEST_INVALID', '"do" is compare, changes or undo');
   const tables = fields['tables'] === undefined ? undefined : list(fields, 'tables').map(String);
-  const missing = fields['missing'] !== undefined && isWanted(fields, 'missing');
-  if (missing && tables === undefined) throw new Failure('REQUEST_INVALID', '"missing" needs "tables"');
-  return { database, kind, tables, missing };
+  const flag = (name: string): boolean => fields[name] !== undefined && isWanted(fields, name);
+  if (flag('missing') && tables === undefined) throw new Failure('REQUEST_INVALID', '"missing" needs "tables"');
+  return { database, kind, tables, missing: flag('missing'), trustKeys: flag('trustKeys'), force: flag('force') };
 }
 
 /** Throws Failure. */
 function momentOf(at: unknown): PastMoment {
   if (typeof at === 'number' && Number.isSafeInteger(at) && at >= 0) return at;
-  const time = new Date(typeof at === 'string' ? at : Number.NaN);
-  if (Number.isNaN(time.getTime())) {
+  if (typeof at !== 'string') {
     throw new Failure('REQUEST_INVALID', '"at" is a time such as "2026-12-24T09:30:00Z", or the number of an entry');
   }
-  return time.toISOString();
+  try {
+    const moment = parseRestorePoint(at, '"at"', Date.now(), CLOCK_SKEW_MS);
+    return typeof moment === 'number' ? moment : moment.toISOString();
+  } catch (error) {
+    throw new Failure('REQUEST_INVALID', messageOf(error));
+  }
 }

@@ -6,9 +6,14 @@ export type PastMoment = string | number;
 /** A question about a database. */
 export type PastTask = { readonly database: string } & (
   | { readonly kind: 'read'; readonly sql: string }
-  | { readonly kind: 'compare' }
   | { readonly kind: 'changes' }
-  | { readonly kind: 'undo'; readonly tables: readonly string[] | undefined; readonly missing: boolean }
+  | {
+      readonly kind: 'compare' | 'undo';
+      readonly tables: readonly string[] | undefined;
+      readonly missing: boolean;
+      readonly trustKeys: boolean;
+      readonly force: boolean;
+    }
 );
 
 /** How far the archive is read: the last entry that was restored, and the one that is wanted. */

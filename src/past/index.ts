@@ -8,7 +8,7 @@
 
 export type { Change, PlaceOptions, Span } from '../archive/index.ts';
 export type { S3Keys } from '../host/index.ts';
-export type { TableDifference } from '../tools/index.ts';
+export type { TableDifference, UndoOptions, UndoPreview } from '../tools/index.ts';
 export {
   listChanges,
   listMoments,
@@ -17,5 +17,4 @@ export {
   type PastClientOptions,
   type PastOptions,
   type PastPlace,
-  type UndoOptions,
 } from './past.ts';

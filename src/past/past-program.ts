@@ -35,7 +35,8 @@ export const main: ThreadMain = (port, { clock }) => {
       }
       case 'compare': {
         const changes = await past.changesSince(database);
-        return JSON.stringify({ entry, changes, tables: await past.compare(database) });
+        const { differences, notes, refusal } = await past.preview(database, task);
+        return JSON.stringify({ entry, changes, tables: differences, ...(notes.length > 0 && { notes }), refusal });
       }
       case 'undo':
         return JSON.stringify({ entry, notes: await past.undo(database, task) });

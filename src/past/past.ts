@@ -16,27 +16,28 @@ import {
   hostOfClient,
   nodeHost,
   parseAddress,
+  parseRestorePoint,
   type Host,
   type Protection,
 } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { writeIdentity } from '../node/directory/new-identity.ts';
 import {
-  bringBack,
-  connectServer,
   databaseNames,
-  differences,
   entryOf,
-  fileSender,
-  importDatabase,
+  fork,
   openArchive,
+  previewUndo,
   restore,
   sourceOf,
+  undo,
   writeDatabase,
   writeDirectory,
   type Moment,
   type SourceDatabase,
   type TableDifference,
+  type UndoOptions,
+  type UndoPreview,
 } from '../tools/index.ts';
 import { PastServer } from './past-server.ts';
 
@@ -51,21 +52,14 @@ export interface PastOptions extends Protection {
    * Servers of the cluster, as for `connect`. Without them, `archive` is needed, and nothing can be undone or forked.
    */
   readonly servers?: readonly string[] | undefined;
-  /** A time, or the number of a log entry. Default: the newest entry in the archive. */
-  readonly at?: Date | number | undefined;
+  /** A time, the number of a log entry, or a string as `--at` takes it. Default: the newest entry in the archive. */
+  readonly at?: Date | number | string | undefined;
   /** Default: the place that the servers name, with keys for S3 from the environment. */
   readonly archive?: string | PastPlace | undefined;
   /** The beginning of the cluster's identity, if the place has archives of several clusters. */
   readonly cluster?: string | undefined;
   /** Gets the last entry that was restored so far, and the one that was asked for. */
   readonly onProgress?: ((entry: number, last: number) => void) | undefined;
-}
-
-export interface UndoOptions {
-  /** Default: the whole database. */
-  readonly tables?: readonly string[] | undefined;
-  /** Bring back only the rows that are missing, and leave all rows alone that are there. It needs `tables`. */
-  readonly missing?: boolean | undefined;
 }
 
 /** The options of `connect`, without those that `Past` knows itself. */
@@ -86,9 +80,9 @@ interface Access {
  * meanwhile. Rejects with DqliteError CONFIGURATION if the archive does not have this moment.
  */
 export async function openPast(options: PastOptions): Promise<Past> {
-  const { at, onProgress = () => {} } = options;
-  checkMoment(at);
-  const { access, reader } = await readerOf(options);
+  const { onProgress = () => {} } = options;
+  const at = momentOf(options);
+  const { access, reader } = await readerOf({ ...options, at });
   const host = nodeHost();
   const server = await PastServer.start(host, await restore(host, reader, at, onProgress));
   return new Past(server, access, reader);
@@ -105,16 +99,16 @@ export async function listMoments(options: PastOptions): Promise<{ cluster: stri
  * it has the number of the entry before it.
  */
 export async function* listChanges(options: PastOptions, database: string): AsyncGenerator<Change> {
-  checkMoment(options.at);
+  const at = momentOf(options);
   // Without a moment, the newest change of now has to be in the archive, too.
-  const { reader } = await readerOf({ ...options, at: options.at ?? new Date(nodeHost().clock.wallMs()) });
-  yield* changesBetween(reader, 0, await entryOf(reader, options.at), database);
+  const { reader } = await readerOf({ ...options, at: at ?? new Date(nodeHost().clock.wallMs()) });
+  yield* changesBetween(reader, 0, await entryOf(reader, at), database);
 }
 
 async function readerOf(options: PastOptions): Promise<{ access: Access | undefined; reader: ArchiveReader }> {
-  const { servers, at, archive, secret, secretFile, tls } = options;
+  const { servers, archive, secret, secretFile, tls } = options;
   const access = servers && { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers };
-  const status = access && (await statusWith(at, access));
+  const status = access && (await statusWith(momentOf(options), access));
   const given = typeof archive === 'string' ? { to: archive } : archive;
   const to = given?.to ?? status?.archive?.place;
   if (to === undefined) {
@@ -132,12 +126,11 @@ async function readerOf(options: PastOptions): Promise<{ access: Access | undefi
   return { access, reader };
 }
 
-function checkMoment(at: Moment): void {
-  if (at === undefined) return;
-  const value = typeof at === 'number' ? at : at.getTime();
-  if (!Number.isSafeInteger(value) || value < 0) {
-    throw new DqliteError('USAGE', `at is ${String(at)}, not a Date or the number of a log entry`);
-  }
+function momentOf({ at }: PastOptions): Moment {
+  if (typeof at === 'string') return parseRestorePoint(at, 'at', nodeHost().clock.wallMs());
+  const value = at instanceof Date ? at.getTime() : at;
+  if (value === undefined || (Number.isSafeInteger(value) && value >= 0)) return at;
+  throw new DqliteError('USAGE', `at is ${String(at)}, not a Date or the number of a log entry`);
 }
 
 /** Returns the state of the cluster, as soon as the moment is in its archive. */
@@ -155,15 +148,6 @@ async function statusWith(moment: Moment, { host, servers }: Access): Promise<Cl
     if (isThere || clock.monotonicMs() >= endMs) return status;
     await new Promise<void>(resolve => clock.setTimer(POLL_MS, resolve, true));
   }
-}
-
-function checkedUndo({ tables, missing = false }: UndoOptions): {
-  readonly tables: readonly string[] | undefined;
-  readonly missing: boolean;
-} {
-  if (missing && tables === undefined)
-    throw new DqliteError('USAGE', 'missing needs tables: name those that lack rows');
-  return { tables, missing };
 }
 
 /** All databases of a cluster at one moment. It takes as much memory as they have, until it is closed. */
@@ -200,18 +184,15 @@ export class Past implements AsyncDisposable {
     return { host, servers };
   }
 
-  /** Returns what `undo` would change: the tables that differ now. */
+  /** Returns what `undo` would change, what it would leave different, and whether it would refuse. It takes no write lock. */
+  async preview(database: string, options: UndoOptions = {}): Promise<UndoPreview> {
+    const target = { ...this.#present, database };
+    return this.#withSource(database, source => previewUndo(source, target, options));
+  }
+
+  /** Returns the `differences` of `preview`. */
   async compare(database: string, options: UndoOptions = {}): Promise<readonly TableDifference[]> {
-    const { tables, missing } = checkedUndo(options);
-    return this.#withSource(database, async source => {
-      const { host, servers } = this.#present;
-      const server = await connectServer(host, servers, database);
-      try {
-        return await differences(source, server, tables, missing);
-      } finally {
-        server.close();
-      }
-    });
+    return (await this.preview(database, options)).differences;
   }
 
   /**
@@ -226,37 +207,19 @@ export class Past implements AsyncDisposable {
   }
 
   /**
-   * Gives tables of the running cluster the rows that they had, or the whole database all that it had, in one transaction.
-   * Rows that were written since go, except with `missing`. Triggers do not run, foreign keys do not cascade. Returns notes,
-   * such as on rows that refer to rows that are not there, or that did not come back because their keys are taken.
+   * Restores tables of the running cluster, or a whole database, in one transaction (docs/undo.md). Rows that were written
+   * since are removed, except with `missing`. Resolves with notes on what still differs. Rejects with DqliteError
+   * CONFIGURATION, and changes nothing, if the result would be inconsistent.
    */
   async undo(database: string, options: UndoOptions = {}): Promise<readonly string[]> {
-    const { tables, missing } = checkedUndo(options);
-    if (tables === undefined) return this.#copy(database, database, true);
-    return this.#withSource(database, async source => {
-      const { host, servers } = this.#present;
-      const server = await connectServer(host, servers, database);
-      try {
-        return await bringBack(source, server, tables, missing);
-      } finally {
-        server.close();
-      }
-    });
+    const target = { ...this.#present, database };
+    return this.#withSource(database, source => undo(source, target, options));
   }
 
   /** Copies a database to a new name in the running cluster. */
   async fork(database: string, name: string): Promise<void> {
-    try {
-      await this.#copy(database, name, false);
-    } catch (error) {
-      const isAbsent = !this.databases.includes(database);
-      if (!(error instanceof DqliteError) || error.code !== 'CONFIGURATION' || isAbsent) throw error;
-      // The hint is one for imports.
-      throw new DqliteError(error.code, `${name}: ${error.message}`, {
-        cause: error,
-        hint: 'choose a new name for the copy',
-      });
-    }
+    const target = { ...this.#present, database: name };
+    return this.#withSource(database, source => fork(source, `${database} ${this.entry}`, target));
   }
 
   /** Writes a database to an SQLite file. Replaces one that is there only with `force`. */
@@ -289,19 +252,6 @@ export class Past implements AsyncDisposable {
   get #present(): Access {
     if (this.#access !== undefined) return this.#access;
     throw new DqliteError('USAGE', 'the running cluster is not known: name its servers');
-  }
-
-  async #copy(database: string, name: string, replace: boolean): Promise<readonly string[]> {
-    const { host, servers } = this.#present;
-    const { notes } = await this.#withSource(database, source =>
-      importDatabase({
-        ...{ clock: host.clock, source, sourceName: `${database} ${this.entry}`, replace, add: false, restart: false },
-        connect: () => connectServer(host, servers, name),
-        sendFile: fileSender(host, servers, name),
-        ...{ isStopped: () => false, checkSource: () => {}, onProgress: () => {} },
-      }),
-    );
-    return notes;
   }
 
   async #withSource<T>(database: string, use: (source: SourceDatabase) => Promise<T>): Promise<T> {

@@ -4,6 +4,7 @@ export { assess, type State } from './assess.ts';
 export { dumpDatabase, type Dumped, type DumpOptions } from './dump.ts';
 export { exportDatabase, type ExportOptions } from './export-database.ts';
 export { importDatabase, ONE_TRANSACTION_BYTES, type Imported, type ImportOptions } from './import-database.ts';
+export { checkForkTarget, fork } from './fork.ts';
 export { firstRows } from './first-rows.ts';
 export { inspectRecoverable, recover, type Recoverable } from './recover.ts';
 export {
@@ -20,9 +21,10 @@ export {
 } from './restore.ts';
 export { replay } from './replay.ts';
 export { connectServer, type Server } from './server.ts';
-export type { TableDifference } from './table-difference.ts';
 export { SourceDatabase } from './source-database.ts';
-export { bringBack, differences } from './undo.ts';
+export type { TableDifference } from './undo/differences.ts';
+export type { UndoOptions } from './undo/scope.ts';
+export { previewUndo, undo, type UndoPreview } from './undo/undo.ts';
 export { fileSender } from './upload.ts';
 export {
   survey,

@@ -23,7 +23,10 @@ export interface Insert {
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 /** Returns the statements in the order of the rows. */
-export function* inserts(copy: RowCopy, rows: Iterable<SourceValue[]>): Generator<Insert> {
+export function* inserts(
+  copy: Pick<RowCopy, 'insert' | 'columnCount'>,
+  rows: Iterable<SourceValue[]>,
+): Generator<Insert> {
   const rowsPerStatement = Math.max(1, Math.floor(MAX_PARAMETERS / copy.columnCount));
   let tuples: string[] = [];
   let parameters: Parameter[] = [];
@@ -50,7 +53,7 @@ export function* inserts(copy: RowCopy, rows: Iterable<SourceValue[]>): Generato
   if (tuples.length > 0) yield take();
 }
 
-function sizeOf(value: SourceValue): number {
+export function sizeOf(value: SourceValue): number {
   if (value instanceof SourceText) return value.bytes.length;
   return value instanceof Uint8Array ? value.length : 8;
 }
@@ -89,7 +92,5 @@ function realLiteral(value: number): string {
 }
 
 function hex(bytes: Uint8Array): string {
-  let text = '';
-  for (const byte of bytes) text += byte.toString(16).padStart(2, '0');
-  return text;
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('hex');
 }

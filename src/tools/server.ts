@@ -15,6 +15,13 @@ export interface Server {
   close(): void;
 }
 
+/** A database of a running cluster. */
+export interface DatabaseAddress {
+  readonly host: Host;
+  readonly servers: readonly string[];
+  readonly database: string;
+}
+
 /** Connects to the leader and opens a database, which is created if it does not exist. */
 export async function connectServer(host: Host, servers: readonly string[], database: string): Promise<Server> {
   // Old databases have definitions with strings in double quotes.

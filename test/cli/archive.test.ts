@@ -78,7 +78,7 @@ test('restore says what is wrong with what it was given', async t => {
   const cases: [string[], RegExp][] = [
     [['--list'], /--from is needed/],
     [['--from', folder, '--list'], /has no archive/],
-    [['--from', folder, '--at', '24.12.2026', 'x'], /--at must be a moment, such as "10 minutes ago"/],
+    [['--from', folder, '--at', '24.12.2026', 'x'], /--at: the order of day and month in "24.12.2026" is ambiguous/],
     [['--from', folder, file], /keys is a file, and all databases go to a folder\n {2}hint: .*--database NAME FILE/],
     [['--from', folder, '--dir', 'x', '--address', '9001'], /--address: .*write host:port/],
     [['--from', 's3:/bucket', '--list'], /s3:\/bucket is no place for an archive\n {2}hint: .*s3:\/\/bucket\/path/],

@@ -145,7 +145,13 @@ test('a node tells what a table was like, what has changed since, and brings row
   const { entry } = (byTime.at(-1) as { result: { entry: number } }).result;
   assert.ok(byTime.length > 1, 'it says how far it has restored the databases');
   const byEntry = linesOf(await post(address, '/app/past', { at: entry, do: 'compare' }));
-  assert.deepEqual(byEntry, byTime.slice(-1), 'they are restored once for the same moment');
+  const { at: understood, ...answer } = byTime.at(-1) as { at: string };
+  assert.deepEqual(byEntry, [answer], 'they are restored once for the same moment');
+  assert.match(understood, /^\d{4}-\d\d-\d\d \d\d:\d\d:[\d.]+ [+-]\d\d:\d\d$/);
+  assert.equal(Date.parse(understood), Date.parse(changes[0]!.at));
+  const unknown = linesOf(await post(address, '/app/past', { at: String(at), do: 'compare', tables: ['tee'] }));
+  assert.match(JSON.stringify(unknown.at(-1)), /no table .*tee.*"hint":"its tables were: tea"/);
+  assert.match((await post(address, '/app/past', { at: '05.12.2025 09:30', do: 'compare' })).text, /is ambiguous/);
   assert.match(JSON.stringify(refused.at(-1)), /"error"/);
   assert.equal((await post(address, '/app/past', { at: 'yesterday', do: 'compare' })).status, 400);
 });

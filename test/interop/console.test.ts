@@ -225,6 +225,29 @@ test(
   },
 );
 
+test('the console previews an undo with its notes, and restores related tables together', options, async t => {
+  const cluster = await TestCluster.start(t, 1, { ...HTTP, archive: temporaryDirectory(t) });
+  const page = await Page.open(t);
+  const db = await cluster.client('shop');
+  await db.exec(`BEGIN; CREATE TABLE customer (id INTEGER PRIMARY KEY); CREATE VIEW ids AS SELECT id FROM customer;
+    CREATE TABLE invoice (id INTEGER PRIMARY KEY, customer REFERENCES customer ON DELETE CASCADE);
+    INSERT INTO customer VALUES (1); INSERT INTO invoice VALUES (7, 1); COMMIT`);
+  await db.exec('BEGIN; DELETE FROM customer; DROP VIEW ids; COMMIT');
+  await page.visit(`http://${cluster.members[0]!.node.httpAddress}/#backup`);
+  await choose(page, 'Latest changes');
+  await choose(page, 'Compare with before');
+  await page.shows(/customer 1 row gone[^]*view ids is gone/);
+  await choose(page, 'Bring back');
+  await page.shows(/view ids comes back[^]*Invoice has lost 1 row that referred to customer/);
+  await fits(page, 'undo');
+  await page.evaluate('document.querySelector("[name=also]").click()');
+  await page.shows(/invoice 1 row will come back/);
+  await page.evaluate('document.querySelector("#confirm").click()');
+  await page.shows(/customer, invoice is back/);
+  assert.deepEqual(await db.query('SELECT invoice.id FROM invoice JOIN ids'), [{ id: 7 }]);
+  assert.deepEqual(page.complaints, []);
+});
+
 test('the console asks for a token, and goes on by keyboard alone', options, async t => {
   const page = await Page.open(t);
   await page.visit(`http://${await httpNode(t, ['a-token-of-this-test'])}/`);

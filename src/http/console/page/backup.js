@@ -2,12 +2,12 @@
 
 import { note } from './dialog.js';
 import { h } from './dom.js';
-import { atEntry, momentField } from './moments.js';
+import { atEntry, momentField, zonedClock } from './moments.js';
 import { ask, download } from './node.js';
 import { askPast } from './past.js';
 import { quoted } from './schema.js';
 import { prepare } from './sql.js';
-import { bringAllBack, bringBack } from './undo.js';
+import { bringAllBack, bringBack, inConsoleWords, kindOf } from './undo.js';
 import { bytes, clock, counted, duration, number, sentence } from './words.js';
 
 export const backup = { name: 'Backup', load, everyMs: 4000, view };
@@ -22,6 +22,8 @@ let progress;
 let found;
 let problem;
 let changes;
+/** What the last undo has left different from its restore point. */
+let remarks = [];
 /** The databases whose copies are on their way. */
 const saving = new Set();
 
@@ -70,11 +72,11 @@ const banner = (level, title, text) =>
 function lookBack(databases, page) {
   const choose = name => {
     database = name;
-    [found, problem, changes] = [undefined, undefined, undefined];
+    [found, problem, changes, remarks] = [undefined, undefined, undefined, []];
     page.redraw();
   };
   const go = chosen => {
-    moment = chosen;
+    [moment, remarks] = [chosen, []];
     void compare(page);
   };
   const isBusy = progress !== undefined;
@@ -108,6 +110,7 @@ function lookBack(databases, page) {
     ),
     h('p.quiet', { role: 'status' }, progress),
     problem !== undefined && h('p.problem', { role: 'alert' }, problem),
+    ...remarks.map(text => h('p', {}, h('strong', {}, 'Note: '), `${inConsoleWords(text)}.`)),
     changes !== undefined && changeList(go),
     found !== undefined && differences(page),
   );
@@ -120,7 +123,7 @@ async function wonder(question, page) {
   try {
     return await askPast(database, question, words => page.redraw((progress = words)));
   } catch (error) {
-    problem = `${sentence(error.message)}.`;
+    problem = `${sentence(error.message)}${error.hint === undefined ? '' : ` (${error.hint})`}.`;
     return undefined;
   } finally {
     progress = undefined;
@@ -135,6 +138,11 @@ async function compare(page) {
   found = answer && { ...answer, since };
   page.redraw();
 }
+
+const afterUndo = page => notes => {
+  remarks = notes;
+  void compare(page);
+};
 
 async function listChanges(page) {
   found = undefined;
@@ -157,7 +165,7 @@ function changeList(go) {
           'button.small',
           {
             type: 'button',
-            onclick: () => go(atEntry(entry - 1, `just before ${clock(at)}`)),
+            onclick: () => go(atEntry(entry - 1, `just before ${zonedClock(at)}`)),
             'aria-label': `Compare with before entry ${entry}`,
           },
           'Compare with before',
@@ -180,12 +188,14 @@ function differences(page) {
       {},
       h(
         'button.small',
-        { type: 'button', onclick: () => bringAllBack(database, found, () => void compare(page)) },
+        { type: 'button', onclick: () => bringAllBack(database, found, afterUndo(page)) },
         `Bring back all of ${database} …`,
       ),
     ),
   );
 }
+
+const OBJECT_WORDS = { new: 'did not exist then', gone: 'is gone', other: 'differs' };
 
 const WORDS = {
   new: ({ added }) => `did not exist then, and has ${counted(added, 'row')}`,
@@ -203,7 +213,9 @@ const WORDS = {
 
 function difference(table, page) {
   const { entry } = found;
-  const wasThere = table.state !== 'new';
+  const wasThere = table.state !== 'new' && table.type !== 'pragma';
+  const isTable = table.type === undefined;
+  const words = isTable ? WORDS[table.state](table) : OBJECT_WORDS[table.state];
   const read = () =>
     prepare(
       database,
@@ -211,21 +223,22 @@ function difference(table, page) {
       atEntry(entry, found.since.text, found.since.when),
     );
   return [
-    h('h3', {}, table.table, h('span.quiet', {}, ` ${WORDS[table.state](table)}`)),
+    h('h3', {}, !isTable && h('span.quiet', {}, `${kindOf(table)} `), table.table, h('span.quiet', {}, ` ${words}`)),
     wasThere &&
       h(
         'p.actions',
         {},
-        h(
-          'button.small',
-          { type: 'button', onclick: read, 'aria-label': `Read it as it was: ${table.table}` },
-          'Read it as it was',
-        ),
+        isTable &&
+          h(
+            'button.small',
+            { type: 'button', onclick: read, 'aria-label': `Read it as it was: ${table.table}` },
+            'Read it as it was',
+          ),
         h(
           'button.small',
           {
             type: 'button',
-            onclick: () => bringBack(database, found, table, () => void compare(page)),
+            onclick: () => bringBack(database, found, table, afterUndo(page)),
             'aria-label': `Bring back ${table.table}`,
           },
           'Bring back …',

@@ -19,7 +19,13 @@ const typed = new Map();
  * @typedef {{ at: string | number, text: string, when: string }} Moment
  */
 
-export const atTime = ms => ({ at: new Date(ms).toISOString(), text: clock(ms), when: `at ${clock(ms)}` });
+/** Returns a time by the browser's clock, with its zone: the node and its logs may use another one. */
+export function zonedClock(time) {
+  const parts = new Intl.DateTimeFormat('en-GB', { timeZoneName: 'short' }).formatToParts(new Date(time));
+  return `${clock(time)} ${parts.find(({ type }) => type === 'timeZoneName').value}`;
+}
+
+export const atTime = ms => ({ at: new Date(ms).toISOString(), text: zonedClock(ms), when: `at ${zonedClock(ms)}` });
 export const atEntry = (entry, text, when = text) => ({ at: entry, text, when });
 
 /** Returns a time in the form of `datetime-local`: that of the user's clock, to the second. */

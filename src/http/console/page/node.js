@@ -4,10 +4,11 @@ const TOKEN = 'dqlite-node-token';
 const DEADLINE_MS = 15_000;
 
 export class Refusal extends Error {
-  constructor(status, { message, code }) {
+  constructor(status, { message, code, hint }) {
     super(message);
     this.status = status;
     this.code = code;
+    this.hint = hint;
   }
 }
 

@@ -1,7 +1,8 @@
 /** Asks a node about the past, which it restores from the archive first. */
 
+import { zonedClock } from './moments.js';
 import { lines } from './node.js';
-import { clock, number } from './words.js';
+import { number } from './words.js';
 
 const TIMES = /\d{4}-\d\d-\d\dT[\d:.]+Z/g;
 
@@ -15,7 +16,7 @@ export async function askPast(database, question, progress = () => {}, signal) {
     }
   } catch (error) {
     // The node names times in UTC.
-    error.message = error.message.replaceAll(TIMES, clock);
+    error.message = error.message.replaceAll(TIMES, time => zonedClock(time));
     throw error;
   }
   throw new Error('the node has ended the answer early');

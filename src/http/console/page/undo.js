@@ -1,87 +1,126 @@
-/** Gives tables, or a whole database, the content that they had. Each question says which rows come and go. */
+/** The dialogs that restore tables or a whole database. Each one previews which rows come and go. */
 
 import { choices, confirm } from './dialog.js';
-import { h } from './dom.js';
+import { h, show } from './dom.js';
 import { askPast } from './past.js';
 import { counted, sentence } from './words.js';
 
-const reversible = () =>
-  h(
-    'p.quiet',
-    {},
-    'It is one transaction. Clients can go on meanwhile, and you can go back to the present state in the same way.',
-  );
+/** More tables do not fit into a dialog. */
+const MAX_NAMED = 8;
 
-/** Returns what has happened. */
+const reversible = () =>
+  h('p.quiet', {}, 'The undo is one transaction. Other writes wait for it, and another undo can revert it.');
+
+/** `done` gets the notes. Returns a sentence on what has happened. */
 async function undo(database, question, name, done) {
   const { notes } = await askPast(database, { do: 'undo', ...question });
-  done();
-  return [`${name} is back.`, ...notes.map(text => `${sentence(text)}.`)].join(' ');
+  done(notes);
+  return notes.length === 0 ? `${name} is back.` : `${name} is back, except as noted on this page.`;
 }
+
+const OBJECTS = { fts5: 'search index', sequence: 'AUTOINCREMENT counter of', pragma: 'setting' };
+
+/** Returns what a difference is about, if that is not a table: "index", "view" and so on. */
+export const kindOf = ({ type }) => OBJECTS[type] ?? type;
 
 const earlierValues = changed =>
   `${counted(changed, 'row')} will get ${changed === 1 ? 'its' : 'their'} earlier values`;
 
-/** More tables do not fit into a question. */
-const MAX_NAMED = 8;
+function effect({ type, state, added, removed, changed }, missing) {
+  if (type !== undefined) return { new: 'will be removed', gone: 'comes back', other: 'will be restored' }[state];
+  if (state === 'new') return `will be removed, with ${counted(added, 'row')}`;
+  if (state === 'other') return `gets its earlier definition and ${counted(removed, 'row')}`;
+  return [
+    state === 'gone' && `comes back, with ${counted(removed, 'row')}`,
+    state === 'same' && removed > 0 && `${counted(removed, 'row')} will come back`,
+    changed > 0 && (missing ? `${counted(changed, 'row')} will be left out` : earlierValues(changed)),
+    added > 0 && `${counted(added, 'newer row')} will be removed`,
+  ]
+    .filter(Boolean)
+    .join(', ');
+}
 
-/** What a table gets and loses if it becomes what it was. */
-const EFFECTS = {
-  new: ({ added }) => `goes, with ${counted(added, 'row')}`,
-  gone: ({ removed }) => `comes back, with ${counted(removed, 'row')}`,
-  other: ({ removed }) => `gets its earlier definition and ${counted(removed, 'row')}`,
-  same: ({ added, removed, changed }) =>
-    [
-      removed > 0 && `${counted(removed, 'row')} will come back`,
-      changed > 0 && earlierValues(changed),
-      added > 0 && `${counted(added, 'newer row')} will go`,
-    ]
-      .filter(Boolean)
-      .join(', '),
-};
-
-/** `found`: what the node has answered to the comparison, and `since`, the moment. `done` is called afterwards. */
-export function bringAllBack(database, { entry, since, tables }, done) {
+function effects(tables, missing) {
+  const item = table =>
+    h('li', {}, table.type && `${kindOf(table)} `, h('strong', {}, table.table), ` ${effect(table, missing)}`);
   const others = tables.length - MAX_NAMED;
+  return h('ul.effects', {}, ...tables.slice(0, MAX_NAMED).map(item), others > 0 && h('li', {}, `and ${others} more`));
+}
+
+/** `found`: the node's answer to the comparison, and `since`, the restore point. */
+export function bringAllBack(database, { entry, since, tables }, done) {
   confirm({
     title: `Bring back all of ${database}?`,
-    content: [
-      h('p', {}, `All tables will be as they were ${since.when}:`),
-      h(
-        'ul.effects',
-        {},
-        ...tables
-          .slice(0, MAX_NAMED)
-          .map(table => h('li', {}, h('strong', {}, table.table), ` ${EFFECTS[table.state](table)}`)),
-        others > 0 && h('li', {}, `and ${counted(others, 'more table')}`),
-      ),
-      reversible(),
-    ],
+    content: [h('p', {}, `All tables will be as they were ${since.when}:`), effects(tables, false), reversible()],
     action: 'Bring it back',
     isDanger: true,
     perform: () => undo(database, { at: entry }, database, done),
   });
 }
 
-export function bringBack(database, { entry, since }, { table, state, added, removed, changed }, done) {
-  const losses = [added > 0 && `${counted(added, 'newer row')} will go`, changed > 0 && earlierValues(changed)];
-  const all = ['all', `The table as it was ${since.when}`, losses.filter(Boolean).join(', ') || undefined];
-  const missing = [
-    'missing',
-    'Only the rows that are gone',
-    `${counted(removed, 'row')} will come back, and all others stay as they are`,
-  ];
+const checkbox = (name, value, text) => h('label.switch', {}, h('input', { type: 'checkbox', name, value }), text);
+
+export function bringBack(database, { entry, since, tables }, { table, type, state, removed, changed }, done) {
+  const all = ['all', `As it was ${since.when}`, type === undefined ? 'Newer rows are removed' : undefined];
+  const missing = ['missing', 'Only what is missing', 'All existing rows stay as they are'];
+  const modes = type !== undefined || state === 'other' || removed + changed === 0 ? [all] : [missing, all];
+  const others = tables.filter(other => other.table !== table && other.type === undefined && other.state !== 'new');
+  const questionOf = values => ({
+    ...{ at: entry, tables: [table, ...values.getAll('also')] },
+    ...{ missing: values.get('what') === 'missing', trustKeys: values.has('trust') },
+  });
+  const preview = h('div.effects', { role: 'status' });
+  const trust = h(
+    'div',
+    { hidden: true },
+    checkbox('trust', 'yes', 'The parent rows were only edited: trust their keys'),
+  );
+  let latest;
+  const update = async () => {
+    const question = (latest = questionOf(new FormData(preview.closest('form'))));
+    show(preview, h('p.quiet', {}, 'Comparing …'));
+    const answer = await askPast(database, { do: 'compare', ...question }).catch(refusal => ({ refusal }));
+    if (question !== latest) return;
+    if (JSON.stringify(answer).includes('trustKeys')) trust.hidden = false;
+    show(preview, ...previewOf(answer, question.missing));
+  };
+  const also = others.map(other => checkbox('also', other.table, other.table));
   confirm({
     title: `Bring back ${table}?`,
     content: [
-      choices('what', 'What comes back', state === 'same' && removed > 0 ? [missing, all] : [all]),
+      h(
+        'div.effects',
+        { onchange: update },
+        choices('what', 'What comes back', removed > 0 ? modes : modes.toReversed()),
+        also.length > 0 && h('fieldset', {}, h('legend', {}, 'Together with'), ...also),
+        trust,
+      ),
+      preview,
       reversible(),
     ],
     action: 'Bring it back',
     isDanger: true,
-    perform: values => {
-      const question = { at: entry, tables: [table], missing: values.get('what') === 'missing' };
-      return undo(database, question, table, done);
-    },
+    perform: values => undo(database, questionOf(values), questionOf(values).tables.join(', '), done),
   });
+  void update();
+}
+
+/** The node's messages name the options of its API. */
+export const inConsoleWords = text =>
+  sentence(
+    text
+      .replaceAll(/\. The option force [^.]*/g, '')
+      .replaceAll('use the option trustKeys', 'trust their keys')
+      .replaceAll('the option missing', '"Only what is missing"'),
+  );
+
+function previewOf({ tables = [], notes = [], refusal }, missing) {
+  if (refusal !== undefined) {
+    const texts = [refusal.message, refusal.hint].filter(Boolean);
+    return [h('p.problem', {}, texts.map(text => `${inConsoleWords(text)}.`).join(' '))];
+  }
+  return [
+    tables.length === 0 ? h('p', {}, 'Nothing will change.') : effects(tables, missing),
+    ...notes.map(text => h('p.quiet', {}, `${inConsoleWords(text)}.`)),
+  ];
 }

@@ -1,0 +1,173 @@
+/** The one rule for times that users write, on the command line, over HTTP and in the API (docs/undo.md, "Restore points"). */
+
+import { DqliteError } from '../lib/errors.ts';
+
+const MINUTE_MS = 60_000;
+const DAY_MS = 86_400_000;
+const UNIT_MS: Readonly<Record<string, number>> = { s: 1000, m: MINUTE_MS, h: 3_600_000, d: DAY_MS, w: 7 * DAY_MS };
+const DURATION =
+  /(\d+(?:\.\d+)?|an?(?= )) ?(s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?|d(?:ays?)?|w(?:eeks?)?)(?![a-z]) ?/giy;
+
+/** In minutes. Abbreviations with several meanings, such as CST, IST and BST, are left out. */
+const ZONES: Readonly<Record<string, number>> = {
+  ...{ z: 0, ut: 0, utc: 0, gmt: 0, wet: 0, west: 60, cet: 60, cest: 120, eet: 120, eest: 180 },
+  ...{ edt: -240, est: -300, cdt: -300, mdt: -360, mst: -420, pdt: -420, pst: -480 },
+};
+const MONTHS = 'january february march april may june july august september october november december'.split(' ');
+
+const WEEKDAY = /^(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*,? /i;
+/** What `date` prints: Dec 24 09:30:00 UTC 2026. */
+const YEAR_LAST = /^([a-z]+ \d\d?) (\d.*) (\d{4})$/i;
+const DATES = [
+  /^(?<year>\d{4})[-/.](?<month>\d\d?)[-/.](?<day>\d\d?)(?!\d)/,
+  /^(?<year>\d{4})(?<month>\d\d)(?<day>\d\d)(?=T)/i,
+  /^(?<day>\d\d?)[ /-](?<month>[a-z]{3,})[ /-](?<year>\d{4})(?!\d)/i,
+  /^(?<month>[a-z]{3,}) (?<day>\d\d?),? (?<year>\d{4})(?!\d)/i,
+];
+const CLOCKS = [
+  /^(?:[T_:]|,? )?(?<hour>\d\d?):(?<minute>\d\d)(?::(?<second>\d\d)(?:[.,](?<fraction>\d+))?)?(?: ?(?<half>[ap]m)\b)?/i,
+  /^T(?<hour>\d\d)(?<minute>\d\d)(?:(?<second>\d\d)(?:[.,](?<fraction>\d+))?)?/i,
+];
+/** Go and JavaScript print the name of the zone after its offset. */
+const OFFSET = /^(?:utc|gmt)?([+-])(\d\d?)(?::?([0-5]\d))?(?: [a-z]+| ?\(.*\)| ?\[.*\])?$/i;
+
+const TIME_FORMS = '2026-12-24T09:30, "2026-12-24 09:30:00 +0100" or @1798104600';
+
+/** Returns the offset from UTC that a zone has at a time, in milliseconds. */
+type Zone = (ms: number) => number;
+
+const localZone: Zone = ms => -new Date(ms).getTimezoneOffset() * MINUTE_MS;
+
+/**
+ * Parses a time, or the number of a log entry. A time without a zone is local time. `option` names the value in errors.
+ * `skewMs`: how far the clock of whoever wrote the time may be ahead. Throws DqliteError USAGE.
+ */
+export function parseRestorePoint(text: string, option: string, nowMs: number, skewMs = 0): Date | number {
+  const word = normalized(text);
+  if (/^\d{1,15}$/.test(word)) return Number(word);
+  const ms = relativeMs(word, nowMs) ?? absoluteMs(word, option, nowMs);
+  if (ms === undefined || Number.isNaN(new Date(ms).getTime())) {
+    const forms = `"10 minutes ago", 09:30, ${TIME_FORMS}`;
+    throw new DqliteError(
+      'USAGE',
+      `${option} must be the number of a log entry or a time, such as ${forms}, not "${text}"`,
+    );
+  }
+  if (ms > nowMs + skewMs) {
+    const unit = word.startsWith('@') ? ' (Unix time counts seconds)' : '';
+    throw new DqliteError('USAGE', `${option}: "${text}" is in the future: ${timeText(new Date(ms))}${unit}`);
+  }
+  return new Date(ms);
+}
+
+/** Parses a time with a date, which may be in the future. Throws DqliteError USAGE. */
+export function parseTime(text: string, option: string): Date {
+  const time = new Date(absoluteMs(normalized(text), option, undefined) ?? Number.NaN);
+  if (!Number.isNaN(time.getTime())) return time;
+  throw new DqliteError('USAGE', `${option} must be a time, such as ${TIME_FORMS}, not "${text}"`);
+}
+
+/** Returns local time with its offset, in a form that the functions above accept. */
+export function timeText(time: Date): string {
+  const offsetMs = localZone(time.getTime());
+  const local = new Date(time.getTime() + offsetMs).toISOString().replace(/(?:\.000)?Z$/, '');
+  return `${local.replace('T', ' ')} ${offsetText(offsetMs)}`;
+}
+
+const offsetText = (ms: number): string => `${ms < 0 ? '-' : '+'}${new Date(Math.abs(ms)).toISOString().slice(11, 16)}`;
+
+const normalized = (text: string): string => text.trim().replaceAll(/\s+/g, ' ').replaceAll('\u2212', '-');
+
+function relativeMs(word: string, nowMs: number): number | undefined {
+  if (word.toLowerCase() === 'now') return nowMs;
+  const duration = word.replace(/ ago$/i, '');
+  const parts = [...duration.matchAll(DURATION)];
+  if (duration === '' || parts.map(([part]) => part).join('') !== duration) return undefined;
+  const lengths = parts.map(
+    ([, count, unit]) => (/^a/i.test(count!) ? 1 : Number(count)) * UNIT_MS[unit![0]!.toLowerCase()]!,
+  );
+  return nowMs - Math.round(lengths.reduce((sum, ms) => sum + ms));
+}
+
+/** Returns the fields of the first pattern that matches, and the text after them. */
+function take(patterns: readonly RegExp[], text: string): [Record<string, string | undefined> | undefined, string] {
+  const match = patterns.map(pattern => pattern.exec(text)).find(found => found !== null);
+  return match === undefined ? [undefined, text] : [match.groups, text.slice(match[0].length)];
+}
+
+/** `nowMs`: set if a time of day alone is allowed, which means today. */
+function absoluteMs(word: string, option: string, nowMs: number | undefined): number | undefined {
+  if (/^@\d+(?:\.\d+)?$/.test(word)) return Math.round(Number(word.slice(1)) * 1000);
+  if (/^\d\d?[-/.]\d\d?[-/.]\d{2,4}\b/.test(word)) {
+    throw new DqliteError('USAGE', `${option}: the order of day and month in "${word}" is ambiguous: write YYYY-MM-DD`);
+  }
+  const [date, afterDate] = take(DATES, word.replace(WEEKDAY, '').replace(YEAR_LAST, '$1 $3 $2'));
+  const [clock, afterClock] = take(CLOCKS, afterDate);
+  if (date === undefined && (clock === undefined || nowMs === undefined || WEEKDAY.test(word))) return undefined;
+  // 2026-12-24-09 is more likely a mistyped time than a date with an offset.
+  if (clock === undefined && /^-\d\d?$/.test(afterClock)) return undefined;
+  const zone = zoneOf(afterClock.trim(), option);
+  if (zone === undefined) return undefined;
+  const dayMs = date === undefined ? Math.floor((nowMs! + zone(nowMs!)) / DAY_MS) * DAY_MS : midnightMs(date);
+  const wallMs = dayMs + (clock === undefined ? 0 : sinceMidnightMs(clock));
+  if (Number.isNaN(wallMs)) return undefined;
+  // Around a change of the clocks, a wall time has two offsets or none.
+  const nearby = [...new Set([zone(wallMs - DAY_MS), zone(wallMs + DAY_MS)])];
+  const offsets = nearby.filter(offset => zone(wallMs - offset) === offset);
+  if (offsets.length === 1) return wallMs - offsets[0]!;
+  const problem = offsets.length === 0 ? 'does not exist' : 'occurs twice';
+  const choices = nearby.map(offsetText).join(' or ');
+  throw new DqliteError('USAGE', `${option}: "${word}" ${problem}, because the clocks change then: add ${choices}`);
+}
+
+function midnightMs({ year, month, day }: Record<string, string | undefined>): number {
+  const index = /^\d/.test(month!)
+    ? Number(month) - 1
+    : MONTHS.findIndex(name => name.startsWith(month!.toLowerCase()));
+  const date = new Date(0);
+  date.setUTCFullYear(Number(year), index, Number(day));
+  // JavaScript takes 31 February for a day in March.
+  return date.getUTCMonth() === index && date.getUTCDate() === Number(day) ? date.getTime() : Number.NaN;
+}
+
+function sinceMidnightMs({
+  hour,
+  minute,
+  second = '0',
+  fraction = '',
+  half,
+}: Record<string, string | undefined>): number {
+  if (Number(hour) > (half === undefined ? 23 : 12) || Number(minute) > 59 || Number(second) > 59) return Number.NaN;
+  const hours = half === undefined ? Number(hour) : (Number(hour) % 12) + (half.toLowerCase() === 'pm' ? 12 : 0);
+  return (
+    (hours * 60 + Number(minute)) * MINUTE_MS + Number(second) * 1000 + Number(fraction.slice(0, 3).padEnd(3, '0'))
+  );
+}
+
+function zoneOf(text: string, option: string): Zone | undefined {
+  if (text === '') return localZone;
+  const [, sign, hours, minutes = '0'] = OFFSET.exec(text) ?? [];
+  if (sign !== undefined) {
+    return Number(hours) > 23
+      ? undefined
+      : () => Number(`${sign}1`) * (Number(hours) * 60 + Number(minutes)) * MINUTE_MS;
+  }
+  if (Object.hasOwn(ZONES, text.toLowerCase())) return () => ZONES[text.toLowerCase()]! * MINUTE_MS;
+  const zone = /^\w+\/[\w/+-]+$/.test(text) ? namedZone(text) : undefined;
+  if (zone !== undefined || !/^[a-z][\w/]+$/i.test(text)) return zone;
+  const advice = 'write an offset such as +01:00, or a name such as Europe/Berlin';
+  throw new DqliteError('USAGE', `${option}: the time zone "${text}" is unknown or ambiguous: ${advice}`);
+}
+
+function namedZone(timeZone: string): Zone | undefined {
+  let format: Intl.DateTimeFormat;
+  try {
+    format = new Intl.DateTimeFormat('en', { timeZone, timeZoneName: 'longOffset' });
+  } catch {
+    return undefined;
+  }
+  return ms => {
+    const [, sign, hours = '0', minutes = '0'] = /GMT([+-])(\d\d):(\d\d)/.exec(format.format(ms)) ?? [];
+    return (sign === '-' ? -1 : 1) * (Number(hours) * 60 + Number(minutes)) * MINUTE_MS;
+  };
+}

@@ -1,0 +1,127 @@
+/** Checks the foreign keys between restored tables and the others (design rules, "Undo"). */
+
+import { DqliteError } from '../../lib/errors.ts';
+import { isUnchanged, type Comparison, type Side } from './comparison.ts';
+import { References, type BrokenReference } from './references.ts';
+import { batches, idOf, lookUp, nameRows, rowCount } from './rows.ts';
+import type { Table } from './schema.ts';
+import type { UndoOptions } from './scope.ts';
+
+export interface Findings {
+  readonly notes: string[];
+  /** Reasons not to undo, unless the user forces it. */
+  readonly objections: DqliteError[];
+}
+
+/** Checks the references into and out of tables that get exactly their earlier rows. */
+export async function checkReferences(
+  comparison: Comparison,
+  restored: ReadonlySet<string>,
+  { trustKeys = false }: UndoOptions,
+  { notes, objections }: Findings,
+): Promise<void> {
+  for (const state of ['past', 'present'] as const) {
+    // Restored children come from the past and meet present parents. With restored parents it is the other way around.
+    const isChildRestored = state === 'past';
+    const side = comparison[state];
+    for (const child of side.schema.tables.filter(({ owner }) => restored.has(owner) === isChildRestored)) {
+      for (const foreignKey of child.foreignKeys.filter(({ parent }) => restored.has(parent) !== isChildRestored)) {
+        const { parent } = foreignKey;
+        if (isUnchanged(await comparison.changes(isChildRestored ? child.owner : parent))) continue;
+        const { inserted, deleted, updated } = await comparison.changes(child.owner);
+        const references = new References(comparison, state, child, foreignKey);
+        const broken = await references.broken([...(isChildRestored ? deleted : inserted), ...updated]);
+        const other = isChildRestored ? parent : child.name;
+        const way =
+          comparison.past.schema.table(other) === undefined
+            ? `${other} is newer than the restore point: delete these rows first`
+            : `restore ${other} too, or use the option missing`;
+
+        const dangling = broken.filter(({ parentIs, isNew }) => parentIs === 'absent' && (isNew || !isChildRestored));
+        if (dangling.length > 0) {
+          const message = await describe(side, child, dangling, `rows that ${parent} would not have`);
+          objections.push(
+            new DqliteError('CONFIGURATION', message, { hint: `${way}. The option force skips this check` }),
+          );
+        }
+
+        const moved = trustKeys ? [] : broken.filter(({ parentIs }) => parentIs === 'different');
+        if (moved.length === 0) continue;
+        const message = await describe(
+          side,
+          child,
+          moved,
+          `changed rows of ${parent}, whose keys may have been reused`,
+        );
+        if (
+          isChildRestored ? moved.some(({ isNew }) => isNew) : await hasLostAllChildren(comparison, references, moved)
+        ) {
+          const hint = `${way}. If those rows of ${parent} were only edited, use the option trustKeys`;
+          objections.push(new DqliteError('CONFIGURATION', message, { hint }));
+        } else {
+          notes.push(message);
+        }
+      }
+    }
+  }
+}
+
+async function describe(side: Side, child: Table, broken: readonly BrokenReference[], what: string): Promise<string> {
+  const ids = broken.map(({ row }) => row);
+  return `${rowCount(ids.length)} of ${child.name} would refer to ${what}: ${await nameRows(side.reader, child, ids)}`;
+}
+
+/** A parent that was only edited usually keeps a child. One that was deleted has lost all of them. */
+async function hasLostAllChildren(
+  comparison: Comparison,
+  { child, foreignKey }: References,
+  moved: readonly BrokenReference[],
+): Promise<boolean> {
+  const { reader, schema } = comparison.past;
+  const earlier = schema.table(child.name);
+  if (!earlier?.foreignKeys.some(({ columns }) => columns.join() === foreignKey.columns.join())) return false;
+  const { deleted, updated } = await comparison.changes(child.owner);
+  const lost = new Set([...deleted, ...updated]);
+  const key = foreignKey.columns.map(name => ({ name }));
+  for (const tuples of batches([...new Map(moved.map(({ values }) => [idOf(values), values])).values()])) {
+    const families = await lookUp(reader, earlier, key, tuples, []);
+    if (families.some(rows => rows.length > 0 && rows.every(({ id }) => lost.has(id)))) return true;
+  }
+  return false;
+}
+
+/** Names what the actions of foreign keys may have deleted or changed along with the rows that are restored. */
+export async function cascadeNotes(
+  comparison: Comparison,
+  named: ReadonlySet<string>,
+  missing: boolean,
+): Promise<string[]> {
+  const { past } = comparison;
+  const notes: string[] = [];
+  const parents = new Set(named);
+  for (const parent of parents) {
+    for (const child of past.schema.tables.filter(({ owner }) => missing || !named.has(owner))) {
+      for (const foreignKey of child.foreignKeys.filter(key => key.parent === parent)) {
+        const ofParent = await comparison.changes(parent);
+        if (ofParent.deleted.length + ofParent.updated.length === 0) continue;
+        const { deleted, updated } = await comparison.changes(child.owner);
+        const references = new References(comparison, 'past', child, foreignKey);
+        const report = async (ids: readonly string[], what: string, advice: string): Promise<boolean> => {
+          const rows = (await references.broken(ids)).filter(({ isNew }) => isNew).map(({ row }) => row);
+          if (rows.length === 0) return false;
+          const names = await nameRows(past.reader, child, rows);
+          notes.push(
+            `${child.name} has ${what} ${rowCount(rows.length)} that referred to ${parent} (${advice}): ${names}`,
+          );
+          return true;
+        };
+        if (!named.has(child.owner) && (await report(deleted, 'lost', `restore ${child.name} too`))) {
+          parents.add(child.owner);
+        }
+        const advice = missing ? `restore ${child.name} without the option missing` : `restore ${child.name} too`;
+        await report(updated, 'another foreign key in', advice);
+      }
+    }
+  }
+  return notes;
+}

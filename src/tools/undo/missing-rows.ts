@@ -1,0 +1,140 @@
+/** Chooses the rows that `missing` restores: those that a table lacks, whose keys are free and whose parents exist. */
+
+import type { Comparison } from './comparison.ts';
+import { References } from './references.ts';
+import { idOf, lookUp, nameRows, readRows, type RowId } from './rows.ts';
+import type { Table } from './schema.ts';
+import type { UndoOptions } from './scope.ts';
+
+interface TableRows {
+  readonly table: Table;
+  readonly restorable: Set<RowId>;
+  /** The rows that are left out, by the reason. */
+  readonly leftOut: Map<string, RowId[]>;
+  /** For each restorable row, the rows that can only come back with it. */
+  readonly children: Map<RowId, [TableRows, RowId][]>;
+}
+
+const TAKEN = 'their keys or UNIQUE values are taken';
+const withoutParent = (parent: string): string => `their parent rows in ${parent} are missing`;
+const withOtherParent = (parent: string): string =>
+  `their parent rows in ${parent} have changed, and may be other rows with reused keys (if not, use the option trustKeys)`;
+
+export class MissingRows {
+  readonly #comparison: Comparison;
+  readonly #tables = new Map<string, TableRows>();
+
+  private constructor(comparison: Comparison) {
+    this.#comparison = comparison;
+  }
+
+  /** Each table has the same definition now, or is gone. */
+  static async find(comparison: Comparison, tables: readonly Table[], options: UndoOptions): Promise<MissingRows> {
+    const missing = new MissingRows(comparison);
+    await missing.addTables(tables);
+    if (options.force !== true) await missing.#checkParents(options.trustKeys === true);
+    return missing;
+  }
+
+  /** Does not check foreign keys. */
+  async addTables(tables: readonly Table[]): Promise<void> {
+    for (const table of tables) await this.#add(table);
+  }
+
+  restorable({ owner }: Table): RowId[] {
+    return [...this.#tables.get(owner)!.restorable];
+  }
+
+  leftOutCount({ owner }: Table): number {
+    return [...this.#tables.get(owner)!.leftOut.values()].reduce((sum, ids) => sum + ids.length, 0);
+  }
+
+  /** Leaves out a row that a unique index has rejected, and all rows that refer to it. */
+  reject({ owner }: Table, id: RowId): void {
+    leaveOut(this.#tables.get(owner)!, id, TAKEN);
+  }
+
+  async notes(): Promise<string[]> {
+    const notes: string[] = [];
+    for (const { table, leftOut } of this.#tables.values()) {
+      for (const [reason, ids] of leftOut) {
+        const names = await nameRows(this.#comparison.past.reader, table, ids);
+        notes.push(`${table.name}: rows that are not restored, because ${reason}: ${names}`);
+      }
+    }
+    return notes;
+  }
+
+  async #add(table: Table): Promise<void> {
+    const { past, present } = this.#comparison;
+    const candidates = await this.#candidates(table);
+    const rows: TableRows = { table, restorable: new Set(candidates), leftOut: new Map(), children: new Map() };
+    this.#tables.set(table.owner, rows);
+    const now = present.schema.table(table.name);
+    if (now === undefined) return;
+    // Partial indexes and those on expressions show their conflicts only when the rows are written.
+    const hasKeyIndex = now.hasHiddenKey || now.key[0]?.collation !== undefined;
+    for (const key of hasKeyIndex ? now.uniqueKeys : [now.key, ...now.uniqueKeys]) {
+      const columns = key.map(({ name }) => name);
+      for await (const batch of readRows(past.reader, table, columns, [...rows.restorable])) {
+        const tuples = batch.map(({ values }) => values);
+        const holders = await lookUp(present.reader, now, key, tuples, []);
+        for (const [position, { id }] of batch.entries()) if (holders[position]!.length > 0) leaveOut(rows, id, TAKEN);
+      }
+    }
+  }
+
+  /** Returns the rows of the restore point that have no equal row now. */
+  async #candidates(table: Table): Promise<RowId[]> {
+    const { past, present } = this.#comparison;
+    const { inserted, deleted, updated } = await this.#comparison.changes(table.owner);
+    const ids = [...deleted, ...updated];
+    if (!table.hasHiddenKey || ids.length === 0) return ids;
+    // A row may have moved to another rowid, by VACUUM, REPLACE or an earlier undo.
+    const moved = new Map<string, number>();
+    for await (const rows of readRows(present.reader, table, table.columns, [...inserted, ...updated])) {
+      for (const content of rows.map(({ values }) => idOf(values))) moved.set(content, (moved.get(content) ?? 0) + 1);
+    }
+    ids.sort((a, b) => Number.parseFloat(a) - Number.parseFloat(b) || 0);
+    if (moved.size === 0) return ids;
+    const missing: RowId[] = [];
+    for await (const rows of readRows(past.reader, table, table.columns, ids)) {
+      for (const { id, values } of rows) {
+        const content = idOf(values);
+        const count = moved.get(content) ?? 0;
+        if (count > 0) moved.set(content, count - 1);
+        else missing.push(id);
+      }
+    }
+    return missing;
+  }
+
+  async #checkParents(trustKeys: boolean): Promise<void> {
+    for (const rows of this.#tables.values()) {
+      for (const foreignKey of rows.table.foreignKeys) {
+        const references = new References(this.#comparison, 'past', rows.table, foreignKey);
+        const parents = this.#tables.get(foreignKey.parent);
+        for (const { row, parent, parentIs } of await references.broken([...rows.restorable])) {
+          if (parentIs === 'different') {
+            if (!trustKeys) leaveOut(rows, row, withOtherParent(foreignKey.parent));
+          } else if (parents?.restorable.has(parent!) === true) {
+            if (!parents.children.has(parent!)) parents.children.set(parent!, []);
+            parents.children.get(parent!)!.push([rows, row]);
+          } else {
+            leaveOut(rows, row, withoutParent(foreignKey.parent));
+          }
+        }
+      }
+    }
+  }
+}
+
+function leaveOut(first: TableRows, firstId: RowId, firstReason: string): void {
+  const queue: [TableRows, RowId, string][] = [[first, firstId, firstReason]];
+  for (const [{ table, restorable, leftOut, children }, id, reason] of queue) {
+    if (!restorable.delete(id)) continue;
+    if (!leftOut.has(reason)) leftOut.set(reason, []);
+    leftOut.get(reason)!.push(id);
+    for (const [rows, child] of children.get(id) ?? []) queue.push([rows, child, withoutParent(table.owner)]);
+  }
+}

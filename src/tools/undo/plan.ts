@@ -1,0 +1,100 @@
+/** Plans an undo without writing anything: schema changes, rows, indexes, counters, and what the user must be told. */
+
+import { isUnchanged, type Comparison } from './comparison.ts';
+import { PRAGMAS, readCounters } from './counters.ts';
+import { cascadeNotes, checkReferences, type Findings } from './foreign-keys.ts';
+import { MissingRows } from './missing-rows.ts';
+import type { Table } from './schema.ts';
+import { scopeOf, type Scope, type UndoOptions } from './scope.ts';
+import { planIndexes, type IndexStep } from './virtual-tables.ts';
+
+export interface Plan extends Findings {
+  readonly comparison: Comparison;
+  readonly scope: Scope;
+  /** The tables that get exactly the rows of the restore point. */
+  readonly copied: readonly Table[];
+  /** The tables that get their missing rows, and those rows. */
+  readonly completed: readonly Table[];
+  readonly missingRows: MissingRows;
+  readonly indexes: readonly IndexStep[];
+  /** The AUTOINCREMENT counters to set. Undefined removes one. */
+  readonly sequences: ReadonlyMap<Table, bigint | undefined>;
+  readonly pragmas: ReadonlyMap<string, number>;
+}
+
+/** Rejects with DqliteError CONFIGURATION, before it reads any row, if the schemas rule the undo out. */
+export async function planUndo(comparison: Comparison, options: UndoOptions): Promise<Plan> {
+  const { missing = false } = options;
+  const isWhole = options.tables === undefined;
+  const scope = scopeOf(comparison.past.schema, comparison.present.schema, options);
+  const findings: Findings = { notes: [...scope.notes], objections: [] };
+  const tables = [...scope.named].filter(
+    (object): object is Table => object.type === 'table' && object.kind === 'ordinary',
+  );
+  const names = new Set(tables.map(({ owner }) => owner));
+  const missingRows = await MissingRows.find(comparison, missing ? tables : [], options);
+
+  const exact = new Set<string>();
+  const changed = new Set<string>();
+  for (const table of tables) {
+    const isCreated = scope.created.has(table);
+    const hasWrites = missing
+      ? missingRows.restorable(table).length > 0
+      : !isUnchanged(await comparison.changes(table.owner));
+    if (hasWrites || isCreated) changed.add(table.owner);
+    if (!missing || (isCreated && missingRows.leftOutCount(table) === 0)) exact.add(table.owner);
+  }
+  if (!isWhole) {
+    if (!missing) await checkReferences(comparison, names, options, findings);
+    findings.notes.push(...(await cascadeNotes(comparison, names, missing)), ...triggerNotes(scope, changed, names));
+  }
+
+  const indexes = await planIndexes(comparison, scope, { missing, exact, changed }, findings);
+  const indexesBy = (method: IndexStep['method']): Table[] =>
+    indexes.filter(step => step.method === method).map(({ table }) => comparison.past.schema.table(table.name)!);
+  await missingRows.addTables(indexesBy('complete'));
+  return {
+    ...{ ...findings, comparison, scope, indexes, missingRows },
+    copied: [...(missing ? [] : tables), ...indexesBy('copy')],
+    completed: [...(missing ? tables : []), ...indexesBy('complete')],
+    ...(await planCounters(comparison, scope, tables, options, findings)),
+  };
+}
+
+/** Triggers do not run, so what they maintain in other tables, such as sums and audit trails, is not adjusted. */
+function triggerNotes({ result }: Scope, changed: ReadonlySet<string>, named: ReadonlySet<string>): string[] {
+  const notes = result.triggers
+    .filter(({ owner }) => changed.has(owner))
+    .flatMap(({ owner, body }) =>
+      body.statements
+        .filter(({ target = '' }) => !named.has(target) && result.table(target)?.kind === 'ordinary')
+        .map(({ target }) => `the triggers of ${owner} do not run, so ${target} stays as it is`),
+    );
+  return [...new Set(notes)];
+}
+
+async function planCounters(
+  { past, present }: Comparison,
+  { created }: Scope,
+  tables: readonly Table[],
+  options: UndoOptions,
+  { notes }: Findings,
+): Promise<Pick<Plan, 'sequences' | 'pragmas'>> {
+  const isWhole = options.tables === undefined;
+  const [then, now] = [await readCounters(past.reader), await readCounters(present.reader)];
+  const sequences = new Map<Table, bigint | undefined>();
+  for (const table of tables) {
+    const [before, after] = [then.sequences.get(table.owner), now.sequences.get(table.owner)];
+    // Other tables and other systems may still hold the keys that were given out since, so a counter is not set back.
+    const keepsCounter = !isWhole && after !== undefined && after > (before ?? 0n);
+    const wanted = keepsCounter ? after : before;
+    if (wanted !== after || (created.has(table) && wanted !== undefined)) sequences.set(table, wanted);
+    if (keepsCounter && options.missing !== true) {
+      notes.push(`the AUTOINCREMENT counter of ${table.name} stays at ${after}, so that no key is given out twice`);
+    }
+  }
+  const differing = PRAGMAS.filter(name => then.pragmas[name] !== now.pragmas[name]);
+  if (isWhole) return { sequences, pragmas: new Map(differing.map(name => [name, then.pragmas[name]!])) };
+  for (const name of differing) notes.push(`${name} stays at ${now.pragmas[name]}; it was ${then.pragmas[name]}`);
+  return { sequences, pragmas: new Map() };
+}

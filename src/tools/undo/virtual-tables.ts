@@ -1,0 +1,181 @@
+/** Decides how each FTS5 or R-Tree table stays consistent with the tables that it indexes (design rules, "Undo"). */
+
+import { DqliteError } from '../../lib/errors.ts';
+import { isUnchanged, type Comparison } from './comparison.ts';
+import { isCompleteIndex, isEmptyIndex, isSameIndex } from './fts5.ts';
+import type { Findings } from './foreign-keys.ts';
+import { isSameDefinition, type Schema, type Table } from './schema.ts';
+import type { Scope } from './scope.ts';
+import { optionOf } from './sql-text.ts';
+import { needsOtherStatements, tablesRead } from './trigger-replay.ts';
+
+export interface IndexStep {
+  /** As it is after the undo. */
+  readonly table: Table;
+  /**
+   * - `copy`: gets the rows of the restore point. Then its triggers run for rows that still differ from the restore point.
+   * - `complete`: gets its missing rows.
+   * - `replay`: its triggers run for the rows that the undo changes.
+   * - `rebuild`: is emptied, and filled from the tables that it indexes.
+   * - `none`: should change, but SQL cannot do it.
+   */
+  readonly method: 'copy' | 'complete' | 'replay' | 'rebuild' | 'none';
+  /** Whether it must equal the restore point afterwards, because everything that it indexes does. */
+  readonly isExact: boolean;
+}
+
+/** What the undo does to ordinary tables, by folded name. */
+export interface TableEffects {
+  readonly missing: boolean;
+  /** These will have exactly the rows of the restore point. */
+  readonly exact: ReadonlySet<string>;
+  /** Rows of these are written or removed. */
+  readonly changed: ReadonlySet<string>;
+}
+
+/** Returns whether `rebuild` fills an index by its triggers, which know about conditions and computed values. */
+export function isFilledByTriggers(schema: Schema, table: Table): boolean {
+  const owners = schema.feeders(table).flatMap(({ owner, body }) => (body.event === 'insert' ? [owner] : []));
+  if (schema.feeders(table).some(trigger => needsOtherStatements(schema, table, trigger))) return false;
+  const content = table.kind === 'external' ? optionOf(table.sql, 'content') : undefined;
+  return owners.length > 0 && (content === undefined || owners.every(owner => owner === content));
+}
+
+export async function planIndexes(
+  comparison: Comparison,
+  scope: Scope,
+  effects: TableEffects,
+  findings: Findings,
+): Promise<IndexStep[]> {
+  const steps: IndexStep[] = [];
+  for (const table of scope.result.tables.filter(({ kind }) => kind !== 'ordinary')) {
+    const index = new Index(comparison, scope, effects, table);
+    if (!index.isAffected) continue;
+    const method = await index.method();
+    findings.notes.push(...index.notes);
+    if (method instanceof DqliteError) findings.objections.push(method);
+    if (method !== undefined)
+      steps.push({ table, method: typeof method === 'string' ? method : 'none', isExact: index.isExact });
+  }
+  return steps;
+}
+
+class Index {
+  readonly isAffected: boolean;
+  readonly isExact: boolean;
+  readonly notes: string[] = [];
+  readonly #comparison: Comparison;
+  readonly #scope: Scope;
+  readonly #missing: boolean;
+  readonly #table: Table;
+  readonly #sources: readonly string[];
+  readonly #isNamed: boolean;
+  readonly #isCreated: boolean;
+  /** Whether the definition after the undo is that of the restore point. */
+  readonly #isAsThen: boolean;
+  /** Whether its triggers were there all the time, as far as the two schemas tell. */
+  readonly #hasTriggersIntact: boolean;
+  readonly #hasChangedSource: boolean;
+
+  constructor(comparison: Comparison, scope: Scope, { missing, exact, changed }: TableEffects, table: Table) {
+    const { named, created, result } = scope;
+    const { schema: past } = comparison.past;
+    const then = past.table(table.name);
+    this.#comparison = comparison;
+    this.#scope = scope;
+    this.#missing = missing;
+    this.#table = table;
+    this.#sources = result.sources(table);
+    this.#isNamed = named.has(then!);
+    this.#isCreated = created.has(table);
+    this.#isAsThen = then !== undefined && isSameDefinition(then, table);
+    this.#hasTriggersIntact = !result.feeders(table).some(trigger => created.has(trigger));
+    this.#hasChangedSource = this.#sources.some(name => changed.has(name));
+    this.isAffected =
+      this.#isNamed ||
+      this.#isCreated ||
+      !this.#hasTriggersIntact ||
+      this.#sources.some(name => named.has(past.named(name)!));
+    this.isExact =
+      this.#isAsThen && this.#sources.every(name => exact.has(name)) && (this.#sources.length > 0 || !missing);
+  }
+
+  async method(): Promise<IndexStep['method'] | DqliteError | undefined> {
+    if (this.#table.kind === 'stored') return this.#forStored();
+    if (this.#table.kind === 'opaque') return this.#hasChangedSource ? this.#replay() : undefined;
+    const { past, present } = this.#comparison;
+    if (this.#isCreated) return this.#rebuild();
+    const isEqual = async (): Promise<boolean> => isSameIndex(past.reader, present.reader, this.#table);
+    if (this.isExact) return (await isEqual()) ? undefined : this.#rebuild();
+    if (this.#hasChangedSource) return (await this.#isReplayable()) ? 'replay' : this.#rebuild();
+    if (!this.#hasTriggersIntact || (await this.#isOutOfDate())) return this.#rebuild();
+    const isSuspect = this.#isAsThen && (this.#isNamed || (await this.#areSourcesUnchanged()));
+    return isSuspect && !(await isEqual()) ? this.#rebuild() : undefined;
+  }
+
+  async #forStored(): Promise<IndexStep['method'] | DqliteError | undefined> {
+    if (this.isExact || this.#isCreated || (this.#isNamed && !this.#missing)) return 'copy';
+    if (this.#hasChangedSource) return this.#replay();
+    if (!this.#isAsThen) return undefined;
+    if (await this.#areSourcesUnchanged()) return 'complete';
+    // Its missing rows may be those of rows that were deleted or edited on purpose.
+    const { name } = this.#table;
+    if (this.#isNamed)
+      this.notes.push(`${name} follows tables that have changed: restore it without the option missing`);
+    return undefined;
+  }
+
+  async #areSourcesUnchanged(): Promise<boolean> {
+    for (const name of this.#sources) if (!isUnchanged(await this.#comparison.changes(name))) return false;
+    return true;
+  }
+
+  /** An index without its text is corrupted by deleting what it does not have, or by adding a row twice. */
+  async #isReplayable(): Promise<boolean> {
+    const { result } = this.#scope;
+    const table = this.#table;
+    const feeders = result.feeders(table);
+    const has = (event: string): boolean => feeders.some(({ body }) => body.event === event);
+    if (!this.#hasTriggersIntact || !has('delete') || !isFilledByTriggers(result, table)) return false;
+    if (feeders.some(trigger => tablesRead(result, table, trigger).length > 0)) return false;
+    return table.kind === 'contentless' || (this.#missing && !(await this.#isOutOfDate()));
+  }
+
+  async #isOutOfDate(): Promise<boolean> {
+    const { past, present } = this.#comparison;
+    if (this.#table.kind !== 'external' || (await isCompleteIndex(present, this.#table)) !== false) return false;
+    // Otherwise it indexes only some of the rows on purpose.
+    return !this.#isAsThen || (await isCompleteIndex(past, this.#table)) === true;
+  }
+
+  #replay(): 'replay' | DqliteError {
+    const { result } = this.#scope;
+    const trigger = result.feeders(this.#table).find(feeder => needsOtherStatements(result, this.#table, feeder));
+    if (trigger === undefined) return 'replay';
+    return this.#objection(`its trigger ${trigger.name} depends on writes to other tables, which undo does not repeat`);
+  }
+
+  async #rebuild(): Promise<'rebuild' | DqliteError> {
+    const { result } = this.#scope;
+    const table = this.#table;
+    if (table.kind === 'external') {
+      const content = optionOf(table.sql, 'content')!;
+      return result.named(content) === undefined
+        ? this.#objection(`its content table ${content} is missing`)
+        : 'rebuild';
+    }
+    if (!isFilledByTriggers(result, table))
+      return this.#objection('it is contentless, and no trigger can fill it again');
+    // Rows that the application has added directly would be lost. An exact rebuild is verified instead.
+    if (this.isExact || this.#isCreated || (await isEmptyIndex(this.#comparison.present.reader, table)))
+      return 'rebuild';
+    return this.#objection('it is contentless, and may be out of step with the tables that it indexes');
+  }
+
+  #objection(reason: string): DqliteError {
+    const tables = this.#sources.length === 0 || this.isExact ? '' : `${this.#sources.join(', ')} completely, or `;
+    return new DqliteError('CONFIGURATION', `cannot restore the index ${this.#table.name}: ${reason}`, {
+      hint: `restore ${tables}the whole database. The option force leaves ${this.#table.name} as it is`,
+    });
+  }
+}

@@ -1,0 +1,43 @@
+/** What `undo` and its relatives print: times, refusals and exit codes. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { openPast } from '../../src/past/index.ts';
+import { TestCluster } from '../support/cluster.ts';
+import { CommandLine } from '../support/command-line.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+
+test('undo prints the time as understood, and words its refusals for the command line', async t => {
+  const { dqliteNode } = new CommandLine(t);
+  const cluster = await TestCluster.start(t, 1, { archive: temporaryDirectory(t) });
+  const [address] = cluster.servers as [string];
+  const db = await cluster.client('shop');
+  await db.exec(`BEGIN; CREATE TABLE customer (id INTEGER PRIMARY KEY); CREATE TABLE invoice (customer REFERENCES customer);
+    CREATE VIRTUAL TABLE search USING fts5(body, content=''); COMMIT`);
+  const entry = (await db.token()).split('-')[1]!;
+  await db.exec('BEGIN; INSERT INTO customer VALUES (1); INSERT INTO invoice VALUES (1); COMMIT');
+  const undo = ['undo', '-s', address, 'shop', '--table', 'customer', '--yes', '--to'];
+
+  const understood = /^restore point: 2001-09-0\d \d\d:\d\d:40 [+-]\d\d:\d\d \(2001-09-09T01:46:40.000Z\)\n/;
+  assert.match((await dqliteNode(...undo, '@1000000000')).stdout, understood);
+  const read = await dqliteNode('sql', '-s', address, 'shop', '--at', '2001-09-09 01:46:40 UTC', 'SELECT 1');
+  assert.deepEqual([understood.test(read.stderr), read.stdout], [true, '']);
+  await assert.rejects(openPast({ servers: [address], at: '2001-09-09 02:46:40 +0100' }), /2001-09-09T01:46:40.000Z/);
+  await assert.rejects(openPast({ servers: [address], at: '05.12.2025' }), { code: 'USAGE', message: /ambiguous/ });
+
+  const refused = await dqliteNode(...undo, entry);
+  assert.equal(refused.code, 1);
+  assert.match(
+    refused.stderr,
+    /nothing was changed\n {2}hint: restore invoice too, or use --missing. --force skips this check/,
+  );
+  const forced = await dqliteNode(...undo, entry, '--force');
+  assert.equal(forced.code, 0, forced.stderr);
+  assert.match(forced.stdout, /note: forced, although 1 row of invoice[^]*except as noted/);
+
+  // The entry does not exist, so this refusal comes before the archive is read.
+  const taken = await dqliteNode('fork', '-s', address, 'shop', '--as', 'shop', '--at', '999');
+  assert.match(taken.stderr, /shop: the database is not empty\n {2}hint: choose a new name/);
+  const copy = await dqliteNode('fork', '-s', address, 'shop', '--as', 'copy', '--at', entry);
+  assert.equal(copy.code, 0, copy.stderr);
+});

@@ -1,0 +1,189 @@
+/**
+ * Random accidents to random schemas, then undo. `UNDO_RUNS` sets the number of runs, and `FRESH_SEED` the first seed.
+ * Either nothing changes, or the result is sound and equals the restore point except for what the notes name.
+ */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { DqliteError, messageOf } from '../../src/lib/errors.ts';
+import { SeededRandom } from '../../src/lib/random.ts';
+import type { UndoOptions } from '../../src/tools/index.ts';
+import { TestCluster } from '../support/cluster.ts';
+import { freshSeed } from '../support/fresh-seed.ts';
+import { RandomSchema } from '../support/random-accidents.ts';
+import { UndoScene } from '../support/undo.ts';
+
+const RUNS = Number(process.env['UNDO_RUNS'] ?? 60);
+/** A database with the ballast is too large to be replaced as a file, so it is restored by SQL. */
+const MAX_TRANSACTION_BYTES = 1024 * 1024;
+const BALLAST = 'INSERT INTO ballast VALUES (zeroblob(600000))';
+
+interface State {
+  /** By name. */
+  readonly definitions: Record<string, { readonly table: string; readonly sql: string }>;
+  /** Sorted, by table. For an FTS5 table without text, what searches find. */
+  readonly rows: Record<string, string[]>;
+  readonly version: string[];
+  /** Failed checks, dangling references, rows with the wrong parent, and indexes that do not match their table. */
+  readonly faults: string[];
+}
+
+async function stateOf(scene: UndoScene, { tables }: RandomSchema): Promise<State> {
+  const rowsOf = (sql: string): Promise<string[]> =>
+    scene.rows(sql).then(
+      rows => rows.sort(),
+      (error: unknown) => [messageOf(error)],
+    );
+  const objects = await scene.db.query<{ name: string; table: string; sql: string; type: string }>(
+    `SELECT name, tbl_name AS "table", sql, s.type FROM sqlite_schema AS s WHERE name NOT GLOB 'sqlite_*' AND name <> 'ballast'
+     AND name NOT IN (SELECT name FROM pragma_table_list WHERE type = 'shadow')`,
+  );
+  const indexes = tables.flatMap(table => table.indexes.map(index => ({ ...index, table: table.name })));
+  const definitions = Object.fromEntries(objects.map(({ name, table, sql }) => [name, { table, sql }]));
+  const rows: State['rows'] = {};
+  const faults = (await rowsOf('PRAGMA integrity_check')).filter(line => line !== 'ok');
+  for (const { name, sql } of objects.filter(({ type }) => type === 'table')) {
+    const search = sql.includes('content=') ? indexes.find(index => index.name === name)?.has : undefined;
+    rows[name] = await rowsOf(search ?? `SELECT * FROM ${name}`);
+    if (!sql.includes('fts5')) continue;
+    const check = `INSERT INTO ${name} (${name}, rank) VALUES ('integrity-check', ${name.endsWith('partial') ? 0 : 1})`;
+    await scene.db.exec(check).catch(() => faults.push(`index ${name} is corrupt`));
+  }
+  for (const { name, table, has, wants } of indexes.filter(index => index.name in rows && index.table in rows)) {
+    if ((await rowsOf(has)).join() !== (await rowsOf(wants)).join())
+      faults.push(`index ${name} does not match ${table}`);
+  }
+  for (const [name, { table, sql }] of Object.entries(definitions)) {
+    const parent = /REFERENCES "?(\w+)/.exec(sql)?.[1];
+    if (name !== table || parent === undefined) continue;
+    const found = parent in rows ? `(SELECT p.tag FROM ${parent} AS p WHERE p.id = +c.parent)` : 'NULL';
+    const sqlOfFaults = `SELECT iif(${found} IS NULL, 'dangling', 'adopted') || ' ${name} ' || c.tag FROM ${name} AS c
+      WHERE c.parent IS NOT NULL AND ${found} IS NOT c.parent_tag`;
+    faults.push(...(await rowsOf(sqlOfFaults)));
+  }
+  return { definitions, rows, faults, version: await rowsOf('PRAGMA user_version') };
+}
+
+function optionsFor(
+  random: SeededRandom,
+  { tables }: RandomSchema,
+  { definitions }: State,
+  accidents: string[],
+): UndoOptions {
+  if (random.below(4) === 0) return {};
+  const others = ['doc', 'box', ...tables.flatMap(({ indexes }) => indexes.map(({ name }) => name))];
+  const isHit = (name: string): boolean =>
+    accidents.some(sql => new RegExp(`(FROM|UPDATE|TABLE|INTO) ${name} ?\\b`).test(sql));
+  const names = [
+    ...tables.map(({ name }) => name).filter(name => random.below(4) < (isHit(name) ? 3 : 1)),
+    ...others.filter(name => name in definitions && random.below(8) < (isHit(name) ? 4 : 1)),
+  ];
+  return { tables: names.length > 0 ? [...new Set(names)] : ['t0'], missing: random.below(2) === 0 };
+}
+
+/** Returns the elements of `all` that remain after each element of `removed` has taken one away. */
+function without(all: readonly string[], removed: readonly string[]): string[] {
+  const rest = [...all];
+  for (const row of removed) if (rest.includes(row)) rest.splice(rest.indexOf(row), 1);
+  return rest;
+}
+
+function assertTablesRestored(schema: RandomSchema, options: UndoOptions, states: State[], notes: string[]): void {
+  const [then, before, after] = states as [State, State, State];
+  const named = options.tables!;
+  const isNoted = (name: string): boolean => notes.some(note => new RegExp(`\\b${name}\\b`).test(note));
+  for (const fault of without(after.faults, before.faults)) {
+    assert.ok(
+      fault.startsWith('adopted') && options.missing !== true && isNoted(fault.split(' ')[1]!),
+      `new fault: ${fault}`,
+    );
+  }
+  const isIndex = (name: string): boolean =>
+    schema.tables.some(({ indexes }) => indexes.some(index => index.name === name));
+  for (const [name, rows] of Object.entries(before.rows).filter(([table]) => !isIndex(table))) {
+    if (!named.includes(name)) assert.deepEqual(after.rows[name], rows, `${name} is untouched`);
+    else if (options.missing === true) assert.deepEqual(without(rows, after.rows[name]!), [], `${name} keeps its rows`);
+  }
+  for (const name of named.filter(table => !isIndex(table))) {
+    if (options.missing !== true) assert.deepEqual(after.rows[name], then.rows[name], `${name} is restored`);
+    const absent = without(then.rows[name]!, after.rows[name]!).length;
+    const counts = notes.filter(note => note.startsWith(`${name}: rows that`)).map(note => note.split('; ').length);
+    assert.equal(
+      absent,
+      counts.reduce((sum, count) => sum + count, 0),
+      `the notes name each row that ${name} lacks`,
+    );
+  }
+  for (const name of new Set([...Object.keys(then.definitions), ...Object.keys(after.definitions)])) {
+    const [wanted, found] = [then.definitions[name], after.definitions[name]];
+    if (!named.includes((wanted ?? found)!.table.replace(/_view$/, '')) || wanted?.sql === found?.sql) continue;
+    assert.ok(isNoted(name), `${name} differs, and no note says so`);
+  }
+  assert.ok(after.version.join() === then.version.join() || isNoted('user_version'));
+  for (const table of schema.tables) {
+    const isFaulty = (index: string): boolean => after.faults.some(fault => fault.startsWith(`index ${index} `));
+    if (named.includes(table.name) && options.missing !== true) {
+      for (const { name } of table.indexes.filter(({ kind }) => kind !== 'shared'))
+        assert.ok(!isFaulty(name), `${name} is restored`);
+    }
+    // Rows that went with a restored parent.
+    const parentTags = (state: State): string[] =>
+      (state.rows[table.parent?.name ?? ''] ?? []).map(row => row.split('|')[1]!);
+    const returned = without(parentTags(after), parentTags(before));
+    const tagsNow = (after.rows[table.name] ?? []).map(row => row.split('|')[1]!);
+    const lost = then.rows[table.name]!.map(row => row.split('|')).filter(
+      row => returned.includes(row.at(-1)!) && !tagsNow.includes(row[1]!),
+    );
+    assert.ok(lost.length === 0 || isNoted(table.name), `${table.name} has lost rows by cascade, and no note says so`);
+  }
+}
+
+/** Returns what undo has done. */
+async function run(cluster: TestCluster, seed: number): Promise<'refused' | 'restored' | 'nothing'> {
+  const random = new SeededRandom(seed);
+  const schema = new RandomSchema(random);
+  const ballast = random.below(2) === 0 ? ['CREATE TABLE ballast (b)', BALLAST, BALLAST] : [];
+  const setup = schema.setup.filter(sql => sql !== '').join(';\n');
+  const scene = await UndoScene.play(cluster, [`BEGIN; ${setup}; COMMIT`, ...ballast].join(';\n'));
+  const accidents = Array.from({ length: 1 + random.below(8) }, () => schema.accident());
+  const then = await stateOf(scene, schema);
+  const options = optionsFor(random, schema, then, accidents);
+  let notes: string[] = [];
+  try {
+    for (const sql of accidents) await scene.db.exec(sql).catch(() => {});
+    const before = await stateOf(scene, schema);
+    const preview = await scene.preview(options).catch(() => undefined);
+    const outcome = await scene.undo(options).catch((error: unknown) => error as DqliteError);
+    const after = await stateOf(scene, schema);
+    if (!Array.isArray(outcome)) {
+      assert.ok(
+        outcome instanceof DqliteError && outcome.code === 'CONFIGURATION' && outcome.hint !== undefined,
+        outcome,
+      );
+      assert.ok(options.tables !== undefined, `a whole database is always restored: ${outcome.message}`);
+      assert.deepEqual(after, before, 'a refusal changes nothing');
+      return 'refused';
+    }
+    notes = outcome;
+    assert.equal(preview?.refusal, undefined);
+    if (options.tables === undefined) assert.deepEqual(after, then);
+    else assertTablesRestored(schema, options, [then, before, after], notes);
+    const isNothing = preview!.differences.length === 0;
+    if (isNothing) assert.deepEqual(after, before, 'the preview has announced no change');
+    return isNothing ? 'nothing' : 'restored';
+  } catch (error) {
+    const story = [`seed ${seed}`, setup, '-- accidents', ...accidents, JSON.stringify(options), ...notes].join('\n');
+    throw new Error(`${messageOf(error)}\n${story}`, { cause: error });
+  } finally {
+    await scene.close();
+  }
+}
+
+test('undo after random accidents restores, names what it does not restore, or changes nothing', async t => {
+  const cluster = await TestCluster.start(t, 1, { engine: { sqlite: { maxTransactionBytes: MAX_TRANSACTION_BYTES } } });
+  const counts = { refused: 0, restored: 0, nothing: 0 };
+  const first = freshSeed();
+  for (let seed = first; seed < first + RUNS; seed++) counts[await run(cluster, seed)]++;
+  t.diagnostic(JSON.stringify(counts));
+  assert.ok(counts.restored > counts.refused, `undo refuses too often: ${JSON.stringify(counts)}`);
+});

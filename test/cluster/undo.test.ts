@@ -1,0 +1,311 @@
+/** Undo after particular accidents. `undo-random.test.ts` combines them at random. */
+
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { TestCluster } from '../support/cluster.ts';
+import { UndoScene } from '../support/undo.ts';
+
+const cluster = await TestCluster.start({ after }, 1);
+const play = (setup: string, ...accidents: string[]): Promise<UndoScene> =>
+  UndoScene.play(cluster, setup, ...accidents);
+const SCHEMA = 'SELECT type, name, sql FROM sqlite_schema ORDER BY name';
+
+/** `options`: those of the FTS5 table. */
+const notes = (options: string, body = 'body'): string => `CREATE TABLE note (id INTEGER PRIMARY KEY, body TEXT);
+  CREATE TABLE audit (id); CREATE VIRTUAL TABLE search USING fts5(body, ${options});
+  CREATE TRIGGER added AFTER INSERT ON note BEGIN
+    INSERT INTO audit VALUES (new.id); INSERT INTO search (rowid, body) VALUES (new.id, ${body.replace('body', 'new.body')}); END;
+  CREATE TRIGGER removed AFTER DELETE ON note BEGIN
+    INSERT INTO search (search, rowid, body) VALUES ('delete', old.id, ${body.replace('body', 'old.body')}); END;
+  INSERT INTO note (body) VALUES ('green tea'), ('black tea')`;
+
+for (const options of ['content=note, content_rowid=id', "content=''"]) {
+  test(`keeps a search index with ${options} in step, and runs no other statement of its triggers`, async () => {
+    for (const accident of [
+      'DELETE FROM note',
+      'DROP TABLE note',
+      "INSERT INTO search (search) VALUES ('delete-all')",
+    ]) {
+      for (const missing of [false, true]) {
+        const scene = await play(notes(options), accident);
+        await scene.undo({ tables: ['note'], missing });
+        assert.deepEqual(await scene.rows("SELECT rowid FROM search('tea')"), ['1', '2'], `${accident}, ${missing}`);
+        assert.deepEqual(await scene.rows('SELECT count(*) FROM audit'), ['2']);
+        assert.deepEqual((await scene.preview({ tables: ['note'] })).differences, []);
+        await scene.db.exec('DELETE FROM note WHERE id = 1');
+        await scene.assertSound();
+      }
+    }
+  });
+}
+
+test('rebuilds an index with the values that its triggers compute, and with its settings', async () => {
+  const rank = "INSERT INTO search (search, rank) VALUES ('rank', 'bm25(2.0)')";
+  const scene = await play(`${notes('content=note', "replace(body, 'tea', 'chai')")}; ${rank}`, 'DROP TABLE search');
+  assert.deepEqual(await scene.undo({ tables: ['note'] }), []);
+  assert.deepEqual(await scene.rows("SELECT rowid FROM search('chai')"), ['1', '2']);
+  assert.deepEqual(await scene.rows("SELECT v FROM search_config WHERE k = 'rank'"), ['bm25(2.0)']);
+});
+
+test('rebuilds an index over a view that no trigger maintains, in several batches', async () => {
+  const scene = await play(
+    `CREATE TABLE note (body); CREATE VIEW texts AS SELECT rowid AS id, upper(body) AS body FROM note;
+     CREATE VIRTUAL TABLE search USING fts5(body, content=texts, content_rowid=id);
+     WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 6000) INSERT INTO note SELECT 'tea w' || i FROM n;
+     INSERT INTO search (search) VALUES ('rebuild')`,
+    "DELETE FROM note WHERE body = 'tea w999'; UPDATE note SET body = 'tea w999' WHERE body = 'tea w998'",
+    "INSERT INTO search (search) VALUES ('rebuild')",
+  );
+  assert.deepEqual(await scene.undo({ tables: ['note'] }), []);
+  assert.deepEqual(await scene.rows("SELECT rowid FROM search('w998 OR w999')"), ['998', '999']);
+  await scene.assertSound();
+});
+
+test('refuses to empty a contentless index that the application fills, and restores it with the database', async () => {
+  const scene = await play(
+    "CREATE VIRTUAL TABLE search USING fts5(body, content=''); INSERT INTO search (rowid, body) VALUES (1, 'tea'); CREATE TABLE t (a)",
+    "INSERT INTO search (search) VALUES ('delete-all'); INSERT INTO t VALUES (1)",
+  );
+  await assert.rejects(scene.undo({ tables: ['search'] }), /search: it is contentless.*nothing was changed/);
+  assert.deepEqual(await scene.undo({ tables: ['t'] }), []);
+  assert.deepEqual(
+    (await scene.preview()).differences.map(({ table, type }) => [table, type]),
+    [['search', 'fts5']],
+  );
+  await scene.undo();
+  assert.deepEqual(await scene.rows("SELECT rowid FROM search('tea')"), ['1']);
+});
+
+test('sees every kind of difference in a whole database', async () => {
+  const setup = `CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (1); CREATE INDEX i ON t (id);
+    CREATE VIEW v AS SELECT 1; CREATE TRIGGER g AFTER DELETE ON t BEGIN SELECT 1; END;
+    CREATE VIRTUAL TABLE box USING rtree(id, a, b); INSERT INTO box VALUES (1, 2, 3)`;
+  for (const [accident, expected] of [
+    ['DROP INDEX i', 'index i gone'],
+    ['DROP VIEW v; CREATE VIEW v AS SELECT 2', 'view v other'],
+    ['CREATE TRIGGER h AFTER INSERT ON t BEGIN SELECT 1; END', 'trigger h new'],
+    ['UPDATE box SET b = 4', 'table box same'],
+    ['DELETE FROM sqlite_sequence', 'sequence t other'],
+    ['PRAGMA user_version = 3', 'pragma user_version other'],
+    ['PRAGMA application_id = 3', 'pragma application_id other'],
+    ['VACUUM', undefined],
+  ] as const) {
+    const { differences } = await (await play(setup, accident)).preview();
+    assert.deepEqual(
+      differences.map(({ type = 'table', table, state }) => `${type} ${table} ${state}`),
+      expected ? [expected] : [],
+    );
+  }
+});
+
+test('restores a table with its indexes, triggers, views, counter and statistics, and names what is newer', async () => {
+  const setup = `CREATE TABLE guest (id INTEGER PRIMARY KEY AUTOINCREMENT, name); CREATE UNIQUE INDEX one_name ON guest (name);
+    CREATE VIEW names AS SELECT name FROM guest; CREATE TRIGGER g AFTER DELETE ON guest BEGIN SELECT 1; END;
+    INSERT INTO guest (name) VALUES ('Ada'), ('Grace'); DELETE FROM guest WHERE id = 2; ANALYZE`;
+  for (const missing of [false, true]) {
+    for (const accident of ['DROP TABLE guest', 'DROP INDEX one_name; DROP TRIGGER g; DELETE FROM sqlite_sequence']) {
+      const scene = await play(setup);
+      const state = async (): Promise<string[][]> =>
+        Promise.all(
+          [SCHEMA, 'SELECT * FROM sqlite_sequence', 'SELECT * FROM sqlite_stat1'].map(sql => scene.rows(sql)),
+        );
+      const expected = await state();
+      await scene.db.exec(`DROP VIEW names; ${accident}`);
+      assert.deepEqual(await scene.undo({ tables: ['GUEST'], missing }), []);
+      assert.deepEqual(await state(), expected);
+    }
+  }
+  const scene = await play(
+    setup,
+    "CREATE INDEX newer ON guest (id, name); INSERT INTO guest (name) VALUES ('Alan'); PRAGMA user_version = 2",
+  );
+  assert.deepEqual(await scene.undo({ tables: ['guest'] }), [
+    'the index newer of guest is newer than the restore point, and stays',
+    'the AUTOINCREMENT counter of guest stays at 3, so that no key is given out twice',
+    'user_version stays at 2; it was 0',
+  ]);
+});
+
+test('restores an index alone, and says so if newer rows violate it', async () => {
+  const setup =
+    "CREATE TABLE guest (name); CREATE UNIQUE INDEX one_name ON guest (name); INSERT INTO guest VALUES ('Ada')";
+  const scene = await play(setup, "DROP INDEX one_name; INSERT INTO guest VALUES ('Ada'), ('Alan')");
+  await assert.rejects(
+    scene.undo({ tables: ['one_name'] }),
+    /UNIQUE constraint failed: guest.name; nothing was changed/,
+  );
+  assert.match((await scene.undo({ tables: ['guest'], missing: true })).join(), /one_name is not restored/);
+  await scene.db.exec('DELETE FROM guest WHERE rowid = 1');
+  await scene.undo({ tables: ['one_name'] });
+  assert.deepEqual(await scene.rows('SELECT name FROM guest INDEXED BY one_name'), ['Ada', 'Alan']);
+});
+
+const shop = (key = 'INTEGER PRIMARY KEY', email = '', action = 'CASCADE'): string =>
+  `CREATE TABLE customer (id ${key}, name, email ${email});
+   CREATE TABLE invoice (id INTEGER PRIMARY KEY, customer REFERENCES customer ON DELETE ${action});
+   CREATE TABLE line (invoice REFERENCES invoice ON DELETE CASCADE, item);
+   INSERT INTO customer VALUES (1, 'Ada', 'a@'), (2, 'Grace', 'g@'); INSERT INTO invoice VALUES (7, 2); INSERT INTO line VALUES (7, 'tea')`;
+const ALL = ['line', 'invoice', 'customer'];
+const DELETE = 'DELETE FROM customer WHERE id = 2';
+const SIGN_UP = "INSERT INTO customer (name, email) VALUES ('Alan', 'al@')";
+const OWNERS = 'SELECT name, invoice.id FROM invoice JOIN customer ON customer.id = customer';
+
+test('does not attach rows to whoever has the key of their parent now', async () => {
+  const scene = await play(shop(), DELETE, SIGN_UP);
+  const left = await scene.undo({ tables: ALL, missing: true });
+  assert.match(
+    left.join('\n'),
+    /^line: .* in invoice are missing: invoice 7, item 'tea'\ninvoice: .* reused keys .*: id 7\ncustomer: .* taken: id 2$/,
+  );
+  await assert.rejects(scene.undo({ tables: ['invoice'] }), /1 row of invoice would refer to changed rows of customer/);
+  await scene.db.exec('INSERT INTO invoice VALUES (8, 2)');
+  await assert.rejects(
+    scene.undo({ tables: ['customer'] }),
+    /1 row of invoice would refer to changed rows of customer.*id 8/,
+  );
+  assert.deepEqual(await scene.rows(OWNERS), ['Alan|8']);
+  assert.deepEqual(await scene.undo({ tables: ALL }), []);
+  assert.deepEqual(await scene.rows(OWNERS), ['Grace|7']);
+});
+
+test('recognizes an edited parent by AUTOINCREMENT, by a unique value, or when told to', async () => {
+  const edit = "DELETE FROM invoice; UPDATE customer SET name = 'G.' WHERE id = 2";
+  for (const [setup, trustKeys, expected] of [
+    [shop(), false, []],
+    [shop(), true, ['G.|7']],
+    [shop('INTEGER PRIMARY KEY AUTOINCREMENT'), false, ['G.|7']],
+    [shop(undefined, 'UNIQUE'), false, ['G.|7']],
+  ] as const) {
+    const scene = await play(setup, edit);
+    await scene.undo({ tables: ['invoice'], missing: true, trustKeys });
+    assert.deepEqual(await scene.rows(OWNERS), expected);
+  }
+  const reset = await play(
+    shop('INTEGER PRIMARY KEY AUTOINCREMENT'),
+    'DELETE FROM customer; DELETE FROM sqlite_sequence',
+    SIGN_UP,
+    SIGN_UP,
+  );
+  await reset.undo({ tables: ['invoice'], missing: true });
+  assert.deepEqual(await reset.rows(OWNERS), []);
+});
+
+test('reverts an UPDATE without WHERE on a parent table that has new children', async () => {
+  const scene = await play(shop(), "UPDATE customer SET name = 'x'; INSERT INTO invoice VALUES (8, 2), (9, 1)");
+  assert.match((await scene.undo({ tables: ['customer'] })).join(), /2 rows of invoice .*: id 8; id 9/);
+  assert.deepEqual(await scene.rows(OWNERS), ['Grace|7', 'Grace|8', 'Ada|9']);
+});
+
+test('leaves out the children of a row that only an index on an expression rejects', async () => {
+  const scene = await play(
+    `${shop()}; CREATE UNIQUE INDEX one_email ON customer (lower(email))`,
+    `${DELETE}; INSERT INTO customer VALUES (3, 'Grace', 'G@')`,
+  );
+  assert.equal((await scene.undo({ tables: ALL, missing: true })).length, 3);
+  assert.deepEqual(await scene.rows('SELECT count(*) FROM invoice UNION ALL SELECT count(*) FROM line'), ['0', '0']);
+});
+
+test('names rows that a cascade has deleted or changed', async () => {
+  assert.deepEqual(await (await play(shop(), DELETE)).undo({ tables: ['customer'], missing: true }), [
+    'invoice has lost 1 row that referred to customer (restore invoice too): id 7',
+    "line has lost 1 row that referred to invoice (restore line too): invoice 7, item 'tea'",
+  ]);
+  assert.deepEqual(await (await play(shop(undefined, '', 'SET NULL'), DELETE)).undo({ tables: ['customer'] }), [
+    'invoice has another foreign key in 1 row that referred to customer (restore invoice too): id 7',
+  ]);
+});
+
+test('refuses to leave dangling references unless forced', async () => {
+  const scene = await play(shop(), `${SIGN_UP}; INSERT INTO invoice VALUES (8, 3)`);
+  const message = '1 row of invoice would refer to rows that customer would not have: id 8';
+  assert.equal((await scene.preview({ tables: ['customer'] })).refusal?.message, message);
+  await assert.rejects(scene.undo({ tables: ['customer'] }), { committed: false, hint: /^restore invoice too/ });
+  await scene.assertSound();
+  assert.deepEqual(await scene.undo({ tables: ['customer'], force: true }), [`forced, although ${message}`]);
+  assert.deepEqual(await scene.rows('SELECT count(*) FROM customer'), ['2']);
+});
+
+test('is not disturbed by broken foreign keys and views of other tables', async () => {
+  const scene = await play(
+    `CREATE TABLE tag (name); CREATE TABLE old (tag REFERENCES tag (name), b REFERENCES nowhere); CREATE VIEW v AS SELECT * FROM nowhere;
+     CREATE TABLE guest (name); INSERT INTO guest VALUES (1)`,
+    'DROP TABLE guest',
+  );
+  assert.deepEqual(await scene.undo({ tables: ['guest', 'tag'], missing: true }), []);
+});
+
+test('names the new name of a renamed table, and works once it is renamed back', async () => {
+  const scene = await play(
+    'CREATE TABLE guest (name); CREATE INDEX by_name ON guest (name); INSERT INTO guest VALUES (1)',
+    'DELETE FROM guest; ALTER TABLE guest RENAME TO guest_old',
+  );
+  const hint = /ALTER TABLE "guest_old" RENAME TO "guest"/;
+  await assert.rejects(scene.undo({ tables: ['guest'] }), { message: /by_name belongs to guest_old now/, hint });
+  await scene.db.exec(hint.source);
+  assert.deepEqual(await scene.undo({ tables: ['guest'], missing: true }), []);
+  assert.deepEqual(await scene.rows('SELECT name FROM guest'), ['1']);
+});
+
+test('refuses a definition that would break newer views, triggers, foreign keys or search indexes', async () => {
+  for (const [newer, message] of [
+    ['CREATE VIEW v AS SELECT b FROM t', /reading the view v would fail: no such column: b/],
+    ['CREATE TRIGGER g AFTER DELETE ON u BEGIN UPDATE t SET b = 1; END', /writing to u would fail: no such column: b/],
+    [
+      'CREATE UNIQUE INDEX i ON t (b); CREATE TABLE c (b REFERENCES t (b))',
+      /writing to c would fail: foreign key mismatch/,
+    ],
+    [
+      'CREATE VIRTUAL TABLE s USING fts5(b); CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO s VALUES (new.b); END',
+      /would remove the trigger g, which keeps s up to date/,
+    ],
+  ] as const) {
+    const scene = await play('CREATE TABLE t (a); CREATE TABLE u (a)', `ALTER TABLE t ADD COLUMN b; ${newer}`);
+    const before = await scene.rows(SCHEMA);
+    await assert.rejects(scene.undo({ tables: ['t'] }), message);
+    assert.deepEqual(await scene.rows(SCHEMA), before);
+  }
+});
+
+test('restores odd values, names and keys exactly, and only once', async () => {
+  const values = `(CAST(x'610062' AS TEXT), 1), (CAST(x'ff' AS TEXT), 1.0), (x'', -9223372036854775808), ('', 9e999), ('A, b', x'74')`;
+  for (const definition of [
+    '("a""b", "order")',
+    '("a""b" PRIMARY KEY ON CONFLICT REPLACE, "order" DATETIME)',
+    '("a""b", "order", PRIMARY KEY ("a""b" COLLATE NOCASE DESC, "order")) WITHOUT ROWID',
+    '("a""b", "order", rowid, oid)',
+  ]) {
+    for (const missing of [false, true]) {
+      const scene = await play(
+        `CREATE TABLE "t 1" ${definition}; INSERT INTO "t 1" ("a""b", "order") VALUES ${values}`,
+      );
+      const content = 'SELECT typeof("a""b"), hex("a""b"), quote("order") FROM "t 1" ORDER BY 1, 2';
+      const expected = await scene.rows(content);
+      assert.deepEqual((await scene.preview()).differences, []);
+      await scene.db.exec(`DELETE FROM "t 1" WHERE "order" IS NOT x'74' AND hex("a""b") <> 'FF'; VACUUM`);
+      for (let i = 0; i < 2; i++) assert.deepEqual(await scene.undo({ tables: ['t 1'], missing }), []);
+      assert.deepEqual(await scene.rows(content), expected, definition);
+    }
+  }
+  const keyless = await play(
+    'CREATE TABLE t (rowid, oid, _rowid_); INSERT INTO t VALUES (1, 2, 3)',
+    'UPDATE t SET oid = 0',
+  );
+  await keyless.undo({ tables: ['t'] });
+  assert.deepEqual(await keyless.rows('SELECT * FROM t'), ['1|2|3']);
+});
+
+test('creates an index after the commit if that takes too long for one step of a transaction', async t => {
+  const slow = await TestCluster.start(t, 1, { engine: { maxStepMs: 250 } });
+  const scene = await UndoScene.play(
+    slow,
+    `CREATE TABLE t (a); WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 3000) INSERT INTO t SELECT i FROM n;
+     CREATE INDEX costly ON t (length(hex(zeroblob(100000 + a))))`,
+    'DROP INDEX costly',
+  );
+  await assert.rejects(
+    scene.db.transaction(tx => tx.exec('CREATE INDEX other ON t (length(hex(zeroblob(100000 + a))))')),
+    /maxStepMs/,
+  );
+  assert.deepEqual(await scene.undo({ tables: ['costly'] }), []);
+  assert.deepEqual(await scene.rows("SELECT name FROM sqlite_schema WHERE type = 'index'"), ['costly']);
+});
