@@ -7,7 +7,7 @@ import { checkCallOptions } from './options.ts';
 import { checkParameters } from './parameters.ts';
 import type { Bound, Plan, Plans } from './plan.ts';
 import { Query, refusedQuery, type Runner } from './query.ts';
-import type { RowFormat } from './row-decoder.ts';
+import { AS_STORED, type RowFormat } from './row-decoder.ts';
 import { RowIterator, type OpenedStream } from './row-iterator.ts';
 import { Statement } from './statement.ts';
 import type {
@@ -183,14 +183,15 @@ export abstract class Executor implements Runner {
   /** Throws DqliteError USAGE for a statement that is not allowed here. `isPart`: others run on its connection first. */
   protected abstract checkPlan(plan: Plan, isPart?: boolean): void;
 
-  protected format({ rows, integers, dates, blobs }: RowOptions): RowFormat {
+  protected format(options: RowOptions): RowFormat {
+    const { rows, integers, dates, blobs } = options;
     const { defaults } = this;
     return {
       asArrays: rows === 'array',
       integers: integers ?? defaults.integers,
       dates: (dates ?? defaults.dates) === 'date',
       blobs: blobs ?? defaults.blobs,
-      booleans: true,
+      booleans: !(AS_STORED in options),
     };
   }
 

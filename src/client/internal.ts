@@ -14,6 +14,7 @@ export { askReport } from './report.ts';
 export { LeaderAccess } from './leader-access.ts';
 export { Plan, Plans } from './plan.ts';
 export { openBatches } from './row-batches.ts';
+export { STORED_ROWS } from './row-decoder.ts';
 export { real } from './real.ts';
 export { BEGIN, STORED, type Session } from './session.ts';
 export type { Parameter } from './types.ts';

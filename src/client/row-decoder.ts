@@ -27,6 +27,11 @@ export interface RowFormat {
   readonly booleans: boolean;
 }
 
+/** Marks query options for which BOOLEAN columns return the stored integers. */
+export const AS_STORED: unique symbol = Symbol('as stored');
+/** Query options for arrays of values that no declared type has changed. */
+export const STORED_ROWS = { rows: 'array', [AS_STORED]: true } as { readonly rows: 'array' };
+
 /** The columns of a result. All messages of a result repeat them, and so does the next run of the same statement. */
 export interface RowShape {
   readonly columns: readonly Column[];

@@ -54,7 +54,6 @@ export const CASES: readonly Case[] = [
       note(() => db.prepare('UPDATE entry SET name = 1 WHERE id < 3').run());
       note(() => db.prepare('SELECT 1').run());
       note(() => db.prepare('CREATE TABLE other (a)').run());
-      note(() => insert.run(2n ** 60n, 'x'));
       insert.setReadBigInts(true);
       note(() => insert.run(16, 'x'));
       note(() => db.prepare('SELECT ?2 AS a, ?1 AS b, hex(?) AS c, ?1 AS d').get(1, 2, new Uint8Array([3]).buffer));

@@ -64,13 +64,10 @@ export function runWrite(
   // refuse to run inside a savepoint.
   const isReturning = !statement.isReadOnly && statement.columnCount > 0 && kind !== 'pragma';
   const changesInTransaction = inTransaction && kind === 'change' && !statement.isReadOnly;
-  if (keepsChildren && (statement.facts & FACT_KEY_ACTION) !== 0) {
-    runInSavepoint(statement, spool, limits, client, form, true);
-  } else if (isReturning || changesInTransaction) {
-    runInSavepoint(statement, spool, limits, client, form);
-  } else {
-    runToEnd(statement, spool, limits, client, form);
-  }
+  const isGuarded = keepsChildren && (statement.facts & FACT_KEY_ACTION) !== 0;
+  const run = (): void => runToEnd(statement, spool, limits, client, form);
+  if (isGuarded || isReturning || changesInTransaction) runInSavepoint(statement, client, run, isGuarded);
+  else run();
 }
 
 /** Steps a statement to its end. Throws SqliteError. */
@@ -110,13 +107,11 @@ function runToEnd(
  * some changes of a write that fails inside a transaction. It keeps all changes of a write whose RETURNING rows are
  * refused. `keepsChildren`: refuse the statement if actions of foreign keys have changed rows. Throws SqliteError.
  */
-function runInSavepoint(
+export function runInSavepoint(
   statement: Statement,
-  spool: Writer | undefined,
-  limits: WriteLimits,
-  client: Client,
-  form: Form | undefined,
-  keepsChildren = false,
+  client: ClientCounters,
+  run: () => void,
+  keepsChildren: boolean,
 ): void {
   const { connection } = statement;
   connection.savepoint('begin');
@@ -125,7 +120,7 @@ function runInSavepoint(
   connection.continueCounting(client);
   let failure: SqliteError | undefined;
   try {
-    runToEnd(statement, spool, limits, client, form);
+    run();
   } catch (error) {
     if (!(error instanceof SqliteError)) throw error;
     failure = error;

@@ -1,7 +1,7 @@
 /** The SQL of a statement with its values, for logs. SQLite could write it only while the tables are as they were. */
 
-import { tokensOf } from '../../lib/sql/tokens.ts';
 import type { SqlValue } from '../connection.ts';
+import { withValues } from '../parameter-text.ts';
 
 /** Of a text or a blob. better-sqlite3 shows as many. */
 const LONGEST_BYTES = 32;
@@ -9,19 +9,7 @@ const DIGITS = 15;
 
 /** `names`: of the parameters, with their marks. */
 export function shownSql(sql: string, names: readonly (string | undefined)[], values: readonly SqlValue[]): string {
-  if (values.length === 0) return sql;
-  let shown = '';
-  let position = 0;
-  let last = 0;
-  for (const { kind, start, end } of tokensOf(sql)) {
-    if (kind !== 'variable') continue;
-    const token = sql.slice(start, end);
-    const index = token === '?' ? last + 1 : names.indexOf(token) + 1 || Number(token.slice(1));
-    last = Math.max(last, index);
-    shown += sql.slice(position, start) + literal(values[index - 1] ?? null);
-    position = end;
-  }
-  return shown + sql.slice(position);
+  return withValues(sql, names, values, literal);
 }
 
 function literal(value: SqlValue): string {

@@ -1,20 +1,22 @@
-/** A statement of a database in the cluster, as the program has prepared it. */
+/** A prepared statement of a database in the cluster. */
 
 import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
 import { NO_STATEMENT, SEVERAL_STATEMENTS, type ColumnOrigin, type Compiled, type SqlValue } from '../connection.ts';
+import { parametersOf, withValues } from '../parameter-text.ts';
 import type { SchemaCopy } from './schema-copy.ts';
-import { isSetting } from './settings.ts';
+import { answeredColumns, changesConnection } from './settings.ts';
+import { pragmaOf, type Pragma } from './words.ts';
 
 export class ClusterStatement implements Compiled {
   readonly sql: string;
   readonly text: StatementText;
-  /** The driver answers it. */
-  readonly isSetting: boolean;
+  readonly pragma: Pragma | undefined;
+  /** The columns of a PRAGMA that the driver answers itself. */
+  readonly answered: readonly string[] | undefined;
   readonly isReadOnly: boolean;
   readonly returnsRows: boolean;
   readonly parameters: readonly (string | undefined)[];
   readonly #schema: SchemaCopy;
-  readonly #compiled: Compiled | undefined;
 
   /** Throws RangeError unless the text is one statement. */
   constructor(sql: string, schema: SchemaCopy) {
@@ -25,22 +27,32 @@ export class ClusterStatement implements Compiled {
     this.sql = sql;
     this.text = text;
     this.#schema = schema;
-    this.isSetting = isSetting(sql);
-    // Without a leader, or when the transaction was lost, there is no schema. ROLLBACK must work nevertheless.
-    const compiled = isTransactionControl(text) ? schema.compileAlone(sql) : schema.compile(sql, text.isRead);
-    this.#compiled = compiled;
-    this.isReadOnly = compiled?.isReadOnly ?? text.isRead;
-    this.returnsRows = compiled?.returnsRows ?? text.givesRows;
-    const names = [...text.parameterNames];
-    this.parameters = compiled?.parameters ?? Array.from({ length: text.parameterCount }, (_, i) => names[i]);
+    this.pragma = text.kind === 'pragma' ? pragmaOf(sql) : undefined;
+    this.answered = this.pragma && answeredColumns(this.pragma);
+    const compiled = this.#compile();
+    this.isReadOnly = compiled?.isReadOnly ?? (text.isRead || text.kind === 'pragma');
+    this.returnsRows = compiled?.returnsRows ?? (text.givesRows && this.answered?.length !== 0);
+    this.parameters = compiled?.parameters ?? parametersOf(sql);
+  }
+
+  #compile(): Compiled | undefined {
+    if (this.answered !== undefined) return undefined;
+    // ROLLBACK must work without a leader, when the schema may be unknown. And SQLite applies a setting while it compiles
+    // the PRAGMA, which must not change the schema copy yet.
+    const needsNoSchema = isTransactionControl(this.text) || changesConnection(this.pragma, false);
+    return needsNoSchema ? this.#schema.compileAlone(this.sql) : this.#schema.compile(this.sql, this.text.isRead);
   }
 
   columns(): readonly ColumnOrigin[] {
+    if (this.answered !== undefined) {
+      return this.answered.map(name => ({ name, column: null, table: null, database: null, type: null }));
+    }
     this.#schema.forget();
-    return this.#schema.compile(this.sql, this.text.isRead)?.columns() ?? [];
+    return this.#compile()?.columns() ?? [];
   }
 
   expanded(values: readonly SqlValue[]): string {
-    return this.#compiled?.expanded(values) ?? this.sql;
+    const select = this.#schema.compileAlone('SELECT ?');
+    return withValues(this.sql, this.parameters, values, value => select.expanded([value]).slice('SELECT '.length));
   }
 }

@@ -6,7 +6,7 @@
 import { writeFile } from 'node:fs/promises';
 import path from 'node:path';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
-import { isTransactionControl, type StatementText } from '../../lib/sql/statements.ts';
+import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
 import {
   isPromise,
@@ -33,10 +33,11 @@ import { ClusterStatement } from './cluster-statement.ts';
 import { NearConnection, OVERTAKEN, type Definition, type Thrown } from './near-connection.ts';
 import { cursorOf, leaderCursor, withNumbers } from './cursors.ts';
 import { AT_LEADER, NearTransaction } from './near-transaction.ts';
-import { behind, busy, explained, lacksDefinition, readOnly } from './refusals.ts';
+import { Placement } from './placement.ts';
+import { CREATE, NO_ROWS, Pragmas, type Execution } from './pragmas.ts';
+import { behind, busy, explained, lacksDefinition, onlyLocal, readOnly, tooManyRows } from './refusals.ts';
 import { joined, statementsOf, type Piece } from './script.ts';
-import { isOfConnection, isSetting, Settings, type SettingAnswer } from './settings.ts';
-import { hasOneOf, isAboutTemporary, temporaryNames } from './temporary-names.ts';
+import { isOn, Settings } from './settings.ts';
 
 export interface ClusterOpening extends ClusterOptions {
   readonly isReadOnly: boolean;
@@ -52,34 +53,34 @@ export class ClusterConnection implements SyncConnection {
   readonly #id: number;
   readonly #database: string;
   readonly #schema: SchemaCopy;
-  readonly #isReadOnly: boolean;
   readonly #settings: Settings;
   readonly #near: NearConnection;
   readonly #transaction: NearTransaction;
+  readonly #pragmas: Pragmas;
   /** The leader runs all reads outside of transactions. */
   readonly #readsAtLeader: boolean;
-  /** Names of temporary tables, in small letters. */
-  readonly #temporary = new Set<string>();
-  /** They are on the connection at the leader, because the node was not here. */
-  #hasTemporaryAtLeader = false;
+  readonly #placement = new Placement();
   /** The latest transaction began at the leader, because the copy here was behind. */
   #beganBehind = false;
-  /** Names of functions and tables of the program, in small letters. */
-  readonly #defined = new Set<string>();
+  /** The open transaction may have changed the schema. */
+  #hasUncommittedSchema = false;
+  /** What the last statement has reported. */
+  #latest: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
   #isClosed = false;
 
   constructor(file: string, options: ClusterOpening) {
     const { database = path.basename(file), isReadOnly, timeoutMs } = options;
+    this.#readsAtLeader = readsOf(options, process.env) === 'leader';
     this.#thread = nodeThread(plainOptions(options));
     this.#database = database;
-    this.#isReadOnly = isReadOnly;
-    this.#settings = new Settings(timeoutMs);
+    this.#settings = new Settings(timeoutMs, isReadOnly);
     this.#id = this.#thread.open({ database, timeoutMs, isReadOnly });
-    this.#readsAtLeader = readsOf(options, process.env) === 'leader';
     this.#near = new NearConnection(this.#thread, database);
     this.#transaction = new NearTransaction(this.#thread, this.#id, this.#near);
-    const load = (): SchemaObject[] => this.#call(() => this.#thread.call('schema', this.#id));
-    this.#schema = new SchemaCopy(isNewest => this.#schemaHere(!isNewest) ?? load());
+    const load = (): SchemaObject[] => this.#thread.call('schema', this.#id);
+    this.#schema = new SchemaCopy(isNewest => this.#schemaHere(!isNewest) ?? load(), !this.#readsAtLeader);
+    const parts = { thread: this.#thread, id: this.#id, settings: this.#settings, schema: this.#schema };
+    this.#pragmas = new Pragmas({ ...parts, near: this.#near, transaction: this.#transaction });
   }
 
   /** Whether the copy here may lack something that the program has written. */
@@ -93,171 +94,204 @@ export class ClusterConnection implements SyncConnection {
 
   /** Whether anybody has written to the database. */
   get isThere(): boolean {
-    const { rows } = this.#call(() => this.#thread.call('rows', this.#id, 'PRAGMA schema_version', [], 1));
+    const { rows } = this.#thread.call('rows', this.#id, 'PRAGMA schema_version', [], 1);
     return Number(rows[0]?.[0] ?? 0) > 0;
   }
 
-  /** Makes the first change. SQLite makes the file when it is opened, so others can open it for reading from then on. */
   create(): void {
-    this.#call(() => this.#thread.call('script', this.#id, CREATE));
+    this.#thread.call('script', this.#id, CREATE);
   }
 
   /** The tables that statements in this thread find. It has them without a leader too. */
   #schemaHere(mayBeOld: boolean): SchemaObject[] | undefined {
-    const hasTemporary = this.#temporary.size > 0 && !this.#hasTemporaryAtLeader;
+    const { home } = this.#placement;
     const read = (): ReturnType<NearConnection['rows']> => this.#near.rows(SCHEMA, [], false, Infinity);
     let found: Rows | undefined;
     if (this.#transaction.isOpen) found = this.#transaction.rows(SCHEMA, [], false, Infinity);
-    else if (hasTemporary || (mayBeOld && !this.#hasTemporaryAtLeader)) found = this.#here(read, hasTemporary);
+    else if (home === 'local' && !mayBeOld && this.#readsAtLeader) found = this.#withoutWriters(read);
+    else if (home === 'local' || (mayBeOld && home === undefined)) found = this.#here(read, home === 'local');
     return found?.rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: isTemporary === 1 }));
   }
 
-  #call<T>(work: () => T): T {
-    try {
-      return work();
-    } catch (error) {
-      throw this.#defined.size > 0 ? explained(error) : error;
-    }
-  }
-
   compile(sql: string): ClusterStatement {
-    return new ClusterStatement(sql, this.#schema);
+    try {
+      return new ClusterStatement(sql, this.#schema);
+    } catch (error) {
+      // The schema of a transaction at the leader lacks the temporary objects.
+      const isAtLeader = error instanceof SqlFailure && this.inTransaction && !this.#transaction.isOpen;
+      if (isAtLeader && this.#placement.placeOf(sql, scanSql(sql).statements[0]!) === 'local') throw this.#notLocal();
+      throw error;
+    }
   }
 
   run(compiled: Compiled, values: readonly SqlValue[]): Changes {
     const statement = compiled as ClusterStatement;
-    if (statement.isSetting) {
-      this.#answer(statement.sql);
-      return { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
+    const { sql, text, pragma } = statement;
+    if (pragma === undefined) return this.#run(sql, text, values);
+    const result = this.#pragmas.run(statement, this.#forChanges(sql, values), () => this.#run(sql, text, values));
+    if (pragma.name === 'foreign_keys' && pragma.value !== undefined && this.#transaction.isOpen) {
+      this.#near.wantsKeysOff = !isOn(pragma.value);
     }
-    this.#checkWritable(statement);
-    return this.#run(statement.sql, statement.text, values);
+    return result;
+  }
+
+  #forChanges(sql: string, values: readonly SqlValue[]): Execution<Changes> {
+    return {
+      local: () => this.#transaction.run(sql, values),
+      atLeader: () => this.#thread.call('run', this.#id, sql, values),
+      answer: () => this.#unchanged,
+    };
+  }
+
+  #forRows(sql: string, values: readonly SqlValue[], bigints: boolean, limit: number): Execution<Rows> {
+    const own = (value: SqlValue): SqlValue => (bigints && typeof value === 'number' ? BigInt(value) : value);
+    return {
+      local: () => this.#transaction.rows(sql, values, bigints, limit),
+      atLeader: () => {
+        const { names, rows } = this.#thread.call('rows', this.#id, sql, values, limit);
+        return { names, rows: bigints ? rows : rows.map(withNumbers) };
+      },
+      answer: ({ names, rows }) => ({ names, rows: rows.map(row => row.map(own)) }),
+    };
+  }
+
+  /** The result of a statement that changes no rows. */
+  get #unchanged(): Changes {
+    return { ...this.#latest, changes: 0 };
   }
 
   #run(sql: string, text: StatementText, values: readonly SqlValue[]): Changes {
+    this.#latest = this.#checked(sql, text, this.#unchanged, () =>
+      isTransactionControl(text) ? this.#control(sql, text) : this.#route(sql, text, this.#forChanges(sql, values)),
+    );
+    return this.#latest;
+  }
+
+  #rows({ sql, text }: ClusterStatement, execution: Execution<Rows>): Rows {
+    return this.#checked(sql, text, NO_ROWS, () => this.#route(sql, text, execution));
+  }
+
+  /** Runs any statement but a lock-free local read. `nothing`: the result if it has nothing to do. */
+  #checked<T>(sql: string, text: StatementText, nothing: T, work: () => T): T {
+    if (!this.#mustRun(sql, text)) return nothing;
+    this.#pragmas.flush();
     try {
-      if (isTransactionControl(text)) return this.#control(sql, text);
-      return this.#write(
-        sql,
-        text,
-        () => this.#transaction.run(sql, values),
-        () => this.#thread.call('run', this.#id, sql, values),
-      );
+      return work();
     } finally {
-      this.#follow([text], sql);
+      this.#follow(text);
     }
   }
 
   /** Runs a statement that begins or ends a transaction, or a savepoint. */
   #control(sql: string, text: StatementText): Changes {
     const { kind } = text;
-    const begins = kind === 'begin' || kind === 'savepoint';
-    const mayRunHere = !this.#isReadOnly && !this.#hasTemporaryAtLeader && !/\bCONCURRENT\b/i.test(sql);
-    if (begins && !this.inTransaction) this.#beganBehind = false;
-    if (begins && !this.inTransaction && mayRunHere) {
-      const isHere = this.#call(() => this.#transaction.begin());
-      this.#beganBehind = !isHere && this.#near.isHere;
-      // The leader has begun a transaction. A savepoint that begins one can also end it.
-      if (!isHere && kind === 'begin') return NO_CHANGES;
-      if (!isHere) this.#call(() => this.#thread.call('run', this.#id, 'ROLLBACK', []));
+    const begins = (kind === 'begin' || kind === 'savepoint') && !this.inTransaction;
+    // The leader gets another text, and would not see a syntax error.
+    if (kind === 'begin' && !PLAIN_BEGIN.test(sql)) this.#schema.compileAlone(sql);
+    if (begins) this.#beganBehind = false;
+    if (begins && !this.#settings.isReadOnly && !/\bCONCURRENT\b/i.test(sql)) {
+      if (this.#placement.home !== 'leader' && !this.#transaction.begin()) {
+        this.#beganBehind = this.#near.isHere;
+        // The leader has begun a transaction. A savepoint that begins one can also end it.
+        if (kind === 'begin') return this.#unchanged;
+        this.#thread.call('run', this.#id, 'ROLLBACK', []);
+      }
     }
-    if (this.#transaction.isOpen) return this.#call(() => this.#transaction.control(sql, text));
-    return this.#call(() => this.#thread.call('run', this.#id, sql, []));
+    if (this.#transaction.isOpen) return this.#transaction.control(sql, text);
+    return this.#thread.call('run', this.#id, sql, []);
   }
 
-  /** Runs a statement that may write: in the open transaction here, or at the leader. */
-  #write<T>(sql: string, { kind, verb }: StatementText, here: () => T, atLeader: () => T): T {
-    const makesSetting = kind === 'pragma' && isOfConnection(sql);
-    // A command of dqlite.
-    if (kind === 'pragma' && /\bdelete_database\b/i.test(sql) && this.#transaction.isOpen) this.#transaction.leave();
-    if (this.#transaction.isOpen) {
-      const result = this.#call(here);
-      // The others have no effect in a transaction.
-      if (makesSetting && !/foreign_keys/i.test(sql)) this.#transaction.hasSet(sql);
+  /** Runs a statement in the open transaction, or as a transaction of its own, on the connection that has what it needs. */
+  #route<T>(sql: string, text: StatementText, { local, atLeader }: Execution<T>): T {
+    const on = (where: 'local' | 'leader', work: () => T): T => {
+      const result = work();
+      if (mayChangeSchema(text)) this.#placement.ran(sql, where);
       return result;
-    }
-    if (this.inTransaction && this.#beganBehind && this.#isOnlyHere(sql)) throw behind();
-    const mayBeAlone = !this.inTransaction && kind !== 'vacuum' && kind !== 'pragma';
+    };
+    if (this.#transaction.isOpen) return on('local', local);
+    const place = this.#placement.placeOf(sql, text);
+    const mayBeAlone = !this.inTransaction && place !== 'leader';
+    const alone = (): T | typeof AT_LEADER =>
+      this.#alone(() => on('local', text.isRead ? () => this.#near.atomically(local) : local));
     // Only SQLite itself counts the rows that disappear with a table, because of their foreign keys.
-    if (mayBeAlone && (verb === 'DROP' || this.#isOnlyHere(sql))) {
-      const result = this.#call(() => this.#transaction.alone(here));
-      if (result !== AT_LEADER) return result;
-      this.#call(() => this.#thread.call('run', this.#id, 'ROLLBACK', []));
-    }
+    const triesLocal = mayBeAlone && (place !== 'any' || text.verb === 'DROP');
+    const result = triesLocal ? alone() : AT_LEADER;
+    if (result !== AT_LEADER) return result;
+    const isBehind = (triesLocal || this.inTransaction) && this.#beganBehind;
+    if (place === 'local' || (place === 'rather local' && isBehind)) throw this.#notLocal();
     try {
-      const result = this.#call(atLeader);
-      if (makesSetting || DEFERS.test(sql)) this.#near.set(sql, makesSetting);
-      this.#hasTemporaryAtLeader ||= isAboutTemporary(sql);
-      return result;
+      return on('leader', atLeader);
     } catch (error) {
-      // A trigger may use a function of the program.
-      if (!mayBeAlone || !lacksDefinition(error) || this.#defined.size === 0) throw error;
-      const result = this.#call(() => this.#transaction.alone(here));
-      if (result !== AT_LEADER) return result;
-      this.#call(() => this.#thread.call('run', this.#id, 'ROLLBACK', []));
-      throw error;
+      // A trigger, view or index may use a function of the application.
+      if (!this.#placement.hasDefinitions || !lacksDefinition(error)) throw error;
+      const retried = mayBeAlone && !triesLocal ? alone() : AT_LEADER;
+      if (retried !== AT_LEADER) return retried;
+      throw this.#beganBehind ? behind() : explained(error, this.#near.isHere);
     }
   }
 
-  /** Whether a statement needs something that the leader does not have. */
-  #isOnlyHere(sql: string): boolean {
-    if (this.#hasTemporaryAtLeader) return false;
-    return hasOneOf(sql, this.#temporary) || hasOneOf(sql, this.#defined) || isAboutTemporary(sql);
+  /** Runs a statement in this thread, under the write lock. Leaves no transaction open if that is not possible. */
+  #alone<T>(work: () => T): T | typeof AT_LEADER {
+    const result = this.#transaction.alone(work);
+    this.#beganBehind = result === AT_LEADER && this.#near.isHere;
+    if (result === AT_LEADER) this.#thread.call('run', this.#id, 'ROLLBACK', []);
+    return result;
+  }
+
+  #notLocal(): SqlFailure {
+    return this.#beganBehind ? behind() : onlyLocal(this.#near.isHere);
+  }
+
+  /**
+   * Returns false for a statement that has nothing to do on a read-only connection. Throws if the statement must not run
+   * now.
+   */
+  #mustRun(sql: string, text: StatementText): boolean {
+    if (this.#near.isReading) {
+      this.#near.abandonRead();
+      throw busy('a function cannot write during a read: the query starts again in a transaction');
+    }
+    const { mayWrite, isQueryOnly } = this.#settings;
+    if (mayWrite || text.isRead || text.kind === 'pragma') return true;
+    if (isQueryOnly && text.kind === 'begin' && /\b(?:IMMEDIATE|EXCLUSIVE)\b/i.test(sql)) throw readOnly();
+    if (isTransactionControl(text)) return true;
+    if (text.verb === 'CREATE' || text.verb === 'DROP') {
+      this.#schema.checkChangesNothing(sql);
+      return false;
+    }
+    // A statement that does not compile has that error.
+    this.#schema.compile(sql, false);
+    throw readOnly();
   }
 
   rows(compiled: Compiled, values: readonly SqlValue[], bigints: boolean, limit: number): Rows {
     const statement = compiled as ClusterStatement;
     const { sql, text } = statement;
-    if (statement.isSetting) {
-      const { names, rows } = this.#answer(sql);
-      const own = (value: string | number): SqlValue => (bigints && typeof value === 'number' ? BigInt(value) : value);
-      return { names, rows: rows.slice(0, limit).map(row => row.map(own)) };
-    }
     const found = this.#rowsHere(statement, values, bigints, limit);
     if (found?.thrown !== undefined) throw found.thrown.error;
     if (found !== undefined) return found;
-    if (isTransactionControl(text)) {
-      this.run(statement, values);
-      return { names: [], rows: [] };
+    if (!text.givesRows) {
+      this.#run(sql, text, values);
+      return NO_ROWS;
     }
-    this.#checkWritable(statement);
-    try {
-      return this.#write(
-        sql,
-        text,
-        () => this.#transaction.rows(sql, values, bigints, limit),
-        () => {
-          const { names, rows } = this.#thread.call('rows', this.#id, sql, values, limit);
-          return { names, rows: bigints ? rows : rows.map(withNumbers) };
-        },
-      );
-    } finally {
-      this.#follow([text], sql);
-    }
+    const execution = this.#forRows(sql, values, bigints, limit);
+    return this.#pragmas.run(statement, execution, () => this.#rows(statement, execution));
   }
 
-  #answer(sql: string): SettingAnswer {
-    const before = this.#settings.timeoutMs;
-    const answer = this.#settings.answer(sql);
-    const { timeoutMs } = this.#settings;
-    if (timeoutMs !== before) this.#call(() => this.#thread.call('wait', this.#id, timeoutMs));
-    return answer;
-  }
-
-  /** Undefined: the leader must run the statement. */
+  /** Undefined: the statement needs the leader, or a transaction. */
   #rowsHere({ sql, text }: ClusterStatement, values: readonly SqlValue[], bigints: boolean, limit: number): Found {
-    if (!text.isRead || this.#transaction.isOpen) return undefined;
-    if (this.#hasTemporaryAtLeader && hasOneOf(sql, this.#temporary)) return undefined;
-    if (COUNTERS.test(sql)) return undefined;
-    const mustBeHere = this.#isOnlyHere(sql);
+    if (!text.isRead || this.inTransaction || COUNTERS.test(sql)) return undefined;
+    const place = this.#placement.placeOf(sql, text);
+    if (place === 'leader') return undefined;
     const read = (): ReturnType<NearConnection['rows']> => this.#near.rows(sql, values, bigints, limit);
-    if (!this.#readsAtLeader) return this.#here(read, mustBeHere);
-    return mustBeHere && !this.inTransaction ? this.#withoutWriters(read) : undefined;
+    if (!this.#readsAtLeader) return this.#here(read, place !== 'any');
+    return place === 'any' ? undefined : this.#withoutWriters(read);
   }
 
   /** Reads in this thread. Returns undefined if the leader must run the read. `mustBeHere`: it cannot. */
   #here<T>(read: () => T | typeof OVERTAKEN | undefined, mustBeHere: boolean): T | undefined {
     if (this.inTransaction) return undefined;
+    if (this.#near.isReading) return unlessOvertaken(read());
     if (mustBeHere && (this.#isBehind || !this.#near.isHere)) this.#getCopy();
     if (this.#isBehind && !mustBeHere) return undefined;
     let found = read();
@@ -273,16 +307,18 @@ export class ClusterConnection implements SyncConnection {
 
   /** Makes sure that this thread can read, if there can be a copy in this process. */
   #getCopy(): void {
-    this.#call(() => this.#thread.call('copy', this.#id));
+    this.#thread.call('copy', this.#id);
     if (this.#near.isHere) return;
     this.#near.reopen();
     // An answer of the thread shows that it has got the new channel.
-    this.#call(() => this.#thread.call('copy', this.#id));
+    this.#thread.call('copy', this.#id);
   }
 
   /** The leader cannot run each read, and commits overtake long ones here. So other writers wait for this one. */
   #withoutWriters<T>(read: () => T | typeof OVERTAKEN | undefined): T | undefined {
-    this.#call(() => this.#thread.call('hold', this.#id));
+    if (this.inTransaction) return undefined;
+    if (this.#near.isReading) return unlessOvertaken(read());
+    this.#thread.call('hold', this.#id);
     try {
       // Commits that were on their way may still come.
       for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
@@ -291,33 +327,40 @@ export class ClusterConnection implements SyncConnection {
       }
       throw this.#isBehind ? behind() : busy('others write too much for this read: try again');
     } finally {
-      this.#call(() => this.#thread.call('resume', this.#id));
+      this.#thread.call('resume', this.#id);
     }
   }
 
   cursor(compiled: Compiled, values: readonly SqlValue[], bigints: boolean): Cursor {
     const statement = compiled as ClusterStatement;
     if (!statement.text.isRead) return cursorOf(this.rows(compiled, values, bigints, Infinity));
-    if (this.#transaction.isOpen) return this.#call(() => this.#transaction.cursor(statement.sql, values, bigints));
+    const { sql, text } = statement;
+    if (this.#transaction.isOpen) return this.#transaction.cursor(sql, values, bigints);
     const few = this.#rowsHere(statement, values, bigints, NEAR_ROWS);
     if (few !== undefined && few.rows.length < NEAR_ROWS) return cursorOf(few);
-    const readMany = (): Found => this.#rowsHere(statement, values, bigints, MANY_ROWS);
-    // The leader lacks the functions of the program.
-    let many = few !== undefined && this.#isOnlyHere(statement.sql) ? readMany() : undefined;
-    if (many !== undefined && many.rows.length < MANY_ROWS) return cursorOf(many);
-    try {
-      return this.#cursorOfLeader(statement, values, bigints);
-    } catch (error) {
-      if (few !== undefined) many ??= readMany();
-      if (many === undefined) throw error;
-      return cursorOf(many.rows.length < MANY_ROWS ? many : { ...many, thrown: { error } });
+    const place = this.#placement.placeOf(sql, text);
+    if (place === 'any' || place === 'leader') {
+      try {
+        return this.#cursorOfLeader(statement, values, bigints);
+      } catch (error) {
+        if (few === undefined && !lacksDefinition(error)) throw error;
+      }
     }
+    // A virtual table can be endless.
+    const many =
+      this.#rowsHere(statement, values, bigints, MANY_ROWS) ??
+      this.#rows(statement, this.#forRows(sql, values, bigints, MANY_ROWS));
+    if (many.rows.length < MANY_ROWS) return cursorOf(many);
+    return cursorOf({ ...many, thrown: { error: tooManyRows(MANY_ROWS) } });
   }
 
   #cursorOfLeader(statement: ClusterStatement, values: readonly SqlValue[], bigints: boolean): Cursor {
+    this.#pragmas.flush();
     const names = statement.columns().map(({ name }) => name);
-    const call = <T>(work: () => T): T => this.#call(work);
-    return leaderCursor({ thread: this.#thread, id: this.#id, call }, names, bigints, [statement.sql, values]);
+    return leaderCursor({ thread: this.#thread, id: this.#id, isClosed: () => this.#isClosed }, names, bigints, [
+      statement.sql,
+      values,
+    ]);
   }
 
   exec(sql: string, log?: (sql: string) => void): void {
@@ -337,24 +380,16 @@ export class ClusterConnection implements SyncConnection {
   }
 
   #execute({ text, statements }: Piece): void {
-    const isAlone = statements.length === 1;
-    if (isAlone && (statements[0]!.isRead || isSetting(text))) {
-      // Reads may use functions of the program.
-      this.rows(this.compile(text), [], false, Infinity);
-      return;
-    }
-    if (this.#isReadOnly && !statements.every(isHarmless)) throw readOnly();
-    if (isAlone) this.#run(text, statements[0]!, []);
-    else if (this.#transaction.isOpen || this.#isOnlyHere(text)) {
-      for (const single of statementsOf(text)) this.#run(single.text, single.statements[0]!, []);
-    } else {
-      try {
-        this.#call(() => this.#thread.call('script', this.#id, text));
-        this.#hasTemporaryAtLeader ||= isAboutTemporary(text);
-      } finally {
-        this.#follow(statements, text);
-      }
-    }
+    const first = statements[0]!;
+    const { mayWrite } = this.#settings;
+    if (statements.length > 1 && mayWrite && !this.#transaction.isOpen && this.#placement.allowsBatch(text)) {
+      const definition = statements.find(mayChangeSchema) ?? first;
+      this.#checked(text, definition, undefined, () => this.#thread.call('script', this.#id, text));
+    } else if (statements.length > 1) for (const single of statementsOf(text)) this.#execute(single);
+    // Reads may use functions of the application.
+    else if (first.isRead) this.rows(this.compile(text), [], false, Infinity);
+    else if (first.kind === 'pragma') this.run(this.compile(text), []);
+    else this.#run(text, first, []);
   }
 
   /** A text that has the COMMIT of its transaction needs no ROLLBACK when the cluster has lost it. */
@@ -366,15 +401,14 @@ export class ClusterConnection implements SyncConnection {
     }
   }
 
-  #checkWritable({ isReadOnly, text }: ClusterStatement): void {
-    if (this.#isReadOnly && !isReadOnly && !isTransactionControl(text)) throw readOnly();
-  }
-
-  /** What is no read, no change of rows and no BEGIN may change the schema. A ROLLBACK may undo such a change. */
-  #follow(statements: readonly StatementText[], sql: string): void {
-    if (!statements.some(mayChangeSchema)) return;
+  /** Must be called after each statement that is no local read, also if it has failed. */
+  #follow(text: StatementText): void {
+    if (text.kind !== 'pragma') this.#near.defersKeys = false;
+    // Not only ROLLBACK undoes a change: an error can end the transaction too.
+    const mayBeUndone = this.#hasUncommittedSchema && (text.kind === 'rollbackTo' || !this.inTransaction);
+    if (!mayChangeSchema(text) && !mayBeUndone) return;
     this.#schema.forget();
-    for (const name of temporaryNames(sql)) this.#temporary.add(name);
+    this.#hasUncommittedSchema = this.inTransaction;
   }
 
   defineFunction(options: FunctionOptions, call: (...values: SqlValue[]) => unknown): void {
@@ -405,18 +439,19 @@ export class ClusterConnection implements SyncConnection {
   #define(name: string, onSchema: (connection: PlainConnection) => void, near: Definition): void {
     this.#schema.define(onSchema);
     this.#near.define(near);
-    if (this.#defined.size === 0) this.#call(() => this.#thread.call('copy', this.#id));
-    this.#defined.add(name.toLowerCase());
+    const isFirst = !this.#placement.hasDefinitions;
+    this.#placement.define(name, this.#schema.isBuiltIn(name));
+    if (isFirst) this.#thread.call('copy', this.#id);
   }
 
   locked<T>(name: string, work: () => T): T {
     if (this.inTransaction) {
       throw new TypeError('lock() must not be called in a transaction: the instance that has the lock may wait for it');
     }
-    this.#call(() => this.#thread.call('lock', this.#id, name));
+    this.#thread.call('lock', this.#id, name);
     const free = (): void => {
       // `close` has freed it otherwise.
-      if (!this.#isClosed) this.#call(() => this.#thread.call('unlock', this.#id, name));
+      if (!this.#isClosed) this.#thread.call('unlock', this.#id, name);
     };
     let result: T | undefined;
     try {
@@ -434,7 +469,7 @@ export class ClusterConnection implements SyncConnection {
     if (this.inTransaction) {
       throw busy('the database is copied as it is committed: end the transaction first');
     }
-    return this.#call(() => this.#thread.call('file', this.#id, this.#database));
+    return this.#thread.call('file', this.#id, this.#database);
   }
 
   async backup(schema: string, file: string): Promise<number> {
@@ -461,21 +496,17 @@ const NEAR_ROWS = 10_000;
 /** So many rows are read at once where the leader cannot run the statement. */
 const MANY_ROWS = 1_000_000;
 const MAX_ATTEMPTS = 10;
-const CREATE = 'BEGIN IMMEDIATE; CREATE TABLE first (a); DROP TABLE first; COMMIT';
 
 const SCHEMA = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
   UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
 
 /** Functions whose value only the connection at the leader knows outside of transactions. */
 const COUNTERS = /\b(?:(?:total_)?changes|last_insert_rowid)\s*\(/i;
-/** Holds until the end of the next transaction. */
-const DEFERS = /^\s*PRAGMA\b.*\bdefer_foreign_keys\s*[=(]/is;
-const NO_CHANGES: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
+const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$|\bCONCURRENT\b/i;
 
-const mayChangeSchema = ({ kind, isRead }: StatementText): boolean =>
-  kind === 'rollback' || kind === 'rollbackTo' || (kind === 'other' && !isRead);
+const mayChangeSchema = ({ kind, isRead }: StatementText): boolean => kind === 'other' && !isRead;
 
-const isHarmless = (statement: StatementText): boolean => statement.isRead || isTransactionControl(statement);
+const unlessOvertaken = <T>(found: T | typeof OVERTAKEN): T | undefined => (found === OVERTAKEN ? undefined : found);
 
 function plainOptions(options: ClusterOpening): Partial<ThreadNodeOptions> {
   const { isReadOnly: _readonly, mustExist: _exists, timeoutMs: _timeout, ...given } = options;

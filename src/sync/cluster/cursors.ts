@@ -26,18 +26,17 @@ interface Asking {
   readonly thread: NodeThread;
   /** Of the opened database. */
   readonly id: number;
-  /** Makes a call to the thread. */
-  readonly call: <T>(work: () => T) => T;
+  readonly isClosed: () => boolean;
 }
 
 /** The leader sends the rows in batches. */
 export function leaderCursor(
-  { thread, id, call }: Asking,
+  { thread, id, isClosed }: Asking,
   names: readonly string[],
   bigints: boolean,
   statement: readonly [sql: string, values: readonly SqlValue[]],
 ): Cursor {
-  const first = call(() => thread.call('iterate', id, ...statement));
+  const first = thread.call('iterate', id, ...statement);
   const { cursor } = first;
   let { rows, isLast } = first;
   let position = 0;
@@ -45,14 +44,14 @@ export function leaderCursor(
     names,
     next: () => {
       if (position === rows.length && !isLast) {
-        ({ rows, isLast } = call(() => thread.call('more', id, cursor)));
+        ({ rows, isLast } = thread.call('more', id, cursor));
         position = 0;
       }
       const row = rows[position++];
       return row === undefined || bigints ? row : withNumbers(row);
     },
     close: () => {
-      if (!isLast) call(() => thread.call('stop', id, cursor));
+      if (!isLast && !isClosed()) thread.call('stop', id, cursor);
       isLast = true;
     },
   };

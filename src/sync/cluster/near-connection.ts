@@ -4,9 +4,8 @@
  */
 
 import { nodeHost } from '../../host/index.ts';
-import { keysStayOn } from '../../engine/failure.ts';
+import { runInSavepoint } from '../../engine/rows/run-to-end.ts';
 import { compile } from '../../engine/text/compile.ts';
-import { wantsKeysOff } from '../../engine/text/useless-pragma.ts';
 import { NearSqlite, type HeldVersion, type NearCopy, type WrittenPages } from '../../near/index.ts';
 import { scanSql } from '../../lib/sql/statements.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
@@ -24,7 +23,7 @@ import type { Thrown as Catch } from '../plain/functions.ts';
 import { Instance } from '../plain/instance.ts';
 import { synchronousModule } from '../plain/module.ts';
 import { withLatest } from './settings.ts';
-import { finalize, NearCursor, readRows, runToEnd, type NearStatement } from './near-statements.ts';
+import { finalize, NearCursor, readRows, runToEnd, type Found, type NearStatement } from './near-statements.ts';
 import type { NodeThread } from './node-thread.ts';
 
 /** Commits have replaced what was read. While others write less, the read can succeed. */
@@ -32,7 +31,6 @@ export const OVERTAKEN: unique symbol = Symbol('overtaken');
 
 /** Compiled statements that each database keeps. */
 const MAX_STATEMENTS = 200;
-const FOREIGN_KEYS = /^\s*PRAGMA\b.*\bforeign_keys\b/is;
 const GIB = 2 ** 30;
 /** The node that commits a transaction has limits of its own. */
 const LIMITS = { maxTransactionBytes: GIB, tempBytes: 4 * GIB, tempBytesPerConnection: 4 * GIB };
@@ -68,14 +66,23 @@ export class NearConnection {
   #newSettings: readonly string[] = [];
   /** The values for `changes()` and others in a transaction. */
   #counters: ClientCounters = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
-  /** The connection that has all additions, and the counters. */
+  /** The connection that has all additions and settings. */
   #complete: Connection | undefined = undefined;
   /** Of the last call. */
   #thrown: Thrown | undefined = undefined;
   readonly #compiled = new Map<string, NearStatement>();
   readonly #cursors = new Set<NearCursor>();
-  /** The open transaction has tried to switch foreign keys off (`useless-pragma.ts`). */
-  #wantsKeysOff = false;
+  /** Whether the connection must take over `#counters` before its next statement. */
+  #hasNewCounters = false;
+  /** How many statements are running in the transaction. A user function of node:sqlite can start further ones. */
+  #depth = 0;
+  /** The connection of the running read, outside of a transaction. */
+  #reading: Connection | undefined = undefined;
+  #isReadAbandoned = false;
+  /** The open transaction has tried to switch foreign keys off (design rules, "Foreign keys that stay on"). */
+  wantsKeysOff = false;
+  /** `PRAGMA defer_foreign_keys` is waiting for the next transaction. */
+  defersKeys = false;
 
   constructor(thread: NodeThread, database: string) {
     const near = (sqlite ??= new NearSqlite(
@@ -112,28 +119,56 @@ export class NearConnection {
     limit: number,
   ): (Rows & { readonly thrown?: Thrown }) | typeof OVERTAKEN | undefined {
     this.#thrown = undefined;
+    const read = (compiled: NearStatement): Found =>
+      readRows(compiled, values, bigints, limit, () => this.#thrown !== undefined);
     try {
-      const compiled = this.#compile(sql);
-      if (compiled === undefined) return this.#notRead;
-      const found = this.#copy.read(connection => {
-        // A read can run twice.
-        this.#thrown = undefined;
-        // After SQLite has started again there is another connection, without the statements.
-        if (connection !== compiled.connection) return undefined;
-        if (connection !== this.#complete) this.#prepare(connection);
-        return readRows(compiled, values, bigints, limit, () => this.#thrown !== undefined);
-      });
+      const outer = this.#reading;
+      const found = outer === undefined ? this.#read(sql, read) : once(newStatement(outer, sql), read);
+      if (this.#isReadAbandoned) return undefined;
       if (found === undefined) return this.#notRead;
-      // Only what a finished read has found is right: the schema may have changed meanwhile.
-      Object.assign(compiled, { names: found.names, generation: found.generation });
       const thrown = this.#thrown as Thrown | undefined;
       return thrown === undefined ? found : { ...found, thrown };
     } catch (error) {
+      if (this.#isReadAbandoned) return undefined;
       const thrown = this.#thrown as Thrown | undefined;
       if (thrown !== undefined) throw thrown.error;
       if (error instanceof SqliteError) return undefined;
       throw error;
+    } finally {
+      this.#thrown = undefined;
+      if (!this.isReading) this.#isReadAbandoned = false;
     }
+  }
+
+  #read(sql: string, read: (compiled: NearStatement) => Found): Found | undefined {
+    const compiled = this.#compile(sql);
+    if (compiled === undefined) return undefined;
+    const found = this.#copy.read(connection => {
+      // A read can run twice.
+      this.#thrown = undefined;
+      // After SQLite has started again there is another connection, without the statements.
+      if (connection !== compiled.connection) return undefined;
+      if (connection !== this.#complete) this.#prepare(connection);
+      this.#reading = connection;
+      try {
+        return read(compiled);
+      } finally {
+        this.#reading = undefined;
+      }
+    });
+    // Only what a finished read has found is right: the schema may have changed meanwhile.
+    if (found !== undefined) Object.assign(compiled, { names: found.names, generation: found.generation });
+    return found;
+  }
+
+  /** Whether the caller is a user function in a read. Its own reads see the same version. */
+  get isReading(): boolean {
+    return this.#reading !== undefined;
+  }
+
+  /** Discards the running read, because a user function wants to write. A read may run twice, and the write would too. */
+  abandonRead(): void {
+    this.#isReadAbandoned = true;
   }
 
   get #notRead(): typeof OVERTAKEN | undefined {
@@ -170,9 +205,9 @@ export class NearConnection {
     for (const sql of [...this.#compiled.keys()]) this.#forget(sql);
   }
 
-  /** Makes a setting that the connection at the leader has accepted. `isLasting`: beyond the next transaction. */
-  set(pragma: string, isLasting: boolean): void {
-    if (isLasting) this.#settings = withLatest(this.#settings, pragma);
+  /** Applies a setting that the connection at the leader has accepted. */
+  set(pragma: string): void {
+    this.#settings = withLatest(this.#settings, pragma);
     this.#newSettings = withLatest(this.#newSettings, pragma);
     this.#complete = undefined;
   }
@@ -185,7 +220,6 @@ export class NearConnection {
     if (added === undefined) for (const pragma of this.#settings) connection.execute(pragma);
     for (const pragma of this.#newSettings) connection.execute(pragma);
     this.#newSettings = [];
-    connection.continueCounting(this.#counters);
     this.#complete = connection;
   }
 
@@ -198,7 +232,7 @@ export class NearConnection {
   begin(held: HeldVersion, counters: ClientCounters): boolean {
     if (!this.#copy.begin(held)) return false;
     this.#counters = counters;
-    this.#complete = undefined;
+    this.#hasNewCounters = true;
     return true;
   }
 
@@ -221,11 +255,7 @@ export class NearConnection {
   run(sql: string, values: readonly SqlValue[]): Changes {
     return this.#within(connection =>
       this.#with(connection, sql, compiled => {
-        if (FOREIGN_KEYS.test(sql)) {
-          const text = Buffer.from(sql);
-          this.#wantsKeysOff = wantsKeysOff(text, 0, text.length, this.#wantsKeysOff);
-        }
-        const isGuarded = this.#wantsKeysOff && (compiled.statement.facts & FACT_KEY_ACTION) !== 0;
+        const isGuarded = this.wantsKeysOff && (compiled.statement.facts & FACT_KEY_ACTION) !== 0;
         return isGuarded ? runGuarded(compiled, values) : runToEnd(compiled, values);
       }),
     );
@@ -235,6 +265,18 @@ export class NearConnection {
   runEnd(sql: string): Changes {
     for (const cursor of this.#cursors) cursor.readAhead();
     return this.run(sql, []);
+  }
+
+  /** Runs a query between BEGIN and COMMIT. Otherwise each write of a user function would be a commit of its own. */
+  atomically<T>(query: () => T): T {
+    this.runEnd('BEGIN');
+    try {
+      const result = query();
+      this.runEnd('COMMIT');
+      return result;
+    } finally {
+      if (this.isOpen) this.runEnd('ROLLBACK');
+    }
   }
 
   /** As `run`, for a statement that returns rows. */
@@ -259,17 +301,25 @@ export class NearConnection {
   /** Ends the transaction. Returns what it has written, if SQLite has committed it, and the counters. */
   end(): { readonly written: WrittenPages | undefined; readonly counters: ClientCounters } {
     const before = this.#counters.totalChanges;
-    this.#wantsKeysOff = false;
+    this.wantsKeysOff = false;
+    // After an error that has ended the transaction, cursors are still open. They would keep its version pinned.
+    for (const cursor of this.#cursors) cursor.readAhead();
     const { written, counters } = this.#copy.end();
-    if (counters !== undefined) this.#counters = counters;
+    if (counters !== undefined && !this.#hasNewCounters) this.#counters = counters;
     return { written, counters: { ...this.#counters, totalChanges: this.#counters.totalChanges - before } };
   }
 
   #within<T>(work: (connection: Connection) => T): T {
     this.#thrown = undefined;
+    this.#depth++;
     try {
       return this.#copy.within(connection => {
         if (connection !== this.#complete) this.#prepare(connection);
+        if (this.#hasNewCounters) {
+          connection.continueCounting(this.#counters);
+          if (this.defersKeys) connection.execute('PRAGMA defer_foreign_keys = ON');
+          this.#hasNewCounters = false;
+        }
         return work(connection);
       });
     } catch (error) {
@@ -277,6 +327,9 @@ export class NearConnection {
       if (thrown !== undefined) throw thrown.error;
       if (error instanceof SqliteError) throw sqliteFailure(error.code, error.message);
       throw error;
+    } finally {
+      this.#thrown = undefined;
+      this.#depth--;
     }
   }
 
@@ -303,16 +356,13 @@ export class NearConnection {
   }
 
   #with<T>(connection: Connection, sql: string, work: (compiled: NearStatement) => T): T {
+    // The cached statement may be the one that is running.
+    if (this.#depth > 1) return once(newStatement(connection, sql), work);
     const known = this.#compiled.get(sql);
     if (known?.connection === connection) return work(known);
     const compiled = newStatement(connection, sql);
-    if (scanSql(sql).statements[0]?.kind !== 'pragma') return work(this.#keep(sql, compiled));
     // If the schema changes, SQLite compiles a statement again while it runs. Then it may not make settings.
-    try {
-      return work(compiled);
-    } finally {
-      compiled.statement.finalize();
-    }
+    return scanSql(sql).statements[0]?.kind === 'pragma' ? once(compiled, work) : work(this.#keep(sql, compiled));
   }
 
   #keep(sql: string, compiled: NearStatement): NearStatement {
@@ -340,22 +390,20 @@ function newStatement(connection: Connection, sql: string): NearStatement {
   return { connection, statement: statement as Statement, names: [], generation: -1 };
 }
 
-/** Refuses a statement that changes rows of other tables by their foreign keys. Throws SqliteError. */
-function runGuarded(compiled: NearStatement, values: readonly SqlValue[]): Changes {
-  const { connection } = compiled;
-  const before = connection.totalChanges;
-  connection.savepoint('begin');
-  let failure: unknown;
+/** Runs work with a statement that is not cached. */
+function once<T>(compiled: NearStatement, work: (compiled: NearStatement) => T): T {
   try {
-    const result = runToEnd(compiled, values);
-    // "changes" has the rows that the statement has changed itself.
-    if (connection.totalChanges - before <= connection.changes) return result;
-    failure = keysStayOn();
-  } catch (error) {
-    failure = error;
+    return work(compiled);
   } finally {
-    if (failure !== undefined && !connection.autocommit) connection.savepoint('rollBack');
-    if (!connection.autocommit) connection.savepoint('release');
+    compiled.statement.finalize();
   }
-  throw failure;
+}
+
+/** Rejects a statement that changes rows of other tables by their foreign keys. Throws SqliteError. */
+function runGuarded(compiled: NearStatement, values: readonly SqlValue[]): Changes {
+  const { lastInsertId, changes, totalChanges } = compiled.connection;
+  let result: Changes | undefined;
+  const run = (): void => void (result = runToEnd(compiled, values));
+  runInSavepoint(compiled.statement, { lastInsertId, changes, totalChanges }, run, true);
+  return result!;
 }

@@ -98,6 +98,8 @@ export class NearCursor implements Cursor {
   readonly #closed: (cursor: NearCursor) => void;
   /** Rows that were read ahead, because the transaction has ended. */
   #rest: SqlValue[][] | undefined = undefined;
+  /** The error that followed those rows. */
+  #failure: { readonly error: unknown } | undefined = undefined;
   #position = 0;
   #isOver = false;
 
@@ -116,7 +118,10 @@ export class NearCursor implements Cursor {
   }
 
   next(): SqlValue[] | undefined {
-    if (this.#rest !== undefined) return this.#rest[this.#position++];
+    if (this.#rest !== undefined) {
+      if (this.#position === this.#rest.length && this.#failure !== undefined) throw this.#failure.error;
+      return this.#rest[this.#position++];
+    }
     if (this.#isOver) return undefined;
     try {
       const row = this.#within(() => this.#step());
@@ -140,7 +145,12 @@ export class NearCursor implements Cursor {
   /** Must be called before the end of the transaction. */
   readAhead(): void {
     const rest: SqlValue[][] = [];
-    for (let row = this.next(); row !== undefined; row = this.next()) rest.push(row);
+    try {
+      for (let row = this.next(); row !== undefined; row = this.next()) rest.push(row);
+    } catch (error) {
+      // The error belongs to the iterator, not to the statement that ends the transaction.
+      this.#failure = { error };
+    }
     this.#rest = rest;
   }
 

@@ -19,8 +19,6 @@ export class NearTransaction {
   readonly #id: number;
   readonly #near: NearConnection;
   readonly #state = new TransactionState();
-  /** Settings that the transaction has made. The connection at the leader gets them at its end. */
-  #settings: string[] = [];
   #isOpen = false;
   #hasWritten = false;
   #isAlone = false;
@@ -56,11 +54,6 @@ export class NearTransaction {
     const begun = this.#thread.call('begin', this.#id);
     this.#isOpen = begun !== undefined && this.#near.begin(begun, begun.counters);
     return this.#isOpen;
-  }
-
-  /** Must be called when a PRAGMA has made a setting of the connection. */
-  hasSet(pragma: string): void {
-    this.#settings.push(pragma);
   }
 
   run(sql: string, values: readonly SqlValue[]): Changes {
@@ -139,11 +132,8 @@ export class NearTransaction {
   /** SQLite has ended the transaction, or never will. */
   #end(): void {
     const { written, counters } = this.#close();
-    const settings = this.#settings;
-    this.#settings = [];
     if (written === undefined) this.#thread.call('rollBack', this.#id, counters);
     else this.#thread.call('commit', this.#id, { ...written, ...counters });
-    for (const pragma of settings) this.#thread.call('run', this.#id, pragma, []);
   }
 
   #close(): ReturnType<NearConnection['end']> {

@@ -1,23 +1,34 @@
 /** Errors of databases of the cluster that SQLite does not have, or says otherwise. */
 
-import { SQLITE_BUSY, SQLITE_READONLY } from '../../lib/sqlite-codes.ts';
-import { SqlFailure } from '../connection.ts';
+import { SQLITE_BUSY, SQLITE_ERROR, SQLITE_READONLY } from '../../lib/sqlite-codes.ts';
+import { SqlFailure, sqliteFailure } from '../connection.ts';
 
 /** How SQLite calls what only the program's own thread has. */
-const NOT_DEFINED = /^no such (?:function|module)/;
+const NOT_DEFINED = /(?:^|: )(?:no such (?:function|module)|unknown function|wrong number of arguments to function)\b/;
 
 /** Whether the leader lacks a function or a virtual table of the program. */
-export const lacksDefinition = (error: unknown): boolean =>
+export const lacksDefinition = (error: unknown): error is SqlFailure =>
   error instanceof SqlFailure && NOT_DEFINED.test(error.message);
 
-/** Says why the leader does not know a function that the program has defined. */
-export function explained(error: unknown): unknown {
-  if (!(error instanceof SqlFailure) || !error.message.startsWith('no such function')) return error;
-  const { message, code, sqliteCode, committed } = error;
-  const reason =
-    'the leader ran this statement, because this process has no copy of the database: one of more than 128 MiB is only in the process with the node';
-  return new SqlFailure(`${message}: ${reason}`, code, sqliteCode, { committed, cause: error });
+const NO_REPLICA =
+  'this process has no copy of the database: one of more than 128 MiB is only in the process with the node';
+const LEADER_TRANSACTION = 'the leader runs this transaction, as for readonly databases and BEGIN CONCURRENT';
+
+/** Why a statement cannot run in the application's thread. */
+const reasonOf = (hasReplica: boolean): string => (hasReplica ? LEADER_TRANSACTION : NO_REPLICA);
+
+/** Adds why the leader ran a statement that needs a function of the application. */
+export function explained({ message, code, sqliteCode, committed }: SqlFailure, hasReplica: boolean): SqlFailure {
+  const reason = `the leader ran this statement, because ${reasonOf(hasReplica)}`;
+  return new SqlFailure(`${message}: ${reason}`, code, sqliteCode, { committed });
 }
+
+/** For a statement to which the leader would give a wrong answer. */
+export const onlyLocal = (hasReplica: boolean): SqlFailure =>
+  sqliteFailure(
+    SQLITE_ERROR,
+    `the statement needs temporary objects or functions that exist only in this thread, but ${reasonOf(hasReplica)}`,
+  );
 
 export const busy = (message: string): SqlFailure => new SqlFailure(message, 'SQLITE_BUSY', SQLITE_BUSY);
 
@@ -25,6 +36,12 @@ export const busy = (message: string): SqlFailure => new SqlFailure(message, 'SQ
 export const behind = (): SqlFailure =>
   busy(
     'the copy of the database in this process is behind, perhaps since the process with the node stands still: try again',
+  );
+
+export const tooManyRows = (limit: number): SqlFailure =>
+  sqliteFailure(
+    SQLITE_ERROR,
+    `iterate() returns at most ${limit} rows of a query that the leader cannot run: iterate in a transaction`,
   );
 
 export const readOnly = (): SqlFailure =>

@@ -6,16 +6,30 @@
 import { SqlFailure } from '../connection.ts';
 import { PlainConnection } from '../plain/connection.ts';
 import type { SchemaObject } from './messages.ts';
+import { withLatest } from './settings.ts';
 
 type PlainStatement = ReturnType<PlainConnection['compile']>;
 
 /** Tables that SQLite makes by itself, for instance those of a full-text table. */
-const IS_THERE = /already exists|reserved for internal use/;
+const IS_THERE = /already exists/;
+/** SQLite stores these words in capitals, without TEMP. */
+const CREATE = /^CREATE (?:UNIQUE |VIRTUAL )?\w+ /;
+const BUILT_IN = `SELECT 1 FROM (SELECT name FROM pragma_function_list UNION ALL SELECT name FROM pragma_module_list)
+  WHERE name = ? COLLATE NOCASE`;
+
+/**
+ * A virtual table cannot be created once its shadow tables exist, and VACUUM moves it behind them. Temporary objects come
+ * last, because they hide those of the same name.
+ */
+const rankOf = ({ sql, isTemporary }: SchemaObject): number =>
+  (isTemporary ? 2 : 0) + (sql.startsWith('CREATE VIRTUAL ') ? 0 : 1);
 
 export class SchemaCopy {
   readonly #load: (isNewest: boolean) => SchemaObject[];
-  /** Functions and tables of the program, which each new copy needs. */
+  readonly #readsMayBeStale: boolean;
+  /** Functions, tables and settings of the application, which each new copy needs. */
   readonly #definitions: ((connection: PlainConnection) => void)[] = [];
+  #settings: readonly string[] = [];
   #connection: PlainConnection | undefined = undefined;
   #empty: PlainConnection | undefined = undefined;
   /** Whether the copy lacks something that SQLite here does not accept. */
@@ -24,8 +38,9 @@ export class SchemaCopy {
   #isNewest = false;
 
   /** `load` gets whether the schema must be the newest one. */
-  constructor(load: (isNewest: boolean) => SchemaObject[]) {
+  constructor(load: (isNewest: boolean) => SchemaObject[], readsMayBeStale: boolean) {
     this.#load = load;
+    this.#readsMayBeStale = readsMayBeStale;
   }
 
   /** Must be called when the schema has changed, or may have. */
@@ -36,22 +51,23 @@ export class SchemaCopy {
 
   /** Returns undefined if only the server can compile the statement. Throws SqlFailure and RangeError. */
   compile(sql: string, isRead: boolean): PlainStatement | undefined {
+    const needsNewest = !isRead || !this.#readsMayBeStale;
     const isNew = this.#connection === undefined;
     try {
       return this.#current(false).compile(sql);
     } catch (error) {
       if (!(error instanceof SqlFailure)) throw error;
-      // Another program may have changed the schema.
-      if (!isNew || (!isRead && !this.#isNewest)) return this.#compileOnNewest(sql, isRead);
+      // Another connection may have changed the schema.
+      if (!isNew || (needsNewest && !this.#isNewest)) return this.#compileAgain(sql, needsNewest);
       if (this.#isPartial) return undefined;
       throw error;
     }
   }
 
-  #compileOnNewest(sql: string, isRead: boolean): PlainStatement | undefined {
+  #compileAgain(sql: string, isNewest: boolean): PlainStatement | undefined {
     this.forget();
     try {
-      return this.#current(!isRead).compile(sql);
+      return this.#current(isNewest).compile(sql);
     } catch (error) {
       if (error instanceof SqlFailure && this.#isPartial) return undefined;
       throw error;
@@ -60,8 +76,26 @@ export class SchemaCopy {
 
   /** Compiles a statement that names no table. */
   compileAlone(sql: string): PlainStatement {
-    this.#empty ??= new PlainConnection();
-    return this.#empty.compile(sql);
+    return this.#alone.compile(sql);
+  }
+
+  get #alone(): PlainConnection {
+    return (this.#empty ??= new PlainConnection());
+  }
+
+  /** Whether SQLite has a function or a virtual table module of this name. */
+  isBuiltIn(name: string): boolean {
+    return this.#alone.rows(this.compileAlone(BUILT_IN), [name], false, 1).rows.length > 0;
+  }
+
+  /** Throws SQLITE_READONLY unless a CREATE or DROP has nothing to do, because of IF NOT EXISTS or IF EXISTS. */
+  checkChangesNothing(sql: string): void {
+    this.forget();
+    try {
+      this.#current(true).exec(`PRAGMA query_only = ON; ${sql}`);
+    } finally {
+      this.forget();
+    }
   }
 
   close(): void {
@@ -72,21 +106,33 @@ export class SchemaCopy {
   define(definition: (connection: PlainConnection) => void): void {
     definition(this.#current(false));
     this.#definitions.push(definition);
+    // What was missing may have needed it.
+    if (this.#isPartial) this.forget();
+  }
+
+  /** Applies a setting of the connection. With `foreign_keys = OFF`, for instance, more statements compile. */
+  set(pragma: string): void {
+    this.#settings = withLatest(this.#settings, pragma);
+    this.#connection?.exec(pragma);
   }
 
   #current(isNewest: boolean): PlainConnection {
     if (this.#connection !== undefined) return this.#connection;
+    this.#isPartial = false;
+    const objects = this.#load(isNewest).toSorted((a, b) => rankOf(a) - rankOf(b));
     const connection = new PlainConnection();
     for (const definition of this.#definitions) definition(connection);
-    this.#isPartial = false;
-    this.#isNewest = isNewest;
-    for (const { sql, isTemporary } of this.#load(isNewest)) {
-      try {
-        connection.exec(isTemporary ? sql.replace(/^CREATE /i, 'CREATE TEMP ') : sql);
-      } catch (error) {
-        if (!(error instanceof SqlFailure) || !IS_THERE.test(error.message)) this.#isPartial = true;
+    connection.restoringSchema(() => {
+      for (const { sql, isTemporary } of objects) {
+        try {
+          connection.exec(isTemporary ? sql.replace(CREATE, '$&temp.') : sql);
+        } catch (error) {
+          if (!(error instanceof SqlFailure) || !IS_THERE.test(error.message)) this.#isPartial = true;
+        }
       }
-    }
+    });
+    for (const pragma of this.#settings) connection.exec(pragma);
+    this.#isNewest = isNewest;
     this.#connection = connection;
     return connection;
   }

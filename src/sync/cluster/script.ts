@@ -34,14 +34,14 @@ const isPlain = ({ statements }: Piece): boolean =>
 
 /** Joins statements that can travel as one text. */
 export function joined(pieces: readonly Piece[]): Piece[] {
-  const result: Piece[] = [];
+  const groups: Piece[][] = [];
   for (const piece of pieces) {
-    const last = result.at(-1);
-    if (last === undefined || !isPlain(last) || !isPlain(piece)) result.push(piece);
-    else {
-      const text = `${last.text.replace(/;$/, '')}\n;\n${piece.text}`;
-      result[result.length - 1] = { text, statements: [...last.statements, ...piece.statements] };
-    }
+    const last = groups.at(-1);
+    if (last !== undefined && isPlain(last[0]!) && isPlain(piece)) last.push(piece);
+    else groups.push([piece]);
   }
-  return result;
+  return groups.map(group => ({
+    text: group.map(({ text }) => text).join('\n'),
+    statements: group.flatMap(({ statements }) => statements),
+  }));
 }

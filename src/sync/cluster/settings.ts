@@ -1,73 +1,111 @@
 /**
- * Settings of database files, with which nearly every program begins. A cluster has no use for them, and its servers
- * refuse them. So the driver answers what SQLite would, as if the setting had been made.
+ * PRAGMAs that applications run at startup. Most configure a database file, which a cluster does not have, and the server
+ * rejects them. The driver answers those itself.
  */
 
+import { pragmaOf, type Pragma } from './words.ts';
+
 interface Setting {
-  /** What SQLite has before the program sets it. */
-  readonly start: string | number;
-  /** Whether the statement that sets it returns the new value. */
-  readonly answers: boolean;
-  /** The name of the column, if it is another one. */
+  /** The value until the application sets one. Undefined: the PRAGMA returns no row. */
+  readonly initial: string | number | undefined;
+  /** Whether the statement that sets the value also returns it. */
+  readonly answers?: true;
+  /** Applications rely on the effect, which a cluster lacks. So the value stays, as in SQLite when it cannot change. */
+  readonly isFixed?: true;
+  /** The column name, if it differs from that of the PRAGMA. */
   readonly column?: string;
+  /** Keywords for the values 0, 1, 2 and so on. */
+  readonly words?: readonly string[];
 }
 
 const SETTINGS: Readonly<Record<string, Setting>> = {
-  journal_mode: { start: 'delete', answers: true },
-  synchronous: { start: 2, answers: false },
-  busy_timeout: { start: 5000, answers: true, column: 'timeout' },
-  temp_store: { start: 0, answers: false },
-  mmap_size: { start: 0, answers: true },
-  locking_mode: { start: 'normal', answers: true },
-  wal_autocheckpoint: { start: 1000, answers: true },
-  journal_size_limit: { start: -1, answers: true },
-  cache_size: { start: -16_000, answers: false },
-  cache_spill: { start: 483, answers: false },
-  checkpoint_fullfsync: { start: 0, answers: false },
-  fullfsync: { start: 0, answers: false },
-  threads: { start: 0, answers: true },
-  secure_delete: { start: 0, answers: true },
+  // The driver implements these.
+  busy_timeout: { initial: 5000, answers: true, column: 'timeout' },
+  query_only: { initial: 0 },
+  // Performance settings. They change no result, so they are only remembered.
+  journal_mode: { initial: 'wal', answers: true },
+  synchronous: { initial: 2, words: ['off', 'normal', 'full', 'extra'] },
+  temp_store: { initial: 0, words: ['default', 'file', 'memory'] },
+  mmap_size: { initial: 0, answers: true },
+  wal_autocheckpoint: { initial: 1000, answers: true },
+  journal_size_limit: { initial: -1, answers: true },
+  cache_size: { initial: -16_000 },
+  cache_spill: { initial: 483 },
+  checkpoint_fullfsync: { initial: 0 },
+  fullfsync: { initial: 0 },
+  threads: { initial: 0, answers: true },
+  // The log and its snapshots keep deleted content.
+  secure_delete: { initial: 0, answers: true, isFixed: true },
+  locking_mode: { initial: 'normal', answers: true, isFixed: true },
+  read_uncommitted: { initial: 0, isFixed: true },
+  page_size: { initial: 4096, isFixed: true },
+  encoding: { initial: 'UTF-8', isFixed: true },
+  soft_heap_limit: { initial: 0, answers: true, isFixed: true },
+  hard_heap_limit: { initial: 0, answers: true, isFixed: true },
+  default_cache_size: { initial: undefined, isFixed: true },
+  temp_store_directory: { initial: undefined, isFixed: true },
+  data_store_directory: { initial: undefined, isFixed: true },
 };
 
-/** Words that stand for numbers. */
-const WORDS: Readonly<Record<string, Readonly<Record<string, number>>>> = {
-  synchronous: { off: 0, normal: 1, full: 2, extra: 3 },
-  temp_store: { default: 0, file: 1, memory: 2 },
-};
+const JOURNAL_MODES: ReadonlySet<string> = new Set(['delete', 'truncate', 'persist', 'memory', 'wal', 'off']);
 
-const PRAGMA = /^\s*PRAGMA\s+(?:main\s*\.\s*)?(\w+)\s*(?:[=(]\s*(['"]?)([^)'";]*?)\2\s*\)?)?\s*;?\s*$/i;
+/** Settings that change what the statements of a connection do. */
+const OF_CONNECTION: ReadonlySet<string> = new Set([
+  'analysis_limit',
+  'automatic_index',
+  'case_sensitive_like',
+  'cell_size_check',
+  'foreign_keys',
+  'full_column_names',
+  'ignore_check_constraints',
+  'legacy_alter_table',
+  'max_page_count',
+  'recursive_triggers',
+  'reverse_unordered_selects',
+  'short_column_names',
+  'trusted_schema',
+]);
 
-/** Settings of a connection that change what its statements do. */
-const OF_CONNECTION =
-  /\b(?:foreign_keys|(?:full|short)_column_names|automatic_index|case_sensitive_like|ignore_check_constraints|legacy_alter_table|query_only|recursive_triggers|reverse_unordered_selects|trusted_schema)\s*[=(]/i;
-
-/** Whether a PRAGMA makes such a setting. Each new connection needs it. */
-export const isOfConnection = (sql: string): boolean => OF_CONNECTION.test(sql);
-
-/** Adds a setting to those that a new connection gets, in this order. Programs may make the same one for each request. */
-export const withLatest = (settings: readonly string[], pragma: string): string[] => [
-  ...settings.filter(earlier => earlier !== pragma),
-  pragma,
-];
-
-export interface SettingAnswer {
-  readonly names: readonly string[];
-  readonly rows: readonly (string | number)[][];
+/** Whether a PRAGMA changes such a setting. Each new connection needs it. */
+export function changesConnection(pragma: Pragma | undefined, inTransaction: boolean): boolean {
+  if (pragma?.value === undefined || !OF_CONNECTION.has(pragma.name)) return false;
+  // SQLite ignores this one in a transaction.
+  return pragma.name !== 'foreign_keys' || !inTransaction;
 }
 
-/** Whether a statement reads or makes such a setting. */
-export function isSetting(sql: string): boolean {
-  const name = PRAGMA.exec(sql)?.[1]?.toLowerCase();
-  return name !== undefined && (name === 'wal_checkpoint' || Object.hasOwn(SETTINGS, name));
+/** Adds a setting to those that a new connection gets, and removes its earlier value. */
+export function withLatest(settings: readonly string[], sql: string): string[] {
+  const { name, schema } = pragmaOf(sql)!;
+  const isReplaced = (earlier: Pragma): boolean => earlier.name === name && earlier.schema === schema;
+  return [...settings.filter(earlier => !isReplaced(pragmaOf(earlier)!)), sql];
+}
+
+/** Returns the value of a boolean PRAGMA. */
+export const isOn = (value: string): boolean => numberOf(value) !== 0;
+
+function numberOf(value: string): number {
+  const number = Math.trunc(Number(value));
+  return Number.isFinite(number) ? number : Number(['on', 'yes', 'true'].includes(value));
+}
+
+/** Returns the columns of a PRAGMA that the driver answers, or undefined if SQLite must run it. */
+export function answeredColumns({ schema = 'main', name, value }: Pragma): readonly string[] | undefined {
+  if (schema !== 'main' && schema !== 'temp') return undefined;
+  if (name === 'wal_checkpoint') return ['busy', 'log', 'checkpointed'];
+  if (!Object.hasOwn(SETTINGS, name)) return undefined;
+  const { initial, answers, column = name } = SETTINGS[name]!;
+  return initial !== undefined && (value === undefined || answers) ? [column] : [];
 }
 
 /** The settings of one connection. */
 export class Settings {
   readonly #values = new Map<string, string | number>();
+  readonly isReadOnly: boolean;
   /** SQLite ignores `journal_mode = OFF` then. */
   isDefensive = true;
 
-  constructor(timeoutMs: number) {
+  constructor(timeoutMs: number, isReadOnly: boolean) {
+    this.isReadOnly = isReadOnly;
     this.#values.set('busy_timeout', timeoutMs);
   }
 
@@ -76,21 +114,35 @@ export class Settings {
     return Number(this.#values.get('busy_timeout'));
   }
 
-  /** Answers a statement for which `isSetting` is true. */
-  answer(sql: string): SettingAnswer {
-    const [, given, , text] = PRAGMA.exec(sql)!;
-    const name = given!.toLowerCase();
-    if (name === 'wal_checkpoint') return { names: ['busy', 'log', 'checkpointed'], rows: [[0, 0, 0]] };
-    const { start, answers, column = name } = SETTINGS[name]!;
-    const isIgnored = this.isDefensive && name === 'journal_mode' && /^off$/i.test(text ?? '');
-    if (text !== undefined && !isIgnored) this.#values.set(name, valueOf(name, text.toLowerCase(), start));
-    const value = this.#values.get(name) ?? start;
-    return { names: [column], rows: text === undefined || answers ? [[value]] : [] };
+  get isQueryOnly(): boolean {
+    return (this.#values.get('query_only') ?? 0) !== 0;
   }
-}
 
-function valueOf(name: string, text: string, start: string | number): string | number {
-  if (typeof start === 'string') return text;
-  const value = WORDS[name]?.[text] ?? Number(text);
-  return Number.isNaN(value) ? Number(['on', 'yes', 'true'].includes(text)) : value;
+  get mayWrite(): boolean {
+    return !this.isReadOnly && !this.isQueryOnly;
+  }
+
+  /** Runs a PRAGMA that the driver answers. Returns the row that reports its value. */
+  run({ schema, name, value }: Pragma): (string | number)[] {
+    if (name === 'wal_checkpoint') {
+      const frames = (this.#values.get('journal_mode') ?? 'wal') === 'wal' ? 0 : -1;
+      return [0, frames, frames];
+    }
+    const { initial = 0, isFixed } = SETTINGS[name]!;
+    const key = schema === 'temp' && name !== 'busy_timeout' && name !== 'query_only' ? `temp.${name}` : name;
+    const next = value === undefined || isFixed ? undefined : this.#valueOf(name, value);
+    if (next !== undefined) this.#values.set(key, next);
+    return [this.#values.get(key) ?? initial];
+  }
+
+  /** Returns undefined for a value that SQLite ignores. */
+  #valueOf(name: string, text: string): string | number | undefined {
+    if (name === 'journal_mode') {
+      return JOURNAL_MODES.has(text) && !(text === 'off' && this.isDefensive) ? text : undefined;
+    }
+    if (name === 'query_only') return Number(isOn(text));
+    const word = SETTINGS[name]!.words?.indexOf(text) ?? -1;
+    if (word !== -1) return word;
+    return name === 'busy_timeout' ? Math.min(Math.max(numberOf(text), 0), 2 ** 31 - 1) : numberOf(text);
+  }
 }

@@ -170,6 +170,10 @@ export class DatabaseSync {
     throw missing('setAuthorizer()', 'statements run on the leader, which would have to ask this program');
   }
 
+  deserialize(_content: unknown): never {
+    throw missing('deserialize()', 'load the file with "dqlite-node import"');
+  }
+
   createSession(_options?: unknown): never {
     throw missing('createSession()', 'the driver has no change sets');
   }

@@ -42,6 +42,8 @@ export class StatementSync {
   #isClosed = false;
   /** Counts runs: an iterator ends when the statement runs again. */
   #runs = 0;
+  /** Of the latest iterator. */
+  #cursor: Cursor | undefined = undefined;
 
   constructor(key: unknown, connection: () => SyncConnection, compiled: Compiled, options: StatementOptions) {
     if (key !== INTERNAL) throw codedError(Error, 'ERR_ILLEGAL_CONSTRUCTOR', 'prepare() makes statements');
@@ -72,7 +74,14 @@ export class StatementSync {
     const rules = { allowsBare: allowBareNamedParameters, allowsUnknown: allowUnknownNamedParameters };
     this.#last = orderParameters(this.#compiled.parameters, given, rules);
     this.#runs++;
+    this.#closeCursor();
     return this.#last;
+  }
+
+  #closeCursor(): void {
+    const cursor = this.#cursor;
+    this.#cursor = undefined;
+    cursor?.close();
   }
 
   run(...given: unknown[]): StatementResult {
@@ -82,8 +91,8 @@ export class StatementSync {
       const isBig = this.#options.readBigInts === true;
       if (isBig) return { changes: BigInt(changes), lastInsertRowid };
       const rowid = Number(lastInsertRowid);
-      if (!Number.isSafeInteger(rowid)) throw tooLarge(lastInsertRowid);
-      return { changes, lastInsertRowid: rowid };
+      // The write has taken effect, so it must not throw. And a rounded id would be that of another row.
+      return { changes, lastInsertRowid: Number.isSafeInteger(rowid) ? rowid : lastInsertRowid };
     });
   }
 
@@ -118,10 +127,9 @@ export class StatementSync {
     const connection = this.#open();
     const values = translated(() => this.#values(given));
     const run = this.#runs;
-    let cursor: Cursor | undefined;
     let isOver = false;
     const end = (): { done: true; value: undefined } => {
-      if (!isOver && run === this.#runs) cursor?.close();
+      if (!isOver && run === this.#runs) this.#closeCursor();
       isOver = true;
       return { done: true, value: undefined };
     };
@@ -130,10 +138,10 @@ export class StatementSync {
       if (isOver) return end();
       if (run !== this.#runs) throw wrongState('the statement has run again since this iterator began');
       const row = translated(() => {
-        cursor ??= connection.cursor(this.#compiled, values, this.#options.readBigInts === true);
-        return cursor.next();
+        this.#cursor ??= connection.cursor(this.#compiled, values, this.#options.readBigInts === true);
+        return this.#cursor.next();
       });
-      return row === undefined ? end() : { done: false, value: this.#row(cursor!.names, row) };
+      return row === undefined ? end() : { done: false, value: this.#row(this.#cursor!.names, row) };
     };
     return Object.assign(Object.create(ITERATOR) as object, { next, return: end }) as IterableIterator<Row>;
   }
@@ -163,7 +171,12 @@ export class StatementSync {
 
   close(): void {
     this.#open();
+    this[Symbol.dispose]();
+  }
+
+  [Symbol.dispose](): void {
     this.#isClosed = true;
+    this.#closeCursor();
   }
 }
 

@@ -34,6 +34,7 @@ const READ_ONLY = 4;
 /** Settings of a connection. */
 const FOREIGN_KEYS = 1002;
 const DEFENSIVE = 1010;
+const WRITABLE_SCHEMA = 1011;
 const QUOTED_STRINGS = [1013, 1014];
 
 export interface PlainOptions {
@@ -290,6 +291,20 @@ export class PlainConnection implements SyncConnection {
     // The size of a page, as the file says it.
     const size = new DataView(bytes.buffer).byteLength < 18 ? 4096 : new DataView(bytes.buffer).getUint16(16);
     return bytes.length / (size === 1 ? 65_536 : size);
+  }
+
+  /** Runs work that may create what a stored schema can have: SQLite's own tables, and strings in double quotes. */
+  restoringSchema(work: () => void): void {
+    const allow = (isOn: boolean): void => {
+      this.setDefensive(!isOn);
+      for (const option of [WRITABLE_SCHEMA, ...QUOTED_STRINGS]) this.#configure(option, isOn);
+    };
+    allow(true);
+    try {
+      work();
+    } finally {
+      allow(false);
+    }
   }
 
   setDefensive(isOn: boolean): void {

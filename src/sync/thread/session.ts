@@ -13,6 +13,7 @@ import {
   leaveOwn,
   memberOf,
   sleep,
+  STORED_ROWS,
   type BroughtPages,
   type OwnTransaction,
 } from '../../client/internal.ts';
@@ -29,9 +30,10 @@ import {
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import type { Changes, SqlValue } from '../connection.ts';
 import type { Batch, Found, SchemaObject } from '../cluster/messages.ts';
-import { isOfConnection, withLatest } from '../cluster/settings.ts';
+import { changesConnection, withLatest } from '../cluster/settings.ts';
 import { unlessSilent } from './silence.ts';
-import { isAboutTemporary } from '../cluster/temporary-names.ts';
+import { createsTemporary } from '../cluster/placement.ts';
+import { pragmaOf } from '../cluster/words.ts';
 import { TransactionState } from '../cluster/transaction-state.ts';
 
 type Connection = Awaited<ReturnType<Client['reserve']>>;
@@ -149,16 +151,16 @@ export class Session {
 
   async rows(sql: string, values: readonly SqlValue[], limit: number): Promise<Found> {
     const { columns, rows } = await this.#attempt(sql, connection =>
-      connection.query(sql, values.map(parameterOf), { rows: 'array' }).result(),
+      connection.query(sql, values.map(parameterOf), STORED_ROWS).result(),
     );
     this.#mayHaveCounted ||= scanSql(sql).statements[0]!.returning;
-    return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit).map(row => row.map(valueOf)) };
+    return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit) as SqlValue[][] };
   }
 
   async iterate(sql: string, values: readonly SqlValue[]): Promise<Batch & { readonly cursor: number }> {
     const cursor = ++this.#lastCursor;
     const batch = await this.#attempt(sql, connection => {
-      const query = connection.query(sql, values.map(parameterOf), { rows: 'array' });
+      const query = connection.query(sql, values.map(parameterOf), STORED_ROWS);
       this.#cursors.set(cursor, query[Symbol.asyncIterator]());
       return this.#batch(cursor);
     });
@@ -190,7 +192,7 @@ export class Session {
           this.#cursors.delete(cursor);
           return { rows, isLast: true };
         }
-        rows.push(value.map(valueOf));
+        rows.push(value as SqlValue[]);
       }
     } catch (error) {
       this.#cursors.delete(cursor);
@@ -355,8 +357,9 @@ export class Session {
         const result = await this.#heard(connection, () => work(connection));
         this.hasWritten = isWrite;
         if (statements.length === 1) this.#transaction.ran(sql, statements[0]!);
-        if (statements[0]?.kind === 'pragma' && isOfConnection(sql)) this.#settings = withLatest(this.#settings, sql);
-        this.#isAltered ||= isAboutTemporary(sql);
+        const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
+        if (changesConnection(pragma, this.#transaction.isOpen)) this.#settings = withLatest(this.#settings, sql);
+        this.#isAltered ||= createsTemporary(sql);
         return result;
       } catch (error) {
         this.#mayHaveCounted = true;
@@ -489,9 +492,4 @@ const isLocked = (error: unknown): boolean =>
 const parameterOf = (value: SqlValue): Parameter => {
   if (typeof value !== 'number') return value;
   return Number.isNaN(value) ? null : real(value);
-};
-
-const valueOf = (value: Value): SqlValue => {
-  if (typeof value === 'boolean') return value ? 1n : 0n;
-  return value as SqlValue;
 };

@@ -1,0 +1,121 @@
+/**
+ * Decides which SQLite connection can run a statement. A `Database` has two: one in the application's thread and one at the
+ * leader. User functions exist only on the first. Temporary objects all live on the connection that created the first one.
+ */
+
+import type { StatementText } from '../../lib/sql/statements.ts';
+import { COPYABLE_MODULES } from '../../lib/virtual-table.ts';
+import { wordsOf } from './words.ts';
+
+/**
+ * `local`, `leader`: the other connection could return a wrong result without an error. `rather local`: the leader may
+ * lack something, but then it fails without an effect.
+ */
+export type Place = 'any' | 'rather local' | 'local' | 'leader';
+
+/** Names whose rows depend on the temporary objects of the connection. */
+const TEMPORARY_CATALOG: ReadonlySet<string> = new Set([
+  ...['sqlite_temp_master', 'sqlite_temp_schema', 'table_list', 'pragma_table_list'],
+]);
+/** Names whose rows depend on what the application has defined. */
+const DEFINED_CATALOG = ['function_list', 'pragma_function_list', 'module_list', 'pragma_module_list'];
+const NAMED_OBJECTS: ReadonlySet<string | undefined> = new Set(['table', 'view', 'index', 'trigger']);
+
+interface Creation {
+  readonly type: string;
+  readonly name: string;
+  /** Whether the statement itself says so. An index or trigger on a temporary table is temporary too. */
+  readonly isTemporary: boolean;
+}
+
+/** Returns the object that a CREATE statement makes. */
+function creationOf(words: readonly string[]): Creation | undefined {
+  if (words[0] !== 'create') return undefined;
+  let isTemporary = words[1] === 'temp' || words[1] === 'temporary';
+  let next = NAMED_OBJECTS.has(words[1]) ? 1 : 2;
+  const type = words[next++] ?? '';
+  if (words[next] === 'if' && words[next + 1] === 'not') next += 3;
+  if (words[next + 1] === '.') {
+    isTemporary ||= words[next] === 'temp';
+    next += 2;
+  }
+  return { type, name: words[next] ?? '', isTemporary };
+}
+
+/** Most statements fail this test, which saves splitting them into words. */
+const mayCreateTemporary = (sql: string): boolean => /temp/i.test(sql) && /create/i.test(sql);
+
+/** Whether a statement creates a temporary table, view or trigger. */
+export const createsTemporary = (sql: string): boolean =>
+  mayCreateTemporary(sql) && creationOf(wordsOf(sql))?.isTemporary === true;
+
+export class Placement {
+  /** Which connection has the temporary objects. Undefined until the first one is created. */
+  home: 'local' | 'leader' | undefined = undefined;
+  /** Names are never removed, because a rollback can bring an object back. */
+  readonly #temporary = new Set<string>();
+  #hasTemporaryTrigger = false;
+  readonly #defined = new Set<string>();
+  /** Defined names that SQLite has built in too. The leader would use its own version, also in triggers and indexes. */
+  readonly #overridden = new Set<string>();
+
+  get hasDefinitions(): boolean {
+    return this.#defined.size > 0;
+  }
+
+  /** Records a function or virtual table module of the application. */
+  define(name: string, isBuiltIn: boolean): void {
+    for (const one of [name.toLowerCase(), ...DEFINED_CATALOG]) this.#defined.add(one);
+    if (isBuiltIn) this.#overridden.add(name.toLowerCase());
+  }
+
+  /** Whether the leader can run these statements as one request, without a decision for each of them. */
+  allowsBatch(sql: string): boolean {
+    return this.home === undefined && !this.hasDefinitions && !mayCreateTemporary(sql);
+  }
+
+  placeOf(sql: string, text: StatementText): Place {
+    if (this.allowsBatch(sql)) return 'any';
+    const words = wordsOf(sql);
+    if (this.home !== undefined && this.#usesTemporary(words, text)) return this.home;
+    if (words.some((word, i) => this.#overridden.has(word) && (words[i + 1] === '(' || OPERATORS.has(word)))) {
+      return 'local';
+    }
+    const isPreferred = this.#overridden.size > 0 || creationOf(words)?.isTemporary === true;
+    return isPreferred || words.some(word => this.#defined.has(word)) ? 'rather local' : 'any';
+  }
+
+  #usesTemporary(words: readonly string[], { verb, kind, isRead }: StatementText): boolean {
+    // ALTER TABLE rewrites the temporary views and triggers that refer to the table.
+    if (verb === 'ALTER' || creationOf(words)?.isTemporary === true) return true;
+    if (this.#hasTemporaryTrigger && !isRead && (kind === 'change' || verb === 'DROP')) return true;
+    return words.some(
+      (word, i) =>
+        this.#temporary.has(word) || TEMPORARY_CATALOG.has(word) || (word === 'temp' && words[i + 1] === '.'),
+    );
+  }
+
+  /** Must be called after each CREATE or ALTER that has succeeded. */
+  ran(sql: string, where: 'local' | 'leader'): void {
+    if (this.home === undefined && !mayCreateTemporary(sql)) return;
+    const words = wordsOf(sql);
+    const created = creationOf(words);
+    if (created === undefined) {
+      const isRename = words[0] === 'alter' && words.some(word => this.#temporary.has(word));
+      const to = words.findIndex((word, i) => word === 'to' && words[i - 1] === 'rename');
+      if (isRename && to !== -1) this.#temporary.add(words[to + 1]!);
+      return;
+    }
+    const isOnTemporary = created.type !== 'table' && words.some(word => this.#temporary.has(word));
+    if (!created.isTemporary && !isOnTemporary) return;
+    this.home ??= where;
+    this.#temporary.add(created.name);
+    // A virtual table keeps its content in further tables.
+    if (words[1] === 'virtual') for (const suffix of SHADOWS) this.#temporary.add(`${created.name}_${suffix}`);
+    this.#hasTemporaryTrigger ||= created.type === 'trigger';
+  }
+}
+
+/** Operators that call the function of the same name. */
+const OPERATORS: ReadonlySet<string> = new Set(['like', 'glob', 'match', '->', '->>']);
+const SHADOWS = Object.values(COPYABLE_MODULES).flat();

@@ -1,0 +1,33 @@
+/** The words of a statement, as SQLite compares them. */
+
+import { tokensOf } from '../../lib/sql/tokens.ts';
+
+/** Returns the tokens of `sql` in lower case and without quotes. SQLite accepts a string where it expects a name. */
+export function wordsOf(sql: string): string[] {
+  return Array.from(tokensOf(sql), ({ kind, start, end }) => {
+    const text = sql.slice(start, end).toLowerCase();
+    if (kind !== 'name' && !(kind === 'string' && text.startsWith("'"))) return text;
+    const mark = text[0]!;
+    return mark === '[' ? text.slice(1, -1) : text.slice(1, -1).replaceAll(mark + mark, mark);
+  });
+}
+
+export interface Pragma {
+  readonly schema: string | undefined;
+  readonly name: string;
+  /** Undefined if the statement only reads. */
+  readonly value: string | undefined;
+}
+
+/** Returns the parts of a PRAGMA statement in lower case, or undefined for other SQL and for a malformed PRAGMA. */
+export function pragmaOf(sql: string): Pragma | undefined {
+  const words = wordsOf(sql).filter(word => word !== ';');
+  if (words.shift() !== 'pragma') return undefined;
+  const schema = words[1] === '.' ? words.splice(0, 2)[0] : undefined;
+  const [name, mark, ...rest] = words;
+  if (name === undefined) return undefined;
+  if (mark === undefined) return { schema, name, value: undefined };
+  if (mark === '(' ? rest.pop() !== ')' : mark !== '=' && mark !== '==') return undefined;
+  const isSigned = rest[0] === '-' || rest[0] === '+';
+  return rest.length === (isSigned ? 2 : 1) ? { schema, name, value: rest.join('') } : undefined;
+}
