@@ -210,6 +210,13 @@ export class Pool {
     });
   }
 
+  /** Whether all calls must use its only connection, because that has temporary tables or settings. */
+  get hasConnectionState(): boolean {
+    if (this.#settings.maxConnections > 1) return false;
+    const [session] = this.#all;
+    return session?.hasState === true;
+  }
+
   /** Takes back a connection. Closes it if others would find temporary tables on it. `error` is what the last call on it failed with: the server may not lead any more. */
   release(session: Session, error?: unknown): void {
     assert(this.#all.has(session), 'a session belongs to its pool');

@@ -85,7 +85,8 @@ export class Retries {
     after?: string,
   ): Promise<T> {
     const { clock } = this.#host;
-    const copy = plan.isRead && !plan.needsLeader && this.#copy?.isFresh === true ? this.#copy : undefined;
+    const mayBeLocal = plan.isRead && !plan.needsLeader && this.#copy?.isFresh === true;
+    const copy = mayBeLocal && !this.#pool.hasConnectionState ? this.#copy : undefined;
     if (copy !== undefined && (after === undefined || (await copy.hasWrite(after, cancellation)))) {
       try {
         return await this.#once(copy.pool, cancellation, work);
@@ -145,7 +146,8 @@ export class Retries {
       return await this.#pool.acquire(cancellation, patience.leftMs, shares);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
-      if (error.code === 'NO_LEADER' && this.#copy?.isBetterThanNothing(plan, after) === true) return undefined;
+      const mayBeLocal = error.code === 'NO_LEADER' && !this.#pool.hasConnectionState;
+      if (mayBeLocal && this.#copy?.isBetterThanNothing(plan, after) === true) return undefined;
       throw notRun(this.#copy?.explained(plan, error) ?? error, plan);
     }
   }

@@ -85,6 +85,8 @@ export class Session {
   isAltered = false;
   /** Whether it may have temporary tables. */
   hasTemporary = false;
+  /** Whether it may have temporary tables or settings that change what a read returns. */
+  hasState = false;
   /** The calls that share it: quick reads, which nothing interrupts. 0: it belongs to one call, or is idle. */
   sharers = 0;
   /** What the server has said last of `last_insert_rowid()` and `changes()`. */
@@ -222,7 +224,9 @@ export class Session {
     this.#options.soleCaller?.running(this, plan);
     if (!plan.altersConnection) return;
     this.isAltered = true;
-    if (plan.connectionUse.leavesTemporary) this.hasTemporary = true;
+    const { leavesTemporary, defect } = plan.connectionUse;
+    this.hasTemporary ||= leavesTemporary;
+    this.hasState ||= leavesTemporary || defect?.state === 'setting';
   }
 
   #startStream(bound: Bound, format: RowFormat, wantsRows: boolean): RowStream {
