@@ -10,6 +10,7 @@ const SYSTEM = [
   'src/log/fault',
   'test/cli/',
   'test/cluster/',
+  'test/differential/',
   'test/durability/',
   'test/http/',
   'test/programs',
@@ -31,7 +32,15 @@ const QUICK = [
 ];
 
 /** These take longest. They begin first, so that no processor is idle at the end. */
-const LONG = ['test/durability/', 'test/readme', 'test/cli/', 'test/cluster/', 'test/simulation/', 'src/log/'];
+const LONG = [
+  'test/differential/',
+  'test/durability/',
+  'test/readme',
+  'test/cli/',
+  'test/cluster/',
+  'test/simulation/',
+  'src/log/',
+];
 
 const isIn = (file: string, places: readonly string[]): boolean => placeOf(file, places) !== undefined;
 

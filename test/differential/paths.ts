@@ -1,0 +1,63 @@
+/**
+ * Every way in which the product executes a statement. The differential test uses code coverage to check that the route
+ * of each path really takes it, and fails if a source file runs statements or publishes pages without being listed here.
+ */
+
+export interface ExecutionPath {
+  readonly route: string;
+  /** Below `src`, without the extension. */
+  readonly file: string;
+  /** A function in that file that runs only on this path. */
+  readonly witness: string;
+}
+
+const path = (route: string, file: string, witness: string): ExecutionPath => ({ route, file, witness });
+
+export const PATHS: Readonly<Record<string, ExecutionPath>> = {
+  'read on a shared connection': path('inline', 'engine/session/shared-read', 'streamRead'),
+  'read on a dedicated connection': path('inline', 'engine/session/own-statements', '#streams'),
+  'read in an optimistic transaction': path('optimistic', 'engine/session/concurrent-transaction', '#execute'),
+  'read on a runner': path('runners', 'engine/runners/read-program', '#start'),
+  'read in a transaction, on a runner': path('runners', 'engine/session/transaction-read', 'run'),
+  'read in the thread of a client': path('local-reads', 'engine/runners/near-reads', '#run'),
+  'read in the thread of the synchronous driver': path('sync', 'sync/cluster/near-connection', 'rows'),
+  'read on a mirror': path('sync-mirror', 'sync/thread/followed-copy', '#take'),
+  'read that is stopped and moves to a runner': path('handover', 'engine/runners/read-program', '#start'),
+  'read over HTTP, on a runner': path('http-runners', 'engine/runners/read-program', '#start'),
+
+  'write in a group': path('inline', 'engine/database/group-statements', 'run'),
+  'write on a dedicated connection': path('inline', 'engine/session/own-statements', '#runGranted'),
+  'write on a runner': path('runners', 'engine/session/long-write', '#take'),
+  'write that is stopped and moves to a runner': path('handover', 'engine/session/long-write', '#take'),
+  'write in the thread of the synchronous driver': path('sync', 'sync/cluster/near-transaction', 'alone'),
+  'file upload': path('inline', 'engine/database/upload', '#publishAll'),
+
+  'locked transaction': path('inline', 'engine/rows/run-to-end', 'runInSavepoint'),
+  'transaction in one text': path('one-text', 'engine/session/text-transaction', 'mayMove'),
+  'transaction in one text, on a runner': path('one-text-runners', 'engine/runners/write-program', 'needsClient'),
+  'transaction in one text that is stopped and moves': path(
+    'one-text-handover',
+    'engine/session/text-transaction',
+    'rollBack',
+  ),
+  'optimistic transaction, replayed in a group': path(
+    'optimistic',
+    'engine/session/concurrent-transaction',
+    'runInGroup',
+  ),
+  'optimistic transaction, replayed alone': path('optimistic', 'engine/session/concurrent-transaction', 'takeOver'),
+  'transaction that ships pages': path('sync', 'engine/session/brought-pages', 'bringPages'),
+  'synchronous transaction at the leader': path('sync-fallback', 'sync/cluster/cursors', 'withNumbers'),
+};
+
+/** Calls that run a client's statement or publish a version. */
+export const EXECUTES: RegExp = /\b(?:bindParameters|runWrite|new Cursor|changes\.publish(?:ed)?)\(/;
+
+/** Files with such calls that only serve the paths above. */
+export const SHARED: readonly string[] = [
+  'engine/database/database',
+  'engine/database/gradual-write',
+  'engine/database/write-group',
+  'engine/rows/bind',
+  'engine/session/text-position',
+];

@@ -1,0 +1,186 @@
+/** Plays the workload of one seed on a route and on plain SQLite, and compares every answer and the final content. */
+
+import assert from 'node:assert/strict';
+import { inspect } from 'node:util';
+import { Reference, type Answer } from './reference.ts';
+import type { Subject } from './subjects.ts';
+import { plain, SCHEMA, Workload, type Step, type TransactionUnit, type Unit } from './workload.ts';
+
+const UNITS = 120;
+
+/** A new database on a route. */
+export interface Stage {
+  readonly subject: Subject;
+  /** Another client, which does not wait for the write lock. */
+  readonly other: Subject;
+  readonly transactions: 'locked' | 'one text' | 'optimistic';
+  readonly hasFunctions: boolean;
+  /** Nothing counts as long here, so an optimistic transaction of plain statements must not take the lock. */
+  readonly hasTime: boolean;
+  download(): Promise<Uint8Array>;
+  upload(content: Uint8Array): Promise<void>;
+}
+
+export interface Counts {
+  statements: number;
+  errors: number;
+  /** Optimistic transactions that were replayed after another client's commit, and those that conflicted. */
+  replays: number;
+  conflicts: number;
+}
+
+/** Rejects with the first difference. */
+export async function play(seed: number, stage: Stage, counts: Counts): Promise<void> {
+  const player = new Player(new Workload(seed, stage.hasFunctions), stage, counts);
+  try {
+    await player.play();
+  } catch (error) {
+    const history = player.history.join('\n');
+    throw new Error(`${history}\n\nSEED=${seed}: ${(error as Error).message}`, { cause: error });
+  }
+}
+
+const hasFailed = (answer: Answer, code?: string): boolean =>
+  'error' in answer && (code === undefined || answer.code === code);
+const CONFLICT = 'SQLITE_BUSY_SNAPSHOT';
+
+class Player {
+  readonly history: string[] = [];
+  readonly #workload: Workload;
+  readonly #stage: Stage;
+  readonly #counts: Counts;
+  readonly #mine: Reference;
+  readonly #other: Reference;
+
+  constructor(workload: Workload, stage: Stage, counts: Counts) {
+    this.#workload = workload;
+    this.#stage = stage;
+    this.#counts = counts;
+    this.#mine = new Reference(undefined, stage.subject.hasBooleans);
+    this.#other = new Reference(this.#mine.file, true);
+  }
+
+  async play(): Promise<void> {
+    this.#other.exec(SCHEMA);
+    assert.ok(!hasFailed(await this.#stage.other.script!(SCHEMA, [])));
+    for (let i = 0; i < UNITS; i++) await this.#unit(this.#workload.next());
+    const [ours, theirs] = [new Reference(await this.#stage.download()), new Reference(this.#mine.file)];
+    assert.deepEqual(ours.dump(), theirs.dump());
+    ours.close(true);
+    theirs.close();
+    this.#other.close();
+    this.#mine.close(true);
+  }
+
+  async #unit(unit: Unit): Promise<void> {
+    const stage = this.#stage;
+    if (unit.kind === 'statement') await this.#step(unit.step);
+    else if (unit.kind === 'other')
+      this.#compare(await this.#ask(stage.other.run, unit.step, 'other'), this.#other.run(unit.step));
+    else if (unit.kind === 'upload') await this.#upload();
+    else if (stage.transactions === 'locked') await this.#locked(unit);
+    else if (stage.transactions === 'one text') await this.#oneText(unit);
+    else await this.#optimistic(unit);
+  }
+
+  async #upload(): Promise<void> {
+    const fresh = new Reference(this.#mine.file);
+    const { integrity } = fresh.dump();
+    fresh.close();
+    // The server rejects files that violate a CHECK constraint.
+    if (!inspect(integrity).includes("'ok'")) return;
+    this.history.push('-- upload');
+    await this.#stage.upload(this.#other.content);
+  }
+
+  #ask(run: Subject['run'], step: Step, who = ''): Promise<Answer> {
+    this.history.push(`${step.sql}; -- ${who} ${inspect(step.parameters, { breakLength: Infinity })}`);
+    return run(step);
+  }
+
+  #compare(ours: Answer, theirs: Answer): void {
+    this.#counts.statements++;
+    if (hasFailed(theirs)) this.#counts.errors++;
+    const comparable = (answer: Answer): Answer =>
+      'code' in answer && this.#stage.subject.hasPrimaryCodes === true
+        ? { ...answer, code: answer.code.split('_', 2).join('_') }
+        : { ...answer };
+    assert.deepEqual(comparable(ours), comparable(theirs));
+  }
+
+  async #step(step: Step): Promise<void> {
+    const { subject } = this.#stage;
+    this.#compare(await this.#ask(subject.run, step), this.#mine.run(step));
+    assert.equal(subject.inTransaction ?? this.#mine.inTransaction, this.#mine.inTransaction, 'inTransaction');
+  }
+
+  async #locked({ begin, steps, commits }: TransactionUnit): Promise<void> {
+    await this.#step(plain(begin));
+    for (const step of steps) if (this.#mine.inTransaction) await this.#step(step);
+    if (this.#mine.inTransaction && commits) await this.#step(plain(endOf(begin)));
+    if (this.#mine.inTransaction) await this.#step(plain('ROLLBACK'));
+  }
+
+  /** A text has no rows, and ends at its first error. The client then rolls back. */
+  async #oneText({ begin, steps, commits }: TransactionUnit): Promise<void> {
+    const writes = steps.filter(({ sql }) => !/^(?:SELECT|WITH r)|RETURNING|^PRAGMA [^=]*$/.test(sql));
+    const all = [plain(begin), ...writes, plain(commits ? endOf(begin) : 'ROLLBACK')];
+    const text = plain(all.map(({ sql }) => sql).join('; '), ...all.flatMap(({ parameters }) => parameters));
+    const ours = await this.#ask(({ sql, parameters }) => this.#stage.subject.script!(sql, parameters), text);
+    let theirs: Answer = {};
+    for (const step of all) if (!hasFailed(theirs)) theirs = this.#mine.run(step);
+    if (this.#mine.inTransaction) this.#mine.exec('ROLLBACK');
+    this.#counts.statements += all.length - 1;
+    this.#compare(ours, theirs);
+  }
+
+  /**
+   * Another client writes just before the COMMIT. If the transaction commits all the same, and has written, its answers
+   * must be those that SQLite gives when it runs after that write.
+   */
+  async #optimistic({ steps, commits, rival, readsIds }: TransactionUnit): Promise<void> {
+    const { subject, other, hasTime } = this.#stage;
+    const mine = this.#mine;
+    const idBefore = mine.lastInsertId;
+    const ran: Step[] = [];
+    const ours: Answer[] = [];
+    let theirs: Answer[] = [];
+    let rivalAnswer: Answer | undefined;
+    this.history.push('BEGIN CONCURRENT;');
+    mine.exec('BEGIN');
+    const end = await subject.optimistic!(async run => {
+      for (const step of steps) {
+        const answer = await this.#ask(run, step);
+        ours.push(readsIds ? { ...answer } : answer);
+        theirs.push(mine.run(step));
+        ran.push(step);
+        if (!mine.inTransaction) return false;
+      }
+      if (!commits) return false;
+      const answer = await this.#ask(other.run, rival, 'other');
+      if (!hasFailed(answer, 'SQLITE_BUSY')) rivalAnswer = answer;
+      else assert.ok(!hasTime || this.#workload.hasTemporary || ran.some(step => !step.isPlain), 'took the lock');
+      return true;
+    });
+    this.history.push(commits ? 'COMMIT;' : 'ROLLBACK;');
+    const isConflict = hasFailed(end, CONFLICT);
+    assert.ok(!isConflict || rivalAnswer !== undefined, 'a conflict without another writer');
+    const hasWritten = mine.isWriting;
+    if (rivalAnswer !== undefined) {
+      mine.exec('ROLLBACK');
+      this.#compare(rivalAnswer, this.#other.run(rival));
+      if (hasWritten && !isConflict) {
+        mine.lastInsertId = idBefore;
+        mine.exec('BEGIN');
+        theirs = ran.map(step => mine.run(step));
+      }
+      if (isConflict) this.#counts.conflicts++;
+      else if (hasWritten) this.#counts.replays++;
+    }
+    for (const [i, answer] of ours.entries()) this.#compare(answer, theirs[i]!);
+    if (!isConflict) this.#compare(end, mine.inTransaction && commits ? mine.run(plain('COMMIT')) : {});
+    if (mine.inTransaction) mine.exec('ROLLBACK');
+  }
+}
+
+const endOf = (begin: TransactionUnit['begin']): string => (begin.startsWith('BEGIN') ? 'COMMIT' : 'RELEASE outermost');

@@ -1,0 +1,138 @@
+/** Plain SQLite, through the API of its own package. No code of this project takes part. */
+
+import init from '@sqlite.org/sqlite-wasm';
+import type { Step, Value } from './workload.ts';
+
+// The package prints a warning for each statement that fails.
+Object.assign(globalThis, { sqlite3ApiConfig: { warn() {} } });
+const sqlite = await init();
+const { capi, oo1, wasm } = sqlite;
+
+/** What an application learns from a statement. */
+export type Answer =
+  | { readonly error: string; readonly code: string }
+  | { readonly columns: readonly string[]; readonly rows: readonly (readonly Value[])[] }
+  /** Only statements that change rows have `changes`, and only those that insert some have `lastInsertId`. */
+  | { readonly changes?: number; readonly lastInsertId?: bigint };
+
+/** Returns the answer to a statement without rows. `lastInsertId` is called only if the statement has one. */
+export function counted(sql: string, changes: number, lastInsertId: () => bigint): Answer {
+  if (!/^(?:INSERT|REPLACE|UPDATE|DELETE|WITH)/.test(sql)) return {};
+  if (!/^(?:INSERT|REPLACE)/.test(sql) || changes === 0) return { changes };
+  return {
+    changes,
+    get lastInsertId() {
+      return lastInsertId();
+    },
+  };
+}
+
+export const nameOfCode = (code: number): string => capi.sqlite3_js_rc_str(code) ?? String(code);
+
+let files = 0;
+
+export class Reference {
+  readonly file: string;
+  readonly #db: InstanceType<typeof oo1.DB>;
+  readonly #booleans: boolean;
+
+  /**
+   * Opens a connection with dqlite's settings. `file`: that of another connection, or the content of a new one.
+   * `booleans`: integers in BOOLEAN columns are 0 or 1, as the asynchronous client documents it.
+   */
+  constructor(file?: string | Uint8Array, booleans = false) {
+    this.file = typeof file === 'string' ? file : `/reference-${files++}.db`;
+    // Exports are in WAL mode, which this build cannot open.
+    if (file instanceof Uint8Array) capi.sqlite3_js_posix_create_file(this.file, file.slice().fill(1, 18, 20));
+    this.#booleans = booleans;
+    this.#db = new oo1.DB(this.file);
+    capi.sqlite3_extended_result_codes(this.#db, 1);
+    this.#db.exec('PRAGMA page_size = 4096; PRAGMA foreign_keys = ON; PRAGMA journal_mode = MEMORY');
+    this.#db.createFunction('twice', (_, value) => 2 * Number(value));
+  }
+
+  get inTransaction(): boolean {
+    return capi.sqlite3_get_autocommit(this.#db) === 0;
+  }
+
+  get isWriting(): boolean {
+    return capi.sqlite3_txn_state(this.#db, 'main') === capi.SQLITE_TXN_WRITE;
+  }
+
+  get lastInsertId(): bigint {
+    return capi.sqlite3_last_insert_rowid(this.#db);
+  }
+
+  set lastInsertId(id: bigint) {
+    capi.sqlite3_set_last_insert_rowid(this.#db, id);
+  }
+
+  get content(): Uint8Array {
+    return capi.sqlite3_js_db_export(this.#db);
+  }
+
+  exec(sql: string): void {
+    this.#db.exec(sql);
+  }
+
+  run({ sql, parameters }: Step): Answer {
+    let statement: ReturnType<InstanceType<typeof oo1.DB>['prepare']> | undefined;
+    // Otherwise FTS5 checks what it remembers from before another connection's write, and reports damage.
+    if (sql === 'PRAGMA integrity_check') this.exec("SELECT 1 FROM note('x'); SELECT 1 FROM doc_index('x')");
+    try {
+      statement = this.#db.prepare(sql);
+      const pointer = statement.pointer!;
+      for (const [i, value] of parameters.entries()) statement.bind(i + 1, value);
+      const rows: Value[][] = [];
+      while (statement.step()) {
+        rows.push(Array.from({ length: statement.columnCount }, (_, column) => this.#value(pointer, column)));
+      }
+      if (statement.columnCount > 0) return { columns: statement.getColumnNames(), rows };
+      const { lastInsertId } = this;
+      return counted(sql, capi.sqlite3_changes(this.#db), () => lastInsertId);
+    } catch (error) {
+      if (!(error instanceof sqlite.SQLite3Error)) throw error;
+      return { error: capi.sqlite3_errmsg(this.#db), code: nameOfCode(capi.sqlite3_extended_errcode(this.#db)) };
+    } finally {
+      statement?.finalize();
+    }
+  }
+
+  #value(statement: number, column: number): Value {
+    const type = capi.sqlite3_column_type(statement, column);
+    if (type === capi.SQLITE_NULL) return null;
+    if (type === capi.SQLITE_FLOAT) return capi.sqlite3_column_double(statement, column);
+    if (type === capi.SQLITE_INTEGER) {
+      const value = capi.sqlite3_column_int64(statement, column);
+      const isBoolean = this.#booleans && capi.sqlite3_column_decltype(statement, column) === 'BOOLEAN';
+      return isBoolean ? BigInt(value !== 0n) : value;
+    }
+    const start = capi.sqlite3_column_blob(statement, column);
+    const bytes = wasm.heap8u().slice(start, start + capi.sqlite3_column_bytes(statement, column));
+    return type === capi.SQLITE_BLOB ? bytes : new TextDecoder().decode(bytes);
+  }
+
+  /** Returns the schema and all rows, those of the shadow tables of virtual tables excepted, and what checks find. */
+  dump(): Record<string, Answer> {
+    const ask = (sql: string): Answer => this.run({ sql, parameters: [], isPlain: false });
+    const tables = this.#db.selectValues(
+      "SELECT name FROM pragma_table_list WHERE schema = 'main' AND type IN ('table', 'virtual') AND name <> 'sqlite_schema'",
+    );
+    return {
+      schema: ask('SELECT type, name, sql FROM main.sqlite_schema ORDER BY name'),
+      version: ask('PRAGMA user_version'),
+      integrity: ask('PRAGMA integrity_check'),
+      ...Object.fromEntries(tables.map(name => [name, ask(`SELECT * FROM main.${name as string} ORDER BY 1`)])),
+    };
+  }
+
+  /** `deletes`: this is the last connection to its file. */
+  close(deletes = false): void {
+    this.#db.close();
+    if (deletes)
+      (wasm.xWrap('sqlite3__wasm_vfs_unlink', 'int', ['*', 'string']) as (vfs: number, file: string) => void)(
+        0,
+        this.file,
+      );
+  }
+}

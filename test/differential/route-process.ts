@@ -1,0 +1,32 @@
+/** Plays seeds on one route, and prints the counts as JSON: `route-process.js ROUTE FIRST_SEED SEEDS`. */
+
+import { takeCoverage } from 'node:v8';
+import { temporaryDirectory } from '../support/temporary.ts';
+import { play, type Counts } from './play.ts';
+import { ROUTES } from './routes.ts';
+
+const [route, first, seeds] = process.argv.slice(2) as [string, string, string];
+const cleanups: (() => unknown)[] = [];
+const scope = { after: (work: () => unknown) => void cleanups.unshift(work) };
+const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
+const open = await ROUTES[route]!.start(scope, directory);
+const counts: Counts = { statements: 0, errors: 0, replays: 0, conflicts: 0 };
+try {
+  for (let seed = Number(first); seed < Number(first) + Number(seeds); seed++) {
+    const stage = await open(`random-${seed}.db`);
+    await play(seed, stage, counts);
+    await Promise.all([stage.subject.close(), stage.other.close()]);
+  }
+  console.log(JSON.stringify(counts));
+} catch (error) {
+  console.error(
+    (error as Error).message,
+    (error as Error).cause instanceof Error
+      ? ((error as Error).cause as Error).stack!.replace(/^[^]*?\n +at /, '\n    at ')
+      : '',
+  );
+  process.exitCode = 1;
+}
+takeCoverage();
+for (const cleanup of cleanups) await cleanup();
+process.exit();

@@ -1,0 +1,125 @@
+/** The routes of the differential test: an API, and thresholds that force its statements onto certain execution paths. */
+
+import path from 'node:path';
+import { connect } from '../../src/client/index.ts';
+import { acceptsFiles, LeaderAccess, sendPiece } from '../../src/client/internal.ts';
+import { nodeHost } from '../../src/host/index.ts';
+import { Node, type NodeOptions } from '../../src/node/index.ts';
+import Database from '../../src/sync/index.ts';
+import type { Patch } from '../support/patched-build.ts';
+import { freePort } from '../support/ports.ts';
+import { serve } from '../support/serve.ts';
+import type { Scope } from '../support/temporary.ts';
+import type { Stage } from './play.ts';
+import { clientSubject, httpSubject, syncSubject, type Subject } from './subjects.ts';
+
+type Engine = NonNullable<NodeOptions['engine']>;
+
+/** No statement moves to a runner, however busy the machine is. */
+const INLINE: Engine = { maxFastMs: 60_000, maxFastWriteMs: 60_000, maxStepMs: 0 };
+/** Every statement that can move to a runner does. */
+const RUNNERS: Engine = { maxFastMs: 0, maxFastWriteMs: 0, maxStepMs: 0 };
+/** Statements start on the main thread, and are stopped when SQLite first looks at the clock. */
+const HANDOVER: Engine = { maxFastMs: 1, maxFastWriteMs: 1, maxStepMs: 0 };
+const READ_HANDOVER: Engine = { ...INLINE, maxFastMs: 1 };
+
+/** Options take whole milliseconds. This makes a limit of 1 ms end at once. */
+const NO_TIME: Patch = {
+  file: 'sqlite/sqlite',
+  find: 'this.#grantedMs = ms;',
+  replace: 'if (ms === 1) ms = 1e-6; this.#grantedMs = ms;',
+};
+
+export interface Route {
+  /** Starts a node in `directory`. Returns a function that opens a new database. */
+  start(scope: Scope, directory: string): Promise<(database: string) => Promise<Stage>>;
+  /** Thresholds that no option sets. */
+  readonly patches?: readonly Patch[];
+}
+
+type Options = Pick<Stage, 'transactions' | 'hasFunctions' | 'hasTime'>;
+
+const ONE_CONNECTION = { maxConnections: 1, busyTimeoutMs: 0, acquireTimeoutMs: 60_000 };
+
+async function stageOf(address: string, database: string, subject: Subject, options: Options): Promise<Stage> {
+  const other = await connect({ servers: [address], database, ...ONE_CONNECTION, lockTimeoutMs: 0 });
+  return {
+    ...options,
+    subject,
+    other: clientSubject(other),
+    download: async () => (await other.cluster.dump(database))[0]!.content,
+    upload: content => upload(address, database, content),
+  };
+}
+
+async function upload(address: string, database: string, content: Uint8Array): Promise<void> {
+  const connection = await new LeaderAccess(nodeHost(), [address]).connect();
+  await acceptsFiles(connection);
+  await sendPiece(connection, { database, content, isLast: true, replaces: true });
+  connection.close();
+}
+
+function serverRoute(
+  engine: Engine,
+  transactions: Stage['transactions'],
+  api: 'client' | 'local reads' | 'http' = 'client',
+): Route {
+  const start: Route['start'] = async (scope, directory) => {
+    const [address, http] = [await freeAddress(), await freeAddress()];
+    const node = await Node.start({ address, directory, engine, http: { address: http } });
+    scope.after(() => node.close());
+    const open = async (database: string): Promise<Subject> => {
+      if (api === 'http') return httpSubject(`http://${http}/${database}`);
+      return clientSubject(
+        await node.connect(database, { ...ONE_CONNECTION, reads: api === 'client' ? 'leader' : 'local' }),
+      );
+    };
+    const options = { transactions, hasFunctions: false, hasTime: engine === INLINE };
+    return async database => stageOf(address, database, await open(database), options);
+  };
+  return { start, patches: engine.maxFastMs === 1 ? [NO_TIME] : [] };
+}
+
+function syncRoute(process: 'primary' | 'secondary' | 'secondary without mirror', reads: 'local' | 'leader'): Route {
+  const start: Route['start'] = async (scope, directory) => {
+    const address = await freeAddress();
+    if (process !== 'primary') await serve(scope, { address, directory });
+    const hasFunctions = process !== 'secondary without mirror';
+    return database => {
+      const db = new Database(path.join(directory, database), {
+        address,
+        directory,
+        reads,
+        engine: RUNNERS,
+        timeout: 60_000,
+      });
+      if (hasFunctions) db.function('twice', { safeIntegers: true }, (value: bigint) => 2n * value);
+      return stageOf(address, database, syncSubject(db), { transactions: 'locked', hasFunctions, hasTime: false });
+    };
+  };
+  return { start, patches: process === 'secondary without mirror' ? [NO_MIRROR] : [] };
+}
+
+/** Every database counts as too large for a mirror, so the leader runs all statements of a secondary process. */
+const NO_MIRROR: Patch = { file: 'sync/thread/copies', find: 'maxBytes: MAX_BYTES', replace: 'maxBytes: 1' };
+
+export const ROUTES: Readonly<Record<string, Route>> = {
+  inline: serverRoute(INLINE, 'locked'),
+  runners: serverRoute(RUNNERS, 'locked'),
+  handover: serverRoute(HANDOVER, 'locked'),
+  'one-text': serverRoute(INLINE, 'one text'),
+  'one-text-runners': serverRoute(RUNNERS, 'one text'),
+  'one-text-handover': serverRoute(HANDOVER, 'one text'),
+  optimistic: serverRoute(INLINE, 'optimistic'),
+  'optimistic-read-handover': serverRoute(READ_HANDOVER, 'optimistic'),
+  'optimistic-handover': serverRoute(HANDOVER, 'optimistic'),
+  'local-reads': serverRoute(INLINE, 'optimistic', 'local reads'),
+  http: serverRoute(INLINE, 'locked', 'http'),
+  'http-runners': serverRoute(RUNNERS, 'locked', 'http'),
+  sync: syncRoute('primary', 'local'),
+  'sync-leader-reads': syncRoute('primary', 'leader'),
+  'sync-mirror': syncRoute('secondary', 'leader'),
+  'sync-fallback': syncRoute('secondary without mirror', 'leader'),
+};
+
+const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;

@@ -1,0 +1,30 @@
+/** Runs one route of the differential test in a process of its own: the synchronous driver has one node per process. */
+
+import path from 'node:path';
+import { Child } from '../support/child.ts';
+import { patchedBuild, type Patch } from '../support/patched-build.ts';
+import type { Scope } from '../support/temporary.ts';
+import type { Counts } from './play.ts';
+import { ROUTES } from './routes.ts';
+
+export interface RouteRun {
+  readonly route: string;
+  readonly firstSeed: number;
+  readonly seeds: number;
+  /** Planted bugs. */
+  readonly patches?: readonly Patch[];
+  /** The directory for V8's code coverage. */
+  readonly coverage?: string | undefined;
+}
+
+/** `difference`: the statements of the seed that failed, and the two answers. */
+export type RouteOutcome = { readonly counts: Counts } | { readonly difference: string };
+
+export async function runRoute(scope: Scope, run: RouteRun): Promise<RouteOutcome> {
+  const { route, firstSeed, seeds, patches = [], coverage } = run;
+  const root = patchedBuild(scope, [...(ROUTES[route]!.patches ?? []), ...patches]);
+  const args = [path.join(root, 'dist/test/differential/route-process.js'), route, String(firstSeed), String(seeds)];
+  const child = new Child(scope, process.execPath, args, { env: { ...process.env, NODE_V8_COVERAGE: coverage } });
+  const { code } = await child.end(120_000 + 20_000 * seeds);
+  return code === 0 ? { counts: JSON.parse(child.stdout) as Counts } : { difference: child.stderr };
+}

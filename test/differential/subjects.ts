@@ -1,0 +1,149 @@
+/** The product's APIs behind one interface, so that one workload runs through each. */
+
+import assert from 'node:assert/strict';
+import { DqliteError, type Client, type Transaction } from '../../src/client/index.ts';
+import { Plan } from '../../src/client/plan.ts';
+import { SqliteError, type Database } from '../../src/sync/index.ts';
+import { counted, nameOfCode, type Answer } from './reference.ts';
+import type { Step, Value } from './workload.ts';
+
+/** One connection to one database. */
+export interface Subject {
+  /** Integers in BOOLEAN columns are 0 or 1. */
+  readonly hasBooleans?: boolean;
+  /** Errors have primary result codes only. */
+  readonly hasPrimaryCodes?: boolean;
+  run(step: Step): Promise<Answer>;
+  /** Runs several statements as one text, up to the first error. */
+  script?(sql: string, parameters: readonly Value[]): Promise<Answer>;
+  /** Runs `work` in an optimistic transaction, and commits it if `work` returns true. */
+  optimistic?(work: (run: Subject['run']) => Promise<boolean>): Promise<Answer>;
+  readonly inTransaction?: boolean;
+  close(): Promise<unknown>;
+}
+
+function failure(error: unknown): Answer {
+  if (error instanceof SqliteError) return { error: error.message, code: error.code };
+  if (!(error instanceof DqliteError) || error.sqliteCode === undefined) throw error;
+  return { error: error.message, code: nameOfCode(error.sqliteCode) };
+}
+
+/** The client's `collect` runs any statement, also those that control transactions. */
+async function collect(on: Client | Transaction, plan: Plan, parameters: readonly Value[]): Promise<Answer> {
+  try {
+    const { rows, columns, result } = await on.collect({ plan, parameters }, { rows: 'array', integers: 'bigint' });
+    if (columns.length === 0) return counted(plan.sql, result.rowsAffected, () => result.lastInsertId);
+    const stored = (rows as unknown[][]).map(row => row.map(storedValue));
+    return { columns: columns.map(({ name }) => name), rows: stored };
+  } catch (error) {
+    return failure(error);
+  }
+}
+
+const storedValue = (value: unknown): Value =>
+  typeof value === 'boolean' ? BigInt(value) : value instanceof Uint8Array ? new Uint8Array(value) : (value as Value);
+
+const ROLLED_BACK = new Error('rolled back');
+
+/** `db` must have one connection. Every other text is a prepared statement. */
+export function clientSubject(db: Client): Subject {
+  const plans = new Map<string, Plan>();
+  const planOf = (sql: string): Plan => {
+    if (!plans.has(sql)) plans.set(sql, new Plan(sql, { prepared: plans.size % 2 === 0 && !sql.startsWith('PRAGMA') }));
+    return plans.get(sql)!;
+  };
+  return {
+    hasBooleans: true,
+    run: ({ sql, parameters }) => collect(db, planOf(sql), parameters),
+    script: (sql, parameters) => collect(db, new Plan(sql), parameters),
+    async optimistic(work) {
+      const run = async (tx: Transaction): Promise<void> => {
+        if (!(await work(({ sql, parameters }) => collect(tx, planOf(sql), parameters)))) throw ROLLED_BACK;
+      };
+      return db.transaction(run, { mode: 'concurrent' }).then(
+        () => ({}),
+        error => (error === ROLLED_BACK ? {} : failure(error)),
+      );
+    },
+    close: () => db.close(),
+  };
+}
+
+export function syncSubject(db: Database): Subject {
+  const statements = new Map<string, ReturnType<Database['prepare']>>();
+  const attempt = async (work: () => Answer): Promise<Answer> => {
+    try {
+      return work();
+    } catch (error) {
+      return failure(error);
+    }
+  };
+  const run = ({ sql, parameters }: Step): Answer => {
+    // Applications keep statements with parameters, and run the others once.
+    const statement = statements.get(sql) ?? db.prepare(sql).safeIntegers();
+    if (parameters.length > 0) statements.set(sql, statement);
+    const values = parameters.map(value => (value instanceof Uint8Array ? Buffer.from(value) : value));
+    if (!statement.reader) {
+      const { changes, lastInsertRowid } = statement.run(...values);
+      return counted(sql, changes, () => BigInt(lastInsertRowid));
+    }
+    const rows = (statement.raw().all(...values) as unknown[][]).map(row => row.map(storedValue));
+    return { columns: statement.columns().map(({ name }) => name), rows };
+  };
+  return {
+    run: step => attempt(() => run(step)),
+    get inTransaction() {
+      return db.inTransaction;
+    },
+    close: async () => db.close(),
+  };
+}
+
+type HranaValue = { readonly type: string; readonly value?: string | number; readonly base64?: string };
+
+interface HranaResult {
+  readonly cols: readonly { readonly name: string }[];
+  readonly rows: readonly HranaValue[][];
+  readonly affected_row_count: number;
+  readonly last_insert_rowid: string;
+}
+
+function toHrana(value: Value): HranaValue {
+  if (value === null) return { type: 'null' };
+  if (value instanceof Uint8Array) return { type: 'blob', base64: Buffer.from(value).toString('base64') };
+  if (typeof value === 'bigint') return { type: 'integer', value: String(value) };
+  return { type: typeof value === 'number' ? 'float' : 'text', value };
+}
+
+function fromHrana({ type, value, base64 }: HranaValue): Value {
+  if (type === 'blob') return new Uint8Array(Buffer.from(base64!, 'base64'));
+  return type === 'null' ? null : type === 'integer' ? BigInt(value!) : value!;
+}
+
+/** One Hrana stream. `url`: that of the database. */
+export function httpSubject(url: string): Subject {
+  let baton: string | null = null;
+  const send = async (
+    request: object,
+  ): Promise<{ response?: { result: HranaResult }; error?: Record<string, string> }> => {
+    const answer = await fetch(`${url}/v3/pipeline`, {
+      method: 'POST',
+      body: JSON.stringify({ baton, requests: [request] }),
+    });
+    assert.equal(answer.status, 200);
+    const body = (await answer.json()) as { baton: string | null; results: [Awaited<ReturnType<typeof send>>] };
+    baton = body.baton;
+    return body.results[0];
+  };
+  return {
+    hasPrimaryCodes: true,
+    async run({ sql, parameters }) {
+      const { response, error } = await send({ type: 'execute', stmt: { sql, args: parameters.map(toHrana) } });
+      if (error !== undefined) return { error: error['message']!.replace(/^SQLite error: /, ''), code: error['code']! };
+      const { cols, rows, affected_row_count: changes, last_insert_rowid: id } = response!.result;
+      if (cols.length === 0) return counted(sql, changes, () => BigInt(id));
+      return { columns: cols.map(({ name }) => name), rows: rows.map(row => row.map(fromHrana)) };
+    },
+    close: () => send({ type: 'close' }),
+  };
+}

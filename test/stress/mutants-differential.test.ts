@@ -1,0 +1,73 @@
+/** Bugs planted in a copy of the compiled package. The differential test must find each one by itself. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { runRoute } from '../differential/run-route.ts';
+import type { Patch } from '../support/patched-build.ts';
+
+const SEEDS = 200;
+const STATEMENTS = 'engine/session/own-statements';
+const OPTIMISTIC = 'engine/session/concurrent-transaction';
+
+const MUTANTS: Readonly<Record<string, Patch & { readonly route: string }>> = {
+  'a long read misses the writes of its optimistic transaction': {
+    route: 'optimistic-read-handover',
+    file: STATEMENTS,
+    find: 'client.mayHaveWritten = true;\n            if (outcome.error',
+    replace: 'if (outcome.error',
+  },
+  'the replay loses a temporary table': {
+    route: 'optimistic',
+    file: STATEMENTS,
+    find: 'isRead(statement) && !transaction.hasWritten',
+    replace: '!statement.needsLock && !transaction.hasWritten',
+  },
+  'the replay ignores the settings of the connection': {
+    route: 'optimistic',
+    file: OPTIMISTIC,
+    find: 'isSticky || this.#needsConnection',
+    replace: 'this.#needsConnection',
+  },
+  'a rowid that the application has read is not the one that commits': {
+    route: 'optimistic',
+    file: OPTIMISTIC,
+    find: 'position >= this.#seenStatements',
+    replace: 'true',
+  },
+  'the client does not learn a reassigned rowid': {
+    route: 'optimistic',
+    file: 'client/session',
+    find: 'ids?.settle(newRowids);',
+    replace: 'ids?.settle([]);',
+  },
+  'a caught error takes the write lock': {
+    route: 'optimistic',
+    file: STATEMENTS,
+    find: "kind === 'begin' ? nestedBegin()",
+    replace: 'false ? nestedBegin()',
+  },
+  'a local read misses the temporary tables of its client': {
+    route: 'local-reads',
+    file: 'client/retries',
+    find: 'mayBeLocal && !this.#pool.hasConnectionState',
+    replace: 'mayBeLocal',
+  },
+  'a failed synchronous statement leaves its transaction open': {
+    route: 'sync',
+    file: 'sync/cluster/near-transaction',
+    find: 'return work();\n        }\n        finally {\n            this.#isAlone = false;',
+    replace:
+      "this.#near.runEnd('BEGIN'); const result = work(); this.#near.runEnd('COMMIT'); return result; } finally { this.#isAlone = false;",
+  },
+};
+
+for (const [what, { route, ...patch }] of Object.entries(MUTANTS)) {
+  test(what, async t => {
+    const outcome = await runRoute(t, { route, firstSeed: 0, seeds: SEEDS, patches: [patch] });
+    assert.ok('difference' in outcome, `${SEEDS} seeds have not found it`);
+    // Anything else is a mutant that does not even run.
+    const [found] = /^SEED=\d+: (?:Expected values|took the lock|inTransaction)/m.exec(outcome.difference) ?? [];
+    assert.ok(found !== undefined, outcome.difference);
+    t.diagnostic(`${what}: ${route}, ${found}`);
+  });
+}
