@@ -94,8 +94,7 @@ export class Cluster {
     const isFromDns = servers.some(server => !this.#finder.servers.includes(server));
     const endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
     for (;;) {
-      const areMembers = await Promise.all(servers.map(server => this.#hasMembers(server, options)));
-      if (areMembers.includes(true)) return false;
+      if (await isAnyTrue(servers.map(server => this.#hasMembers(server, options)))) return false;
       // Two nodes that each know only themselves would found two clusters.
       if (isFromDns)
         throw new DqliteError(
@@ -120,7 +119,9 @@ export class Cluster {
   /** Whether a server belongs to a cluster. False if it does not answer. */
   async #hasMembers(server: string, options: CallOptions | undefined): Promise<boolean> {
     try {
-      const answer = await this.#ask(server, { kind: 'cluster', format: 1 }, options);
+      const ask: Question<Answer> = connection =>
+        connection.callWithin(this.#host.clock, this.#settings.connectTimeoutMs, { kind: 'cluster', format: 1 });
+      const answer = await this.#at(server, ask, options);
       return answer.kind === 'servers' && answer.servers.length > 0;
     } catch (error) {
       if (error instanceof DqliteError && ['SQLITE', 'CONNECTION'].includes(error.code)) return false;
@@ -335,6 +336,14 @@ export class Cluster {
       connection.close();
     }
   }
+}
+
+/** Resolves as soon as one answer is true, without waiting for the others. */
+function isAnyTrue(answers: readonly Promise<boolean>[]): Promise<boolean> {
+  return new Promise((resolve, reject) => {
+    const each = answers.map(answer => answer.then(isTrue => isTrue && resolve(true)));
+    Promise.all(each).then(() => resolve(false), reject);
+  });
 }
 
 /** Reads each file into memory once. */

@@ -6,8 +6,9 @@
 export { absentDatabase } from './absent-database.ts';
 export { Cancellation } from './cancellation.ts';
 export { ServerConnection } from './connection.ts';
-export { CopyStream, type CopiedPages } from './copy-stream.ts';
+export { CopyStream, type CopiedPages, type CopyReceiver } from './copy-stream.ts';
 export { Dump } from './dump.ts';
+export { withEffect } from './failure.ts';
 export { allServersAt, sleep, type ClientHost } from './host.ts';
 export { clusterOf, leads } from './leader.ts';
 export { askReport } from './report.ts';
@@ -15,6 +16,16 @@ export { LeaderAccess } from './leader-access.ts';
 export { Plan, Plans } from './plan.ts';
 export { openBatches } from './row-batches.ts';
 export { STORED_ROWS } from './row-decoder.ts';
+export {
+  askOutcome,
+  hasReceipts,
+  resumeSession,
+  setTag,
+  type Counters,
+  type Progress,
+  type Receipt,
+  type Tag,
+} from './receipts.ts';
 export { real } from './real.ts';
 export { BEGIN, STORED, type Session } from './session.ts';
 export type { Parameter } from './types.ts';
@@ -27,6 +38,8 @@ export {
   countersOf,
   leaveOwn,
   memberOf,
+  recommitOwn,
+  takesPages,
   type BroughtPages,
   type OwnTransaction,
 } from './own-transactions.ts';

@@ -12,6 +12,7 @@ import type { Timer } from '../host/types.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { isForeign, parseToken, type ReadToken } from '../lib/read-token.ts';
 import { SQLITE_READONLY } from '../lib/sqlite-codes.ts';
+import { EXTENSION_ID, feature } from '../protocol/client/index.ts';
 import type { Cancellation } from './cancellation.ts';
 import { ServerConnection } from './connection.ts';
 import type { Channels } from './events.ts';
@@ -98,6 +99,8 @@ export class LocalCopy {
   #newest = { ms: -Infinity, index: 0 };
   /** The connection for questions to the leader. */
   #leader: ServerConnection | undefined = undefined;
+  /** That connection, once its server is known to answer READINDEX. */
+  #answering: ServerConnection | undefined = undefined;
   #timer: Timer | undefined = undefined;
   #isClosed = false;
 
@@ -222,6 +225,7 @@ export class LocalCopy {
     const { clock } = this.#host;
     try {
       this.#leader ??= await this.#finder.connect();
+      if (!(await this.#answersReadIndex(this.#leader))) return;
       const ms = clock.monotonicMs();
       const answer = await this.#leader.callWithin(clock, ANSWER_MS, { kind: 'readIndex', id: this.#own.id });
       if (answer.kind !== 'readIndex') return;
@@ -233,6 +237,21 @@ export class LocalCopy {
       this.#leader?.close();
       this.#leader = undefined;
     }
+  }
+
+  /** C dqlite never answers READINDEX, and leaks the connection. Rejects when such a server does not lead any more. */
+  async #answersReadIndex(leader: ServerConnection): Promise<boolean> {
+    if (this.#answering === leader) return true;
+    const { clock } = this.#host;
+    const greeting = { kind: 'client', id: EXTENSION_ID, features: feature.report } as const;
+    const welcome = await leader.callWithin(clock, ANSWER_MS, greeting);
+    if (welcome.kind === 'welcome' && (welcome.features ?? 0) !== 0) this.#answering = leader;
+    else {
+      const named = await leader.callWithin(clock, ANSWER_MS, { kind: 'leader' });
+      if (named.kind !== 'server' || named.address !== leader.memberAddress)
+        throw new DqliteError('NOT_LEADER', 'not leader');
+    }
+    return this.#answering === leader;
   }
 
   async #askNode(): Promise<void> {

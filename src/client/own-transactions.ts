@@ -70,6 +70,9 @@ export const countersOf = (connection: Reserved): Session['counters'] => session
 /** Returns the address that the server of a connection has in its cluster. */
 export const memberOf = (connection: Reserved): string | undefined => sessionOf(connection)?.connection.memberAddress;
 
+/** Whether the server of a connection takes shipped pages. */
+export const takesPages = (connection: Reserved): boolean => sessionOf(connection)?.takesPages === true;
+
 /**
  * Gets the write lock. `member`: the node whose replica the application reads, if there is one. Resolves with undefined if
  * the leader must run the transaction: it runs C dqlite or an earlier version, or sends no data to that node.
@@ -108,15 +111,10 @@ export async function leaveOwn(connection: Reserved, counters: Omit<BroughtPages
 }
 
 /**
- * Commits pages that were built on the state after the log entry `baseIndex`. With `member`, resolves with the last committed
- * entry, if that is known. Rejects with an error that says whether the transaction was committed.
+ * Commits pages that were built on the state after the log entry `baseIndex`. Rejects with an error that says whether the
+ * transaction was committed.
  */
-export async function commitOwn(
-  connection: Reserved,
-  brought: BroughtPages,
-  baseIndex: number,
-  member: bigint | undefined,
-): Promise<number | undefined> {
+export async function commitOwn(connection: Reserved, brought: BroughtPages, baseIndex: number): Promise<void> {
   const session = sessionOf(connection);
   const { pages, totalChanges, ...rest } = brought;
   const base = session.checksBase ? baseIndex : undefined;
@@ -140,12 +138,26 @@ export async function commitOwn(
   }
   const sent = send(from, totalChanges);
   const committed = session.execute(COMMIT, STORED);
-  const asked = member === undefined ? undefined : askIndex(session, member);
-  const [refusal, outcome, index] = await Promise.allSettled([sent, committed, asked]);
+  const [refusal, outcome] = await Promise.allSettled([sent, committed]);
   // Only the answer to the COMMIT says whether it took effect.
-  if (outcome.status === 'fulfilled') return index.status === 'fulfilled' ? index.value : undefined;
+  if (outcome.status === 'fulfilled') return;
   const error = outcome.reason as DqliteError;
   if (error.committed !== false && error.sqliteCode !== SQLITE_ABORT_ROLLBACK) throw error;
   // If the leader refuses pages, it refuses the COMMIT too.
   throw withEffect(refusal.status === 'rejected' ? (refusal.reason as DqliteError) : error, { committed: false });
+}
+
+/**
+ * As `commitOwn`, for a transaction that has lost the lock with its leader. It succeeds if nobody has changed the database
+ * since. The caller must send ROLLBACK after an error.
+ */
+export async function recommitOwn(connection: Reserved, brought: BroughtPages, baseIndex: number): Promise<void> {
+  const session = sessionOf(connection);
+  try {
+    if (!session.checksBase) throw new DqliteError('UNSUPPORTED', 'the new leader does not check the base of pages');
+    await together([session.execute(BEGIN_IMMEDIATE, STORED), session.execute(COUNT, STORED)]);
+  } catch (error) {
+    throw withEffect(error as DqliteError, { committed: false });
+  }
+  await commitOwn(connection, brought, baseIndex);
 }

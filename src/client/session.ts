@@ -120,6 +120,7 @@ export class Session {
         feature.readsAhead |
         feature.changes |
         feature.changesBase |
+        feature.receipts |
         feature.provisionalIds |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
@@ -155,6 +156,11 @@ export class Session {
   /** Whether the server checks which version such pages were built on. */
   get checksBase(): boolean {
     return (this.#features & feature.changesBase) !== 0;
+  }
+
+  /** Whether the server can tell what became of a tagged request. */
+  get hasReceipts(): boolean {
+    return (this.#features & feature.receipts) !== 0;
   }
 
   /** The statement whose answer comes next. */

@@ -35,6 +35,7 @@ import { Pause } from './database/pause.ts';
 import { Unfinished } from './database/pieces.ts';
 import type { SharedReaders } from './database/shared-readers.ts';
 import { Proposer } from './database/proposer.ts';
+import { CommittedReceipts } from './database/receipts.ts';
 import { Rights, RIGHTS_DATABASE } from './rights.ts';
 import { ReadRunners } from './runners/read-runners.ts';
 import { WriteRunners } from './runners/write-runners.ts';
@@ -86,6 +87,7 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
   /** The last command that was applied, or the last entry of the snapshot that was restored. */
   #appliedIndex = 0;
   readonly rights: Rights = new Rights(this);
+  readonly receipts: CommittedReceipts = new CommittedReceipts();
   readonly unfinished: Unfinished = new Unfinished();
 
   /** Long statements run on the calling thread until `useThreads`. */
@@ -382,6 +384,7 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
     this.#appliedIndex = index;
     if (own !== undefined) {
       own.database.changedIndex = index;
+      this.receipts.add(own.database.key, index, own.piece.receipts);
       const obstacle = own.database.committed(own.piece);
       this.#maintenance.recycle(own.database.store);
       this.dropIfUnused(own.database);
@@ -392,6 +395,7 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
     if (command.kind !== 'frames') return undefined;
     const database = this.#database(bytesKey(command.name));
     database.changedIndex = index;
+    this.receipts.add(database.key, index, command.receipts);
     const obstacle = database.apply(command);
     this.dropIfUnused(database);
     return obstacle;
@@ -449,6 +453,7 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
   /** Must be called when the databases have the content of a snapshot that ends with this entry. */
   restored(index: number): void {
     this.#appliedIndex = index;
+    this.receipts.restored(index);
     for (const database of this.#databases.values()) database.changedIndex = index;
   }
 

@@ -5,9 +5,7 @@
  */
 
 import type { Logger, Timer } from '../host/types.ts';
-import { SQLITE_ABORT_ROLLBACK } from '../lib/sqlite-codes.ts';
 import { PAGE_SIZE, type PageStore } from '../pages/index.ts';
-import { SqliteError } from '../sqlite/index.ts';
 import type { MaintenanceEngine, OldReader } from './interfaces.ts';
 import { OLD_READ_MS } from './options.ts';
 import { Thrift } from './upkeep/thrift.ts';
@@ -72,16 +70,8 @@ export class Maintenance {
   }
 
   #endIdleTransactions(): void {
-    const { options, clock, databases } = this.#engine;
-    const limitMs = options.transactionIdleTimeoutMs;
-    if (limitMs === 0) return;
-    const nowMs = clock.monotonicMs();
-    for (const database of databases.values()) {
-      const { owner } = database.lock;
-      if (owner?.idleSince === undefined || nowMs - owner.idleSince <= limitMs) continue;
-      const cause = `the client was idle for more than ${limitMs} ms inside a write transaction`;
-      owner.abort(new SqliteError(SQLITE_ABORT_ROLLBACK, cause));
-    }
+    const { options, databases } = this.#engine;
+    for (const { lock } of databases.values()) lock.endIdleOwner(options.transactionIdleTimeoutMs);
   }
 
   /** If old versions take too much memory, ends the oldest read. */

@@ -92,6 +92,8 @@ export class SharedPages implements SqlitePages {
   received(notice: TableNotice): void {
     switch (notice.kind) {
       case 'table':
+        // Others have committed, and the stamps of the new table would not show it to an open transaction.
+        if (this.#isHeld) this.#isOvertaken = true;
         this.#cells = notice.cells;
         this.#table = notice.number;
         notice.memories.forEach((memory, slab) => this.slabs.setMemory(slab, memory));

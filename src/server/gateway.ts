@@ -40,6 +40,7 @@ import {
   type Request,
 } from '../protocol/client/index.ts';
 import { CopySender } from './copy-sender.ts';
+import { answerDriverRequest } from './driver-requests.ts';
 import { DumpStream, type PieceSource } from './dump.ts';
 import { agree, type Agreement } from './features.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
@@ -261,6 +262,10 @@ export class Gateway implements Answer {
         return this.#whenServing(() => this.#attempt(() => this.#receive(request)));
       case 'changes':
         return this.#whenServing(() => this.#attempt(() => this.#bringPages(request)));
+      case 'session':
+      case 'tag':
+      case 'outcome':
+        return this.#whenServing(() => this.#answerDriver(request));
       case 'follow':
         return this.#attempt(() => this.#inbound.takeOver(CopySender.prepare(node, this.#requester, request)));
       case 'heartbeat':
@@ -399,6 +404,16 @@ export class Gateway implements Answer {
     if (session === undefined) throw noDatabase();
     session.bringPages(request, this.#node.commitIndex());
     this.#answerEmpty();
+  }
+
+  #answerDriver(request: Parameters<typeof answerDriverRequest>[0]): void {
+    const session = this.#openSession();
+    if (session === undefined || session.isLocal) return this.failed(noDatabase());
+    answerDriverRequest(request, session, this.#node, response => {
+      if (response instanceof SqliteError) return this.failed(response);
+      encodeResponse(this.#node.writer, response);
+      this.#sendAnswer();
+    });
   }
 
   #receive(piece: Extract<Request, { kind: 'upload' }>): void {

@@ -493,14 +493,10 @@ test('a statement that takes long is waited for as long as its server leads', as
   await rejects(write, { code: 'CONNECTION', committed: 'unknown' });
 });
 
-/** The requests at the end of a transaction that the client has run itself, and the outcome if one gets no answer. */
-const LOST_ANSWERS = [
-  ['changes', 'unknown'],
-  ['execSql', 'unknown'],
-  ['readIndex', true],
-] as const;
+/** The requests at the end of a transaction that the client has run itself. */
+const LOST_ANSWERS = ['changes', 'execSql'] as const;
 
-for (const [kind, committed] of LOST_ANSWERS) {
+for (const kind of LOST_ANSWERS) {
   test(`only the answer to COMMIT says whether it took effect: ${kind} gets none`, async t => {
     const [server] = (await servers(t, 1)) as [FakeServer];
     server.features = feature.changes;
@@ -509,8 +505,6 @@ for (const [kind, committed] of LOST_ANSWERS) {
     server.react = ({ kind: asked }, sql) =>
       asked === kind && (sql === '' || sql === 'COMMIT') ? 'hang up' : 'default';
     const brought = { size: 1, pages: new Uint8Array(4104), lastInsertId: 0n, changes: 1, totalChanges: 1 };
-    const commit = commitOwn(connection, brought, 1, 1n);
-    if (committed === true) assert.equal(await commit, undefined);
-    else await assert.rejects(commit, { code: 'CONNECTION', committed });
+    await assert.rejects(commitOwn(connection, brought, 1), { code: 'CONNECTION', committed: 'unknown' });
   });
 }

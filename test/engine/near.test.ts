@@ -11,6 +11,7 @@ import { NearSqlite, type NearCopy, type NearOptions } from '../../src/near/inde
 import { PAGE_SIZE, SharedPages, SLAB_SLOTS } from '../../src/pages/index.ts';
 import { SqliteError, type Connection } from '../../src/sqlite/index.ts';
 import { copySnapshot, EngineWorld } from '../support/engine-world.ts';
+import { until } from '../support/wait.ts';
 
 const sqlite = new NearSqlite(undefined, undefined, { maxTransactionBytes: 2 ** 20 });
 await sqlite.ready;
@@ -250,6 +251,25 @@ test('transactions of this thread never write into the memory of the node', asyn
     release();
     assert.deepEqual(pages(), before);
   }
+  copy.close();
+  world.close();
+});
+
+test('a transaction notices the loss of its lock when the node replaces the shared table between two statements', async () => {
+  const world = await EngineWorld.create();
+  const client = world.connect('x');
+  world.exec(client, 'CREATE TABLE t (a); CREATE TABLE u (a); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1)');
+  const copy = open(world, 'x', { maxMs: Infinity, ownsConnection: true });
+  values(copy, 'SELECT 1 FROM t');
+  const { release, ...held } = world.engine.hold('x')!;
+  assert.ok(copy.begin(held));
+  runWithin(copy, 'BEGIN', 'SELECT a FROM t');
+  // The database outgrows the table.
+  world.exec(client, 'UPDATE u SET a = 2; INSERT INTO t VALUES (zeroblob(3e6))');
+  await until(() => copy.hasLostLock, 'the notice arrives through the event loop', 5000);
+  assert.throws(() => runWithin(copy, 'SELECT a FROM u'), { code: 516 });
+  copy.end();
+  release();
   copy.close();
   world.close();
 });

@@ -12,13 +12,22 @@ export interface SyncSetup {
   /** The compiled package whose driver the application loads. */
   readonly folder: string;
   readonly options: ClusterOptions;
+  /** A worker thread takes orders too, on file descriptor 3. */
+  readonly hasWorker?: boolean;
 }
 
 export type SyncStatement = readonly [sql: string, ...values: (string | number)[]];
 
 export interface SyncOrder {
+  /** Default: `app.db`. */
+  readonly database?: string;
   readonly statements: readonly SyncStatement[];
-  readonly isTransaction: boolean;
+  readonly isTransaction?: boolean;
+  /** A transaction waits so long after its first statement. */
+  readonly pauseMs?: number;
+  /** The only statement is a script for `exec`. */
+  readonly isScript?: boolean;
+  readonly reads?: 'leader';
 }
 
 export interface SyncAnswer {
@@ -27,7 +36,7 @@ export interface SyncAnswer {
   readonly error?: { readonly code: string; readonly message: string; readonly committed: unknown };
 }
 
-const APPLICATION = path.join(ROOT, 'dist/test/support/sync-application.js');
+export const APPLICATION: string = path.join(ROOT, 'dist/test/support/sync-application.js');
 
 export class SyncClient {
   readonly child: Child;
@@ -40,14 +49,14 @@ export class SyncClient {
 
   /** Runs one statement outside of a transaction. Rejects with an error that has the driver's `code` and `committed`. */
   async run(...statement: SyncStatement): Promise<unknown> {
-    return (await this.#order({ statements: [statement], isTransaction: false }))[0];
+    return (await this.order({ statements: [statement] }))[0];
   }
 
   transaction(...statements: SyncStatement[]): Promise<readonly unknown[]> {
-    return this.#order({ statements, isTransaction: true });
+    return this.order({ statements, isTransaction: true });
   }
 
-  async #order(order: SyncOrder): Promise<readonly unknown[]> {
+  async order(order: SyncOrder): Promise<readonly unknown[]> {
     this.child.process.stdin.write(`${JSON.stringify(order)}\n`);
     const line = await within(this.#answers.next(), `an answer to ${order.statements[0]![0]}`);
     if (line.done === true) throw new Error(`the application has ended: ${this.child.stderr}`);

@@ -78,23 +78,26 @@ test('further processes of a machine run transactions on copies of their own, an
   first.child.signal('SIGKILL');
   await first.child.end();
   const after = await Promise.all(others.map(instance => instance.ask({ ...count, times: 20 })));
-  const lost = after.flatMap(({ codes }) => codes).filter(code => code !== 'DQLITE_OUTCOME_UNKNOWN');
-  assert.deepEqual(lost, []);
+  assert.deepEqual(
+    after.flatMap(({ codes }) => codes),
+    [],
+  );
   assert.deepEqual(await others[0]!.ask({ sql: 'SELECT x FROM own' }), { rows: [{ x: 7 }], codes: [] });
   const { rows } = await others[0]!.ask({ sql: 'SELECT name FROM visit' });
   assert.deepEqual(
     rows,
     Array.from({ length: (rows as []).length }, (_, i) => ({ name: i })),
   );
-  assert.ok((rows as []).length >= 190 - lost.length);
+  assert.equal((rows as []).length, 190);
 });
 
-test('a transaction whose leader is lost has no effect, whatever the program does after the first error', async t => {
+test('a transaction whose leader is lost commits as a whole or not at all, whatever the program does after the first error', async t => {
   const env = { DQLITE_ADDRESS: `127.0.0.1:${await freePort()}`, DQLITE_DIRECTORY: temporaryDirectory(t) };
   const instances = [new Instance(t, env)];
   await instances[0]!.ask({ sql: START });
   const LOST = 'SQLITE_ABORT_ROLLBACK';
   const ends = [undefined, ['BEGIN', 'COMMIT'], ['SAVEPOINT a', 'RELEASE a'], ['BEGIN CONCURRENT', 'COMMIT']] as const;
+  const names: string[] = [];
   for (const [i, byHand] of ends.entries()) {
     const next = new Instance(t, env);
     instances.push(next);
@@ -106,11 +109,18 @@ test('a transaction whose leader is lost has no effect, whatever the program doe
       // Its statements run at the leader.
       assert.deepEqual(codes.slice(0, 7), Array(7).fill(LOST));
       assert.equal(end, LOST);
-    } else assert.ok(end === LOST || end === 'DQLITE_OUTCOME_UNKNOWN', `the end: ${end}`);
-    const expected = ['false', 'done', ...(byHand === undefined ? [] : ['done'])];
+    } else assert.ok(end === LOST || end === 'done', `the end: ${end}`);
+    // If the application has not noticed the loss, the next leader takes its pages.
+    const rollback = end === 'done' ? 'SQLITE_ERROR' : 'done';
+    if (end === 'done') names.push('debit', 'first', 'second', 'script', 'inner');
+    names.push('after');
+    const expected = ['false', ...(byHand === undefined ? [] : [rollback]), 'done'];
     assert.deepEqual([isOpen, ...rest], expected, `${String(byHand)}: ${codes.join(' ')}`);
     const { rows } = await next.ask({ sql: 'SELECT name FROM visit' });
-    assert.deepEqual(rows, Array(i + 1).fill({ name: 'after' }));
+    assert.deepEqual(
+      rows,
+      names.map(name => ({ name })),
+    );
   }
 });
 
@@ -134,11 +144,7 @@ test('three instances go on when the process of the leader is killed, and have a
   await Promise.all(others.map(({ child }) => child.line(/^writing$/)));
   leader.child.signal('SIGKILL');
   for (const [i, { done, codes }] of (await Promise.all(writing)).entries()) {
-    assert.deepEqual(
-      codes.filter(code => code !== 'DQLITE_OUTCOME_UNKNOWN'),
-      [],
-    );
-    assert.ok(codes.length <= 1, 'only the write that was under way has an unknown outcome');
+    assert.deepEqual(codes, []);
     const found = await others[i]!.ask({ sql: 'SELECT name FROM visit WHERE name LIKE ?', values: [`${i} %`] });
     const names = (found.rows as { readonly name: string }[]).map(({ name }) => name);
     assert.equal(new Set(names).size, names.length, 'nothing is there twice');

@@ -12,7 +12,7 @@ test('a call ends when no leader answers, but not while one computes', async t =
   t.after(() => server.stop());
   const client = await connect({ servers: [server.address], database: 'x', acquireTimeoutMs: 100 });
   t.after(() => client.close({ timeoutMs: 100 }));
-  const session = new Session(client, nodeHost().clock, 100, false);
+  const session = new Session(client, nodeHost(), 100, false);
   let questions = 0;
   let isGone = false;
   server.react = ({ kind }) => {

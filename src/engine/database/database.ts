@@ -18,7 +18,14 @@ import {
   type WriteSet,
 } from '../../pages/index.ts';
 import type { Sqlite, SqliteError } from '../../sqlite/index.ts';
-import { framesSize, writeFrames, type FramesCommand, type PageImages } from '../../protocol/disk/index.ts';
+import {
+  framesSize,
+  receiptsSize,
+  writeFrames,
+  writeReceipts,
+  type FramesCommand,
+  type PageImages,
+} from '../../protocol/disk/index.ts';
 import type {
   Callback,
   DatabaseEngine,
@@ -32,6 +39,7 @@ import { LongTexts } from '../text/long-texts.ts';
 import { Changes } from './changes.ts';
 import { inPartOrder, isLast, isPartial, obstacleOf, type Piece } from './pieces.ts';
 import { Readers } from './readers.ts';
+import { PendingReceipts } from './receipts.ts';
 import { SchemaSize } from './schema-size.ts';
 import { SharedReaders } from './shared-readers.ts';
 import { keyBytes } from '../text/sql-text.ts';
@@ -58,6 +66,7 @@ export class Database implements GroupDatabase, RestingDatabase {
   readonly lock: WriteLock;
   readonly schemaSize: SchemaSize = new SchemaSize();
   readonly longTexts: LongTexts = new LongTexts();
+  readonly receipts: PendingReceipts = new PendingReceipts();
   readonly sessions: Set<DatabaseUser> = new Set();
   readonly #engine: DatabaseEngine<Database>;
   /** In the order of their versions. */
@@ -243,7 +252,8 @@ export class Database implements GroupDatabase, RestingDatabase {
     const to = isPart ? Math.min(from + partPages, batch.pages.length) : batch.pages.length;
     this.#divided = to < batch.pages.length ? { batch, from: to } : undefined;
     this.#proposedVersion = batch.version;
-    return { batch, from, to, size: framesSize(this.name, to - from) };
+    const receipts = this.#divided === undefined ? this.receipts.takeUpTo(batch.version) : [];
+    return { batch, from, to, receipts, size: framesSize(this.name, to - from) + receiptsSize(receipts) };
   }
 
   #takeBatch(): Batch {
@@ -265,6 +275,7 @@ export class Database implements GroupDatabase, RestingDatabase {
     };
     const part = isPartial(piece) ? { pagesBefore: from, isLast: isLast(piece) } : undefined;
     writeFrames(target, 0, this.name, pages, part);
+    writeReceipts(target, framesSize(this.name, pages.count), piece.receipts);
   }
 
   /**
@@ -410,6 +421,7 @@ export class Database implements GroupDatabase, RestingDatabase {
     const waiters = this.lock.reset();
     this.lock.resume('backlog');
     for (const session of this.sessions) session.connectionLost(proposed());
+    this.receipts.drain();
     this.#sealed.drain();
     this.#sealedBytes = 0;
     const members = this.#group?.dispose() ?? [];

@@ -1,6 +1,7 @@
 /** Batches on their way to the log. A large one travels as several entries (design rules, "Large transactions"). */
 
 import type { Batch } from '../../pages/index.ts';
+import type { Receipt } from '../../protocol/disk/index.ts';
 import type { DividedDatabase, Obstacle } from '../interfaces.ts';
 
 /** The pages and images that one entry has of a batch: all of them, or those from `from` up to `to`. */
@@ -8,6 +9,8 @@ export interface Piece {
   readonly batch: Batch;
   readonly from: number;
   readonly to: number;
+  /** The receipts of the batch, if this is its last piece. */
+  readonly receipts: readonly Receipt[];
   /** The size in bytes of its command. */
   readonly size: number;
 }

@@ -8,7 +8,8 @@ import type { Clock, Timer } from '../../host/types.ts';
 import { assert } from '../../lib/assert.ts';
 import type { Observer } from '../../lib/observer.ts';
 import { Queue } from '../../lib/queue.ts';
-import type { SqliteError } from '../../sqlite/index.ts';
+import { SQLITE_ABORT_ROLLBACK } from '../../lib/sqlite-codes.ts';
+import { SqliteError } from '../../sqlite/index.ts';
 import type { Pause } from './pause.ts';
 
 /** Who writes to a database. */
@@ -20,6 +21,8 @@ export interface LockOwner {
   readonly idleSince: number | undefined;
   /** The owner is a transaction of a client, or as quick as one. C dqlite has no others. */
   readonly isUsual: boolean;
+  /** The owner may be idle for any time while nobody else wants the lock. */
+  readonly keepsIdleLock?: boolean;
   /** Makes the owner release the lock. Owners that soon do so by themselves do nothing. */
   abort(cause: SqliteError): void;
   /** Returns what the owner does, as a sentence that goes on with "for 5 s". */
@@ -102,6 +105,16 @@ export class WriteLock {
     if (this.#owner !== undefined || this.#queue.length > 0 || this.#pauseReasons.size > 0) return false;
     this.#setOwner(owner);
     return true;
+  }
+
+  /** Aborts an owner that has been idle for more than `limitMs` (0: no limit). `wantedBy`: who is about to request the lock. */
+  endIdleOwner(limitMs: number, wantedBy?: LockOwner): void {
+    const owner = this.#owner;
+    if (limitMs === 0 || owner === wantedBy || owner?.idleSince === undefined) return;
+    if (owner.keepsIdleLock === true && wantedBy === undefined && this.#queue.length === 0) return;
+    if (this.#clock.monotonicMs() - owner.idleSince <= limitMs) return;
+    const cause = `the client was idle for more than ${limitMs} ms inside a write transaction`;
+    owner.abort(new SqliteError(SQLITE_ABORT_ROLLBACK, cause));
   }
 
   /** Takes a waiter out of the queue. */

@@ -24,6 +24,7 @@ import {
 import { compile, type OwnStatement } from '../text/compile.ts';
 import { ConcurrentTransaction } from './concurrent-transaction.ts';
 import type { Database } from '../database/database.ts';
+import type { Tag } from '../database/receipts.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import type { Callback, ConnectionHolder, SessionEngine } from '../interfaces.ts';
 import type { SqlText } from '../text/sql-text.ts';
@@ -87,6 +88,10 @@ export class ClientState implements ClientCounters {
   mayHaveWritten = false;
   /** How long a write waits for the lock; undefined: as the options of the engine say. */
   lockTimeoutMs: number | undefined = undefined;
+  /** An idle transaction is rolled back only when another writer wants the lock. */
+  keepsIdleLock = false;
+  /** Identifies the client's requests in receipts. Undefined: they get none. */
+  tag: Tag | undefined = undefined;
   /** The client has closed its sending side: none of its writes waits for the lock any more. */
   isLeaving = false;
   /** The client cannot receive anything any more. */

@@ -48,6 +48,7 @@ export class LockWait implements Waiter {
   /** Returns whether the client has the lock now. Otherwise `LockedWork` goes on later. */
   take(write: LockedWrite): boolean {
     const { database, engine, isLeaving, lockTimeoutMs } = this.#client;
+    database.lock.endIdleOwner(engine.options.transactionIdleTimeoutMs, this.owner);
     // A group may have begun between two statements of a script, when other clients had their turn.
     database.closeGroup();
     if (database.lock.request(this)) return true;

@@ -116,7 +116,7 @@ export class MovedWrite {
     }
     client.takeCounters(outcome.counters);
     if (client.openConnection !== undefined) client.openConnection.flags = outcome.flags;
-    if (version > 0) response.published(version);
+    if (version > 0) response.published(version, outcome.tail);
     if (!isTransaction && computedMs < maxFastWriteMs / 2) database.longTexts.delete(this.#request.key);
     if (error === undefined) return this.#succeeded(outcome);
     // The transaction was rolled back on the client's connection before it moved. An undo may have closed that since.

@@ -534,7 +534,7 @@ export class OwnStatements {
     if (failure === undefined && kind === 'commit' && client.deleteOnCommit) version = database.deleteContent();
     else if (version > 0) database.changes.published();
     if (version > 0) {
-      this.#response.published(version);
+      this.#response.published(version, tail);
       if (failure !== undefined) failure.keptRows = true;
     }
     // SQLite calls ATTACH and DETACH read-only, but they change the schema too.

@@ -12,6 +12,7 @@ import { AssertionError } from '../../lib/assert.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../lib/sqlite-codes.ts';
 import { InstanceBroken, SqliteError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
+import { PendingReceipt } from '../database/receipts.ts';
 import type { Cursor } from '../rows/cursor.ts';
 import { leadershipLost, resultUnwanted } from '../failure.ts';
 import type { Callback, RequestOwner, StreamResponse } from '../interfaces.ts';
@@ -73,6 +74,8 @@ export class Response implements StreamResponse {
   /** The database's `undoCount` when `#version` was set. If it has changed, `#version` may have been undone. */
   #undoCount: number;
   #hasRetried = false;
+  /** The receipt of the current statement, if it has made a version for a client with a tag. */
+  #receipt: PendingReceipt | undefined = undefined;
 
   constructor(client: ClientState, owner: RequestOwner, answer: Answer) {
     this.#client = client;
@@ -143,19 +146,29 @@ export class Response implements StreamResponse {
   statementBegins(): void {
     this.#isOwnVersion = false;
     this.#isPartial = this.#hasPublished;
+    this.#receipt = undefined;
   }
 
-  /** Notes that the current statement has made `version`. */
-  published(version: number): void {
+  /** Notes that the current statement, which ends at `tail`, has made `version`. The client must have its counters. */
+  published(version: number, tail: number): void {
     this.#version = version;
     this.#isOwnVersion = true;
     this.#hasPublished = true;
+    this.#issueReceipt(version, tail);
   }
 
   /** Notes that the statement ran in a group that has ended at `version`. `isOwn`: the group has made that version. */
   groupPublished(version: number, isOwn: boolean): void {
     this.#version = Math.max(this.#version, version);
     this.#isOwnVersion = isOwn;
+    if (isOwn) this.#issueReceipt(version, 0);
+  }
+
+  #issueReceipt(version: number, tail: number): void {
+    const client = this.#client;
+    if (client.tag === undefined) return;
+    this.#receipt = new PendingReceipt(client.tag, version, tail, client);
+    client.database.receipts.push(this.#receipt);
   }
 
   // --- Answers --------------------------------------------------------------------------------------------------
@@ -179,6 +192,7 @@ export class Response implements StreamResponse {
   /** Answers with rows that are complete. `atOnce`: they reveal nothing about the database. */
   deliverRows(rows: Writer, atOnce: boolean): void {
     this.enter('waitingForCommit');
+    this.#receipt?.returned(rows.written());
     let isSent = false;
     this.#answer.rows({
       mayStop: false,
@@ -240,6 +254,7 @@ export class Response implements StreamResponse {
   }
 
   fail(error: SqliteError): void {
+    this.#receipt?.failed(error);
     // Do not let the error of the time limit wait for a commit. If leadership were lost meanwhile, the client would get
     // "not leader" instead, and repeat the statement.
     if (error.code === SQLITE_INTERRUPT && !this.#isPartial) this.failNow(error);

@@ -238,6 +238,10 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
     return this.#execution === undefined ? this.#idleSinceMs : this.#execution.idleSince;
   }
 
+  get keepsIdleLock(): boolean {
+    return this.client.keepsIdleLock;
+  }
+
   get readsSinceMs(): number | undefined {
     return this.idleSince === undefined ? undefined : this.client.transactionSinceMs;
   }

@@ -102,6 +102,9 @@ export const request: fc.Arbitrary<Request> = fc.oneof(
     pages: wholeWords,
   }),
   message('follow', { name: textBytes, maxBytes: word }),
+  message('session', { options: word, lastInsertId: int64, changes: word }),
+  message('tag', { writer: uint64, sequence: word }),
+  message('outcome', { writer: uint64, sequence: word, since: word }),
 );
 
 export interface RowsPart {

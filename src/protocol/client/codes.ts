@@ -54,6 +54,10 @@ export const requestType = {
   changes: 248,
   /** Only in dqlite-node. */
   follow: 249,
+  /** These three only in dqlite-node, for servers that have granted the feature `receipts`. */
+  session: 250,
+  tag: 251,
+  outcome: 252,
 } as const;
 
 export type RequestKind = keyof typeof requestType;
@@ -90,6 +94,8 @@ export const feature = {
   changesBase: 1024,
   /** Optimistic transactions assign rowids in commit order, and their COMMIT may name rowids that can be reassigned. */
   provisionalIds: 2048,
+  /** The server answers SESSION, TAG and OUTCOME. */
+  receipts: 4096,
 } as const;
 
 /** The options of an UPLOAD request, as bits. */
@@ -106,6 +112,21 @@ export const copyOption = {
   last: 1,
   /** The schema may be another one although its cookie is the same. */
   newSchema: 2,
+} as const;
+
+/** The options of a SESSION request, as bits. */
+export const sessionOption = {
+  /** An idle transaction is rolled back only when another writer wants the lock. */
+  keepsIdleLock: 1,
+} as const;
+
+/** What an OUTCOME response states about a tagged request. */
+export const outcomeState = {
+  /** It was not committed, and never will be. */
+  absent: 0,
+  committed: 1,
+  /** The server lacks the receipts of that time. */
+  forgotten: 2,
 } as const;
 
 /** Two types have two forms each. The client knows from its request which one to expect. */
@@ -129,6 +150,10 @@ export const responseType = {
   readIndex: 241,
   /** Only in dqlite-node. */
   copy: 242,
+  /** Only in dqlite-node. */
+  tagged: 243,
+  /** Only in dqlite-node. */
+  outcome: 244,
 } as const;
 
 export type ResponseKind = keyof typeof responseType;

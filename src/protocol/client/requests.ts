@@ -65,6 +65,12 @@ const requestFields = {
   },
   /** Asks for a copy of a database, if it has at most `maxBytes`, and for all changes from then on. */
   follow: { name: 'textBytes', maxBytes: 'word' },
+  /** Sets options and counters of the open database. `options`: `sessionOption`. */
+  session: { options: 'word', lastInsertId: 'int64', changes: 'word' },
+  /** Tags the requests that follow, so that their commits get receipts. */
+  tag: { writer: 'uint64', sequence: 'word' },
+  /** Asks what became of a tagged request that was sent after the log entry `since` was committed. */
+  outcome: { writer: 'uint64', sequence: 'word', since: 'word' },
 } as const;
 
 export type Request = { [Kind in RequestKind]: MessageOf<Kind, (typeof requestFields)[Kind]> }[RequestKind];

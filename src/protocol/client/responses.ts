@@ -33,6 +33,10 @@ const responseFields = {
    * show. `options`: `copyOption`.
    */
   copy: { member: 'uint64', index: 'word', size: 'word', options: 'word', pages: 'rest' },
+  /** `index`: the last committed log entry. The counters are those of the connection. */
+  tagged: { index: 'word', lastInsertId: 'int64', changes: 'word' },
+  /** `state`: `outcomeState`. `index`: the last committed log entry. `tail` and `response` are those of the receipt. */
+  outcome: { state: 'word', index: 'word', tail: 'word', response: 'rest' },
 } as const;
 
 export type Response = { [Kind in ResponseKind]: MessageOf<Kind, (typeof responseFields)[Kind]> }[ResponseKind];

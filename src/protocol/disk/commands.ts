@@ -7,6 +7,7 @@
 
 import { assert } from '../../lib/assert.ts';
 import { DecodeError, Reader, WORD_SIZE, Writer, pad8 } from '../../lib/bytes.ts';
+import { decodeReceipts, type Receipt } from './receipts.ts';
 
 const FORMAT = 1;
 
@@ -73,6 +74,7 @@ export class FramesCommand implements PageImages {
   readonly firstPageIndex: number = -1;
   /** Undefined if the command is a whole transaction. */
   readonly part: Part | undefined;
+  readonly receipts: readonly Receipt[];
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   readonly #numbersOffset: number;
@@ -97,6 +99,7 @@ export class FramesCommand implements PageImages {
     this.#view = new DataView(reader.bytes.buffer, reader.bytes.byteOffset, reader.bytes.byteLength);
     this.#numbersOffset = reader.skip(this.count * PAGE_NUMBER_SIZE, 'page numbers');
     this.#pagesOffset = reader.skip(this.count * PAGE_SIZE, 'pages');
+    this.receipts = decodeReceipts(reader);
     for (let index = 0; index < this.count; index++) {
       const offset = this.#numbersOffset + index * PAGE_NUMBER_SIZE;
       const number = this.pageNumber(index);

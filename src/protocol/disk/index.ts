@@ -24,6 +24,7 @@ export {
   type MetadataChoice,
   type MetadataFile,
 } from './metadata.ts';
+export { receiptsSize, writeReceipts, type Receipt } from './receipts.ts';
 export {
   batchHeaderSize,
   encodeBatchHeader,

@@ -226,7 +226,7 @@ export class ClusterConnection implements SyncConnection {
       if (!this.#placement.hasDefinitions || !lacksDefinition(error)) throw error;
       const retried = mayBeAlone && !triesLocal ? alone() : AT_LEADER;
       if (retried !== AT_LEADER) return retried;
-      throw this.#beganBehind ? behind() : explained(error, this.#near.isHere);
+      throw this.#beganBehind ? behind(this.#thread.isLeaderOld) : explained(error, this.#near.isHere);
     }
   }
 
@@ -239,7 +239,7 @@ export class ClusterConnection implements SyncConnection {
   }
 
   #notLocal(): SqlFailure {
-    return this.#beganBehind ? behind() : onlyLocal(this.#near.isHere);
+    return this.#beganBehind ? behind(this.#thread.isLeaderOld) : onlyLocal(this.#near.isHere);
   }
 
   /**
@@ -325,7 +325,7 @@ export class ClusterConnection implements SyncConnection {
         const found = this.#isBehind ? OVERTAKEN : read();
         if (found !== OVERTAKEN) return found;
       }
-      throw this.#isBehind ? behind() : busy('others write too much for this read: try again');
+      throw this.#isBehind ? behind(this.#thread.isLeaderOld) : busy('others write too much for this read: try again');
     } finally {
       this.#thread.call('resume', this.#id);
     }

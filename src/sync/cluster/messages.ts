@@ -127,4 +127,6 @@ export interface Answer {
   readonly inTransaction: boolean;
   /** The node here may lack something that the program has written, so the leader must run its reads. */
   readonly isBehind: boolean;
+  /** The leader runs C dqlite or a version before 0.3.0, so statements cannot run on the application's replica. */
+  readonly isLeaderOld: boolean;
 }

@@ -22,6 +22,8 @@ export class NodeThread {
   readonly #names = new Map<unknown, string>();
   /** The names of those whose copy here may lack something that the program has written, through whichever object. */
   readonly #behind = new Set<unknown>();
+  /** Whether the leader of the last call runs C dqlite or a version before 0.3.0. */
+  isLeaderOld = false;
 
   /** Starts the node, and waits until it serves. Throws SqlFailure. */
   constructor(options: ThreadNodeOptions) {
@@ -91,7 +93,8 @@ export class NodeThread {
 
   /** `id`: of the database that the call was for. */
   #answer(id?: unknown): unknown {
-    const { value, failed, inTransaction, isBehind } = this.#wait();
+    const { value, failed, inTransaction, isBehind, isLeaderOld } = this.#wait();
+    this.isLeaderOld = isLeaderOld;
     if (inTransaction) this.#inTransaction.add(id);
     else this.#inTransaction.delete(id);
     const name = this.#names.get(id);

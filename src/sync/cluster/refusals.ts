@@ -32,11 +32,16 @@ export const onlyLocal = (hasReplica: boolean): SqlFailure =>
 
 export const busy = (message: string): SqlFailure => new SqlFailure(message, 'SQLITE_BUSY', SQLITE_BUSY);
 
+const OLD_LEADER =
+  'functions of the application, serialize() and backup() are not supported while C dqlite or dqlite-node before 0.3.0 is the leader. Transfer leadership to a node of this version: dqlite-node cluster transfer';
+
 /** For a statement that needs what only this process has, such as temporary tables. */
-export const behind = (): SqlFailure =>
-  busy(
-    'the copy of the database in this process is behind, perhaps since the process with the node stands still: try again',
-  );
+export const behind = (isLeaderOld: boolean): SqlFailure =>
+  isLeaderOld
+    ? sqliteFailure(SQLITE_ERROR, OLD_LEADER)
+    : busy(
+        'the copy of the database in this process is behind, perhaps since the process with the node stands still: try again',
+      );
 
 export const tooManyRows = (limit: number): SqlFailure =>
   sqliteFailure(

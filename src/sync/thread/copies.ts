@@ -4,11 +4,10 @@
  */
 
 import type { Client } from '../../client/index.ts';
-import type { ThreadHost } from '../../host/index.ts';
+import type { Timer } from '../../host/index.ts';
 import type { Node } from '../../node/index.ts';
-import { FollowedCopy } from './followed-copy.ts';
+import { FollowedCopy, type CopySource } from './followed-copy.ts';
 import { NodeCopy } from './node-copy.ts';
-import type { ThreadNodeOptions } from '../cluster/options.ts';
 import type { OwnCopy } from './own-copy.ts';
 
 const ENOUGH_CALLS = 20;
@@ -16,24 +15,33 @@ const ENOUGH_CALLS = 20;
 const MAX_BYTES = 128 * 2 ** 20;
 /** How long to wait before the node is asked again for a database that it does not send. */
 const PAUSE_MS = 2000;
+/** A mirror stays so long after its database was closed, for applications that open it for each request. */
+const UNUSED_MS = 60_000;
+
+export interface CopiesAccess extends Omit<CopySource, 'client'> {
+  connect(database: string, options: { readonly maxConnections: number }): Promise<Client>;
+}
 
 export class Copies {
-  readonly #options: ThreadNodeOptions;
-  readonly #clock: ThreadHost['clock'];
+  readonly #access: CopiesAccess;
+  readonly #clock: CopiesAccess['clock'];
   #ofNode: NodeCopy | undefined = undefined;
   readonly #followed = new Map<string, FollowedCopy>();
   readonly #calls = new Map<string, number>();
   /** Databases that the node does not send. */
   readonly #refused = new Set<string>();
-
+  /** Drop the mirrors of closed databases. */
+  readonly #expiries = new Map<string, Timer>();
+  /** Asks the leader for all mirrors. A mirror outlives the open database, and so must its client. */
+  #client: Promise<Client> | undefined = undefined;
   readonly #lost: () => void;
   #isClosed = false;
 
   /** `lost` is called when there is no copy, or none any more: the process with the node may have ended. */
-  constructor(options: ThreadNodeOptions, clock: ThreadHost['clock'], lost: () => void) {
+  constructor(access: CopiesAccess, lost: () => void) {
+    this.#access = access;
+    this.#clock = access.clock;
     this.#lost = lost;
-    this.#options = options;
-    this.#clock = clock;
   }
 
   /** Must be called when the node runs in this process. `database`: any that the program uses. */
@@ -46,25 +54,46 @@ export class Copies {
     return this.#ofNode ?? this.#followed.get(database);
   }
 
-  /** Must be called for each call that a process without a node makes. `client`: returns that of the database. */
-  used(database: string, client: () => Client): void {
+  /** Must be called for each call that a process without a node makes. */
+  used(database: string): void {
+    this.#expiries.get(database)?.cancel();
+    this.#expiries.delete(database);
     const calls = (this.#calls.get(database) ?? 0) + 1;
     this.#calls.set(database, calls);
-    if (calls >= ENOUGH_CALLS) this.#follow(database, client);
+    if (calls >= ENOUGH_CALLS) this.#follow(database);
+  }
+
+  /** Must be called when the application has closed a database, and has it open nowhere else. */
+  unused(database: string): void {
+    if (!this.#calls.has(database)) return;
+    const expire = (): void => {
+      this.#expiries.delete(database);
+      this.#calls.delete(database);
+      void this.#followed.get(database)?.close();
+    };
+    this.#expiries.get(database)?.cancel();
+    this.#expiries.set(database, this.#clock.setTimer(UNUSED_MS, expire));
   }
 
   /**
-   * Resolves when there is a copy of a database, or if there is none. Then returns whether another attempt is of no use.
+   * Resolves when there is a copy of a database, if there is none, or if the node is silent until a time of the monotonic
+   * clock. Then returns whether another attempt is of no use.
    */
-  async need(database: string, client: () => Client): Promise<boolean> {
-    this.#follow(database, client);
-    await this.#followed.get(database)?.arrived;
+  async need(database: string, endMs: number): Promise<boolean> {
+    this.#follow(database);
+    await this.#followed.get(database)?.arrival(endMs);
     return this.#refused.has(database);
   }
 
-  #follow(database: string, client: () => Client): void {
+  #follow(database: string): void {
     if (this.#ofNode !== undefined || this.#followed.has(database) || this.#refused.has(database)) return;
-    const copy = new FollowedCopy(this.#clock, client, () => {
+    const access = this.#access;
+    const source: CopySource = {
+      clock: this.#clock,
+      follow: (wanted, receiver) => access.follow(wanted, receiver),
+      client: () => this.#clientFor(database),
+    };
+    const copy = new FollowedCopy(source, () => {
       this.#followed.delete(database);
       if (!this.#isClosed) this.#lost();
       if (!copy.isRefused) return;
@@ -72,11 +101,20 @@ export class Copies {
       this.#clock.setTimer(PAUSE_MS, () => this.#refused.delete(database), true);
     });
     this.#followed.set(database, copy);
-    void copy.follow(this.#options, { database, maxBytes: MAX_BYTES });
+    void copy.follow({ database, maxBytes: MAX_BYTES });
+  }
+
+  #clientFor(database: string): Promise<Client> {
+    this.#client ??= this.#access.connect(database, { maxConnections: 2 }).catch((error: unknown) => {
+      this.#client = undefined;
+      throw error;
+    });
+    return this.#client;
   }
 
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.all([this.#ofNode?.close(), ...[...this.#followed.values()].map(copy => copy.close())]);
+    await (await this.#client?.catch(() => undefined))?.close({ timeoutMs: 0 });
   }
 }

@@ -5,11 +5,8 @@ import { FollowedCopy } from './followed-copy.ts';
 
 test('a copy that has not begun to arrive lets a call wait, and is behind', async () => {
   const { clock } = nodeHost();
-  const copy = new FollowedCopy(
-    clock,
-    () => assert.fail('the entry is known'),
-    () => {},
-  );
+  const unused = (): never => assert.fail('the entry is known');
+  const copy = new FollowedCopy({ clock, follow: unused, client: unused }, () => {});
   // The timers of the copy do not keep the process alive.
   const alive = clock.setTimer(5000, () => {}, true);
   const startMs = clock.monotonicMs();

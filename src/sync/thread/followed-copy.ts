@@ -4,15 +4,31 @@
  */
 
 import type { Client } from '../../client/index.ts';
-import { CopyStream, type CopiedPages } from '../../client/internal.ts';
+import type { CopiedPages, CopyReceiver, CopyStream } from '../../client/internal.ts';
 import { Changes } from '../../engine/database/changes.ts';
 import { SharedReaders } from '../../engine/database/shared-readers.ts';
-import { hostOfClient, nodeHost, type Protection, type ThreadHost } from '../../host/index.ts';
+import type { ThreadHost } from '../../host/index.ts';
 import { mailTo, type MessagePort } from '../../host/mailbox.ts';
 import { uint32At } from '../../lib/bytes.ts';
 import { parseToken } from '../../lib/read-token.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, PageSlabs, PageStore, type WriteSet } from '../../pages/index.ts';
 import type { OwnCopy } from './own-copy.ts';
+
+/** A node that sends nothing for so long may be frozen. */
+const SILENCE_MS = 1000;
+
+interface Wanted {
+  readonly database: string;
+  readonly maxBytes: number;
+}
+
+export interface CopySource {
+  readonly clock: ThreadHost['clock'];
+  /** Asks the node of this machine for a copy. Rejects if that node cannot be reached. */
+  follow(wanted: Wanted, receiver: CopyReceiver): Promise<CopyStream>;
+  /** Returns a client for questions to the leader. */
+  client(): Promise<Client>;
+}
 
 interface Waiter {
   readonly index: number;
@@ -23,7 +39,7 @@ export class FollowedCopy implements OwnCopy {
   isBehind = true;
   member: bigint | undefined = undefined;
   readonly #clock: ThreadHost['clock'];
-  readonly #client: () => Client;
+  readonly #source: CopySource;
   #stream: CopyStream | undefined = undefined;
   readonly #store = new PageStore(new PageSlabs());
   readonly #changes = new Changes(this.#store);
@@ -33,9 +49,8 @@ export class FollowedCopy implements OwnCopy {
   /** The copy has the state after this entry of the log; 0: it is not complete yet. */
   #index = 0;
   readonly #waiters = new Set<Waiter>();
-  #arrive: () => void = () => {};
-  /** Resolves when the whole database is here, or if it does not come. */
-  readonly arrived: Promise<void> = new Promise(resolve => (this.#arrive = resolve));
+  /** Counts the messages of the node. */
+  #messages = 0;
   /** Counts calls of `catchUp`. Only the last one knows whether the copy has everything. */
   #catchUps = 0;
   isCatchingUp = false;
@@ -44,26 +59,22 @@ export class FollowedCopy implements OwnCopy {
   readonly #ended: () => void;
   #isClosed = false;
 
-  /** `client`: returns one for questions to the leader. `ended` is called once, when there is no copy, or none any more. */
-  constructor(clock: ThreadHost['clock'], client: () => Client, ended: () => void) {
-    this.#clock = clock;
-    this.#client = client;
+  /** `ended` is called once, when there is no copy, or none any more. */
+  constructor(source: CopySource, ended: () => void) {
+    this.#clock = source.clock;
+    this.#source = source;
     this.#ended = ended;
   }
 
   /** Asks the node of this machine for a copy of a database with at most `maxBytes`. */
-  async follow(
-    { address, ...protection }: Protection & { readonly address: string },
-    wanted: { readonly database: string; readonly maxBytes: number },
-  ): Promise<void> {
-    const { net } = hostOfClient(nodeHost(), protection);
+  async follow(wanted: Wanted): Promise<void> {
     const receiver = {
       copied: (pages: CopiedPages) => this.#take(pages),
       refused: () => (this.isRefused = true),
       ended: () => void this.close(),
     };
     try {
-      this.#stream = await CopyStream.open(net, address, wanted, receiver);
+      this.#stream = await this.#source.follow(wanted, receiver);
     } catch {
       return this.close();
     }
@@ -74,6 +85,7 @@ export class FollowedCopy implements OwnCopy {
 
   #take({ member, index, size, isLast, hasNewSchema, pages }: CopiedPages): void {
     if (this.#isClosed) return;
+    this.#messages++;
     const { slabs } = this.#store;
     const set = (this.#arriving ??= this.#store.begin());
     for (let start = 0; start < pages.length; start += 8 + PAGE_SIZE) {
@@ -88,8 +100,16 @@ export class FollowedCopy implements OwnCopy {
     if (set.pageCount > 0) this.#changes.apply(set);
     this.member = member;
     this.#index = index;
-    this.#arrive();
     for (const waiter of this.#waiters) if (waiter.index <= index) waiter.wake();
+  }
+
+  /** Resolves when the whole database is here, if it does not come, or if the node has stopped sending after `endMs`. */
+  async arrival(endMs: number): Promise<void> {
+    let messages = -1;
+    while (!this.#isClosed && this.#index === 0 && (this.#messages > messages || this.#clock.monotonicMs() < endMs)) {
+      messages = this.#messages;
+      await this.#reach(1, SILENCE_MS);
+    }
   }
 
   async catchUp(endMs: number, index: number | undefined): Promise<void> {
@@ -106,7 +126,7 @@ export class FollowedCopy implements OwnCopy {
 
   async #committedIndex(timeoutMs: number): Promise<number | undefined> {
     try {
-      return parseToken(await this.#client().token({ timeoutMs }))?.index;
+      return parseToken(await (await this.#source.client()).token({ timeoutMs }))?.index;
     } catch {
       return undefined;
     }
@@ -147,7 +167,6 @@ export class FollowedCopy implements OwnCopy {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.isBehind = true;
-    this.#arrive();
     this.#readers.close();
     for (const { wake } of this.#waiters) wake();
     this.#stream?.close();

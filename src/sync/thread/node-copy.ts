@@ -31,6 +31,8 @@ export class NodeCopy implements OwnCopy {
     this.#node = node;
     this.#clock = clock;
     this.#client = node.connect(database, { reads: 'local' });
+    // The node may be stopping. Calls that need the client get the error.
+    this.#client.catch(() => {});
   }
 
   get member(): bigint {
@@ -69,6 +71,6 @@ export class NodeCopy implements OwnCopy {
   }
 
   async close(): Promise<void> {
-    await (await this.#client).close();
+    await (await this.#client.catch(() => undefined))?.close();
   }
 }

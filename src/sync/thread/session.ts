@@ -1,48 +1,58 @@
 /**
  * A database that the program has opened. It has a connection of its own at the leader, because programs of SQLite expect
  * one: temporary tables, settings, `changes()` and `last_insert_rowid()` belong to it. When the leader changes, the next
- * statement gets a new connection. If a transaction was lost with the old one, the program must end it first.
+ * statement gets a new connection (`leader-link.ts`). If a transaction was lost with the old one, the program must end it first.
  */
 
-import { real, type Client, type ExecResult, type Parameter, type Value } from '../../client/index.ts';
+import { real, type Client, type Parameter, type Value } from '../../client/index.ts';
 import {
   beginOwn,
   commitOwn,
   countersOf,
+  hasReceipts,
   holdLock,
   leaveOwn,
-  memberOf,
+  recommitOwn,
+  resumeSession,
   sleep,
   STORED_ROWS,
+  takesPages,
+  withEffect,
   type BroughtPages,
+  type Counters,
   type OwnTransaction,
+  type Receipt,
+  type Reserved,
 } from '../../client/internal.ts';
-import type { ThreadHost } from '../../host/index.ts';
-import { DqliteError, messageOf, type ErrorCode } from '../../lib/errors.ts';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { scanSql, type StatementText } from '../../lib/sql/statements.ts';
-import {
-  SQLITE_ABORT_ROLLBACK,
-  SQLITE_BUSY,
-  SQLITE_BUSY_SNAPSHOT,
-  SQLITE_CONSTRAINT,
-  SQLITE_ERROR,
-} from '../../lib/sqlite-codes.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import type { Changes, SqlValue } from '../connection.ts';
 import type { Batch, Found, SchemaObject } from '../cluster/messages.ts';
 import { changesConnection, withLatest } from '../cluster/settings.ts';
-import { unlessSilent } from './silence.ts';
 import { createsTemporary } from '../cluster/placement.ts';
 import { pragmaOf } from '../cluster/words.ts';
+import { isLoss, LeaderLink, type LinkHost } from './leader-link.ts';
+import { hasRun, isLocked, mayRepeat, withoutEffect } from './repeats.ts';
 import { TransactionState } from '../cluster/transaction-state.ts';
 
-type Connection = Awaited<ReturnType<Client['reserve']>>;
+/** What a statement has returned. */
+interface Result {
+  readonly columns: readonly { readonly name: string }[];
+  readonly rows: readonly unknown[];
+  readonly rowsAffected: number;
+  /** The end of a script, if it has not run because the leader was lost. */
+  readonly rest?: string;
+}
 
 const FIRST_PAUSE_MS = 2;
 const LONGEST_PAUSE_MS = 200;
 const BATCH_ROWS = 1000;
 /** A program that stands still for longer says why. */
 const REPORT_MS = 3000;
+/** How often the time limit of a statement starts again because its leader was lost while it ran. */
+const MAX_RECOVERIES = 3;
 const BEGIN = 'BEGIN IMMEDIATE';
 /** After an error it shows whether the transaction is still open. */
 const PROBE = 'BEGIN';
@@ -51,8 +61,8 @@ const SCHEMA = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
   UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
 
 export class Session {
-  #client: Client;
-  readonly #clock: ThreadHost['clock'];
+  readonly #link: LeaderLink;
+  readonly #clock: LinkHost['clock'];
   timeoutMs: number;
   readonly #isReadOnly: boolean;
   readonly #report: (text: string) => void;
@@ -60,7 +70,6 @@ export class Session {
   leastMs = 0;
   /** The least that it waits for a leader. */
   leaderMs = 0;
-  #connection: Connection | undefined = undefined;
   #lastInsertRowid = 0n;
   #latestChanges = 0;
   /** The last answer had no counters: it had the rows of RETURNING, or an error. */
@@ -82,24 +91,37 @@ export class Session {
   hasWritten = false;
   /** The entry of the log that has what the last call has written, if that is known. */
   index: number | undefined = undefined;
-  /** The address of the member that answered the last call. Undefined if the answer does not show that it is up to date. */
-  answeredBy: string | undefined = undefined;
+  /** The last leader does not take shipped pages. */
+  isLeaderOld = false;
   /** What the last failure has done to the transaction. */
   outcome: 'rolled back' | undefined = undefined;
 
   /** `report` gets what a statement waits for, if that takes long. */
   constructor(
     client: Client,
-    clock: ThreadHost['clock'],
+    host: LinkHost,
     timeoutMs: number,
     isReadOnly: boolean,
     report: (text: string) => void = () => {},
   ) {
     this.#report = report;
-    this.#client = client;
-    this.#clock = clock;
+    this.#clock = host.clock;
+    this.#link = new LeaderLink(client, host, {
+      patienceMs: () => this.#patienceMs,
+      prepare: connection => this.#prepare(connection),
+      // Results that are still open would seem to end here.
+      disconnected: () => this.#cursors.clear(),
+      progressed: progress => {
+        this.index = progress.index;
+        this.#counted(progress);
+      },
+    });
     this.timeoutMs = timeoutMs;
     this.#isReadOnly = isReadOnly;
+  }
+
+  get #patienceMs(): number {
+    return Math.max(this.timeoutMs, this.leaderMs);
   }
 
   /** Whether others are kept out for a read of the program. */
@@ -128,15 +150,15 @@ export class Session {
       return this.#changes(0);
     }
     const text = this.#withLock(sql, statement!);
-    const { rowsAffected } = await this.#attempt(sql, connection => this.#exec(connection, text, values));
+    const { rowsAffected } = await this.#execute(sql, connection => this.#exec(connection, text, values));
     return this.#changes(statement!.kind === 'change' ? rowsAffected : 0);
   }
 
-  async #exec(connection: Connection, sql: string, values: readonly SqlValue[] = []): Promise<ExecResult> {
-    const result = await connection.exec(sql, values.map(parameterOf));
+  async #exec(connection: Reserved, sql: string, values: readonly SqlValue[] = []): Promise<Result> {
+    const { rowsAffected } = await connection.exec(sql, values.map(parameterOf));
     const counters = countersOf(connection);
     if (counters !== undefined && !(this.#isNew && counters.lastInsertId === 0n)) this.#counted(counters);
-    return result;
+    return { columns: [], rows: [], rowsAffected };
   }
 
   async #askCounters(): Promise<void> {
@@ -150,21 +172,22 @@ export class Session {
   }
 
   async rows(sql: string, values: readonly SqlValue[], limit: number): Promise<Found> {
-    const { columns, rows } = await this.#attempt(sql, connection =>
+    const { columns, rows } = await this.#execute(sql, connection =>
       connection.query(sql, values.map(parameterOf), STORED_ROWS).result(),
     );
-    this.#mayHaveCounted ||= scanSql(sql).statements[0]!.returning;
+    // An index comes with the counters.
+    this.#mayHaveCounted ||= this.index === undefined && scanSql(sql).statements[0]!.returning;
     return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit) as SqlValue[][] };
   }
 
   async iterate(sql: string, values: readonly SqlValue[]): Promise<Batch & { readonly cursor: number }> {
     const cursor = ++this.#lastCursor;
-    const batch = await this.#attempt(sql, connection => {
+    const open = (connection: Reserved): Promise<Batch> => {
       const query = connection.query(sql, values.map(parameterOf), STORED_ROWS);
       this.#cursors.set(cursor, query[Symbol.asyncIterator]());
       return this.#batch(cursor);
-    });
-    return { ...batch, cursor };
+    };
+    return { ...(await this.#attempt(sql, () => this.#link.call(open))), cursor };
   }
 
   async more(cursor: number): Promise<Batch> {
@@ -209,7 +232,16 @@ export class Session {
 
   /** Runs one statement that returns no rows, or several that also leave the transaction as it is. */
   async script(sql: string): Promise<void> {
-    await this.#attempt(sql, connection => this.#exec(connection, sql));
+    const run = async (text: string): Promise<string> =>
+      (await this.#execute(text, connection => this.#exec(connection, text))).rest ?? '';
+    let rest = await run(sql);
+    try {
+      while (rest !== '' && scanSql(rest).statements.length > 0) rest = await run(rest);
+    } catch (error) {
+      // The first statements are committed.
+      this.hasWritten = true;
+      throw error instanceof DqliteError ? withEffect(error, { committed: 'unknown' }) : error;
+    }
   }
 
   /**
@@ -217,30 +249,55 @@ export class Session {
    * `member`: the node whose replica the application reads.
    */
   begin(member: bigint | undefined): Promise<OwnTransaction | undefined> {
-    return this.#attempt(BEGIN, connection => beginOwn(connection, member));
+    return this.#attempt(BEGIN, () => this.#link.call(connection => beginOwn(connection, member)));
   }
 
   /** Commits such a transaction, which ran on the state after the log entry `base`. */
-  async commit(brought: BroughtPages, base: number, member: bigint | undefined): Promise<void> {
+  async commit(brought: BroughtPages, base: number): Promise<void> {
     this.outcome = undefined;
     this.hasWritten = false;
     this.#counted(brought);
     try {
-      if (this.#connection === undefined) {
-        throw new DqliteError('CONNECTION', 'the connection was lost', { committed: false });
-      }
-      const connection = this.#connection;
-      this.index = await this.#heard(connection, () => commitOwn(connection, brought, base, member));
+      await this.#ship(brought, base);
       this.hasWritten = true;
       this.#transaction.ended();
     } catch (error) {
       if (error instanceof DqliteError && error.committed === false) this.outcome = 'rolled back';
-      if (isLoss(error)) await this.#disconnect();
-      await this.#connection?.exec('ROLLBACK').catch(() => this.#disconnect());
+      if (isLoss(error)) await this.#link.disconnect();
+      await this.#tidy(connection => connection.exec('ROLLBACK'));
       // Programs may send ROLLBACK now.
       this.#transaction.failed();
       throw error;
     }
+  }
+
+  /** Pages that were lost with a leader go to the next one, which takes them if nobody has written since. */
+  async #ship(brought: BroughtPages, base: number): Promise<void> {
+    const link = this.#link;
+    const send = (commit: typeof commitOwn): Promise<void> =>
+      link.write(
+        'COMMIT',
+        connection => commit(connection, brought, base),
+        () => {},
+      );
+    let lost: DqliteError | undefined;
+    for (let attempt = 0; attempt <= MAX_RECOVERIES; attempt++) {
+      try {
+        return await send(attempt === 0 && link.connection !== undefined ? commitOwn : recommitOwn);
+      } catch (error) {
+        if (!(error instanceof DqliteError) || error.committed !== false) throw error;
+        // Whatever stops a later attempt, the application must learn that its transaction was lost.
+        lost ??= error;
+        if (!isLoss(error) || error.code === 'NO_LEADER' || error.code === 'TIMEOUT') break;
+        await link.disconnect();
+      }
+    }
+    throw lost;
+  }
+
+  /** Runs work that leaves no transaction on the connection, if there is one. Closing the connection has the same effect. */
+  async #tidy(work: (connection: Reserved) => Promise<unknown>): Promise<void> {
+    if (this.#link.connection !== undefined) await this.#link.call(work).catch(() => this.#link.disconnect());
   }
 
   /** Ends a transaction that has changed nothing. The program has ended it already, so this cannot fail. */
@@ -249,10 +306,10 @@ export class Session {
     this.hasWritten = false;
     this.#counted(counters);
     this.#transaction.ended();
-    if (this.#connection !== undefined) await leaveOwn(this.#connection, counters).catch(() => this.#disconnect());
+    await this.#tidy(connection => leaveOwn(connection, counters));
   }
 
-  #counted({ lastInsertId, changes }: Pick<BroughtPages, 'lastInsertId' | 'changes'>): void {
+  #counted({ lastInsertId, changes }: Counters): void {
     this.#isNew = false;
     this.#mayHaveCounted = false;
     this.#lastInsertRowid = lastInsertId;
@@ -261,15 +318,13 @@ export class Session {
 
   /** Shows the leader that the program still works in its transaction. */
   async stay(): Promise<void> {
-    await this.#connection?.query('SELECT 1').result();
+    await this.#link.connection?.query('SELECT 1').result();
   }
 
   /** Keeps other writers out. For the program, this is no transaction. */
   async hold(): Promise<void> {
     await this.run(BEGIN, []);
     this.#isHolding = true;
-    // A deposed leader answers BEGIN too.
-    this.answeredBy = undefined;
   }
 
   async resume(): Promise<void> {
@@ -285,14 +340,13 @@ export class Session {
       this.#report(`dqlite-node waits for the lock ${name}, which another instance has`),
     );
     try {
-      const { release } = await holdLock(this.#client, name);
+      const { release } = await holdLock(this.#link.client, name);
       this.#locks.set(name, release);
     } finally {
       timer.cancel();
     }
     // The next read must see what the last owner has written.
     this.hasWritten = true;
-    this.answeredBy = undefined;
   }
 
   async unlock(name: string): Promise<void> {
@@ -303,7 +357,7 @@ export class Session {
 
   /** Returns a database as a file, as it is committed. */
   async file(database: string): Promise<Uint8Array> {
-    const [main, log] = await this.#client.cluster.dump(database);
+    const [main, log] = await this.#link.client.cluster.dump(database);
     if (main === undefined || log?.content.length !== 0) {
       throw new DqliteError('UNSUPPORTED', 'this server sends no whole file', { hint: 'use "npx dqlite-node export"' });
     }
@@ -314,8 +368,8 @@ export class Session {
 
   async close(): Promise<void> {
     await Promise.all([...this.#locks.values()].map(free => free()));
-    await this.#connection?.release().catch(() => {});
-    await this.#client.close();
+    await this.#link.disconnect();
+    await this.#link.client.close();
   }
 
   /**
@@ -333,28 +387,41 @@ export class Session {
     const { kind } = statement;
     const isDone = kind === 'rollback' ? transaction.isRolledBack : transaction.isLost;
     try {
-      if (!isDone || transaction.isEnd(sql, statement)) await this.#attempt(sql, connection => connection.exec(sql));
+      if (!isDone || transaction.isEnd(sql, statement))
+        await this.#execute(sql, connection => this.#exec(connection, sql));
     } catch (error) {
       if (kind === 'release' || !transaction.isLost) throw error;
     }
     if (kind === 'rollback') transaction.ended();
   }
 
+  /** Runs work that sends `sql`. It takes effect at most once. */
+  #execute(sql: string, work: (connection: Reserved) => Promise<Result>): Promise<Result> {
+    const transaction = this.#transaction;
+    const commits = (statement: StatementText): boolean =>
+      transaction.isOpen ? transaction.isEnd(sql, statement) : !statement.isRead && !WITHOUT_EFFECT.has(statement.kind);
+    return this.#attempt(sql, statements =>
+      statements.some(commits) ? this.#link.write(sql, work, resultOf) : this.#link.call(work),
+    );
+  }
+
   /** Runs work, and repeats it as long as it certainly had no effect and there is time. */
-  async #attempt<T>(sql: string, work: (connection: Connection) => Promise<T>): Promise<T> {
+  async #attempt<T>(sql: string, work: (statements: readonly StatementText[]) => Promise<T>): Promise<T> {
     const { statements } = scanSql(sql);
-    const startMs = this.#clock.monotonicMs();
+    const link = this.#link;
     const lockMs = Math.max(this.timeoutMs, this.leastMs);
+    const lastRecovery = link.recoveries + MAX_RECOVERIES;
+    let startMs = this.#clock.monotonicMs();
     let isReported = false;
+    this.index = undefined;
     this.outcome = undefined;
     this.hasWritten = false;
     this.#checkNotLost(sql, statements);
     const isWrite = !statements.every(({ isRead }) => isRead);
     for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
+      const { recoveries } = link;
       try {
-        const connection = (this.#connection ??= await this.#connect());
-        this.answeredBy = memberOf(connection);
-        const result = await this.#heard(connection, () => work(connection));
+        const result = await work(statements);
         this.hasWritten = isWrite;
         if (statements.length === 1) this.#transaction.ran(sql, statements[0]!);
         const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
@@ -369,8 +436,10 @@ export class Session {
           await this.#examine(error, sql, statements);
           throw error;
         }
-        if (isLoss(error)) await this.#disconnect();
+        if (isLoss(error)) await link.disconnect();
         const nowMs = this.#clock.monotonicMs();
+        // It takes longer than the limit to notice a leader that hangs.
+        if (link.recoveries > recoveries && link.recoveries <= lastRecovery) startMs = nowMs;
         if (!mayRepeat(error, statements)) throw error;
         const limitMs = isLocked(error) ? lockMs : Math.max(lockMs, this.leaderMs);
         if (nowMs - startMs >= limitMs) throw withoutEffect(error as DqliteError, statements);
@@ -383,38 +452,26 @@ export class Session {
     }
   }
 
-  /** Ends a call that no leader will answer. */
-  #heard<T>(connection: Connection, work: () => Promise<T>): Promise<T> {
-    return unlessSilent(this.#client, this.#clock, connection, Math.max(this.timeoutMs, this.leaderMs), work);
-  }
-
-  async #connect(): Promise<Connection> {
-    const connection = await this.#client.reserve();
+  async #prepare(connection: Reserved): Promise<void> {
     this.#isNew = true;
+    this.isLeaderOld = !takesPages(connection);
     for (const pragma of this.#settings) await connection.exec(pragma);
-    return connection;
+    if (!hasReceipts(connection)) return;
+    await resumeSession(connection, { lastInsertId: this.#lastInsertRowid, changes: this.#latestChanges });
+    this.#isNew = false;
   }
 
-  /** Uses another client, which waits for locks for another time, if that is possible now. Returns the client in use. */
-  async use(client: Client, timeoutMs: number): Promise<Client> {
+  /** Uses another client, which waits for locks for another time, if that is possible now. */
+  async use(client: Client, timeoutMs: number): Promise<void> {
     this.timeoutMs = timeoutMs;
     // It may have temporary tables, and locks.
     const isBound = this.#transaction.isOpen || this.#isAltered || this.#locks.size > 0;
-    const unused = isBound ? client : this.#client;
+    const unused = isBound ? client : this.#link.client;
     if (!isBound) {
-      await this.#disconnect();
-      this.#client = client;
+      await this.#link.disconnect();
+      this.#link.client = client;
     }
     await unused.close();
-    return this.#client;
-  }
-
-  async #disconnect(): Promise<void> {
-    const connection = this.#connection;
-    this.#connection = undefined;
-    // Results that are still open would seem to end here.
-    this.#cursors.clear();
-    await connection?.release().catch(() => {});
   }
 
   /** Refuses the statements of a transaction that was lost. COMMIT ends it nevertheless. */
@@ -428,7 +485,7 @@ export class Session {
 
   /** After an error in a transaction, finds out whether the transaction has ended. */
   async #examine(error: unknown, sql: string, statements: readonly StatementText[]): Promise<void> {
-    if (isLoss(error)) await this.#disconnect();
+    if (isLoss(error)) await this.#link.disconnect();
     if (!(await this.#hasEnded())) return;
     const transaction = this.#transaction;
     const isEnd = statements.some(statement => transaction.isEnd(sql, statement));
@@ -442,16 +499,15 @@ export class Session {
   }
 
   async #hasEnded(): Promise<boolean> {
-    const connection = this.#connection;
-    if (connection === undefined) return true;
+    if (this.#link.connection === undefined) return true;
     try {
-      await connection.exec(PROBE);
+      await this.#link.call(connection => connection.exec(PROBE));
     } catch (error) {
       // SQLite refuses BEGIN in a transaction.
       if (error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR) return false;
     }
     // After a rollback of its own, the server waits for it too.
-    await connection.exec('ROLLBACK').catch(() => this.#disconnect());
+    await this.#tidy(connection => connection.exec('ROLLBACK'));
     return true;
   }
 }
@@ -459,34 +515,13 @@ export class Session {
 /** What a program does after an error in a transaction. */
 const UNDOES: ReadonlySet<string> = new Set(['rollback', 'rollbackTo', 'release']);
 
-/** Whether the connection is of no use after the error. */
-const isLoss = (error: unknown): boolean =>
-  !(error instanceof DqliteError) || !['SQLITE', 'USAGE', 'LIMIT'].includes(error.code);
+/** Outside of a transaction these statements commit nothing. */
+const WITHOUT_EFFECT: ReadonlySet<string> = new Set(['begin', 'savepoint', 'commit', ...UNDOES]);
 
-const REPEATED: ReadonlySet<ErrorCode> = new Set(['NOT_LEADER', 'NO_LEADER', 'CONNECTION', 'LEADERSHIP_LOST']);
-
-/** The beginning of a transaction has no effect, whether it was answered or not. */
-const isBeginning = (statements: readonly StatementText[]): boolean =>
-  statements.every(({ kind }) => kind === 'begin' || kind === 'savepoint');
-
-function withoutEffect(error: DqliteError, statements: readonly StatementText[]): DqliteError {
-  if (error.committed !== 'unknown' || !isBeginning(statements)) return error;
-  return new DqliteError(error.code, error.message, { cause: error, committed: false });
+function resultOf({ collected: { columns, rows, rowsAffected }, error, rest }: Receipt): Result {
+  if (error !== undefined) throw error;
+  return { columns, rows, rowsAffected, rest };
 }
-
-function mayRepeat(error: unknown, statements: readonly StatementText[]): boolean {
-  if (!(error instanceof DqliteError)) return false;
-  if (error.committed === 'unknown' && !isBeginning(statements)) return false;
-  if (error.code !== 'SQLITE') return REPEATED.has(error.code);
-  return isLocked(error);
-}
-
-const hasRun = (error: unknown): boolean => error instanceof DqliteError && error.code === 'SQLITE' && !isLocked(error);
-
-const isLocked = (error: unknown): boolean =>
-  error instanceof DqliteError &&
-  ((error.sqliteCode ?? 0) & 0xff) === SQLITE_BUSY &&
-  error.sqliteCode !== SQLITE_BUSY_SNAPSHOT;
 
 /** A number is a REAL, as in both libraries. SQLite stores NaN as NULL. */
 const parameterOf = (value: SqlValue): Parameter => {

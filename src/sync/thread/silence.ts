@@ -4,14 +4,14 @@
  */
 
 import type { Client } from '../../client/index.ts';
-import { abandon, type Reserved } from '../../client/internal.ts';
+import { abandon, memberOf, type Reserved } from '../../client/internal.ts';
 import type { ThreadHost } from '../../host/index.ts';
 
 const PAUSE_MS = 1000;
 /** A leader that is alive answers this question at once, whatever its threads compute. */
 const ANSWER_MS = 3000;
 
-/** Calls `work`. If it takes longer than `patienceMs`, closes the connection as soon as no leader answers. */
+/** Calls `work`. If it takes longer than `patienceMs`, closes the connection as soon as its server does not answer as the leader. */
 export async function unlessSilent<T>(
   client: Client,
   clock: ThreadHost['clock'],
@@ -21,13 +21,11 @@ export async function unlessSilent<T>(
 ): Promise<T> {
   let isOver = false;
   const look = async (): Promise<void> => {
-    const isLed = await client.cluster.leader({ timeoutMs: ANSWER_MS }).then(
-      () => true,
-      () => false,
-    );
+    const leader = await client.cluster.leader({ timeoutMs: ANSWER_MS }).catch(() => undefined);
     if (isOver) return;
-    if (isLed) timer = clock.setTimer(PAUSE_MS, look);
-    else abandon(connection, 'no leader answers any more');
+    if (leader === undefined) abandon(connection, 'no leader answers any more');
+    else if (leader.address !== memberOf(connection)) abandon(connection, `no answer, and ${leader.address} leads now`);
+    else timer = clock.setTimer(PAUSE_MS, look);
   };
   let timer = clock.setTimer(patienceMs, look);
   try {

@@ -11,6 +11,7 @@ import { DqliteError, type ErrorCode } from '../../lib/errors.ts';
 /** How long the start waits for the others. */
 export const START_MS = 60_000;
 const REPORT_MS = 3000;
+const SILENCE_MS = 2 * REPORT_MS;
 const PAUSE_MS = 50;
 
 const PASSING: ReadonlySet<ErrorCode> = new Set([
@@ -28,30 +29,38 @@ export interface Surroundings {
   connect(waitMs: number): Promise<Client>;
   /** The node that founds the cluster at its first start. */
   readonly founder: string | undefined;
+  /** All nodes, for messages. */
+  readonly servers: readonly string[];
   /** Tells the operator what the start waits for. */
   report(text: string): void;
 }
 
 /** Resolves when a node leads. Founds the cluster if there is none yet. Rejects with DqliteError. */
-export async function leaderFound({ clock, connect, founder, report }: Surroundings): Promise<void> {
+export async function leaderFound({ clock, connect, founder, servers, report }: Surroundings): Promise<void> {
   const endMs = clock.monotonicMs() + START_MS;
   let reported = '';
+  const waitsFor = (reason: string): void => {
+    const text = `dqlite-node waits up to ${START_MS / 1000} s for the other nodes: ${reason}`;
+    if (text !== reported) report(text);
+    reported = text;
+  };
   for (;;) {
     const leftMs = Math.ceil(endMs - clock.monotonicMs());
     let client: Client | undefined;
+    // A frozen node accepts connections, so no error names it.
+    const silence = clock.setTimer(SILENCE_MS, () => waitsFor(`not all of ${servers.join(', ')} answer`));
     try {
       client = await connect(Math.max(1, Math.min(leftMs, REPORT_MS)));
-      if (founder !== undefined) await client.cluster.found();
+      if (founder !== undefined) await client.cluster.found({ timeoutMs: Math.max(1, leftMs) });
       await client.cluster.leader();
       return;
     } catch (error) {
       if (!(error instanceof DqliteError) || !PASSING.has(error.code) || clock.monotonicMs() >= endMs) throw error;
       // A refusal of the founder does not say whose it is.
       const source = error.code === 'SQLITE' && founder !== undefined ? `${founder}: ` : '';
-      const text = `dqlite-node waits up to ${START_MS / 1000} s for the other nodes: ${source}${error.message}`;
-      if (text !== reported) report(text);
-      reported = text;
+      waitsFor(`${source}${error.message}`);
     } finally {
+      silence.cancel();
       await client?.close();
     }
     await sleep(clock, PAUSE_MS);

@@ -1,0 +1,57 @@
+/**
+ * Answers the requests with which a driver keeps up one SQLite connection across changes of the leader: SESSION, TAG and OUTCOME
+ * (wire spec sections 3.27 to 3.29).
+ */
+
+import { noDatabase, Session, type SqliteError } from '../engine/index.ts';
+import { outcomeState, sessionOption, type Request, type Response } from '../protocol/client/index.ts';
+import type { GatewayNode } from './gateway-node.ts';
+
+type DriverRequest = Extract<Request, { kind: 'session' | 'tag' | 'outcome' }>;
+type Respond = (response: Response | SqliteError) => void;
+
+/** The node must lead. Calls `respond` once, perhaps later. */
+export function answerDriverRequest(
+  request: DriverRequest,
+  session: Session,
+  node: GatewayNode,
+  respond: Respond,
+): void {
+  const { client } = session;
+  if (request.kind === 'outcome') return answerOutcome(request, session, node, respond);
+  if (request.kind === 'session') {
+    client.keepsIdleLock = (request.options & sessionOption.keepsIdleLock) !== 0;
+    client.takeCounters({ ...request, totalChanges: client.totalChanges });
+    return respond({ kind: 'empty' });
+  }
+  client.tag = { writer: request.writer, sequence: request.sequence };
+  const { lastInsertId, changes } = client;
+  return respond({ kind: 'tagged', index: node.commitIndex(), lastInsertId, changes });
+}
+
+/** "Not committed" must stay true, so first nothing of the request may be left that could still commit. */
+function answerOutcome(
+  request: Extract<Request, { kind: 'outcome' }>,
+  session: Session,
+  node: GatewayNode,
+  respond: Respond,
+): void {
+  const { engine } = node;
+  const { database } = session.client;
+  for (const other of database.sessions) {
+    if (other !== session && other instanceof Session && other.client.tag?.writer === request.writer) {
+      other.forget(noDatabase());
+    }
+  }
+  engine.guard(() => database.closeGroup());
+  database.whenSendable(database.store.newest, false, error => {
+    // An entry that the disk has refused may still be there after a restart.
+    const refusal = error ?? engine.writeRefusal();
+    if (refusal !== undefined) return respond(refusal);
+    const found = engine.receipts.find(database.key, request, request.since);
+    const answer = { kind: 'outcome', index: node.commitIndex() } as const;
+    if (typeof found === 'string')
+      return respond({ ...answer, state: outcomeState[found], tail: 0, response: new Uint8Array() });
+    return respond({ ...answer, state: outcomeState.committed, tail: found.tail, response: found.response });
+  });
+}

@@ -1,0 +1,219 @@
+/**
+ * The databases that a synchronous application has opened, and its calls on them. This class has no thread and no node of its
+ * own, so the simulator runs it too.
+ */
+
+import type { Client, ConnectOptions } from '../../client/index.ts';
+import { sleep, type BroughtPages } from '../../client/internal.ts';
+import type { MessagePort } from '../../host/mailbox.ts';
+import type { Node } from '../../node/index.ts';
+import type { Answer, Begun, Opening, Request } from '../cluster/messages.ts';
+import { Copies } from './copies.ts';
+import { failedOf } from './failures.ts';
+import type { CopySource } from './followed-copy.ts';
+import type { LinkHost } from './leader-link.ts';
+import type { Held, OwnCopy } from './own-copy.ts';
+import { Session } from './session.ts';
+import { START_MS } from './start.ts';
+
+const PAUSE_MS = 50;
+/** The least that a statement waits for a leader: a program may want to wait for no lock. */
+const LEADER_MS = 5000;
+/** A program that waits for locks for less than this expects them, and deals with them itself. */
+const PATIENT_MS = 5000;
+/** The least that a call waits for the copy, whatever its `timeout` is. */
+const CATCH_UP_MS = 1000;
+
+/** The node of this machine, as a primary or a secondary process reaches it. */
+export interface NodeAccess extends LinkHost, Pick<CopySource, 'follow'> {
+  /** Undefined: the node runs in another process or thread. */
+  node(): Node | undefined;
+  /** Starts the node here, unless it runs elsewhere. Resolves with whether it runs here. Never rejects. */
+  takeOver(): Promise<boolean>;
+  /** Calls `takeOver` while no leader answers, until the returned function is called. */
+  takeOverIfLost(): () => void;
+  connect(database: string, options: Omit<ConnectOptions, 'servers' | 'database'>): Promise<Client>;
+  /** Tells the operator what a call waits for. */
+  report(text: string): void;
+}
+
+interface Opened {
+  readonly session: Session;
+  readonly database: string;
+  /** The version that is held for a transaction of the application. */
+  held: Held | undefined;
+}
+
+export class Databases {
+  readonly #access: NodeAccess;
+  readonly #clock: NodeAccess['clock'];
+  readonly #opened = new Map<number, Opened>();
+  readonly #copies: Copies;
+  #lastId = 0;
+  #isStarting = true;
+
+  constructor(access: NodeAccess) {
+    this.#access = access;
+    this.#clock = access.clock;
+    this.#copies = new Copies(access, () => void access.takeOver());
+  }
+
+  /** From now on, others may wait for the program. */
+  started(): void {
+    this.#isStarting = false;
+    for (const { session } of this.#opened.values()) session.leastMs = 0;
+  }
+
+  /** Shows the leader that the application still works in its transaction. */
+  stay(id: number): void {
+    const opened = this.#opened.get(id);
+    // If that fails, the program hears of it at its COMMIT.
+    if (opened?.held !== undefined) opened.session.stay().catch(() => {});
+  }
+
+  /** The port is closed if there is no copy here. Then the program reads by message. */
+  share(database: string, port: MessagePort): void {
+    const copy = this.#copyOf(database);
+    if (copy === undefined) port.close();
+    else copy.share(database, port);
+  }
+
+  /** The node can start long after the databases were opened, when the process that had it has ended. */
+  #copyOf(database: string): OwnCopy | undefined {
+    const node = this.#access.node();
+    if (node !== undefined) this.#copies.nodeIsHere(node, database);
+    return this.#copies.of(database);
+  }
+
+  /** Answers any call except `start` and `end`. Never rejects. */
+  call({ method, values }: Pick<Request, 'method' | 'values'>): Promise<Answer> {
+    if (method === 'open') return this.answer(() => this.#open(values[0] as Opening));
+    const [id, ...rest] = values as [number, ...never[]];
+    const opened = this.#opened.get(id)!;
+    const { session, database } = opened;
+    // Nothing will be read, so nothing has to arrive here first.
+    if (method === 'close') return this.answer(() => this.#close(id, opened));
+    if (this.#access.node() === undefined) this.#copies.used(database);
+    return this.answer(() => {
+      if (method === 'begin') return this.#begin(opened);
+      if (method === 'commit') return this.#commit(opened, rest[0]!);
+      if (method === 'copy') return this.#copy(opened);
+      if (method === 'wait') return this.#wait(opened, rest[0]!);
+      return Reflect.apply(session[method as 'run'] as () => Promise<unknown>, session, rest);
+    }, opened);
+  }
+
+  /** Runs work, and returns its result or its error for the application. Never rejects. */
+  async answer(work: () => Promise<unknown>, opened?: Opened): Promise<Answer> {
+    const access = this.#access;
+    const startMs = this.#clock.monotonicMs();
+    const session = opened?.session;
+    const stop = access.node() === undefined ? access.takeOverIfLost() : undefined;
+    let answer: Pick<Answer, 'value' | 'failed'>;
+    try {
+      answer = { value: await work(), failed: undefined };
+    } catch (error) {
+      const failed = failedOf(error, session?.outcome);
+      // The process that had the node may have ended, and no other one has it.
+      const isRepeatable = failed.code === 'SQLITE_BUSY' && failed.isWithoutLeader && access.node() === undefined;
+      if (isRepeatable && (await access.takeOver())) return this.answer(work, opened);
+      answer = { value: undefined, failed };
+    } finally {
+      stop?.();
+    }
+    if (opened === undefined) return { ...answer, inTransaction: false, isBehind: true, isLeaderOld: false };
+    const { inTransaction, isLeaderOld } = opened.session;
+    if (!inTransaction) this.#letGo(opened);
+    const copy = this.#copyOf(opened.database);
+    if (copy !== undefined && !inTransaction) await this.#catchUp(opened.session, copy, startMs);
+    opened.session.index = undefined;
+    return { ...answer, inTransaction, isBehind: copy?.isBehind ?? true, isLeaderOld };
+  }
+
+  /** Lets the copy catch up with what the call that began at `startMs` has written. */
+  async #catchUp(session: Session, copy: OwnCopy, startMs: number): Promise<void> {
+    const { hasWritten } = session;
+    session.hasWritten = false;
+    if (!hasWritten && (!copy.isBehind || copy.isCatchingUp)) return;
+    const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + CATCH_UP_MS);
+    const caughtUp = copy.catchUp(endMs, session.index);
+    // Until a copy of another process has it, the leader runs the reads.
+    if (this.#access.node() !== undefined || session.isHolding) await caughtUp;
+  }
+
+  #endOfWait({ timeoutMs }: Session): number {
+    return this.#clock.monotonicMs() + Math.max(timeoutMs, LEADER_MS);
+  }
+
+  /** Lets the program run a transaction on its copy, when that has everything before it. */
+  async #begin(opened: Opened): Promise<Begun | undefined> {
+    const { session, database } = opened;
+    const endMs = this.#endOfWait(session);
+    const copy = this.#copyOf(database);
+    const begun = await session.begin(copy?.member);
+    if (begun === undefined || copy === undefined) return undefined;
+    await copy.catchUp(Math.max(endMs, this.#clock.monotonicMs() + CATCH_UP_MS), begun.index);
+    opened.held = copy.isBehind ? undefined : copy.hold(database);
+    return opened.held && { table: opened.held.table, version: opened.held.version, counters: begun.counters };
+  }
+
+  #commit({ session, held }: Opened, brought: BroughtPages): Promise<void> {
+    return session.commit(brought, held!.index);
+  }
+
+  /** Makes sure that there is a copy of the database here, if that is possible. */
+  async #copy({ database, session }: Opened): Promise<void> {
+    if (this.#access.node() !== undefined) return;
+    const endMs = this.#endOfWait(session);
+    const isDone = async (): Promise<boolean> =>
+      (await this.#copies.need(database, endMs)) || this.#copies.of(database) !== undefined;
+    // The process with the node may have ended. Then this one takes its place, or another one does.
+    while (!(await isDone()) && !(await this.#access.takeOver()) && this.#clock.monotonicMs() < endMs) {
+      await sleep(this.#clock, PAUSE_MS);
+    }
+    const waitMs = Math.max(session.timeoutMs, CATCH_UP_MS);
+    await this.#copyOf(database)?.catchUp(this.#clock.monotonicMs() + waitMs, undefined);
+    session.hasWritten = false;
+  }
+
+  #letGo(opened: Opened): void {
+    opened.held?.release();
+    opened.held = undefined;
+  }
+
+  async #open({ database, timeoutMs, isReadOnly }: Opening): Promise<number> {
+    const client = await this.#clientOf(database, timeoutMs);
+    const session = new Session(client, this.#access, timeoutMs, isReadOnly, text => this.#access.report(text));
+    session.leaderMs = LEADER_MS;
+    if (this.#isStarting && timeoutMs >= PATIENT_MS) session.leastMs = START_MS;
+    this.#opened.set(++this.#lastId, { session, database, held: undefined });
+    return this.#lastId;
+  }
+
+  #clientOf(database: string, timeoutMs: number): Promise<Client> {
+    const acquireTimeoutMs = Math.max(timeoutMs, LEADER_MS);
+    return this.#access.connect(database, {
+      acquireTimeoutMs,
+      lockTimeoutMs: timeoutMs,
+      integers: 'bigint',
+      maxConnections: 2,
+    });
+  }
+
+  async #wait({ session, database }: Opened, timeoutMs: number): Promise<void> {
+    if (timeoutMs < PATIENT_MS) session.leastMs = 0;
+    await session.use(await this.#clientOf(database, timeoutMs), timeoutMs);
+  }
+
+  async #close(id: number, opened: Opened): Promise<void> {
+    this.#opened.delete(id);
+    this.#letGo(opened);
+    const { database, session } = opened;
+    if (![...this.#opened.values()].some(other => other.database === database)) this.#copies.unused(database);
+    await session.close();
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([this.#copies.close(), ...[...this.#opened.values()].map(({ session }) => session.close())]);
+  }
+}

@@ -1,0 +1,178 @@
+/**
+ * The connection of one open database to the leader. It is replaced when the leader changes. If the response to a write is lost
+ * with it, the next leader tells whether the write was committed (design rules, "Receipts").
+ */
+
+import type { Client } from '../../client/index.ts';
+import {
+  abandon,
+  askOutcome,
+  hasReceipts,
+  setTag,
+  sleep,
+  withEffect,
+  type Progress,
+  type Receipt,
+  type Reserved,
+  type Tag,
+} from '../../client/internal.ts';
+import type { ThreadHost } from '../../host/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { unlessSilent } from './silence.ts';
+
+/** The next leader needs the receipts from the tag's index on. An older index might lie before its last snapshot. */
+const MAX_TAG_AGE_MS = 1000;
+const PAUSE_MS = 20;
+
+export type LinkHost = Pick<ThreadHost, 'clock' | 'random'>;
+
+export interface LinkOwner {
+  /** How long a call waits for a leader. */
+  patienceMs(): number;
+  /** Gives a new connection the state of the earlier ones. */
+  prepare(connection: Reserved): Promise<void>;
+  /** The connection is gone. */
+  disconnected(): void;
+  /** A write has ended, perhaps with an error. */
+  progressed(progress: Progress): void;
+}
+
+interface CurrentTag extends Tag {
+  /** A log entry that was committed when the tag was set, and that time on the monotonic clock. */
+  readonly since: number;
+  readonly sinceMs: number;
+}
+
+/** Whether the connection is of no use after the error. */
+export const isLoss = (error: unknown): boolean =>
+  !(error instanceof DqliteError) || !['SQLITE', 'USAGE', 'LIMIT'].includes(error.code);
+
+export class LeaderLink {
+  client: Client;
+  readonly #host: LinkHost;
+  readonly #owner: LinkOwner;
+  #connection: Reserved | undefined = undefined;
+  /** The tag of the next write. Undefined: the leader has no receipts. */
+  #tag: CurrentTag | undefined = undefined;
+  /** How often the outcome of a write had to be asked for. */
+  recoveries = 0;
+
+  constructor(client: Client, host: LinkHost, owner: LinkOwner) {
+    this.client = client;
+    this.#host = host;
+    this.#owner = owner;
+  }
+
+  get connection(): Reserved | undefined {
+    return this.#connection;
+  }
+
+  /** Runs work on the connection, and opens one if there is none. Ends the work if no leader will answer it. */
+  async call<T>(work: (connection: Reserved) => Promise<T>): Promise<T> {
+    const connection = this.#connection ?? (await this.#connect());
+    return unlessSilent(this.client, this.#host.clock, connection, this.#owner.patienceMs(), () => work(connection));
+  }
+
+  async #connect(): Promise<Reserved> {
+    try {
+      const connection = (this.#connection = await this.client.reserve());
+      await this.call(async () => {
+        await this.#owner.prepare(connection);
+        if (hasReceipts(connection)) await this.#retag(connection);
+      });
+      return connection;
+    } catch (error) {
+      await this.disconnect();
+      throw unsent(error);
+    }
+  }
+
+  async disconnect(): Promise<void> {
+    const connection = this.#connection;
+    this.#connection = undefined;
+    this.#tag = undefined;
+    this.#owner.disconnected();
+    await connection?.release().catch(() => {});
+  }
+
+  async #retag(connection: Reserved): Promise<Progress> {
+    const { clock, random } = this.#host;
+    const { writer = (BigInt(random.uint32()) << 32n) | BigInt(random.uint32()), sequence = 0 } = this.#tag ?? {};
+    const tag = { writer, sequence: sequence + 1 };
+    const progress = await setTag(connection, tag);
+    this.#tag = { ...tag, since: progress.index, sinceMs: clock.monotonicMs() };
+    return progress;
+  }
+
+  /**
+   * As `call`, for work that sends `sql` and may commit. If the response is lost, resolves with what `recover` makes of the
+   * receipt, or rejects with `committed: false`. The outcome stays unknown only if no leader can tell it.
+   */
+  async write<T>(
+    sql: string,
+    work: (connection: Reserved) => Promise<T>,
+    recover: (receipt: Receipt) => T,
+  ): Promise<T> {
+    const tag = await this.#freshTag();
+    if (tag === undefined) return this.call(work);
+    let result: T;
+    try {
+      result = await this.call(work);
+    } catch (error) {
+      if (!isLoss(error)) await this.#advance();
+      else if (error instanceof DqliteError && error.committed === 'unknown') {
+        return recover(await this.#receiptOf(tag, sql, error));
+      }
+      throw error;
+    }
+    await this.#advance();
+    return result;
+  }
+
+  async #freshTag(): Promise<CurrentTag | undefined> {
+    if (this.#connection === undefined) await this.#connect();
+    else if (this.#tag !== undefined && this.#host.clock.monotonicMs() - this.#tag.sinceMs > MAX_TAG_AGE_MS) {
+      await this.call(connection => this.#retag(connection)).catch((error: unknown) => Promise.reject(unsent(error)));
+    }
+    return this.#tag;
+  }
+
+  /** No two writes may have the same tag, so a connection that does not take the next one is closed. */
+  async #advance(): Promise<void> {
+    try {
+      this.#owner.progressed(await this.call(connection => this.#retag(connection)));
+    } catch {
+      await this.disconnect();
+    }
+  }
+
+  /** Rejects if the write was not committed, or if no leader can tell. */
+  async #receiptOf(tag: CurrentTag, sql: string, lost: DqliteError): Promise<Receipt> {
+    const { clock } = this.#host;
+    // An election after a leader that hangs takes longer than other calls wait.
+    const endMs = clock.monotonicMs() + 2 * this.#owner.patienceMs();
+    const ask = async (connection: Reserved): ReturnType<typeof askOutcome> =>
+      hasReceipts(connection) ? askOutcome(connection, tag, sql) : 'forgotten';
+    let outcome: Awaited<ReturnType<typeof ask>> | undefined;
+    this.recoveries++;
+    do {
+      if (this.#connection !== undefined) abandon(this.#connection, 'the response to a write was lost');
+      await this.disconnect();
+      outcome = await this.call(ask).catch(() => sleep(clock, PAUSE_MS).then(() => undefined));
+    } while (outcome === undefined && clock.monotonicMs() < endMs);
+    if (outcome === undefined) throw unknown(lost, 'no leader has answered since');
+    if (outcome === 'forgotten') throw unknown(lost, 'the current leader has no record of that time');
+    if (outcome === 'absent') throw new DqliteError('CONNECTION', lost.message, { cause: lost, committed: false });
+    this.#owner.progressed(outcome);
+    // The new connection was opened with the counters from before the write.
+    await this.call(connection => this.#owner.prepare(connection)).catch(() => this.disconnect());
+    return outcome;
+  }
+}
+
+/** The error of a request that comes before the write. */
+const unsent = (error: unknown): unknown =>
+  error instanceof DqliteError ? withEffect(error, { committed: false }) : error;
+
+const unknown = (lost: DqliteError, reason: string): DqliteError =>
+  new DqliteError(lost.code, `${lost.message}, and ${reason}`, { cause: lost, hint: lost.hint, committed: 'unknown' });

@@ -1,0 +1,92 @@
+/** SESSION, TAG and OUTCOME on one node. `test/simulation/lost-responses.test.ts` has changes of the leader. */
+
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { EXTENSION_ID, feature, outcomeState, sessionOption } from '../../src/protocol/client/index.ts';
+import { fails, requests, type Connection } from '../support/connection.ts';
+import { TestNode } from '../support/node.ts';
+import { until } from '../support/wait.ts';
+
+const IDLE_MS = 100;
+let node: TestNode;
+
+before(async () => {
+  node = await TestNode.start({ engine: { transactionIdleTimeoutMs: IDLE_MS } });
+});
+
+after(() => node.close());
+
+/** Opens a database with one table, and tags the connection. Returns a function that asks for the outcome on another one. */
+async function tagged(name: string, writer: bigint): Promise<[Connection, () => Promise<number>]> {
+  const [client, asker] = [await node.connect(name), await node.connect(name)];
+  await client.exec('CREATE TABLE t (v UNIQUE)');
+  const answer = await client.call({ kind: 'tag', writer, sequence: 1 });
+  assert.ok(answer.kind === 'tagged');
+  const stateOf = async (): Promise<number> => {
+    const outcome = await asker.call({ kind: 'outcome', writer, sequence: 1, since: answer.index });
+    assert.ok(outcome.kind === 'outcome');
+    return outcome.state;
+  };
+  return [client, stateOf];
+}
+
+test('a request that is reported as absent cannot commit afterwards', async () => {
+  const [client, stateOf] = await tagged('fenced', 1n);
+  const owner = await node.connect('fenced');
+  await owner.call({ kind: 'session', options: sessionOption.keepsIdleLock, lastInsertId: 0n, changes: 0 });
+  assert.equal(await stateOf(), outcomeState.absent);
+  // The request was still in the network.
+  await fails(client.exec('INSERT INTO t VALUES (1)'), 12, /no database opened/);
+  assert.deepEqual(await owner.query('SELECT * FROM t'), []);
+});
+
+test('the outcome of a request that waits for its commit is reported after the commit', async () => {
+  const [client, stateOf] = await tagged('pending', 2n);
+  node.host.files.hold();
+  const written = client.exec('INSERT INTO t VALUES (1)');
+  await until(() => node.database('pending').hasUncommitted, 'the write is executed');
+  const state = stateOf();
+  await until(() => node.database('pending').sessions.size === 1, 'the question has arrived');
+  node.host.files.release();
+  assert.equal(await state, outcomeState.committed);
+  await written;
+});
+
+test('a request that changes nothing gets no receipt', async () => {
+  const [client, stateOf] = await tagged('unchanged', 3n);
+  await client.exec('DELETE FROM t WHERE v = 1');
+  assert.equal(await stateOf(), outcomeState.absent);
+});
+
+test('these requests need an open database', async () => {
+  await fails((await node.raw()).call({ kind: 'tag', writer: 4n, sequence: 1 }), 12, /no database opened/);
+});
+
+test('SESSION continues the counters of an earlier connection', async () => {
+  const client = await node.connect('counters');
+  await client.call({ kind: 'session', options: 0, lastInsertId: 42n, changes: 3 });
+  assert.deepEqual(await client.query('SELECT last_insert_rowid(), changes()'), [[42, 3]]);
+});
+
+test('an idle transaction keeps the lock until another writer wants it, if its client asks for that', async () => {
+  const begin = async (name: string, options: number): Promise<Connection> => {
+    const client = await node.connect(name);
+    await client.call({ kind: 'session', options, lastInsertId: 0n, changes: 0 });
+    await client.exec('BEGIN; CREATE TABLE t (v)');
+    return client;
+  };
+  const [alone, disturbed] = [
+    await begin('alone', sessionOption.keepsIdleLock),
+    await begin('disturbed', sessionOption.keepsIdleLock),
+  ];
+  const ordinary = await begin('ordinary', 0);
+  await until(() => node.database('ordinary').lock.owner === undefined, 'the ordinary transaction is rolled back');
+  await fails(ordinary.exec('COMMIT'), 516, /was idle/);
+  await alone.exec('COMMIT');
+  // With the flags 0 in OPEN, this client never waits in the queue for the lock.
+  const impatient = await node.raw();
+  await impatient.call(requests.client(EXTENSION_ID, feature.lockTimeout));
+  await impatient.open('disturbed');
+  await impatient.exec('CREATE TABLE other (v)');
+  await fails(disturbed.exec('COMMIT'), 516, /was idle/);
+});
