@@ -211,6 +211,7 @@ const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'http/options.ts': undefined,
   'raft/configuration.ts': undefined,
   'node/node.ts': ['sync'],
+  'node/options.ts': ['sync'],
   'node/thread/node-thread.ts': ['bundle'],
   'past/past-program.ts': ['bundle'],
   'sync/thread/sync-thread.ts': ['bundle'],

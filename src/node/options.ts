@@ -250,13 +250,15 @@ const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
   host: ofType('object'),
 };
 
+export const OPTION_NAMES: readonly string[] = Object.keys(CHECKS);
+
 const NEEDED = ['address', 'directory'] as const;
 
 /** Throws DqliteError USAGE, or CONFIGURATION for an invalid address. */
 export function checkOptions(options: NodeOptions): void {
   if (typeof options !== 'object' || options === null)
     refuse('Node.start needs options', `at least ${NEEDED.join(', ')}`);
-  checkNames(options, Object.keys(CHECKS));
+  checkNames(options, OPTION_NAMES);
   for (const [name, check] of Object.entries(CHECKS)) {
     const value = options[name as keyof NodeOptions];
     if (value !== undefined || (NEEDED as readonly string[]).includes(name)) check(name, value);

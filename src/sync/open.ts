@@ -4,22 +4,41 @@ import { existsSync, statSync } from 'node:fs';
 import { SQLITE_CANTOPEN } from '../lib/sqlite-codes.ts';
 import { ClusterConnection, type ClusterOpening } from './cluster/connection.ts';
 import { checkOwner } from './cluster/files.ts';
-import { createDatabase, reportUnusedFile } from './cluster/first-use.ts';
+import { createDatabase, hasData, reportUnusedFile } from './cluster/first-use.ts';
+import { databaseForFile, databaseForMemory } from './cluster/literal-uris.ts';
 import { SqlFailure, type SyncConnection } from './connection.ts';
+import { isUri, locationOf } from './location.ts';
 import { PlainConnection, type PlainOptions } from './plain/connection.ts';
 
-/** `file`: undefined for one in memory. */
-export function openConnection(file: string | undefined, plain: PlainOptions, cluster: ClusterOpening): SyncConnection {
-  if (file === undefined) return new PlainConnection(plain);
+/** `name`: a path, `:memory:`, or a `file:` URI. */
+export function openConnection(name: string, plain: PlainOptions, cluster: ClusterOpening): SyncConnection {
+  // By default better-sqlite3 takes a URI literally too, and has then created a file with that name.
+  const location = isUri(name) && hasData(name) ? { file: name } : locationOf(name);
+  const { file, sharedName, isReadOnly = false, mustExist = false } = location;
+  if (file === undefined) {
+    const database = isUri(name) ? databaseForMemory(name, cluster) : undefined;
+    if (database !== undefined) return new ClusterConnection(name, { ...cluster, database });
+    return new PlainConnection({ ...plain, sharedName, isReadOnly: isReadOnly || plain.isReadOnly === true });
+  }
   if (existsSync(file) && statSync(file).isDirectory()) {
     throw new SqlFailure(`unable to open database file: ${file} is a folder`, 'SQLITE_CANTOPEN', SQLITE_CANTOPEN);
   }
-  const connection = new ClusterConnection(file, cluster);
+  const database = cluster.database ?? databaseForFile(name, file, cluster);
+  return openInCluster(file, {
+    ...cluster,
+    ...(database !== undefined && { database }),
+    isReadOnly: isReadOnly || cluster.isReadOnly,
+    mustExist: mustExist || cluster.mustExist,
+  });
+}
+
+function openInCluster(file: string, options: ClusterOpening): SyncConnection {
+  const connection = new ClusterConnection(file, options);
   try {
     const isNew = !connection.isThere;
-    if (isNew) createDatabase(connection, file, cluster);
-    checkOwner(file, cluster);
-    if (!isNew) reportUnusedFile(file, cluster);
+    if (isNew) createDatabase(connection, file, options);
+    checkOwner(file, options);
+    if (!isNew) reportUnusedFile(file, options);
     return connection;
   } catch (error) {
     connection.close();

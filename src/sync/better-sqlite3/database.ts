@@ -82,7 +82,7 @@ export class Database {
     if (verbose !== null && typeof verbose !== 'function') throw new TypeError('the option verbose is a function');
     const connection: SyncConnection = translated(() =>
       openConnection(
-        memory ? undefined : file,
+        file,
         { content, isReadOnly: readonly, timeoutMs },
         { ...(others as ClusterOptions), isReadOnly: readonly, mustExist, timeoutMs },
       ),

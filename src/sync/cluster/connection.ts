@@ -26,7 +26,7 @@ import { functionsOf } from '../plain/functions.ts';
 import { tablesOf } from '../plain/tables.ts';
 import { nodeThread } from './node.ts';
 import type { NodeThread } from './node-thread.ts';
-import { nodeOptionsOf, readsOf, type ClusterOptions, type ThreadNodeOptions } from './options.ts';
+import { nodeOptionsOf, readsOf, type ClusterOptions } from './options.ts';
 import { SchemaCopy } from './schema-copy.ts';
 import type { SchemaObject } from './messages.ts';
 import { ClusterStatement } from './cluster-statement.ts';
@@ -71,7 +71,7 @@ export class ClusterConnection implements SyncConnection {
   constructor(file: string, options: ClusterOpening) {
     const { database = path.basename(file), isReadOnly, timeoutMs } = options;
     this.#readsAtLeader = readsOf(options, process.env) === 'leader';
-    this.#thread = nodeThread(plainOptions(options));
+    this.#thread = nodeThread(nodeOptionsOf(options));
     this.#database = database;
     this.#settings = new Settings(timeoutMs, isReadOnly);
     this.#id = this.#thread.open({ database, timeoutMs, isReadOnly });
@@ -96,6 +96,11 @@ export class ClusterConnection implements SyncConnection {
   get isThere(): boolean {
     const { rows } = this.#thread.call('rows', this.#id, 'PRAGMA schema_version', [], 1);
     return Number(rows[0]?.[0] ?? 0) > 0;
+  }
+
+  /** Whether the database has any table, as of now. */
+  get hasTables(): boolean {
+    return this.#thread.call('schema', this.#id).length > 0;
   }
 
   create(): void {
@@ -507,8 +512,3 @@ const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$|\bCONCURRENT\b/
 const mayChangeSchema = ({ kind, isRead }: StatementText): boolean => kind === 'other' && !isRead;
 
 const unlessOvertaken = <T>(found: T | typeof OVERTAKEN): T | undefined => (found === OVERTAKEN ? undefined : found);
-
-function plainOptions(options: ClusterOpening): Partial<ThreadNodeOptions> {
-  const { isReadOnly: _readonly, mustExist: _exists, timeoutMs: _timeout, ...given } = options;
-  return nodeOptionsOf(given);
-}

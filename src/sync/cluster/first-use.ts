@@ -25,7 +25,13 @@ const refused = (message: string): SqlFailure => new SqlFailure(message, 'SQLITE
 
 const clock = new Int32Array(new SharedArrayBuffer(4));
 
-const hasData = (file: string): boolean => existsSync(file) && statSync(file).size > 0;
+export const hasData = (file: string): boolean => existsSync(file) && statSync(file).size > 0;
+
+/** The error for a file whose content the cluster does not have. */
+export function importFirst(database: string, file: string): SqlFailure {
+  const message = `${file} has data, and the cluster has no database ${database} yet`;
+  return refused(`${message}: load it with "${importCommand(database, file)}", or move the file away`);
+}
 
 /** Prints once that the file on this machine is not the database that the program uses, unless its import was asked for. */
 export function reportUnusedFile(file: string, options: ClusterOpening): void {
@@ -43,15 +49,12 @@ export function reportUnusedFile(file: string, options: ClusterOpening): void {
 /** Throws SqlFailure. */
 export function createDatabase(connection: ClusterConnection, file: string, options: ClusterOpening): void {
   const { database = path.basename(file), mustExist, isReadOnly } = options;
-  if (mustExist || isReadOnly) throw refused(`the cluster has no database ${database}`);
+  const isFull = hasData(file);
+  if (!isFull && (mustExist || isReadOnly)) throw refused(`the cluster has no database ${database}`);
   const { address, join = [address] } = ownNode();
   const notes = notesOf(options);
-  const isFull = hasData(file);
   notes.run(OPEN, database, address, isFull ? path.resolve(file) : null);
-  if (isFull) {
-    const message = `${file} has data, and the cluster has no database ${database} yet`;
-    throw refused(`${message}: load it with "${importCommand(database, file)}", or move the file away`);
-  }
+  if (isFull) throw importFirst(database, file);
   const startMs = performance.now();
   const isNew = notes.rows(IS_NEW)[0]![0] !== 0;
   for (let isReported = false; !connection.isThere; Atomics.wait(clock, 0, 0, PAUSE_MS)) {

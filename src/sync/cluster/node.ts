@@ -1,8 +1,9 @@
 /** The node of this thread's program. It starts with the first database that is opened. */
 
+import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import { NodeThread } from './node-thread.ts';
-import { completed, importCommandOf, type ThreadNodeOptions } from './options.ts';
+import { completed, directoryOf, importCommandOf, type ThreadNodeOptions } from './options.ts';
 
 let running: { readonly options: ThreadNodeOptions; readonly thread: NodeThread } | undefined;
 
@@ -24,6 +25,11 @@ function afterExitHandlers(work: () => void): void {
 
 /** Returns the options of the node, which must run. */
 export const ownNode = (): ThreadNodeOptions => running!.options;
+
+/** Whether a node runs, or has run, with these options. Starts none. */
+export const mayHaveData = (given: Partial<ThreadNodeOptions>): boolean =>
+  running !== undefined ||
+  (Boolean(given.address ?? process.env['DQLITE_ADDRESS']) && existsSync(directoryOf(given, process.env)));
 
 /** Returns the command that loads a file into a database of the node, whether the program runs or not. */
 export const importCommand = (database: string, file: string): string =>

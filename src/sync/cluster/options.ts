@@ -1,6 +1,7 @@
 /** Where the options of the node come from: those of the first database that is opened, and the environment. */
 
-import type { NodeOptions } from '../../node/index.ts';
+import { OPTION_NAMES, type NodeOptions } from '../../node/options.ts';
+import { dataDirectoryOf, decisive, joinOf, optional, type Environment } from './environment.ts';
 
 /** The options of the node that another thread can get. */
 export type ThreadNodeOptions = Omit<NodeOptions, 'server' | 'dial' | 'host' | 'logger' | 'onFailure' | 'thread'>;
@@ -30,35 +31,51 @@ const REFUSED: Readonly<Record<string, string>> = {
   thread: 'the node always has a thread of its own',
 };
 
-/** Returns the options of the node, if the program gives any. Throws TypeError. */
-export function nodeOptionsOf({
-  database: _name,
-  reads: _reads,
-  ...given
-}: ClusterOptions): Partial<ThreadNodeOptions> {
-  for (const [name, reason] of Object.entries(REFUSED)) {
-    if (name in given) throw new TypeError(`the synchronous driver takes no option ${name}: ${reason}`);
+/**
+ * Returns the options of the node, if the application gives any. Like the original drivers, this ignores unknown options:
+ * libraries pass their whole configuration. Throws TypeError.
+ */
+export function nodeOptionsOf(options: ClusterOptions): Partial<ThreadNodeOptions> {
+  for (const name of Object.keys(options)) {
+    if (Object.hasOwn(REFUSED, name)) {
+      throw new TypeError(`the synchronous driver takes no option ${name}: ${REFUSED[name]}`);
+    }
+    // With the default instead of a misspelled option, the application might get an empty database.
+    const meant = NAMES.includes(name) ? undefined : NAMES.find(known => isMisspelling(name, known));
+    if (meant !== undefined) throw new TypeError(`there is no option "${name}": did you mean ${meant}?`);
   }
-  return given;
+  return Object.fromEntries(Object.entries(options).filter(([name]) => OPTION_NAMES.includes(name)));
 }
 
-type Environment = Readonly<Record<string, string | undefined>>;
+const NAMES = ['database', 'reads', ...OPTION_NAMES.filter(name => !Object.hasOwn(REFUSED, name))];
 
-/** Returns the data directory of the node. */
-export const directoryOf = (given: Partial<ThreadNodeOptions>, env: Environment): string =>
-  given.directory ?? env['DQLITE_DIRECTORY'] ?? DIRECTORY;
+/** Whether two names have the same letters, but for case, order and one letter more or less. */
+function isMisspelling(name: string, known: string): boolean {
+  if (name === 'dir') return known === 'directory';
+  const [shorter, longer] = [name, known].map(one => one.toLowerCase()).toSorted((a, b) => a.length - b.length);
+  const rest = Array.from(shorter!).reduce((letters, letter) => letters.replace(letter, ''), longer!);
+  return (
+    shorter!.length >= 4 &&
+    shorter![0] === longer![0] &&
+    rest.length <= 1 &&
+    rest.length === longer!.length - shorter!.length
+  );
+}
 
 /** Returns where reads outside of transactions run. Throws TypeError. */
-export function readsOf({ reads }: ClusterOptions, { DQLITE_READS }: Environment): 'local' | 'leader' {
-  const chosen = reads ?? DQLITE_READS ?? 'local';
-  if (chosen !== 'local' && chosen !== 'leader') throw new TypeError(`reads is ${chosen}, not local or leader`);
-  return chosen;
+export function readsOf({ reads }: ClusterOptions, env: Environment): 'local' | 'leader' {
+  const chosen = reads ?? optional(env, 'DQLITE_READS') ?? 'local';
+  if (chosen === 'local' || chosen === 'leader') return chosen;
+  throw new TypeError(`${reads === undefined ? 'DQLITE_READS' : 'reads'} is ${chosen}, not local or leader`);
 }
+
+/** Returns the data directory of the node. Throws TypeError. */
+export const directoryOf = (given: Partial<ThreadNodeOptions>, env: Environment): string =>
+  given.directory ?? dataDirectoryOf(env) ?? DIRECTORY;
 
 /** Adds what the environment has. Throws TypeError if there is no address. */
 export function completed(given: Partial<ThreadNodeOptions>, env: Environment): ThreadNodeOptions {
-  const { DQLITE_ADDRESS, DQLITE_JOIN, DQLITE_SECRET, DQLITE_SECRET_FILE } = env;
-  const address = given.address ?? DQLITE_ADDRESS;
+  const address = given.address ?? decisive(env, 'DQLITE_ADDRESS');
   if (address === undefined) {
     throw new TypeError(
       'the node needs an address: set DQLITE_ADDRESS, such as 10.0.0.1:9001, or the option address (docs/SYNC.md)',
@@ -69,10 +86,12 @@ export function completed(given: Partial<ThreadNodeOptions>, env: Environment): 
     address,
     directory: directoryOf(given, env),
   };
-  if (given.join === undefined && DQLITE_JOIN !== undefined) options.join = DQLITE_JOIN.split(',');
-  const hasSecret = given.secret !== undefined || given.secretFile !== undefined || given.tls !== undefined;
-  if (!hasSecret && DQLITE_SECRET !== undefined) options.secret = DQLITE_SECRET;
-  else if (!hasSecret && DQLITE_SECRET_FILE !== undefined) options.secretFile = DQLITE_SECRET_FILE;
+  const join = given.join ?? joinOf(env);
+  if (join !== undefined) options.join = join;
+  if (given.secret !== undefined || given.secretFile !== undefined || given.tls !== undefined) return options;
+  const secretFile = optional(env, 'DQLITE_SECRET_FILE');
+  if (optional(env, 'DQLITE_SECRET') !== undefined) options.secret = env['DQLITE_SECRET'];
+  else if (secretFile !== undefined) options.secretFile = secretFile;
   return options;
 }
 

@@ -52,7 +52,8 @@ export class DatabaseSync {
 
   /** `location`: `:memory:`, or the name of the file before, whose last part is the database's name in the cluster. */
   constructor(location: string | Uint8Array | URL, options: DatabaseSyncOptions = {}) {
-    this.#location = locationOf(location);
+    // A URL can have parameters, such as `mode=ro`.
+    this.#location = location instanceof URL && location.search !== '' ? location.href : locationOf(location);
     if (typeof options !== 'object' || options === null) throw wrongType('the options are an object');
     if ('allowExtension' in options && options.allowExtension === true) throw noExtensions();
     this.#options = options;
@@ -80,16 +81,15 @@ export class DatabaseSync {
     const { readBigInts: _1, returnArrays: _2, defensive = true, ...rest } = more;
     const { allowBareNamedParameters: _3, allowUnknownNamedParameters: _4, ...cluster } = rest;
     if (!Number.isInteger(timeout)) throw wrongType('the option timeout is an integer: a number of milliseconds');
-    const isMemory = this.#location === ':memory:' || this.#location === '';
     const doubleQuotedStrings = enableDoubleQuotedStringLiterals === true;
     this.#connection = translated(() =>
       openConnection(
-        isMemory ? undefined : this.#location,
-        { foreignKeys, doubleQuotedStrings },
+        this.#location,
+        { doubleQuotedStrings },
         { ...cluster, isReadOnly: readOnly, mustExist: false, timeoutMs: Math.max(timeout, 0) },
       ),
     );
-    if (!isMemory && !foreignKeys) this.exec('PRAGMA foreign_keys = OFF');
+    if (!foreignKeys) this.exec('PRAGMA foreign_keys = OFF');
     if (!defensive) this.#connection.setDefensive(false);
   }
 

@@ -27,6 +27,7 @@ import { bindValue, columnValue } from './values.ts';
 /** The usual values. This build has others. */
 const DEFAULTS = 'PRAGMA page_size = 4096; PRAGMA cache_size = -16000';
 const READ_WRITE_CREATE = 6;
+const OPEN_URI = 0x40;
 const PERSISTENT = 1;
 const FREE_ON_CLOSE = 1;
 const RESIZEABLE = 2;
@@ -42,8 +43,9 @@ export interface PlainOptions {
   readonly timeoutMs?: number;
   /** The content of a database file. */
   readonly content?: Uint8Array | undefined;
+  /** Connections with the same name share the database until the last one is closed. */
+  readonly sharedName?: string | undefined;
   readonly isReadOnly?: boolean;
-  readonly foreignKeys?: boolean;
   /** Whether `"name"` is a string if there is no such column. */
   readonly doubleQuotedStrings?: boolean;
 }
@@ -119,21 +121,24 @@ export class PlainConnection implements SyncConnection {
 
   constructor({
     content,
+    sharedName,
     isReadOnly = false,
-    foreignKeys = true,
     doubleQuotedStrings = false,
     timeoutMs = 0,
   }: PlainOptions = {}) {
     const { exports: c, heap, out } = this.#sqlite;
-    const code = this.#with(':memory:', name => c.sqlite3_open_v2(name, out, READ_WRITE_CREATE, 0));
+    // This build has no shared cache, but the memdb VFS shares names that begin with a slash.
+    const uri = sharedName === undefined ? ':memory:' : `file:/${encodeURIComponent(sharedName)}?vfs=memdb`;
+    const code = this.#with(uri, name => c.sqlite3_open_v2(name, out, READ_WRITE_CREATE | OPEN_URI, 0));
     this.#db = heap.uint32(out);
     this.#check(code);
     c.sqlite3_extended_result_codes(this.#db, 1);
-    this.#configure(FOREIGN_KEYS, foreignKeys);
+    this.#configure(FOREIGN_KEYS, true);
     for (const option of QUOTED_STRINGS) this.#configure(option, doubleQuotedStrings);
     this.setDefensive(true);
-    this.exec(`PRAGMA busy_timeout = ${timeoutMs}`);
-    if (content === undefined) this.exec(DEFAULTS);
+    // A connection that holds the lock runs in this thread too, so waiting for it is useless.
+    if (sharedName === undefined) this.exec(`PRAGMA busy_timeout = ${timeoutMs}`);
+    if (content === undefined) this.exec(`${DEFAULTS}; PRAGMA query_only = ${isReadOnly}`);
     else this.#load(content, isReadOnly);
   }
 

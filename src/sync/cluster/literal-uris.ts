@@ -1,0 +1,63 @@
+/**
+ * Version 0.3.0 took a `file:` URI for a path. So the rows of `file:app.db?mode=rwc` can be in a database with that very
+ * name, and those of `file::memory:` in a persistent one. Such a database stays in use for as long as it has tables.
+ */
+
+import path from 'node:path';
+import { SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
+import { sqliteFailure } from '../connection.ts';
+import { ClusterConnection, type ClusterOpening } from './connection.ts';
+import { literalNamesOf } from './files.ts';
+import { hasData, importFirst } from './first-use.ts';
+import { mayHaveData } from './node.ts';
+
+const reported = new Set<string>();
+
+function report(name: string, database: string, advice: string): void {
+  if (reported.has(database)) return;
+  reported.add(database);
+  console.error(
+    `dqlite-node opens ${name} as the database "${database}", in which an earlier version stored it. ${advice}`,
+  );
+}
+
+function hasTables(database: string, options: ClusterOpening): boolean {
+  const connection = new ClusterConnection(database, { ...options, database });
+  try {
+    return connection.hasTables;
+  } finally {
+    connection.close();
+  }
+}
+
+/** Returns the database that holds what was stored under a URI for memory, if there is one. */
+export function databaseForMemory(uri: string, options: ClusterOpening): string | undefined {
+  const { database = path.basename(uri) } = options;
+  if (!mayHaveData(options) || !hasTables(database, options)) return undefined;
+  report(uri, database, `It is persistent and shared. For a database in memory, use the name :memory:`);
+  return database;
+}
+
+/**
+ * Returns the database to use for `file`, or undefined if no URI of it was ever taken literally. `name`: as the application
+ * has given it. Throws SqlFailure.
+ */
+export function databaseForFile(name: string, file: string, options: ClusterOpening): string | undefined {
+  const literal = literalNamesOf(name, file, options);
+  if (literal.length === 0) return undefined;
+  const own = path.basename(file);
+  const [used, ...others] = [...new Set([own, ...literal])].filter(database => hasTables(database, options));
+  if (used === undefined) {
+    if (hasData(file)) throw importFirst(own, file);
+    return literal.includes(own) ? own : undefined;
+  }
+  if (others.length > 0) {
+    throw sqliteFailure(
+      SQLITE_CANTOPEN,
+      `an earlier version stored ${file} in several databases, because it took file: URIs literally: ` +
+        `${[used, ...others].map(database => `"${database}"`).join(', ')}. Choose one with the option database`,
+    );
+  }
+  if (used !== own) report(name, used, `To choose it explicitly, pass { database: ${JSON.stringify(used)} }`);
+  return literal.includes(used) ? used : undefined;
+}
