@@ -75,8 +75,7 @@ export class Database {
     const memory = isMemory(file);
     const readonly = booleanOption(checked, 'readonly');
     const mustExist = booleanOption(checked, 'fileMustExist');
-    const { timeout, verbose = null, ...more } = checked;
-    const { nativeBinding: _none, readonly: _readonly, fileMustExist: _exists, ...others } = more;
+    const { timeout, verbose = null } = checked;
     if (readonly && memory && content === undefined) throw new TypeError('a new database in memory cannot be readonly');
     const timeoutMs = 'timeout' in checked ? timeoutOf(timeout) : DEFAULT_TIMEOUT_MS;
     if (verbose !== null && typeof verbose !== 'function') throw new TypeError('the option verbose is a function');
@@ -84,7 +83,7 @@ export class Database {
       openConnection(
         file,
         { content, isReadOnly: readonly, timeoutMs },
-        { ...(others as ClusterOptions), isReadOnly: readonly, mustExist, timeoutMs },
+        { ...(checked as ClusterOptions), isReadOnly: readonly, mustExist, timeoutMs },
       ),
     );
     const state: State = {

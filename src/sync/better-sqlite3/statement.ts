@@ -137,7 +137,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
         isOver = true;
         this.#isIterated = false;
         state.iterators--;
-        cursor?.close();
+        translated(() => cursor?.close());
       }
       return { done: true, value: undefined };
     };

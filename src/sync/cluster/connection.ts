@@ -30,10 +30,11 @@ import { nodeOptionsOf, readsOf, type ClusterOptions } from './options.ts';
 import { SchemaCopy } from './schema-copy.ts';
 import type { SchemaObject } from './messages.ts';
 import { ClusterStatement } from './cluster-statement.ts';
-import { NearConnection, OVERTAKEN, type Definition, type Thrown } from './near-connection.ts';
+import { LocalReads } from './local-reads.ts';
+import { NearConnection, type Definition, type Thrown } from './near-connection.ts';
 import { cursorOf, leaderCursor, withNumbers } from './cursors.ts';
 import { AT_LEADER, NearTransaction } from './near-transaction.ts';
-import { Placement } from './placement.ts';
+import { createsTemporary, Placement } from './placement.ts';
 import { CREATE, NO_ROWS, Pragmas, type Execution } from './pragmas.ts';
 import { behind, busy, explained, lacksDefinition, onlyLocal, readOnly, tooManyRows } from './refusals.ts';
 import { joined, statementsOf, type Piece } from './script.ts';
@@ -55,11 +56,12 @@ export class ClusterConnection implements SyncConnection {
   readonly #schema: SchemaCopy;
   readonly #settings: Settings;
   readonly #near: NearConnection;
+  readonly #reads: LocalReads;
   readonly #transaction: NearTransaction;
   readonly #pragmas: Pragmas;
   /** The leader runs all reads outside of transactions. */
   readonly #readsAtLeader: boolean;
-  readonly #placement = new Placement();
+  readonly #placement = new Placement(() => this.#schema.definitions);
   /** The latest transaction began at the leader, because the copy here was behind. */
   #beganBehind = false;
   /** The open transaction may have changed the schema. */
@@ -76,16 +78,12 @@ export class ClusterConnection implements SyncConnection {
     this.#settings = new Settings(timeoutMs, isReadOnly);
     this.#id = this.#thread.open({ database, timeoutMs, isReadOnly });
     this.#near = new NearConnection(this.#thread, database);
+    this.#reads = new LocalReads(this.#thread, this.#id, this.#near);
     this.#transaction = new NearTransaction(this.#thread, this.#id, this.#near);
     const load = (): SchemaObject[] => this.#thread.call('schema', this.#id);
     this.#schema = new SchemaCopy(isNewest => this.#schemaHere(!isNewest) ?? load(), !this.#readsAtLeader);
     const parts = { thread: this.#thread, id: this.#id, settings: this.#settings, schema: this.#schema };
     this.#pragmas = new Pragmas({ ...parts, near: this.#near, transaction: this.#transaction });
-  }
-
-  /** Whether the copy here may lack something that the program has written. */
-  get #isBehind(): boolean {
-    return this.#thread.isBehind(this.#id);
   }
 
   get inTransaction(): boolean {
@@ -113,8 +111,8 @@ export class ClusterConnection implements SyncConnection {
     const read = (): ReturnType<NearConnection['rows']> => this.#near.rows(SCHEMA, [], false, Infinity);
     let found: Rows | undefined;
     if (this.#transaction.isOpen) found = this.#transaction.rows(SCHEMA, [], false, Infinity);
-    else if (home === 'local' && !mayBeOld && this.#readsAtLeader) found = this.#withoutWriters(read);
-    else if (home === 'local' || (mayBeOld && home === undefined)) found = this.#here(read, home === 'local');
+    else if (home === 'local' && !mayBeOld && this.#readsAtLeader) found = this.#reads.withoutWriters(read);
+    else if (home === 'local' || (mayBeOld && home === undefined)) found = this.#reads.read(read, home === 'local');
     return found?.rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: isTemporary === 1 }));
   }
 
@@ -222,8 +220,10 @@ export class ClusterConnection implements SyncConnection {
     const triesLocal = mayBeAlone && (place !== 'any' || text.verb === 'DROP');
     const result = triesLocal ? alone() : AT_LEADER;
     if (result !== AT_LEADER) return result;
-    const isBehind = (triesLocal || this.inTransaction) && this.#beganBehind;
-    if (place === 'local' || (place === 'rather local' && isBehind)) throw this.#notLocal();
+    if (place === 'local') throw this.#notLocal();
+    // The first temporary object would tie all later transactions to the leader.
+    if (this.inTransaction && this.#beganBehind && place !== 'leader' && createsTemporary(sql))
+      throw behind(this.#thread.isLeaderOld);
     try {
       return on('leader', atLeader);
     } catch (error) {
@@ -289,51 +289,8 @@ export class ClusterConnection implements SyncConnection {
     const place = this.#placement.placeOf(sql, text);
     if (place === 'leader') return undefined;
     const read = (): ReturnType<NearConnection['rows']> => this.#near.rows(sql, values, bigints, limit);
-    if (!this.#readsAtLeader) return this.#here(read, place !== 'any');
-    return place === 'any' ? undefined : this.#withoutWriters(read);
-  }
-
-  /** Reads in this thread. Returns undefined if the leader must run the read. `mustBeHere`: it cannot. */
-  #here<T>(read: () => T | typeof OVERTAKEN | undefined, mustBeHere: boolean): T | undefined {
-    if (this.inTransaction) return undefined;
-    if (this.#near.isReading) return unlessOvertaken(read());
-    if (mustBeHere && (this.#isBehind || !this.#near.isHere)) this.#getCopy();
-    if (this.#isBehind && !mustBeHere) return undefined;
-    let found = read();
-    // The copy may have come since the last read.
-    if (found === undefined && !this.#isBehind && !this.#near.isHere) {
-      this.#getCopy();
-      found = read();
-    }
-    if (found === undefined) return undefined;
-    if (found !== OVERTAKEN && !this.#isBehind) return found;
-    return mustBeHere ? this.#withoutWriters(read) : undefined;
-  }
-
-  /** Makes sure that this thread can read, if there can be a copy in this process. */
-  #getCopy(): void {
-    this.#thread.call('copy', this.#id);
-    if (this.#near.isHere) return;
-    this.#near.reopen();
-    // An answer of the thread shows that it has got the new channel.
-    this.#thread.call('copy', this.#id);
-  }
-
-  /** The leader cannot run each read, and commits overtake long ones here. So other writers wait for this one. */
-  #withoutWriters<T>(read: () => T | typeof OVERTAKEN | undefined): T | undefined {
-    if (this.inTransaction) return undefined;
-    if (this.#near.isReading) return unlessOvertaken(read());
-    this.#thread.call('hold', this.#id);
-    try {
-      // Commits that were on their way may still come.
-      for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
-        const found = this.#isBehind ? OVERTAKEN : read();
-        if (found !== OVERTAKEN) return found;
-      }
-      throw this.#isBehind ? behind(this.#thread.isLeaderOld) : busy('others write too much for this read: try again');
-    } finally {
-      this.#thread.call('resume', this.#id);
-    }
+    if (!this.#readsAtLeader) return this.#reads.read(read, place !== 'any');
+    return place === 'any' ? undefined : this.#reads.withoutWriters(read);
   }
 
   cursor(compiled: Compiled, values: readonly SqlValue[], bigints: boolean): Cursor {
@@ -468,7 +425,7 @@ export class ClusterConnection implements SyncConnection {
   }
 
   serialize(schema: string): Uint8Array {
-    const bytes = schema === 'main' ? this.#here(() => this.#near.serialize(), true) : undefined;
+    const bytes = schema === 'main' ? this.#reads.read(() => this.#near.serialize(), true) : undefined;
     if (bytes !== undefined) return bytes;
     if (schema !== 'main') throw new SqlFailure(`only main can be copied, not ${schema}`, 'SQLITE_ERROR', SQLITE_ERROR);
     if (this.inTransaction) {
@@ -500,7 +457,6 @@ export class ClusterConnection implements SyncConnection {
 const NEAR_ROWS = 10_000;
 /** So many rows are read at once where the leader cannot run the statement. */
 const MANY_ROWS = 1_000_000;
-const MAX_ATTEMPTS = 10;
 
 const SCHEMA = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
   UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
@@ -510,5 +466,3 @@ const COUNTERS = /\b(?:(?:total_)?changes|last_insert_rowid)\s*\(/i;
 const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$|\bCONCURRENT\b/i;
 
 const mayChangeSchema = ({ kind, isRead }: StatementText): boolean => kind === 'other' && !isRead;
-
-const unlessOvertaken = <T>(found: T | typeof OVERTAKEN): T | undefined => (found === OVERTAKEN ? undefined : found);

@@ -58,6 +58,14 @@ export class Placement {
   readonly #defined = new Set<string>();
   /** Defined names that SQLite has built in too. The leader would use its own version, also in triggers and indexes. */
   readonly #overridden = new Set<string>();
+  readonly #schema: () => readonly string[];
+  /** Whether an index, trigger, view or table of these definitions calls an overridden function. */
+  #searched: { readonly definitions: readonly string[]; readonly isFound: boolean } | undefined = undefined;
+
+  /** `schema` returns the definitions of the database: the same array for as long as they are unchanged. */
+  constructor(schema: () => readonly string[]) {
+    this.#schema = schema;
+  }
 
   get hasDefinitions(): boolean {
     return this.#defined.size > 0;
@@ -67,6 +75,7 @@ export class Placement {
   define(name: string, isBuiltIn: boolean): void {
     for (const one of [name.toLowerCase(), ...DEFINED_CATALOG]) this.#defined.add(one);
     if (isBuiltIn) this.#overridden.add(name.toLowerCase());
+    this.#searched = undefined;
   }
 
   /** Whether the leader can run these statements as one request, without a decision for each of them. */
@@ -78,11 +87,26 @@ export class Placement {
     if (this.allowsBatch(sql)) return 'any';
     const words = wordsOf(sql);
     if (this.home !== undefined && this.#usesTemporary(words, text)) return this.home;
-    if (words.some((word, i) => this.#overridden.has(word) && (words[i + 1] === '(' || OPERATORS.has(word)))) {
-      return 'local';
+    if (this.#overridden.size > 0) {
+      if (this.#callsOverridden(words)) return 'local';
+      if (this.#isOverriddenInSchema()) return text.isRead || text.kind === 'pragma' ? 'rather local' : 'local';
+      // Another instance may have just created an index.
+      if (text.kind === 'change') return 'rather local';
     }
-    const isPreferred = this.#overridden.size > 0 || creationOf(words)?.isTemporary === true;
-    return isPreferred || words.some(word => this.#defined.has(word)) ? 'rather local' : 'any';
+    const isPreferred = creationOf(words)?.isTemporary === true || words.some(word => this.#defined.has(word));
+    return isPreferred ? 'rather local' : 'any';
+  }
+
+  #callsOverridden(words: readonly string[]): boolean {
+    return words.some((word, i) => this.#overridden.has(word) && (words[i + 1] === '(' || OPERATORS.has(word)));
+  }
+
+  #isOverriddenInSchema(): boolean {
+    const definitions = this.#schema();
+    if (this.#searched?.definitions !== definitions) {
+      this.#searched = { definitions, isFound: definitions.some(sql => this.#callsOverridden(wordsOf(sql))) };
+    }
+    return this.#searched.isFound;
   }
 
   #usesTemporary(words: readonly string[], { verb, kind, isRead }: StatementText): boolean {

@@ -28,8 +28,9 @@ export class SchemaCopy {
   readonly #load: (isNewest: boolean) => SchemaObject[];
   readonly #readsMayBeStale: boolean;
   /** Functions, tables and settings of the application, which each new copy needs. */
-  readonly #definitions: ((connection: PlainConnection) => void)[] = [];
+  readonly #additions: ((connection: PlainConnection) => void)[] = [];
   #settings: readonly string[] = [];
+  #definitions: readonly string[] = [];
   #connection: PlainConnection | undefined = undefined;
   #empty: PlainConnection | undefined = undefined;
   /** Whether the copy lacks something that SQLite here does not accept. */
@@ -41,6 +42,12 @@ export class SchemaCopy {
   constructor(load: (isNewest: boolean) => SchemaObject[], readsMayBeStale: boolean) {
     this.#load = load;
     this.#readsMayBeStale = readsMayBeStale;
+  }
+
+  /** The SQL of all tables, indexes, triggers and views. */
+  get definitions(): readonly string[] {
+    this.#current(false);
+    return this.#definitions;
   }
 
   /** Must be called when the schema has changed, or may have. */
@@ -105,7 +112,7 @@ export class SchemaCopy {
 
   define(definition: (connection: PlainConnection) => void): void {
     definition(this.#current(false));
-    this.#definitions.push(definition);
+    this.#additions.push(definition);
     // What was missing may have needed it.
     if (this.#isPartial) this.forget();
   }
@@ -121,7 +128,7 @@ export class SchemaCopy {
     this.#isPartial = false;
     const objects = this.#load(isNewest).toSorted((a, b) => rankOf(a) - rankOf(b));
     const connection = new PlainConnection();
-    for (const definition of this.#definitions) definition(connection);
+    for (const definition of this.#additions) definition(connection);
     connection.restoringSchema(() => {
       for (const { sql, isTemporary } of objects) {
         try {
@@ -132,6 +139,7 @@ export class SchemaCopy {
       }
     });
     for (const pragma of this.#settings) connection.exec(pragma);
+    this.#definitions = objects.map(({ sql }) => sql);
     this.#isNewest = isNewest;
     this.#connection = connection;
     return connection;

@@ -6,6 +6,7 @@ import type { ClusterOptions } from '../cluster/options.ts';
 import { statementsOf } from '../cluster/script.ts';
 import { NO_STATEMENT, type SyncConnection } from '../connection.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction } from '../definition-types.ts';
+import { locationOf } from '../location.ts';
 import { openConnection } from '../open.ts';
 import { aggregateOf, functionOf } from './definitions.ts';
 import { codedError, translated, translatedError, wrongState, wrongType } from './errors.ts';
@@ -29,13 +30,15 @@ export interface DatabaseSyncOptions extends ClusterOptions, StatementOptions {
   readonly enableDoubleQuotedStringLiterals?: boolean;
   /** Whether statements may not change SQLite's own tables. Default true. */
   readonly defensive?: boolean;
+  /** SQLite's run-time limits, such as `length`. Only for databases in memory. */
+  readonly limits?: Readonly<Record<string, number | undefined>>;
 }
 
 interface OwnDefinition extends DefinitionOptions {
   readonly useBigIntArguments?: boolean | undefined;
 }
 
-function locationOf(location: unknown): string {
+function nameOf(location: unknown): string {
   if (typeof location === 'string' && !location.includes('\0')) return location;
   if (location instanceof Uint8Array && !location.includes(0)) return Buffer.from(location).toString();
   if (location instanceof URL) return fileURLToPath(location);
@@ -53,7 +56,7 @@ export class DatabaseSync {
   /** `location`: `:memory:`, or the name of the file before, whose last part is the database's name in the cluster. */
   constructor(location: string | Uint8Array | URL, options: DatabaseSyncOptions = {}) {
     // A URL can have parameters, such as `mode=ro`.
-    this.#location = location instanceof URL && location.search !== '' ? location.href : locationOf(location);
+    this.#location = location instanceof URL && location.search !== '' ? location.href : nameOf(location);
     if (typeof options !== 'object' || options === null) throw wrongType('the options are an object');
     if ('allowExtension' in options && options.allowExtension === true) throw noExtensions();
     this.#options = options;
@@ -76,17 +79,18 @@ export class DatabaseSync {
 
   open(): void {
     if (this.#connection !== undefined) throw wrongState('the database is open already');
-    const { open: _open, readOnly = false, timeout = DEFAULT_TIMEOUT_MS, ...others } = this.#options;
-    const { enableForeignKeyConstraints: foreignKeys = true, enableDoubleQuotedStringLiterals, ...more } = others;
-    const { readBigInts: _1, returnArrays: _2, defensive = true, ...rest } = more;
-    const { allowBareNamedParameters: _3, allowUnknownNamedParameters: _4, ...cluster } = rest;
+    const { readOnly = false, timeout = DEFAULT_TIMEOUT_MS, defensive = true, limits } = this.#options;
+    const { enableForeignKeyConstraints: foreignKeys = true, enableDoubleQuotedStringLiterals } = this.#options;
+    if (limits !== undefined && translated(() => locationOf(this.#location)).file !== undefined) {
+      throw missing('the option limits', 'a cluster has the limits of its nodes');
+    }
     if (!Number.isInteger(timeout)) throw wrongType('the option timeout is an integer: a number of milliseconds');
     const doubleQuotedStrings = enableDoubleQuotedStringLiterals === true;
     this.#connection = translated(() =>
       openConnection(
         this.#location,
-        { doubleQuotedStrings },
-        { ...cluster, isReadOnly: readOnly, mustExist: false, timeoutMs: Math.max(timeout, 0) },
+        { doubleQuotedStrings, limits },
+        { ...this.#options, isReadOnly: readOnly, mustExist: false, timeoutMs: Math.max(timeout, 0) },
       ),
     );
     if (!foreignKeys) this.exec('PRAGMA foreign_keys = OFF');
@@ -197,7 +201,7 @@ export async function backup(
   const connection = connections.get(source);
   if (connection === undefined) throw wrongType('the first argument is a DatabaseSync');
   try {
-    return await connection().backup(schema, path.resolve(locationOf(file)));
+    return await connection().backup(schema, path.resolve(nameOf(file)));
   } catch (error) {
     throw translatedError(error);
   }

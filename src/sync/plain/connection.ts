@@ -37,6 +37,11 @@ const FOREIGN_KEYS = 1002;
 const DEFENSIVE = 1010;
 const WRITABLE_SCHEMA = 1011;
 const QUOTED_STRINGS = [1013, 1014];
+/** In the order of SQLite's SQLITE_LIMIT_* numbers. */
+const LIMITS = [
+  ...['length', 'sqlLength', 'column', 'exprDepth', 'compoundSelect', 'vdbeOp', 'functionArg', 'attach'],
+  ...['likePatternLength', 'variableNumber', 'triggerDepth'],
+];
 
 export interface PlainOptions {
   /** What `PRAGMA busy_timeout` returns. Nobody else can lock the database. */
@@ -48,6 +53,8 @@ export interface PlainOptions {
   readonly isReadOnly?: boolean;
   /** Whether `"name"` is a string if there is no such column. */
   readonly doubleQuotedStrings?: boolean;
+  /** By the names that node:sqlite has for them. */
+  readonly limits?: Readonly<Record<string, number | undefined>> | undefined;
 }
 
 class PlainStatement implements Compiled {
@@ -125,6 +132,7 @@ export class PlainConnection implements SyncConnection {
     isReadOnly = false,
     doubleQuotedStrings = false,
     timeoutMs = 0,
+    limits = {},
   }: PlainOptions = {}) {
     const { exports: c, heap, out } = this.#sqlite;
     // This build has no shared cache, but the memdb VFS shares names that begin with a slash.
@@ -140,6 +148,9 @@ export class PlainConnection implements SyncConnection {
     if (sharedName === undefined) this.exec(`PRAGMA busy_timeout = ${timeoutMs}`);
     if (content === undefined) this.exec(`${DEFAULTS}; PRAGMA query_only = ${isReadOnly}`);
     else this.#load(content, isReadOnly);
+    for (const [id, name] of LIMITS.entries()) {
+      if (limits[name] !== undefined) c.sqlite3_limit(this.#db, id, Math.min(limits[name], 2 ** 31 - 1));
+    }
   }
 
   #load(content: Uint8Array, isReadOnly: boolean): void {
@@ -171,16 +182,18 @@ export class PlainConnection implements SyncConnection {
 
   /** Compiles the first statement of a text. The pointer is 0 if there is none. */
   #prepare(sql: string): { pointer: Pointer; tail: string } {
+    return this.#with(sql, text => {
+      const { pointer, tail } = this.#prepareAt(text);
+      return { pointer, tail: this.#sqlite.heap.string(tail)! };
+    });
+  }
+
+  #prepareAt(text: Pointer): { pointer: Pointer; tail: Pointer } {
     const { exports: c, heap, out } = this.#sqlite;
-    const bytes = Buffer.from(`${sql}\0`);
-    const text = this.#sqlite.bytes(bytes);
-    const code = c.sqlite3_prepare_v3(this.#db, text, bytes.length, PERSISTENT, out, out + 4);
+    this.#check(c.sqlite3_prepare_v3(this.#db, text, -1, PERSISTENT, out, out + 4));
     const pointer = heap.uint32(out);
-    const tail = bytes.toString('utf8', heap.uint32(out + 4) - text, bytes.length - 1);
-    c.sqlite3_free(text);
-    this.#check(code);
     if (pointer !== 0) this.#statements.add(pointer);
-    return { pointer, tail };
+    return { pointer, tail: heap.uint32(out + 4) };
   }
 
   run(statement: Compiled, values: readonly SqlValue[]): Changes {
@@ -244,20 +257,22 @@ export class PlainConnection implements SyncConnection {
 
   exec(sql: string, log?: (sql: string) => void): void {
     const { exports: c, heap } = this.#sqlite;
-    for (let rest = sql; ;) {
-      const { pointer, tail } = this.#prepare(rest);
-      if (pointer === 0) return;
-      rest = tail.replace(/^[\s;]+/, '');
-      try {
-        log?.(heap.string(c.sqlite3_sql(pointer))!);
-        let code;
-        do code = c.sqlite3_step(pointer);
-        while (code === SQLITE_ROW);
-        if (code !== SQLITE_DONE) this.#check(c.sqlite3_reset(pointer));
-      } finally {
-        this.finalize(pointer);
+    this.#with(sql, text => {
+      for (let rest = text; ;) {
+        const { pointer, tail } = this.#prepareAt(rest);
+        if (pointer === 0) return;
+        rest = tail;
+        try {
+          log?.(heap.string(c.sqlite3_sql(pointer))!.replace(/^[\s;]+/, ''));
+          let code;
+          do code = c.sqlite3_step(pointer);
+          while (code === SQLITE_ROW);
+          if (code !== SQLITE_DONE) this.#check(c.sqlite3_reset(pointer));
+        } finally {
+          this.finalize(pointer);
+        }
       }
-    }
+    });
   }
 
   defineFunction(options: FunctionOptions, call: (...values: SqlValue[]) => unknown): void {
