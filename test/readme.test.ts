@@ -24,6 +24,11 @@ const blocks = PLAYED.flatMap(name => blocksOf(name));
 /** Their commands cannot run in a test, but exist. */
 const CHECKED = ['OPERATING', 'WATCHING', 'MIGRATE'].map(name => `docs/${name}.md`);
 
+const MIGRATIONS = {
+  'migrations/1_customer.sql': 'CREATE TABLE customer (name TEXT);',
+  'migrations/2_email.sql': 'ALTER TABLE customer ADD COLUMN email TEXT;',
+};
+
 /** Programs of others that are named, with the options that they are given. */
 const OTHERS: Readonly<Record<string, readonly string[]>> = {
   cd: [],
@@ -148,4 +153,10 @@ function anchorOf(heading: string): string {
 }
 
 test('commands and programs do what it says', t =>
-  play(t, { name: 'readme', blocks, onlyCompiled: CHECKED.flatMap(name => blocksOf(name)), server: '127.0.0.1:9010' }));
+  play(t, {
+    name: 'readme',
+    files: MIGRATIONS,
+    blocks,
+    onlyCompiled: CHECKED.flatMap(name => blocksOf(name)),
+    server: '127.0.0.1:9010',
+  }));

@@ -1,17 +1,35 @@
 /** `dqlite-node migrate`: applies migrations, for deployments. */
 
-import { connect } from '../client/index.ts';
+import { connect, type Client, type MigrateOptions, type MigrationState } from '../client/index.ts';
 import { protectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE, serversOption } from './connection-options.ts';
-import { namedWords, readArguments } from './usage.ts';
+import { namedWords, readArguments, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node migrate -s <host:port,...> <database> <folder>
+const USAGE = `dqlite-node migrate -s <host:port,...> [options] <database> <directory>
 
-Applies the migrations of a folder that the database lacks, each exactly once, whoever else does the same at this moment:
-numbered .sql files, or the folders of Drizzle and Prisma. Prints their names.
+Applies the pending migrations of a directory and prints their names. Each runs exactly once, even if several instances
+migrate at the same time. The directory has numbered .sql files, or is that of Prisma, Drizzle, dbmate, goose,
+golang-migrate, sqlx, sql-migrate, wrangler, Diesel, Flyway, Postgrator or the npm package sqlite.
 
+  --status                 print the state of every entry and change nothing; exit code 1 if migrate would refuse
+  --dry-run                print what would be applied, or marked by --baseline, and change nothing
+  --baseline               mark the migrations as applied without running them
+  --to NAME                with --baseline: only up to and including this name or version
+  --ignore-history TABLE   another tool's history table (or user_version) is not about this directory; repeatable
+  --double-quoted-strings  take a name in double quotes that is not a column for a string
 ${CONNECTION_USAGE}`;
 
-const OPTIONS = { ...CONNECTION_OPTIONS, help: { type: 'boolean', short: 'h' } } as const;
+const OPTIONS = {
+  ...CONNECTION_OPTIONS,
+  status: { type: 'boolean' },
+  'dry-run': { type: 'boolean' },
+  baseline: { type: 'boolean' },
+  to: { type: 'string' },
+  'ignore-history': { type: 'string', multiple: true },
+  'double-quoted-strings': { type: 'boolean' },
+  help: { type: 'boolean', short: 'h' },
+} as const;
+
+const PROBLEMS: readonly MigrationState[] = ['changed', 'missing', 'failed', 'blocked'];
 
 export async function migrateCommand(args: string[]): Promise<number> {
   const { values, positionals } = readArguments(args, OPTIONS, USAGE);
@@ -19,14 +37,35 @@ export async function migrateCommand(args: string[]): Promise<number> {
     console.log(USAGE);
     return 0;
   }
-  const [database, folder] = namedWords(positionals, ['database', 'folder'], USAGE);
-  const servers = serversOption(values.servers, USAGE);
-  const db = await connect({ servers, database: database!, ...protectionOf(values, USAGE) });
-  try {
-    const applied = await db.migrate(folder!, { applying: name => console.log(name) });
-    if (applied.length === 0) console.log('nothing to apply');
-    return 0;
-  } finally {
-    await db.close();
+  const { status = false, baseline = false, to, 'dry-run': dryRun = false, 'ignore-history': ignoreHistory } = values;
+  if (to !== undefined && !baseline) throw new UsageError('--to needs --baseline', USAGE);
+  if (status && (baseline || dryRun))
+    throw new UsageError('--status cannot be combined with --baseline or --dry-run', USAGE);
+  const [database, directory] = namedWords(positionals, ['database', 'directory'], USAGE);
+  await using db = await connect({
+    servers: serversOption(values.servers, USAGE),
+    database: database!,
+    doubleQuotedStrings: values['double-quoted-strings'],
+    ...protectionOf(values, USAGE),
+  });
+  if (status) return await printStatus(db, directory!, { ignoreHistory });
+  const names = await db.migrate(directory!, {
+    baseline: to ?? baseline,
+    dryRun,
+    ignoreHistory,
+    applying: name => console.log(name),
+    warning: message => console.error(`dqlite-node: warning: ${message}`),
+  });
+  if (names.length === 0) console.log(baseline ? 'nothing to mark' : 'nothing to apply');
+  else if (baseline || dryRun) console.log(names.join('\n'));
+  return 0;
+}
+
+async function printStatus(db: Client, directory: string, options: MigrateOptions): Promise<number> {
+  const entries = await db.migrationStatus(directory, options);
+  for (const { state, name, reason, hint } of entries) {
+    console.log(`${state.padEnd(8)} ${name}${reason === undefined ? '' : ` ${reason}`}`);
+    if (hint !== undefined) console.log(`${''.padEnd(8)} hint: ${hint}`);
   }
+  return entries.some(({ state }) => PROBLEMS.includes(state)) ? 1 : 0;
 }

@@ -6,9 +6,12 @@
 import {
   Locks,
   migrate,
+  migrationStatus,
   once,
   type LockOptions,
   type MigrateOptions,
+  type MigrationStatus,
+  type MigrationStatusOptions,
   type OnceOptions,
   type KeyFor,
   type OnceResult,
@@ -411,13 +414,21 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /**
-   * Applies the migrations in a folder that this database lacks, each exactly once, however many instances start together:
-   * numbered `.sql` files, or the folders of Drizzle and Prisma. Returns the names of those that this call has applied.
+   * Applies the pending migrations of a directory, each exactly once, however many instances start together. The directory
+   * has numbered `.sql` files, or the layout of a tool such as Drizzle, Prisma, goose or Flyway. Returns the names of
+   * those that this call has applied.
    *
    *     await db.migrate('migrations');
    */
   migrate(folder: string, options?: MigrateOptions): Promise<string[]> {
-    return migrate(this, this.#host, folder, options);
+    const settings = { ...this.#settings, minConnections: 0, doubleQuotedStrings: true };
+    const lenient = (): Client => new Client(settings, this.#host, () => {}, undefined);
+    return migrate({ db: this, lenient }, this.#host, folder, options);
+  }
+
+  /** Returns the state of each migration in a directory, and of every other entry. Changes nothing. */
+  migrationStatus(folder: string, options?: MigrationStatusOptions): Promise<MigrationStatus[]> {
+    return migrationStatus(this, folder, options);
   }
 
   protected override finalize(plan: Plan): void {

@@ -15,7 +15,15 @@ import { checkServers } from './options.ts';
 import type { ConnectOptions } from './types.ts';
 
 export type { ByteStream, CertificateFiles, Dial, KeyPair, Protection } from '../host/index.ts';
-export type { LockOptions, MigrateOptions, OnceOptions, OnceResult } from '../instances/index.ts';
+export type {
+  LockOptions,
+  MigrateOptions,
+  MigrationState,
+  MigrationStatus,
+  MigrationStatusOptions,
+  OnceOptions,
+  OnceResult,
+} from '../instances/index.ts';
 export { DqliteError, type ErrorCode } from '../lib/errors.ts';
 export { Client } from './client.ts';
 export {

@@ -1,6 +1,7 @@
 /** What several instances of one program need from their database: things that happen once, or one at a time. */
 export { Locks, type LockOptions } from './lock.ts';
-export { migrate, type MigrateOptions } from './migrate.ts';
+export { migrate, migrationStatus, type MigrateOptions, type MigrationStatusOptions } from './migrations/migrate.ts';
+export type { MigrationState, MigrationStatus } from './migrations/plan.ts';
 export { sleep } from './database.ts';
 export { missingRight } from './helper-table.ts';
 export { once, type OnceOptions } from './once.ts';

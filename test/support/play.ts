@@ -23,6 +23,8 @@ export interface Guide {
   readonly onlyCompiled?: readonly Block[];
   /** The server of programs that use `db` without making it: the guide says once that this is meant. */
   readonly server: string;
+  /** Files that the guide assumes, by their relative paths. */
+  readonly files?: Readonly<Record<string, string>>;
   /** What is printed now in place of a text of the guide. */
   readonly corrections?: Readonly<Record<string, string>>;
 }
@@ -31,6 +33,10 @@ export async function play(t: TestContext, guide: Guide): Promise<void> {
   const { blocks, corrections = {} } = guide;
   const mapped = await portMap(guide);
   const cwd = temporaryDirectory(t);
+  for (const [file, text] of Object.entries(guide.files ?? {})) {
+    mkdirSync(path.dirname(path.join(cwd, file)), { recursive: true });
+    writeFileSync(path.join(cwd, file), text);
+  }
   const compiled = await compile(t, guide, mapped);
   const before = process.cwd();
   process.chdir(cwd);

@@ -1,0 +1,190 @@
+/** Runs one migration and its records as one transaction (design rules, "Migrations"). */
+
+import { DqliteError } from '../../lib/errors.ts';
+import { SQLITE_BUSY, SQLITE_CONSTRAINT_FOREIGNKEY } from '../../lib/sqlite-codes.ts';
+import { scanSql } from '../../lib/sql/statements.ts';
+import { tokensOf } from '../../lib/sql/tokens.ts';
+import { sleep, type CallOptions, type Statements, type World } from '../database.ts';
+import { RECORDS } from './history.ts';
+import { literal, type Format, type Migration } from './migration.ts';
+import { ORPHANS, type Recorder } from './records.ts';
+import { scriptOf, type Script } from './script.ts';
+
+/** A dedicated connection. */
+export interface Connection extends Statements, AsyncDisposable {}
+
+export interface MigratedDatabase extends Statements {
+  reserve(options?: CallOptions): Promise<Connection>;
+}
+
+export interface Context {
+  readonly db: MigratedDatabase;
+  readonly world: World;
+  readonly call: CallOptions;
+  /** Returns a new client for the same database that takes an unknown name in double quotes for a string. */
+  readonly lenient: () => MigratedDatabase & AsyncDisposable;
+  readonly warn: (message: string) => void;
+}
+
+type ForeignKeys = 'on' | 'off';
+
+const VIOLATIONS = '(SELECT count(*) FROM pragma_foreign_key_check)';
+const PAUSE_MS = 100;
+const TRANSIENT: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
+const COULD_BE_STRING = /no such column: ("[^]*") - should this be a string literal/;
+/** The tools of all other formats use an SQLite that accepts strings in double quotes. */
+const STRICT_NAMES: ReadonlySet<Format> = new Set(['plain', 'Drizzle']);
+
+/** Returns whether this instance has applied the migration: another one may have been quicker. */
+export async function apply(context: Context, recorder: Recorder, migration: Migration): Promise<boolean> {
+  const { db, call, warn } = context;
+  const { name } = migration;
+  const script = scriptOf(migration.sql);
+  const [first, second] = foreignKeysFor(migration, script);
+  const run = (keys: ForeignKeys): Promise<boolean> =>
+    runWithQuotes(context, migration, keys, transactionOf(recorder, migration, script, keys));
+  try {
+    const isApplied = await run(first).catch(async (error: unknown) => {
+      if (second === undefined || !isAboutForeignKeys(error)) throw error;
+      const isApplied = await run(second);
+      if (isApplied && second === 'on')
+        warn(`the migration ${name} ran with foreign keys on, because it would leave orphaned rows without them`);
+      return isApplied;
+    });
+    if (!isApplied) return false;
+  } catch (error) {
+    throw error instanceof DqliteError ? explained(error, migration) : error;
+  }
+  for (const pragma of script.omitted)
+    warn(`the migration ${name} sets PRAGMA ${pragma}, which does not apply to a replicated database`);
+  if (script.vacuums) {
+    await db
+      .exec('VACUUM', [], call)
+      .catch((error: DqliteError) => warn(`the migration ${name} is applied, but its VACUUM failed: ${error.message}`));
+  }
+  return true;
+}
+
+/** Returns the setting to try, and the one to try if foreign keys make that attempt fail. */
+function foreignKeysFor(
+  { format }: Migration,
+  { foreignKeys, mayDelete }: Script,
+): readonly [ForeignKeys, ForeignKeys?] {
+  if (foreignKeys !== undefined) return [foreignKeys];
+  if (format === 'plain' || format === 'Prisma') return ['on'];
+  // The other tools leave foreign keys off unless the application turns them on. Running without them costs a check of
+  // the whole database, which a migration that deletes nothing rarely needs.
+  if (!mayDelete) return ['on', 'off'];
+  return format === 'Diesel' || format === 'Flyway' ? ['off'] : ['off', 'on'];
+}
+
+function isAboutForeignKeys(error: unknown): boolean {
+  if (!(error instanceof DqliteError)) return false;
+  return (
+    error.sqliteCode === SQLITE_CONSTRAINT_FOREIGNKEY ||
+    error.message.includes(ORPHANS) ||
+    /foreign key mismatch|REFERENCES column/.test(error.message)
+  );
+}
+
+/** One SQL string, so that the server can move a long statement of it to another thread. */
+function transactionOf(recorder: Recorder, migration: Migration, { statements }: Script, keys: ForeignKeys): string {
+  const own = `name = ${literal(migration.name)}`;
+  const count = (sign: string): string =>
+    keys === 'on' ? '' : `UPDATE ${RECORDS} SET orphans = orphans ${sign} ${VIOLATIONS} WHERE ${own};`;
+  // In a transaction this PRAGMA only makes DROP TABLE fail if it would change rows of child tables (design rules,
+  // "Foreign keys that stay on").
+  const body = statements.map(({ text, head }) =>
+    keys === 'on' && head.startsWith('DROP TABLE')
+      ? `PRAGMA foreign_keys=OFF; ${text} PRAGMA foreign_keys=ON;`
+      : withoutRows(text, own),
+  );
+  return [
+    'BEGIN IMMEDIATE;',
+    recorder.claim(migration),
+    count('-'),
+    ...body,
+    count('+'),
+    recorder.finish(migration),
+    'COMMIT',
+  ].join('\n');
+}
+
+/**
+ * A statement in a script must not return rows (wire spec section 3.5). A query still runs to its end, because some are
+ * written to fail if the data is wrong. `own` selects one record.
+ */
+function withoutRows(text: string, own: string): string {
+  const { verb, isRead, returning } = scanSql(text).statements[0]!;
+  if (returning) {
+    const clause = [...tokensOf(text)].findLast(
+      ({ start, end }) => text.slice(start, end).toUpperCase() === 'RETURNING',
+    );
+    return `${text.slice(0, clause!.start)};`;
+  }
+  if (!isRead) return text;
+  const count = `WITH dqlite_rows AS MATERIALIZED (${text.slice(0, -1)}) SELECT count(*) FROM dqlite_rows`;
+  return verb === 'EXPLAIN' ? '' : `UPDATE ${RECORDS} SET at = at WHERE ${own} AND (${count}) < 0;`;
+}
+
+async function runWithQuotes(
+  context: Context,
+  { name, format }: Migration,
+  keys: ForeignKeys,
+  sql: string,
+): Promise<boolean> {
+  try {
+    return await commit(context, keys, sql);
+  } catch (error) {
+    const quoted = error instanceof DqliteError ? COULD_BE_STRING.exec(error.message)?.[1] : undefined;
+    if (quoted === undefined || STRICT_NAMES.has(format)) throw error;
+    await using db = context.lenient();
+    const isApplied = await commit({ ...context, db }, keys, sql);
+    if (isApplied)
+      context.warn(
+        `the migration ${name} has ${quoted} in double quotes, which is not a column and was taken for a string`,
+      );
+    return isApplied;
+  }
+}
+
+/**
+ * Runs a transaction that begins with a claim, and returns false if the claim fails. Retries while the leader changes or
+ * the database is locked: the claim makes that safe.
+ */
+export async function commit({ db, world, call }: Context, keys: ForeignKeys, sql: string): Promise<boolean> {
+  for (;;) {
+    await using connection = await db.reserve(call);
+    try {
+      if (keys === 'off') await connection.exec('PRAGMA foreign_keys = OFF', [], call);
+      await connection.exec(sql, [], call);
+      return true;
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      if (error.message.includes(`constraint failed: ${RECORDS}.`)) return false;
+      const isTransient = TRANSIENT.has(error.code) || error.sqliteCode === SQLITE_BUSY;
+      if (!isTransient || call.signal?.aborted === true) throw error;
+    }
+    await sleep(world.clock, PAUSE_MS);
+  }
+}
+
+function explained(error: DqliteError, { name }: Migration): DqliteError {
+  let { message, hint } = error;
+  if (message.includes(ORPHANS)) {
+    message = ORPHANS;
+    hint = 'it ran with foreign keys off and was rolled back: make it leave no row whose parent is missing';
+  } else if (message.includes('foreign_keys=OFF')) {
+    message = 'DROP TABLE would delete or change rows of tables that refer to this one';
+    hint = 'with PRAGMA foreign_keys=OFF in the file they stay as they are';
+  } else if (COULD_BE_STRING.test(message)) {
+    hint =
+      'if it is meant as a string, use single quotes, or pass --double-quoted-strings (doubleQuotedStrings in connect)';
+  }
+  return new DqliteError(error.code, `the migration ${name} failed: ${message}`, {
+    hint,
+    committed: error.code === 'SQLITE' ? false : error.committed,
+    cause: error,
+    ...(error.sqliteCode === undefined ? {} : { sqliteCode: error.sqliteCode }),
+  });
+}

@@ -1,0 +1,73 @@
+/** Lists a migration directory and reads its files. */
+
+import { readdir, readFile, stat } from 'node:fs/promises';
+import path from 'node:path';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
+import { decodeText } from '../../lib/user-text.ts';
+import { hashOf, type Format, type Migration, type Refusal } from './migration.ts';
+import { sectionsOf } from './sections.ts';
+
+export interface Entry {
+  readonly name: string;
+  /** The path below the migration directory, with slashes. */
+  readonly file: string;
+  /** The names in it, if it is a directory. */
+  readonly children: readonly string[] | undefined;
+}
+
+/** Only root can read `lost+found`, which a mounted volume has. */
+const isVisible = (name: string): boolean => !name.startsWith('.') && name !== 'lost+found';
+
+/** Lists a directory without its hidden entries. Follows symbolic links. Rejects with DqliteError CONFIGURATION. */
+export async function entriesOf(root: string, below = ''): Promise<Entry[]> {
+  const directory = path.resolve(root, below);
+  const names = await readdir(directory).catch((cause: unknown) => {
+    throw new DqliteError('CONFIGURATION', `the folder of migrations cannot be read: ${directory}`, { cause });
+  });
+  const entries: Entry[] = [];
+  for (const name of names.filter(isVisible).sort()) {
+    const target = path.join(directory, name);
+    try {
+      const children = (await stat(target)).isDirectory() ? (await readdir(target)).filter(isVisible) : undefined;
+      entries.push({ name, file: path.posix.join(below, name), children });
+    } catch (cause) {
+      // A broken link without a number or an extension could still be a directory with a migration.
+      if (/^\D.*\.(?!sql$)\w+$/i.test(name))
+        entries.push({ name, file: path.posix.join(below, name), children: undefined });
+      else throw unreadable(target, cause);
+    }
+  }
+  return entries;
+}
+
+function unreadable(file: string, cause: unknown): DqliteError {
+  const hint = 'check its permissions, and its target if it is a symbolic link';
+  return new DqliteError('CONFIGURATION', `${file} cannot be read: ${messageOf(cause)}`, { cause, hint });
+}
+
+export async function readText(root: string, file: string): Promise<{ bytes: Uint8Array; text: string }> {
+  const target = path.join(root, file);
+  const bytes = await readFile(target).catch((cause: unknown) => {
+    throw unreadable(target, cause);
+  });
+  return { bytes, text: decodeText(bytes, { name: target, hint: 'save it as UTF-8' }) };
+}
+
+/** `format` is what the name of the file shows. Markers in a plain file show more. */
+export async function readMigration(root: string, file: string, name: string, format: Format): Promise<Migration> {
+  const { bytes, text } = await readText(root, file);
+  const checksum = hashOf('sha256', text.replaceAll('\r\n', '\n').trimEnd());
+  // With bare CR as the line ending, the first comment would swallow the rest of the file.
+  const lines = text.trimEnd().includes('\n') ? text : text.replaceAll('\r', '\n');
+  const sections = sectionsOf(lines);
+  const read = { name, file, text, bytes, checksum };
+  if (format === 'plain') return { ...read, ...sections, format: sections.format ?? format };
+  // The tool itself runs the whole file, so a comment such as "-- Down" in it is no marker.
+  if (sections.format === undefined || sections.format === 'sqlite') return { ...read, format, sql: lines };
+  return { ...read, ...sections, format };
+}
+
+/** Returns a migration that only another tool can run. */
+export function foreignMigration({ name, file }: Entry, format: Format, refusal: Refusal): Migration {
+  return { name, file, format, text: '', bytes: new Uint8Array(), sql: '', checksum: '', refusal, isForeign: true };
+}

@@ -1,0 +1,125 @@
+/** Applies the migrations of a directory, each exactly once, however many instances start together. */
+
+import { DqliteError } from '../../lib/errors.ts';
+import type { CallOptions, Statements, World } from '../database.ts';
+import { withTable } from '../helper-table.ts';
+import { apply, commit, type Context } from './apply.ts';
+import { readDirectory } from './directory.ts';
+import { readHistory, RECORDS } from './history.ts';
+import { compareVersions, flywayVersion, type Migration } from './migration.ts';
+import { isProblem, planOf, type MigrationStatus, type Step } from './plan.ts';
+import { DEFINITION, Recorder } from './records.ts';
+
+export interface MigrationStatusOptions extends CallOptions {
+  /** History tables of other tools, or `user_version`, that have nothing to do with this directory. */
+  readonly ignoreHistory?: readonly string[] | undefined;
+}
+
+export interface MigrateOptions extends MigrationStatusOptions {
+  /** Called before each migration that this instance applies. */
+  readonly applying?: ((name: string) => void) | undefined;
+  /** Called for each file that is skipped, and each statement that does not run as written. Default: `process.emitWarning`. */
+  readonly warning?: ((message: string) => void) | undefined;
+  /** Marks migrations as applied without running them: all, or those up to and including this name or version. */
+  readonly baseline?: boolean | string | undefined;
+  /** Changes nothing, and returns the names that the call would return. It does not run the SQL. */
+  readonly dryRun?: boolean | undefined;
+}
+
+/** Returns the state of each migration, and of every other entry of the directory. Writes nothing. */
+export async function migrationStatus(
+  db: Statements,
+  folder: string,
+  { ignoreHistory = [], signal, timeoutMs }: MigrationStatusOptions = {},
+): Promise<MigrationStatus[]> {
+  const { steps } = planOf(await readDirectory(folder), await readHistory(db, ignoreHistory, { signal, timeoutMs }));
+  return steps.map(({ name, state, reason, hint }) => ({
+    name,
+    state,
+    ...(reason && { reason }),
+    ...(hint && { hint }),
+  }));
+}
+
+/** Returns the names of the migrations that this call has applied. Rejects with DqliteError. */
+export async function migrate(
+  clients: Pick<Context, 'db' | 'lenient'>,
+  world: World,
+  folder: string,
+  options: MigrateOptions = {},
+): Promise<string[]> {
+  const { applying, baseline = false, dryRun = false, ignoreHistory = [], signal, timeoutMs } = options;
+  const { warning: warn = message => process.emitWarning(message, 'DqliteMigrationWarning') } = options;
+  const { db } = clients;
+  const call = { signal, timeoutMs };
+  const context = { ...clients, world, call, warn };
+  const directory = await readDirectory(folder);
+  const applied: string[] = [];
+  /** Never tried twice, even if a local replica does not show their records yet. */
+  const done = new Set<Migration>();
+  // A new plan is needed whenever another instance was quicker.
+  for (let isFirst = true; ; isFirst = false) {
+    const history = await readHistory(db, ignoreHistory, call);
+    const plan = planOf(directory, history);
+    const skipped = isFirst ? plan.steps.filter(({ state }) => state === 'skipped') : [];
+    for (const { name, reason } of skipped) warn(`skipped ${name}, which ${reason}`);
+    const steps = baseline === false ? pendingOf(plan.steps, done) : baselineOf(plan.steps, baseline);
+    const names = steps.map(({ name }) => name);
+    if (dryRun || steps.length === 0) return [...applied, ...names];
+    await withTable(db, RECORDS, DEFINITION, async () =>
+      db.query(`SELECT 1 FROM ${RECORDS} LIMIT 1`, [], { ...call, rows: 'array' }),
+    );
+    const recorder = new Recorder(plan, history.tables);
+    if (baseline !== false) {
+      if (await commit(context, 'on', `BEGIN IMMEDIATE; ${recorder.baseline(steps)} COMMIT`)) return names;
+      continue;
+    }
+    let isCurrent = true;
+    for (const { name, migration } of steps) {
+      applying?.(name);
+      const isApplied = await apply(context, recorder, migration!);
+      if (isApplied) applied.push(name);
+      done.add(migration!);
+      isCurrent = recorder.committed(migration!) && isApplied;
+      if (!isCurrent) break;
+    }
+    if (isCurrent) return applied;
+  }
+}
+
+function refuse({ name, reason, hint }: Step): never {
+  throw new DqliteError('CONFIGURATION', `the migration ${name} ${reason}`, { hint, committed: false });
+}
+
+function pendingOf(steps: readonly Step[], done: ReadonlySet<Migration>): Step[] {
+  const problem = steps.find(isProblem);
+  if (problem !== undefined) refuse(problem);
+  return steps.filter(({ state, migration }) => state === 'pending' && !done.has(migration!));
+}
+
+/** A baseline overrides other tools and refusals, but not this program's own records. */
+function baselineOf(steps: readonly Step[], last: true | string): Step[] {
+  const problem = steps.find(step => isProblem(step) && (step.isRecorded || step.state === 'missing'));
+  if (problem !== undefined) refuse(problem);
+  const files = steps.filter(({ migration }) => migration !== undefined);
+  const end = last === true ? files.length - 1 : indexOf(files, last);
+  return files.slice(0, end + 1).filter(({ isRecorded, state }) => !isRecorded && state !== 'ignored');
+}
+
+function indexOf(steps: readonly Step[], wanted: string): number {
+  const isVersion = /^\d+(?:\.\d+)*$/.test(wanted);
+  const matches = steps.filter(({ name, migration }) => {
+    const version = flywayVersion(name) ?? /^\d+/.exec(name)?.[0];
+    return (
+      name === wanted ||
+      migration!.file === wanted ||
+      (isVersion && version !== undefined && compareVersions(version, wanted) === 0)
+    );
+  });
+  if (matches.length === 1) return steps.indexOf(matches[0]!);
+  const what = matches.length === 0 ? 'no migration has' : `${matches.length} migrations have`;
+  throw new DqliteError('USAGE', `${what} the name or version "${wanted}"`, {
+    hint: 'give a full name, as --status lists it',
+    committed: false,
+  });
+}

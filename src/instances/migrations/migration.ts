@@ -1,0 +1,90 @@
+/** What the parts of `migrate` share: a migration, the order of names, and the reason for a refusal. */
+
+import { createHash } from 'node:crypto';
+
+/** The tool that a migration was written for, as far as its name and content show. */
+export type Format =
+  | 'plain' // also wrangler, and sqlx without down files
+  | 'up/down' // golang-migrate and sqlx
+  | 'dbmate'
+  | 'Diesel'
+  | 'Drizzle'
+  | 'Flyway'
+  | 'goose'
+  | 'Postgrator'
+  | 'Prisma'
+  | 'sql-migrate'
+  | 'sqlite'; // the npm package
+
+export interface Refusal {
+  /** Continues the sentence "the migration NAME ...". */
+  readonly reason: string;
+  readonly hint?: string | undefined;
+}
+
+export interface Migration {
+  /** The key of its record: the name of its file or directory, or its tag in Drizzle's journal. */
+  readonly name: string;
+  /** The path below the migration directory, with slashes. */
+  readonly file: string;
+  readonly format: Format;
+  /** The whole file. */
+  readonly text: string;
+  readonly bytes: Uint8Array;
+  /** The up direction. */
+  readonly sql: string;
+  /** SHA-256 of `text` in hexadecimal, ignoring CRLF and trailing white space. Stored in records, so it must not change. */
+  readonly checksum: string;
+  /** Drizzle's timestamp, in milliseconds. */
+  readonly when?: number | undefined;
+  /** Why it cannot run. That matters only while it is pending. */
+  readonly refusal?: Refusal | undefined;
+  /** It is not an SQL migration, so releases up to 0.3.0 went past it. */
+  readonly isForeign?: boolean;
+}
+
+export const hashOf = (algorithm: string, content: Uint8Array | string): string =>
+  createHash(algorithm).update(content).digest('hex');
+
+export const literal = (value: string): string => `'${value.replaceAll("'", "''")}'`;
+
+/** Returns the number at the start of a name. */
+export function numberOf(name: string): bigint | undefined {
+  const digits = /^\d+/.exec(name)?.[0];
+  return digits === undefined ? undefined : BigInt(digits);
+}
+
+export function compare<T extends string | bigint>(a: T, b: T): number {
+  if (a === b) return 0;
+  return a < b ? -1 : 1;
+}
+
+/** Orders by the leading number, so 9_a.sql comes before 10_b.sql. Names without a number come last. */
+export function compareNumbered(a: string, b: string): number {
+  const [first, second] = [numberOf(a), numberOf(b)];
+  if (first === undefined || second === undefined)
+    return first === second ? compare(a, b) : first === undefined ? 1 : -1;
+  return compare(first, second) || compare(a, b);
+}
+
+/** Orders dotted versions: 1.9 comes before 1.10, and 1.0 equals 1. */
+export function compareVersions(a: string, b: string): number {
+  const [first, second] = [a, b].map(version => version.split('.').map(part => numberOf(part) ?? 0n)) as [
+    bigint[],
+    bigint[],
+  ];
+  for (let i = 0; i < Math.max(first.length, second.length); i++) {
+    const order = compare(first[i] ?? 0n, second[i] ?? 0n);
+    if (order !== 0) return order;
+  }
+  return 0;
+}
+
+/** Returns the version of a Flyway file: 1.2 for V1_2__users.sql. */
+export const flywayVersion = (name: string): string | undefined =>
+  /^[VB](\d+(?:[._]\d+)*)(?:__|\.[a-z]+$)/i.exec(name)?.[1]!.replaceAll('_', '.');
+
+/** Flyway runs a repeatable migration again whenever its file changes. */
+export const isRepeatable = ({ format, name }: Migration): boolean => format === 'Flyway' && name.startsWith('R');
+
+export const dieselVersion = (name: string): string => name.split('_', 1).join().replaceAll('-', '');

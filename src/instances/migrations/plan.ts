@@ -1,0 +1,216 @@
+/** Compares a migration directory with the history of a database, and decides the state of each migration. */
+
+import type { MigrationDirectory } from './directory.ts';
+import type { History, ToolHistory } from './history.ts';
+import { compareVersions, dieselVersion, flywayVersion, isRepeatable, numberOf, type Migration } from './migration.ts';
+import { scriptOf } from './script.ts';
+import { FAILED_HINT, isFlywayBaseline, relate, type Findings } from './tool-history.ts';
+
+/**
+ * - `applied`, `pending`
+ * - `newer`: applied by a later version of the application, whose file this one does not have yet
+ * - `skipped`: it does not run, although it could be meant to
+ * - `ignored`: not a migration, such as a down file or a README
+ * - `changed`, `missing`: the file of an applied migration
+ * - `failed`: another tool has left it unfinished
+ * - `blocked`: it cannot run as it is
+ *
+ * With any of the last four, `migrate` applies nothing.
+ */
+export type MigrationState =
+  | 'applied'
+  | 'pending'
+  | 'newer'
+  | 'skipped'
+  | 'ignored'
+  | 'changed'
+  | 'missing'
+  | 'failed'
+  | 'blocked';
+
+export interface MigrationStatus {
+  readonly name: string;
+  readonly state: MigrationState;
+  /** Continues a sentence that begins with the name. */
+  readonly reason?: string | undefined;
+  /** What to do about it. */
+  readonly hint?: string | undefined;
+}
+
+export interface Step extends MigrationStatus {
+  /** Undefined for records without a file, and for entries that are not migrations. */
+  readonly migration?: Migration;
+  /** Whether `dqlite_migration` has it. */
+  readonly isRecorded?: boolean;
+  /** Whether another tool's table decided its state. */
+  readonly table?: string;
+}
+
+export interface Plan {
+  readonly steps: readonly Step[];
+  /** The tables of other tools that must list what is applied from now on. */
+  readonly tools: readonly ToolHistory[];
+}
+
+export const isProblem = ({ state }: MigrationStatus): boolean =>
+  ['changed', 'missing', 'failed', 'blocked'].includes(state);
+
+const RESTORE = 'restore the file, and write what has to change into a new migration';
+
+export function planOf(directory: MigrationDirectory, history: History): Plan {
+  const { migrations, ignored } = directory;
+  const { own, withoutFile } = ownSteps(directory, history.records);
+  const recorded = new Set(own.keys());
+  const names = new Set(history.records.keys());
+  const all = history.tools.map(tool => ({ ...tool, ...relate(tool, migrations, recorded, names) }));
+  const related = all.filter(({ isRelated }) => isRelated);
+  const known = migrations.map(migration => own.get(migration) ?? foreignStep(migration, related));
+  const steps = checkPending(withFlywayBaseline(known));
+  const unrelated = [
+    ...all.filter(({ isRelated, rows }) => !isRelated && rows.length > 0).map(({ table }) => table.name),
+    ...history.unknown,
+  ];
+  // Once this program has taken over, the remains of earlier tools no longer matter.
+  const isUnexplained = history.records.size === 0 && related.length === 0 && unrelated.length > 0;
+  const first = migrations.find(({ isForeign }) => !isForeign)!;
+  return {
+    steps: [
+      ...(isUnexplained ? [unexplained(unrelated[0]!, steps[0]!)] : steps.slice(0, 1)),
+      ...steps.slice(1),
+      ...withoutFile,
+      ...related.flatMap(({ failed, table }) =>
+        failed.map((name): Step => ({
+          name,
+          state: 'failed',
+          reason: `has failed according to ${table.name}`,
+          hint: FAILED_HINT,
+        })),
+      ),
+      ...ignored.map(({ name, reason, isSuspect }): Step => {
+        if (!history.records.has(name)) return { name, reason, state: isSuspect ? 'skipped' : 'ignored' };
+        return {
+          name,
+          state: 'skipped',
+          reason: `${reason}, but an earlier release of dqlite-node has run it: check the schema and the data`,
+        };
+      }),
+    ],
+    tools: all.filter(({ isRelated, tool, table, rows }) => {
+      const isDefault = table.name === tool.table && tool.keyOf(first) !== undefined;
+      return isRelated || (isDefault && (rows.length === 0 || tool.creates?.format === first.format));
+    }),
+  };
+}
+
+/** Returns the states that follow from this program's records. */
+function ownSteps(
+  { migrations, ignored, compare, path }: MigrationDirectory,
+  records: History['records'],
+): { own: Map<Migration, Step>; withoutFile: Step[] } {
+  const own = new Map<Migration, Step>();
+  const free = new Map(records);
+  for (const { name } of [...migrations, ...ignored]) free.delete(name);
+  for (const migration of migrations) {
+    const { name, checksum, isForeign } = migration;
+    const step = { name, migration, isRecorded: true };
+    const recorded = records.get(name);
+    if (recorded === undefined) {
+      const [before] = isForeign ? [] : ([...free].find(([, other]) => other === checksum) ?? []);
+      if (before === undefined) continue;
+      free.delete(before);
+      own.set(migration, { ...step, state: 'applied', reason: `was applied as ${before}` });
+    } else if (recorded === checksum) {
+      own.set(migration, { ...step, state: 'applied' });
+    } else {
+      const changed = {
+        state: 'changed',
+        reason: `has changed since it was applied, in ${path}`,
+        hint: RESTORE,
+      } as const;
+      own.set(migration, isRepeatable(migration) ? { name, migration, state: 'pending' } : { ...step, ...changed });
+    }
+  }
+  const last = migrations.findLast(migration => !isRepeatable(migration) && !migration.isForeign)?.name;
+  const withoutFile = [...free]
+    .sort(([a], [b]) => compare(a, b))
+    .flatMap(([name, checksum]): Step | [] => {
+      if (checksum === '') return []; // code that another tool has run
+      // During a rolling upgrade the previous version of the application may start again.
+      if (last === undefined || compare(name, last) > 0) return { name, state: 'newer' };
+      return { name, state: 'missing', reason: `is missing from ${path}`, hint: RESTORE };
+    });
+  return { own, withoutFile };
+}
+
+function foreignStep(migration: Migration, histories: readonly (ToolHistory & Findings)[]): Step {
+  const { name } = migration;
+  const findings = histories.flatMap(({ byMigration, table }) => {
+    const finding = byMigration.get(migration);
+    return finding === undefined ? [] : { ...finding, table: table.name };
+  });
+  const finding = findings.find(({ state }) => state === 'applied') ?? findings[0];
+  return { name, migration, ...(finding ?? { state: 'pending' }) };
+}
+
+/** On a new database Flyway runs the latest baseline (B) in place of all versions up to it. Otherwise it runs none. */
+function withFlywayBaseline(steps: readonly Step[]): Step[] {
+  const isNew = steps.every(({ state }) => state === 'pending');
+  const baseline = steps.findLastIndex(
+    ({ migration, state }) => isFlywayBaseline(migration!) && (isNew || state === 'applied'),
+  );
+  return steps.map((step, i) => {
+    if (step.state !== 'pending' || i === baseline) return step;
+    if (i < baseline) return { ...step, state: 'ignored', reason: `is replaced by ${steps[baseline]!.name}` };
+    return isFlywayBaseline(step.migration!)
+      ? { ...step, state: 'ignored', reason: 'is a baseline for new databases' }
+      : step;
+  });
+}
+
+/** Returns the version, for the tools that require versions to be unique. */
+function uniqueVersion(migration: Migration): string | undefined {
+  const { format, name } = migration;
+  if (format === 'Flyway') return isFlywayBaseline(migration) ? undefined : flywayVersion(name);
+  if (format === 'Diesel') return /^\d+$/.exec(dieselVersion(name))?.[0];
+  return format === 'goose' || format === 'Postgrator' ? numberOf(name)?.toString() : undefined;
+}
+
+/** Finds every reason why a pending migration cannot run, before any of them does. */
+function checkPending(steps: readonly Step[]): Step[] {
+  const newest = steps.findLastIndex(({ state, migration }) => state === 'applied' && !isRepeatable(migration!));
+  const newestRecorded = steps.findLastIndex(({ isRecorded }) => isRecorded);
+  return steps.map((step, i) => {
+    if (step.state !== 'pending') return step;
+    const migration = step.migration!;
+    const { format, isForeign } = migration;
+    const refusal = migration.refusal ?? scriptOf(migration.sql).refusal;
+    if (isForeign && i < newestRecorded) return { ...step, ...refusal, state: 'skipped' };
+    if (refusal !== undefined) return { ...step, ...refusal, state: 'blocked' };
+    const version = uniqueVersion(migration);
+    const twin = [steps[i - 1], steps[i + 1]].find(other => {
+      const its = other && uniqueVersion(other.migration!);
+      return (
+        other?.name === step.name || (version !== undefined && its !== undefined && compareVersions(version, its) === 0)
+      );
+    });
+    const hint = 'give it a new version';
+    if (twin !== undefined)
+      return { ...step, state: 'blocked', reason: `has the same version as ${twin.migration!.file}`, hint };
+    if (i > newest || (format !== 'goose' && format !== 'Flyway')) return step;
+    const reason = `is older than ${steps[newest]!.name}, which is applied, and ${format} does not run migrations out of order`;
+    return { ...step, state: 'blocked', reason, hint };
+  });
+}
+
+function unexplained(source: string, step: Step): Step {
+  const what =
+    source === 'user_version'
+      ? 'PRAGMA user_version is set'
+      : `the table ${source} lists migrations that match no file here`;
+  return {
+    ...step,
+    state: 'blocked',
+    reason: `may be applied already: ${what}`,
+    hint: `mark the files that the database has with --baseline [--to NAME]; if it has none of them, pass --ignore-history ${source}`,
+  };
+}

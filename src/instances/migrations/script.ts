@@ -1,0 +1,116 @@
+/** Turns the SQL of a migration into statements that can run in one transaction, together with its record. */
+
+import { stageAfter, type Stage } from '../../lib/sql/statements.ts';
+import { tokenAt } from '../../lib/sql/tokens.ts';
+import type { Refusal } from './migration.ts';
+
+export interface Statement {
+  /** With its semicolon. */
+  readonly text: string;
+  /** The first few tokens in capitals, separated by spaces. */
+  readonly head: string;
+}
+
+export interface Script {
+  readonly statements: readonly Statement[];
+  /** What its PRAGMAs ask for: `off` if any of them turns foreign keys off. */
+  readonly foreignKeys: 'on' | 'off' | undefined;
+  /** Whether it may delete rows, so that actions of foreign keys may run. */
+  readonly mayDelete: boolean;
+  /** VACUUM cannot run in a transaction, so it runs after the commit. */
+  readonly vacuums: boolean;
+  /** The PRAGMAs that are left out. */
+  readonly omitted: readonly string[];
+  readonly refusal: Refusal | undefined;
+}
+
+const HEAD_TOKENS = 8;
+/** These end a statement that has no semicolon. After Drizzle's, the rest of the line is SQL. */
+const SEPARATOR = /--> statement-breakpoint|--\s*\+(?:goose|migrate)\s+StatementEnd\b/iy;
+const BEGIN = /^BEGIN\b/;
+const COMMIT = /^(?:COMMIT|END)\b/;
+const VACUUM = /^VACUUM(?: MAIN)?$/;
+const FOREIGN_KEYS = /^PRAGMA (?:MAIN \. )?FOREIGN_KEYS [=(] ['"]?(\w+)/;
+/** PRAGMAs that only return rows. */
+const REPORT = /^PRAGMA (?:MAIN \. )?(?:\w+_(?:CHECK|X?INFO|LIST)\b|(?!OPTIMIZE)\w+$)/;
+/** Settings for a database file, which a server rejects in a script. They have no effect on the schema or the rows. */
+const FILE_SETTING =
+  /^PRAGMA (?:MAIN \. )?(JOURNAL_\w+|SECURE_DELETE|INCREMENTAL_VACUUM|ANALYSIS_LIMIT|SYNCHRONOUS|BUSY_TIMEOUT|LOCKING_MODE|PAGE_SIZE|CACHE_SIZE|MMAP_SIZE|TEMP_STORE|WAL_\w+)\b/;
+
+export function scriptOf(sql: string): Script {
+  const { all, isComplete, mayDelete } = split(sql);
+  const settings = all.flatMap(({ head }) => FOREIGN_KEYS.exec(head)?.[1] ?? []);
+  const isOff = settings.some(value => /^(?:OFF|0|FALSE|NO)$/.test(value));
+  const handled = [BEGIN, COMMIT, VACUUM, FOREIGN_KEYS, REPORT, FILE_SETTING];
+  return {
+    statements: all.filter(({ head }) => !handled.some(pattern => pattern.test(head))),
+    foreignKeys: isOff ? 'off' : settings.length > 0 ? 'on' : undefined,
+    mayDelete,
+    vacuums: all.some(({ head }) => VACUUM.test(head)),
+    omitted: all.flatMap(({ head }) => FILE_SETTING.exec(head)?.[1]!.toLowerCase() ?? []),
+    refusal: textRefusal(sql, isComplete) ?? controlRefusal(all),
+  };
+}
+
+function split(sql: string): { all: Statement[]; isComplete: boolean; mayDelete: boolean } {
+  const all: Statement[] = [];
+  let stage: Stage = 'none';
+  let head: string[] = [];
+  let start = 0;
+  let end = 0;
+  let mayDelete = false;
+  const finish = (text: string): void => {
+    all.push({ text, head: head.join(' ') });
+    head = [];
+  };
+  for (let position = 0; position < sql.length;) {
+    const token = tokenAt(sql, position);
+    position = token.end;
+    if (token.open !== undefined) return { all, isComplete: false, mayDelete };
+    if (token.kind === 'comment') {
+      SEPARATOR.lastIndex = token.start;
+      if (!SEPARATOR.test(sql)) continue;
+      if (sql[token.start + 2] === '>') position = SEPARATOR.lastIndex;
+      if (stage === 'none' || isInTrigger(stage)) continue;
+      finish(`${sql.slice(start, end)};`);
+      stage = 'none';
+    } else if (token.kind !== 'space') {
+      if (stage === 'none') start = token.start;
+      end = token.end;
+      const next = stageAfter(stage, sql, token);
+      stage = next === 'end' ? 'none' : next;
+      if (next === 'end') finish(sql.slice(start, end));
+      if (stage === 'none') continue;
+      if (head.length < HEAD_TOKENS) head.push(sql.slice(token.start, end).toUpperCase());
+      if (token.kind === 'word' && head[0] !== 'CREATE') {
+        mayDelete ||= /^(?:DELETE|REPLACE)$/i.test(sql.slice(token.start, end)) || head.join(' ') === 'DROP TABLE';
+      }
+    }
+  }
+  if (stage !== 'none') finish(`${sql.slice(start, end)};`);
+  return { all, isComplete: !isInTrigger(stage), mayDelete };
+}
+
+function textRefusal(sql: string, isComplete: boolean): Refusal | undefined {
+  if (sql.includes('\0'))
+    return { reason: 'has a NUL character', hint: 'the file may be damaged, or mix UTF-8 and UTF-16' };
+  return isComplete
+    ? undefined
+    : { reason: 'ends within a comment, a string or a trigger', hint: 'check whether the file is complete' };
+}
+
+const isInTrigger = (stage: Stage): boolean => stage === 'trigger' || stage === 'trigger;';
+
+/**
+ * BEGIN and COMMIT must come in pairs. A file may also start with COMMIT and end with BEGIN: that is how migrations leave
+ * the transaction of sqlx to turn foreign keys off.
+ */
+function controlRefusal(statements: readonly Statement[]): Refusal | undefined {
+  const hint = 'use BEGIN and COMMIT in pairs, or leave them out: the migration and its record are one transaction';
+  if (statements.some(({ head }) => /^ROLLBACK\b(?!.* TO )/.test(head)))
+    return { reason: 'has a ROLLBACK of its own', hint };
+  const control = statements.flatMap(({ head }) => (BEGIN.test(head) ? 'BEGIN' : COMMIT.test(head) ? 'COMMIT' : []));
+  const unpaired =
+    control.find((verb, i) => verb === control[i - 1]) ?? (control.length % 2 === 1 ? control.at(-1) : undefined);
+  return unpaired && { reason: `has a ${unpaired} of its own that is not part of a pair`, hint };
+}

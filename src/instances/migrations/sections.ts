@@ -1,0 +1,129 @@
+/** Finds the up direction in a file that may also contain the down direction. */
+
+import { tokenAt, tokensOf } from '../../lib/sql/tokens.ts';
+import type { Format, Refusal } from './migration.ts';
+
+export interface Sections {
+  /** Undefined if the file has no markers. */
+  readonly format: Format | undefined;
+  readonly sql: string;
+  readonly refusal?: Refusal | undefined;
+}
+
+/** A comment that is alone on its line. */
+interface Comment {
+  readonly text: string;
+  readonly start: number;
+  readonly end: number;
+}
+
+interface Markers {
+  readonly format: Format;
+  readonly up: RegExp;
+  readonly down: RegExp;
+}
+
+const MARKERS: readonly Markers[] = [
+  { format: 'goose', up: /^--+\s*\+goose\s+up\b/i, down: /^--+\s*\+goose\s+down\b/i },
+  { format: 'sql-migrate', up: /^--\s*\+migrate\s+up\b/i, down: /^--\s*\+migrate\s+down\b/i },
+  { format: 'dbmate', up: /^--\s*migrate:up\b/, down: /^--\s*migrate:down\b/ },
+];
+
+/** The npm package `sqlite` cuts at the first comment that begins with "down". Alone, only this form is certain. */
+const UP = /^--\s+up(?: migration)?$/i;
+const DOWN = /^--\s+down(?: migration)?$/i;
+const STARTS_WITH_DOWN = /^--\s+down\b/i;
+
+/** Markers of other tools (tern, MyBatis, Play) and homemade ones, with their punctuation removed. */
+const OTHER_DOWN =
+  /^(?:(?:migrat(?:e|ion) )?(?:downs?|downgrade|undo|rollback|revert)(?: (?:migration|script|section))?|create above drop below)$/i;
+const UNDOES = /^(?:DROP|DELETE|ALTER|UPDATE)$/i;
+
+/** Directives that change what runs, and that this program does not implement. */
+const UNSUPPORTED: readonly (readonly [directive: RegExp, what: string])[] = [
+  [/^--+\s*\+goose\s+(?!(?:up|down|statementbegin|statementend|no transaction|envsub off)$)/i, 'goose'],
+  [/^--\s*atlas:(?:checkpoint|delimiter|txtar|import|assert)\b/, 'Atlas'],
+  [/^--\s*liquibase formatted sql\b/i, 'Liquibase'],
+];
+
+export function sectionsOf(text: string): Sections {
+  const comments = commentsOf(text);
+  const markers = MARKERS.find(({ up, down }) =>
+    comments.some(comment => up.test(comment.text) || down.test(comment.text)),
+  );
+  const sections = markers === undefined ? unmarked(text, comments) : marked(text, comments, markers);
+  for (const [directive, tool] of UNSUPPORTED) {
+    const comment = comments.find(({ text }) => directive.test(text));
+    if (comment === undefined) continue;
+    const reason = `has a directive of ${tool} that is not supported: ${quoted(text, comment)}`;
+    return { ...sections, refusal: { reason, hint: 'rewrite it as plain SQL' } };
+  }
+  return sections;
+}
+
+function marked(text: string, comments: readonly Comment[], { format, up, down }: Markers): Sections {
+  const markers = comments.filter(comment => up.test(comment.text) || down.test(comment.text));
+  const ups = markers.flatMap((marker, i) =>
+    up.test(marker.text) ? [text.slice(marker.end, markers[i + 1]?.start)] : [],
+  );
+  const sections = { format, sql: ups.join('\n;') };
+  const first = markers[0]!;
+  if (hasSql(text.slice(0, first.start))) {
+    const reason = `has SQL before its first marker, ${quoted(text, first)}`;
+    return { ...sections, refusal: { reason, hint: 'move that SQL into the up section, or remove it' } };
+  }
+  // sql-migrate takes its sections in any order, and dbmate takes several pairs.
+  const isValid = format === 'sql-migrate' || (up.test(first.text) && (format === 'dbmate' || ups.length === 1));
+  if (isValid) return sections;
+  const reason = `must begin with its ${format === 'goose' ? 'only ' : ''}up section, as ${format} requires`;
+  return { ...sections, refusal: { reason, hint: 'correct the markers in the file' } };
+}
+
+function unmarked(text: string, comments: readonly Comment[]): Sections {
+  const hasUp = comments.some(comment => UP.test(comment.text));
+  const first = comments.find(comment => STARTS_WITH_DOWN.test(comment.text));
+  const certain = comments.find(comment => DOWN.test(comment.text));
+  const cut = hasUp || certain !== undefined ? first : undefined;
+  const sql = text.slice(0, cut?.start);
+  const format = hasUp || cut !== undefined ? 'sqlite' : undefined;
+  const isUpBehindCut = cut !== undefined && comments.some(({ text, start }) => start > cut.start && UP.test(text));
+  const doubtful = isUpBehindCut || (certain !== undefined && cut !== certain) ? cut : otherMarker(sql, comments);
+  if (doubtful === undefined) return { format, sql };
+  const reason = `may have a down section at ${quoted(text, doubtful)}`;
+  const hint = 'put the down section last, after a line "-- Down"; if this is an ordinary comment, reword it';
+  return { format, sql, refusal: { reason, hint } };
+}
+
+/** Returns a comment that reads like the start of a down section and is followed by a statement that undoes something. */
+function otherMarker(sql: string, comments: readonly Comment[]): Comment | undefined {
+  const hasLooseUp = comments.some(({ text }) => /^--\W*(?:\w+\W+)?up\b/i.test(text));
+  return comments.find(({ text, start }) => {
+    const words = text.replaceAll(/\W+/g, ' ').trim();
+    const isMarker =
+      OTHER_DOWN.test(words) || /^--\W*down\s*[:(]/i.test(text) || (hasLooseUp && /^(?:\w+ )?down\b/i.test(words));
+    if (!isMarker || !hasSql(sql.slice(0, start))) return false;
+    const rest = sql.slice(start);
+    const [next] = tokensOf(rest);
+    return next !== undefined && UNDOES.test(rest.slice(next.start, next.end));
+  });
+}
+
+function commentsOf(text: string): Comment[] {
+  const comments: Comment[] = [];
+  let isLineStart = true;
+  for (let position = 0; position < text.length;) {
+    const { kind, start, end } = tokenAt(text, position);
+    if (kind === 'comment' && isLineStart) comments.push({ text: text.slice(start, end).trimEnd(), start, end });
+    isLineStart = kind === 'space' && (isLineStart || text.slice(start, end).includes('\n'));
+    position = end;
+  }
+  return comments;
+}
+
+function hasSql(text: string): boolean {
+  const [first] = tokensOf(text);
+  return first !== undefined;
+}
+
+const quoted = (text: string, comment: Comment): string =>
+  `"${comment.text}" (line ${text.slice(0, comment.start).split('\n').length})`;

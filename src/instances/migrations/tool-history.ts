@@ -1,0 +1,161 @@
+/** Relates the rows in another tool's history table to the migrations of a directory. */
+
+import type { Row, ToolHistory } from './history.ts';
+import { compareVersions, hashOf, isRepeatable, numberOf, type Migration, type Refusal } from './migration.ts';
+import { drizzle } from './tools.ts';
+
+/** What a table says about one migration. `skipped`: the tool never ran it, and never would. */
+export interface Finding extends Refusal {
+  readonly state: 'applied' | 'skipped' | 'changed' | 'failed' | 'blocked';
+}
+
+export interface Findings {
+  /** Whether the table is about this directory at all. */
+  readonly isRelated: boolean;
+  /** Migrations without an entry are pending. */
+  readonly byMigration: ReadonlyMap<Migration, Finding>;
+  /** The keys of failed migrations that have no file. */
+  readonly failed: readonly string[];
+}
+
+/** `recorded` are the migrations that this program has records of, and `names` the names in all its records. */
+export function relate(
+  history: ToolHistory,
+  migrations: readonly Migration[],
+  recorded: ReadonlySet<Migration>,
+  names: ReadonlySet<string>,
+): Findings {
+  const { tool, table, rows } = history;
+  const keyed = migrations.filter(migration => tool.keyOf(migration) !== undefined);
+  const matches = match(history, keyed);
+  const matched = new Set(matches.values());
+  const ownKeys = new Set(keyed.filter(one => recorded.has(one)).map(one => matches.get(one)?.key));
+  // This program applies late arrivals, so only what the tool itself has written can make a migration too old.
+  const foreign = rows.filter(({ key, name }) => !ownKeys.has(key) && !names.has(name ?? key));
+  const matchedKeys = new Set([...matched].map(({ key }) => key));
+  const withoutFile = foreign.filter(row => !matchedKeys.has(row.key));
+  const byMigration = new Map<Migration, Finding>();
+  const source = `${table.name} (${tool.name})`;
+  for (const migration of keyed) {
+    const row = matches.get(migration);
+    const finding =
+      row === undefined
+        ? withoutRow(history, migration, keyed, foreign, withoutFile)
+        : withRow(history, migration, row);
+    if (finding !== undefined)
+      byMigration.set(migration, { ...finding, reason: finding.reason.replace('TABLE', source) });
+  }
+  const isRelated = matches.size > 0 || [...byMigration.values()].some(({ state }) => state === 'applied');
+  return {
+    isRelated,
+    byMigration,
+    failed: withoutFile.filter(({ state }) => state === 'failed').map(({ key }) => key),
+  };
+}
+
+type Keys = readonly [ofRow: (row: Row) => string | null, ofMigration: (migration: Migration) => string | undefined];
+
+const secondOf = (ms: string | number | undefined): string => String(Math.floor(Number(ms) / 1000));
+const fileHash = ({ bytes }: Migration): string => hashOf('sha256', bytes);
+
+/** `drizzle-kit up` renames the migrations and cuts their timestamps to seconds. Only Drizzle 1.0 records names. */
+const DRIZZLE_KEYS: readonly Keys[] = [
+  [({ name }) => name, ({ name }) => name],
+  [({ key, checksum }) => `${secondOf(key)} ${checksum}`, one => `${secondOf(one.when)} ${fileHash(one)}`],
+  [({ key, name }) => (name === null ? key : null), ({ when }) => String(when)],
+  [
+    ({ key, name }) => (name === null ? secondOf(key) : null),
+    ({ when }) => (when! % 1000 === 0 ? secondOf(when) : undefined),
+  ],
+  [({ checksum, name }) => (name === null ? checksum : null), fileHash],
+];
+
+/** Flyway takes 1, 01 and 1.0 for one version. */
+const normalized = (key: string | undefined): string | undefined =>
+  key !== undefined && /^[\d.]+$/.test(key) ? key.replaceAll(/\b0+(?=\d)|(?:\.0+)+$/g, '') : key;
+
+/** Pairs each migration with at most one row, and each row with at most one migration. */
+function match({ tool, rows }: ToolHistory, migrations: readonly Migration[]): Map<Migration, Row> {
+  const byKey: Keys = [({ key }) => normalized(key)!, migration => normalized(tool.keyOf(migration))];
+  const matches = new Map<Migration, Row>();
+  // A migration that failed and then succeeded has both rows.
+  const free = new Set((['applied', 'failed'] as const).flatMap(state => rows.filter(row => row.state === state)));
+  for (const [ofRow, ofMigration] of tool === drizzle ? DRIZZLE_KEYS : [byKey]) {
+    const candidates = new Map<string | null | undefined, Row[]>();
+    for (const row of free) candidates.set(ofRow(row), [...(candidates.get(ofRow(row)) ?? []), row]);
+    for (const migration of migrations) {
+      const row =
+        matches.has(migration) || isFlywayBaseline(migration)
+          ? undefined
+          : candidates.get(ofMigration(migration))?.shift();
+      if (row === undefined) continue;
+      matches.set(migration, row);
+      free.delete(row);
+    }
+  }
+  return matches;
+}
+
+export const isFlywayBaseline = ({ format, name }: Migration): boolean => format === 'Flyway' && name.startsWith('B');
+
+export const FAILED_HINT =
+  'it may be partly applied. Finish it by hand and run --baseline --to with its name, or undo it by hand and remove the failure from that table';
+
+function withRow({ tool }: ToolHistory, migration: Migration, row: Row): Finding | undefined {
+  if (row.state === 'failed') return { state: 'failed', reason: 'has failed according to TABLE', hint: FAILED_HINT };
+  const { text, bytes, isForeign } = migration;
+  const unix = text.replaceAll('\r\n', '\n');
+  // A checkout on another system may have other line endings.
+  const forms = [text, Buffer.from(bytes).toString(), unix, unix.replaceAll('\n', '\r\n')];
+  const isSame =
+    tool.checksum === undefined ||
+    row.checksum === null ||
+    isForeign ||
+    forms.some(form => tool.checksum!(form) === row.checksum);
+  if (isSame) return { state: 'applied', reason: 'is recorded in TABLE' };
+  if (isRepeatable(migration)) return undefined;
+  return {
+    state: 'changed',
+    reason: 'has changed since it was recorded in TABLE',
+    hint: 'restore the file, or accept it as it is with --baseline --to',
+  };
+}
+
+function withoutRow(
+  { tool }: ToolHistory,
+  migration: Migration,
+  all: readonly Migration[],
+  foreign: readonly Row[],
+  withoutFile: readonly Row[],
+): Finding | undefined {
+  const key = tool.keyOf(migration)!;
+  if (isRepeatable(migration)) return undefined;
+  const isNotOlder = (row: Row): boolean =>
+    numberOf(row.key) !== undefined && numberOf(key) !== undefined && compareVersions(row.key, key) >= 0;
+  if (foreign.some(row => row.state === 'baseline' && isNotOlder(row)))
+    return { state: 'applied', reason: 'is covered by the version in TABLE' };
+  if (isFlywayBaseline(migration)) return undefined;
+  const twin =
+    tool === drizzle
+      ? undefined
+      : all.find(
+          other => other !== migration && !isFlywayBaseline(other) && normalized(tool.keyOf(other)) === normalized(key),
+        );
+  if (twin !== undefined) {
+    const reason = `has the same version as ${twin.name}, and TABLE cannot tell them apart`;
+    return { state: 'blocked', reason, hint: 'give it a new version, or mark it as applied with --baseline --to' };
+  }
+  if (tool.skipsOlder?.(migration) && foreign.some(isNotOlder)) {
+    return {
+      state: 'skipped',
+      reason: 'is older than the newest migration in TABLE, so that tool never runs it',
+    };
+  }
+  const later = withoutFile.find(isNotOlder);
+  if (later === undefined) return undefined;
+  return {
+    state: 'blocked',
+    reason: `is not recorded in TABLE, but ${later.name ?? later.key} is, which has no file: they may be the same migration`,
+    hint: 'if files were renamed or squashed, mark them as applied with --baseline --to; otherwise restore the missing file',
+  };
+}

@@ -1,0 +1,147 @@
+/** What a migration may contain: transactions of its own, PRAGMAs, VACUUM, table rebuilds, strings in double quotes. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Client } from '../../src/client/index.ts';
+import { journal, log, logOf, workspace } from '../support/migrations.ts';
+
+const { database, directory } = workspace();
+const [ONE, TWO] = [log(1), log(2)];
+
+test('a file with transactions of its own is still applied as a whole or not at all', async () => {
+  for (const sql of [
+    `BEGIN; ${ONE} ${TWO} COMMIT;`,
+    `PRAGMA foreign_keys=OFF; begin immediate transaction; ${ONE} END; BEGIN; ${TWO} COMMIT TRANSACTION; PRAGMA foreign_key_check;`,
+    `COMMIT; BEGIN; ${ONE} COMMIT; ${TWO} BEGIN TRANSACTION;`,
+    `${ONE} SAVEPOINT s; ${log(9)} ROLLBACK TO s; RELEASE s; ${TWO}`,
+    `CREATE TABLE t (a); CREATE TRIGGER g AFTER INSERT ON t BEGIN ${ONE}\n--> statement-breakpoint\n${TWO} END\n--> statement-breakpoint\nINSERT INTO t VALUES ('; COMMIT;');`,
+  ]) {
+    const db = await database();
+    const failing = db.migrate(directory({ '1.sql': `${sql} INSERT INTO absent VALUES (1)` }));
+    await assert.rejects(failing, { message: /^the migration 1.sql failed: no such table: absent/, committed: false });
+    assert.deepEqual(await logOf(db), [], sql);
+    assert.deepEqual(await db.migrate(directory({ '1.sql': sql })), ['1.sql']);
+    assert.deepEqual(await logOf(db), [1, 2], sql);
+  }
+});
+
+test('refuses a file that is cut off, or whose transactions are not paired', async () => {
+  const db = await database();
+  for (const [sql, message] of [
+    [`${TWO} /* open`, /2.sql ends within a comment/],
+    [`CREATE TRIGGER g AFTER INSERT ON log BEGIN ${TWO}`, /2.sql ends within/],
+    [`${TWO} COMMIT;`, /2.sql has a COMMIT of its own/],
+    [`BEGIN; ${TWO}`, /2.sql has a BEGIN of its own/],
+    [`BEGIN; BEGIN; ${TWO} COMMIT; COMMIT;`, /2.sql has a BEGIN of its own/],
+    [`BEGIN; ${TWO} ROLLBACK;`, /2.sql has a ROLLBACK of its own/],
+    [`${TWO} -- \0`, /2.sql has a NUL character/],
+  ] as const) {
+    await assert.rejects(db.migrate(directory({ '1.sql': ONE, '2.sql': sql })), { message, committed: false });
+  }
+  assert.deepEqual(await logOf(db), []);
+});
+
+test('statements that return rows run to their end', async () => {
+  const db = await database();
+  const check = `WITH q AS (SELECT n FROM log) SELECT CASE WHEN n > 1 THEN json('too large') END FROM q -- why\n;`;
+  const sql = `INSERT INTO log VALUES (1) RETURNING n; ${check} VALUES (1); EXPLAIN ${TWO} PRAGMA table_info(log); PRAGMA quick_check; PRAGMA user_version; PRAGMA optimize`;
+  await assert.rejects(db.migrate(directory({ '1.sql': sql, '2.sql': TWO + check })), /2.sql failed: malformed JSON/);
+  assert.deepEqual(await logOf(db), [1]);
+});
+
+test('runs VACUUM after the commit, and leaves out settings for database files', async () => {
+  const db = await database('CREATE TABLE big AS SELECT zeroblob(100000)');
+  const warnings: string[] = [];
+  const sql = `PRAGMA journal_mode = WAL; PRAGMA user_version = 7; DROP TABLE big; VACUUM; ${ONE}`;
+  await db.migrate(directory({ '1.sql': sql, '2.sql': '-- empty' }), { warning: text => warnings.push(text) });
+  assert.deepEqual(warnings, [
+    'the migration 1.sql sets PRAGMA journal_mode, which does not apply to a replicated database',
+  ]);
+  const state = await db.query('SELECT * FROM pragma_freelist_count, pragma_user_version, log');
+  assert.deepEqual(state, [{ freelist_count: 0, user_version: 7, n: 1 }]);
+});
+
+test('a string in double quotes is accepted where the tool accepts it, with a warning', async () => {
+  const sql = `${ONE} INSERT INTO log VALUES (length("ab"));`;
+  const db = await database();
+  for (const files of [{ '1.sql': sql }, { ...journal({ a: 1 }), 'a.sql': sql }]) {
+    await assert.rejects(db.migrate(directory(files)), {
+      message: /no such column: "ab"/,
+      hint: /--double-quoted-strings/,
+    });
+  }
+  const warnings: string[] = [];
+  await db.migrate(directory({ 'migration_lock.toml': '', '1/migration.sql': sql }), {
+    warning: text => warnings.push(text),
+  });
+  assert.deepEqual(await logOf(db), [1, 2]);
+  assert.match(warnings.join(), /^the migration 1 has "ab" in double quotes/);
+  await assert.rejects(db.query('SELECT "ab"'), /no such column/);
+});
+
+const FAMILY = `CREATE TABLE user (id INTEGER PRIMARY KEY); CREATE TABLE post (user REFERENCES user ON DELETE CASCADE);
+  INSERT INTO user VALUES (1), (2); INSERT INTO post VALUES (1), (2)`;
+const rebuild = (where = ''): string => `CREATE TABLE new_user (id INTEGER PRIMARY KEY, name);
+  INSERT INTO new_user (id) SELECT id FROM user ${where}; DROP /* the old one */ TABLE user; ALTER TABLE new_user RENAME TO user`;
+const postsOf = async (db: Client): Promise<unknown[]> =>
+  (await db.query('SELECT user FROM post')).map(({ user }) => user);
+
+test('a rebuild with PRAGMA foreign_keys=OFF keeps child rows, and is rolled back if it orphans any', async () => {
+  const db = await database(FAMILY);
+  await assert.rejects(db.migrate(directory({ '1.sql': `PRAGMA foreign_keys=OFF; ${rebuild('WHERE id = 1')}` })), {
+    message: 'the migration 1.sql failed: rows have lost the rows that they refer to',
+  });
+  assert.deepEqual(await db.query('SELECT count(*) AS n FROM user'), [{ n: 2 }]);
+  await db.migrate(
+    directory({ '1.sql': `pragma main.foreign_keys('off'); BEGIN; ${rebuild()}; COMMIT; PRAGMA foreign_keys=ON` }),
+  );
+  assert.deepEqual(await postsOf(db), [1, 2]);
+  await assert.rejects(db.exec('INSERT INTO post VALUES (9)'), { sqliteName: 'SQLITE_CONSTRAINT_FOREIGNKEY' });
+});
+
+test('orphans that were there before do not fail a migration', async () => {
+  const db = await database(FAMILY);
+  await using connection = await db.reserve();
+  await connection.exec('PRAGMA foreign_keys=OFF; INSERT INTO post VALUES (9)');
+  assert.deepEqual(
+    await db.migrate(directory({ '1.sql': `PRAGMA foreign_keys=OFF; ${rebuild()}; PRAGMA foreign_key_check` })),
+    ['1.sql'],
+  );
+});
+
+test('a plain file runs with foreign keys on, but DROP TABLE must not cascade', async () => {
+  const db = await database(FAMILY);
+  await assert.rejects(db.migrate(directory({ '1.sql': `-- PRAGMA foreign_keys=OFF\n${rebuild()}` })), {
+    message: 'the migration 1.sql failed: DROP TABLE would delete or change rows of tables that refer to this one',
+    hint: /PRAGMA foreign_keys=OFF in the file/,
+  });
+  await db.migrate(directory({ '1.sql': 'CREATE TABLE spare (a); DROP TABLE spare; DELETE FROM user WHERE id = 2' }));
+  assert.deepEqual(await postsOf(db), [1]);
+});
+
+test('the files of tools that leave foreign keys off keep child rows without a PRAGMA', async () => {
+  for (const sql of [
+    rebuild(),
+    'DELETE FROM user; INSERT INTO user VALUES (1), (2)',
+    'REPLACE INTO user VALUES (1)',
+    'UPDATE user SET id = 3 WHERE id = 1; INSERT INTO user VALUES (1)',
+  ]) {
+    for (const name of ['1_a.up.sql', '1_a/up.sql']) {
+      const db = await database(FAMILY);
+      await db.migrate(directory({ [name]: sql }), { warning: assert.fail });
+      assert.deepEqual(await postsOf(db), [1, 2], `${name}: ${sql}`);
+    }
+  }
+});
+
+test('a deletion that would leave orphans cascades with a warning, or is refused', async () => {
+  const sql = 'DELETE FROM user WHERE id = 2';
+  const db = await database(FAMILY);
+  await assert.rejects(db.migrate(directory({ '1_a/up.sql': sql })), /rows have lost the rows/);
+  await assert.rejects(db.migrate(directory({ '1_a.up.sql': rebuild('WHERE id = 1') })), /DROP TABLE would delete/);
+  assert.deepEqual(await postsOf(db), [1, 2]);
+  const warnings: string[] = [];
+  await db.migrate(directory({ '1_a.up.sql': sql }), { warning: text => warnings.push(text) });
+  assert.deepEqual(await postsOf(db), [1]);
+  assert.match(warnings.join(), /ran with foreign keys on/);
+});
