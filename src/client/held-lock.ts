@@ -1,5 +1,6 @@
 /** A lock of `Client.lock`, for callers that free it later and not at the end of a function. */
 
+import { followLease } from '../instances/index.ts';
 import type { Client } from './client.ts';
 
 export interface HeldLock {
@@ -8,8 +9,8 @@ export interface HeldLock {
   readonly release: () => Promise<void>;
 }
 
-/** Waits until no other instance has the lock. */
-export function holdLock(client: Client, name: string): Promise<HeldLock> {
+/** Waits until no other instance has the lock. `onLease` gets the time for which it is certainly held, at each change. */
+export function holdLock(client: Client, name: string, onLease?: (leftMs: number) => void): Promise<HeldLock> {
   return new Promise((taken, refused) => {
     const work = (signal: AbortSignal): Promise<void> =>
       new Promise(end => {
@@ -17,6 +18,7 @@ export function holdLock(client: Client, name: string): Promise<HeldLock> {
           end();
           return over;
         };
+        if (onLease !== undefined) followLease(signal, onLease);
         taken({ signal, release });
       });
     const over = client.lock(name, work);

@@ -1,5 +1,6 @@
 /** What several instances of one program need from their database: things that happen once, or one at a time. */
 export { Locks, type LockOptions } from './lock.ts';
+export { followLease } from './lock-lease.ts';
 export { migrate, migrationStatus, type MigrateOptions, type MigrationStatusOptions } from './migrations/migrate.ts';
 export type { MigrationState, MigrationStatus } from './migrations/plan.ts';
 export { sleep } from './database.ts';

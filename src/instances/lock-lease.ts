@@ -6,6 +6,13 @@ import { claimMs, TIMING, type LockRow } from './lock-table.ts';
 
 const RETRY_MS = 20;
 
+const LEASES = new WeakMap<AbortSignal, Lease>();
+
+/** Calls the listener now, and at each change, with the time for which the lock of this signal is certainly held. */
+export function followLease(signal: AbortSignal, listener: (leftMs: number) => void): void {
+  LEASES.get(signal)!.follow(listener);
+}
+
 export class Lease {
   readonly #row: LockRow;
   readonly #clock: World['clock'];
@@ -17,6 +24,7 @@ export class Lease {
   #untilMs = -Infinity;
   #renewedMs: number;
   #isOver = false;
+  #listener: ((leftMs: number) => void) | undefined = undefined;
 
   /** `sentMs`: when the successful write that took or renewed the lock was sent. */
   constructor(row: LockRow, clock: World['clock'], owner: string, leaseMs: number, sentMs: number) {
@@ -26,11 +34,21 @@ export class Lease {
     this.#leaseMs = leaseMs;
     this.#renewedMs = sentMs;
     this.#renewed(sentMs);
+    LEASES.set(this.signal, this);
   }
 
   /** Aborted before another instance can acquire the lock. */
   get signal(): AbortSignal {
     return this.#controller.signal;
+  }
+
+  follow(listener: (leftMs: number) => void): void {
+    this.#listener = listener;
+    this.#notify();
+  }
+
+  #notify(): void {
+    this.#listener?.(this.#isOver ? 0 : this.#untilMs - this.#clock.monotonicMs());
   }
 
   /** Stops renewing, and aborts the signal. */
@@ -47,6 +65,7 @@ export class Lease {
 
   #stop(): void {
     this.#isOver = true;
+    this.#notify();
     for (const timer of this.#timers.values()) timer.cancel();
   }
 
@@ -60,6 +79,7 @@ export class Lease {
   #extend(untilMs: number): void {
     if (untilMs <= this.#untilMs) return;
     this.#untilMs = untilMs;
+    this.#notify();
     this.#at('expiry', untilMs, () => {
       const silentMs = Math.round(this.#clock.monotonicMs() - this.#renewedMs);
       this.#lose(`it could not be renewed for ${silentMs} ms`);

@@ -4,6 +4,7 @@
  */
 
 import { sqliteCodeName } from '../lib/errors.ts';
+import type { LockSignal } from './lock-signal.ts';
 
 export type SqlValue = null | number | bigint | string | Uint8Array;
 
@@ -106,7 +107,7 @@ export interface SyncConnection {
   /** Writes the database to a new file. */
   backup(schema: string, file: string): Promise<number>;
   /** Runs work while no other instance of the program has the lock. */
-  locked<T>(name: string, work: () => T): T;
+  locked<T>(name: string, work: (signal: LockSignal) => T): T;
   /** Whether statements may change SQLite's own tables. */
   setDefensive(isOn: boolean): void;
   close(): void;

@@ -48,6 +48,7 @@ export type Statement<Parameters extends unknown[] | {} = unknown[], Result = un
 export type Transaction<F extends Work = Work> = Database.Transaction<F>;
 export type Options = Database.Options;
 export type RunResult = Database.RunResult;
+export type { LockSignal } from './lock-signal.ts';
 export type { Database };
 export { backup, DatabaseSync, SqliteError, StatementSync, Database as 'module.exports' };
 // oxlint-disable-next-line import/no-default-export -- programs import better-sqlite3 so

@@ -4,6 +4,7 @@ import { inspect } from 'node:util';
 import type { SyncConnection } from '../connection.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction } from '../definition-types.ts';
+import type { LockSignal } from '../lock-signal.ts';
 import { openConnection } from '../open.ts';
 import { backUp, type BackupOptions, type BackupProgress } from './backup.ts';
 import { aggregateOf, functionOf, tableOf } from './definitions.ts';
@@ -135,15 +136,19 @@ export class Database {
 
   /**
    * Runs `work` while no other instance of the program runs anything under the same lock, and returns its result. Waits for
-   * as long as that takes. If `work` returns a promise, keeps the lock until that is settled.
+   * as long as that takes. If `work` returns a promise, keeps the lock until that is settled. If it declares a
+   * parameter, it gets a signal that it can poll to learn that the lock is lost.
    */
-  lock<T>(name: string, work: () => T): T {
+  lock<T>(name: string, work: (signal: LockSignal) => T): T;
+  lock<T>(name: string, work: () => T): T;
+  lock<T>(name: string, work: (signal: LockSignal) => T): T {
     if (typeof name !== 'string' || name === '') throw new TypeError('a lock has a name');
     if (typeof work !== 'function') throw new TypeError('lock() takes a function');
     const { connection } = this.#state;
     checkOpen(this.#state);
     checkIdle(this.#state);
-    return translated(() => connection.locked(name, work));
+    // A function such as `migrate(folder = 'migrations')` must keep its default.
+    return translated(() => connection.locked(name, work.length > 0 ? work : () => (work as () => T)()));
   }
 
   pragma(source: string, options?: PragmaOptions): unknown {

@@ -21,6 +21,7 @@ import {
   type SyncConnection,
   type TableDefinition,
 } from '../connection.ts';
+import { lockSignal, newExpiry, type LockSignal } from '../lock-signal.ts';
 import type { PlainConnection } from '../plain/connection.ts';
 import { functionsOf } from '../plain/functions.ts';
 import { tablesOf } from '../plain/tables.ts';
@@ -406,18 +407,21 @@ export class ClusterConnection implements SyncConnection {
     if (isFirst) this.#thread.call('copy', this.#id);
   }
 
-  locked<T>(name: string, work: () => T): T {
+  locked<T>(name: string, work: (signal: LockSignal) => T): T {
     if (this.inTransaction) {
       throw new TypeError('lock() must not be called in a transaction: the instance that has the lock may wait for it');
     }
-    this.#thread.call('lock', this.#id, name);
+    const expiry = newExpiry();
+    this.#thread.lock(this.#id, name, expiry);
+    // The previous owner may have changed the schema.
+    this.#schema.forget();
     const free = (): void => {
       // `close` has freed it otherwise.
       if (!this.#isClosed) this.#thread.call('unlock', this.#id, name);
     };
     let result: T | undefined;
     try {
-      result = work();
+      result = work(lockSignal(name, expiry));
     } finally {
       if (!isPromise(result)) free();
     }

@@ -4,6 +4,7 @@ import type { MessagePort } from 'node:worker_threads';
 import type { BroughtPages, OwnTransaction } from '../../client/internal.ts';
 import type { HeldVersion } from '../../near/index.ts';
 import type { Changes, SqlValue } from '../connection.ts';
+import type { Expiry } from '../lock-signal.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
 /** Positions in shared memory. */
@@ -79,7 +80,7 @@ export interface Calls {
   hold(id: number): void;
   resume(id: number): void;
   /** Waits until no other instance of the program has the lock. */
-  lock(id: number, name: string): void;
+  lock(id: number, name: string, expiry: Expiry): void;
   unlock(id: number, name: string): void;
   /** Returns the file of a database, without what an open transaction has changed. */
   file(id: number, database: string): Uint8Array;

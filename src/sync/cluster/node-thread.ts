@@ -3,6 +3,7 @@
 import { MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
 import { NodeThreads, type Thread } from '../../host/index.ts';
 import { SqlFailure } from '../connection.ts';
+import type { Expiry } from '../lock-signal.ts';
 import { ANSWERS, ENDED, PULSE, WORK, WORKER, type Answer, type Calls, type Notice, type Opening } from './messages.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
@@ -53,6 +54,12 @@ export class NodeThread {
   close(id: number): void {
     this.call('close', id);
     this.#names.delete(id);
+  }
+
+  /** Waits for a lock. Its previous owner may have written to any database, so all of them count as behind. */
+  lock(id: number, name: string, expiry: Expiry): void {
+    this.call('lock', id, name, expiry);
+    for (const database of this.#names.values()) if (database !== this.#names.get(id)) this.#behind.add(database);
   }
 
   /** Whether a database is in a transaction at the leader. */

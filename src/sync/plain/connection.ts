@@ -19,6 +19,7 @@ import {
   type SyncConnection,
   type TableDefinition,
 } from '../connection.ts';
+import { NEVER_LOST, type LockSignal } from '../lock-signal.ts';
 import { functionsOf, type Thrown } from './functions.ts';
 import { plainSqlite, type Instance } from './instance.ts';
 import { tablesOf } from './tables.ts';
@@ -288,8 +289,8 @@ export class PlainConnection implements SyncConnection {
   }
 
   /** Nobody else has the database. */
-  locked<T>(_name: string, work: () => T): T {
-    return work();
+  locked<T>(_name: string, work: (signal: LockSignal) => T): T {
+    return work(NEVER_LOST);
   }
 
   serialize(schema: string): Uint8Array {

@@ -54,6 +54,11 @@ export class Copies {
     return this.#ofNode ?? this.#followed.get(database);
   }
 
+  /** Marks all mirrors as behind until they have everything that is committed now. */
+  refresh(limitMs: number): void {
+    for (const copy of this.#followed.values()) void copy.catchUp(this.#clock.monotonicMs() + limitMs, undefined);
+  }
+
   /** Must be called for each call that a process without a node makes. */
   used(database: string): void {
     this.#expiries.get(database)?.cancel();

@@ -99,6 +99,7 @@ export class Databases {
       if (method === 'commit') return this.#commit(opened, rest[0]!);
       if (method === 'copy') return this.#copy(opened);
       if (method === 'wait') return this.#wait(opened, rest[0]!);
+      if (method === 'lock') return session.lock(rest[0]!, rest[1]!).then(() => this.#copies.refresh(CATCH_UP_MS));
       return Reflect.apply(session[method as 'run'] as () => Promise<unknown>, session, rest);
     }, opened);
   }

@@ -30,6 +30,7 @@ import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT, SQLITE_ERROR } from '../../li
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import type { Changes, SqlValue } from '../connection.ts';
 import type { Batch, Found, SchemaObject } from '../cluster/messages.ts';
+import { setExpiry, type Expiry } from '../lock-signal.ts';
 import { changesConnection, withLatest } from '../cluster/settings.ts';
 import { createsTemporary } from '../cluster/placement.ts';
 import { pragmaOf } from '../cluster/words.ts';
@@ -333,14 +334,14 @@ export class Session {
     this.hasWritten = false;
   }
 
-  async lock(name: string): Promise<void> {
+  async lock(name: string, expiry: Expiry): Promise<void> {
     if (this.#locks.has(name)) throw new DqliteError('USAGE', `the program has the lock ${name} already`);
     this.outcome = undefined;
     const timer = this.#clock.setTimer(REPORT_MS, () =>
       this.#report(`dqlite-node waits for the lock ${name}, which another instance has`),
     );
     try {
-      const { release } = await holdLock(this.#link.client, name);
+      const { release } = await holdLock(this.#link.client, name, leftMs => setExpiry(expiry, leftMs));
       this.#locks.set(name, release);
     } finally {
       timer.cancel();

@@ -1,0 +1,40 @@
+/**
+ * The check that the function of `db.lock` can poll. A synchronous function blocks its event loop, so the thread that renews
+ * the lease stores its expiry in shared memory. The check compares that with the clock, and is therefore right even while
+ * that thread is busy, and directly after the process was paused.
+ */
+
+import { DqliteError } from '../lib/errors.ts';
+
+/** The part of an AbortSignal that works without an event loop. */
+export interface LockSignal {
+  /** Becomes true, and stays so, before another instance can acquire the lock. */
+  readonly aborted: boolean;
+  /** Throws an error with the code `ABORTED` if the lock is lost. */
+  throwIfAborted(): void;
+}
+
+/** For databases that no other instance can use. */
+export const NEVER_LOST: LockSignal = { aborted: false, throwIfAborted() {} };
+
+/** The time at which a lease expires, by `process.hrtime`, which is the same in all threads. */
+export type Expiry = BigInt64Array;
+
+export const newExpiry = (): Expiry => new BigInt64Array(new SharedArrayBuffer(8));
+
+export function setExpiry(expiry: Expiry, leftMs: number): void {
+  Atomics.store(expiry, 0, process.hrtime.bigint() + BigInt(Math.floor(leftMs * 1e6)));
+}
+
+export function lockSignal(name: string, expiry: Expiry): LockSignal {
+  let isLost = false;
+  const check = (): boolean => (isLost ||= process.hrtime.bigint() >= Atomics.load(expiry, 0));
+  return {
+    get aborted() {
+      return check();
+    },
+    throwIfAborted() {
+      if (check()) throw new DqliteError('ABORTED', `the lock "${name}" is lost: another instance may have it`);
+    },
+  };
+}
