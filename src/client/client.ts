@@ -196,10 +196,16 @@ export class Client extends Executor implements AsyncDisposable {
       return collected;
     } catch (error) {
       if (!plan.isRead) this.#copy?.written(session, false);
+      if (plan.statements.length === 1) this.#checkLeftover(error);
       if (!(error instanceof Overtaken)) this.#observe(session, plan, startMs, 0, error);
       if (plan.statements.length > 1 && plan.statements.some(isTransactionControl)) await session.rollback();
       throw error;
     }
+  }
+
+  /** Has the statement retried if it needs a temporary table that an earlier script or transaction has left. */
+  #checkLeftover(error: unknown): void {
+    if (this.#copy === undefined && this.#pool.restores(error)) throw new Overtaken();
   }
 
   readonly #observe: Observer = (session, { sql }, startMs, rowCount, error) => {
@@ -247,7 +253,9 @@ export class Client extends Executor implements AsyncDisposable {
     await stream.begun();
     if (stream.end?.kind === 'failed' || stream.end?.kind === 'broken') {
       unwatch?.();
-      throw session.errorOf(plan, stream.end, cancellation);
+      const error = session.errorOf(plan, stream.end, cancellation);
+      this.#checkLeftover(error);
+      throw error;
     }
     const finish = async (): Promise<void> => {
       // If the loop was left early, close the connection unless the server soon stops the statement.

@@ -148,7 +148,7 @@ export function failureError(failure: Failure, sent: Sent | undefined): DqliteEr
   });
 }
 
-/** A read was not answered, because another one before it on the same connection takes long. */
+/** A statement had no effect, and must run on another connection: for example, a read before it on this one takes long. */
 export class Overtaken extends Error {}
 
 /** Whether the statement did not run because another client holds the write lock. */

@@ -16,8 +16,6 @@ export interface Defect {
 export interface ConnectionUse {
   /** Undefined if the text can run on any connection. */
   readonly defect: Defect | undefined;
-  /** Whether it leaves something temporary on its connection. */
-  readonly leavesTemporary: boolean;
   /** The temporary objects that it creates, with names in lower case. */
   readonly created: readonly { readonly name: string; readonly isTrigger: boolean }[];
   /** The name in lower case, if it is a single DROP statement. */
@@ -38,7 +36,7 @@ const TEMPORARY = /^CREATE (?:TEMP|TEMPORARY) |^CREATE (?:UNIQUE )?\w+ (?:IF NOT
 const OBJECT =
   /\b(TABLE|VIEW|INDEX|TRIGGER) (?:IF (?:NOT )?EXISTS )?(?:temp \. )?("(?:[^"]|"")*"|`[^`]*`|\[[^\]]*\]|\S+)/i;
 
-const NONE: ConnectionUse = { defect: undefined, leavesTemporary: false, created: [], dropped: undefined };
+const NONE: ConnectionUse = { defect: undefined, created: [], dropped: undefined };
 const OWN = 'use reserve() for a connection of your own';
 
 export function connectionUse(sql: string, statements: readonly StatementText[]): ConnectionUse {
@@ -53,7 +51,6 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
     ...NONE,
     defect: found,
     created,
-    leavesTemporary: created.length > 0,
   });
   let hasInserted = false;
   let hasChanged = false;

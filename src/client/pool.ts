@@ -94,6 +94,7 @@ export class Pool {
   readonly #all = new Set<Session>();
   /** The one used last is at the end, and is used next. */
   #idle: Session[] = [];
+  #leftover: Session | undefined = undefined;
   readonly #sharing: Sharing;
   readonly #waiters = new Queue<Waiter>();
   #opening = 0;
@@ -217,20 +218,42 @@ export class Pool {
     return session?.hasState === true;
   }
 
-  /** Takes back a connection. Closes it if others would find temporary tables on it. `error` is what the last call on it failed with: the server may not lead any more. */
+  /**
+   * Takes back a connection, unless other calls would find temporary tables on it. `error` is what the last call on it
+   * failed with: the server may not lead any more.
+   */
   release(session: Session, error?: unknown): void {
     assert(this.#all.has(session), 'a session belongs to its pool');
     if (isLeaderLoss(error)) this.#leaderLost(session.connection);
     if (this.#sharing.leave(session)) return;
-    const isUnlike = session.hasTemporary && this.#settings.maxConnections > 1 && !this.#isHome(session);
-    if (session.isBroken || isUnlike || !this.#finder.isLeader(session.connection)) {
-      this.discard(session);
-      return;
+    if (session.isBroken || !this.#finder.isLeader(session.connection)) return this.discard(session);
+    if (session.temporary.length > 0 && this.#settings.maxConnections > 1 && !this.#isHome(session)) {
+      return this.#setAside(session);
     }
     const { host, checkIntervalMs } = this.#settings;
     session.usedMs = host.clock.monotonicMs();
     this.#finder.learn(session.connection, checkIntervalMs);
     this.#offer(session);
+  }
+
+  /** Keeps a connection out of the pool until the next one takes its place, in case a later call needs its temporary tables. */
+  #setAside(session: Session): void {
+    if (this.#phase !== 'open') return this.discard(session);
+    this.#leftover?.close();
+    this.#leftover = session;
+    session.usedMs = this.#settings.host.clock.monotonicMs();
+    this.#all.delete(session);
+    this.#grow();
+  }
+
+  /** Returns whether a statement that failed with this error needs the connection that was set aside. That is used next. */
+  restores(error: unknown): boolean {
+    const leftover = this.#leftover;
+    if (leftover?.isBroken !== false || this.#settings.soleCaller?.claims(leftover, error) !== true) return false;
+    this.#leftover = undefined;
+    this.#all.add(leftover);
+    this.#offer(leftover);
+    return true;
   }
 
   /** Closes a connection that a call has used. */
@@ -366,7 +389,8 @@ export class Pool {
     this.#checkTimer = host.clock.setTimer(checkIntervalMs, () => {
       this.#checkTimer = undefined;
       this.#check();
-      if (this.#all.size > 0 || this.#settings.minConnections > 0) this.#startChecking();
+      const hasConnections = this.#all.size > 0 || this.#leftover?.isBroken === false;
+      if (hasConnections || this.#settings.minConnections > 0) this.#startChecking();
     });
   }
 
@@ -375,6 +399,7 @@ export class Pool {
     this.#suspectSilent();
     const { host, idleTimeoutMs, minConnections, checkIntervalMs } = this.#settings;
     const nowMs = host.clock.monotonicMs();
+    if (this.#leftover !== undefined && nowMs - this.#leftover.usedMs >= idleTimeoutMs) this.#leftover.close();
     for (const session of [...this.#idle]) {
       const idleMs = nowMs - session.usedMs;
       if (idleMs >= idleTimeoutMs && this.#all.size > minConnections && !this.#isHome(session)) {
@@ -470,6 +495,7 @@ export class Pool {
   async #close(timeoutMs: number): Promise<void> {
     this.#phase = 'draining';
     this.#checkTimer?.cancel();
+    this.#leftover?.close();
     for (const session of this.#idle.splice(0)) this.#remove(session);
     await new Promise<void>(resolve => {
       const timer = this.#settings.host.clock.setTimer(timeoutMs, resolve, true);

@@ -22,6 +22,7 @@ import type { ServerConnection } from './connection.ts';
 import { committedAfter, failureError, Overtaken, withEffect, type Sent } from './failure.ts';
 import type { ClientHost } from './host.ts';
 import type { NearCalls } from './near-calls.ts';
+import type { ConnectionUse } from './one-connection.ts';
 import { MAX_SCHEMA_0_PARAMETERS, refuseNul, writeParameters } from './parameters.ts';
 import { Plan, type Bound } from './plan.ts';
 import { ProvisionalIds } from './provisional-ids.ts';
@@ -32,6 +33,7 @@ import type { DateParameters, Parameter, TransactionOptions } from './types.ts';
 
 /** Limit of prepared statements per connection. Beyond it, the oldest one is freed. */
 const MAX_PREPARED = 100;
+const MAX_TEMPORARY = 100;
 
 /** The format for values as they are stored, without any conversion. */
 export const STORED: RowFormat = { asArrays: true, integers: 'bigint', dates: false, blobs: 'bytes', booleans: false };
@@ -83,8 +85,8 @@ export class Session {
   provisionalIds: ProvisionalIds | undefined = undefined;
   /** Whether a statement with `altersConnection` in its plan has run since a caller reserved this connection. */
   isAltered = false;
-  /** Whether it may have temporary tables. */
-  hasTemporary = false;
+  /** The latest temporary objects that statements on it may have created. */
+  temporary: ConnectionUse['created'] = [];
   /** Whether it may have temporary tables or settings that change what a read returns. */
   hasState = false;
   /** The calls that share it: quick reads, which nothing interrupts. 0: it belongs to one call, or is idle. */
@@ -230,9 +232,9 @@ export class Session {
     this.#options.soleCaller?.running(this, plan);
     if (!plan.altersConnection) return;
     this.isAltered = true;
-    const { leavesTemporary, defect } = plan.connectionUse;
-    this.hasTemporary ||= leavesTemporary;
-    this.hasState ||= leavesTemporary || defect?.state === 'setting';
+    const { created, defect } = plan.connectionUse;
+    this.temporary = [...this.temporary, ...created].slice(-MAX_TEMPORARY);
+    this.hasState ||= created.length > 0 || defect?.state === 'setting';
   }
 
   #startStream(bound: Bound, format: RowFormat, wantsRows: boolean): RowStream {

@@ -5,13 +5,14 @@
  */
 
 import { DqliteError } from '../lib/errors.ts';
-import { mentions, type Defect } from './one-connection.ts';
+import { mentions, type ConnectionUse, type Defect } from './one-connection.ts';
 import type { Plan } from './plan.ts';
 
 /** The parts of a session that matter here. */
 interface Connection {
   readonly isBroken: boolean;
-  readonly hasTemporary: boolean;
+  /** The temporary objects that statements on it have created. */
+  readonly temporary: ConnectionUse['created'];
 }
 
 const TEMPORARY_HINT = 'use reserve() for a dedicated connection, or transaction()';
@@ -34,6 +35,20 @@ export class SoleCaller {
   /** Returns whether the pool must keep this connection, and prefer it. */
   isHome(connection: Connection): boolean {
     return connection === this.#home;
+  }
+
+  /**
+   * Must be called with the error of a statement, and the last connection that the pool has set aside because a script or
+   * transaction left temporary objects on it. If the statement needs one of them, makes it the home and returns true.
+   */
+  claims(leftover: Connection, error: unknown): boolean {
+    if (!(error instanceof DqliteError) || this.#isOverlapping || this.#home?.isBroken === false) return false;
+    const missing = /^no such table: (?:temp\.)?(.*)$/i.exec(error.message)?.[1]!.toLowerCase();
+    if (!leftover.temporary.some(({ name }) => name === missing)) return false;
+    this.#forget();
+    this.#home = leftover;
+    for (const { name, isTrigger } of leftover.temporary) this.#temporary.set(name, isTrigger);
+    return true;
   }
 
   /** Must be called before a statement outside of a transaction runs on a pooled connection. Throws DqliteError USAGE. */
@@ -60,7 +75,7 @@ export class SoleCaller {
       if (connectionUse.dropped !== undefined) temporary.delete(connectionUse.dropped);
       return;
     }
-    if (connection.hasTemporary || connectionUse.leavesTemporary) return;
+    if (connection.temporary.length > 0 || connectionUse.created.length > 0) return;
     // Without this check the statement would use a permanent table of the same name, or skip a trigger.
     const [name] = [...temporary].find(([name, isTrigger]) => (isTrigger ? changesRows : mentions(sql, name))) ?? [];
     if (name === undefined) return;

@@ -764,6 +764,8 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
       );
       await client.transaction(async transaction => void (await transaction.exec(temporary)));
     }
+    await client.exec(`${temporary}; INSERT INTO basket VALUES ('kept')`);
+    assert.deepEqual(await client.sql`SELECT * FROM Basket`, [{ item: 'kept' }]);
     await single.exec(temporary);
     assert.deepEqual(await single.sql`SELECT * FROM basket`, []);
   });
