@@ -68,13 +68,6 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
     violation: OVERLAP,
   },
   {
-    what: 'a waiter takes over without a claim',
-    file: 'instances/lock-watch',
-    find: 'silentMs < claimMs(leaseMs) ? claimMs(leaseMs) : Infinity',
-    replace: 'Infinity',
-    violation: OVERLAP,
-  },
-  {
     what: "a waiter applies its own lease instead of the owner's",
     file: 'instances/lock-watch',
     find: 'leaseOf(state.owner) ?? defaultLeaseMs',

@@ -1,6 +1,7 @@
 /** An instance of an application on a simulated machine: a process with a client, which can be killed and paused. */
 
 import { Client } from '../../../src/client/client.ts';
+import type { Connection, Net } from '../../../src/host/types.ts';
 import type { SeededRandom } from '../../../src/lib/random.ts';
 import { simulatedHost, type SimulatedHost } from '../../../src/simulation/index.ts';
 import type { ClusterWorld } from '../cluster-world.ts';
@@ -15,6 +16,8 @@ export interface Stage {
   readonly random: SeededRandom;
   /** The workloads start no further calls. */
   readonly isOver: boolean;
+  /** A fault is in effect. */
+  readonly hasFault: boolean;
   count(what: string): void;
   /** Tells the run that a write is about to be committed, by an instance or a node, which is the best time for a fault. */
   committing(instance?: Instance): void;
@@ -25,7 +28,10 @@ export class Instance {
   readonly host: SimulatedHost;
   readonly db: Client;
   readonly #world: ClusterWorld;
+  readonly #connections = new Set<Connection>();
   isDead = false;
+  /** Some of its connections lose all packets. */
+  hasStalled = false;
   /** On the simulation's clock. */
   #pausedUntilMs = -Infinity;
 
@@ -45,7 +51,28 @@ export class Instance {
   }
 
   newClient(): Client {
-    return Client.create({ servers: this.#world.servers, database: DATABASE, ...TIMEOUTS }, this.host);
+    const { net, clock, random } = this.host;
+    const connect: Net['connect'] = async (address, timeoutMs) => {
+      const attach = await net.connect(address, timeoutMs);
+      return handlers => {
+        const connection = attach(handlers);
+        this.#connections.add(connection);
+        return connection;
+      };
+    };
+    const host = {
+      clock,
+      random,
+      serversAt: () => undefined,
+      net: { connect, listen: net.listen.bind(net), flush: net.flush.bind(net) },
+    };
+    return Client.create({ servers: this.#world.servers, database: DATABASE, ...TIMEOUTS }, host);
+  }
+
+  /** A firewall forgets some connections, and drops what is sent on them. New connections work. */
+  stallConnections(isHit: () => boolean): void {
+    for (const connection of this.#connections) if (isHit()) connection.send = () => true;
+    this.hasStalled = true;
   }
 
   /** Whether the process is paused, or is running the timers that fell due meanwhile. */

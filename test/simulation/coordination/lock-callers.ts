@@ -64,10 +64,13 @@ export class LockCallers {
     this.#owners.add(owner);
     this.#stage.count('locks: acquired');
     const endMs = world.scheduler.nowMs + random.float() * random.pick([0.1, 2, 5]) * leaseMs;
+    const isLate = (): boolean => world.scheduler.nowMs >= endMs;
     // A careless function continues after its signal, so that its release meets the next owner.
     const isCareless = random.chance(0.3);
     if (random.chance(0.1)) await expectingErrors(this.#writeLong(instance, 1.5 * Math.min(leaseMs, 1000)));
-    while (world.scheduler.nowMs < endMs && (isCareless || !signal.aborted)) await instance.sleep(50);
+    // An owner keeps its lock throughout a fault, which would otherwise often miss it.
+    const isDone = (): boolean => (signal.aborted ? !isCareless || isLate() : isLate() && !this.#stage.hasFault);
+    while (!isDone()) await instance.sleep(50);
     if (signal.aborted) this.#stage.count('locks: lost');
     this.#owners.delete(owner);
   }

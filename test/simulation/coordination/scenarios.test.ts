@@ -72,6 +72,14 @@ scenario(
   },
 );
 
+scenario('the time of a long write does not count against an owner that can only read', async (world, one, other) => {
+  const signal = await hold(one, 1000);
+  const taken = other.db.lock('job', async () => signal.aborted);
+  world.scheduler.schedule(3400, () => one.stallConnections(() => true));
+  await writeLong(other, world, 4000);
+  assert.equal(await taken, true);
+});
+
 scenario('an owner keeps its lock during a failover', async (world, one, other) => {
   const signal = await hold(one);
   const waiting = other.db.lock('job', async () => {}, { signal: other.timeout(2 * LEASE_MS) });

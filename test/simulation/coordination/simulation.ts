@@ -25,6 +25,8 @@ const HTTP_LEADER_MS = 10_000;
 
 /** The faults that leave the outcome of a commit unknown. */
 const AT_COMMIT = ['request delayed', 'request delayed', 'leader gets no answers', 'majority lost'];
+/** The faults that keep an owner from renewing its lock. */
+const AT_OWNER = ['instance cut off', 'instance gets no answers', 'connections stalled', 'connections stalled'];
 
 type Fault = (instance: Instance, leader: Member) => void;
 
@@ -44,6 +46,7 @@ class CoordinationSimulation implements Stage {
   readonly world: ClusterWorld;
   readonly random: SeededRandom;
   isOver = false;
+  hasFault = false;
   readonly #options: SimulationOptions;
   readonly #hash = createHash('sha256');
   readonly #once = new OnceHistory('once');
@@ -123,8 +126,13 @@ class CoordinationSimulation implements Stage {
   async #heal(): Promise<void> {
     const { world } = this;
     this.#note('healed');
+    this.hasFault = false;
     world.network.heal();
     this.#slowNetwork = 1;
+    for (const instance of this.#instances.keys()) {
+      if (instance.hasStalled) instance.host.net.resetConnections();
+      instance.hasStalled = false;
+    }
     for (const member of world.members) {
       if (!member.isRunning) await world.answered(member.start(), `the start of ${member.machine}`);
     }
@@ -135,7 +143,7 @@ class CoordinationSimulation implements Stage {
     const { world, random } = this;
     const { owners } = this.#locks;
     let victim = random.pick(owners.length > 0 ? owners : [...this.#instances.keys()]);
-    let name = random.pick(Object.keys(this.#faults));
+    let name = random.pick(random.chance(0.5) ? AT_OWNER : Object.keys(this.#faults));
     if (random.chance(0.5)) {
       const committing = new Promise<Instance | undefined>(resolve => (this.#onCommit = resolve));
       victim = (await Promise.race([committing, world.sleep(2000)])) ?? victim;
@@ -145,13 +153,15 @@ class CoordinationSimulation implements Stage {
     const leader = world.leader() ?? random.pick(world.members);
     this.count(`fault: ${name}`);
     this.#note(`the victims are ${victim.machine} and ${leader.machine}`);
+    this.hasFault = true;
     this.#faults[name]!(victim, leader);
     if (name === 'request delayed') return 300;
-    if (random.chance(0.4)) {
+    if (random.chance(AT_OWNER.includes(name) ? 0.2 : 0.4)) {
       await world.sleep(random.float() * 20);
       (random.chance(0.7) ? victim : leader).host.net.resetConnections();
     }
     if (name === 'majority lost' && random.chance(0.5)) return HTTP_LEADER_MS + 1000;
+    if (AT_OWNER.includes(name)) return 1000 + random.float() * 2500;
     return random.float() * random.pick([20, 1000, 3500, 3500]);
   }
 
@@ -165,6 +175,7 @@ class CoordinationSimulation implements Stage {
       this.#instances.delete(instance);
       this.#employ(instance.kill());
     },
+    'connections stalled': instance => instance.stallConnections(() => this.random.chance(0.7)),
     'request delayed': (instance, leader) => instance.delayRequests(leader.machine),
     'leader cut off': (_, leader) => this.world.network.partition([leader.machine], this.#nodesBut(leader)),
     // The followers store its entries, and the next leader commits them.
