@@ -46,7 +46,10 @@ export async function applyPlan(server: Server, plan: Plan, options: ApplyOption
   await writeCounters(server, plan);
   await writeStatistics(server, plan);
 
-  for (const [replay, source] of replays) await replay.run(written.get(source) ?? []);
+  for (const [replay, source] of replays) {
+    const hasGap = result.feeders(replay.index).some(trigger => trigger.owner === source && created.has(trigger));
+    await replay[hasGap && replay.index.kind === 'stored' ? 'resync' : 'run'](written.get(source) ?? []);
+  }
   for (const step of plan.indexes) {
     if (step.method === 'rebuild') await rebuild(server, plan, step);
     else if (step.method === 'copy' && !step.isExact) await catchUp(server, plan, step.table);

@@ -54,7 +54,7 @@ function rewritten(words: readonly Word[], replace: (row: keyof Change, column: 
 export class TriggerReplay {
   readonly #server: Server;
   readonly #reader: Reader;
-  readonly #index: Table;
+  readonly index: Table;
   readonly #source: Table;
   readonly #triggers: readonly Trigger[];
   readonly #columns = new Set<string>();
@@ -64,7 +64,7 @@ export class TriggerReplay {
   constructor(server: Server, reader: Reader, schema: Schema, index: Table, source: Table) {
     this.#server = server;
     this.#reader = reader;
-    this.#index = index;
+    this.index = index;
     this.#source = source;
     // SQLite runs the newest trigger first.
     this.#triggers = schema
@@ -100,8 +100,6 @@ export class TriggerReplay {
           continue;
         }
         if (old !== undefined) deletes.push({ old });
-        // DROP TABLE runs no triggers, so the index may still have the row. Deleting twice corrupts only the other kinds.
-        if (this.#index.kind === 'stored') deletes.push({ old: values });
         additions.push({ new: values });
       }
       await this.#fire('delete', deletes);
@@ -110,12 +108,31 @@ export class TriggerReplay {
     }
   }
 
-  /** Adds all rows of the table to an index that is empty. */
-  async fill(): Promise<void> {
+  /** Adds all rows of the table to an index that has none of them. */
+  fill(): Promise<void> {
+    return this.#fireForAll('insert');
+  }
+
+  /**
+   * Like `run`, for an index that may have missed changes, because its table or a trigger was dropped. Only for one that stores
+   * its rows: deleting a row that is not there corrupts the other kinds.
+   */
+  async resync(written: readonly RowId[]): Promise<void> {
+    const has = (event: string): boolean => this.#triggers.some(({ body }) => body.event === event);
+    if (!has('delete') || !has('insert')) return this.run(written);
+    for (const changes of batches([...this.#old.values()].map(old => ({ old })))) await this.#fire('delete', changes);
+    await this.#fireForAll('delete');
+    await this.#fireForAll('insert');
+  }
+
+  async #fireForAll(event: 'insert' | 'delete'): Promise<void> {
     const columns = [...this.#columns];
-    for await (const rows of scanRows(this.#reader, this.#source, columns)) {
-      const changes = rows.map(({ values }) => ({ new: new Map(columns.map((name, i) => [name, values[i]!])) }));
-      await this.#fire('insert', changes);
+    for await (const page of scanRows(this.#reader, this.#source, columns)) {
+      const rows = page.map(({ values }) => new Map(columns.map((name, i) => [name, values[i]!])));
+      await this.#fire(
+        event,
+        rows.map(row => (event === 'insert' ? { new: row } : { old: row })),
+      );
     }
   }
 
@@ -135,7 +152,7 @@ export class TriggerReplay {
       const references: [keyof Change, string][] = [];
       const sqlOf = (words: readonly Word[]): string =>
         rewritten(words, (row, column) => `new.c${references.push([row, column])}`);
-      const statements = body.statements.filter(({ target }) => target === this.#index.owner);
+      const statements = body.statements.filter(({ target }) => target === this.index.owner);
       const program = `${sqlOf(body.condition)} BEGIN ${statements.map(({ words }) => `${sqlOf(words)};`).join(' ')} END`;
       // Taken from the table, the columns of the view have its collations.
       const columns = ['0', ...references.map(([, column]) => `t.${quoted(column)}`)];
@@ -143,7 +160,7 @@ export class TriggerReplay {
       const select = `SELECT ${columns.join(', ')} FROM ${quoted(this.#source.name)} AS t`;
       await this.#server.exec(`CREATE VIEW ${VIEW} (${names}) AS ${select}`);
       await this.#server.exec(`CREATE TRIGGER ${VIEW} INSTEAD OF INSERT ON ${VIEW} ${program}`);
-      const insert = `INSERT ${this.#index.kind === 'stored' ? 'OR REPLACE ' : ''}INTO ${VIEW}`;
+      const insert = `INSERT ${this.index.kind === 'stored' ? 'OR REPLACE ' : ''}INTO ${VIEW}`;
       const rows = changes.map(change => [0n, ...references.map(([row, column]) => change[row]?.get(column) ?? null)]);
       for (const { sql, parameters } of inserts({ insert, columnCount: columns.length }, rows)) {
         await this.#server.exec(sql, parameters);

@@ -115,7 +115,7 @@ class Index {
 
   async #forStored(): Promise<IndexStep['method'] | DqliteError | undefined> {
     if (this.isExact || this.#isCreated || (this.#isNamed && !this.#missing)) return 'copy';
-    if (this.#hasChangedSource) return this.#replay();
+    if (this.#hasChangedSource || !this.#hasTriggersIntact) return this.#replay();
     if (!this.#isAsThen) return undefined;
     if (await this.#areSourcesUnchanged()) return 'complete';
     // Its missing rows may be those of rows that were deleted or edited on purpose.
