@@ -102,6 +102,10 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
     return 0;
   }
   show(notes);
+  if (missing && differences.every(({ state, removed }) => state === 'same' && removed === 0)) {
+    console.log(`${name}: nothing can be restored, and nothing was changed.`);
+    return 0;
+  }
   if (tables === undefined) {
     console.log(`since then ${await past.changesSince(database)} log entries have changed it: all of that is reverted`);
   } else if (!missing && differences.some(({ added, changed }) => added + changed > 0)) {

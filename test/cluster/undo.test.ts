@@ -225,6 +225,14 @@ test('refuses to leave dangling references unless forced', async () => {
   assert.deepEqual(await scene.rows('SELECT count(*) FROM customer'), ['2']);
 });
 
+test('checks every row if a foreign key is restored whose parent was renamed', async () => {
+  const scene = await play(shop(), 'ALTER TABLE customer RENAME TO client');
+  await assert.rejects(
+    scene.undo({ tables: ['invoice'] }),
+    /1 row of invoice would refer to rows that customer would not have/,
+  );
+});
+
 test('is not disturbed by broken foreign keys and views of other tables', async () => {
   const scene = await play(
     `CREATE TABLE tag (name); CREATE TABLE old (tag REFERENCES tag (name), b REFERENCES nowhere); CREATE VIEW v AS SELECT * FROM nowhere;

@@ -7,22 +7,24 @@ import { previewUndo, SourceDatabase, undo, type UndoOptions, type UndoPreview }
 import { inMemory } from '../../src/tools/wal-overlay.ts';
 import type { AnyCluster } from './cluster.ts';
 
+type Cluster = Pick<AnyCluster, 'servers' | 'admin' | 'client'>;
+
 let count = 0;
 
 export class UndoScene {
   readonly db: Client;
-  readonly #cluster: AnyCluster;
+  readonly #cluster: Cluster;
   readonly #database: string;
   #source: SourceDatabase | undefined = undefined;
 
-  private constructor(cluster: AnyCluster, database: string, db: Client) {
+  private constructor(cluster: Cluster, database: string, db: Client) {
     this.#cluster = cluster;
     this.#database = database;
     this.db = db;
   }
 
   /** Runs `setup` in a new database, takes the restore point, and runs the accidents. */
-  static async play(cluster: AnyCluster, setup: string, ...accidents: string[]): Promise<UndoScene> {
+  static async play(cluster: Cluster, setup: string, ...accidents: string[]): Promise<UndoScene> {
     const database = `undo-${count++}`;
     const scene = new UndoScene(cluster, database, await cluster.client(database));
     await scene.db.exec(setup);

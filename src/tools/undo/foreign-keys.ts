@@ -3,8 +3,8 @@
 import { DqliteError } from '../../lib/errors.ts';
 import { isUnchanged, type Comparison, type Side } from './comparison.ts';
 import { References, type BrokenReference } from './references.ts';
-import { batches, idOf, lookUp, nameRows, rowCount } from './rows.ts';
-import type { Table } from './schema.ts';
+import { allIds, batches, idOf, lookUp, nameRows, rowCount } from './rows.ts';
+import type { ForeignKey, Table } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
 export interface Findings {
@@ -20,6 +20,8 @@ export async function checkReferences(
   { trustKeys = false }: UndoOptions,
   { notes, objections }: Findings,
 ): Promise<void> {
+  const object = (message: string, hint: string): number =>
+    objections.push(new DqliteError('CONFIGURATION', message, { hint }));
   for (const state of ['past', 'present'] as const) {
     // Restored children come from the past and meet present parents. With restored parents it is the other way around.
     const isChildRestored = state === 'past';
@@ -27,10 +29,8 @@ export async function checkReferences(
     for (const child of side.schema.tables.filter(({ owner }) => restored.has(owner) === isChildRestored)) {
       for (const foreignKey of child.foreignKeys.filter(({ parent }) => restored.has(parent) !== isChildRestored)) {
         const { parent } = foreignKey;
-        if (isUnchanged(await comparison.changes(isChildRestored ? child.owner : parent))) continue;
-        const { inserted, deleted, updated } = await comparison.changes(child.owner);
         const references = new References(comparison, state, child, foreignKey);
-        const broken = await references.broken([...(isChildRestored ? deleted : inserted), ...updated]);
+        const broken = await brokenReferences(comparison, references, isChildRestored);
         const other = isChildRestored ? parent : child.name;
         const way =
           comparison.past.schema.table(other) === undefined
@@ -40,9 +40,7 @@ export async function checkReferences(
         const dangling = broken.filter(({ parentIs, isNew }) => parentIs === 'absent' && (isNew || !isChildRestored));
         if (dangling.length > 0) {
           const message = await describe(side, child, dangling, `rows that ${parent} would not have`);
-          objections.push(
-            new DqliteError('CONFIGURATION', message, { hint: `${way}. The option force skips this check` }),
-          );
+          object(message, `${way}. The option force skips this check`);
         }
 
         const moved = trustKeys ? [] : broken.filter(({ parentIs }) => parentIs === 'different');
@@ -53,18 +51,34 @@ export async function checkReferences(
           moved,
           `changed rows of ${parent}, whose keys may have been reused`,
         );
-        if (
-          isChildRestored ? moved.some(({ isNew }) => isNew) : await hasLostAllChildren(comparison, references, moved)
-        ) {
-          const hint = `${way}. If those rows of ${parent} were only edited, use the option trustKeys`;
-          objections.push(new DqliteError('CONFIGURATION', message, { hint }));
-        } else {
-          notes.push(message);
-        }
+        const isLikely = isChildRestored
+          ? moved.some(({ isNew }) => isNew)
+          : await hasLostAllChildren(comparison, references, moved);
+        if (isLikely) object(message, `${way}. If those rows of ${parent} were only edited, use the option trustKeys`);
+        else notes.push(message);
       }
     }
   }
 }
+
+/** Only rows that differ can break, unless the foreign key itself exists in only one of the two states. */
+async function brokenReferences(
+  comparison: Comparison,
+  references: References,
+  isChildRestored: boolean,
+): Promise<BrokenReference[]> {
+  const { child, foreignKey } = references;
+  const [own, other] = isChildRestored ? [comparison.past, comparison.present] : [comparison.present, comparison.past];
+  if (!declares(other.schema.table(child.name), foreignKey)) {
+    return (await references.broken(await allIds(own.reader, child))).map(reference => ({ ...reference, isNew: true }));
+  }
+  if (isUnchanged(await comparison.changes(isChildRestored ? child.owner : foreignKey.parent))) return [];
+  const { inserted, deleted, updated } = await comparison.changes(child.owner);
+  return references.broken([...(isChildRestored ? deleted : inserted), ...updated]);
+}
+
+const declares = (table: Table | undefined, foreignKey: ForeignKey): table is Table =>
+  table?.foreignKeys.some(other => JSON.stringify(other) === JSON.stringify(foreignKey)) === true;
 
 async function describe(side: Side, child: Table, broken: readonly BrokenReference[], what: string): Promise<string> {
   const ids = broken.map(({ row }) => row);
@@ -79,7 +93,7 @@ async function hasLostAllChildren(
 ): Promise<boolean> {
   const { reader, schema } = comparison.past;
   const earlier = schema.table(child.name);
-  if (!earlier?.foreignKeys.some(({ columns }) => columns.join() === foreignKey.columns.join())) return false;
+  if (!declares(earlier, foreignKey)) return false;
   const { deleted, updated } = await comparison.changes(child.owner);
   const lost = new Set([...deleted, ...updated]);
   const key = foreignKey.columns.map(name => ({ name }));

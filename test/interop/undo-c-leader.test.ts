@@ -1,0 +1,35 @@
+/** A C leader has another version of SQLite and takes no files, so even a whole database is restored by SQL. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { MixedCluster } from '../support/mixed-cluster.ts';
+import { needPrograms } from '../support/peers.ts';
+import { UndoScene } from '../support/undo.ts';
+
+const SETUP = `CREATE TABLE note (id INTEGER PRIMARY KEY AUTOINCREMENT, body TEXT, at DATETIME); CREATE VIEW bodies AS SELECT body FROM note;
+  CREATE VIRTUAL TABLE search USING fts5(body, content=note);
+  CREATE TRIGGER added AFTER INSERT ON note BEGIN INSERT INTO search (rowid, body) VALUES (new.id, new.body); END;
+  INSERT INTO note (body, at) VALUES ('green tea', 1), ('black tea', '2026-12-24')`;
+
+test('undo works while a C node leads', async t => {
+  needPrograms('dqlite-demo');
+  const mixed = await MixedCluster.start(t, ['c']);
+  const cluster = { servers: mixed.addresses, admin: mixed.admin, client: (name: string) => mixed.client(name) };
+  for (const options of [{}, { tables: ['note'] }, { tables: ['note'], missing: true }]) {
+    const scene = await UndoScene.play(
+      cluster,
+      SETUP,
+      'DROP VIEW bodies',
+      'DELETE FROM note WHERE id = 1',
+      'DROP TRIGGER added',
+    );
+    assert.deepEqual(await scene.undo(options), []);
+    assert.deepEqual((await scene.preview()).differences, []);
+    assert.deepEqual(await scene.rows("SELECT body FROM search('tea') JOIN bodies USING (body)"), [
+      'green tea',
+      'black tea',
+    ]);
+    await scene.assertSound();
+    await scene.close();
+  }
+});
