@@ -1,17 +1,28 @@
 /** The options that name the place of an archive, for `serve` and for the commands that read one. */
 
+import type { S3Options } from '../host/index.ts';
 import type { NodeOptions } from '../node/index.ts';
 import { numberOption, UsageError } from './usage.ts';
 
 export const S3_OPTIONS = {
   's3-endpoint': { type: 'string' },
   's3-region': { type: 'string' },
+  's3-addressing': { type: 'string' },
   's3-keys-file': { type: 'string' },
+  's3-profile': { type: 'string' },
+  's3-token-file': { type: 'string' },
+  's3-role': { type: 'string' },
+  's3-sts-endpoint': { type: 'string' },
 } as const;
 
-export const S3_USAGE = `  --s3-endpoint URL        a server with the protocol of S3 (or AWS_ENDPOINT_URL; default: Amazon's)
+export const S3_USAGE = `  --s3-endpoint URL        an S3-compatible server (or AWS_ENDPOINT_URL; default: Amazon's). See docs/s3.md
   --s3-region NAME         the region of the bucket (or AWS_REGION; default: us-east-1)
-  --s3-keys-file FILE      access key and secret key, a line each (or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)`;
+  --s3-addressing STYLE    path or virtual (default: virtual at Amazon, path with an endpoint)
+  --s3-keys-file FILE      a credentials file, reloaded when it changes (or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)
+  --s3-profile NAME        the profile in that file (or AWS_PROFILE; default: default)
+  --s3-token-file FILE     a web identity token, instead of keys (or AWS_WEB_IDENTITY_TOKEN_FILE)
+  --s3-role ARN            the role for that token (or AWS_ROLE_ARN)
+  --s3-sts-endpoint URL    the server that exchanges it for keys (or AWS_ENDPOINT_URL_STS; default: Amazon's)`;
 
 export const ARCHIVE_OPTIONS: typeof S3_OPTIONS & {
   readonly archive: { readonly type: 'string' };
@@ -31,16 +42,18 @@ type S3Values = { readonly [Name in keyof typeof S3_OPTIONS]?: string | undefine
 
 const MAX_DAYS = 36_500;
 
-export function placeOf<To extends string | undefined>(
-  to: To,
-  values: S3Values,
-): { to: To; endpoint?: string; region?: string; keysFile?: string } {
-  const { 's3-endpoint': endpoint, 's3-region': region, 's3-keys-file': keysFile } = values;
+export function placeOf<To extends string | undefined>(to: To, values: S3Values): { to: To } & S3Options {
   return {
     to,
-    ...(endpoint === undefined ? {} : { endpoint }),
-    ...(region === undefined ? {} : { region }),
-    ...(keysFile === undefined ? {} : { keysFile }),
+    endpoint: values['s3-endpoint'],
+    region: values['s3-region'],
+    // Checked when the bucket is opened.
+    addressing: values['s3-addressing'] as S3Options['addressing'],
+    keysFile: values['s3-keys-file'],
+    profile: values['s3-profile'],
+    tokenFile: values['s3-token-file'],
+    role: values['s3-role'],
+    stsEndpoint: values['s3-sts-endpoint'],
   };
 }
 

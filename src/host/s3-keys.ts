@@ -1,55 +1,118 @@
-/** The keys of S3 that a user has given: in a file, or in the variables that the tools of Amazon read. */
+/**
+ * Combines the options for S3 with the environment variables of Amazon's tools. Credentials come only from what the user has
+ * named: nothing asks an instance metadata service.
+ */
 
+import { statSync } from 'node:fs';
+import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
-import { valueLines, withoutQuotes } from '../lib/user-text.ts';
-import { fileText } from './tls/secret-file.ts';
-import type { S3Keys } from './types.ts';
+import { withoutQuotes } from '../lib/user-text.ts';
+import { addressOf, amazonEndpoint, endpointUrl, parseS3Url } from './s3-address.ts';
+import { checkedKeys } from './s3-credentials.ts';
+import { readKeyFile, readToken } from './s3-key-file.ts';
+import type { WebIdentity } from './s3-web-identity.ts';
+import type { Clock, S3Keys, S3KeySource, S3Location } from './types.ts';
 
-export interface KnownKeys {
-  readonly endpoint: string | undefined;
-  readonly region: string | undefined;
-  /** Throws DqliteError CONFIGURATION if there are none. */
-  keys(): S3Keys;
+/** How to reach a bucket (docs/s3.md). */
+export interface S3Options {
+  /** The URL of an S3-compatible server (also AWS_ENDPOINT_URL). Default: Amazon's. */
+  readonly endpoint?: string | undefined;
+  /** The region of the bucket (also AWS_REGION). Default: us-east-1. */
+  readonly region?: string | undefined;
+  /** Whether the bucket is part of the `path` or of the host name. Default: `virtual` at Amazon, `path` with an endpoint. */
+  readonly addressing?: 'path' | 'virtual' | undefined;
+  /**
+   * Credentials, or a callback that returns them, such as a credential provider of the AWS SDK. Default: those of `keysFile`,
+   * `tokenFile`, or the environment.
+   */
+  readonly keys?: S3Keys | S3KeySource | undefined;
+  /** A credentials file: two lines, or as Amazon's tools write it. It is reloaded when it changes. */
+  readonly keysFile?: string | undefined;
+  /** The profile in that file (also AWS_PROFILE). Default: `default`. */
+  readonly profile?: string | undefined;
+  /** A file with a web identity token, which STS exchanges for credentials (also AWS_WEB_IDENTITY_TOKEN_FILE). */
+  readonly tokenFile?: string | undefined;
+  /** The ARN of the role for that token (also AWS_ROLE_ARN). */
+  readonly role?: string | undefined;
+  /** The URL of STS (also AWS_ENDPOINT_URL_STS). Default: Amazon's, if the bucket is there. */
+  readonly stsEndpoint?: string | undefined;
 }
 
-/** `file`: undefined for the environment. */
-export function keysFrom(file: string | undefined): KnownKeys {
-  const variable = (name: string): string | undefined => {
-    const value = process.env[name];
-    return value === '' ? undefined : value;
+/** Secrets of Kubernetes often end in a newline, and `docker --env-file` keeps quotes. */
+const variable = (name: string): string | undefined => withoutQuotes(process.env[name] ?? '') || undefined;
+
+/** Fails at once if credentials are missing, but contacts no server. Throws DqliteError CONFIGURATION. */
+export function s3LocationOf(url: string, options: S3Options, clock: Clock): S3Location {
+  const parsed = parseS3Url(url);
+  const place = {
+    url,
+    endpoint: options.endpoint ?? parsed.endpoint ?? variable('AWS_ENDPOINT_URL_S3') ?? variable('AWS_ENDPOINT_URL'),
+    region: options.region ?? parsed.region ?? variable('AWS_REGION') ?? variable('AWS_DEFAULT_REGION'),
+    addressing: options.addressing,
   };
+  if (options.keys !== undefined) return { ...place, keys: options.keys };
+  const identity = webIdentityOf(place, options);
+  if (identity !== undefined) {
+    readToken(identity.tokenFile);
+    // Most programs never need `node:http`.
+    return { ...place, keys: async () => (await import('./s3-web-identity.ts')).assumeRole(identity, clock) };
+  }
+  const { file, keys } = keysFrom(options.keysFile, options.profile);
+  const first = [keys()];
+  // A pipe can be read only once.
+  const isReloaded = file !== undefined && statSync(file, { throwIfNoEntry: false })?.isFile() === true;
+  return { ...place, keys: isReloaded ? () => first.pop() ?? keys() : first[0]! };
+}
+
+/** Returns undefined if other credentials take precedence. Throws DqliteError CONFIGURATION. */
+export function webIdentityOf(place: Omit<S3Location, 'keys'>, options: S3Options): WebIdentity | undefined {
+  const { keysFile, profile, role = variable('AWS_ROLE_ARN') } = options;
+  const isChosen = (options.tokenFile ?? options.role ?? options.stsEndpoint) !== undefined;
+  if (isChosen && keysFile !== undefined) {
+    throw new DqliteError('CONFIGURATION', 'a credentials file and web identity for S3 exclude each other');
+  }
+  const tokenFile = options.tokenFile ?? variable('AWS_WEB_IDENTITY_TOKEN_FILE');
+  if (!isChosen && (tokenFile === undefined || (keysFile ?? profile ?? variable('AWS_ACCESS_KEY_ID')) !== undefined)) {
+    return undefined;
+  }
+  const missing = (what: string, hint: string): DqliteError =>
+    new DqliteError('CONFIGURATION', `web identity for S3 needs ${what}`, { hint });
+  if (tokenFile === undefined) throw missing('a token file', 'set --s3-token-file or AWS_WEB_IDENTITY_TOKEN_FILE');
+  const { bucket, region } = addressOf(place);
+  let endpoint = options.stsEndpoint ?? variable('AWS_ENDPOINT_URL_STS') ?? variable('AWS_ENDPOINT_URL');
+  if (endpoint === undefined) {
+    // A token must not go to a party that it was not meant for, so the endpoint is not guessed.
+    if (!/\.amazonaws\.com(?:\.cn)?$/.test(bucket.hostname)) {
+      throw missing(`the STS endpoint of ${bucket.host}`, 'set --s3-sts-endpoint or AWS_ENDPOINT_URL_STS');
+    }
+    if (role === undefined) throw missing('a role', 'set --s3-role or AWS_ROLE_ARN');
+    endpoint = amazonEndpoint('sts', region);
+  }
+  const sessionName = variable('AWS_ROLE_SESSION_NAME') ?? 'dqlite-node';
+  return { tokenFile: path.resolve(tokenFile), role, sessionName, endpoint: endpointUrl(endpoint, 'STS') };
+}
+
+/** `keys` reads the file, or the environment without one, at each call. It throws DqliteError CONFIGURATION. */
+export function keysFrom(
+  file: string | undefined,
+  profile?: string,
+): { readonly file: string | undefined; readonly keys: () => S3Keys } {
+  const [id, secret, session] = ['ACCESS_KEY_ID', 'SECRET_ACCESS_KEY', 'SESSION_TOKEN'].map(name =>
+    variable(`AWS_${name}`),
+  );
+  const shared = profile !== undefined || id === undefined ? variable('AWS_SHARED_CREDENTIALS_FILE') : undefined;
+  // The program may change its working directory before the file is reloaded.
+  const chosen = (file ?? shared) === undefined ? undefined : path.resolve((file ?? shared)!);
   return {
-    endpoint: variable('AWS_ENDPOINT_URL_S3') ?? variable('AWS_ENDPOINT_URL'),
-    region: variable('AWS_REGION') ?? variable('AWS_DEFAULT_REGION'),
-    keys: () => {
-      if (file !== undefined) return keysIn(file);
-      const id = variable('AWS_ACCESS_KEY_ID');
-      const secret = variable('AWS_SECRET_ACCESS_KEY');
-      if (id !== undefined && secret !== undefined) return { id, secret, session: variable('AWS_SESSION_TOKEN') };
+    file: chosen,
+    keys() {
+      if (chosen !== undefined) return readKeyFile(chosen, profile ?? variable('AWS_PROFILE'));
+      if (profile === undefined && id !== undefined && secret !== undefined) {
+        return checkedKeys({ id, secret, session }, 'AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY');
+      }
       throw new DqliteError('CONFIGURATION', 'the keys for S3 are missing', {
-        hint: 'name a file with the access key and the secret key, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY',
+        hint: 'name a credentials file or a web identity token, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Instance metadata is not used',
       });
     },
   };
-}
-
-const NAMES = { aws_access_key_id: 'id', aws_secret_access_key: 'secret', aws_session_token: 'session' } as const;
-
-/** The errors never have the text of a key. */
-function keysIn(file: string): S3Keys {
-  const lines = valueLines(fileText(file)).map(({ text }) => withoutQuotes(text));
-  const found: { id?: string; secret?: string; session?: string } = {};
-  for (const line of lines) {
-    const [, name, value] = /^(?:export\s+)?(\w+)\s*=\s*(.*)$/.exec(line) ?? [];
-    const key = NAMES[name?.toLowerCase() as keyof typeof NAMES];
-    // Of a file with several profiles the first one counts.
-    if (key !== undefined) found[key] ??= withoutQuotes(value!);
-  }
-  const [id = found.id, secret = found.secret] = found.id === undefined ? lines : [];
-  if (id !== undefined && secret !== undefined && /^\S+$/.test(id) && /^\S+$/.test(secret)) {
-    return { id, secret, session: found.session };
-  }
-  throw new DqliteError('CONFIGURATION', `${file} has no keys for S3`, {
-    hint: 'its first line is the access key, its second one the secret key',
-  });
 }

@@ -105,11 +105,12 @@ export type ObjectsLocation = string | S3Location;
 export interface S3Location {
   /** `s3://bucket/path` */
   readonly url: string;
-  readonly keys: S3Keys;
+  readonly keys: S3Keys | S3KeySource;
   /** Default: `us-east-1`. */
   readonly region?: string | undefined;
   /** The address of a server with the protocol of S3. Default: Amazon's in this region. */
   readonly endpoint?: string | undefined;
+  readonly addressing?: 'path' | 'virtual' | undefined;
 }
 
 export interface S3Keys {
@@ -117,7 +118,23 @@ export interface S3Keys {
   readonly secret: string;
   /** The session token of temporary keys. */
   readonly session?: string | undefined;
+  /** When temporary keys expire. */
+  readonly expires?: Date | undefined;
 }
+
+/** Credentials as the providers of the AWS SDK return them. */
+export interface AwsCredentials {
+  readonly accessKeyId: string;
+  readonly secretAccessKey: string;
+  readonly sessionToken?: string | undefined;
+  readonly expiration?: Date | undefined;
+}
+
+/**
+ * Returns credentials for S3. It is called again five minutes before they expire, after 10 s if they have no expiry, and
+ * when the server rejects them.
+ */
+export type S3KeySource = () => S3Keys | AwsCredentials | Promise<S3Keys | AwsCredentials>;
 
 /** An object in a listing, or a subfolder: then the name ends in a slash and the size is 0. */
 export interface ListedObject {

@@ -27,6 +27,8 @@ export interface ToPast<Options> {
   readonly task: PastTask;
   readonly at: PastMoment | undefined;
   readonly options: Options;
+  /** Whether the thread has to ask the node for the credentials of the archive. */
+  readonly asksForKeys: boolean;
 }
 
 export type FromPast =

@@ -319,12 +319,20 @@ function checkArchive(value: unknown): void {
   if (typeof value !== 'object' || value === null)
     refuse('archive is the path of a folder, s3://bucket/path, or options');
   const { days, keys, ...texts } = value as ArchiveOptions;
-  checkNames(texts, ['to', 'endpoint', 'region', 'keysFile'], 'archive.');
+  checkNames(
+    texts,
+    ['to', 'endpoint', 'region', 'addressing', 'keysFile', 'profile', 'tokenFile', 'role', 'stsEndpoint'],
+    'archive.',
+  );
   for (const [name, text] of Object.entries(texts)) if (text !== undefined) ofType('string')(`archive.${name}`, text);
   if (texts.to === undefined || texts.to === '') refuse('archive.to is the path of a folder, or s3://bucket/path');
   if (days !== undefined) range(1, 36_500)('archive.days', days);
-  if (keys !== undefined && !(typeof keys.id === 'string' && typeof keys.secret === 'string')) {
-    refuse('archive.keys has an id and a secret');
+  if (
+    keys !== undefined &&
+    typeof keys !== 'function' &&
+    !(typeof keys?.id === 'string' && typeof keys.secret === 'string')
+  ) {
+    refuse('archive.keys has an id and a secret, or is a function that returns them');
   }
 }
 

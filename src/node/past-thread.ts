@@ -4,7 +4,17 @@
  */
 
 import type { PlaceOptions } from '../archive/index.ts';
-import type { Clock, Protection, Thread, Threads, Timer } from '../host/index.ts';
+import {
+  answerKeys,
+  withoutKeySource,
+  type Clock,
+  type KeysMessage,
+  type Protection,
+  type S3KeySource,
+  type Thread,
+  type Threads,
+  type Timer,
+} from '../host/index.ts';
 import type { PastReader } from '../http/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { FromPast, PastMoment, PastProgress, PastTask, ToPast } from '../lib/past-question.ts';
@@ -67,11 +77,19 @@ export class PastThread implements PastReader {
       this.#moment = at;
     }
     this.#idle?.cancel();
-    this.#thread ??= this.#start();
+    const source = this.#node.source();
+    const [archive, keys] = withoutKeySource(source.archive);
+    this.#thread ??= this.#start(keys);
     const job = ++this.#lastJob;
     const { promise, resolve, reject } = withResolvers<string>();
     this.#jobs.set(job, { resolve, reject, onProgress });
-    const message: ToPast<PastSource> = { job, task, at, options: this.#node.source() };
+    const message: ToPast<PastSource> = {
+      job,
+      task,
+      at,
+      options: { ...source, archive },
+      asksForKeys: keys !== undefined,
+    };
     this.#thread.post(message);
     return promise.finally(() => this.#rest());
   }
@@ -89,11 +107,12 @@ export class PastThread implements PastReader {
     });
   }
 
-  #start(): Thread {
+  #start(keys: S3KeySource | undefined): Thread {
     const jobs = this.#jobs;
-    const thread = this.#node.threads.start(PROGRAM, {
+    const thread: Thread = this.#node.threads.start(PROGRAM, {
       received: message => {
-        const answer = message as FromPast;
+        const answer = message as FromPast | KeysMessage;
+        if ('kind' in answer) return void answerKeys(keys!, answer).then(reply => thread.post(reply));
         if (this.#thread === thread && 'json' in answer) this.#entry = answer.entry;
         received(jobs, answer);
       },

@@ -151,7 +151,7 @@ function startHistory({ options, host, engine }: Parts, observations: Observatio
 function pastThread(
   { host, engine, encryption, raft }: Parts,
   identity: ClusterIdentity,
-  { to, endpoint, region, keys, keysFile }: ArchiveOptions,
+  archive: ArchiveOptions,
 ): PastThread {
   const { maxMemoryBytes } = engine.options;
   return new PastThread({
@@ -160,7 +160,7 @@ function pastThread(
     source: () => ({
       ...encryption.protection,
       servers: raft.configuration.servers.map(({ address }) => address),
-      archive: { to, endpoint, region, keys, keysFile },
+      archive,
       cluster: identity.id,
     }),
     memory: () => ({

@@ -7,7 +7,7 @@
  */
 
 export type { Change, PlaceOptions, Span } from '../archive/index.ts';
-export type { S3Keys } from '../host/index.ts';
+export type { AwsCredentials, S3Keys, S3KeySource, S3Options } from '../host/index.ts';
 export type { TableDifference, UndoOptions, UndoPreview } from '../tools/index.ts';
 export {
   listChanges,

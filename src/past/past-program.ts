@@ -1,10 +1,10 @@
 /** The thread that has the databases as they were, and answers questions about them (`node/past-thread.ts`). */
 
-import type { ThreadMain } from '../host/index.ts';
+import { RemoteKeys, type KeysMessage, type ThreadMain } from '../host/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { FromPast, PastTask, ToPast } from '../lib/past-question.ts';
 import { firstRows } from '../tools/index.ts';
-import { listChanges, openPast, type Past, type PastOptions } from './past.ts';
+import { listChanges, openPast, type Past, type PastOptions, type PastPlace } from './past.ts';
 
 /** Time between two messages on how far the archive is read. */
 const PROGRESS_MS = 300;
@@ -42,9 +42,13 @@ export const main: ThreadMain = (port, { clock }) => {
         return JSON.stringify({ entry, notes: await past.undo(database, task) });
     }
   };
-  return message => {
-    const { job, task, at, options } = message as ToPast<PastOptions>;
-    answer(task, { ...options, at: typeof at === 'string' ? new Date(at) : at }).then(
+  const keys = new RemoteKeys(request => port.post(request));
+  return received => {
+    const message = received as ToPast<Omit<PastOptions, 'archive'> & { readonly archive: PastPlace }> | KeysMessage;
+    if ('kind' in message) return keys.answered(message);
+    const { job, task, at, options, asksForKeys } = message;
+    const archive = asksForKeys ? { ...options.archive, keys: keys.source } : options.archive;
+    answer(task, { ...options, archive, at: typeof at === 'string' ? new Date(at) : at }).then(
       json => post({ job, json, entry }),
       (error: unknown) =>
         post({ job, error: messageOf(error), hint: error instanceof DqliteError ? error.hint : undefined }),

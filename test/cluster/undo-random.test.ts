@@ -93,10 +93,11 @@ function assertTablesRestored(schema: RandomSchema, options: UndoOptions, states
   const named = options.tables!;
   const isNoted = (name: string): boolean => notes.some(note => new RegExp(`\\b${name}\\b`).test(note));
   for (const fault of without(after.faults, before.faults)) {
-    assert.ok(
-      fault.startsWith('adopted') && options.missing !== true && isNoted(fault.split(' ')[1]!),
-      `new fault: ${fault}`,
-    );
+    const [kind, name, , , , table = ''] = fault.split(' ') as [string, string, ...string[]];
+    // The rows that a dropped table has left in an index count as a fault only once the table is back.
+    const isTolerable =
+      kind === 'index' ? table !== '' && !(table in before.rows) : kind === 'adopted' && options.missing !== true;
+    assert.ok(isTolerable && isNoted(name), `new fault: ${fault}`);
   }
   const isIndex = (name: string): boolean =>
     schema.tables.some(({ indexes }) => indexes.some(index => index.name === name));

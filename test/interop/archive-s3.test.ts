@@ -1,79 +1,122 @@
-/** An archive in a real server with the protocol of S3: SeaweedFS. Also what wrong keys and a missing bucket say. */
+/** Archives in real S3 servers: SeaweedFS, and Garage, which checks signatures more strictly, also behind a reverse proxy. */
 
 import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
-import path from 'node:path';
-import { test } from 'node:test';
-import { nodeHost } from '../../src/host/index.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
+import { createHash } from 'node:crypto';
+import { test, type TestContext } from 'node:test';
+import { nodeHost, type Objects } from '../../src/host/index.ts';
+import { addressOf } from '../../src/host/s3-address.ts';
+import { signedRequest, type S3Request } from '../../src/host/s3-client.ts';
+import { send } from '../../src/host/s3-http.ts';
 import { tryArchive } from '../support/archive.ts';
-import { Child } from '../support/child.ts';
 import { checkObjectStore } from '../support/object-store.ts';
 import { freePort } from '../support/ports.ts';
-import { temporaryDirectory } from '../support/temporary.ts';
-import { until } from '../support/wait.ts';
+import {
+  behindTraefik,
+  BUCKET,
+  GARAGE_DOMAIN,
+  startGarage,
+  startSeaweedFs,
+  type S3Server,
+} from '../support/s3-servers.ts';
 
-const KEYS = { id: 'test-key', secret: 'test-secret' };
-const READY_MS = 60_000;
+const open = (server: S3Server, path: string): Promise<Objects> =>
+  nodeHost().objectsAt({ ...server, url: `s3://${path}` });
+const environmentOf = ({ keys }: S3Server): NodeJS.ProcessEnv => ({
+  AWS_ACCESS_KEY_ID: keys.id,
+  AWS_SECRET_ACCESS_KEY: keys.secret,
+});
 
-test('an archive in S3', async t => {
-  const folder = temporaryDirectory(t);
-  const config = path.join(folder, 's3.json');
-  const credentials = [{ accessKey: KEYS.id, secretKey: KEYS.secret }];
-  writeFileSync(config, JSON.stringify({ identities: [{ name: 'test', credentials, actions: ['Admin'] }] }));
-  const ports = new Map<string, number>();
-  for (const name of ['master', 'volume', 'filer', 's3']) {
-    ports.set(name, await freePort());
-    ports.set(`${name}.grpc`, await freePort());
-  }
-  const options = [...ports].map(([name, port]) =>
-    name.endsWith('.grpc') ? `-${name.replace('.grpc', '.port.grpc')}=${port}` : `-${name}.port=${port}`,
+async function assertWorks(objects: Objects): Promise<void> {
+  const names = ['a.x', 'b.x', 'c.x'];
+  for (const name of names) await objects.write(name, Buffer.from(name));
+  assert.deepEqual(
+    (await objects.list('', { after: 'a.x' })).map(({ name }) => name),
+    names.slice(1),
+    objects.name,
   );
-  const fixed = [
-    '-ip=127.0.0.1',
-    '-ip.bind=127.0.0.1',
-    '-filer',
-    '-s3',
-    '-s3.port.iceberg=0',
-    '-master.telemetry=false',
-  ];
-  const child = new Child(t, 'weed', ['server', `-dir=${folder}`, `-s3.config=${config}`, ...fixed, ...options]);
-  const endpoint = `http://127.0.0.1:${ports.get('s3')}`;
-  await until(async () => child.hasExited || (await answers(endpoint)), 'SeaweedFS', READY_MS);
-  assert.equal(child.hasExited, false, child.stderr);
+  assert.equal(String(await objects.read('a.x')), 'a.x');
+  await objects.remove(names.slice(0, 1));
+  await objects.remove(names.slice(1));
+  assert.deepEqual([await objects.list(''), await objects.read('a.x')], [[], undefined]);
+}
 
-  const env = { AWS_ACCESS_KEY_ID: KEYS.id, AWS_SECRET_ACCESS_KEY: KEYS.secret };
-  const created = await nodeHost().objectsAt({ url: 's3://archives/team', endpoint, keys: KEYS });
-  await created.write('first/object.x', Buffer.from('content'));
-  await checkObjectStore(t, await nodeHost().objectsAt({ url: 's3://archives/contract', endpoint, keys: KEYS }));
-  await tryArchive(t, 's3://archives/team', { args: ['--s3-endpoint', endpoint], env });
+async function checkServer(t: TestContext, server: S3Server, folder: string): Promise<void> {
+  await t.test('paths with special characters', async () => {
+    for (const path of ['old(1)', 'a b+c&ü', "it's*!~=,@$", '<a>'])
+      await assertWorks(await open(server, `${BUCKET}/${folder}/${path}`));
+  });
+  await checkObjectStore(t, await open(server, `${BUCKET}/${folder}/contract`));
+}
+
+/** Sends a request that the product never makes. `host`: the name in the Host header. The connection goes to the server. */
+async function request(server: S3Server, url: string, what: S3Request, host?: string): Promise<[number, string]> {
+  const address = addressOf(
+    host === undefined ? { ...server, url } : { url, endpoint: `http://${host}`, addressing: 'virtual' },
+  );
+  const hash = (name: string): Buffer =>
+    createHash(name)
+      .update(what.body ?? '')
+      .digest();
+  const digests = {
+    'Content-MD5': hash('md5').toString('base64'),
+    'X-Amz-Content-Sha256': hash('sha256').toString('hex'),
+  };
+  const { status, body } = await send({
+    ...signedRequest(address, what, digests, server.keys),
+    origin: new URL(server.endpoint),
+  });
+  return [status, String(body)];
+}
+
+test('SeaweedFS', async t => {
+  const server = await startSeaweedFs(t);
+  await checkServer(t, server, 'direct');
+  await tryArchive(t, `s3://${BUCKET}/team`, { args: ['--s3-endpoint', server.endpoint], env: environmentOf(server) });
+
+  await t.test('a bucket with Object Lock keeps the versions of removed objects', async () => {
+    const ask = (what: S3Request): Promise<[number, string]> => request(server, 's3://locked', what);
+    const rule = '<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>';
+    const body = Buffer.from(
+      `<ObjectLockConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><ObjectLockEnabled>Enabled</ObjectLockEnabled>${rule}</ObjectLockConfiguration>`,
+    );
+    assert.deepEqual(await ask({ method: 'PUT', headers: { 'x-amz-bucket-object-lock-enabled': 'true' } }), [200, '']);
+    assert.deepEqual(await ask({ method: 'PUT', query: { 'object-lock': '' }, body }), [200, '']);
+    await assertWorks(await open(server, 'locked/team'));
+    const [, versions] = await ask({ method: 'GET', query: { versions: '' } });
+    assert.deepEqual([versions.match(/<Version>/g)?.length, versions.match(/<DeleteMarker>/g)?.length], [3, 3]);
+  });
 
   await t.test('wrong keys and a wrong bucket are named', async () => {
-    const message = async (url: string, keys: typeof KEYS): Promise<string> => {
-      const objects = await nodeHost().objectsAt({ url, endpoint, keys });
-      const error = await objects.list('').then(
-        () => undefined,
-        (reason: unknown) => reason,
-      );
-      assert.ok(error instanceof DqliteError);
-      return `${error.message}; ${error.hint}`;
-    };
-    assert.match(
-      await message('s3://archives', { ...KEYS, secret: 'no' }),
-      /SignatureDoesNotMatch.*the secret key is wrong/,
-    );
-    assert.match(
-      await message('s3://archives', { ...KEYS, id: 'no' }),
-      /InvalidAccessKeyId.*does not know this access key/,
-    );
-    assert.match(await message('s3://nowhere', KEYS), /NoSuchBucket.*create the bucket/);
+    const list = async (path: string, keys = {}): Promise<unknown> =>
+      (await open({ ...server, keys: { ...server.keys, ...keys } }, path)).list('');
+    await assert.rejects(list(BUCKET, { secret: 'no' }), {
+      message: /SignatureDoesNotMatch/,
+      hint: /the secret key is wrong/,
+    });
+    await assert.rejects(list(BUCKET, { id: 'no' }), {
+      message: /InvalidAccessKeyId/,
+      hint: /does not know this access key/,
+    });
+    await assert.rejects(list('nowhere'), { message: /NoSuchBucket/, hint: /create the bucket/ });
   });
 });
 
-async function answers(url: string): Promise<boolean> {
-  try {
-    return (await fetch(url)).status > 0;
-  } catch {
-    return false;
-  }
-}
+test('Garage', async t => {
+  const server = await startGarage(t);
+  await checkServer(t, server, 'direct');
+
+  await t.test('accepts the signature of a virtual-hosted request', async () => {
+    const put: S3Request = { method: 'PUT', key: 'virtual/old(1).x', body: Buffer.from('content') };
+    assert.deepEqual(await request(server, `s3://${BUCKET}`, put, GARAGE_DOMAIN), [200, '']);
+    const list: S3Request = { method: 'GET', query: { 'list-type': '2', prefix: 'virtual/' } };
+    assert.match((await request(server, `s3://${BUCKET}`, list, GARAGE_DOMAIN))[1], /<Key>virtual\/old\(1\).x</);
+  });
+
+  await t.test('behind Traefik, with the endpoint in the URL', async t => {
+    const proxy = await behindTraefik(t, server);
+    await checkServer(t, proxy, 'proxied');
+    // If the URL were ignored, requests would go to this endpoint, which has no server.
+    const env = { ...environmentOf(server), AWS_ENDPOINT_URL_S3: `http://127.0.0.1:${await freePort()}` };
+    await tryArchive(t, `s3://${BUCKET}/team?endpoint=${proxy.endpoint}`, { env });
+  });
+});

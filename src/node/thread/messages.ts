@@ -1,7 +1,7 @@
 /** The messages between an application and the thread of its node. */
 
 import type { ClusterStatus, NodeMetrics } from '../../cluster/index.ts';
-import type { Logger, PeerKind, Protection, StreamMessage } from '../../host/index.ts';
+import type { KeysMessage, Logger, PeerKind, Protection, StreamMessage } from '../../host/index.ts';
 import type { MessagePort } from '../../host/mailbox.ts';
 import type { HttpOptions } from '../../http/options.ts';
 import type { PackedError } from '../../lib/packed-error.ts';
@@ -17,7 +17,7 @@ export interface Start {
   readonly kind: 'start';
   readonly options: Omit<NodeOptions, Functions>;
   /** Which of the functions the application has set. */
-  readonly has: { readonly logger: boolean; readonly dial: boolean };
+  readonly has: { readonly logger: boolean; readonly dial: boolean; readonly keys: boolean };
   readonly shared: SharedFigures;
 }
 
@@ -47,6 +47,7 @@ export type ToNode =
   | { readonly kind: 'share'; readonly database: string; readonly port: MessagePort }
   /** The answer to `dial`: a connection, or an error. */
   | { readonly kind: 'dialled'; readonly stream: number; readonly error: PackedError | undefined }
+  | KeysMessage
   | StreamMessage;
 
 export interface LogLine {
@@ -72,6 +73,7 @@ export type ToApplication =
   | { readonly kind: 'dial'; readonly stream: number; readonly address: string }
   /** The time limit of a `dial` has passed. */
   | { readonly kind: 'hangUp'; readonly stream: number }
+  | KeysMessage
   | StreamMessage;
 
 const NAMES: Readonly<Record<keyof NodeMetrics, true>> = {

@@ -5,6 +5,7 @@
 
 import {
   BorrowedStream,
+  RemoteKeys,
   type ByteStream,
   type Clock,
   type Dial,
@@ -39,6 +40,7 @@ class NodeThread {
   readonly #port: ThreadPort;
   readonly #clock: Clock;
   readonly #streams = new Map<number, BorrowedStream>();
+  readonly #keys = new RemoteKeys(message => this.#post(message));
   readonly #dialling = new Map<number, Dialling>();
   /** The numbers of streams that this thread has asked for are negative. */
   #lastStream = 0;
@@ -73,6 +75,9 @@ class NodeThread {
       case 'share':
         this.#node!.share(message.database, message.port);
         return;
+      case 'keys':
+        this.#keys.answered(message);
+        return;
       case 'dialled': {
         const { stream, error } = message;
         const dialling = this.#dialling.get(stream)!;
@@ -92,6 +97,9 @@ class NodeThread {
         dedicatedThread: true,
         ...options,
         ...(has.logger ? { logger: this.#logger(shared.linesTaken) } : {}),
+        ...(has.keys && typeof options.archive === 'object'
+          ? { archive: { ...options.archive, keys: this.#keys.source } }
+          : {}),
         ...(has.dial ? { dial: this.#dial } : {}),
         onFailure: error => {
           this.#post({ kind: 'failed', error: packError(error) });

@@ -5,13 +5,16 @@
  */
 
 import {
+  answerKeys,
   freeLock,
   LentStream,
   NodeThreads,
   prepareStream,
+  withoutKeySource,
   type ByteStream,
   type PeerKind,
   type Protection,
+  type S3KeySource,
   type Thread,
 } from '../../host/index.ts';
 import type { MessagePort } from '../../host/mailbox.ts';
@@ -34,6 +37,7 @@ interface Call {
 export class RemoteNode implements RunningNode {
   readonly #options: NodeOptions;
   readonly #thread: Thread;
+  readonly #keys: S3KeySource | undefined;
   readonly #shared: SharedFigures = {
     metrics: new Float64Array(new SharedArrayBuffer(METRICS.length * 8)),
     linesTaken: new Int32Array(new SharedArrayBuffer(4)),
@@ -80,9 +84,11 @@ export class RemoteNode implements RunningNode {
       },
     );
     const { logger, dial, onFailure: _onFailure, host: _host, ...plain } = options;
-    const has = { logger: logger !== undefined, dial: dial !== undefined };
+    const [archive, keys] = typeof plain.archive === 'object' ? withoutKeySource(plain.archive) : [plain.archive];
+    this.#keys = keys;
+    const has = { logger: logger !== undefined, dial: dial !== undefined, keys: keys !== undefined };
     try {
-      this.#post({ kind: 'start', options: plain, has, shared: this.#shared });
+      this.#post({ kind: 'start', options: { ...plain, archive }, has, shared: this.#shared });
     } catch (error) {
       this.#thread.stop();
       throw new DqliteError('USAGE', `an option cannot be sent to the node's thread: ${messageOf(error)}`, {
@@ -201,6 +207,9 @@ export class RemoteNode implements RunningNode {
         return;
       case 'dial':
         void this.#dial(message.stream, message.address);
+        return;
+      case 'keys':
+        void answerKeys(this.#keys!, message).then(answer => this.#post(answer));
         return;
       case 'hangUp':
         this.#dialling.get(message.stream)?.abort();

@@ -44,6 +44,11 @@ export function nodeOptionsOf(options: ClusterOptions): Partial<ThreadNodeOption
     const meant = NAMES.includes(name) ? undefined : NAMES.find(known => isMisspelling(name, known));
     if (meant !== undefined) throw new TypeError(`there is no option "${name}": did you mean ${meant}?`);
   }
+  if (typeof options.archive === 'object' && typeof options.archive?.keys === 'function') {
+    throw new TypeError(
+      `the synchronous driver takes no callback as archive.keys: ${REFUSED['logger']}. Use archive.keysFile`,
+    );
+  }
   return Object.fromEntries(Object.entries(options).filter(([name]) => OPTION_NAMES.includes(name)));
 }
 

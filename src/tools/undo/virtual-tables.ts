@@ -115,13 +115,16 @@ class Index {
 
   async #forStored(): Promise<IndexStep['method'] | DqliteError | undefined> {
     if (this.isExact || this.#isCreated || (this.#isNamed && !this.#missing)) return 'copy';
+    const { name } = this.#table;
+    const advice = `restore ${name} without the option missing`;
+    // Its triggers cannot remove rows whose values nobody knows any more.
+    if (!this.#hasTriggersIntact)
+      this.notes.push(`${name} may keep rows that were deleted while its triggers were missing: ${advice}`);
     if (this.#hasChangedSource || !this.#hasTriggersIntact) return this.#replay();
     if (!this.#isAsThen) return undefined;
     if (await this.#areSourcesUnchanged()) return 'complete';
     // Its missing rows may be those of rows that were deleted or edited on purpose.
-    const { name } = this.#table;
-    if (this.#isNamed)
-      this.notes.push(`${name} follows tables that have changed: restore it without the option missing`);
+    if (this.#isNamed) this.notes.push(`${name} follows tables that have changed: ${advice}`);
     return undefined;
   }
 

@@ -1,0 +1,97 @@
+/** Turns an `s3://` URL and its options into the host and path of requests. */
+
+import { isIP } from 'node:net';
+import { DqliteError } from '../lib/errors.ts';
+import type { S3Location } from './types.ts';
+
+type Settings = Pick<S3Location, 'endpoint' | 'region' | 'addressing'>;
+
+export interface S3Url extends Settings {
+  readonly bucket: string;
+  /** Ends in a slash, unless it is empty. */
+  readonly prefix: string;
+}
+
+export interface S3Address {
+  /** The URL of the bucket. Its path ends in a slash only if the host name has the bucket. */
+  readonly bucket: URL;
+  readonly prefix: string;
+  readonly region: string;
+}
+
+const invalid = (message: string, hint: string): DqliteError => new DqliteError('CONFIGURATION', message, { hint });
+
+/** The path is taken literally, as Amazon's tools do. Throws DqliteError CONFIGURATION. */
+export function parseS3Url(url: string): S3Url {
+  if (/^s3:\/\/[^/]*:.*@|^s3:\/\/[^/]*@/.test(url)) {
+    throw invalid(
+      'the s3:// URL contains credentials',
+      'put them into a file or the environment: the URL appears in logs',
+    );
+  }
+  const [, bucket, path = '', query] = /^s3:\/\/([^/?]+)(?:\/(.*?))?(?:\?([\w-]+=.*))?$/s.exec(url) ?? [];
+  if (bucket === undefined) throw invalid(`${url} names no bucket`, 'write s3://bucket/path');
+  if (/:\d+$|\.amazonaws\.com$/.test(bucket)) {
+    throw invalid(`${url} begins with a host name`, 'write s3://bucket/path, and pass the host as the endpoint');
+  }
+  if (bucket.endsWith('--x-s3')) {
+    throw invalid(`${bucket} is a directory bucket, whose listings are not sorted`, 'use a general purpose bucket');
+  }
+  const found: { -readonly [Name in keyof S3Url]: S3Url[Name] } = { bucket, prefix: path };
+  for (const [name, value] of new URLSearchParams(query)) {
+    const key = name.toLowerCase().replaceAll(/[-_]/g, '');
+    if (key === 'endpoint' || key === 'region') found[key] = value;
+    else if (key === 'addressing') found.addressing = value as S3Url['addressing'];
+    else if (key === 'forcepathstyle' && /^(?:true|false)$/.test(value))
+      found.addressing = value === 'true' ? 'path' : 'virtual';
+    else if (key === 'prefix' && path === '') found.prefix = value;
+    else {
+      throw invalid(
+        `the s3:// URL has the unsupported parameter "${name}"`,
+        'it takes endpoint, region, addressing, forcePathStyle=true or false, and prefix in place of a path',
+      );
+    }
+  }
+  const prefix = found.prefix.replace(/\/+$/, '');
+  return { ...found, prefix: prefix === '' ? '' : `${prefix}/` };
+}
+
+/** `service` is `S3` or `STS`. Throws DqliteError CONFIGURATION. */
+export function endpointUrl(endpoint: string, service: string): URL {
+  const url = URL.canParse(endpoint) ? new URL(endpoint) : undefined;
+  if (endpoint.includes('@')) throw invalid(`the ${service} endpoint contains credentials`, 'remove them from it');
+  if (url !== undefined && /^https?:$/.test(url.protocol) && url.search === '') return url;
+  const example = amazonEndpoint(service.toLowerCase(), 'eu-central-1');
+  throw invalid(`invalid ${service} endpoint "${endpoint}"`, `write it with its protocol, such as ${example}`);
+}
+
+export const amazonEndpoint = (service: string, region: string): string =>
+  `https://${service}.${region}.amazonaws.com${region.startsWith('cn-') ? '.cn' : ''}`;
+
+/** Options take precedence over the parameters of the URL. Throws DqliteError CONFIGURATION. */
+export function addressOf(location: Settings & Pick<S3Location, 'url'>): S3Address {
+  const parsed = parseS3Url(location.url);
+  const { bucket, prefix } = parsed;
+  const { endpoint = parsed.endpoint, region = parsed.region ?? 'us-east-1' } = location;
+  // The default endpoint has the region in its host name.
+  if (!(endpoint === undefined ? /^[a-z0-9-]+$/i : /^[\w.:-]*$/).test(region)) {
+    throw invalid(`invalid S3 region "${region}"`, 'write its code, such as eu-central-1');
+  }
+  const url = endpointUrl(endpoint ?? amazonEndpoint('s3', region), 'S3');
+  // Amazon's wildcard certificates do not cover bucket names with dots.
+  const suitsAmazon = endpoint === undefined && /^[a-z0-9][a-z0-9-]*[a-z0-9]$/.test(bucket);
+  const { addressing = parsed.addressing ?? (suitsAmazon ? 'virtual' : 'path') } = location;
+  const base = url.pathname.replace(/\/$/, '');
+  if (addressing === 'path')
+    return { bucket: new URL(`${url.origin}${base}/${encodeSegment(bucket)}`), prefix, region };
+  if (addressing !== 'virtual') throw invalid(`invalid S3 addressing "${String(addressing)}"`, 'write path or virtual');
+  if (isIP(url.hostname.replace(/^\[|\]$/g, '')) !== 0 || !/^[a-z0-9][a-z0-9.-]*$/.test(bucket)) {
+    throw invalid(`${bucket}.${url.hostname} is not a host name`, 'use path addressing');
+  }
+  const host = url.host.startsWith(`${bucket}.`) && endpoint !== undefined ? url.host : `${bucket}.${url.host}`;
+  return { bucket: new URL(`${url.protocol}//${host}${base}/`), prefix, region };
+}
+
+/** Encodes exactly as the signature does. Some servers verify it against the path as it was sent. */
+export const encodeSegment = (text: string): string =>
+  encodeURIComponent(text).replaceAll(/[!'()*]/g, mark => `%${mark.charCodeAt(0).toString(16).toUpperCase()}`);

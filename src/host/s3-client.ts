@@ -1,0 +1,168 @@
+/** Signs requests to one bucket, retries what may succeed later, and explains what will not. */
+
+import { createHash } from 'node:crypto';
+import aws4 from 'aws4';
+import { DqliteError } from '../lib/errors.ts';
+import { addressOf, encodeSegment, type S3Address } from './s3-address.ts';
+import { KeyCache } from './s3-credentials.ts';
+import { errorField, errorText, send, type HttpRequest, type HttpResponse } from './s3-http.ts';
+import { codeOf, systemText } from './system-text.ts';
+import type { Clock, S3Keys, S3Location } from './types.ts';
+
+/** Pauses between attempts. After the last one the error is reported. */
+const PAUSES_MS = [200, 500, 1000, 2000, 4000];
+/** Hashing this much takes about a millisecond. The node serves its clients in between. */
+const HASHED_BYTES = 256 * 1024;
+
+/** Errors with a status below 500 that the API reference tells clients to retry, or that damage in transit causes. */
+const TRANSIENT =
+  /^(?:RequestTimeout|OperationAborted|ConditionalRequestConflict|SlowDown|IncompleteBody|BadDigest|XAmzContentSHA256Mismatch)$/;
+const EXPIRED = /^(?:ExpiredToken|InvalidToken|TokenRefreshRequired)$/;
+
+const HINTS: Readonly<Record<string, string>> = {
+  AccessDenied: 'check the credentials, and allow them to list, read, write and delete objects of the bucket',
+  InvalidAccessKeyId: 'the server does not know this access key: check the credentials and the endpoint',
+  SignatureDoesNotMatch: 'the secret key is wrong, or a proxy changes the request: it must keep the Host header',
+  ExpiredToken: 'renew the credentials. A credentials file is reloaded, but environment variables are not',
+  InvalidToken: 'the session token does not belong to the access key: check the credentials',
+  RequestTimeTooSkewed: 'the clock of this machine is wrong: set it',
+  NoSuchBucket: 'create the bucket, or correct its name',
+  AuthorizationHeaderMalformed: 'set the region of the bucket',
+  PermanentRedirect: 'the bucket is in another region: set its region or endpoint',
+  InvalidObjectState:
+    'a lifecycle rule has moved the object to an archive storage class: restore it there, and remove the rule',
+};
+
+export interface S3Request {
+  readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE';
+  /** The complete key of an object. Undefined for the bucket. */
+  readonly key?: string;
+  readonly query?: Readonly<Record<string, string>>;
+  readonly headers?: Readonly<Record<string, string>> | undefined;
+  readonly body?: Uint8Array;
+}
+
+export interface Operation<T> extends S3Request {
+  /** For messages: "could not be ...". */
+  readonly done: string;
+  /** Returns undefined for an error response. Throws an Error if the response is malformed, which is retried. */
+  readonly parse: (response: HttpResponse) => T | undefined;
+}
+
+/** Returns the request as it is sent. `digests`: the headers with the hashes of its body. */
+export function signedRequest(
+  { bucket, region }: S3Address,
+  { method, key, query, headers, body }: S3Request,
+  digests: Readonly<Record<string, string>>,
+  { id, secret, session }: S3Keys,
+): HttpRequest {
+  const path =
+    key === undefined
+      ? bucket.pathname
+      : [bucket.pathname.replace(/\/$/, ''), ...key.split('/').map(encodeSegment)].join('/');
+  const parameters = Object.entries(query ?? {}).map(([name, value]) => `${name}=${encodeSegment(value)}`);
+  const signed = aws4.sign(
+    {
+      ...{ method, region, service: 's3', host: bucket.host, headers: { ...headers, ...digests } },
+      path: parameters.length === 0 ? path : `${path}?${parameters.join('&')}`,
+    },
+    { accessKeyId: id, secretAccessKey: secret, ...(session === undefined ? {} : { sessionToken: session }) },
+  );
+  // Proxies drop or rewrite Content-Length, so it is not signed.
+  const length = body === undefined ? {} : { 'Content-Length': body.length };
+  return {
+    origin: bucket,
+    method,
+    path: signed.path!,
+    headers: { ...(signed.headers as Record<string, string>), ...length },
+    body,
+  };
+}
+
+/** Object Lock and bulk deletes require Content-MD5. Some servers also reject an unsigned payload. */
+async function digestsOf(body: Uint8Array | undefined, clock: Clock): Promise<Record<string, string>> {
+  if (body === undefined) return {};
+  const [md5, sha256] = [createHash('md5'), createHash('sha256')];
+  for (let offset = 0; offset < body.length; offset += HASHED_BYTES) {
+    if (offset > 0) await new Promise<void>(resolve => clock.defer(resolve));
+    for (const hash of [md5, sha256]) hash.update(body.subarray(offset, offset + HASHED_BYTES));
+  }
+  return { 'Content-MD5': md5.digest('base64'), 'X-Amz-Content-Sha256': sha256.digest('hex') };
+}
+
+export class S3Client {
+  readonly address: S3Address;
+  readonly #name: string;
+  readonly #keys: KeyCache;
+  readonly #clock: Clock;
+
+  /** Throws DqliteError CONFIGURATION. */
+  constructor(location: S3Location, clock: Clock) {
+    this.address = addressOf(location);
+    this.#name = location.url;
+    this.#keys = new KeyCache(location.keys, clock);
+    this.#clock = clock;
+  }
+
+  /** Every request can be repeated, because a name always has the same content. Rejects with DqliteError. */
+  async run<T>(operation: Operation<T>): Promise<T> {
+    const { done, parse, body } = operation;
+    const digests = await digestsOf(body, this.#clock);
+    let hasRenewed = false;
+    for (let attempt = 0; ; attempt++) {
+      const keys = await this.#keys.get();
+      let response: HttpResponse | undefined;
+      let failure: DqliteError;
+      try {
+        response = await send(signedRequest(this.address, operation, digests, keys));
+        const result = parse(response);
+        if (result !== undefined) return result;
+        failure = this.failure(done, errorText(response), hintFor(response, this.address.region));
+      } catch (error) {
+        response = undefined;
+        const hint = /CERT|SIGNATURE/.test(codeOf(error))
+          ? 'to trust a private CA, set NODE_EXTRA_CA_CERTS'
+          : undefined;
+        failure = this.failure(done, systemText(error), hint, error);
+      }
+      if (response !== undefined && !isTransient(response)) {
+        if (hasRenewed || !rejectsKeys(response) || !(await this.#keys.replace(keys))) throw failure;
+        hasRenewed = true;
+        continue;
+      }
+      const pauseMs = PAUSES_MS[attempt];
+      if (pauseMs === undefined) throw failure;
+      await new Promise<void>(resolve => this.#clock.setTimer(pauseMs, resolve, true));
+    }
+  }
+
+  failure(done: string, reason: string, hint?: string, cause?: unknown): DqliteError {
+    const message = `${this.#name} could not be ${done} at ${this.address.bucket.host}: ${reason}`;
+    return new DqliteError('IO', message, { cause, hint });
+  }
+}
+
+function isTransient(response: HttpResponse): boolean {
+  const { status } = response;
+  return (
+    (status >= 500 && status !== 501) ||
+    status === 429 ||
+    status === 408 ||
+    TRANSIENT.test(errorField(response, 'Code') ?? '')
+  );
+}
+
+const rejectsKeys = (response: HttpResponse): boolean =>
+  response.status === 401 || response.status === 403 || EXPIRED.test(errorField(response, 'Code') ?? '');
+
+function hintFor(response: HttpResponse, region: string): string | undefined {
+  const actual = response.headers['x-amz-bucket-region'] ?? errorField(response, 'Region');
+  if (typeof actual === 'string' && /^[\w-]+$/.test(actual) && actual !== region && response.status <= 400) {
+    return `the bucket is in the region ${actual}, not in ${region}: set this region`;
+  }
+  const code = errorField(response, 'Code');
+  if (code !== undefined) return Object.hasOwn(HINTS, code) ? HINTS[code] : undefined;
+  return response.status < 500
+    ? 'this is not a response of S3: check the endpoint, its protocol, and any proxy before it'
+    : undefined;
+}

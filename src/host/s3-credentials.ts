@@ -1,0 +1,154 @@
+/** Keeps the credentials for S3 fresh, wherever they come from, and passes a credentials callback to another thread. */
+
+import { DqliteError, messageOf } from '../lib/errors.ts';
+import { packError, unpackError, type PackedError } from '../lib/packed-error.ts';
+import type { Clock, S3Keys, S3KeySource } from './types.ts';
+
+/** Credentials are renewed this long before they expire, or after half of their lifetime if that is later. */
+const MARGIN_MS = 5 * 60_000;
+/** How long credentials without an expiry are used, and how long to wait after a failed renewal. */
+const RECHECK_MS = 10_000;
+/** Rejected requests do not cause more renewals than one in this time. */
+const REJECTED_MS = 1000;
+const SOURCE_MS = 30_000;
+
+/** Accepts the field names of the AWS SDK too. The errors never contain a key. Throws DqliteError CONFIGURATION. */
+export function checkedKeys(value: unknown, origin: string): S3Keys {
+  const fields = (value ?? {}) as Record<string, unknown>;
+  const { id = fields['accessKeyId'], secret = fields['secretAccessKey'] } = fields;
+  const session = (fields['session'] ?? fields['sessionToken']) || undefined;
+  const expires = fields['expires'] ?? fields['expiration'] ?? undefined;
+  const isHeader = (text: unknown): text is string => typeof text === 'string' && /^[!-~]+$/.test(text);
+  if (!isHeader(id) || typeof secret !== 'string' || secret === '' || (session !== undefined && !isHeader(session))) {
+    throw new DqliteError(
+      'CONFIGURATION',
+      `${origin}: expected an access key and a secret key for S3, in ASCII without spaces`,
+    );
+  }
+  if (expires === undefined) return { id, secret, session };
+  if (expires instanceof Date && !Number.isNaN(expires.getTime())) return { id, secret, session, expires };
+  throw new DqliteError('CONFIGURATION', `${origin}: the expiry of the S3 credentials is not a valid Date`);
+}
+
+export class KeyCache {
+  readonly #source: S3KeySource | undefined;
+  readonly #clock: Clock;
+  #keys: S3Keys | undefined;
+  #renewAtMs = -Infinity;
+  #replacedAtMs = -Infinity;
+  #renewal: Promise<S3Keys> | undefined = undefined;
+
+  constructor(keys: S3Keys | S3KeySource, clock: Clock) {
+    this.#source = typeof keys === 'function' ? keys : undefined;
+    this.#keys = typeof keys === 'function' ? undefined : keys;
+    this.#clock = clock;
+  }
+
+  /** Waits for the source only if there are no valid credentials. Rejects with DqliteError. */
+  async get(): Promise<S3Keys> {
+    const keys = this.#keys;
+    if (this.#source === undefined) return keys!;
+    if (keys === undefined || (keys.expires?.getTime() ?? Infinity) <= this.#clock.wallMs()) return this.#renew();
+    // If this fails until they expire, the request that then has to wait reports the error.
+    if (this.#clock.monotonicMs() >= this.#renewAtMs) this.#renew().catch(() => {});
+    return keys;
+  }
+
+  /** Returns whether there are other credentials than those that the server has rejected. Rejects with DqliteError. */
+  async replace(rejected: S3Keys): Promise<boolean> {
+    if (this.#source === undefined) return false;
+    const nowMs = this.#clock.monotonicMs();
+    if (this.#keys === rejected && (this.#renewal !== undefined || nowMs - this.#replacedAtMs >= REJECTED_MS)) {
+      this.#replacedAtMs = nowMs;
+      await this.#renew();
+    }
+    const { id, secret, session } = this.#keys!;
+    return id !== rejected.id || secret !== rejected.secret || session !== rejected.session;
+  }
+
+  #renew(): Promise<S3Keys> {
+    return (this.#renewal ??= this.#load().finally(() => (this.#renewal = undefined)));
+  }
+
+  async #load(): Promise<S3Keys> {
+    const clock = this.#clock;
+    const { promise: late, cancel } = deadline(clock);
+    let useMs = RECHECK_MS;
+    try {
+      const keys = await Promise.race([keysOf(this.#source!), late]);
+      const lifetimeMs = keys.expires === undefined ? 0 : keys.expires.getTime() - clock.wallMs();
+      useMs = Math.max(useMs, lifetimeMs / 2, lifetimeMs - MARGIN_MS);
+      return (this.#keys = keys);
+    } finally {
+      cancel();
+      this.#renewAtMs = clock.monotonicMs() + useMs;
+    }
+  }
+}
+
+function deadline(clock: Clock): { promise: Promise<never>; cancel: () => void } {
+  let cancel!: () => void;
+  const promise = new Promise<never>((_resolve, reject) => {
+    const message = `the S3 credentials callback did not finish within ${SOURCE_MS / 1000} s`;
+    const timer = clock.setTimer(SOURCE_MS, () => reject(new DqliteError('TIMEOUT', message)), true);
+    cancel = () => timer.cancel();
+  });
+  return { promise, cancel };
+}
+
+async function keysOf(source: S3KeySource): Promise<S3Keys> {
+  try {
+    return checkedKeys(await source(), 'the credentials callback');
+  } catch (error) {
+    if (error instanceof DqliteError) throw error;
+    throw new DqliteError('IO', `the S3 credentials callback failed: ${messageOf(error)}`, { cause: error });
+  }
+}
+
+/** The message in both directions: a request without `keys` and `error`, and its answer with one of them. */
+export interface KeysMessage {
+  readonly kind: 'keys';
+  readonly request: number;
+  readonly keys?: S3Keys;
+  readonly error?: PackedError;
+}
+
+/** Runs the callback for another thread. Never rejects. */
+export function answerKeys(source: S3KeySource, { kind, request }: KeysMessage): Promise<KeysMessage> {
+  return keysOf(source).then(
+    keys => ({ kind, request, keys }),
+    (error: unknown) => ({ kind, request, error: packError(error) }),
+  );
+}
+
+/** Stands in for a credentials callback of another thread. */
+export class RemoteKeys {
+  readonly #post: (message: KeysMessage) => void;
+  readonly #waiting = new Map<number, (answer: KeysMessage) => void>();
+  #lastRequest = 0;
+
+  constructor(post: (message: KeysMessage) => void) {
+    this.#post = post;
+  }
+
+  readonly source: S3KeySource = () =>
+    new Promise<S3Keys>((resolve, reject) => {
+      const request = ++this.#lastRequest;
+      this.#waiting.set(request, ({ keys, error }) =>
+        error === undefined ? resolve(keys!) : reject(unpackError(error)),
+      );
+      this.#post({ kind: 'keys', request });
+    });
+
+  answered(answer: KeysMessage): void {
+    this.#waiting.get(answer.request)?.(answer);
+    this.#waiting.delete(answer.request);
+  }
+}
+
+/** Splits off the credentials callback, which a message cannot carry. Returns other options unchanged. */
+export function withoutKeySource<T extends { readonly keys?: S3Keys | S3KeySource | undefined }>(
+  options: T,
+): [T, S3KeySource | undefined] {
+  return typeof options.keys === 'function' ? [{ ...options, keys: undefined }, options.keys] : [options, undefined];
+}

@@ -1,0 +1,111 @@
+/** Reads S3 credentials from the files that Amazon, other servers and other tools write. Errors never contain a key. */
+
+import { DqliteError } from '../lib/errors.ts';
+import { valueLines, withoutQuotes } from '../lib/user-text.ts';
+import { checkedKeys } from './s3-credentials.ts';
+import { fileText } from './tls/secret-file.ts';
+import type { S3Keys } from './types.ts';
+
+type Field = 'id' | 'secret' | 'session';
+type Setting = readonly [name: string, value: string];
+
+/** Matches a name without separators, such as `aws_access_key_id`, `Access key ID` or `LITESTREAM_ACCESS_KEY_ID`. */
+const FIELDS: readonly (readonly [Field, RegExp])[] = [
+  ['id', /^(?:aws|litestream|s3)?accesskey(?:id)?$/],
+  ['secret', /^(?:aws|litestream|s3)?secret(?:access)?key$/],
+  ['session', /^(?:aws|s3)?sessiontoken$/],
+];
+
+const fieldOf = (name: string): Field | undefined =>
+  FIELDS.find(([, pattern]) => pattern.test(name.toLowerCase().replaceAll(/[^a-z0-9]/g, '')))?.[0];
+
+/** `profile` applies only to files with profiles. Throws DqliteError CONFIGURATION. */
+export function readKeyFile(file: string, profile: string | undefined): S3Keys {
+  const text = fileText(file);
+  const lines = valueLines(text).map(line => line.text);
+  const settings = text.trimStart().startsWith('{')
+    ? jsonSettings(file, text)
+    : (csvSettings(lines) ?? sectionOf(file, lines, profile).map(settingOf));
+  const found: Partial<Record<Field, string>> = {};
+  for (const [name, value] of settings) {
+    const field = fieldOf(name);
+    if (field === undefined || value === '') continue;
+    if ((found[field] ??= value) === value) continue;
+    throw new DqliteError('CONFIGURATION', `${file} has several values for ${name}`, {
+      hint: 'keep one set of credentials in it, or put each into a [profile]',
+    });
+  }
+  if (found.id !== undefined && found.secret !== undefined) return checkedKeys(found, file);
+  const [id = '', secret = ''] = lines.map(withoutQuotes);
+  // A setting that is not understood must not be taken for an access key.
+  const isBare =
+    /^[^\s=,;[{`]+=*$/.test(id) && !id.endsWith(':') && !settings.some(([name]) => fieldOf(name) !== undefined);
+  if (isBare && /^\S+$/.test(secret)) {
+    return checkedKeys({ id, secret }, file);
+  }
+  const isIndirect = lines.some(line => /^(?:role_arn|credential_process|sso_\w+)\s*=/.test(line));
+  throw new DqliteError('CONFIGURATION', `${file} has no keys for S3`, {
+    hint: isIndirect
+      ? 'roles, SSO and credential_process in a profile are not supported: use web identity, or a file with the keys'
+      : 'its first line is the access key and its second the secret key, or it sets aws_access_key_id and aws_secret_access_key',
+  });
+}
+
+/** Reads a web identity token. Throws DqliteError CONFIGURATION. */
+export function readToken(file: string): string {
+  const token = fileText(file).trim();
+  if (/^[!-~]+$/.test(token)) return token;
+  throw new DqliteError('CONFIGURATION', `${file} does not contain a web identity token`, {
+    hint: 'it must contain the token and nothing else',
+  });
+}
+
+function jsonSettings(file: string, text: string): Setting[] {
+  const settings: Setting[] = [];
+  try {
+    JSON.parse(text, (name, value: unknown) => void (typeof value === 'string' && settings.push([name, value.trim()])));
+  } catch {
+    // The parser's message would quote the file.
+    throw new DqliteError('CONFIGURATION', `${file} is not valid JSON`);
+  }
+  return settings;
+}
+
+/** The download of Amazon's console, also after a spreadsheet has saved it. */
+function csvSettings(lines: readonly string[]): Setting[] | undefined {
+  const rows = lines.map(line => line.split(/[,;\t|]/).map(withoutQuotes));
+  const header = rows.findIndex(row => row.filter(name => fieldOf(name) !== undefined).length > 1);
+  if (header === -1) return undefined;
+  const names = rows[header]!;
+  const complete = rows
+    .slice(header + 1)
+    .filter(row => names.every((name, i) => fieldOf(name) === undefined || row[i]));
+  return complete.flatMap(row => names.map((name, i): Setting => [name, row[i] ?? '']));
+}
+
+/** Understands INI, YAML, and the assignments of sh, cmd and PowerShell. */
+function settingOf(line: string): Setting {
+  const [, name = '', value = ''] =
+    /^(?:(?:export|set|-)\s+|\$env:)?([\w -]+?)\s*[=:]\s*(.*?)(?:\s+;.*)?$/i.exec(withoutQuotes(line)) ?? [];
+  return [name, withoutQuotes(value)];
+}
+
+/** Without a choice, returns the profile `default`, or else the first one with an access key. */
+function sectionOf(file: string, lines: readonly string[], profile: string | undefined): readonly string[] {
+  const sections = new Map<string, string[]>();
+  let current: string[] = [];
+  for (const line of lines) {
+    const name = /^\[\s*(?:profile\s+)?(.*?)\s*\]\s*(?:;.*)?$/.exec(line)?.[1];
+    if (name === undefined) current.push(line);
+    else sections.set(withoutQuotes(name), (current = sections.get(withoutQuotes(name)) ?? []));
+  }
+  if (sections.size === 0) return lines;
+  const hasKey = (section: readonly string[]): boolean => section.some(line => fieldOf(settingOf(line)[0]) === 'id');
+  const section = sections.get(profile ?? 'default');
+  if (profile === undefined)
+    return (section !== undefined && hasKey(section) ? section : [...sections.values()].find(hasKey)) ?? [];
+  if (section !== undefined) return section;
+  throw new DqliteError('CONFIGURATION', `${file} has no profile "${profile}"`, {
+    hint: `choose one of its profiles: ${[...sections.keys()].join(', ')}`,
+  });
+}

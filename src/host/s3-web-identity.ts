@@ -1,0 +1,70 @@
+/** Exchanges a web identity token, such as that of a Kubernetes service account, for temporary credentials. */
+
+import { DqliteError } from '../lib/errors.ts';
+import { checkedKeys } from './s3-credentials.ts';
+import { element, errorField, errorText, send, type HttpResponse } from './s3-http.ts';
+import { readToken } from './s3-key-file.ts';
+import { systemText } from './system-text.ts';
+import type { Clock, S3Keys } from './types.ts';
+
+export interface WebIdentity {
+  readonly tokenFile: string;
+  /** Amazon needs one. Other servers may take it from the token. */
+  readonly role: string | undefined;
+  readonly sessionName: string;
+  readonly endpoint: URL;
+}
+
+/** Pauses between attempts. The API reference calls for retries if STS cannot reach the identity provider. */
+const PAUSES_MS = [200, 1000];
+const TRANSIENT = /^(?:IDPCommunicationError|Throttling)/;
+
+/** Calls AssumeRoleWithWebIdentity, which is not signed. Rejects with DqliteError. */
+export async function assumeRole(
+  { tokenFile, role, sessionName, endpoint }: WebIdentity,
+  clock: Clock,
+): Promise<S3Keys> {
+  for (let attempt = 0; ; attempt++) {
+    // The kubelet rotates the token.
+    const token = readToken(tokenFile);
+    const form = new URLSearchParams({
+      ...{ Action: 'AssumeRoleWithWebIdentity', Version: '2011-06-15', RoleSessionName: sessionName },
+      ...{ WebIdentityToken: token, ...(role === undefined ? {} : { RoleArn: role }) },
+    });
+    const body = Buffer.from(form.toString());
+    const headers = { 'Content-Type': 'application/x-www-form-urlencoded', 'Content-Length': body.length };
+    const outcome = await send({ origin: endpoint, method: 'POST', path: endpoint.pathname, headers, body }).catch(
+      systemText,
+    );
+    if (typeof outcome !== 'string' && outcome.status === 200) return keysIn(outcome, endpoint);
+    const isTransient =
+      typeof outcome === 'string' ||
+      outcome.status >= 500 ||
+      outcome.status === 429 ||
+      TRANSIENT.test(errorField(outcome, 'Code') ?? '');
+    const pauseMs = isTransient ? PAUSES_MS[attempt] : undefined;
+    if (pauseMs === undefined) {
+      // A server may quote the token in its message.
+      const reason =
+        typeof outcome === 'string'
+          ? outcome
+          : errorText({ ...outcome, body: Buffer.from(outcome.body.toString().replaceAll(token, '...')) });
+      throw new DqliteError('IO', `STS at ${endpoint.host} did not accept the token in ${tokenFile}: ${reason}`, {
+        hint: isTransient
+          ? 'check the STS endpoint'
+          : 'check the role, its trust policy, and the audience of the token',
+      });
+    }
+    await new Promise<void>(resolve => clock.setTimer(pauseMs, resolve, true));
+  }
+}
+
+function keysIn({ body }: HttpResponse, endpoint: URL): S3Keys {
+  const [id, secret, session, expires] = ['AccessKeyId', 'SecretAccessKey', 'SessionToken', 'Expiration'].map(name =>
+    element(body.toString(), name)?.trim(),
+  );
+  return checkedKeys(
+    { id, secret, session, expires: new Date(expires ?? Number.NaN) },
+    `the response of STS at ${endpoint.host}`,
+  );
+}
