@@ -46,6 +46,7 @@ const SCRIPTS: Readonly<Record<string, readonly string[]>> = {
     ...['INSERT INTO parent VALUES (3, 0)', 'CREATE VIEW v AS SELECT twice(id) FROM parent', 'SELECT * FROM v'],
     ...['VACUUM', 'PRAGMA integrity_check', LOG],
   ],
+  'a view can use a virtual table of the application': ['CREATE VIEW v AS SELECT * FROM pair', 'SELECT * FROM v'],
   'an index uses the function that overrides a built-in one': [
     ...['override', 'CREATE UNIQUE INDEX i ON parent (lower(name))', "INSERT INTO parent VALUES (3, 'Ö')"],
     ...["INSERT INTO parent VALUES (4, 'ö')", "SELECT id FROM parent WHERE lower(name) = 'ö'"],
@@ -91,6 +92,12 @@ const SCRIPTS: Readonly<Record<string, readonly string[]>> = {
 
 function play(db: Database, script: readonly string[]): unknown[] {
   db.exec(SCHEMA).function('twice', { deterministic: true }, (value: number) => 2 * value);
+  db.table('pair', {
+    columns: ['value'],
+    *rows() {
+      yield* [[1], [2]];
+    },
+  });
   const run = (sql: string): unknown => {
     if (sql === 'override') return void db.function('lower', { deterministic: true }, text => `${text}`.toLowerCase());
     if (sql.startsWith('prepare ')) return db.prepare(sql.slice('prepare '.length)).reader;

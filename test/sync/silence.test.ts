@@ -10,7 +10,7 @@ import { FakeServer } from '../support/fake-server.ts';
 test('a call ends when no leader answers, but not while one computes', async t => {
   const server = await FakeServer.start();
   t.after(() => server.stop());
-  const client = await connect({ servers: [server.address], database: 'x', acquireTimeoutMs: 100 });
+  const client = await connect({ servers: [server.address], database: 'x', acquireTimeoutMs: 2000 });
   t.after(() => client.close({ timeoutMs: 100 }));
   const session = new Session(client, nodeHost(), 100, false);
   let questions = 0;

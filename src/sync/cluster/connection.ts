@@ -37,7 +37,7 @@ import { cursorOf, leaderCursor, withNumbers } from './cursors.ts';
 import { AT_LEADER, NearTransaction } from './near-transaction.ts';
 import { createsTemporary, Placement } from './placement.ts';
 import { CREATE, NO_ROWS, Pragmas, type Execution } from './pragmas.ts';
-import { behind, busy, explained, lacksDefinition, onlyLocal, readOnly, tooManyRows } from './refusals.ts';
+import { behind, busy, explained, onlyLocal, readOnly, tooManyRows } from './refusals.ts';
 import { joined, statementsOf, type Piece } from './script.ts';
 import { isOn, Settings } from './settings.ts';
 
@@ -222,14 +222,14 @@ export class ClusterConnection implements SyncConnection {
     const result = triesLocal ? alone() : AT_LEADER;
     if (result !== AT_LEADER) return result;
     if (place === 'local') throw this.#notLocal();
-    // The first temporary object would tie all later transactions to the leader.
-    if (this.inTransaction && this.#beganBehind && place !== 'leader' && createsTemporary(sql))
-      throw behind(this.#thread.isLeaderOld);
+    // The first temporary object would tie all later transactions to the leader, which lacks the functions.
+    const isBehindForNow = this.#beganBehind && !this.#thread.isLeaderOld && this.#placement.hasDefinitions;
+    if (isBehindForNow && place === 'rather local' && createsTemporary(sql)) throw behind(false);
     try {
       return on('leader', atLeader);
     } catch (error) {
       // A trigger, view or index may use a function of the application.
-      if (!this.#placement.hasDefinitions || !lacksDefinition(error)) throw error;
+      if (!this.#placement.lacksDefinition(error)) throw error;
       const retried = mayBeAlone && !triesLocal ? alone() : AT_LEADER;
       if (retried !== AT_LEADER) return retried;
       throw this.#beganBehind ? behind(this.#thread.isLeaderOld) : explained(error, this.#near.isHere);
@@ -306,7 +306,7 @@ export class ClusterConnection implements SyncConnection {
       try {
         return this.#cursorOfLeader(statement, values, bigints);
       } catch (error) {
-        if (few === undefined && !lacksDefinition(error)) throw error;
+        if (few === undefined && !this.#placement.lacksDefinition(error)) throw error;
       }
     }
     // A virtual table can be endless.

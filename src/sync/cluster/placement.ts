@@ -5,6 +5,7 @@
 
 import type { StatementText } from '../../lib/sql/statements.ts';
 import { COPYABLE_MODULES } from '../../lib/virtual-table.ts';
+import { SqlFailure } from '../connection.ts';
 import { wordsOf } from './words.ts';
 
 /**
@@ -19,7 +20,11 @@ const TEMPORARY_CATALOG: ReadonlySet<string> = new Set([
 ]);
 /** Names whose rows depend on what the application has defined. */
 const DEFINED_CATALOG = ['function_list', 'pragma_function_list', 'module_list', 'pragma_module_list'];
+const NOT_DEFINED = /(?:^|: )(?:no such (?:function|module)|unknown function|wrong number of arguments to function)\b/;
 const NAMED_OBJECTS: ReadonlySet<string | undefined> = new Set(['table', 'view', 'index', 'trigger']);
+/** Operators that call the function of the same name. */
+const OPERATORS: ReadonlySet<string> = new Set(['like', 'glob', 'match', '->', '->>']);
+const SHADOWS = Object.values(COPYABLE_MODULES).flat();
 
 interface Creation {
   readonly type: string;
@@ -48,6 +53,9 @@ const mayCreateTemporary = (sql: string): boolean => /temp/i.test(sql) && /creat
 /** Whether a statement creates a temporary table, view or trigger. */
 export const createsTemporary = (sql: string): boolean =>
   mayCreateTemporary(sql) && creationOf(wordsOf(sql))?.isTemporary === true;
+
+/** A prepared statement is split into words only once. */
+const wordsByStatement = new WeakMap<StatementText, readonly string[]>();
 
 export class Placement {
   /** Which connection has the temporary objects. Undefined until the first one is created. */
@@ -78,6 +86,13 @@ export class Placement {
     this.#searched = undefined;
   }
 
+  /** Whether the leader has rejected a statement because it lacks a function or virtual table of the application. */
+  lacksDefinition(error: unknown): error is SqlFailure {
+    if (!(error instanceof SqlFailure) || !this.hasDefinitions) return false;
+    const table = /no such table: (?:main\.)?(.*)$/.exec(error.message)?.[1];
+    return table === undefined ? NOT_DEFINED.test(error.message) : this.#defined.has(table.toLowerCase());
+  }
+
   /** Whether the leader can run these statements as one request, without a decision for each of them. */
   allowsBatch(sql: string): boolean {
     return this.home === undefined && !this.hasDefinitions && !mayCreateTemporary(sql);
@@ -85,7 +100,8 @@ export class Placement {
 
   placeOf(sql: string, text: StatementText): Place {
     if (this.allowsBatch(sql)) return 'any';
-    const words = wordsOf(sql);
+    const words = wordsByStatement.get(text) ?? wordsOf(sql);
+    wordsByStatement.set(text, words);
     if (this.home !== undefined && this.#usesTemporary(words, text)) return this.home;
     if (this.#overridden.size > 0) {
       if (this.#callsOverridden(words)) return 'local';
@@ -139,7 +155,3 @@ export class Placement {
     this.#hasTemporaryTrigger ||= created.type === 'trigger';
   }
 }
-
-/** Operators that call the function of the same name. */
-const OPERATORS: ReadonlySet<string> = new Set(['like', 'glob', 'match', '->', '->>']);
-const SHADOWS = Object.values(COPYABLE_MODULES).flat();

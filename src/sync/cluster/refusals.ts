@@ -3,16 +3,9 @@
 import { SQLITE_BUSY, SQLITE_ERROR, SQLITE_READONLY } from '../../lib/sqlite-codes.ts';
 import { SqlFailure, sqliteFailure } from '../connection.ts';
 
-/** How SQLite calls what only the program's own thread has. */
-const NOT_DEFINED = /(?:^|: )(?:no such (?:function|module)|unknown function|wrong number of arguments to function)\b/;
-
-/** Whether the leader lacks a function or a virtual table of the program. */
-export const lacksDefinition = (error: unknown): error is SqlFailure =>
-  error instanceof SqlFailure && NOT_DEFINED.test(error.message);
-
 const NO_REPLICA =
   'this process has no copy of the database: one of more than 128 MiB is only in the process with the node';
-const LEADER_TRANSACTION = 'the leader runs this transaction, as for readonly databases and BEGIN CONCURRENT';
+const LEADER_TRANSACTION = 'this transaction is readonly or CONCURRENT, or the temporary tables are on the leader';
 
 /** Why a statement cannot run in the application's thread. */
 const reasonOf = (hasReplica: boolean): string => (hasReplica ? LEADER_TRANSACTION : NO_REPLICA);
