@@ -1,6 +1,7 @@
 /**
  * Decides which SQLite connection can run a statement. A `Database` has two: one in the application's thread and one at the
- * leader. User functions exist only on the first. Temporary objects all live on the connection that created the first one.
+ * leader. User functions exist only on the first. Temporary objects all live on the connection that created the first one
+ * (design rules, "Two connections, one state").
  */
 
 import type { StatementText } from '../../lib/sql/statements.ts';
