@@ -287,6 +287,7 @@ describe('facts', () => {
     ['CREATE TEMP VIEW x AS SELECT 1', TEMPORARY],
     // SQLite says of this one that it writes the schema of the table.
     ['CREATE TEMP TRIGGER x AFTER INSERT ON t BEGIN SELECT 1; END', STICKY],
+    ['CREATE TRIGGER temp.x AFTER INSERT ON t BEGIN SELECT 1; END', STICKY | FACT_DEFINES],
     ['CREATE VIRTUAL TABLE temp.g USING fts5(x)', TEMPORARY],
     ['SELECT * FROM temp.sqlite_schema', S],
     ['SELECT * FROM sqlite_temp_schema', S],

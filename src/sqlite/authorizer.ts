@@ -187,6 +187,10 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
     case ACTION_READ:
       return table(heap, first, schema, STICKY);
     case ACTION_INSERT:
+      // For `CREATE TRIGGER temp.name` on a table of main, only the new row of the schema shows that it is temporary.
+      return isTemp(heap, schema) && lowercase(heap, first) === 'sqlite_temp_master'
+        ? TEMPORARY
+        : table(heap, first, schema, TEMPORARY);
     case ACTION_UPDATE:
     case ACTION_DELETE:
       return table(heap, first, schema, TEMPORARY);
