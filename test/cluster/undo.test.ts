@@ -2,6 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
+import { nodeHost } from '../../src/host/index.ts';
+import { connectServer } from '../../src/tools/index.ts';
+import { serverReader } from '../../src/tools/undo/reader.ts';
+import { idOf, rowsWith } from '../../src/tools/undo/rows.ts';
+import { readSchema } from '../../src/tools/undo/schema.ts';
 import { TestCluster } from '../support/cluster.ts';
 import { UndoScene } from '../support/undo.ts';
 
@@ -300,6 +305,22 @@ test('restores odd values, names and keys exactly, and only once', async () => {
   );
   await keyless.undo({ tables: ['t'] });
   assert.deepEqual(await keyless.rows('SELECT * FROM t'), ['1|2|3']);
+});
+
+test('finds rows by their keys without scanning the table', async () => {
+  for (const key of ['a', 'a COLLATE NOCASE', 'a, b', 'b DESC, a']) {
+    const scene = await play(`CREATE TABLE w (a TEXT, b INT, c, PRIMARY KEY (${key})) WITHOUT ROWID`);
+    const { database } = scene.target;
+    const server = await connectServer(nodeHost(), cluster.servers, database);
+    const table = (await readSchema(serverReader(server))).table('w')!;
+    server.close();
+    const ids = Array.from({ length: 250 }, (_, i) => idOf(table.key.map(() => BigInt(i))));
+    assert.match(
+      (await scene.rows(`EXPLAIN QUERY PLAN SELECT * FROM ${rowsWith(table, ids)}`)).join(),
+      /SEARCH t USING PRIMARY KEY/,
+      key,
+    );
+  }
 });
 
 test('creates an index after the commit if that takes too long for one step of a transaction', async t => {

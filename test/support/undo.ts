@@ -35,11 +35,11 @@ export class UndoScene {
   }
 
   preview(options: UndoOptions = {}): Promise<UndoPreview> {
-    return previewUndo(this.#source!, this.#target, options);
+    return previewUndo(this.#source!, this.target, options);
   }
 
   undo(options: UndoOptions = {}): Promise<string[]> {
-    return undo(this.#source!, this.#target, options);
+    return undo(this.#source!, this.target, options);
   }
 
   /** Returns the rows of a query, each as its values with `|` between them. */
@@ -61,7 +61,7 @@ export class UndoScene {
     await this.db.close();
   }
 
-  get #target(): Parameters<typeof undo>[1] {
+  get target(): Parameters<typeof undo>[1] {
     return { host: nodeHost(), servers: this.#cluster.servers, database: this.#database };
   }
 }

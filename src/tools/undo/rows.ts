@@ -19,7 +19,6 @@ export interface StoredRow {
 const SEPARATOR = ', ';
 export const idOf = (key: readonly SourceValue[]): RowId => key.map(literal).join(SEPARATOR);
 
-/** A condition on this many rows stays below SQLite's limit on the depth of expressions. */
 const BATCH_ROWS = 250;
 const FIRST_PAGE_ROWS = 16;
 const MAX_PAGE_ROWS = 4096;
@@ -40,13 +39,13 @@ function keyComparison({ key }: Table, operator: string, id: RowId): string {
 }
 
 /** Returns `table AS t WHERE ...` for one batch of rows. */
-export function rowsWith(table: Table, ids: readonly RowId[]): string {
-  const [first] = table.key;
-  const condition =
-    first!.collation === undefined
-      ? `${column(first!.name)} IN (${ids.join(', ')})`
-      : ids.map(id => keyComparison(table, '=', id)).join(' OR ');
-  return `${quoted(table.name)} AS t WHERE ${condition}`;
+export function rowsWith({ name, key }: Table, ids: readonly RowId[]): string {
+  const from = `${quoted(name)} AS t WHERE`;
+  if (key.length === 1) return `${from} ${collated(column(key[0]!.name), key[0]!)} IN (${ids.join(', ')})`;
+  // SQLite searches the primary key for this form, and scans the table for a chain of ORs.
+  const values = key.map((part, position) => collated(`+column${position + 1}`, part)).join(', ');
+  const wanted = `SELECT ${values} FROM (VALUES ${ids.map(id => `(${id})`).join(', ')})`;
+  return `${from} (${key.map(part => column(part.name)).join(', ')}) IN (${wanted})`;
 }
 
 const orderOf = ({ key }: Table): string => `ORDER BY ${key.map(part => collated(column(part.name), part)).join(', ')}`;
