@@ -17,6 +17,7 @@ import {
   nodeHost,
   parseAddress,
   parseRestorePoint,
+  timeText,
   type Host,
   type Protection,
 } from '../host/index.ts';
@@ -80,6 +81,7 @@ interface Access {
  * meanwhile. Rejects with DqliteError CONFIGURATION if the archive does not have this moment.
  */
 export async function openPast(options: PastOptions): Promise<Past> {
+  await checkArchived(options);
   const { onProgress = () => {} } = options;
   const at = momentOf(options);
   const { access, reader } = await readerOf({ ...options, at });
@@ -131,6 +133,19 @@ function momentOf({ at }: PastOptions): Moment {
   const value = at instanceof Date ? at.getTime() : at;
   if (value === undefined || (Number.isSafeInteger(value) && value >= 0)) return at;
   throw new DqliteError('USAGE', `at is ${String(at)}, not a Date or the number of a log entry`);
+}
+
+/** A time after the end of a lagging archive would resolve to its last entry, and an undo would remove all writes since. */
+async function checkArchived(options: PastOptions): Promise<void> {
+  const [at, { servers, secret, secretFile, tls }] = [momentOf(options), options];
+  if (!(at instanceof Date) || servers === undefined) return;
+  const host = hostOfClient(nodeHost(), { secret, secretFile, tls });
+  const { entry, lagMs = 0 } = (await statusWith(at, { host, servers })).archive ?? {};
+  const end = new Date(host.clock.wallMs() - lagMs);
+  if (entry === undefined || lagMs < ARCHIVED_MS || end >= at) return;
+  throw new DqliteError('CONFIGURATION', `${timeText(at)} is not in the archive yet: it ends at ${timeText(end)}`, {
+    hint: `"dqlite-node status" says why it is behind. Its newest restore point is entry ${entry}`,
+  });
 }
 
 /** Returns the state of the cluster, as soon as the moment is in its archive. */

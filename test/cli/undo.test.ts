@@ -5,7 +5,9 @@ import { test } from 'node:test';
 import { openPast } from '../../src/past/index.ts';
 import { TestCluster } from '../support/cluster.ts';
 import { CommandLine } from '../support/command-line.ts';
+import { FakeS3, s3Error } from '../support/fake-s3.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
 
 test('undo prints the time as understood, and words its refusals for the command line', async t => {
   const { dqliteNode } = new CommandLine(t);
@@ -40,4 +42,22 @@ test('undo prints the time as understood, and words its refusals for the command
   assert.match(taken.stderr, /shop: the database is not empty\n {2}hint: choose a new name/);
   const copy = await dqliteNode('fork', '-s', address, 'shop', '--as', 'copy', '--at', entry);
   assert.equal(copy.code, 0, copy.stderr);
+});
+
+test('a time that a lagging archive has not reached is not taken for its last entry', async t => {
+  const s3 = await FakeS3.start(t);
+  const archive = { to: 's3://bucket', endpoint: s3.endpoint, keys: { id: 'id', secret: 'secret' } };
+  const cluster = await TestCluster.start(t, 1, { archive });
+  const db = await cluster.client('shop');
+  await db.exec('CREATE TABLE t (a)');
+  const entry = Number((await db.token()).split('-')[1]);
+  const isArchived = async (): Promise<boolean> =>
+    ((await cluster.members[0]!.node.status()).archive?.entry ?? 0) >= entry;
+  await until(isArchived, 'the table is archived', 60_000);
+  s3.intercept = ({ method }) => (method === 'PUT' ? s3Error(403, 'AccessDenied') : undefined);
+  await db.exec('INSERT INTO t VALUES (1)');
+  await assert.rejects(
+    openPast({ servers: cluster.servers, archive, at: new Date(Date.now() + 1000) }),
+    /is not in the archive yet/,
+  );
 });

@@ -9,6 +9,7 @@ import { TestCluster } from '../support/cluster.ts';
 import { httpNode, PATIENT } from '../support/http.ts';
 import { load } from '../support/packages.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
 
 const SCREENS = {
   phone: { width: 390, height: 844 },
@@ -210,6 +211,12 @@ test(
     await page.shows(/Nothing differs from just before/);
 
     await db.exec("UPDATE tea SET name = 'Mate' WHERE name = 'Assam'");
+    const updated = Number((await db.token()).split('-')[1]);
+    await until(
+      async () => (await cluster.members[0]!.node.status()).archive!.entry! >= updated,
+      'the update is archived',
+      60_000,
+    );
     await choose(page, 'Latest changes');
     await choose(page, 'Compare with before');
     await choose(page, 'Bring back all of shop');
