@@ -67,7 +67,7 @@ for (const release of RELEASES) {
     const refused: string[] = [];
     let count = 0;
     for (const [, command] of (await help()).matchAll(/^ {2}dqlite-node (\w+)/gm)) {
-      for (const [, option] of (await help(command!)).matchAll(/^ {2}(?:-\w, )?(--[a-z-]+)/gm)) {
+      for (const [, option] of (await help(command!)).matchAll(/^ {2}(?:-\w, )?(--[a-z0-9-]+)/gm)) {
         count++;
         // Some take a value, others refuse one.
         const tries = [option!, `${option}=1`].map(given => commandLine.run([command!, given, '--help']));
