@@ -41,6 +41,16 @@ test('node:sqlite, in a cluster', async t => {
   }
 });
 
+test('the error of a script does not deny the statements that it has committed', () => {
+  const db = new Database('script.db', options).exec('CREATE TABLE t (a UNIQUE)');
+  const twice = (a: number): string => `INSERT INTO t VALUES (${a}); INSERT INTO t VALUES (${a})`;
+  assert.throws(() => db.exec(twice(1)), { code: 'SQLITE_CONSTRAINT_UNIQUE', committed: 'unknown' });
+  // With a function the statements are sent one by one.
+  db.function('unused', () => 0);
+  assert.throws(() => db.exec(twice(2)), { code: 'SQLITE_CONSTRAINT_UNIQUE', committed: 'unknown' });
+  assert.throws(() => db.exec(twice(2)), { code: 'SQLITE_CONSTRAINT_UNIQUE', committed: false });
+});
+
 test('each statement knows the newest schema', () => {
   const db = new Database('schema.db', options).exec('CREATE TABLE t (a)');
   const add = db.transaction(() => db.exec('ALTER TABLE t ADD COLUMN b'));

@@ -37,7 +37,7 @@ import { cursorOf, leaderCursor, withNumbers } from './cursors.ts';
 import { AT_LEADER, NearTransaction } from './near-transaction.ts';
 import { createsTemporary, Placement } from './placement.ts';
 import { CREATE, NO_ROWS, Pragmas, type Execution } from './pragmas.ts';
-import { behind, busy, explained, onlyLocal, readOnly, tooManyRows } from './refusals.ts';
+import { afterCommit, behind, busy, explained, onlyLocal, readOnly, tooManyRows } from './refusals.ts';
 import { joined, statementsOf, type Piece } from './script.ts';
 import { isOn, Settings } from './settings.ts';
 
@@ -329,30 +329,36 @@ export class ClusterConnection implements SyncConnection {
   exec(sql: string, log?: (sql: string) => void): void {
     const single = statementsOf(sql);
     const pieces = log === undefined ? joined(single) : single;
+    let hasCommitted = false;
+    const ran = ({ statements }: Piece): void => {
+      hasCommitted ||= !this.inTransaction && statements.some(({ isRead, kind }) => !isRead && kind !== 'rollback');
+    };
     for (const [i, piece] of pieces.entries()) {
       log?.(piece.text);
       try {
-        this.#execute(piece);
+        this.#execute(piece, ran);
       } catch (error) {
         const isLost = error instanceof SqlFailure && error.sqliteCode === SQLITE_ABORT_ROLLBACK && this.inTransaction;
         const end = pieces.slice(i + 1).find(({ statements }) => statements[0]!.kind === 'commit');
         if (isLost && end !== undefined) this.#endLost(end);
-        throw error;
+        throw hasCommitted ? afterCommit(error) : error;
       }
     }
   }
 
-  #execute({ text, statements }: Piece): void {
+  #execute(piece: Piece, ran: (piece: Piece) => void = () => {}): void {
+    const { text, statements } = piece;
     const first = statements[0]!;
     const { mayWrite } = this.#settings;
     if (statements.length > 1 && mayWrite && !this.#transaction.isOpen && this.#placement.allowsBatch(text)) {
       const definition = statements.find(mayChangeSchema) ?? first;
       this.#checked(text, definition, undefined, () => this.#thread.call('script', this.#id, text));
-    } else if (statements.length > 1) for (const single of statementsOf(text)) this.#execute(single);
+    } else if (statements.length > 1) for (const single of statementsOf(text)) this.#execute(single, ran);
     // Reads may use functions of the application.
     else if (first.isRead) this.rows(this.compile(text), [], false, Infinity);
     else if (first.kind === 'pragma') this.run(this.compile(text), []);
     else this.#run(text, first, []);
+    ran(piece);
   }
 
   /** A text that has the COMMIT of its transaction needs no ROLLBACK when the cluster has lost it. */

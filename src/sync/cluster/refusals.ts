@@ -36,6 +36,12 @@ export const behind = (isLeaderOld: boolean): SqlFailure =>
         'the copy of the database in this process is behind, perhaps since the process with the node stands still: try again',
       );
 
+/** The error of a script whose earlier statements are committed must not claim that nothing was. */
+export function afterCommit(error: unknown): unknown {
+  if (!(error instanceof SqlFailure) || error.committed !== false) return error;
+  return new SqlFailure(error.message, error.code, error.sqliteCode, { committed: 'unknown' });
+}
+
 export const tooManyRows = (limit: number): SqlFailure =>
   sqliteFailure(
     SQLITE_ERROR,
