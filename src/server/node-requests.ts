@@ -185,14 +185,15 @@ function answer(
       });
     case 'readIndex':
       return answerReadIndex(request.id);
-    case 'rights': {
-      const refusal = node.engine.refusal();
-      if (refusal !== undefined) return fail(refusal.code, refusal.message);
-      return answerRights(request.change, node, requester.user, result => {
-        if (typeof result === 'string') respond({ kind: 'report', json: result });
-        else fail(result.code, result.message);
+    case 'rights':
+      // A deposed leader would list outdated grants, and judge a change by them.
+      return node.engine.whenSendable(refusal => {
+        if (refusal !== undefined) return fail(refusal.code, refusal.message);
+        return answerRights(request.change, node, requester.user, result => {
+          if (typeof result === 'string') respond({ kind: 'report', json: result });
+          else fail(result.code, result.message);
+        });
       });
-    }
     default:
       return unreachable(request);
   }
