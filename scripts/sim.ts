@@ -19,9 +19,11 @@ const USAGE = `npm run sim -- [options]
 Runs whole nodes, and whole clusters, in a simulated world with faults, each run from a seed.
 
   --seconds N            as many runs as fit in this time (default 10; with --seed: one)
+  --runs N               at least so many seeds, however long they take
   --seed N               the first seed (default: from the clock)
   --kind KIND            runs of one kind only: node, cluster, or coordination (once and locks)
   --steps N              starts of the node in a run (default ${DEFAULT_STEPS}), or faults of a cluster (${DEFAULT_HAPPENINGS}; coordination: ${DEFAULT_FAULTS})
+  --bail                 stop after the first run that fails
   --trace                print what happens`;
 
 const KINDS = {
@@ -33,9 +35,11 @@ type Kind = keyof typeof KINDS;
 
 interface Settings {
   readonly seconds: number;
+  readonly runs: number;
   readonly firstSeed: number;
   readonly kinds: readonly Kind[];
   readonly steps: number | undefined;
+  readonly bail: boolean;
   readonly trace: boolean;
 }
 
@@ -43,19 +47,30 @@ const ANY_NUMBER = [0, Number.MAX_SAFE_INTEGER] as const;
 
 function settings(): Settings {
   const text = { type: 'string' } as const;
-  const options = { seconds: text, seed: text, kind: text, steps: text, trace: { type: 'boolean' } } as const;
+  const options = {
+    seconds: text,
+    runs: text,
+    seed: text,
+    kind: text,
+    steps: text,
+    trace: { type: 'boolean' },
+    bail: { type: 'boolean' },
+  } as const;
   const { values } = scriptArguments(options, USAGE);
-  const { kind, trace = false } = values;
+  const { kind, bail = false, trace = false } = values;
   if (kind !== undefined && !Object.hasOwn(KINDS, kind)) {
     throw new UsageError(`--kind must be one of ${Object.keys(KINDS).join(', ')}, not "${kind}"`, USAGE);
   }
   const seed = numberOption('seed', values.seed, ANY_NUMBER, USAGE);
+  const runs = numberOption('runs', values.runs, [1, Number.MAX_SAFE_INTEGER], USAGE);
   return {
+    runs: runs ?? 1,
     // A seed alone is one run.
-    seconds: numberOption('seconds', values.seconds, ANY_NUMBER, USAGE) ?? (seed === undefined ? 10 : 0),
+    seconds: numberOption('seconds', values.seconds, ANY_NUMBER, USAGE) ?? ((seed ?? runs) === undefined ? 10 : 0),
     firstSeed: seed ?? freshSeed(),
     kinds: kind === undefined ? (Object.keys(KINDS) as Kind[]) : [kind as Kind],
     steps: numberOption('steps', values.steps, ANY_NUMBER, USAGE),
+    bail,
     trace,
   };
 }
@@ -65,7 +80,7 @@ function summarize(line: string): void {
   if (file !== undefined) appendFileSync(file, `${line}\n`);
 }
 
-const { seconds, firstSeed, kinds, steps, trace } = orUsage(settings);
+const { seconds, runs, firstSeed, kinds, steps, bail, trace } = orUsage(settings);
 synchronousWasm();
 const endMs = performance.now() + seconds * 1000;
 const total: Record<string, Record<string, number>> = {};
@@ -90,8 +105,9 @@ async function run(kind: Kind, seed: number): Promise<void> {
 }
 
 console.log(`seeds from ${firstSeed} on`);
-for (let seed = firstSeed; passed + failed === 0 || performance.now() < endMs; seed++) {
+for (let seed = firstSeed; seed < firstSeed + runs || performance.now() < endMs; seed++) {
   for (const kind of kinds) await run(kind, seed);
+  if (bail && failed > 0) break;
 }
 for (const [kind, counts] of Object.entries(total)) {
   for (const [what, count] of Object.entries(counts)) console.log(`${String(count).padStart(10)} ${kind}: ${what}`);

@@ -24,6 +24,8 @@ export interface ListeningProcess {
 
 /** The network as one process needs it: the machines, and the listening processes. */
 export interface Machines extends Routes {
+  /** Whether connections that other machines have opened to this one are blocked. */
+  isIncomingBlocked(machine: string): boolean;
   readonly random: SeededRandom;
   readonly windowBytes: number;
   isUp(machine: string): boolean;
@@ -97,8 +99,13 @@ export class SimulatedNet implements Net, Owner {
     const key = this.#key(parseAddress(address));
     const network = this.#network;
     const target = network.machineOf(key) ?? this.machine;
-    const there = new Wire(network, this.machine, target);
-    const back = new Wire(network, target, this.machine);
+    const routes: Routes = {
+      scheduler: network.scheduler,
+      latencyMs: (from, to) => network.latencyMs(from, to),
+      isBlocked: (from, to) => network.isBlocked(from, to) || (from !== to && network.isIncomingBlocked(target)),
+    };
+    const there = new Wire(routes, this.machine, target);
+    const back = new Wire(routes, target, this.machine);
     return new Promise((resolve, reject) => {
       let over = false;
       const fail = (why: string): void => {

@@ -33,6 +33,7 @@ export class SimulatedNetwork implements Machines {
   readonly #machines = new Map<string, string>();
   readonly #down = new Set<string>();
   readonly #blocked = new Set<string>();
+  readonly #blockedIncoming = new Set<string>();
   #nextPort = FIRST_FREE_PORT;
 
   constructor(options: NetworkOptions) {
@@ -63,8 +64,18 @@ export class SimulatedNetwork implements Machines {
     }
   }
 
+  /** Blocks the connections that others open to a machine until `heal`, as a firewall does. Those that it opens itself work. */
+  blockIncoming(machine: string): void {
+    this.#blockedIncoming.add(machine);
+  }
+
+  isIncomingBlocked(machine: string): boolean {
+    return this.#blockedIncoming.has(machine);
+  }
+
   heal(): void {
     this.#blocked.clear();
+    this.#blockedIncoming.clear();
   }
 
   latencyMs(from: string, to: string): number {

@@ -10,19 +10,25 @@ import { Client } from '../../src/client/client.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import type { SeededRandom } from '../../src/lib/random.ts';
 import { streamOf } from '../../src/simulation/index.ts';
+import { Applications } from './applications.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { History, type Violation } from './history.ts';
+import { LeaderFaults } from './leader-faults.ts';
 import { LocalReader } from './local-reader.ts';
 import { OnceCounter } from '../support/once-counter.ts';
 import type { SimulationOptions, SimulationReport } from './simulation.ts';
 import { SimulatedClient } from './simulated-client.ts';
-import { Worker } from './worker.ts';
+import { Worker, type Surroundings } from './worker.ts';
 import { verifyHistory } from './world.ts';
 
 export const DEFAULT_HAPPENINGS = 25;
 const NODES = [3, 3, 3, 5];
 /** If the leader gives the roles: more than three, so that there are standbys. */
 const NODES_WITH_ROLES = [3, 4, 5, 5];
+/** The share of a run's faults that are sequences around a change of the leader. */
+const LEADER_BIASES = [0.1, 0.1, 0.7];
+/** New clients of each database at a leader that has lost its majority. */
+const CROWD = 4;
 const DATABASES = ['first.db', 'second.db'];
 const COUNTER = 'counter.db';
 /** How long a call of the counter waits for a leader. */
@@ -74,6 +80,10 @@ class ClusterSimulation {
   /** Long statements run on threads, which may hang. */
   readonly #hasRunners: boolean;
   #runnersHang = false;
+  /** Clients that come for one fault, and their number so far. */
+  readonly #visits: Promise<unknown>[] = [];
+  #visitors = 0;
+  #applications: Applications | undefined = undefined;
 
   constructor(options: SimulationOptions) {
     this.#options = options;
@@ -112,23 +122,38 @@ class ClusterSimulation {
       },
     );
     const world = this.#world;
-    const { clientHost } = world;
-    this.#workers = Array.from({ length: 2 + random.below(5) }, (_, number) => {
-      const history = random.chance(0.7) ? this.#histories[0]! : this.#histories[1]!;
-      const surroundings = {
-        get addresses() {
-          return world.addresses;
-        },
-        net: clientHost.net,
-        sleep: (ms: number) => this.#world.sleep(ms),
-        answered: <Result>(work: Promise<Result>, what: string) => this.#world.answered(work, what),
-        explains: (what: 'full' | 'error' | 'closing' | 'failover' | 'hanging') =>
-          // The watchdog may end a runner long after it began to hang.
-          what === 'failover' || (what === 'hanging' && this.#hasRunners) || (this.#hasFaults && what !== 'closing'),
-        trace: (line: string) => this.#note(line),
-      };
-      return new Worker(`client ${number}`, history, surroundings, streamOf(seed, `client ${number}`));
-    });
+    this.#workers = Array.from({ length: 2 + random.below(5) }, (_, number) =>
+      this.#worker(`client ${number}`, this.#histories[random.chance(0.7) ? 0 : 1]!, () => world.addresses),
+    );
+  }
+
+  #worker(name: string, history: History, addresses: () => readonly string[]): Worker {
+    const world = this.#world;
+    const surroundings: Surroundings = {
+      get addresses() {
+        return addresses();
+      },
+      net: world.clientHost.net,
+      sleep: ms => world.sleep(ms),
+      answered: (work, what) => world.answered(work, what),
+      explains: what =>
+        // The watchdog may end a runner long after it began to hang.
+        what === 'failover' || (what === 'hanging' && this.#hasRunners) || (this.#hasFaults && what !== 'closing'),
+      trace: line => this.#note(line),
+      movesWrites: this.#hasRunners,
+    };
+    return new Worker(name, history, surroundings, streamOf(this.#options.seed, name));
+  }
+
+  /** Sends new clients to one node, until the returned function is called. */
+  #crowd({ address }: Member): () => void {
+    const crowd = this.#histories.flatMap(history =>
+      Array.from({ length: CROWD }, () => this.#worker(`visitor ${++this.#visitors}`, history, () => [address])),
+    );
+    this.#visits.push(
+      Promise.all(crowd.map(worker => worker.run())).catch((error: unknown) => this.#world.violated(error as Error)),
+    );
+    return () => crowd.forEach(worker => worker.stop());
   }
 
   get hash(): string {
@@ -140,6 +165,7 @@ class ClusterSimulation {
     try {
       await scheduler.run(Promise.race([this.#live(), violation]));
     } finally {
+      this.#applications?.close();
       for (const { acknowledged, refused, found, reads } of this.#histories) {
         for (const [what, count] of Object.entries({ acknowledged, refused, found, reads })) this.#count(what, count);
       }
@@ -160,6 +186,13 @@ class ClusterSimulation {
     const { countsOnce = seed % 13 === 11 } = this.#options;
     const counter = countsOnce ? this.#counter() : undefined;
     reading.catch((error: unknown) => world.violated(error as Violation));
+    const faults = new LeaderFaults(
+      world,
+      this.#random,
+      what => this.#count(what),
+      leader => this.#crowd(leader),
+    );
+    const applications = (this.#applications = this.#startApplications(faults));
     const broken = working.then(() => new Promise<never>(() => {}));
     const happenings = [this.#end, this.#end, this.#end, this.#isolate, this.#isolate, this.#isolate, this.#split];
     happenings.push(this.#halve, this.#transfer, this.#transfer, this.#reset, this.#leave, this.#slow, this.#fill);
@@ -168,10 +201,17 @@ class ClusterSimulation {
     happenings.push(this.#stop, this.#stop, this.#blackOut, this.#blackOut, ...losses);
     if (this.#managesRoles) happenings.push(this.#beAway);
     happenings.push(this.#fault, this.#assign, this.#heal, this.#heal, this.#restart, this.#restart, this.#replace);
+    const { returnLeadership, deposeLeader, loseMajority, interruptRequest } = faults;
+    const aroundLeader = [returnLeadership, returnLeadership, deposeLeader, loseMajority, loseMajority];
+    aroundLeader.push(interruptRequest, interruptRequest, interruptRequest);
+    const bias = this.#random.pick(LEADER_BIASES);
     this.#runnersHang = true;
     for (let step = 0; step < steps; step++) {
-      const happening = this.#random.pick(happenings);
-      await Promise.race([happening.call(this), broken]);
+      const isAroundLeader = this.#random.chance(bias);
+      const happening = isAroundLeader
+        ? this.#random.pick(aroundLeader).call(faults)
+        : this.#random.pick(happenings).call(this);
+      await Promise.race([happening, broken]);
       await Promise.race([world.sleep(this.#random.float() * this.#random.pick([10, 200, 1500])), broken]);
       if (!this.#random.chance(0.15)) continue;
       await Promise.race([this.#settle(), broken]);
@@ -181,7 +221,9 @@ class ClusterSimulation {
     this.#runnersHang = false;
     await Promise.race([this.#settle(), broken]);
     for (const worker of this.#workers) worker.stop();
-    await world.answered(working, 'the end of the clients');
+    applications.stop();
+    await world.answered(Promise.all([working, ...this.#visits]), 'the end of the clients');
+    await world.answered(applications.running, 'the end of the applications');
     for (const reader of readers) reader.isOver = true;
     await world.answered(reading, 'the end of the local readers');
     if (counter !== undefined) {
@@ -194,6 +236,18 @@ class ClusterSimulation {
     }
     await this.#verify();
     for (const member of world.members) await member.close();
+  }
+
+  #startApplications(faults: LeaderFaults): Applications {
+    const explains = (code: string): boolean =>
+      (this.#hasFaults && /^SQLITE_(FULL|IOERR)/.test(code)) || (this.#hasRunners && code === 'SQLITE_INTERRUPT');
+    const count = (what: string, by?: number): void => this.#count(what, by);
+    const applications = new Applications(this.#world, this.#options.seed, this.#histories[0]!, faults, {
+      explains,
+      count,
+    });
+    applications.running.catch((error: unknown) => this.#world.violated(error as Violation));
+    return applications;
   }
 
   #counter(): OnceCounter {
@@ -222,6 +276,7 @@ class ClusterSimulation {
     // Whoever waits for a machine that has lost its power learns it sooner or later.
     world.clientHost.net.resetConnections();
     await world.answered(this.#write(), 'a write to a cluster that is well', WRITE_MS);
+    this.#count('integrity checks', await world.answered(world.checkIntegrity(DATABASES[0]!), 'integrity_check'));
   }
 
   async #write(): Promise<void> {
@@ -251,7 +306,14 @@ class ClusterSimulation {
       history.life++;
       await world.answered(this.#verifyHistory(history), `${history.name} is read`, WRITE_MS);
       await world.answered(this.#same(history.name), `${history.name} is the same on all nodes`, SAME_MS);
+      await world.answered(this.#intact(history.name), `integrity_check of ${history.name} on all nodes`, SAME_MS);
     }
+  }
+
+  async #intact(database: string): Promise<void> {
+    const world = this.#world;
+    while ((await world.checkIntegrity(database)) < world.members.length) await world.sleep(100);
+    this.#count('integrity checks', world.members.length);
   }
 
   /** The leader may still change: then the connection ends, and the next leader is asked. */

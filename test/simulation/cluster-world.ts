@@ -14,7 +14,7 @@ import {
   type SimulatedHost,
   type SimulatedObjects,
 } from '../../src/simulation/index.ts';
-import { Violation } from './history.ts';
+import { checkReplica, Violation } from './history.ts';
 import { DIRECTORY } from './node-world.ts';
 import { SimulatedClient } from './simulated-client.ts';
 import { SHORT_TIMEOUTS, World } from './world.ts';
@@ -74,6 +74,7 @@ export class Member {
   hasFaults = false;
   /** The error with which the process gave up. */
   failure: unknown;
+  readonly #endListeners: (() => void)[] = [];
 
   constructor(world: ClusterWorld, options: ClusterWorldOptions, number: number) {
     this.#world = world;
@@ -128,7 +129,8 @@ export class Member {
       engine: { ...defaultEngineOptions, ...SHORT_TIMEOUTS, ...onRunners, divideBytes },
       onFailure: error => {
         this.failure = error;
-        if (this.hasFaults) this.#world.trace(`${this.machine} gave up`);
+        // A failing disk explains no programming error.
+        if (this.hasFaults && !(error instanceof TypeError)) this.#world.trace(`${this.machine} gave up`);
         else this.#world.violated(new Violation(`${this.machine} gave up: ${String(error)}`, { cause: error }));
       },
     });
@@ -152,10 +154,20 @@ export class Member {
     return { id: this.id, ...(this.#joins ? { join } : { new: this.id !== 1n && !(await isUsed(host)) }) };
   }
 
+  /** Calls back when the running node ends, or begins to stop. */
+  whenEnded(listener: () => void): void {
+    this.#endListeners.push(listener);
+  }
+
+  #forgetNode(): void {
+    this.node = undefined;
+    for (const listener of this.#endListeners.splice(0)) listener();
+  }
+
   /** The process is killed, or the machine loses its power; another process can be started. */
   end(how: 'kill' | 'crash'): void {
     this.#world.trace(`${this.machine}: ${how}`);
-    this.node = undefined;
+    this.#forgetNode();
     this.#starting = undefined;
     this.host = how === 'kill' ? this.host.kill() : this.host.crash().restart();
     this.host.files.heal();
@@ -174,7 +186,7 @@ export class Member {
   async close(): Promise<void> {
     const { node } = this;
     if (node === undefined) return;
-    this.node = undefined;
+    this.#forgetNode();
     await this.#world.answered(node.close(), `the clean end of ${this.machine}`);
     this.end('kill');
   }
@@ -296,6 +308,14 @@ export class ClusterWorld extends World {
       }
       await this.sleep(50);
     }
+  }
+
+  /** Runs `integrity_check` on the replica of each member that answers. Resolves with their number. Rejects with `Violation`. */
+  async checkIntegrity(database: string): Promise<number> {
+    const checked = await Promise.all(
+      this.addresses.map(address => checkReplica(this.clientHost.net, address, database)),
+    );
+    return checked.filter(Boolean).length;
   }
 
   /** The main file of a database as one node has it; undefined: it has none, or cannot be asked. */

@@ -10,9 +10,13 @@
  * 4. whatever is seen of a transaction, all of it is: its rows, the money it moved, what its trigger counted.
  */
 
+import type { Net } from '../../src/host/types.ts';
+import { DqliteError } from '../../src/lib/errors.ts';
+import { SQLITE_CORRUPT } from '../../src/lib/sqlite-codes.ts';
+import { feature } from '../../src/protocol/client/index.ts';
 import type { SeededRandom } from '../../src/lib/random.ts';
 import type { Bound } from '../support/connection.ts';
-import type { SimulatedClient, Value } from './simulated-client.ts';
+import { SimulatedClient, type Value } from './simulated-client.ts';
 
 /** Something that must not be. */
 export class Violation extends Error {
@@ -123,10 +127,16 @@ export class History {
 
   acknowledge(transaction: Transaction, place: number): void {
     this.acknowledged++;
-    this.#check(place > transaction.floor, `${transaction.id} is at ${place}, after ${transaction.floor} was seen`);
     if (transaction.state === 'sent') transaction.state = 'committed';
     this.#see(transaction.id, place);
     this.#newest = Math.max(this.#newest, place);
+  }
+
+  /** For a write whose response does not show its place. */
+  acknowledgeWithoutPlace(transaction: Transaction): void {
+    this.acknowledged++;
+    transaction.state = 'committed';
+    this.#newest = Math.max(this.#newest, transaction.floor + 1);
   }
 
   /** The node says that it has not happened. */
@@ -165,6 +175,7 @@ export class History {
    */
   async verify(client: SimulatedClient): Promise<void> {
     const floor = this.#newest;
+    const committed = this.#transactions.filter(({ state }) => state === 'committed');
     await client.exec('BEGIN');
     const place = this.sawSummary(await client.query(SUMMARY), floor);
     this.sawTransactions(await client.query('SELECT seq, id, payload FROM txn ORDER BY seq'), floor);
@@ -175,6 +186,8 @@ export class History {
     const check = await client.query('PRAGMA integrity_check');
     await client.exec('COMMIT');
     this.#check(check[0]?.[0] === 'ok', `integrity_check: ${JSON.stringify(check)}`);
+    const lost = committed.find(transaction => transaction.place === undefined);
+    this.#check(lost === undefined, `${lost?.id} was acknowledged, and is missing`);
     this.#check(whole.length === place, `${whole.length} of ${place} transactions have rows`);
     for (const [id, count] of whole) {
       const { parts } = this.#transactions[Number(id)]!;
@@ -206,6 +219,7 @@ export class History {
     this.#check(before === undefined || before === place, `${id} is at ${place} and was at ${before}`);
     const other = this.#places[place - 1];
     this.#check(other === undefined || other === id, `${id} is at ${place}, where ${other} was`);
+    this.#check(place > transaction!.floor, `${id} is at ${place}, after ${transaction!.floor} was seen`);
     if (state !== 'committed') this.found++;
     transaction!.state = 'committed';
     transaction!.place = place;
@@ -215,6 +229,24 @@ export class History {
   #check(isSo: boolean, what: string): asserts isSo {
     if (!isSo) throw new Violation(`${this.name}: ${what}`);
   }
+}
+
+/** Runs `integrity_check` on the replica of one node. Resolves with whether the node has answered. Rejects with `Violation`. */
+export async function checkReplica(net: Net, address: string, database: string): Promise<boolean> {
+  let client: SimulatedClient | undefined;
+  let found: string;
+  try {
+    client = await SimulatedClient.open(net, address, database, feature.localReads);
+    found = (await client.query('SELECT * FROM pragma_integrity_check')).join('; ');
+  } catch (error) {
+    if (!(error instanceof DqliteError)) throw error;
+    if (((error.sqliteCode ?? 0) & 0xff) !== SQLITE_CORRUPT) return false;
+    found = error.message;
+  } finally {
+    client?.close();
+  }
+  if (found !== 'ok') throw new Violation(`${database}: integrity_check on ${address}: ${found}`);
+  return true;
 }
 
 function equal(a: Uint8Array, b: Uint8Array): boolean {

@@ -4,7 +4,13 @@ import { ServerConnection } from '../../src/client/connection.ts';
 import { failureError } from '../../src/client/failure.ts';
 import type { Net } from '../../src/host/types.ts';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
-import { decodeResponse, encodeRequest, RowsReader, type WireValue } from '../../src/protocol/client/index.ts';
+import {
+  decodeResponse,
+  encodeRequest,
+  EXTENSION_ID,
+  RowsReader,
+  type WireValue,
+} from '../../src/protocol/client/index.ts';
 import { parameters, type Bound } from '../support/connection.ts';
 
 const CONNECT_MS = 5000;
@@ -20,9 +26,10 @@ export class SimulatedClient {
   }
 
   /** Rejects with DqliteError, as all calls do. */
-  static async open(net: Net, address: string, database: string): Promise<SimulatedClient> {
+  static async open(net: Net, address: string, database: string, features?: number): Promise<SimulatedClient> {
     const connection = await ServerConnection.open(net, address, CONNECT_MS);
     try {
+      if (features !== undefined) await connection.call({ kind: 'client', id: EXTENSION_ID, features });
       await connection.call({ kind: 'open', name: encodeUtf8(database), flags: 0n, vfs: encodeUtf8('volatile') });
     } catch (error) {
       connection.close();

@@ -40,6 +40,8 @@ export interface Surroundings {
   /** Whether a failure can be caused by faults of the disk, a node that stops, another leader, or a runner that hangs. */
   explains(what: 'full' | 'error' | 'closing' | 'failover' | 'hanging'): boolean;
   trace(line: string): void;
+  /** Writes move to other threads. A transaction does so only if it is one script, so the worker sends more of those. */
+  readonly movesWrites?: boolean;
 }
 
 export class Worker {
@@ -74,6 +76,7 @@ export class Worker {
       this.#script,
     ];
     operations.push(this.#pipeline, this.#read, this.#read, this.#readAll, this.#readTwice);
+    if (this.#surroundings.movesWrites === true) operations.push(...Array.from({ length: 6 }, () => this.#script));
     while (!this.#stopping) {
       try {
         this.#client ??= await this.#connect();
@@ -256,7 +259,8 @@ export class Worker {
 
   async #script(client: SimulatedClient): Promise<void> {
     const transaction = this.#begin();
-    const script = `BEGIN IMMEDIATE; UPDATE ballast SET bytes = randomblob(length(bytes)) WHERE id % 3 = 0; ${INSERT}; COMMIT`;
+    const begin = this.#random.pick(['BEGIN', 'BEGIN IMMEDIATE']);
+    const script = `${begin}; UPDATE ballast SET bytes = randomblob(length(bytes)) WHERE id % 3 = 0; ${INSERT}; COMMIT`;
     await this.#settle(transaction, client.exec(script, ...this.#history.values(transaction)), 'script');
   }
 

@@ -1,0 +1,71 @@
+/** The clients of a simulated cluster that run the product's own client code: synchronous applications, and `retries`. */
+
+import { Client } from '../../src/client/client.ts';
+import { streamOf } from '../../src/simulation/index.ts';
+import type { ClusterWorld, Member } from './cluster-world.ts';
+import type { History } from './history.ts';
+import type { LeaderFaults } from './leader-faults.ts';
+import { OptimisticWorker } from './optimistic-worker.ts';
+import { SimulatedApplication } from './simulated-application.ts';
+import { SyncWorker, type SyncApplication, type SyncSurroundings } from './sync-worker.ts';
+
+const ACQUIRE_MS = 1000;
+
+export class Applications {
+  readonly #applications: SimulatedApplication[] = [];
+  readonly #workers: (SyncWorker | OptimisticWorker)[] = [];
+  readonly #optimistic: OptimisticWorker;
+  readonly #count: (what: string, by?: number) => void;
+  /** Resolves after `stop`. Rejects with `Violation`. */
+  readonly running: Promise<unknown>;
+
+  /** Starts a primary process on each member, a secondary process, and a client with optimistic transactions. */
+  constructor(
+    world: ClusterWorld,
+    seed: number,
+    history: History,
+    faults: LeaderFaults,
+    { explains, count }: { explains: SyncSurroundings['explains']; count: (what: string, by?: number) => void },
+  ) {
+    this.#count = count;
+    const add = (member: Member, role: 'primary' | 'secondary'): void => {
+      const name = `${role} on ${member.machine}`;
+      const simulated = new SimulatedApplication(world, member, role, history.name, count);
+      const application: SyncApplication = {
+        get life() {
+          return simulated.life;
+        },
+        execute: order => {
+          if (order.statements.some(([sql]) => sql.startsWith('INSERT'))) faults.requestBegins();
+          return simulated.execute(order);
+        },
+      };
+      const pause: SyncSurroundings['pause'] = async random => {
+        await world.sleep(random.below(random.pick([10, 100, 100, 2000])));
+        await faults.whileIdle(member);
+      };
+      const surroundings = { pause, explains, count, trace: world.trace };
+      this.#applications.push(simulated);
+      this.#workers.push(new SyncWorker(name, application, history, surroundings, streamOf(seed, name)));
+    };
+    for (const member of world.members) add(member, 'primary');
+    const random = streamOf(seed, 'applications');
+    add(random.pick(world.members), 'secondary');
+    const options = { servers: world.servers, database: history.name, acquireTimeoutMs: ACQUIRE_MS };
+    const db = Client.create(options, world.clientHost);
+    this.#optimistic = new OptimisticWorker(db, history, random, ms => world.sleep(ms));
+    this.#workers.push(this.#optimistic);
+    this.running = Promise.all(this.#workers.map(worker => worker.run()));
+  }
+
+  stop(): void {
+    for (const worker of this.#workers) worker.isOver = true;
+  }
+
+  /** Frees their SQLite connections, which outlive the run. */
+  close(): void {
+    for (const application of this.#applications) application.close();
+    this.#count('optimistic transactions', this.#optimistic.committed);
+    this.#count('optimistic retries', this.#optimistic.retried);
+  }
+}

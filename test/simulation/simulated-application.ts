@@ -1,0 +1,198 @@
+/**
+ * A process with the synchronous driver in the simulator. Everything in the driver's node thread is the real code
+ * (`Databases`), and so is SQLite on the shared pages (`NearConnection`). The application's thread cannot block here, so this
+ * file makes the calls that `ClusterConnection` and `NearTransaction` make, with `await`.
+ */
+
+import { Client } from '../../src/client/client.ts';
+import { CopyStream, sleep } from '../../src/client/internal.ts';
+import type { MessagePort } from '../../src/host/mailbox.ts';
+import { scanSql } from '../../src/lib/sql/statements.ts';
+import type { Node } from '../../src/node/index.ts';
+import type { SimulatedHost } from '../../src/simulation/index.ts';
+import type { Answer, Calls } from '../../src/sync/cluster/messages.ts';
+import { NearConnection, OVERTAKEN } from '../../src/sync/cluster/near-connection.ts';
+import type { NodeThread } from '../../src/sync/cluster/node-thread.ts';
+import { SqlFailure } from '../../src/sync/connection.ts';
+import { Databases } from '../../src/sync/thread/databases.ts';
+import type { SyncAnswer, SyncOrder, SyncStatement } from '../support/sync-client.ts';
+import type { ClusterWorld, Member } from './cluster-world.ts';
+import type { SyncApplication } from './sync-worker.ts';
+
+const TIMEOUT_MS = 1000;
+/** A call may wait for several leaders, one after the other. */
+const ANSWER_MS = 180_000;
+
+type Method = Exclude<keyof Calls, 'start' | 'end' | 'open'>;
+type Values<M extends Method> = Parameters<Calls[M]> extends [number, ...infer Rest] ? Rest : never;
+
+const failure = (code: string): SqlFailure => new SqlFailure(code, code, undefined, { committed: false });
+
+class Process {
+  readonly #host: SimulatedHost;
+  readonly #databases: Databases;
+  readonly #database: string;
+  readonly #near: NearConnection;
+  readonly #count: (what: string) => void;
+  #id: Promise<Answer> | undefined = undefined;
+  #state: Pick<Answer, 'isBehind' | 'inTransaction'> = { isBehind: true, inTransaction: false };
+  #isKilled = false;
+
+  /** A primary process has `node`. A secondary one mirrors the member. */
+  constructor(
+    world: ClusterWorld,
+    member: Member,
+    node: Node | undefined,
+    database: string,
+    count: (what: string) => void,
+  ) {
+    const host = (this.#host = node === undefined ? world.clientHost : member.host);
+    this.#database = database;
+    this.#count = count;
+    this.#databases = new Databases({
+      clock: host.clock,
+      random: host.random,
+      node: () => node,
+      takeOver: async () => node !== undefined,
+      takeOverIfLost: () => () => {},
+      connect: async (name, options) =>
+        node?.connect(name, options) ?? Client.create({ ...options, servers: world.servers, database: name }, host),
+      follow: (wanted, receiver) => CopyStream.open(host.net, member.address, wanted, receiver),
+      report: () => {},
+    });
+    this.#databases.started();
+    const share = (name: string, port: MessagePort): void => this.#databases.share(name, port);
+    this.#near = new NearConnection({ share } as NodeThread, database);
+  }
+
+  kill(): void {
+    this.#isKilled = true;
+    this.#near.close();
+  }
+
+  /** A process that was killed does not continue. */
+  async #alive<T>(work: Promise<T>): Promise<T> {
+    const result = await work;
+    return this.#isKilled ? new Promise(() => {}) : result;
+  }
+
+  async #call<M extends Method>(method: M, ...values: Values<M>): Promise<ReturnType<Calls[M]>> {
+    const opening = { database: this.#database, timeoutMs: TIMEOUT_MS, isReadOnly: false };
+    const { value: id } = await this.#alive((this.#id ??= this.#databases.call({ method: 'open', values: [opening] })));
+    const { value, failed, ...state } = await this.#alive(this.#databases.call({ method, values: [id, ...values] }));
+    this.#state = state;
+    if (failed === undefined) return value as ReturnType<Calls[M]>;
+    throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, { committed: failed.committed });
+  }
+
+  async execute(order: SyncOrder): Promise<SyncAnswer> {
+    try {
+      return { results: order.isTransaction === true ? await this.#transact(order) : [await this.#single(order)] };
+    } catch (error) {
+      if (!(error instanceof SqlFailure)) throw error;
+      if (this.#state.inTransaction) await this.#call('run', 'ROLLBACK', []).catch(() => {});
+      return { error: { code: error.code, message: error.message, committed: error.committed } };
+    }
+  }
+
+  async #single({ statements: [statement], isScript, reads }: SyncOrder): Promise<unknown> {
+    const [sql] = statement!;
+    if (isScript === true) return this.#call('script', sql);
+    if (!scanSql(sql).statements[0]!.isRead) return this.#atLeader(statement!);
+    if (reads !== 'leader') return this.#readHere(sql) ?? this.#atLeader(statement!);
+    // The way of a read that uses a function of the application.
+    await this.#call('hold');
+    const rows = this.#readHere(sql);
+    await this.#call('resume');
+    return rows ?? this.#atLeader(statement!);
+  }
+
+  #readHere(sql: string): unknown {
+    const found = this.#state.isBehind ? undefined : this.#near.rows(sql, [], true, Infinity);
+    if (found === undefined || found === OVERTAKEN) return undefined;
+    this.#count('sync reads on a local replica');
+    return found.rows;
+  }
+
+  async #atLeader([sql, ...values]: SyncStatement): Promise<unknown> {
+    if (!scanSql(sql).statements[0]!.givesRows) return this.#call('run', sql, values);
+    return (await this.#call('rows', sql, values, Infinity)).rows;
+  }
+
+  async #transact({ statements, pauseMs = 0 }: SyncOrder): Promise<unknown[]> {
+    const near = this.#near;
+    if (!near.isHere) {
+      await this.#call('copy');
+      near.reopen();
+    }
+    const begun = await this.#call('begin');
+    const pause = (): Promise<void> => this.#alive(sleep(this.#host.clock, pauseMs));
+    const results: unknown[] = [];
+    if (begun === undefined || !near.begin(begun, begun.counters)) {
+      for (const statement of statements) results.push(await this.#atLeader(statement));
+      await pause();
+      await this.#call('run', 'COMMIT', []);
+      return results;
+    }
+    try {
+      near.runEnd('BEGIN');
+      for (const [i, [sql, ...values]] of statements.entries()) {
+        if (i === 1) await pause();
+        const isRead = scanSql(sql).statements[0]!.isRead;
+        results.push(isRead ? near.rowsWithin(sql, values, true, Infinity).rows : near.run(sql, values));
+      }
+      if (near.hasLostLock) throw failure('SQLITE_ABORT_ROLLBACK');
+      near.runEnd('COMMIT');
+    } catch (error) {
+      const isLost = near.hasLostLock;
+      await this.#call('rollBack', near.end().counters);
+      throw isLost ? failure('SQLITE_ABORT_ROLLBACK') : error;
+    }
+    const { written, counters } = near.end();
+    await (written === undefined
+      ? this.#call('rollBack', counters)
+      : this.#call('commit', { ...written, ...counters }));
+    if (written !== undefined) this.#count('shipped transactions');
+    return results;
+  }
+}
+
+/** The application on a member's machine. A primary process ends with its node, a secondary one goes on. */
+export class SimulatedApplication implements SyncApplication {
+  readonly #world: ClusterWorld;
+  readonly #member: Member;
+  readonly #start: () => Process;
+  readonly #isPrimary: boolean;
+  #process: Process | undefined = undefined;
+  #ended: Promise<undefined> = new Promise(() => {});
+  life = 0;
+
+  constructor(
+    world: ClusterWorld,
+    member: Member,
+    role: 'primary' | 'secondary',
+    database: string,
+    count: (what: string) => void,
+  ) {
+    this.#world = world;
+    this.#member = member;
+    this.#isPrimary = role === 'primary';
+    this.#start = () => new Process(world, member, this.#isPrimary ? member.node : undefined, database, count);
+  }
+
+  async execute(order: SyncOrder): Promise<SyncAnswer | undefined> {
+    if (this.#process === undefined) {
+      if (this.#isPrimary && this.#member.node === undefined) return undefined;
+      this.#process = this.#start();
+      if (this.#isPrimary) this.#ended = new Promise(resolve => this.#member.whenEnded(() => resolve(this.close())));
+    }
+    const answer = Promise.race([this.#process.execute(order), this.#ended]);
+    return this.#world.answered(answer, `the application on ${this.#member.machine}`, ANSWER_MS);
+  }
+
+  close(): undefined {
+    this.#process?.kill();
+    this.#process = undefined;
+    this.life++;
+  }
+}
