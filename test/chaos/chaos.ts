@@ -4,7 +4,8 @@
  * clients were told must be true, and all members with data must hold the same databases. In the end all machines are lost, and
  * the archive brings the cluster back.
  *
- * The clients are those of the simulation (`History`, `Worker`), and the product's own client with its repetitions.
+ * The clients are those of the simulation (`History`, `Worker`, `SyncWorker`), and the product's own client with its
+ * repetitions. The last machines run an application with the synchronous driver instead of `serve`.
  */
 
 import { appendFileSync } from 'node:fs';
@@ -13,17 +14,18 @@ import { clusterStatus, type ClusterStatus } from '../../src/cluster/index.ts';
 import { DqliteError, type Client } from '../../src/client/index.ts';
 import { nodeHost } from '../../src/host/node.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
-import { History, SCHEMA, Violation } from '../simulation/history.ts';
+import { checkReplica, History, SCHEMA, Violation } from '../simulation/history.ts';
 import { SimulatedClient } from '../simulation/simulated-client.ts';
 import { AnyCluster } from '../support/cluster.ts';
 import { SteadyWriter } from '../support/steady-writer.ts';
 import type { Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
-import { Clients } from './clients.ts';
+import { ApplicationMachine } from './application-machine.ts';
+import { Clients, type ClientsOptions } from './clients.ts';
 import { Faults } from './faults.ts';
 import { Lan } from './lan.ts';
 import { loseCluster } from './lost-cluster.ts';
-import { Machine } from './machine.ts';
+import { Machine, type MachineOptions } from './machine.ts';
 
 export interface ChaosOptions {
   readonly seed: number;
@@ -42,6 +44,7 @@ const WHOLE_MS = 60_000;
 const ROUND_MS = 25_000;
 const CLIENTS = 4;
 const VOTERS = 3;
+const APPLICATION_MACHINES = 2;
 /** For a write while a machine is down. */
 const WRITTEN_MS = 5000;
 const VERIFIED_MS = 30_000;
@@ -51,6 +54,11 @@ const ARGUMENTS = [
   ...['--insecure', '--replace-after-seconds', '4', '--remove-after-seconds', '12'],
   ...['--snapshot-threshold', '1000', '--snapshot-trailing', '200'],
 ];
+/** The same for applications. */
+const NODE_OPTIONS = {
+  ...{ insecure: true, roles: { replaceAfterMs: 4000, removeAfterMs: 12_000 } },
+  ...{ snapshotThreshold: 1000, snapshotTrailing: 200 },
+};
 
 const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms));
 
@@ -90,7 +98,8 @@ export class Chaos extends AnyCluster {
     const { nodes, seconds, seed, losesWrites } = this.#options;
     const names = Array.from({ length: nodes }, (_, number) => `n${number + 1}`);
     const lan = await Lan.create(names);
-    for (const name of names) this.#machines.push(this.#machine(lan, name));
+    for (const [i, name] of names.entries())
+      this.#machines.push(this.#machine(lan, name, i >= nodes - APPLICATION_MACHINES));
     await this.#each(machine => machine.start());
     await this.admin.found();
     await this.#whole();
@@ -109,7 +118,9 @@ export class Chaos extends AnyCluster {
       const clients = new Clients({
         ...{ history, count: CLIENTS, seed: seed + 100 * this.#histories.length },
         addresses: () => this.servers,
+        applications: this.#applications,
         trace: line => this.#note(line),
+        counted: what => this.#count(what),
       });
       clients.ended.catch(this.#violated);
       const leftMs = endMs - performance.now();
@@ -131,12 +142,22 @@ export class Chaos extends AnyCluster {
     await this.#each(machine => machine.stop());
   }
 
-  #machine(lan: Lan, name: string): Machine {
-    return new Machine({
+  #machine(lan: Lan, name: string, runsApplication: boolean): Machine {
+    const options: MachineOptions = {
       ...{ lan, name, folder: this.#options.folder, args: [...ARGUMENTS, '--archive', this.#archive] },
       servers: () => this.servers,
       died: error => this.#violated(error),
-    });
+    };
+    return runsApplication
+      ? new ApplicationMachine(options, { ...NODE_OPTIONS, archive: this.#archive })
+      : new Machine(options);
+  }
+
+  get #applications(): ClientsOptions['applications'] {
+    const machines = this.#machines.filter(machine => machine instanceof ApplicationMachine);
+    return new Map(
+      machines.flatMap(({ name, threads }) => threads.map((thread, i) => [`thread ${i} of ${name}`, thread])),
+    );
   }
 
   async #each(work: (machine: Machine) => Promise<void>): Promise<void> {
@@ -188,6 +209,14 @@ export class Chaos extends AnyCluster {
   async #verify(history: History): Promise<void> {
     await this.#withLeader(history.name, client => history.verify(client));
     await this.same(history.name);
+    for (const { address } of this.#machines) {
+      await until(
+        () => checkReplica(nodeHost().net, address, history.name),
+        `integrity_check on ${address}`,
+        VERIFIED_MS,
+      );
+      this.#count('integrity checks');
+    }
   }
 
   /** The product's own client sees what it has written before. */

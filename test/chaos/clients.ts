@@ -1,8 +1,10 @@
 /** The clients of the simulation on a real network, where a connection may be silent for as long as a machine is away. */
 
+import { setTimeout as sleep } from 'node:timers/promises';
 import { nodeHost } from '../../src/host/node.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
-import type { History } from '../simulation/history.ts';
+import { SUMMARY, type History } from '../simulation/history.ts';
+import { SyncWorker, type SyncApplication } from '../simulation/sync-worker.ts';
 import { Worker } from '../simulation/worker.ts';
 import { CuttableNet } from '../support/cluster.ts';
 import { within } from '../support/wait.ts';
@@ -14,20 +16,26 @@ const ANSWER_MS = 30_000;
 /** Between requests clients rest longer than in the simulation, but never keep a transaction open for long. */
 const PACE = 4;
 const MAX_REST_MS = 40;
+const MAX_IDLE_MS = 8000;
 
 export interface ClientsOptions {
   readonly count: number;
   readonly seed: number;
   readonly history: History;
   readonly addresses: () => readonly string[];
+  /** Threads with the synchronous driver, by name. */
+  readonly applications: ReadonlyMap<string, SyncApplication>;
   readonly trace: (line: string) => void;
+  readonly counted: (what: string) => void;
 }
 
 export class Clients {
   readonly #workers: readonly Worker[];
+  readonly #syncWorkers: readonly SyncWorker[];
   readonly #ended: Promise<unknown>;
 
-  constructor({ count, seed, history, addresses, trace }: ClientsOptions) {
+  constructor(options: ClientsOptions) {
+    const { count, seed, history, addresses, applications, trace } = options;
     this.#workers = Array.from({ length: count }, (_, number) => {
       const net = new CuttableNet(nodeHost().net);
       const surroundings = {
@@ -36,7 +44,7 @@ export class Clients {
         get addresses() {
           return addresses();
         },
-        sleep: (ms: number) => new Promise<void>(resolve => setTimeout(resolve, Math.min(ms * PACE, MAX_REST_MS))),
+        sleep: (ms: number) => sleep(Math.min(ms * PACE, MAX_REST_MS)),
         answered: async <Result>(work: Promise<Result>, what: string): Promise<Result> => {
           const patience = setTimeout(() => net.reset(), PATIENCE_MS);
           try {
@@ -50,7 +58,10 @@ export class Clients {
       };
       return new Worker(`client ${number}`, history, surroundings, new SeededRandom(seed + number));
     });
-    this.#ended = Promise.all(this.#workers.map(worker => worker.run()));
+    this.#syncWorkers = [...applications].map(([name, application], number) =>
+      syncWorker(name, application, new SeededRandom(seed + count + number), options),
+    );
+    this.#ended = Promise.all([...this.#workers, ...this.#syncWorkers].map(worker => worker.run()));
   }
 
   /** Rejects with what a client must not be told. */
@@ -60,6 +71,29 @@ export class Clients {
 
   stop(): Promise<unknown> {
     for (const worker of this.#workers) worker.stop();
+    for (const worker of this.#syncWorkers) worker.isOver = true;
     return this.#ended;
   }
+}
+
+function syncWorker(
+  name: string,
+  thread: SyncApplication,
+  random: SeededRandom,
+  { history, trace, counted }: ClientsOptions,
+): SyncWorker {
+  const application: SyncApplication = {
+    get life() {
+      return thread.life;
+    },
+    execute: order => {
+      // The leader lacks this function, so the driver must run the read on its replica.
+      const isLocal = order.reads === 'leader' && random.chance(0.5);
+      const statements = isLocal ? ([[`${SUMMARY} WHERE twice(1) = 2`]] as const) : order.statements;
+      return thread.execute({ ...order, statements, database: history.name });
+    },
+  };
+  // An idle application still has the connection and the leader of an earlier term.
+  const pause = (): Promise<void> => sleep(random.below(random.chance(0.05) ? MAX_IDLE_MS : 5 * MAX_REST_MS));
+  return new SyncWorker(name, application, history, { pause, explains: () => false, count: counted, trace }, random);
 }

@@ -5,6 +5,7 @@
 
 import { administer, DqliteError, type Cluster } from '../../src/client/index.ts';
 import type { SeededRandom } from '../../src/lib/random.ts';
+import { ApplicationMachine } from './application-machine.ts';
 import { CLIENTS, type Lan, type Link } from './lan.ts';
 import type { Machine } from './machine.ts';
 
@@ -20,6 +21,8 @@ export interface FaultsOptions {
 
 const ADMIN_MS = 2000;
 const LEADER_MS = 500;
+/** The others have replaced a silent leader by then. */
+const ELECTION_MS = 7000;
 /** Voters that must have their data before the disk of one may be lost. */
 const VOTERS = 3;
 
@@ -46,6 +49,7 @@ export class Faults {
     const { machines, random } = this.#options;
     const kinds = [this.#kill, this.#kill, this.#powerOff, this.#pause, this.#pause, this.#restart, this.#restart];
     kinds.push(this.#isolate, this.#isolate, this.#isolate, this.#isolate, this.#halve, this.#transfer, this.#beAway);
+    kinds.push(this.#killProcess, this.#killProcess, this.#depose, this.#depose, this.#returnLeadership);
     const losses = [this.#wipe, this.#wipe, this.#move, this.#move, this.#restore];
     kinds.push(...losses);
     const endMs = performance.now() + durationMs;
@@ -73,9 +77,9 @@ export class Faults {
   }
 
   /** Does something to a machine to which nothing else happens; nothing if there is none. */
-  async #with(what: string, work: (machine: Machine) => Promise<void>): Promise<void> {
+  async #with(what: string, work: (machine: Machine) => Promise<void>, chosen?: Machine): Promise<void> {
     const { machines, note, count } = this.#options;
-    const machine = await this.#someone();
+    const machine = chosen ?? (await this.#someone());
     if (machine.isBusy || machines.filter(({ isBusy }) => isBusy).length >= this.#maxBusy) return;
     machine.isBusy = true;
     note(`${machine.name}: ${what}`);
@@ -89,13 +93,16 @@ export class Faults {
   async #someone(): Promise<Machine> {
     const { machines, random } = this.#options;
     const other = random.pick(machines);
-    if (random.chance(0.5)) return other;
+    return random.chance(0.5) ? other : ((await this.#leader()) ?? other);
+  }
+
+  async #leader(): Promise<Machine | undefined> {
     try {
       const { address } = await this.admin.leader({ timeoutMs: LEADER_MS });
-      return machines.find(machine => machine.address === address) ?? other;
+      return this.#options.machines.find(machine => machine.address === address);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
-      return other;
+      return undefined;
     }
   }
 
@@ -105,6 +112,55 @@ export class Faults {
       await this.#wait(5000);
       await machine.start();
     });
+  }
+
+  get #application(): ApplicationMachine {
+    const { machines, random } = this.#options;
+    return random.pick(machines.filter(machine => machine instanceof ApplicationMachine));
+  }
+
+  /** One process of an application ends. If it had the node, the other one takes over the directory. */
+  #killProcess(): Promise<void> {
+    const { random } = this.#options;
+    const machine = this.#application;
+    const work = async (): Promise<void> => {
+      const number = random.below(2);
+      await machine.endProcess(number, random.pick(['SIGKILL', 'SIGKILL', 'SIGTERM'] as const));
+      await this.#wait(3000);
+      machine.startProcess(number);
+    };
+    return this.#with('a process ended', work, machine);
+  }
+
+  /**
+   * The node of an application leads, and misses the next election. When it wakes up, the partition heals in the middle of
+   * its requests. New connections then work before TCP retransmits on the old ones, so it still believes that it leads.
+   */
+  #depose(): Promise<void> {
+    const { lan, machines } = this.#options;
+    const machine = this.#application;
+    const links = machines.filter(other => other !== machine).map(({ name }) => ({ from: name, to: machine.name }));
+    const work = async (): Promise<void> => {
+      await this.#handOver(machine.id);
+      machine.pause();
+      await lan.cut(links);
+      await sleep(ELECTION_MS);
+      machine.resume();
+      await this.#wait(500);
+      await lan.mend(links);
+    };
+    return this.#with('deposed', work, machine);
+  }
+
+  /** Leadership goes to the node of an application, and back. */
+  async #returnLeadership(): Promise<void> {
+    const { count, machines } = this.#options;
+    const former = await this.#leader();
+    if (former === undefined || machines.some(({ isBusy }) => isBusy)) return;
+    count('leadership returned');
+    await this.#handOver(this.#application.id);
+    await this.#wait(1000);
+    await this.#handOver(former.id);
   }
 
   /** The machine loses its power: nobody learns of it. */
@@ -262,8 +318,13 @@ export class Faults {
     const { note, count } = this.#options;
     note('another node is to lead');
     count('handed over');
+    await this.#handOver(undefined);
+  }
+
+  /** Without an id the leader chooses. */
+  async #handOver(id: bigint | undefined): Promise<void> {
     try {
-      await this.admin.transfer(0n, { timeoutMs: ADMIN_MS });
+      await this.admin.transfer(id ?? 0n, { timeoutMs: ADMIN_MS });
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
     }

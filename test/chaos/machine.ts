@@ -28,7 +28,7 @@ export class Machine {
   readonly name: string;
   readonly logFile: string;
   readonly #options: MachineOptions;
-  readonly #directory: string;
+  protected readonly directory: string;
   readonly #copy: string;
   #child: ChildProcess | undefined = undefined;
   #ended: Promise<unknown> = Promise.resolve();
@@ -39,7 +39,7 @@ export class Machine {
     const { name, folder } = options;
     this.name = name;
     this.#options = options;
-    this.#directory = path.join(folder, name);
+    this.directory = path.join(folder, name);
     this.#copy = path.join(folder, `${name}-copy`);
     this.logFile = path.join(folder, `${name}.log`);
   }
@@ -50,7 +50,7 @@ export class Machine {
 
   /** The member that the directory belongs to; undefined if it has none, or is not a member yet. */
   get id(): bigint | undefined {
-    const file = path.join(this.#directory, 'dqlite-node-id');
+    const file = path.join(this.directory, 'dqlite-node-id');
     if (!existsSync(file)) return undefined;
     const [first = '', ...notes] = readFileSync(file, 'utf8').split('\n');
     return notes.some(line => line.startsWith('state ')) ? undefined : BigInt(first.split(' ')[0]!);
@@ -59,7 +59,7 @@ export class Machine {
   /** Resolves when the node accepts connections. */
   async start(): Promise<void> {
     const { lan, name, args, servers, died } = this.#options;
-    const command = [process.execPath, MAIN, 'serve', '--address', this.address, '--dir', this.#directory];
+    const command = [process.execPath, MAIN, 'serve', '--address', this.address, '--dir', this.directory];
     command.push('--join', servers().join(','), ...args);
     const log = openSync(this.logFile, 'a');
     const child = spawn('ip', [...lan.place(name), ...command], { stdio: ['ignore', 'pipe', log] });
@@ -102,13 +102,14 @@ export class Machine {
 
   /** The node must not run. */
   wipe(): void {
-    rmSync(this.#directory, { recursive: true });
+    rmSync(this.directory, { recursive: true, force: true });
   }
 
   /** Copies the directory. The node must not run. */
   backUp(): void {
     rmSync(this.#copy, { recursive: true, force: true });
-    cpSync(this.#directory, this.#copy, { recursive: true });
+    // An application may have been stopped before it made the directory.
+    if (existsSync(this.directory)) cpSync(this.directory, this.#copy, { recursive: true });
   }
 
   get hasBackup(): boolean {
@@ -118,7 +119,7 @@ export class Machine {
   /** Replaces the directory by its copy. The node must not run. */
   restore(): void {
     this.wipe();
-    cpSync(this.#copy, this.#directory, { recursive: true });
+    cpSync(this.#copy, this.directory, { recursive: true });
   }
 
   #release(): ChildProcess {
