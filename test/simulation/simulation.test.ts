@@ -88,7 +88,10 @@ test('a history detects impossible answers', () => {
       (error: unknown) => error instanceof Violation && what.test(error.message),
     );
   };
-  violated(/after 1 was seen/, history => history.acknowledge(history.begin(random, 10), 1));
+  violated(/after 2 was seen/, history => {
+    history.acknowledgeWithoutPlace(history.begin(random, 10));
+    history.acknowledge(history.begin(random, 10), 2);
+  });
   violated(/sees up to 0, and 1 was seen/, history => history.sawSummary([[0n, 0n, 0n, 0n, 0n]], history.newest));
   violated(/in part/, history => history.sawSummary([[1n, 1n, 3n, 2n, 0n]], 1));
   violated(/in part/, history => history.sawSummary([[1n, 1n, 3n, 3n, 7n]], 1));
