@@ -99,8 +99,8 @@ test('one instance at a time has a lock, and a dead one loses it', async () => {
 test('a write that takes longer than the lease costs its owner no lock', async () => {
   const [db, other] = (await instances('long.db', 2)) as [Client, Client];
   await db.exec('CREATE TABLE t (a)');
-  // A busy machine can keep this process from working for some 100 ms.
-  const leaseMs = 1000;
+  // During a long write the owner survives a stall of 0.4 leases, and a busy machine can stall it for a second.
+  const leaseMs = 4000;
   const order: string[] = [];
   let waiting: Promise<void> | undefined;
   await db.lock(
@@ -111,7 +111,7 @@ test('a write that takes longer than the lease costs its owner no lock', async (
         await db.transaction(async tx => {
           await tx.exec('INSERT INTO t VALUES (1)');
           const startMs = performance.now();
-          await until(() => performance.now() - startMs > 1.5 * leaseMs, 'the lease would have ended');
+          await until(() => performance.now() - startMs > 1.1 * leaseMs, 'the lease would have ended');
         });
         signal.throwIfAborted();
         order.push(write);

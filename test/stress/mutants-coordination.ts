@@ -68,10 +68,10 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
     violation: OVERLAP,
   },
   {
-    what: "a waiter applies its own lease instead of the owner's",
+    what: "a waiter applies its own lease if that is shorter than the owner's",
     file: 'instances/lock-watch',
     find: 'leaseOf(state.owner) ?? defaultLeaseMs',
-    replace: 'defaultLeaseMs',
+    replace: 'Math.min(leaseOf(state.owner), defaultLeaseMs)',
     violation: OVERLAP,
   },
   {
