@@ -206,7 +206,7 @@ const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'engine/runners/near-reads.ts': ['node'],
   'engine/database/changes.ts': ['sync'],
   'engine/database/shared-readers.ts': ['sync'],
-  'engine/rows/run-to-end.ts': ['sync'],
+  'engine/rows/run-statement.ts': ['sync'],
   'engine/text/compile.ts': ['sync'],
   'http/options.ts': undefined,
   'raft/configuration.ts': undefined,

@@ -225,12 +225,12 @@ export class Sqlite {
   }
 
   /** Runs `work` so that SQL functions see the time and the random numbers of a moment. */
-  at(moment: Moment, work: () => void): void {
+  at<T>(moment: Moment, work: () => T): T {
     this.vfs.moment = moment;
     // Without arguments, this makes SQLite ask for new random bytes.
     this.exports.sqlite3_randomness(0, 0);
     try {
-      work();
+      return work();
     } finally {
       this.vfs.moment = undefined;
       this.exports.sqlite3_randomness(0, 0);

@@ -15,7 +15,7 @@ const path = (route: string, file: string, witness: string): ExecutionPath => ({
 
 export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read on a shared connection': path('inline', 'engine/session/shared-read', 'streamRead'),
-  'read on a dedicated connection': path('inline', 'engine/session/own-statements', '#streams'),
+  'read on a dedicated connection': path('inline', 'engine/session/statement-step', 'stream'),
   'read in an optimistic transaction': path('optimistic', 'engine/session/concurrent-transaction', '#execute'),
   'read on a runner': path('runners', 'engine/runners/read-program', '#start'),
   'read in a transaction, on a runner': path('runners', 'engine/session/transaction-read', 'run'),
@@ -32,7 +32,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'write in the thread of the synchronous driver': path('sync', 'sync/cluster/near-transaction', 'alone'),
   'file upload': path('inline', 'engine/database/upload', '#publishAll'),
 
-  'locked transaction': path('inline', 'engine/rows/run-to-end', 'runInSavepoint'),
+  'locked transaction': path('inline', 'engine/rows/run-statement', 'inSavepoint'),
   'transaction in one text': path('one-text', 'engine/session/text-transaction', 'mayMove'),
   'transaction in one text, on a runner': path('one-text-runners', 'engine/runners/write-program', 'needsClient'),
   'transaction in one text that is stopped and moves': path(
@@ -51,7 +51,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
 };
 
 /** Calls that run a client's statement or publish a version. */
-export const EXECUTES: RegExp = /\b(?:bindParameters|runWrite|new Cursor|changes\.publish(?:ed)?)\(/;
+export const EXECUTES: RegExp = /\b(?:bindParameters|runRequest|runStatement|new Cursor|changes\.publish(?:ed)?)\(/;
 
 /** Files with such calls that only serve the paths above. */
 export const SHARED: readonly string[] = [
@@ -59,5 +59,5 @@ export const SHARED: readonly string[] = [
   'engine/database/gradual-write',
   'engine/database/write-group',
   'engine/rows/bind',
-  'engine/session/text-position',
+  'sync/cluster/near-statements',
 ];

@@ -6,7 +6,7 @@ import { runRoute } from '../differential/run-route.ts';
 import type { Patch } from '../support/patched-build.ts';
 
 const SEEDS = 200;
-const STATEMENTS = 'engine/session/own-statements';
+const STATEMENTS = 'engine/session/optimistic-statements';
 const OPTIMISTIC = 'engine/session/concurrent-transaction';
 
 const MUTANTS: Readonly<Record<string, Patch & { readonly route: string }>> = {

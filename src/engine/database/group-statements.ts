@@ -2,7 +2,7 @@
  * Single autocommit statements in a write group (`write-group.ts`). Each has the outcome that it would have alone: a
  * violated constraint undoes that statement only, and its counters are read right after it. Where SQLite does not
  * guarantee this, the statement must run alone:
- * - after every error that is not in `SELF_UNDOING` (`run-to-end.ts`): inside a transaction SQLite may keep the rows that
+ * - after every error that is not in `SELF_UNDOING` (`run-statement.ts`): inside a transaction SQLite may keep the rows that
  *   a failed statement has changed;
  * - after a violated constraint with FAIL, which keeps rows: alone, the commit shows whether there were any;
  * - if it takes long: alone, it runs on another thread (`long-write.ts`).
@@ -19,8 +19,7 @@ import {
 import type { GroupDatabase } from '../interfaces.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
-import { bindParameters } from '../rows/bind.ts';
-import { undoesItself } from '../rows/run-to-end.ts';
+import { runRequest, undoesItself, type RequestClient } from '../rows/run-statement.ts';
 import { compile, type OwnStatement } from '../text/compile.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
@@ -62,28 +61,24 @@ export class GroupStatements {
   }
 
   /**
-   * Runs a statement. Returns undefined if it cannot run in a group, and has changed nothing. `counters`: those of the
-   * client before. `mayMove`: it can start again on another thread if it takes long.
+   * Runs a statement. Returns undefined if it cannot run in a group, and has changed nothing.
+   * `mayMove`: it can start again on another thread if it takes long.
    */
-  run(request: ExecutionRequest, counters: ClientCounters, mayMove: boolean): GroupOutcome | undefined {
+  run(request: ExecutionRequest, client: RequestClient, mayMove: boolean): GroupOutcome | undefined {
     const statement = this.#compileAlone(request);
     if (statement === undefined) return undefined;
     const connection = this.connection;
     const { sqlite } = connection;
-    const { maxStepMs, maxFastWriteMs } = this.#options;
-    connection.continueCounting(counters);
-    let error: SqliteError | undefined;
-    try {
-      const limits = mayMove ? ({ maxStepMs, grantedMs: maxFastWriteMs, refusal: 'pages' } as const) : { maxStepMs };
-      const code = sqlite.limited(limits, () => {
-        bindParameters(statement, request);
-        return statement.step();
-      });
-      if (code !== SQLITE_DONE) error = connection.error(code);
-    } catch (failure) {
-      if (!(failure instanceof SqliteError)) throw failure;
-      error = failure;
-    }
+    const { maxStepMs, maxSpoolBytes, maxFastWriteMs } = this.#options;
+    const { error } = runRequest(statement, request, undefined, client, {
+      kind: 'change',
+      // A member needs no savepoint: if its outcome is doubtful, the whole group is rolled back.
+      inTransaction: false,
+      maxSpoolBytes,
+      maxStepMs,
+      grantedMs: mayMove ? maxFastWriteMs : maxStepMs,
+      refusal: mayMove ? 'pages' : undefined,
+    });
     const { lastInsertId, changes, totalChanges } = connection;
     statement.reset();
     if (this.#cache.accepts(request.key)) statement.clearBindings();

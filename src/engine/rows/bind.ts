@@ -13,24 +13,22 @@ import type { ExecutionRequest } from '../request.ts';
 
 /**
  * Binds the parameters of a request to its current statement. In a script, each statement takes as many as it needs,
- * and the next one goes on with the rest: `cursor` is that rest. Returns the cursor for the next statement. Throws
- * SqliteError.
+ * and the next one continues with the rest: `cursor` is that rest, and advances. Throws SqliteError.
  */
 export function bindParameters(
   statement: Statement,
   { parameters, form, mode }: Pick<ExecutionRequest, 'parameters' | 'mode'> & { readonly form: JsonForm | undefined },
   cursor?: ParameterCursor,
-): ParameterCursor | undefined {
+): void {
   if (form !== undefined) {
     // A script has no parameters.
     if (mode !== 'script') bindAll(statement, form.parameters);
-    return undefined;
+    return;
   }
-  if (parameters === undefined) return undefined;
+  if (parameters === undefined) return;
   const rest = cursor ?? new ParameterCursor(parameters);
   bindValues(statement, rest);
   if (mode === 'query') refuseLeftovers(rest);
-  return rest;
 }
 
 /** Returns a cursor behind the first `count` parameters, for the statements that follow those that have taken them. */

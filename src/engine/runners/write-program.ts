@@ -5,7 +5,7 @@
  */
 
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../host/types.ts';
-import { Reader, Writer } from '../../lib/bytes.ts';
+import { Reader, type Writer } from '../../lib/bytes.ts';
 import { TOO_SLOW } from '../../lib/errors.ts';
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import { SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
@@ -25,11 +25,11 @@ import {
   SqliteError,
   type Statement,
 } from '../../sqlite/index.ts';
-import { bindParameters, parametersAfter } from '../rows/bind.ts';
+import { parametersAfter } from '../rows/bind.ts';
 import { compile } from '../text/compile.ts';
 import { rightRefusal } from '../text/refusal.ts';
-import { refuseTail } from '../request.ts';
-import { runWrite } from '../rows/run-to-end.ts';
+import { refuseTail, type ExecutionRequest } from '../request.ts';
+import { countersOf, runRequest } from '../rows/run-statement.ts';
 import { SchemaSize } from '../database/schema-size.ts';
 import { statementKind } from '../text/sql-text.ts';
 import { wantsKeysOff } from '../text/useless-pragma.ts';
@@ -136,7 +136,7 @@ class WriteProgram {
 
   /** Runs the next statement. Returns false if it needs the client's own connection. Throws SqliteError. */
   #runOne(connection: Connection, start: WriteStart, progress: Progress, endMs: number): boolean {
-    const { sql, mode, form, isTransaction } = start;
+    const { sql, mode, isTransaction } = start;
     // Each statement has the time that those before it have left.
     const restMs = (): number => (endMs === Infinity ? 0 : Math.max(1, endMs - this.#clock.monotonicMs()));
     const offset = progress.tail;
@@ -147,20 +147,23 @@ class WriteProgram {
     if (mode !== 'script') refuseTail(start, tail);
     const refusal = this.#refusal(start, statement, kind, tail - offset);
     if (refusal !== undefined) throw refusal;
-    progress.bind(statement, start);
-    const hasRows = form === undefined ? mode === 'query' : statement.columnCount > 0;
-    progress.rows = hasRows ? new Writer(512) : undefined;
-    connection.continueCounting(progress.counters);
-    const maxStepMs = restMs();
-    const limits = { maxSpoolBytes: this.#maxSpoolBytes, maxStepMs, admit() {} };
-    const client = { ...progress.counters, storedValues: start.storedValues };
-    try {
-      const how = { inTransaction: !connection.autocommit, keepsChildren: progress.wantsKeysOff, form };
-      this.#sqlite.limited({ maxStepMs }, () => runWrite(statement, kind, progress.rows, limits, client, how));
-    } finally {
-      const { lastInsertId, changes, totalChanges } = connection;
-      progress.counters = { lastInsertId, changes, totalChanges };
-    }
+    const { result, error } = runRequest(
+      statement,
+      progress.request,
+      progress.parameters,
+      { ...progress.counters, storedValues: start.storedValues },
+      {
+        kind,
+        inTransaction: !connection.autocommit,
+        keepsChildren: progress.wantsKeysOff,
+        maxSpoolBytes: this.#maxSpoolBytes,
+        maxStepMs: restMs(),
+      },
+    );
+    progress.counters = countersOf(connection);
+    progress.parameterCount += statement.parameterCount;
+    progress.rows = result;
+    if (error !== undefined) throw error;
     // In autocommit the commit was refused. In a transaction the next statement must not go on.
     if (this.#sqlite.wasLate && !connection.autocommit) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
     if (isTransaction && kind === 'pragma' && start.storedValues) {
@@ -191,22 +194,16 @@ class Progress {
   wantsKeysOff = false;
   /** The rows of the last statement. */
   rows: Writer | undefined = undefined;
-  readonly #parameters: ParameterTuple | undefined;
-  #cursor: ParameterCursor | undefined;
+  readonly request: Pick<ExecutionRequest, 'parameters' | 'mode' | 'form'>;
+  /** The parameters that are left for the next statements. */
+  readonly parameters: ParameterCursor | undefined;
 
-  constructor({ counters, offset, parameters, skippedParameters }: WriteJob) {
+  constructor({ counters, offset, parameters, skippedParameters, mode, form }: WriteJob) {
     this.counters = counters;
     this.tail = offset;
-    if (parameters !== undefined) {
-      this.#parameters = ParameterTuple.decode(new Reader(parameters.bytes), parameters.schema);
-    }
-    this.#cursor = parametersAfter(this.#parameters, skippedParameters);
-  }
-
-  /** Binds the parameters that the statements before this one have left. Throws SqliteError. */
-  bind(statement: Statement, { form, mode }: WriteJob): void {
-    this.#cursor = bindParameters(statement, { parameters: this.#parameters, form, mode }, this.#cursor);
-    this.parameterCount += statement.parameterCount;
+    const tuple = parameters && ParameterTuple.decode(new Reader(parameters.bytes), parameters.schema);
+    this.request = { parameters: tuple, mode, form };
+    this.parameters = parametersAfter(tuple, skippedParameters);
   }
 }
 

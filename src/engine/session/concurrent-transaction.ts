@@ -35,7 +35,7 @@ import type { GroupOutcome, GroupStatements } from '../database/group-statements
 import { bindParameters, integersOf, parametersAfter } from '../rows/bind.ts';
 import { Cursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
-import { runWrite } from '../rows/run-to-end.ts';
+import { countersOf, runRequest, runStatement, type Outcome as StatementOutcome } from '../rows/run-statement.ts';
 import { MAX_CONCURRENT_BYTES, SLICE_MS } from '../options.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
 import type { OwnStatement } from '../text/compile.ts';
@@ -77,12 +77,7 @@ interface Recorded {
   replayedRowid: bigint;
 }
 
-/** What a statement has returned. */
-export interface Outcome {
-  /** Undefined: the statement returns no rows. */
-  readonly rows: Writer | undefined;
-  readonly error: SqliteError | undefined;
-}
+type Outcome = StatementOutcome<Writer | undefined>;
 
 /** Statements with other facts are not recorded. */
 const PRIVATE_FACTS = FACT_SESSION | FACT_RANDOM | FACT_KEY_ACTION;
@@ -161,7 +156,7 @@ export class ConcurrentTransaction {
 
   /** Records that a statement could not be compiled. */
   refused(part: Part, error: SqliteError): void {
-    this.#record(part, this.#client.engine.sqlite.moment(), { rows: undefined, error });
+    this.#record(part, this.#client.engine.sqlite.moment(), { result: undefined, error });
   }
 
   /** Notes that the last recorded statement ends a request whose answer is RESULT. */
@@ -264,7 +259,7 @@ export class ConcurrentTransaction {
       own = compiler.compile(request, offset);
     } catch (error) {
       if (!(error instanceof SqliteError)) throw error;
-      return answerOf({ rows: undefined, error }, connection) === answer;
+      return answerOf({ result: undefined, error }, connection) === answer;
     }
     if (own === undefined) return false;
     // A statement that succeeded needs no savepoint: if it fails now, the whole replay is rolled back.
@@ -294,33 +289,27 @@ export class ConcurrentTransaction {
     const { request, usedParameters, kind } = part;
     const { engine, storedValues } = this.#client;
     const { sqlite, options } = engine;
-    const { form, mode, parameters } = request;
     const { maxStepMs, maxRowBytes, maxSpoolBytes } = options;
-    const isQuery = mode === 'query';
-    let rows: Writer | undefined;
-    const runAtMoment = (): void =>
-      sqlite.at(moment, () => {
-        bindParameters(statement, request, parametersAfter(parameters, usedParameters));
-        if (isQuery && statement.isReadOnly && statement.columnCount > 0) {
-          const writer = new Writer(512);
-          const cursor = new Cursor(statement, rowWriter(statement, maxRowBytes, form), maxStepMs, storedValues);
-          if (cursor.fillAtOnce(writer, grantedMs, true)) rows = writer;
-          else sqlite.wasLate = true;
-          return;
-        }
-        if (form === undefined ? isQuery : statement.columnCount > 0) rows = new Writer(512);
-        const limits = { maxSpoolBytes, maxStepMs, grantedMs, admit: () => {} };
-        const { lastInsertId, changes, totalChanges } = statement.connection;
-        const client = { lastInsertId, changes, totalChanges, storedValues };
-        runWrite(statement, kind, rows, limits, client, { inTransaction: isAtomic, form });
-      });
-    try {
-      sqlite.limited({ maxStepMs, grantedMs }, runAtMoment);
-    } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
-      return sqlite.wasLate || !REPEATABLE.has(error.code & 0xff) ? undefined : { rows: undefined, error };
-    }
-    return sqlite.wasLate ? undefined : { rows, error: undefined };
+    const { lastInsertId, changes, totalChanges } = statement.connection;
+    const client = { lastInsertId, changes, totalChanges, storedValues };
+    const parameters = parametersAfter(request.parameters, usedParameters);
+    const rules = { kind, inTransaction: isAtomic, maxSpoolBytes, maxStepMs, grantedMs };
+    const isRead = request.mode === 'query' && statement.isReadOnly && statement.columnCount > 0;
+    const bind = (): void => bindParameters(statement, request, parameters);
+    const read = (): Writer | undefined => {
+      const rows = new Writer(512);
+      const cursor = new Cursor(statement, rowWriter(statement, maxRowBytes, request.form), maxStepMs, storedValues);
+      return cursor.fillAtOnce(rows, grantedMs, true) ? rows : undefined;
+    };
+    const outcome = sqlite.at(moment, () =>
+      isRead
+        ? runStatement(statement, client, rules, bind, read)
+        : runRequest(statement, request, parameters, client, rules),
+    );
+    if (sqlite.wasLate) return undefined;
+    const { result, error } = outcome;
+    const isRecordable = error === undefined ? !isRead || result !== undefined : REPEATABLE.has(error.code & 0xff);
+    return isRecordable ? outcome : undefined;
   }
 
   #record(part: Part, moment: Moment, outcome: Outcome): void {
@@ -353,12 +342,6 @@ export class ConcurrentTransaction {
   }
 }
 
-const countersOf = ({ lastInsertId, changes, totalChanges }: ClientCounters): ClientCounters => ({
-  lastInsertId,
-  changes,
-  totalChanges,
-});
-
 const outcomeOf = (
   { lastInsertId, changes, totalChanges }: ClientCounters,
   error: SqliteError | undefined,
@@ -366,7 +349,7 @@ const outcomeOf = (
 ): GroupOutcome => ({ error, lastInsertId, changes, totalChanges, isDoubtful });
 
 /** Returns a digest of what a client learns from an answer, except the rowid. */
-function answerOf({ rows, error }: Outcome, { changes }: ClientCounters): string {
+function answerOf({ result: rows, error }: Outcome, { changes }: ClientCounters): string {
   if (error !== undefined) return `${error.code} ${error.message}`;
   return rows === undefined ? `${changes}` : `${changes} ${fingerprint(rows.written())}`;
 }

@@ -130,7 +130,7 @@ export class MovedWrite {
     const response = this.#response;
     const position = this.#position;
     position.goTo(position.offset, position.usedParameters + parameterCount);
-    if (position.goesOn(tail)) {
+    if (position.advance(tail)) {
       this.#client.engine.clock.defer(() => response.whenReady(() => response.guard(this.#goOn)));
     } else if (rows === undefined || this.#request.mode !== 'query') {
       response.succeed(false);

@@ -1,60 +1,36 @@
 /**
- * The statements of a request on the client's own connection, one after the other: autocommit reads on the committed
- * version, everything else on the newest one.
+ * Runs the statements of a request one after the other on the client's dedicated connection: autocommit reads on the
+ * committed version, everything else on the newest one.
  *
- * A write needs the write lock (`lock-wait.ts`). It runs to its end in one piece, so that no client holds the lock by
- * reading slowly; rows of RETURNING are kept until the answer may leave (design rules, "Slow clients"). A write that takes
- * long starts again on another thread (`moved-write.ts`).
+ * This file compiles each statement and decides what it needs first: nothing, the write lock (`lock-wait.ts`), or the
+ * rules of an optimistic transaction (`optimistic-statements.ts`). `statement-step.ts` then runs it.
  */
 
 import { assert } from '../../lib/assert.ts';
-import { Writer } from '../../lib/bytes.ts';
-import { TOO_SLOW } from '../../lib/errors.ts';
 import { isTransactionControl, type StatementKind } from '../../lib/sql/statements.ts';
-import { SQLITE_BUSY_SNAPSHOT, SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
+import { SQLITE_BUSY_SNAPSHOT } from '../../lib/sqlite-codes.ts';
 import {
-  FACT_CHECK,
   FACT_DELETE_DATABASE,
   FACT_JOURNAL_MODE,
-  FACT_MAY_WRITE,
-  FACT_STICKY,
   LOCK_SHARED,
   SqliteError,
   type Connection,
-  type Statement,
 } from '../../sqlite/index.ts';
-import type { ClientState } from './client-state.ts';
-import { ConcurrentCommit } from './concurrent-commit.ts';
-import type { ConcurrentTransaction, Part } from './concurrent-transaction.ts';
-import type { OwnStatement } from '../text/compile.ts';
-import { Cursor, noRows } from '../rows/cursor.ts';
-import { emptyStatement, nestedBegin, statementTail, transactionAborted } from '../failure.ts';
+import { emptyStatement, statementTail, transactionAborted } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
-import { commitRefusal, deletionRefusal, rightRefusal, writeRefusal } from '../text/refusal.ts';
-import { LockWait, type LockedWrite } from './lock-wait.ts';
-import { isKnownAsLong } from './long-write.ts';
-import { MovedWrite } from './moved-write.ts';
 import { needsRows, refuseTail, type ExecutionRequest } from '../request.ts';
-import type { Response } from './response.ts';
-import { rowWriter } from '../rows/row-writer.ts';
-import { runWrite } from '../rows/run-to-end.ts';
 import { LEVEL, lacksRight } from '../rights.ts';
+import { noRows } from '../rows/cursor.ts';
+import type { OwnStatement } from '../text/compile.ts';
+import { commitRefusal, deletionRefusal, rightRefusal, writeRefusal } from '../text/refusal.ts';
 import { concurrentBegin, hasStatement, mayActWhenCompiled, statementKind } from '../text/sql-text.ts';
+import type { ClientState } from './client-state.ts';
+import { LockWait, type LockedWrite } from './lock-wait.ts';
+import { MovedWrite } from './moved-write.ts';
+import { OptimisticStatements } from './optimistic-statements.ts';
+import type { Response } from './response.ts';
+import { stepStatement, type Progress, type RunningRequest } from './statement-step.ts';
 import { TextPosition } from './text-position.ts';
-import { moveOf } from './transaction-read.ts';
-import { wantsKeysOff } from '../text/useless-pragma.ts';
-
-/** `next`: run the next statement of the text. `stop`: the request has its answer, or goes on later. */
-type Outcome = 'next' | 'stop';
-
-/** What has come of a statement that was stepped here. */
-interface Run {
-  /** Its rows; undefined if the client gets none. */
-  readonly spool: Writer | undefined;
-  readonly failure: SqliteError | undefined;
-  /** It takes long, and must start again on another thread. */
-  readonly isLong: boolean;
-}
 
 export class OwnStatements {
   readonly #client: ClientState;
@@ -67,8 +43,8 @@ export class OwnStatements {
   readonly #position: TextPosition;
   readonly #lock: LockWait;
   readonly #moved: MovedWrite;
-  /** The COMMIT of a concurrent transaction has tried a group. */
-  #commitsAlone = false;
+  readonly #running: RunningRequest;
+  readonly #optimistic: OptimisticStatements;
 
   constructor(client: ClientState, request: ExecutionRequest, response: Response, restart: () => void) {
     this.#client = client;
@@ -77,6 +53,8 @@ export class OwnStatements {
     this.#restart = restart;
     this.#position = new TextPosition(request);
     this.#moved = new MovedWrite(client, request, response, this.#position, () => this.run());
+    this.#running = { client, request, response, position: this.#position, moved: this.#moved };
+    this.#optimistic = new OptimisticStatements(this.#running, () => this.run());
     this.#lock = new LockWait(client, request, response, {
       run: write => {
         if (this.#runGranted(write) === 'next') this.run();
@@ -115,7 +93,7 @@ export class OwnStatements {
     this.#lock.stop();
   }
 
-  #runOne(): Outcome {
+  #runOne(): Progress {
     const client = this.#client;
     const response = this.#response;
     const { mode, sql } = this.#request;
@@ -161,7 +139,7 @@ export class OwnStatements {
     try {
       own = this.#client.compile(this.#request, this.#position.offset);
     } catch (error) {
-      if (error instanceof SqliteError) this.#client.concurrent?.refused(this.#part(kind), error);
+      if (error instanceof SqliteError) this.#optimistic.rejected(kind, error);
       if (!(error instanceof SqliteError) || onNewest || !this.#response.mayRetry) throw error;
       this.#response.retryWhenCommitted(this.#restart);
       return 'retry';
@@ -184,7 +162,7 @@ export class OwnStatements {
     this.#client.finish(this.#request.key, own);
   }
 
-  #prepared(own: OwnStatement): Outcome {
+  #prepared(own: OwnStatement): Progress {
     const { parameterCount } = own.statement;
     this.#request.form?.compiled?.(own.statement);
     this.#finish(own);
@@ -193,7 +171,7 @@ export class OwnStatements {
     return 'stop';
   }
 
-  #runCompiled(own: OwnStatement, kind: StatementKind, onNewest: boolean): Outcome {
+  #runCompiled(own: OwnStatement, kind: StatementKind, onNewest: boolean): Progress {
     const client = this.#client;
     const { mode, sql } = this.#request;
     const { statement, tail } = own;
@@ -206,8 +184,9 @@ export class OwnStatements {
       this.#finish(own);
       return this.#deleteDatabase(connection, tail);
     }
-    const outcome = client.concurrent === undefined ? undefined : this.#runPrivately(client.concurrent, own, kind);
-    if (outcome !== undefined) return outcome;
+    const progress = this.#optimistic.run(own, kind);
+    if (progress === 'needs lock') return this.#takeLockEarly(kind);
+    if (progress !== 'as usual') return progress;
     if (statement.needsLock) return this.#runWithLock(own, kind);
     if (!onNewest) this.#response.seesOnlyCommitted();
     // Read the schema before the transaction begins. Inside it, SQLite would stay on the version that it read the
@@ -220,12 +199,12 @@ export class OwnStatements {
       this.#finish(own);
       throw refusal;
     }
-    return this.#runStatement(own, kind);
+    return stepStatement(this.#running, own, kind);
   }
 
   // --- Writes ---------------------------------------------------------------------------------------------------
 
-  #runWithLock(own: OwnStatement, kind: StatementKind): Outcome {
+  #runWithLock(own: OwnStatement, kind: StatementKind): Progress {
     const client = this.#client;
     const { store } = client.database;
     const { file } = own.statement.connection;
@@ -243,15 +222,20 @@ export class OwnStatements {
   }
 
   /** Runs a long text on another thread, which compiles it. Throws SqliteError. */
-  #runUnseen(kind: StatementKind): Outcome {
+  #runUnseen(kind: StatementKind): Progress {
     const { database, engine, level } = this.#client;
     const refusal = engine.writeRefusal() ?? (level < LEVEL.write ? lacksRight(database.key, 'write') : undefined);
     if (refusal !== undefined) throw refusal;
     return this.#takeLock({ own: undefined, kind });
   }
 
-  #takeLock(write: LockedWrite): Outcome {
+  #takeLock(write: LockedWrite): Progress {
     return this.#lock.take(write) ? this.#runGranted(write) : 'stop';
+  }
+
+  /** Takes the lock for an optimistic transaction, which then replays its record. */
+  #takeLockEarly(kind: StatementKind): Progress {
+    return this.#takeLock({ own: undefined, kind, isTakeover: true });
   }
 
   #startAgain(): void {
@@ -260,8 +244,8 @@ export class OwnStatements {
   }
 
   /** Runs a write whose client has the lock. */
-  #runGranted({ own, kind, isTakeover = false }: LockedWrite): Outcome {
-    if (isTakeover) return this.#takeOver(kind);
+  #runGranted({ own, kind, isTakeover = false }: LockedWrite): Progress {
+    if (isTakeover) return this.#optimistic.takeOver(kind);
     if (own === undefined) {
       this.#moved.begin(kind);
       return 'stop';
@@ -284,7 +268,7 @@ export class OwnStatements {
     // While this write waited, the lock's owner may have made newer versions.
     this.#response.seesNewest();
     const isCurrent = own.cookie === connection.file.schemaCookie;
-    return this.#runStatement(isCurrent ? own : this.#compileAgain(own, kind), kind);
+    return stepStatement(this.#running, isCurrent ? own : this.#compileAgain(own, kind), kind);
   }
 
   /**
@@ -304,258 +288,20 @@ export class OwnStatements {
     }
   }
 
-  // --- Concurrent transactions ----------------------------------------------------------------------------------
-
-  #part(kind: StatementKind): Part {
-    const { offset, usedParameters } = this.#position;
-    return { request: this.#request, offset, usedParameters, kind };
-  }
-
-  /** Runs a statement without the lock. Returns undefined if it runs as it would in an ordinary transaction. */
-  #runPrivately(transaction: ConcurrentTransaction, own: OwnStatement, kind: StatementKind): Outcome | undefined {
-    if (kind === 'rollback' || (kind === 'commit' && !transaction.hasWritten)) return undefined;
-    const client = this.#client;
-    const position = this.#position;
-    const { statement, tail } = own;
-    // Clients send BEGIN after an error to find out whether their transaction is still open. That needs no lock.
-    const refusal =
-      kind === 'begin' ? nestedBegin() : statement.needsLock ? rightRefusal(client, statement, kind) : undefined;
-    if (refusal !== undefined) {
-      this.#finish(own);
-      throw refusal;
-    }
-    if (kind === 'commit') {
-      this.#finish(own);
-      transaction.allowNewRowids(this.#request);
-      return this.#commitInGroup(transaction, tail) ? 'stop' : this.#takeLockEarly(kind);
-    }
-    const outcome = transaction.run(statement, this.#part(kind));
-    if (outcome === undefined) {
-      // A replay would undo anything but a read, temporary tables and ATTACH included.
-      if (isRead(statement) && !transaction.hasWritten) {
-        statement.reset();
-        transaction.hasReadMore = true;
-        return undefined;
-      }
-      this.#finish(own);
-      return this.#takeLockEarly(kind);
-    }
-    if (!statement.isReadOnly) {
-      client.mayHaveWritten = true;
-      if (outcome.error === undefined) client.transactionWrites++;
-    }
-    position.goTo(position.offset, position.usedParameters + statement.parameterCount);
-    this.#finish(own);
-    client.statementEnded(kind, outcome.error);
-    if (outcome.error !== undefined) throw outcome.error;
-    if (position.goesOn(tail)) return 'next';
-    if (outcome.rows === undefined || this.#request.mode !== 'query') {
-      transaction.resultSent();
-      this.#response.succeed(false);
-    } else {
-      this.#response.deliverRows(outcome.rows, false);
-    }
-    return 'stop';
-  }
-
-  /** Takes the lock for an optimistic transaction, which then replays its record. */
-  #takeLockEarly(kind: StatementKind): Outcome {
-    return this.#takeLock({ own: undefined, kind, isTakeover: true });
-  }
-
-  /** Commits a concurrent transaction together with the writes of other clients. Returns false if it needs the lock. */
-  #commitInGroup(transaction: ConcurrentTransaction, tail: number): boolean {
-    const client = this.#client;
-    const { lock, store } = client.database;
-    const isOnly = !this.hasBegun && !hasStatement(this.#request.sql, tail) && !needsRows(this.#request);
-    // If nobody has written since it began, what it has written can be published as it is.
-    const isNewest = lock.owner === undefined && client.connection().file.version === store.newest;
-    if (!isOnly || isNewest || this.#commitsAlone) return false;
-    return new ConcurrentCommit(client, transaction, this.#response, () => {
-      this.#commitsAlone = true;
-      this.run();
-    }).join();
-  }
-
-  /** Makes the concurrent transaction an ordinary one, which has the lock, and goes on with the current statement. */
-  #takeOver(kind: StatementKind): Outcome {
-    const client = this.#client;
-    const response = this.#response;
-    const { concurrent } = client;
-    if (concurrent === undefined) {
-      // The server has ended the transaction meanwhile.
-      client.releaseLock();
-      return 'next';
-    }
-    response.seesNewest();
-    try {
-      const refusal = commitRefusal(client);
-      if (refusal !== undefined) throw refusal;
-      if (!concurrent.takeOver(client.connection())) {
-        const goOn = (): void => {
-          if (this.#takeOver(kind) === 'next') this.run();
-        };
-        client.engine.clock.defer(() => response.whenReady(() => response.guard(goOn)));
-        return 'stop';
-      }
-    } catch (error) {
-      if (error instanceof SqliteError) {
-        if (!client.connection().autocommit) client.connection().rollBack();
-        client.statementEnded(kind, error);
-      }
-      throw error;
-    }
-    response.newRowids = concurrent.newRowids;
-    client.endConcurrent();
-    return 'next';
-  }
-
-  // --- Running --------------------------------------------------------------------------------------------------
-
-  #runStatement(own: OwnStatement, kind: StatementKind): Outcome {
-    const isQuery = this.#request.mode === 'query';
-    const isOptimistic = this.#client.concurrent !== undefined;
-    const run = this.#step(own, kind);
-    if (run === 'streams') return 'stop';
-    const { spool, failure, isLong } = run;
-    if (isLong) {
-      this.#finish(own);
-      this.#moved.begin(kind);
-      return 'stop';
-    }
-    this.#stepped(own, kind, failure);
-    if (failure !== undefined) throw failure;
-    if (this.#position.goesOn(own.tail)) return 'next';
-    // BEGIN, SAVEPOINT and ROLLBACK reveal nothing, so their answer need not wait. At the end of a script it does,
-    // because the statements before them must be committed first. The ROLLBACK of an optimistic transaction waits too:
-    // it confirms what the transaction has read.
-    const revealsNothing = kind === 'begin' || kind === 'savepoint' || (kind === 'rollback' && !isOptimistic);
-    const atOnce = this.#position.offset === 0 && revealsNothing;
-    if (spool === undefined || !isQuery) this.#response.succeed(atOnce);
-    else this.#response.deliverRows(spool, atOnce);
-    return 'stop';
-  }
-
-  /** Steps a statement to its end. `streams`: the client reads its rows while they are produced. */
-  #step(own: OwnStatement, kind: StatementKind): Run | 'streams' {
-    const client = this.#client;
-    const { key } = this.#request;
-    const { statement } = own;
-    const { file } = statement.connection;
-    const { engine, database, inTransaction } = client;
-    const { sqlite, clock, pause } = engine;
-    const { maxStepMs, maxFastWriteMs } = engine.options;
-    const mayMove = this.#moved.mayMove(statement, kind);
-    const grantedMs = mayMove ? maxFastWriteMs : maxStepMs;
-    file.published = 0;
-    statement.connection.continueCounting(client);
-    const startMs = clock.monotonicMs();
-    try {
-      return sqlite.limited({ maxStepMs, grantedMs, refusal: mayMove ? 'pages' : undefined }, () => {
-        this.#position.bind(statement);
-        if (this.#streams(own, kind)) return 'streams';
-        if (mayMove && isKnownAsLong(client, statement, this.#request, this.#position.offset)) {
-          return { spool: undefined, failure: undefined, isLong: true };
-        }
-        const spool = this.#runToEnd(own, kind, grantedMs);
-        // SQLite may have gone on without something that was refused because it was late.
-        if (inTransaction && mayMove && sqlite.wasLate) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
-        if (inTransaction && !statement.isReadOnly) client.transactionWrites++;
-        return { spool, failure: undefined, isLong: false };
-      });
-    } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
-      const isLong = mayMove && sqlite.wasLate && file.published === 0;
-      if (isLong && !inTransaction) database.longTexts.add(key);
-      return { spool: undefined, failure: error, isLong };
-    } finally {
-      pause.stepped(startMs);
-    }
-  }
-
-  /**
-   * If the statement only reads, answers with rows that are produced while the client reads them, and returns true.
-   * Throws SqliteError.
-   */
-  #streams(own: OwnStatement, kind: StatementKind): boolean {
-    const client = this.#client;
-    const request = this.#request;
-    const { statement } = own;
-    const isCheck = (statement.facts & FACT_CHECK) !== 0;
-    const mayStream = kind !== 'pragma' || (isCheck && moveOf(statement, request, client) !== undefined);
-    const onlyReads = statement.isReadOnly && mayStream && (statement.facts & FACT_MAY_WRITE) === 0;
-    if (client.inTransaction && !onlyReads) client.mayHaveWritten = true;
-    if (request.mode !== 'query' || !onlyReads || statement.columnCount === 0) return false;
-    const { maxRowBytes, maxStepMs } = client.engine.options;
-    const encoder = rowWriter(statement, maxRowBytes, request.form);
-    const cursor = new Cursor(statement, encoder, maxStepMs, client.storedValues);
-    const ended = (error: SqliteError | undefined): void => {
-      this.#finish(own);
-      client.statementEnded(kind, error);
-    };
-    this.#response.stream(cursor, ended, moveOf(statement, request, client));
-    return true;
-  }
-
-  /** Returns the rows, if the client may get some. Throws SqliteError. */
-  #runToEnd({ statement }: OwnStatement, kind: StatementKind, grantedMs: number): Writer | undefined {
-    const client = this.#client;
-    const { mode, form } = this.#request;
-    const { options, unread } = client.engine;
-    const { maxSpoolBytes, maxStepMs } = options;
-    const hasRows = form === undefined ? mode === 'query' : statement.columnCount > 0;
-    const spool = hasRows ? new Writer(512) : undefined;
-    const limits = { maxSpoolBytes, maxStepMs, grantedMs, admit: (bytes: number): void => unread.admit(bytes) };
-    const how = { inTransaction: client.inTransaction, keepsChildren: client.wantsKeysOff, form };
-    runWrite(statement, kind, spool, limits, client, how);
-    return spool;
-  }
-
-  /** Notes what a statement has changed: the client's state, and the database. */
-  #stepped(own: OwnStatement, kind: StatementKind, failure: SqliteError | undefined): void {
-    const client = this.#client;
-    const position = this.#position;
-    const { statement, tail } = own;
-    const { connection, parameterCount } = statement;
-    const { database, inTransaction, storedValues } = client;
-    if (!inTransaction) this.#moved.autocommitEnded(kind);
-    else if (kind === 'pragma' && storedValues) {
-      client.wantsKeysOff = wantsKeysOff(this.#request.sql, position.offset, tail, client.wantsKeysOff);
-    }
-    const { sql } = this.#request;
-    const isConcurrent =
-      kind === 'begin' && failure === undefined && concurrentBegin(sql, position.offset) !== undefined;
-    // A client that may only read must never get the lock. Its transaction is a deferred one.
-    if (isConcurrent && client.level >= LEVEL.write) client.beginConcurrent();
-    client.takeCounters(connection);
-    this.#finish(own);
-    position.usedParameters += parameterCount;
-    let version = connection.file.published;
-    if (failure === undefined && kind === 'commit' && client.deleteOnCommit) version = database.deleteContent();
-    else if (version > 0) database.changes.published();
-    if (version > 0) {
-      this.#response.published(version, tail);
-      if (failure !== undefined) failure.keptRows = true;
-    }
-    // SQLite calls ATTACH and DETACH read-only, but they change the schema too.
-    const changesSchema = kind === 'other' && (!statement.isReadOnly || (statement.facts & FACT_STICKY) !== 0);
-    client.statementEnded(kind, failure, changesSchema);
-  }
-
   // --- Without a step -------------------------------------------------------------------------------------------
 
   /** Handles `PRAGMA delete_database` (wire spec section 5.12), which takes effect with the COMMIT. */
-  #deleteDatabase(connection: Connection, tail: number): Outcome {
+  #deleteDatabase(connection: Connection, tail: number): Progress {
     const refusal = deletionRefusal(this.#client, connection.isWriting);
     if (refusal !== undefined) throw refusal;
     this.#client.deleteOnCommit = true;
-    if (this.#position.goesOn(tail)) return 'next';
+    if (this.#position.advance(tail)) return 'next';
     this.#succeedWithoutRows(false);
     return 'stop';
   }
 
   /** Answers the ROLLBACK of a transaction that the server has already rolled back. */
-  #acknowledgeAbort(): Outcome {
+  #acknowledgeAbort(): Progress {
     const client = this.#client;
     client.connection().lookAt('committed');
     const own = client.compile(this.#request, this.#position.offset);
@@ -563,7 +309,7 @@ export class OwnStatements {
     this.#finish(own);
     if (this.#request.mode === 'query') refuseTail(this.#request, own.tail);
     client.acknowledgeAbort();
-    if (this.#position.goesOn(own.tail)) return 'next';
+    if (this.#position.advance(own.tail)) return 'next';
     this.#succeedWithoutRows(true);
     return 'stop';
   }
@@ -574,7 +320,3 @@ export class OwnStatements {
     else this.#response.succeed(atOnce);
   }
 }
-
-/** Whether a statement returns rows and changes nothing, not even on its connection. */
-const isRead = (statement: Statement): boolean =>
-  statement.isReadOnly && !statement.needsLock && statement.columnCount > 0;

@@ -1,9 +1,8 @@
 /** How far a request has come in its text, and in the parameters that the statements of a script share. */
 
 import type { ParameterCursor } from '../../protocol/client/index.ts';
-import type { Statement } from '../../sqlite/index.ts';
 import type { ExecutionRequest } from '../request.ts';
-import { bindParameters, parametersAfter } from '../rows/bind.ts';
+import { parametersAfter } from '../rows/bind.ts';
 import { hasStatement } from '../text/sql-text.ts';
 
 export class TextPosition {
@@ -18,20 +17,20 @@ export class TextPosition {
     this.#request = request;
   }
 
-  /** Binds the parameters of the current statement. Throws SqliteError. */
-  bind(statement: Statement): void {
-    this.#parameters = bindParameters(statement, this.#request, this.#parameters);
+  /** The parameters of the current statement and of those after it. Binding advances the cursor. */
+  get parameters(): ParameterCursor | undefined {
+    return (this.#parameters ??= parametersAfter(this.#request.parameters, this.usedParameters));
   }
 
   /** Goes to a statement whose predecessors have taken so many parameters. */
   goTo(offset: number, usedParameters: number): void {
     this.offset = offset;
     this.usedParameters = usedParameters;
-    this.#parameters = parametersAfter(this.#request.parameters, usedParameters);
+    this.#parameters = undefined;
   }
 
   /** Moves on to the next statement of a script. Returns whether there is one. */
-  goesOn(tail: number): boolean {
+  advance(tail: number): boolean {
     const { mode, sql } = this.#request;
     if (mode !== 'script' || !hasStatement(sql, tail)) return false;
     this.offset = tail;

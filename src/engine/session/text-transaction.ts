@@ -6,6 +6,7 @@
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import type { ClientCounters, Connection } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
+import { countersOf } from '../rows/run-statement.ts';
 import { findEnd } from '../text/sql-text.ts';
 
 export class TextTransaction {
@@ -23,12 +24,11 @@ export class TextTransaction {
   #end: number;
 
   constructor(client: ClientState, sql: Uint8Array, offset: number, usedParameters: number) {
-    const { lastInsertId, changes, totalChanges } = client;
     this.#client = client;
     this.#sql = sql;
     this.offset = offset;
     this.usedParameters = usedParameters;
-    this.#counters = { lastInsertId, changes, totalChanges };
+    this.#counters = countersOf(client);
     this.#flags = client.connection().flags;
     this.#end = offset;
   }

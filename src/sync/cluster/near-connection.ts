@@ -4,13 +4,11 @@
  */
 
 import { nodeHost } from '../../host/index.ts';
-import { runInSavepoint } from '../../engine/rows/run-to-end.ts';
 import { compile } from '../../engine/text/compile.ts';
 import { NearSqlite, type HeldVersion, type NearCopy, type WrittenPages } from '../../near/index.ts';
 import { scanSql } from '../../lib/sql/statements.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import {
-  FACT_KEY_ACTION,
   Sqlite,
   SqliteError,
   type ClientCounters,
@@ -254,10 +252,7 @@ export class NearConnection {
   /** Runs a statement in the transaction. Throws SqlFailure, or what a function of the program has thrown. */
   run(sql: string, values: readonly SqlValue[]): Changes {
     return this.#within(connection =>
-      this.#with(connection, sql, compiled => {
-        const isGuarded = this.wantsKeysOff && (compiled.statement.facts & FACT_KEY_ACTION) !== 0;
-        return isGuarded ? runGuarded(compiled, values) : runToEnd(compiled, values);
-      }),
+      this.#with(connection, sql, compiled => runToEnd(compiled, values, this.wantsKeysOff)),
     );
   }
 
@@ -397,13 +392,4 @@ function once<T>(compiled: NearStatement, work: (compiled: NearStatement) => T):
   } finally {
     compiled.statement.finalize();
   }
-}
-
-/** Rejects a statement that changes rows of other tables by their foreign keys. Throws SqliteError. */
-function runGuarded(compiled: NearStatement, values: readonly SqlValue[]): Changes {
-  const { lastInsertId, changes, totalChanges } = compiled.connection;
-  let result: Changes | undefined;
-  const run = (): void => void (result = runToEnd(compiled, values));
-  runInSavepoint(compiled.statement, { lastInsertId, changes, totalChanges }, run, true);
-  return result!;
 }

@@ -1,5 +1,6 @@
 /** Statements that SQLite has compiled in the thread of the program, and what comes of their runs. */
 
+import { countersOf, runStatement } from '../../engine/rows/run-statement.ts';
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
 import { SqliteError, type Connection, type Statement } from '../../sqlite/index.ts';
 import type { Changes, Cursor, Rows, SqlValue } from '../connection.ts';
@@ -61,20 +62,29 @@ export function readRows(
   }
 }
 
-/** Runs a statement to its end, without its rows. Throws SqliteError. */
-export function runToEnd(compiled: NearStatement, values: readonly SqlValue[]): Changes {
+/** Runs a statement to its end, without its rows. `keepsChildren`: see `StatementRules`. Throws SqliteError. */
+export function runToEnd(compiled: NearStatement, values: readonly SqlValue[], keepsChildren = false): Changes {
   const { statement, connection } = compiled;
-  bind(compiled, values);
-  const before = connection.totalChanges;
-  try {
+  const before = countersOf(connection);
+  const step = (): void => {
     let code: number;
     do code = statement.step();
     while (code === SQLITE_ROW);
     if (code !== SQLITE_DONE) throw connection.error(code);
+  };
+  try {
+    const { error } = runStatement(
+      statement,
+      before,
+      { maxStepMs: 0, keepsChildren },
+      () => bind(compiled, values),
+      step,
+    );
+    if (error !== undefined) throw error;
   } finally {
     statement.reset();
   }
-  return changesOf(connection, before);
+  return changesOf(connection, before.totalChanges);
 }
 
 /** `before`: the number of rows that the connection had changed before a statement. */

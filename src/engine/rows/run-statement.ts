@@ -1,0 +1,204 @@
+/**
+ * The rules for running one statement to completion, on every execution path: the client's counters, time limits, the
+ * statement savepoint and the foreign key guard. A write runs in one piece, so that a slow reader cannot hold the write
+ * lock (design rules, "Slow clients").
+ */
+
+import { Writer } from '../../lib/bytes.ts';
+import { TOO_SLOW } from '../../lib/errors.ts';
+import {
+  SQLITE_CONSTRAINT,
+  SQLITE_CONSTRAINT_CHECK,
+  SQLITE_CONSTRAINT_FOREIGNKEY,
+  SQLITE_CONSTRAINT_NOTNULL,
+  SQLITE_CONSTRAINT_PRIMARYKEY,
+  SQLITE_CONSTRAINT_TRIGGER,
+  SQLITE_CONSTRAINT_UNIQUE,
+  SQLITE_DONE,
+  SQLITE_INTERRUPT,
+  SQLITE_OK,
+  SQLITE_ROW,
+  SQLITE_TOOBIG,
+} from '../../lib/sqlite-codes.ts';
+import type { StatementKind } from '../../lib/sql/statements.ts';
+import type { ParameterCursor } from '../../protocol/client/index.ts';
+import {
+  FACT_KEY_ACTION,
+  SqliteError,
+  type ClientCounters,
+  type Statement,
+  type TimeLimits,
+} from '../../sqlite/index.ts';
+import { keysStayOn, rowsFromExec } from '../failure.ts';
+import type { ExecutionRequest } from '../request.ts';
+import { bindParameters } from './bind.ts';
+import { Cursor } from './cursor.ts';
+import { rowWriter } from './row-writer.ts';
+
+export interface StatementRules extends TimeLimits {
+  /** Reject the statement if foreign key actions change rows (design rules, "Foreign keys that stay on"). */
+  readonly keepsChildren?: boolean;
+}
+
+export interface RequestRules extends StatementRules {
+  readonly kind: StatementKind;
+  /** A write that fails must leave nothing in the open transaction. */
+  readonly inTransaction: boolean;
+  /** The largest result that is buffered. */
+  readonly maxSpoolBytes: number;
+}
+
+/** Afterwards the connection has the client's new counters, and `Sqlite.wasLate` shows whether a time limit was hit. */
+export type Outcome<T> =
+  | { readonly result: T; readonly error: undefined }
+  | { readonly result: undefined; readonly error: SqliteError };
+
+/** The client's counters before the statement, and how it wants its rows. */
+export interface RequestClient extends ClientCounters {
+  readonly storedValues: boolean;
+}
+
+/** Runs a statement. `bind` binds its parameters, and `step` steps it to the end. `isAtomic`: use a savepoint in any case. */
+export function runStatement<T>(
+  statement: Statement,
+  counters: ClientCounters,
+  rules: StatementRules,
+  bind: () => void,
+  step: () => T,
+  isAtomic = false,
+): Outcome<T> {
+  const { connection, facts } = statement;
+  const isGuarded = rules.keepsChildren === true && (facts & FACT_KEY_ACTION) !== 0;
+  const work = (): T => {
+    bind();
+    return isAtomic || isGuarded ? inSavepoint(statement, counters, step, isGuarded) : step();
+  };
+  connection.continueCounting(counters);
+  try {
+    return { result: connection.sqlite.limited(rules, work), error: undefined };
+  } catch (error) {
+    if (!(error instanceof SqliteError)) throw error;
+    return { result: undefined, error };
+  }
+}
+
+/**
+ * Runs one statement of a request, and returns its encoded rows if the client gets any. `parameters`: those that earlier
+ * statements have left. `admit` throws SqliteError if there is no memory for so many bytes of rows.
+ */
+export function runRequest(
+  statement: Statement,
+  request: Pick<ExecutionRequest, 'parameters' | 'mode' | 'form'>,
+  parameters: ParameterCursor | undefined,
+  client: RequestClient,
+  rules: RequestRules,
+  admit?: (bytes: number) => void,
+): Outcome<Writer | undefined> {
+  const { form, mode } = request;
+  const { kind, inTransaction, maxSpoolBytes, maxStepMs } = rules;
+  const hasColumns = statement.columnCount > 0;
+  const bind = (): void => bindParameters(statement, request, parameters);
+  const step = (): Writer | undefined => {
+    if (form === undefined ? mode !== 'query' : !hasColumns) return stepWithoutRows(statement);
+    const rows = spool(
+      new Cursor(statement, rowWriter(statement, maxSpoolBytes, form), maxStepMs, client.storedValues),
+      rules,
+    );
+    admit?.(rows.offset);
+    return rows;
+  };
+  // A write with RETURNING has made all its changes before its first row. If its rows are rejected, resetting it would
+  // commit them. Pragmas return rows too, but some cannot run inside a savepoint.
+  const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
+  return runStatement(statement, client, rules, bind, step, isAtomic);
+}
+
+function stepWithoutRows(statement: Statement): undefined {
+  for (;;) {
+    const code = statement.step();
+    if (code === SQLITE_DONE) return undefined;
+    if (code !== SQLITE_ROW) throw statement.connection.error(code);
+    // `PRAGMA incremental_vacuum` returns SQLITE_ROW, although it has no columns.
+    if (statement.columnCount > 0) throw rowsFromExec();
+  }
+}
+
+function spool(cursor: Cursor, { maxSpoolBytes, maxStepMs, grantedMs }: RequestRules): Writer {
+  const { sqlite } = cursor.statement.connection;
+  const endMs = maxStepMs === 0 ? Infinity : sqlite.lookedAtMs + maxStepMs;
+  const rows = new Writer(512);
+  while (!cursor.fill(rows, maxSpoolBytes, maxStepMs, grantedMs)) {
+    if (rows.offset > maxSpoolBytes) {
+      throw new SqliteError(SQLITE_TOOBIG, `a write returned more than ${maxSpoolBytes} bytes of rows`);
+    }
+    // The time limit is for all steps together, because other clients wait until the last one is done.
+    if (sqlite.lookedAtMs > endMs) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
+  }
+  return rows;
+}
+
+/**
+ * Runs a write inside a savepoint, and rolls back to it if SQLite does not undo a failed write itself. Throws SqliteError.
+ */
+function inSavepoint<T>(statement: Statement, before: ClientCounters, step: () => T, keepsChildren: boolean): T {
+  const { connection } = statement;
+  connection.savepoint('begin');
+  // Full-text tables write rows of their own when a savepoint begins or ends. The client's counters must not include
+  // them.
+  connection.continueCounting(before);
+  let result: T | undefined;
+  let failure: SqliteError | undefined;
+  try {
+    result = step();
+  } catch (error) {
+    if (!(error instanceof SqliteError)) throw error;
+    failure = error;
+  }
+  const isRefusedBySqlite = statement.reset() !== SQLITE_OK;
+  const after = countersOf(connection);
+  // Some errors end the whole transaction, and the savepoint with it.
+  if (failure !== undefined && connection.autocommit) throw failure;
+  try {
+    if (failure !== undefined && !undoesItself(failure)) throw failure;
+    // "changes" has the rows that the statement has changed itself. DROP TABLE deletes those of its table.
+    if (keepsChildren && after.totalChanges - before.totalChanges > after.changes) throw keysStayOn();
+    // In autocommit this commits, which fails if a deferred foreign key is violated.
+    connection.savepoint('release');
+    connection.continueCounting(after);
+  } catch (error) {
+    if (!(error instanceof SqliteError)) throw error;
+    connection.savepoint('rollBack');
+    connection.savepoint('release');
+    // SQLite has counted the changes of a statement that succeeded, although they are rolled back here.
+    const isCounted = !isRefusedBySqlite || error !== failure;
+    connection.continueCounting(isCounted ? { ...after, changes: 0, totalChanges: before.totalChanges } : after);
+    throw error;
+  }
+  if (failure !== undefined) throw failure;
+  return result as T;
+}
+
+/** Returns a copy of the counters, which a connection changes with each statement. */
+export const countersOf = ({ lastInsertId, changes, totalChanges }: ClientCounters): ClientCounters => ({
+  lastInsertId,
+  changes,
+  totalChanges,
+});
+
+/**
+ * Errors after which SQLite itself has undone the statement, or with OR FAIL has kept the right rows. After others,
+ * rows may stay changed inside a transaction, because SQLite keeps a statement journal only if it expects a failure.
+ * SQLITE_CONSTRAINT_DATATYPE, a wrong type in a STRICT table, is such an error and so is not in this list.
+ */
+const SELF_UNDOING: ReadonlySet<number> = new Set([
+  SQLITE_CONSTRAINT, // R-Tree tables
+  SQLITE_CONSTRAINT_CHECK,
+  SQLITE_CONSTRAINT_FOREIGNKEY,
+  SQLITE_CONSTRAINT_NOTNULL,
+  SQLITE_CONSTRAINT_PRIMARYKEY,
+  SQLITE_CONSTRAINT_TRIGGER, // RAISE
+  SQLITE_CONSTRAINT_UNIQUE,
+]);
+
+/** Whether a failed statement inside a transaction has left the same rows as it would have outside. */
+export const undoesItself = ({ code }: SqliteError): boolean => SELF_UNDOING.has(code);

@@ -1,0 +1,138 @@
+/** Runs the statements of a request while its client is in an optimistic transaction (`concurrent-transaction.ts`). */
+
+import type { StatementKind } from '../../lib/sql/statements.ts';
+import { SqliteError, type Statement } from '../../sqlite/index.ts';
+import { nestedBegin } from '../failure.ts';
+import { needsRows } from '../request.ts';
+import type { OwnStatement } from '../text/compile.ts';
+import { commitRefusal, rightRefusal } from '../text/refusal.ts';
+import { hasStatement } from '../text/sql-text.ts';
+import { ConcurrentCommit } from './concurrent-commit.ts';
+import type { ConcurrentTransaction, Part } from './concurrent-transaction.ts';
+import type { Progress, RunningRequest } from './statement-step.ts';
+
+export class OptimisticStatements {
+  readonly #running: RunningRequest;
+  /** Runs the request from its current statement on. */
+  readonly #resume: () => void;
+  /** The COMMIT has already tried a write group. */
+  #commitsAlone = false;
+
+  constructor(running: RunningRequest, resume: () => void) {
+    this.#running = running;
+    this.#resume = resume;
+  }
+
+  /**
+   * Runs a statement without the lock. `as usual`: it runs as in any other transaction, or outside of one. `needs lock`:
+   * the statement is finished, and the caller must get the lock and call `takeOver`. Throws SqliteError.
+   */
+  run(own: OwnStatement, kind: StatementKind): Progress | 'as usual' | 'needs lock' {
+    const { client, request } = this.#running;
+    const transaction = client.concurrent;
+    if (transaction === undefined || kind === 'rollback') return 'as usual';
+    if (kind === 'commit' && !transaction.hasWritten) return 'as usual';
+    const { statement, tail } = own;
+    // Clients send BEGIN after an error to find out whether their transaction is still open. That needs no lock.
+    const refusal =
+      kind === 'begin' ? nestedBegin() : statement.needsLock ? rightRefusal(client, statement, kind) : undefined;
+    if (refusal === undefined && kind !== 'commit') return this.#record(transaction, own, kind);
+    client.finish(request.key, own);
+    if (refusal !== undefined) throw refusal;
+    transaction.allowNewRowids(request);
+    return this.#commitInGroup(transaction, tail) ? 'stop' : 'needs lock';
+  }
+
+  /** Must be called if the current statement could not be compiled. */
+  rejected(kind: StatementKind, error: SqliteError): void {
+    this.#running.client.concurrent?.refused(this.#part(kind), error);
+  }
+
+  /** Makes the transaction a locked one. Then the request continues with its current statement. Throws SqliteError. */
+  takeOver(kind: StatementKind): Progress {
+    const { client, response } = this.#running;
+    const { concurrent } = client;
+    if (concurrent === undefined) {
+      // The server has ended the transaction meanwhile.
+      client.releaseLock();
+      return 'next';
+    }
+    response.seesNewest();
+    try {
+      const refusal = commitRefusal(client);
+      if (refusal !== undefined) throw refusal;
+      if (!concurrent.takeOver(client.connection())) {
+        const proceed = (): void => {
+          if (this.takeOver(kind) === 'next') this.#resume();
+        };
+        client.engine.clock.defer(() => response.whenReady(() => response.guard(proceed)));
+        return 'stop';
+      }
+    } catch (error) {
+      if (error instanceof SqliteError) {
+        if (!client.connection().autocommit) client.connection().rollBack();
+        client.statementEnded(kind, error);
+      }
+      throw error;
+    }
+    response.newRowids = concurrent.newRowids;
+    client.endConcurrent();
+    return 'next';
+  }
+
+  #record(
+    transaction: ConcurrentTransaction,
+    own: OwnStatement,
+    kind: StatementKind,
+  ): Progress | 'as usual' | 'needs lock' {
+    const { client, request, response, position } = this.#running;
+    const { statement, tail } = own;
+    const outcome = transaction.run(statement, this.#part(kind));
+    // A replay would undo anything but a read, temporary tables and ATTACH included.
+    if (outcome === undefined && isRead(statement) && !transaction.hasWritten) {
+      statement.reset();
+      transaction.hasReadMore = true;
+      return 'as usual';
+    }
+    client.finish(request.key, own);
+    if (outcome === undefined) return 'needs lock';
+    if (!statement.isReadOnly) {
+      client.mayHaveWritten = true;
+      if (outcome.error === undefined) client.transactionWrites++;
+    }
+    position.goTo(position.offset, position.usedParameters + statement.parameterCount);
+    client.statementEnded(kind, outcome.error);
+    if (outcome.error !== undefined) throw outcome.error;
+    if (position.advance(tail)) return 'next';
+    if (outcome.result === undefined || request.mode !== 'query') {
+      transaction.resultSent();
+      response.succeed(false);
+    } else {
+      response.deliverRows(outcome.result, false);
+    }
+    return 'stop';
+  }
+
+  /** Commits the transaction together with the writes of other clients. Returns false if it needs the lock. */
+  #commitInGroup(transaction: ConcurrentTransaction, tail: number): boolean {
+    const { client, request, response, position } = this.#running;
+    const { lock, store } = client.database;
+    const isOnly = position.offset === 0 && !hasStatement(request.sql, tail) && !needsRows(request);
+    // If nobody has written since it began, its private pages can be published as they are.
+    const isNewest = lock.owner === undefined && client.connection().file.version === store.newest;
+    if (!isOnly || isNewest || this.#commitsAlone) return false;
+    return new ConcurrentCommit(client, transaction, response, () => {
+      this.#commitsAlone = true;
+      this.#resume();
+    }).join();
+  }
+
+  #part(kind: StatementKind): Part {
+    const { request, position } = this.#running;
+    return { request, offset: position.offset, usedParameters: position.usedParameters, kind };
+  }
+}
+
+/** Whether a statement returns rows and changes nothing, not even on its connection. */
+const isRead = (statement: Statement): boolean =>
+  statement.isReadOnly && !statement.needsLock && statement.columnCount > 0;

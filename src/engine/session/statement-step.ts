@@ -1,0 +1,161 @@
+/**
+ * Runs one compiled statement on the client's dedicated connection, and answers the request if that was its last
+ * statement. A read streams its rows. A write runs to its end, or restarts on a runner if it takes long.
+ */
+
+import type { Writer } from '../../lib/bytes.ts';
+import type { StatementKind } from '../../lib/sql/statements.ts';
+import { FACT_CHECK, FACT_MAY_WRITE, FACT_STICKY, SqliteError, type Statement } from '../../sqlite/index.ts';
+import type { ExecutionRequest } from '../request.ts';
+import { LEVEL } from '../rights.ts';
+import { bindParameters } from '../rows/bind.ts';
+import { Cursor } from '../rows/cursor.ts';
+import { rowWriter } from '../rows/row-writer.ts';
+import { runRequest, type Outcome } from '../rows/run-statement.ts';
+import type { OwnStatement } from '../text/compile.ts';
+import { concurrentBegin } from '../text/sql-text.ts';
+import { wantsKeysOff } from '../text/useless-pragma.ts';
+import type { ClientState } from './client-state.ts';
+import { isKnownAsLong } from './long-write.ts';
+import type { MovedWrite } from './moved-write.ts';
+import type { Response } from './response.ts';
+import type { TextPosition } from './text-position.ts';
+import { moveOf } from './transaction-read.ts';
+
+/** `next`: run the next statement of the text. `stop`: the request has its answer, or continues later. */
+export type Progress = 'next' | 'stop';
+
+export interface RunningRequest {
+  readonly client: ClientState;
+  readonly request: ExecutionRequest;
+  readonly response: Response;
+  readonly position: TextPosition;
+  readonly moved: MovedWrite;
+}
+
+/** The client must have the write lock if the statement needs it. Throws SqliteError. */
+export function stepStatement(running: RunningRequest, own: OwnStatement, kind: StatementKind): Progress {
+  const { client, request, response, position, moved } = running;
+  const { statement } = own;
+  const isOptimistic = client.concurrent !== undefined;
+  statement.connection.file.published = 0;
+  const isRead = onlyReads(running, statement, kind);
+  if (client.inTransaction && !isRead) client.mayHaveWritten = true;
+  if (isRead && request.mode === 'query' && statement.columnCount > 0) return stream(running, own, kind);
+  const outcome = runToEnd(running, statement, kind);
+  if (outcome === 'long') {
+    client.finish(request.key, own);
+    moved.begin(kind);
+    return 'stop';
+  }
+  noteEffects(running, own, kind, outcome.error);
+  if (outcome.error !== undefined) throw outcome.error;
+  if (position.advance(own.tail)) return 'next';
+  // BEGIN, SAVEPOINT and ROLLBACK reveal nothing, so their answer need not wait. At the end of a script it does, because
+  // the statements before them must be committed first. The ROLLBACK of an optimistic transaction waits too: it confirms
+  // what the transaction has read.
+  const revealsNothing = kind === 'begin' || kind === 'savepoint' || (kind === 'rollback' && !isOptimistic);
+  const atOnce = position.offset === 0 && revealsNothing;
+  if (outcome.result === undefined || request.mode !== 'query') response.succeed(atOnce);
+  else response.deliverRows(outcome.result, atOnce);
+  return 'stop';
+}
+
+/** Pragmas do not count as reads, except for checks of the database that can move to a runner. */
+function onlyReads({ client, request }: RunningRequest, statement: Statement, kind: StatementKind): boolean {
+  const { facts, isReadOnly } = statement;
+  if (!isReadOnly || (facts & FACT_MAY_WRITE) !== 0) return false;
+  return kind !== 'pragma' || ((facts & FACT_CHECK) !== 0 && moveOf(statement, request, client) !== undefined);
+}
+
+/** Answers with rows that are produced while the client reads them. Throws SqliteError. */
+function stream(
+  { client, request, response, position }: RunningRequest,
+  own: OwnStatement,
+  kind: StatementKind,
+): 'stop' {
+  const { statement } = own;
+  const { maxRowBytes, maxStepMs } = client.engine.options;
+  const ended = (error: SqliteError | undefined): void => {
+    client.finish(request.key, own);
+    client.statementEnded(kind, error);
+  };
+  statement.connection.continueCounting(client);
+  let move: ReturnType<typeof moveOf>;
+  try {
+    bindParameters(statement, request, position.parameters);
+    move = moveOf(statement, request, client);
+  } catch (error) {
+    if (error instanceof SqliteError) ended(error);
+    throw error;
+  }
+  const encoder = rowWriter(statement, maxRowBytes, request.form);
+  response.stream(new Cursor(statement, encoder, maxStepMs, client.storedValues), ended, move);
+  return 'stop';
+}
+
+/** Returns `long` if the statement has changed nothing and must restart on a runner. */
+function runToEnd(
+  { client, request, position, moved }: RunningRequest,
+  statement: Statement,
+  kind: StatementKind,
+): Outcome<Writer | undefined> | 'long' {
+  const { engine, database, inTransaction } = client;
+  const { sqlite, clock, pause, unread } = engine;
+  const { maxStepMs, maxFastWriteMs, maxSpoolBytes } = engine.options;
+  const mayMove = moved.mayMove(statement, kind);
+  if (mayMove && isKnownAsLong(client, statement, request, position.offset)) return 'long';
+  const rules = {
+    kind,
+    inTransaction,
+    keepsChildren: client.wantsKeysOff,
+    maxSpoolBytes,
+    maxStepMs,
+    grantedMs: mayMove ? maxFastWriteMs : maxStepMs,
+    refusal: mayMove ? 'pages' : undefined,
+  } as const;
+  const startMs = clock.monotonicMs();
+  const outcome = runRequest(statement, request, position.parameters, client, rules, bytes => unread.admit(bytes));
+  pause.stepped(startMs);
+  // In a transaction, SQLite may have continued without something that it was refused because it was late.
+  const isLate = sqlite.wasLate && (inTransaction || outcome.error !== undefined);
+  if (mayMove && isLate && statement.connection.file.published === 0) {
+    if (!inTransaction) database.longTexts.add(request.key);
+    return 'long';
+  }
+  if (outcome.error === undefined && inTransaction && !statement.isReadOnly) client.transactionWrites++;
+  return outcome;
+}
+
+/** Updates the client's state and the database after a statement. */
+function noteEffects(
+  { client, request, response, position, moved }: RunningRequest,
+  own: OwnStatement,
+  kind: StatementKind,
+  failure: SqliteError | undefined,
+): void {
+  const { statement, tail } = own;
+  const { connection, parameterCount } = statement;
+  const { database, inTransaction, storedValues } = client;
+  const { sql } = request;
+  if (!inTransaction) moved.autocommitEnded(kind);
+  else if (kind === 'pragma' && storedValues) {
+    client.wantsKeysOff = wantsKeysOff(sql, position.offset, tail, client.wantsKeysOff);
+  }
+  const isConcurrent = kind === 'begin' && failure === undefined && concurrentBegin(sql, position.offset) !== undefined;
+  // A client that may only read must never get the lock. Its transaction is a deferred one.
+  if (isConcurrent && client.level >= LEVEL.write) client.beginConcurrent();
+  client.takeCounters(connection);
+  client.finish(request.key, own);
+  position.usedParameters += parameterCount;
+  let version = connection.file.published;
+  if (failure === undefined && kind === 'commit' && client.deleteOnCommit) version = database.deleteContent();
+  else if (version > 0) database.changes.published();
+  if (version > 0) {
+    response.published(version, tail);
+    if (failure !== undefined) failure.keptRows = true;
+  }
+  // SQLite calls ATTACH and DETACH read-only, but they change the schema too.
+  const changesSchema = kind === 'other' && (!statement.isReadOnly || (statement.facts & FACT_STICKY) !== 0);
+  client.statementEnded(kind, failure, changesSchema);
+}
