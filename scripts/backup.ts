@@ -19,34 +19,60 @@ import {
 import os from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { numberOption } from '../src/cli/usage.ts';
+import { parseChunk } from '../src/archive/format/names.ts';
+import { numberOption, UsageError } from '../src/cli/usage.ts';
 import { connect, type Client } from '../src/client/index.ts';
+import { SeededRandom } from '../src/lib/random.ts';
+import { Node } from '../src/node/index.ts';
 import { listMoments, openPast } from '../src/past/index.ts';
 import { SourceDatabase } from '../src/tools/index.ts';
+import { shiftedHost } from '../test/support/shifted-clock.ts';
+import { until } from '../test/support/wait.ts';
 import { freePort, NodeProcess } from './bench/cluster.ts';
 import { median } from './bench/medians.ts';
 import { orUsage, scriptArguments } from './options.ts';
 
-const USAGE = `node dist/scripts/backup.js [--rounds N] [--litestream PROGRAM]
+const USAGE = `node dist/scripts/backup.js [--rounds N] [--litestream PROGRAM] [--workload NAME] [--rate N] [--seconds N] [--settle N]
 
-Measures a node with an archive beside one without: processor time of the main thread for each write, and the rate at a load
-that leaves processor time free. Then writes 10,000 rows, and shows the size of the archive, how many moments it has, and how
-long a restore takes. Needs Linux.
+Compares a node with an archive to one without: CPU time of the main thread for each write, and the write rate at a load that
+leaves CPU time free. Then runs a workload, and shows the size of the archive before and after merging, its number of restore
+points, and how long a restore takes. Needs Linux.
 
   --rounds N              pairs of rounds of 2 s (default 20); the median counts. 0 leaves this out
-  --litestream PROGRAM    do the same with Litestream, and the program sqlite3`;
+  --litestream PROGRAM    run the same workload under Litestream, with the program sqlite3
+  --workload NAME         append (default): insert rows into a table without an index
+                          mixed: insert rows and update random ones, in a table with two indexes
+  --rate N                transactions a second (default 1000)
+  --seconds N             for how long (default 10)
+  --settle N              seconds that Litestream keeps running afterwards (default 3). It compacts within about 400`;
 
 const TEXT = { type: 'string' } as const;
-const { values } = scriptArguments({ rounds: TEXT, litestream: TEXT }, USAGE);
-const rounds = orUsage(() => numberOption('rounds', values.rounds, [0, 10_000], USAGE)) ?? 20;
+const { values } = scriptArguments(
+  { rounds: TEXT, litestream: TEXT, workload: TEXT, rate: TEXT, seconds: TEXT, settle: TEXT },
+  USAGE,
+);
+const option = (name: 'rounds' | 'rate' | 'seconds' | 'settle', min: number): number | undefined =>
+  orUsage(() => numberOption(name, values[name], [min, 100_000], USAGE));
+const [rounds, rate, seconds, settle] = [
+  option('rounds', 0) ?? 20,
+  option('rate', 1) ?? 1000,
+  option('seconds', 1) ?? 10,
+  option('settle', 0) ?? 3,
+];
+const isMixed = orUsage(() => {
+  const { workload = 'append' } = values;
+  if (workload !== 'append' && workload !== 'mixed') throw new UsageError('--workload is append or mixed', USAGE);
+  return workload === 'mixed';
+});
 
 const ROUND_MS = 2000;
 const CALLERS = 16;
 /** Each caller rests between two writes, so that the processor is not full. */
 const REST_MS = 20;
-const ROWS = 10_000;
-/** Rows a second, for both programs. */
-const PACE = 1000;
+const ROWS = rate * seconds;
+const TABLE = 'CREATE TABLE visit (id INTEGER PRIMARY KEY, page TEXT, at TEXT)';
+const SCHEMA = isMixed ? `${TABLE}; CREATE INDEX by_page ON visit (page); CREATE INDEX by_time ON visit (at)` : TABLE;
+const MERGED_MS = 60_000;
 const ARCHIVED_MS = 3000;
 const TICKS_PER_SECOND = 100;
 
@@ -59,7 +85,7 @@ async function startNode(name: string, args: readonly string[]): Promise<{ node:
   nodes.push(node);
   await node.start();
   const db = await connect({ servers: [node.address], database: 'app.db' });
-  await db.exec('CREATE TABLE visit (id INTEGER PRIMARY KEY, page TEXT, at TEXT)');
+  await db.exec(TABLE);
   return { node, db };
 }
 
@@ -111,7 +137,11 @@ async function compareCosts(): Promise<void> {
 function filesIn(directory: string): string[] {
   return readdirSync(directory, { recursive: true, encoding: 'utf8' })
     .map(name => path.join(directory, name))
-    .filter(file => statSync(file).isFile());
+    .filter(file => statSync(file, { throwIfNoEntry: false })?.isFile());
+}
+
+function megabytesIn(directory: string): string {
+  return (filesIn(directory).reduce((sum, file) => sum + statSync(file).size, 0) / 1e6).toFixed(2);
 }
 
 async function report(name: string, directory: string, moments: number, restoreMs: number): Promise<void> {
@@ -121,30 +151,52 @@ async function report(name: string, directory: string, moments: number, restoreM
   const [[rows]] = source.texts('SELECT count(*) FROM visit') as [[string]];
   source.close();
   closeSync(restored);
-  if (Number(rows) !== ROWS) throw new Error(`${name} has restored ${rows} of ${ROWS} rows`);
-  const bytes = filesIn(directory).reduce((sum, file) => sum + statSync(file).size, 0);
-  console.log(
-    `${name}: ${(bytes / 1e6).toFixed(2)} MB, ${moments} moments, restored in ${(restoreMs / 1000).toFixed(1)} s`,
-  );
+  const inserted = isMixed ? Math.ceil(ROWS / 2) : ROWS;
+  if (Number(rows) !== inserted) throw new Error(`${name} has restored ${rows} of ${inserted} rows`);
+  const time = (restoreMs / 1000).toFixed(1);
+  console.log(`${name}: ${megabytesIn(directory)} MB, ${moments} restore points, restored in ${time} s`);
 }
 
-/** Calls `one` for each row, as many times a second as `PACE` says. */
-async function paced(one: (number: number) => unknown): Promise<void> {
+/** Runs the workload's transactions at its rate. Both programs get the same ones. */
+async function paced(run: (sql: string) => unknown): Promise<void> {
+  const random = new SeededRandom(1);
   const startMs = performance.now();
-  for (let number = 0; number < ROWS; number++) {
-    await one(number);
-    const earlyMs = startMs + (number * 1000) / PACE - performance.now();
+  for (let i = 0; i < ROWS; i++) {
+    const page = `'/page/${isMixed ? random.below(100_000) : i % 100}'`;
+    const at = `'${new Date(Date.UTC(2026, 0) + Math.floor((i * 1000) / rate)).toISOString()}'`;
+    await run(
+      isMixed && i % 2 === 1
+        ? `UPDATE visit SET page = ${page} WHERE id = ${1 + random.below(Math.ceil(i / 2))}`
+        : `INSERT INTO visit (page, at) VALUES (${page}, ${at})`,
+    );
+    const earlyMs = startMs + (i * 1000) / rate - performance.now();
     if (earlyMs > 1) await sleep(earlyMs);
   }
 }
 
 async function measureArchive(): Promise<void> {
-  const place = path.join(folder, 'ten-thousand');
-  const { node, db } = await startNode('rows', ['--archive', place]);
-  await paced(number => write(db, number));
-  await db.close();
+  const place = path.join(folder, 'workload');
+  const host = shiftedHost();
+  const address = `127.0.0.1:${await freePort()}`;
+  const node = await Node.start({ address, directory: path.join(folder, 'rows'), archive: place, host });
+  const db = await node.connect('app.db');
+  await db.exec(SCHEMA);
+  await paced(sql => db.exec(sql));
   await sleep(ARCHIVED_MS);
-  await node.stop();
+  console.log(`archive before its last merge: ${megabytesIn(place)} MB`);
+  // Skip ahead to the next hour. Each commit wakes the archiver.
+  host.advance(3_600_000 + 60_000);
+  const isMerged = async (): Promise<boolean> => {
+    host.advance(31_000);
+    await db.exec('PRAGMA user_version = ' + String(Date.now() % 1_000_000));
+    await sleep(ARCHIVED_MS);
+    const hourAgoMs = host.clock.wallMs() - 3_600_000;
+    const old = filesIn(place).filter(file => (parseChunk(path.basename(file))?.toMs ?? Infinity) < hourAgoMs);
+    return old.length <= 1;
+  };
+  await until(isMerged, 'the merge', MERGED_MS);
+  await db.close();
+  await node.close();
   const { spans } = await listMoments({ archive: place });
   const startMs = performance.now();
   const past = await openPast({ archive: place });
@@ -165,20 +217,16 @@ async function measureLitestream(program: string): Promise<void> {
   const file = path.join(folder, 'plain.db');
   const shell = spawn('sqlite3', [file], { stdio: ['pipe', 'ignore', 'inherit'] });
   const run = (sql: string): void => void shell.stdin.write(`${sql};\n`);
-  run(
-    'PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA busy_timeout = 5000; CREATE TABLE visit (id INTEGER PRIMARY KEY, page TEXT, at TEXT)',
-  );
+  run(`PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA busy_timeout = 5000; ${SCHEMA}`);
   await sleep(ARCHIVED_MS);
   const replicate = spawn(program, ['replicate', '-log-level', 'error', file, `file://${replica}`], {
     stdio: 'inherit',
   });
   await sleep(ARCHIVED_MS);
-  await paced(number =>
-    run(`INSERT INTO visit (page, at) VALUES ('/page/${number % 100}', '${new Date().toISOString()}')`),
-  );
+  await paced(run);
   shell.stdin.end();
   await new Promise(resolve => shell.once('exit', resolve));
-  await sleep(ARCHIVED_MS);
+  await sleep(1000 * settle);
   replicate.kill('SIGINT');
   await new Promise(resolve => replicate.once('exit', resolve));
   const startMs = performance.now();

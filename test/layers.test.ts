@@ -163,7 +163,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     may: ['archive', 'lib', 'lib/sql', 'host', 'raft', 'protocol/disk', 'log', 'pages', 'sqlite', 'engine', 'client'],
   },
   past: {
-    may: ['archive', 'lib', 'host', 'raft:types', 'engine', 'server', 'client', 'cluster', 'node', 'tools'],
+    may: ['archive:types', 'lib', 'host', 'raft:types', 'engine', 'server', 'client', 'cluster', 'node', 'tools'],
   },
   cli: { may: ['lib', 'host', 'raft:types', 'node', 'client', 'cluster', 'past', 'tools', 'cli/shell'], node: true },
   'cli/shell': { may: ['lib', 'lib/sql', 'host', 'client'], node: true, open: true },

@@ -1,106 +1,59 @@
 /**
- * Writes the committed entries of a cluster to its archive, within a second, and a whole state when the log since the
- * last one outweighs it. The leader writes. Any other node writes what is still missing after a minute: so the archive
- * goes on while a C node leads, or a leader that does not reach the place.
+ * Keeps the archive of a cluster current. The leader, or its deputy (`duty.ts`), writes committed entries within a
+ * second. Any other node writes what is still missing after a minute. Everything else runs beside that, on another
+ * thread, and never delays it (`upkeep.ts`).
  *
- * Two writers do no harm. Only committed entries are written, which are the same on all nodes, and no object is
- * overwritten. So there is no lease, and nothing to clean up after a crash.
- *
- * The entries are read from the log on disk. If the place cannot be reached, they wait there, for as long as the log
- * keeps them. Writes never wait for the archive.
+ * The entries are read from the log on disk. If the archive cannot be reached, they wait there for as long as the log
+ * keeps them. Client writes never wait for the archive.
  */
 
 import type { ArchiveProof } from '../client/index.ts';
 import type { ArchiveReport } from '../cluster/index.ts';
-import type { Clock, Logger, Objects, Random, Threads, Timer } from '../host/types.ts';
-import { assert } from '../lib/assert.ts';
+import type { Timer } from '../host/types.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
-import type { Log, Snapshot } from '../log/index.ts';
-import type { Index, ServerId, Term } from '../raft/index.ts';
-import { endOfRun, namesBelow, readCatalog, type Catalog } from './catalog.ts';
-import { ensureKey } from './keys.ts';
-import { encodePiece } from './log-piece.ts';
-import { formatPiece, logFolder, partName, stateFolder, type PieceName, type StateName } from './names.ts';
+import type { Index, Term } from '../raft/index.ts';
+import { MINUTE_MS, type ArchiverOptions } from './archived-node.ts';
 import { Packer } from './packer.ts';
-import { Proofs, type ProvingNode } from './proofs.ts';
-import { Retention } from './retention.ts';
-import { Stamps } from './stamps.ts';
+import { Proofs } from './upkeep/proofs.ts';
+import { Upkeep } from './upkeep/upkeep.ts';
+import { ChunkWriter } from './write/chunk-writer.ts';
+import { Duty } from './write/duty.ts';
+import { Stamps } from './write/stamps.ts';
 
-/** How often the leader looks for new entries. A piece is written at most this often, so there are few objects. */
+/** A chunk is written at most this often, which limits the number of requests. */
 const INTERVAL_MS = 700;
-/** After this time a node that does not lead writes what is missing. */
-const OVERDUE_MS = 60_000;
-/** Entry data in one piece. */
-const PIECE_BYTES = 4 * 1024 * 1024;
-/** A state is written in parts of this size, so that no node holds more of it in memory. */
-const PART_BYTES = 16 * 1024 * 1024;
-/** A state is due when the log since the last one has as many bytes as the databases, but at least this many. */
-const STATE_BYTES_MIN = 64 * 1024 * 1024;
-/** A state is due after a day with changes, whatever their size. Only before a whole state old entries can be removed. */
-const STATE_MS = 86_400_000;
+/** After this time any node writes what is missing. */
+const OVERDUE_MS = MINUTE_MS;
+/** How often a follower checks the end of the archive: with entries that it has not seen there, and without. */
+const BUSY_CHECK_MS = OVERDUE_MS / 2;
+const IDLE_CHECK_MS = 10 * MINUTE_MS;
+/** If the archive stays ahead of a writing node for this long, the node is not merely catching up. */
+const AHEAD_MS = 2 * MINUTE_MS;
 /** After a failure, the pause before the next attempt doubles up to this time. */
-const MAX_PAUSE_MS = 60_000;
-/** How long a node that is being stopped goes on to write. */
+const MAX_PAUSE_MS = MINUTE_MS;
+/** How long a node that is being stopped continues to write. */
 const LAST_WRITES_MS = 3000;
-/** Qualities of brotli: the usual one, and the one of an archive that falls behind. */
-const QUALITY = 3;
-const QUICK_QUALITY = 1;
-/** The archive falls behind when this many bytes wait. */
-const BEHIND_BYTES = 4 * PIECE_BYTES;
-
 /** Entries that wait for the archive stay in the log up to this size. Beyond it, the log drops them as usual. */
 const QUEUE_BYTES = 1024 ** 3;
-
-/** The node as its archiver sees it. */
-export interface ArchivedNode extends ProvingNode {
-  readonly id: ServerId;
-  /** Whether this node leads, and has applied everything that was committed before. */
-  readonly isLeading: boolean;
-  /** The last entry that is committed and applied here. */
-  readonly appliedIndex: Index;
-  readonly databaseBytes: number;
-  readonly log: Pick<Log, 'firstIndex' | 'lastIndex' | 'snapshot' | 'readEntries' | 'openSnapshot' | 'bytesAfter'>;
-  /** The term of an entry, if the node still knows it. */
-  termAt(index: Index): Term | undefined;
-  /** Asks for a snapshot of this entry or a later one. */
-  wantSnapshot(index: Index): void;
-}
-
-export interface ArchiverOptions {
-  readonly objects: Objects;
-  readonly node: ArchivedNode;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly threads: Threads;
-  readonly logger: Logger;
-  /** The secrets of the cluster that the archive's key is encrypted with. Without any, the archive is not encrypted. */
-  readonly secrets: () => readonly Uint8Array[];
-  /** Days for which all moments stay. */
-  readonly days: number;
-}
 
 export class Archiver {
   readonly #options: ArchiverOptions;
   readonly #packer: Packer;
   readonly #stamps: Stamps;
-  readonly #retention: Retention;
+  readonly #duty: Duty;
   readonly #proofs: Proofs;
-  /** The end of the archived log that follows the last whole state. Undefined: this node must look. */
-  #end: Index | undefined = undefined;
-  #endTerm: Term = 0;
-  #key: Uint8Array | undefined = undefined;
-  #state: StateName | undefined = undefined;
-  #stateWritten: Promise<void> | undefined = undefined;
-  /** Entries are missing between the last state and the end of the archived log, or the archive is new. */
-  #needsState = false;
-  /** An object up to this entry cannot be read: the next state must have the entry. */
-  #damagedUpTo: Index = 0;
-  #gap: ArchiveReport['gap'] = undefined;
+  /** Undefined until the cluster has an identity. */
+  #cluster: { readonly writer: ChunkWriter; readonly upkeep: Upkeep } | undefined = undefined;
   #problem: string | undefined = undefined;
-  #wasLeading = false;
-  #nextLookMs = 0;
+  /** The term in which this node has been writing as leader or deputy. */
+  #termOnDuty: Term | undefined = undefined;
+  #checkedMs = -Infinity;
+  #aheadSinceMs: number | undefined = undefined;
+  #roundMs = -Infinity;
   #pauseMs = 0;
   #timer: Timer | undefined = undefined;
+  /** What ends the wait for the next round early: any event, only a new leadership, or nothing. */
+  #wakesOn: 'anything' | 'leadership' | 'nothing' = 'nothing';
   #isStopped = false;
   #running: Promise<void> = Promise.resolve();
 
@@ -108,23 +61,31 @@ export class Archiver {
     this.#options = options;
     this.#packer = new Packer(options.threads);
     this.#stamps = new Stamps(options.node.log.lastIndex);
-    this.#retention = new Retention(options);
-    this.#proofs = new Proofs(options, this.#packer, index => {
-      this.#needsState = true;
-      this.#damagedUpTo = index;
-      this.#nextLookMs = 0;
+    this.#duty = new Duty(options, () => this.#wake());
+    this.#proofs = new Proofs(options, {
+      isOnTimeline: () => this.#cluster?.writer.isOnTimeline === true,
+      onMissing: () => {
+        this.#cluster?.writer.distrust();
+        this.#wake();
+      },
+      onUnreadable: index => this.#cluster?.upkeep.wantSnapshot(index),
     });
   }
 
   start(): void {
-    this.#schedule(INTERVAL_MS);
+    this.#schedule(INTERVAL_MS, 'leadership');
     this.#proofs.start();
   }
 
   /** The first entry that the log must keep for the archive. */
   get neededFrom(): Index | undefined {
-    const end = this.#end ?? 0;
+    const end = this.#cluster?.writer.end ?? 0;
     return this.#options.node.log.bytesAfter(end) > QUEUE_BYTES ? undefined : end + 1;
+  }
+
+  /** See `Duty.hasAsked`. */
+  get hasAskedMembers(): boolean {
+    return this.#duty.hasAsked;
   }
 
   /** Compares the archive with the databases now. Rejects with DqliteError if it cannot be read. */
@@ -137,58 +98,109 @@ export class Archiver {
 
   /** Must be called when entries were applied. */
   applied(index: Index): void {
-    this.#stamps.note(index, this.#options.clock.wallMs());
+    const { node, clock } = this.#options;
+    this.#stamps.note(index, clock.wallMs());
+    // A leader without an identity proposes one only after it has asked the members.
+    if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#duty.tick();
+    if (this.#isNewLeader && this.#wakesOn !== 'nothing') this.#schedule(0, 'nothing');
+    else this.#wake();
   }
 
   get report(): ArchiveReport {
     const { objects, node, clock } = this.#options;
-    const isBehind = this.#end !== undefined && this.#end < node.appliedIndex;
-    const [oldest] = isBehind ? this.#stamps.between(this.#end! + 1, node.appliedIndex) : [];
+    const { writer, upkeep } = this.#cluster ?? {};
+    const end = writer?.end;
+    const [oldest] =
+      end !== undefined && end < node.appliedIndex ? this.#stamps.between(end + 1, node.appliedIndex) : [];
     return {
       place: objects.name,
-      entry: this.#end,
+      cluster: node.clusterId ?? node.provisionalId,
+      restoredFrom: node.restoredFrom,
+      entry: end,
       lagMs: oldest === undefined ? 0 : Math.max(0, clock.wallMs() - oldest.ms),
       problem: this.#problem,
-      gap: this.#gap,
+      gap: writer?.gap,
       proof: this.#proofs.last,
+      isDeputy: this.#duty.isDeputy || undefined,
+      ...(this.#termOnDuty === undefined ? {} : upkeep?.report),
     };
   }
 
-  /** Writes what is missing, if this node leads, and ends. Never rejects. */
+  /** Writes what is missing, if that is this node's duty, and ends. Never rejects. */
   async stop(): Promise<void> {
-    const { clock, node } = this.#options;
-    const wasLeading = this.#wasLeading || node.isLeading;
+    const { clock } = this.#options;
+    this.#isStopped = true;
     this.#timer?.cancel();
     await this.#running;
-    this.#isStopped = true;
-    if (wasLeading && this.#end !== undefined && this.#problem === undefined) {
-      const limit = new Promise<void>(resolve => clock.setTimer(LAST_WRITES_MS, resolve, true));
-      await Promise.race([this.#writeLog().catch(() => {}), limit]);
-    }
-    await this.#proofs.stop();
+    let limit: Timer | undefined;
+    await Promise.race([
+      Promise.all([this.#writeLast().catch(() => {}), this.#cluster?.upkeep.stop(), this.#proofs.stop()]),
+      new Promise<void>(resolve => (limit = clock.setTimer(LAST_WRITES_MS, resolve, true))),
+    ]);
+    limit?.cancel();
     this.#packer.close();
-    await this.#stateWritten?.catch(() => {});
   }
 
-  #schedule(delayMs: number): void {
+  async #writeLast(): Promise<void> {
+    const writer = this.#cluster?.writer;
+    const wasOnDuty = this.#termOnDuty !== undefined;
+    if (writer === undefined || this.#problem !== undefined || (!wasOnDuty && !this.#isOnDuty)) return;
+    if (writer.isStale || !wasOnDuty) await writer.findEnd();
+    await writer.write();
+  }
+
+  #wake(): void {
+    if (this.#wakesOn !== 'anything') return;
+    this.#schedule(Math.max(0, this.#roundMs + INTERVAL_MS - this.#options.clock.monotonicMs()), 'leadership');
+  }
+
+  #schedule(delayMs: number, wakesOn: 'anything' | 'leadership' | 'nothing'): void {
+    if (this.#isStopped) return;
+    this.#timer?.cancel();
+    this.#wakesOn = wakesOn;
     this.#timer = this.#options.clock.setTimer(delayMs, () => {
+      this.#wakesOn = 'nothing';
       this.#running = this.#round();
     });
   }
 
   async #round(): Promise<void> {
     const { logger, objects, clock } = this.#options;
-    const startMs = clock.monotonicMs();
+    this.#roundMs = clock.monotonicMs();
     try {
       await this.#work();
       if (this.#problem !== undefined) logger.info({ place: objects.name }, 'the archive can be written again');
-      this.#problem = undefined;
-      this.#pauseMs = 0;
+      [this.#problem, this.#pauseMs] = [undefined, 0];
     } catch (error) {
       this.#failed(error);
     }
-    const tookMs = clock.monotonicMs() - startMs;
-    if (!this.#isStopped) this.#schedule(Math.max(0, INTERVAL_MS - tookMs) + this.#pauseMs);
+    if (this.#isStopped) return;
+    // Upkeep continues while writes fail: on a full disk it is what frees space.
+    const dueMs = Math.min(this.#duty.tick(), this.#cluster?.upkeep.tick() ?? Infinity, this.#nextWorkMs);
+    const earliestMs = this.#roundMs + INTERVAL_MS;
+    const nowMs = clock.monotonicMs();
+    if (this.#problem !== undefined) this.#schedule(Math.max(0, earliestMs - nowMs) + this.#pauseMs, 'leadership');
+    else if (this.#isNewLeader) this.#schedule(0, 'nothing');
+    else this.#schedule(Math.max(0, earliestMs - nowMs, Math.min(IDLE_CHECK_MS, dueMs - nowMs)), 'anything');
+  }
+
+  get #isNewLeader(): boolean {
+    const { node } = this.#options;
+    return node.isLeading && node.term !== this.#termOnDuty && node.clusterId !== undefined;
+  }
+
+  get #isOnDuty(): boolean {
+    return this.#options.node.isLeading || this.#duty.isDeputy;
+  }
+
+  /** The monotonic time at which `#work` has something to do, unless more entries are applied before. */
+  get #nextWorkMs(): number {
+    const { node } = this.#options;
+    const writer = this.#cluster?.writer;
+    if (writer === undefined) return node.clusterId === undefined ? this.#roundMs + INTERVAL_MS : 0;
+    if (writer.isStale) return 0;
+    if (this.#isOnDuty) return writer.end === node.appliedIndex && this.#termOnDuty === node.term ? Infinity : 0;
+    return this.#checkedMs + (writer.end! < node.appliedIndex ? BUSY_CHECK_MS : IDLE_CHECK_MS);
   }
 
   #failed(error: unknown): void {
@@ -205,151 +217,41 @@ export class Archiver {
 
   async #work(): Promise<void> {
     const { node, clock } = this.#options;
-    const { clusterId, isLeading } = node;
-    if (clusterId === undefined) return;
-    const nowMs = clock.monotonicMs();
-    // Another leader may have written meanwhile.
-    const isNewLeader = isLeading && !this.#wasLeading;
-    this.#wasLeading = isLeading;
-    if (!isLeading && nowMs < this.#nextLookMs) return;
-    if (isNewLeader || !isLeading || this.#end === undefined) await this.#look(clusterId);
-    this.#nextLookMs = nowMs + OVERDUE_MS / 2;
-    const dueIndex = isLeading ? node.appliedIndex : this.#stamps.lastBy(clock.wallMs() - OVERDUE_MS);
-    const isDue = dueIndex > this.#end!;
-    if (isDue) await this.#writeLog();
-    if (isDue || isLeading || this.#needsState) this.#considerState();
-    if (isLeading) await this.#retention.clean(clusterId);
-  }
-
-  /** Finds out where the archived log ends. */
-  async #look(clusterId: string): Promise<void> {
-    const { objects, node, random, secrets } = this.#options;
-    this.#key = await ensureKey(objects, clusterId, secrets(), random);
-    const catalog = await readCatalog(objects, clusterId);
-    this.#state = this.#newestState(catalog);
-    const base = this.#state?.index ?? 0;
-    const end = endOfRun(catalog.pieces, base, ({ last, term }) => this.#isOwnHistory(last, term));
-    const piece = catalog.pieces.find(({ last, term }) => last === end && this.#isOwnHistory(last, term));
-    this.#end = end;
-    this.#endTerm = end === base ? (this.#state?.term ?? 0) : piece!.term;
-    this.#stamps.forget(Math.min(end, node.appliedIndex));
-  }
-
-  #newestState({ states }: Catalog): StateName | undefined {
-    return states.findLast(({ index, term }) => this.#isOwnHistory(index, term));
-  }
-
-  /** After `recover`, or from a copy of a directory that went on by itself, the archive can have another history. */
-  #isOwnHistory(index: Index, term: Term): boolean {
-    const { node } = this.#options;
-    return index <= node.appliedIndex && (node.termAt(index) ?? term) === term;
-  }
-
-  async #writeLog(): Promise<void> {
-    const { node, logger } = this.#options;
-    while (this.#end! < node.appliedIndex) {
-      const { firstIndex } = node.log;
-      if (this.#end! < firstIndex - 1) {
-        if (this.#end! > 0) {
-          this.#gap = { first: this.#end! + 1, last: firstIndex - 1 };
-          logger.warn(this.#gap, 'the log has dropped entries before they were archived: a whole state follows');
-        }
-        this.#needsState = true;
-        this.#end = firstIndex - 1;
-        this.#endTerm = node.termAt(this.#end) ?? node.log.snapshot?.term ?? 0;
-      }
-      await this.#writePiece(this.#end! + 1, node.appliedIndex);
+    const writer = this.#writerOf(node.clusterId ?? node.provisionalId);
+    if (writer === undefined) return;
+    const term = this.#isOnDuty ? node.term : undefined;
+    // Another node may have written in the meantime.
+    const isCheckDue = term === undefined && (this.#problem !== undefined || clock.monotonicMs() >= this.#nextWorkMs);
+    if (isCheckDue || (term !== undefined && term !== this.#termOnDuty)) writer.distrust();
+    if (term !== this.#termOnDuty) this.#aheadSinceMs = undefined;
+    this.#termOnDuty = term;
+    if (term === undefined && !writer.isStale) return;
+    // The thread starts while the first requests are under way.
+    if (term !== undefined) this.#packer.start();
+    if (writer.isStale) {
+      await writer.findEnd();
+      this.#checkedMs = clock.monotonicMs();
     }
+    if (term === undefined && this.#stamps.lastBy(clock.wallMs() - OVERDUE_MS) <= writer.end!) return;
+    const isAhead = !(await writer.write()) && term !== undefined;
+    this.#aheadSinceMs = isAhead ? (this.#aheadSinceMs ?? clock.monotonicMs()) : undefined;
+    if (clock.monotonicMs() - (this.#aheadSinceMs ?? Infinity) < AHEAD_MS) return;
+    writer.distrust();
+    throw new DqliteError('CONFIGURATION', 'the archive has entries that this node does not have', {
+      hint: 'if the cluster went back to an older copy of its data, transfer the leadership to a node with --archive',
+    });
   }
 
-  async #writePiece(first: Index, lastApplied: Index): Promise<void> {
-    const { objects, node, clock } = this.#options;
-    const isLate = first < this.#stamps.first;
-    const limit = isLate ? Math.min(lastApplied, this.#stamps.first - 1) : lastApplied;
-    const all = await node.log.readEntries(first, limit, PIECE_BYTES);
-    const seen = isLate
-      ? [{ index: first, ms: Math.floor(clock.wallMs()) }]
-      : this.#stamps.between(first, first + all.length - 1);
-    // Times ascend within a piece. So a clock that was set back begins another one.
-    const cut = seen.findIndex(({ ms }, position) => position > 0 && ms < seen[position - 1]!.ms);
-    const moments = cut === -1 ? seen : seen.slice(0, cut);
-    const entries = cut === -1 ? all : all.slice(0, seen[cut]!.index - first);
-    const last = first + entries.length - 1;
-    const name: PieceName = {
-      ...{ first, last, previousTerm: this.#endTerm, term: entries[entries.length - 1]!.term, isLate },
-      ...{ fromMs: moments[0]!.ms, toMs: moments[moments.length - 1]!.ms, node: node.id },
-    };
-    const content = encodePiece({ first, previousTerm: this.#endTerm, moments, entries });
-    const quality = node.log.bytesAfter(last) > BEHIND_BYTES ? QUICK_QUALITY : QUALITY;
-    const packed = await this.#packer.pack(content, quality, this.#key);
-    await objects.write(logFolder(node.clusterId!) + formatPiece(name), packed);
-    this.#end = last;
-    this.#endTerm = name.term;
-    this.#stamps.forget(last);
-  }
-
-  // --- States ---------------------------------------------------------------------------------------------------
-
-  /** The node's own snapshot becomes the next state: so the archive needs no memory and no work of the engine for it. */
-  #considerState(): void {
-    if (this.#stateWritten !== undefined || this.#isStopped) return;
-    const { node, clock, logger } = this.#options;
-    const { snapshot } = node.log;
-    const base = this.#state?.index ?? 0;
-    const isLarge = node.log.bytesAfter(base) >= Math.max(STATE_BYTES_MIN, node.databaseBytes);
-    const isOld = this.#state !== undefined && clock.wallMs() - this.#state.timeMs > STATE_MS;
-    if (!this.#needsState && !isLarge && !isOld) return;
-    if (snapshot === undefined || snapshot.index <= base || snapshot.index < this.#damagedUpTo)
-      return node.wantSnapshot(node.appliedIndex);
-    this.#stateWritten = this.#writeState(snapshot)
-      .then(
-        () => {
-          this.#needsState = false;
-        },
-        (error: unknown) => {
-          if (!this.#isStopped)
-            logger.warn({ error: messageOf(error) }, 'a state could not be archived: it is tried again');
-        },
-      )
-      .finally(() => {
-        this.#stateWritten = undefined;
-      });
-  }
-
-  async #writeState({ index, term, timestampMs }: Snapshot): Promise<void> {
-    const { objects, node, logger } = this.#options;
-    const state = { index, term, timeMs: timestampMs, node: node.id };
-    const folder = stateFolder(node.clusterId!);
-    // A process before this one may have begun with the same snapshot.
-    const present = new Set(await namesBelow(objects, folder));
-    const stream = await node.log.openSnapshot();
-    let number = 0;
-    try {
-      assert(node.log.snapshot?.index === index, 'no snapshot was taken meanwhile');
-      const write = async (part: Uint8Array, isLast: boolean): Promise<void> => {
-        const name = partName(state, ++number, isLast);
-        if (!present.has(name)) await objects.write(folder + name, await this.#packer.pack(part, QUALITY, this.#key));
-      };
-      let part = new Uint8Array(Math.min(PART_BYTES, stream.size));
-      let used = 0;
-      let left = stream.size;
-      for await (const chunk of stream.chunks()) {
-        for (let offset = 0; offset < chunk.length;) {
-          const taken = chunk.subarray(offset, offset + part.length - used);
-          part.set(taken, used);
-          used += taken.length;
-          offset += taken.length;
-          left -= taken.length;
-          if (used < part.length) continue;
-          await write(part, left === 0);
-          part = new Uint8Array(Math.min(PART_BYTES, left));
-          used = 0;
-        }
-      }
-    } finally {
-      await stream.close();
+  /** A provisional identity can be replaced by another one. */
+  #writerOf(cluster: string | undefined): ChunkWriter | undefined {
+    if (cluster !== undefined && cluster !== this.#cluster?.writer.cluster) {
+      void this.#cluster?.upkeep.stop();
+      const writer = new ChunkWriter(this.#options, cluster, this.#stamps, this.#packer.runPromptly, index =>
+        upkeep.wantSnapshot(index),
+      );
+      const upkeep = new Upkeep(this.#options, writer, { isOnDuty: () => this.#isOnDuty, wake: () => this.#wake() });
+      this.#cluster = { writer, upkeep };
     }
-    this.#state = state;
-    logger.info({ index, bytes: stream.size, parts: number }, 'a whole state is archived');
+    return this.#cluster?.writer;
   }
 }

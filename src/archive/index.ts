@@ -1,10 +1,14 @@
-/** An archive of a cluster: every committed entry, and whole states, in a folder or in S3 (docs/spec/archive.md). */
+/** The archive of a cluster: every committed entry and base snapshots, in a directory or in S3 (docs/spec/archive.md). */
 
-export { ArchivedLog, type ArchiveReader } from './archived-log.ts';
-export { Archiver, type ArchivedNode } from './archiver.ts';
-export { changesBetween, type Change } from './changes.ts';
-export { clustersIn, readCatalog, spansOf, type Catalog, type Span } from './catalog.ts';
-export { readKeys } from './keys.ts';
-export { openPlace, type ArchiveOptions, type PlaceOptions } from './place.ts';
-export { entryAt } from './moments.ts';
+export type { ArchivedNode, MemberAnswer, RestoredFrom } from './archived-node.ts';
+export { Archiver } from './archiver.ts';
+export type { Origin } from './cluster-record.ts';
+export { ARCHIVE_FORMAT } from './format/names.ts';
 export { main as packerMain } from './pack-program.ts';
+export { openPlace, type ArchiveOptions, type PlaceOptions } from './place.ts';
+export { Archive, type AbandonedHistory, type Moment, type RestorePoint } from './read/archive.ts';
+export { ArchivedLog, type Progress } from './read/archived-log.ts';
+export { commitsBetween, type Change, type Commit } from './read/changes.ts';
+export { clustersIn, listClusters, type ArchivedCluster } from './read/clusters.ts';
+export { PageReader } from './read/page-reader.ts';
+export type { Span } from './read/spans.ts';

@@ -6,11 +6,22 @@
 import { decrypted, encrypted, secretName, type Objects, type Random } from '../host/index.ts';
 import { encodeHex } from '../lib/bytes.ts';
 import { DqliteError } from '../lib/errors.ts';
-import { namesBelow } from './catalog.ts';
-import { keyFolder } from './names.ts';
 
 const KEY_BYTES = 32;
 const ID_BYTES = 8;
+
+const keyFolder = (cluster: string): string => `${cluster}/keys/`;
+
+async function keyNames(objects: Objects, cluster: string): Promise<string[]> {
+  return (await objects.list(keyFolder(cluster))).map(({ name }) => name);
+}
+
+/** The key to encrypt with, and all keys to decrypt with. */
+export interface Keys {
+  readonly current: Uint8Array | undefined;
+  readonly all: readonly Uint8Array[];
+  readonly byId: ReadonlyMap<string, Uint8Array>;
+}
 
 /** Returns all keys of a cluster's archive that these secrets can read. `secrets`: see `archiveSecrets`. */
 export async function readKeys(
@@ -19,7 +30,7 @@ export async function readKeys(
   secrets: readonly Uint8Array[],
 ): Promise<Map<string, Uint8Array>> {
   const keys = new Map<string, Uint8Array>();
-  const names = await namesBelow(objects, keyFolder(cluster));
+  const names = secrets.length === 0 ? [] : await keyNames(objects, cluster);
   for (const secret of secrets) {
     const suffix = `-${secretName(secret)}.key`;
     for (const name of names.filter(candidate => candidate.endsWith(suffix))) {
@@ -33,17 +44,18 @@ export async function readKeys(
 }
 
 /**
- * Returns the key to encrypt with. Creates one if there is none that these secrets can read, and stores all of them for
- * each secret that lacks them. Returns undefined without secrets.
+ * Creates a key if there is none that these secrets can read, and stores all keys for each secret that is missing them.
+ * `known` keys are kept, even if the listing lags or their objects were lost. Without secrets there are no keys.
  */
-export async function ensureKey(
+export async function ensureKeys(
   objects: Objects,
   cluster: string,
   secrets: readonly Uint8Array[],
   random: Random,
-): Promise<Uint8Array | undefined> {
-  if (secrets.length === 0) return undefined;
-  const keys = await readKeys(objects, cluster, secrets);
+  known: Keys | undefined,
+): Promise<Keys> {
+  if (secrets.length === 0) return { current: undefined, all: [], byId: new Map() };
+  const keys = new Map([...(known?.byId ?? []), ...(await readKeys(objects, cluster, secrets))]);
   if (keys.size === 0) {
     const key = new Uint8Array(KEY_BYTES);
     const id = new Uint8Array(ID_BYTES);
@@ -51,7 +63,7 @@ export async function ensureKey(
     random.fill(id);
     keys.set(encodeHex(id), key);
   }
-  const names = await namesBelow(objects, keyFolder(cluster));
+  const names = await keyNames(objects, cluster);
   for (const [id, key] of keys) {
     for (const secret of secrets) {
       const name = `${id}-${secretName(secret)}.key`;
@@ -60,5 +72,5 @@ export async function ensureKey(
   }
   const [first] = [...keys].toSorted(([a], [b]) => (a < b ? -1 : 1));
   if (first === undefined) throw new DqliteError('IO', `${objects.name}: the archive has no key`);
-  return first[1];
+  return { current: first[1], all: [...keys.values()], byId: keys };
 }

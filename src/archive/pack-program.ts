@@ -1,30 +1,47 @@
-/** The code of the thread that packs and unpacks objects of an archive. It has a low priority, so that requests go first. */
+/** The thread that runs the archive's `Jobs`. It has a low priority, so that client requests go first. */
 
-import { pack, unpack, type ThreadMain } from '../host/index.ts';
-import { messageOf } from '../lib/errors.ts';
+import type { ThreadMain } from '../host/index.ts';
+import { DqliteError, messageOf, type ErrorCode } from '../lib/errors.ts';
+import { Jobs } from './jobs.ts';
 
-export type ToPacker = { readonly job: number; readonly bytes: Uint8Array } & (
-  | { readonly kind: 'pack'; readonly quality: number; readonly key: Uint8Array | undefined }
-  | { readonly kind: 'unpack'; readonly name: string; readonly keys: readonly Uint8Array[] }
-);
-
-export interface FromPacker {
-  readonly job: number;
-  /** The result, or the error. */
-  readonly bytes: Uint8Array | undefined;
-  readonly error: string | undefined;
+export interface ToPacker {
+  readonly id: number;
+  readonly name: keyof Jobs;
+  readonly parameters: readonly unknown[];
 }
 
-export const main: ThreadMain = port => message => {
-  const task = message as ToPacker;
-  const { job } = task;
-  let answer: FromPacker;
-  try {
-    const bytes =
-      task.kind === 'pack' ? pack(task.bytes, task.quality, task.key) : unpack(task.bytes, task.name, task.keys);
-    answer = { job, bytes, error: undefined };
-  } catch (error) {
-    answer = { job, bytes: undefined, error: messageOf(error) };
-  }
-  port.post(answer);
+export interface FromPacker {
+  readonly id: number;
+  readonly result?: unknown;
+  readonly error?: { readonly code: ErrorCode; readonly message: string; readonly hint: string | undefined };
+}
+
+/** Smaller arrays may share a buffer with others, and are cheap to copy. */
+const MIN_TRANSFER_BYTES = 64 * 1024;
+
+export const main: ThreadMain = port => {
+  const jobs = new Jobs();
+  return message => {
+    const { id, name, parameters } = message as ToPacker;
+    try {
+      const result: unknown = Reflect.apply(jobs[name], jobs, parameters);
+      port.post({ id, result } satisfies FromPacker, largeBuffers(result));
+    } catch (error) {
+      // Other errors, such as a failed allocation, say nothing about the object.
+      const { code, hint } = error instanceof DqliteError ? error : { code: 'IO' as const, hint: undefined };
+      port.post({ id, error: { code, hint, message: messageOf(error) } } satisfies FromPacker);
+    }
+  };
 };
+
+/** Returns the buffers in a message that are worth transferring. */
+export function largeBuffers(value: unknown): ArrayBuffer[] {
+  const found = new Set<ArrayBuffer>();
+  const visit = (item: unknown): void => {
+    if (item instanceof Uint8Array) {
+      if (item.length >= MIN_TRANSFER_BYTES) found.add(item.buffer as ArrayBuffer);
+    } else if (typeof item === 'object' && item !== null) Object.values(item).forEach(visit);
+  };
+  visit(value);
+  return [...found];
+}

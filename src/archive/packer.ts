@@ -1,65 +1,73 @@
-/** Packs and unpacks objects on a thread of its own, one after the other. */
+/** Runs the archive's `Jobs` in order on a background thread, which starts with the first job. */
 
 import type { Thread, Threads } from '../host/types.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
-import { main, type FromPacker, type ToPacker } from './pack-program.ts';
+import { localRunner, type RunJob } from './jobs.ts';
+import { largeBuffers, main, type FromPacker, type ToPacker } from './pack-program.ts';
 
 const PROGRAM = { module: new URL('./pack-program.js', import.meta.url).href, main, isBackground: true };
 
-interface Job {
-  resolve(bytes: Uint8Array): void;
+interface Waiting {
+  resolve(result: unknown): void;
   reject(error: Error): void;
 }
 
 export class Packer {
   readonly #threads: Threads;
-  readonly #jobs = new Map<number, Job>();
+  readonly #waiting = new Map<number, Waiting>();
+  readonly #local = localRunner();
   #thread: Thread | undefined = undefined;
   #count = 0;
+  #isClosed = false;
 
   constructor(threads: Threads) {
     this.#threads = threads;
   }
 
-  /** `content` must have memory of its own, which moves to the thread. */
-  pack(bytes: Uint8Array, quality: number, key: Uint8Array | undefined): Promise<Uint8Array> {
-    return this.#ask(job => ({ job, kind: 'pack', bytes, quality, key }), [bytes.buffer as ArrayBuffer]);
-  }
+  readonly run: RunJob = (name, ...parameters) =>
+    new Promise((resolve, reject) => {
+      const id = this.#count++;
+      this.start().post({ id, name, parameters } satisfies ToPacker, largeBuffers(parameters));
+      this.#waiting.set(id, { resolve, reject });
+    });
 
-  /** `name` is for errors. */
-  unpack(bytes: Uint8Array, name: string, keys: readonly Uint8Array[]): Promise<Uint8Array> {
-    return this.#ask(job => ({ job, kind: 'unpack', bytes, name, keys }), []);
-  }
+  /**
+   * Runs a small job on the calling thread. On a saturated machine the background thread can wait a second for CPU time.
+   * Only for jobs that keep no state.
+   */
+  readonly runPromptly: RunJob = (name, ...parameters) =>
+    (largeBuffers(parameters).length === 0 ? this.#local : this.run)(name, ...parameters);
 
-  #ask(task: (job: number) => ToPacker, transferred: readonly ArrayBuffer[]): Promise<Uint8Array> {
-    this.#thread ??= this.#threads.start(PROGRAM, {
+  /** Throws DqliteError CLOSED after `close`. */
+  start(): Thread {
+    if (this.#isClosed) throw ended('it was stopped');
+    return (this.#thread ??= this.#threads.start(PROGRAM, {
       received: message => this.#received(message as FromPacker),
       ended: error => this.#ended(error),
-    });
-    const job = this.#count++;
-    return new Promise((resolve, reject) => {
-      this.#jobs.set(job, { resolve, reject });
-      this.#thread!.post(task(job), transferred);
-    });
+    }));
   }
 
+  /** Ends the thread, which frees its memory. Jobs that are running or come later reject. */
   close(): void {
+    this.#isClosed = true;
     this.#thread?.stop();
   }
 
-  #received({ job, bytes, error }: FromPacker): void {
-    const waiting = this.#jobs.get(job);
-    this.#jobs.delete(job);
-    if (bytes !== undefined) waiting?.resolve(bytes);
-    else waiting?.reject(new DqliteError('DAMAGED', error!));
+  #received({ id, result, error }: FromPacker): void {
+    const waiting = this.#waiting.get(id);
+    this.#waiting.delete(id);
+    if (error === undefined) waiting?.resolve(result);
+    else waiting?.reject(new DqliteError(error.code, error.message, { hint: error.hint }));
   }
 
   #ended(error: Error | undefined): void {
     this.#thread = undefined;
-    const reason = error === undefined ? 'it was stopped' : messageOf(error);
-    const failure = new DqliteError('CLOSED', `the thread that packs the archive has ended: ${reason}`);
-    const jobs = [...this.#jobs.values()];
-    this.#jobs.clear();
-    for (const { reject } of jobs) reject(failure);
+    const waiting = [...this.#waiting.values()];
+    this.#waiting.clear();
+    for (const { reject } of waiting) reject(ended(error === undefined ? 'it was stopped' : messageOf(error)));
   }
+}
+
+function ended(reason: string): DqliteError {
+  return new DqliteError('CLOSED', `the thread that packs the archive has ended: ${reason}`);
 }

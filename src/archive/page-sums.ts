@@ -21,7 +21,7 @@ const ZERO_SUM = crc32(new Uint8Array(PAGE_SIZE));
 
 function sumOf(page: number, bytes: Uint8Array): number {
   if (page !== 1) return crc32(bytes);
-  const first = bytes.slice();
+  const first = new Uint8Array(bytes);
   for (const [start, end] of OWN_BYTES) first.fill(0, start, end);
   return crc32(first);
 }
@@ -98,7 +98,7 @@ export class PageSums implements SnapshotSink {
       this.#databases.delete(key);
       return;
     }
-    const written = Math.max(...pages.sums.keys());
+    const written = [...pages.sums.keys()].reduce((highest, page) => Math.max(highest, page), 0);
     const size = pages.stated ?? Math.max(database.pageCount, written);
     database.resize(size);
     for (const [page, sum] of pages.sums) if (page <= size) database.set(page, sum);

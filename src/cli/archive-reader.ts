@@ -37,7 +37,10 @@ export function pastOptionsOf(values: Values, at: PastOptions['at'], usage: stri
 export async function withProgress(options: PastOptions): Promise<Past> {
   const progress = new Progress('restoring');
   try {
-    return await openPast({ ...options, onProgress: (entry, last) => progress.update(entry, last, `entry ${entry}`) });
+    return await openPast({
+      ...options,
+      onProgress: (entry, last, share) => progress.update(share, 1, `entry ${entry} of ${last}`),
+    });
   } finally {
     progress.end();
   }

@@ -3,7 +3,7 @@
 import { mkdirSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
-import { listMoments, type PastOptions } from '../past/index.ts';
+import { listMoments, type PastOptions, type Span } from '../past/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { withProgress } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
@@ -116,15 +116,23 @@ function filesIn(folder: string, names: readonly string[]): (readonly [string, s
 }
 
 async function list(options: PastOptions): Promise<number> {
-  const { cluster, spans } = await listMoments(options);
+  const { cluster, spans, abandoned = [] } = await listMoments(options);
   console.log(`cluster ${cluster}`);
-  if (spans.length === 0) console.log('nothing can be restored yet: a whole state is still being written');
-  for (const [position, { first, last, fromMs, toMs, isLate }] of spans.entries()) {
-    if (position > 0) console.log(`entries ${spans[position - 1]!.last + 1} to ${first - 1} are missing`);
-    const note = isLate ? ' (some times are guesses: the entries were archived later)' : '';
-    console.log(`entries ${first} to ${last}, from ${timeText(fromMs)} to ${timeText(toMs)}${note}`);
+  if (spans.length === 0) console.log('nothing can be restored yet: a base snapshot is still being written');
+  showSpans(spans, '');
+  for (const { untilMs, spans: earlier } of abandoned.toReversed()) {
+    console.log(`At ${timeText(untilMs)} the cluster went back to older data. Before that, restore by time:`);
+    showSpans(earlier, '  ');
   }
   return spans.length === 0 ? 1 : 0;
+}
+
+function showSpans(spans: readonly Span[], indent: string): void {
+  for (const [position, { first, last, fromMs, toMs, isLate }] of spans.entries()) {
+    if (position > 0) console.log(`${indent}entries ${spans[position - 1]!.last + 1} to ${first - 1} are missing`);
+    const note = isLate ? ' (some times are guesses: the entries were archived later)' : '';
+    console.log(`${indent}entries ${first} to ${last}, from ${timeText(fromMs)} to ${timeText(toMs)}${note}`);
+  }
 }
 
 function timeText(ms: number | undefined): string {

@@ -64,11 +64,12 @@ function stateText({ state, lag, silentMs, hasAnswered }: MemberStatus): string 
   return parts.join(', ');
 }
 
-function archiveText({ place, entry, lagMs, problem, gap, proof }: ArchiveReport): string {
+function archiveText({ place, entry, lagMs, problem, mergeWaitsFor, gap, proof }: ArchiveReport): string {
   const reach = entry === undefined ? 'not looked at yet' : `every entry up to ${entry}`;
   const parts = [`${place}: ${reach}`];
   if (lagMs >= BEHIND_MS) parts.push(`${durationText(lagMs)} behind`);
   if (problem !== undefined) parts.push(`CANNOT BE WRITTEN: ${problem}`);
+  if (mergeWaitsFor !== undefined) parts.push(`not merged while ${mergeWaitsFor}`);
   if (gap !== undefined) parts.push(`entries ${gap.first} to ${gap.last} are missing`);
   if (proof?.defect !== undefined) parts.push(`CANNOT BE RESTORED: ${proof.defect}`);
   parts.push(

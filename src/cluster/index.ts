@@ -1,5 +1,5 @@
 export { haveLeader, membersAt } from './dial.ts';
-export { runsAt } from './survey.ts';
+export { runsAt, survey } from './survey.ts';
 export {
   clusterStatus,
   type ClusterStatus,

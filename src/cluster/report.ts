@@ -30,18 +30,30 @@ export interface NodeReport {
   readonly rights?: { readonly isOn: boolean } | undefined;
   /** Undefined if the node has no archive. */
   readonly archive?: ArchiveReport | undefined;
+  /** The newest archive format that the node can read and write. Undefined: 1 at most. */
+  readonly archiveFormat?: number | undefined;
   readonly metrics: NodeMetrics;
 }
 
 export interface ArchiveReport {
   /** The folder or bucket. */
   readonly place: string;
+  /** The identity under which the cluster is archived. It is provisional while the cluster itself has none. */
+  readonly cluster?: string | undefined;
+  /** Where the data came from, if this node's directory was written by `restore`. */
+  readonly restoredFrom?: { readonly cluster: string; readonly entry: number } | undefined;
+  /** Whether this node writes the archive because the leader does not. */
+  readonly isDeputy?: boolean | undefined;
   /** The last entry that is known to be archived; undefined until the node has looked. */
   readonly entry?: number | undefined;
   /** How long the oldest entry has waited that is committed but not archived. */
   readonly lagMs: number;
   /** Why the last attempt to write failed. */
   readonly problem?: string | undefined;
+  /** Why base snapshots, merging or retention have been failing for at least 15 minutes. */
+  readonly upkeepProblem?: string | undefined;
+  /** Which member keeps the archive in format 1, without merging. */
+  readonly mergeWaitsFor?: string | undefined;
   /** The newest entries that are missing, because the log had dropped them before they could be archived. */
   readonly gap?: { readonly first: number; readonly last: number } | undefined;
   /** When this node has last compared the archive with its databases; undefined: not since its start. */

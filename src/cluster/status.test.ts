@@ -168,6 +168,12 @@ test('a cluster whose archive does not work is not healthy', () => {
   assert.deepEqual(problemsWith({ ...whole, problem: 'the disk is full' }), [
     'the archive cannot be written: the disk is full',
   ]);
+  assert.deepEqual(problemsWith({ ...whole, upkeepProblem: 'AccessDenied' }), [
+    'archive maintenance fails: AccessDenied',
+  ]);
+  const withSpare = members(2).with(1, { id: 2n, address: address(2), role: 'spare' });
+  const { problems } = statusOf([ours(1, { state: 'leader', members: withSpare }), ours(2, { archive: whole })]);
+  assert.deepEqual(problems, ['nothing is archived: only spares have an archive. Make n2:1 a standby or a voter']);
   const proof = { entry: 4, at: '2026-12-24T12:00:00.000Z', defect: 'page 2 of app.db differs' };
   assert.deepEqual(problemsWith({ ...whole, proof }), ['the databases cannot be restored: page 2 of app.db differs']);
 });

@@ -104,6 +104,7 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
       ? rights.obstacles.map(obstacle => `the rights of clients do not protect the databases: ${obstacle}`)
       : []),
     ...archiveProblems(archive),
+    ...unarchived(members, answers),
     ...others.map(({ address, reason }) => `${address}${source === undefined ? '' : ' is no member'}: ${reason}`),
   ];
   return {
@@ -128,17 +129,27 @@ function archiveOf(answers: readonly Answer[], leading: Answer | undefined): Arc
   const known = answers
     .flatMap(({ report }) => report?.archive ?? [])
     .toSorted((a, b) => (b.entry ?? 0) - (a.entry ?? 0));
-  const writing = leading?.report?.archive ?? known[0];
+  const writing = leading?.report?.archive ?? known.find(({ isDeputy }) => isDeputy === true) ?? known[0];
   const [proof] = known.flatMap(archive => archive.proof ?? []).toSorted((a, b) => (a.at < b.at ? 1 : -1));
   return writing && { ...writing, proof };
 }
 
 function archiveProblems(archive: ArchiveReport | undefined): string[] {
-  const { problem, proof } = archive ?? {};
+  const { problem, upkeepProblem, proof } = archive ?? {};
   return [
     ...(problem === undefined ? [] : [`the archive cannot be written: ${problem}`]),
+    ...(upkeepProblem === undefined ? [] : [`archive maintenance fails: ${upkeepProblem}`]),
     ...(proof?.defect === undefined ? [] : [`the databases cannot be restored: ${proof.defect}`]),
   ];
+}
+
+/** A spare does not receive the log, so it cannot archive it. */
+function unarchived(members: readonly MemberStatus[], answers: readonly Answer[]): string[] {
+  const archiving = members.filter(({ id }) => answers.some(({ report }) => report?.id === id && report.archive));
+  const [spare] = archiving;
+  const isUnknown = members.some(({ hasAnswered }) => !hasAnswered);
+  if (spare === undefined || isUnknown || archiving.some(({ role }) => role !== 'spare')) return [];
+  return [`nothing is archived: only spares have an archive. Make ${spare.address} a standby or a voter`];
 }
 
 function rightsOf(members: readonly MemberStatus[], answers: readonly Answer[]): RightsStatus {

@@ -1,64 +1,112 @@
 /** Connects the archive of a cluster with this node. */
 
-import { Archiver, openPlace, type ArchiveOptions } from '../archive/index.ts';
-import type { Host, Logger } from '../host/index.ts';
-import type { Engine } from '../engine/index.ts';
-import type { Encryption } from './encryption.ts';
+import {
+  Archiver,
+  openPlace,
+  type ArchivedNode,
+  type ArchiveOptions,
+  type MemberAnswer,
+  type RestoredFrom,
+} from '../archive/index.ts';
+import type { NodeReport } from '../cluster/index.ts';
 import type { Replica } from '../replica/index.ts';
+import type { Parts } from './directory/open-directory.ts';
 
 const DEFAULT_DAYS = 30;
 
-/** Rejects with DqliteError CONFIGURATION if the place cannot be used as it is named. */
+/** `report` is first called after this has resolved. Rejects with DqliteError CONFIGURATION for an invalid location. */
 export async function startArchiver(
   options: ArchiveOptions,
-  host: Host,
-  logger: Logger,
-  encryption: Encryption,
+  parts: Parts,
   replica: Replica,
+  report: () => NodeReport,
 ): Promise<Archiver> {
-  const { raft, log, identity } = replica;
-  const engine: Engine = replica.engine;
+  const { host, logger, encryption } = parts;
   const archiver = new Archiver({
     ...{ clock: host.clock, random: host.random, threads: host.threads, logger },
     objects: await openPlace(host, options),
     days: options.days ?? DEFAULT_DAYS,
     secrets: () => encryption.archiveSecrets,
-    node: {
-      ...{ id: raft.id, log },
-      get clusterId() {
-        return identity.id;
-      },
-      get isLeading() {
-        return engine.isLeading;
-      },
-      get appliedIndex() {
-        return replica.appliedIndex;
-      },
-      get databaseBytes() {
-        return engine.databaseBytes;
-      },
-      get isBusy() {
-        return engine.isLeading && !raft.isOnlyVoter;
-      },
-      pin: () => {
-        if (engine.unfinished.size > 0 || replica.appliedIndex === 0) return undefined;
-        const content = engine.snapshot();
-        let isReleased = false;
-        return {
-          index: replica.appliedIndex,
-          pieces: () => content.pieces(),
-          release: () => {
-            if (!isReleased) content.release();
-            isReleased = true;
-          },
-        };
-      },
-      termAt: index => raft.log.termAt(index),
-      wantSnapshot: index => replica.wantSnapshot(index),
-    },
+    node: archivedNode(parts, replica, report),
   });
   replica.appliedListeners.add(index => archiver.applied(index));
   replica.archiveNeeds = () => archiver.neededFrom;
+  replica.identity.mayCreate = () => archiver.hasAskedMembers;
   archiver.start();
   return archiver;
+}
+
+function archivedNode(parts: Parts, replica: Replica, report: () => NodeReport): ArchivedNode {
+  const { raft, log, engine, idFile } = parts;
+  const { identity } = replica;
+  return {
+    ...{ id: raft.id, log, restoredFrom: restoredFrom(idFile.note('origin')) },
+    get clusterId() {
+      return identity.id;
+    },
+    get provisionalId() {
+      return identity.provisionalId;
+    },
+    get term() {
+      return raft.term;
+    },
+    get leaderId() {
+      return raft.leader?.id;
+    },
+    get isLeading() {
+      return engine.isLeading;
+    },
+    get isBusy() {
+      return engine.isLeading && !raft.isOnlyVoter;
+    },
+    get addresses() {
+      return raft.committedConfiguration.servers.map(({ address }) => address);
+    },
+    get appliedIndex() {
+      return replica.appliedIndex;
+    },
+    keepProvisionalId: id => identity.keepProvisionalId(id),
+    confirmLeadership: () => new Promise(resolve => replica.confirmLeadership(resolve)),
+    askMembers: () => askMembers(parts, report()),
+    termAt: index => raft.log.termAt(index),
+    wantSnapshot: index => replica.wantSnapshot(index),
+    pin: () => pin(parts, replica),
+  };
+}
+
+function pin({ engine }: Parts, { appliedIndex }: Replica): ReturnType<ArchivedNode['pin']> {
+  if (engine.unfinished.size > 0 || appliedIndex === 0) return undefined;
+  const content = engine.snapshot();
+  let isReleased = false;
+  return {
+    index: appliedIndex,
+    pieces: () => content.pieces(),
+    release: () => {
+      if (!isReleased) content.release();
+      isReleased = true;
+    },
+  };
+}
+
+/** Parses the note that `restore --dir` leaves in the directory. */
+function restoredFrom(note: string | undefined): RestoredFrom | undefined {
+  const [, cluster, entry] = /^([\da-f]{32}) (\d+)$/.exec(note ?? '') ?? [];
+  return cluster === undefined ? undefined : { cluster, entry: Number(entry) };
+}
+
+async function askMembers({ encryption }: Parts, own: NodeReport): Promise<MemberAnswer[]> {
+  const { survey } = await import('../cluster/index.ts');
+  const answers = await survey(encryption.host, [], own);
+  return own.members.map(({ id, address, role }) => {
+    const report = answers.find(answer => answer.report?.id === id)?.report;
+    const dialled = answers.find(answer => answer.address === address);
+    const isC = dialled !== undefined && dialled.error === undefined && dialled.report === undefined;
+    const { archive, cluster } = report ?? {};
+    return {
+      ...{ id, address, clusterId: cluster, restoredFrom: archive?.restoredFrom },
+      format: report === undefined ? (isC ? 'other' : 'unknown') : (report.archiveFormat ?? 1),
+      canArchive: role !== 'spare' && archive !== undefined && archive.problem === undefined,
+      provisionalId: cluster === undefined ? archive?.cluster : undefined,
+    };
+  });
 }

@@ -88,7 +88,7 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
   memory.start();
   const joiner = await makeJoiner(parts, replica);
   const archive = typeof options.archive === 'string' ? { to: options.archive } : options.archive;
-  const archiver = archive && (await startArchiver(archive, host, logger, encryption, replica));
+  const archiver = archive && (await startArchiver(archive, parts, replica, () => reporter.report()));
   const history = options.http && startHistory(parts, observations);
   const past = archive && pastThread(parts, identity, archive);
   const http = new HttpAccess(
@@ -106,7 +106,7 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
     },
     options.http,
   );
-  const reporter = new Reporter({
+  const reporter: Reporter = new Reporter({
     ...{ clock: host.clock, raft, log, engine, encryption },
     ...{ identity, followers, replica, joiner, archiver },
     roles: rolesOf(options),

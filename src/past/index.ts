@@ -6,8 +6,8 @@
  *     await past.undo('app.db', { tables: ['user'] });
  */
 
-export type { Change, PlaceOptions, Span } from '../archive/index.ts';
 export type { AwsCredentials, S3Keys, S3KeySource, S3Options } from '../host/index.ts';
+export type { AbandonedHistory, Change, PlaceOptions, Span } from '../archive/index.ts';
 export type { TableDifference, UndoOptions, UndoPreview } from '../tools/index.ts';
 export {
   listChanges,

@@ -1,13 +1,6 @@
 /** All databases of a cluster as they were at one moment, restored from its archive into the memory of this process. */
 
-import {
-  changesBetween,
-  spansOf,
-  type ArchiveReader,
-  type Change,
-  type PlaceOptions,
-  type Span,
-} from '../archive/index.ts';
+import type { AbandonedHistory, Archive, Change, Moment, PlaceOptions, RestorePoint, Span } from '../archive/index.ts';
 import { Client, type ConnectOptions } from '../client/index.ts';
 import { clusterStatus, type ClusterStatus } from '../cluster/index.ts';
 import {
@@ -25,7 +18,6 @@ import { DqliteError } from '../lib/errors.ts';
 import { writeIdentity } from '../node/directory/new-identity.ts';
 import {
   databaseNames,
-  entryOf,
   fork,
   openArchive,
   previewUndo,
@@ -34,7 +26,6 @@ import {
   undo,
   writeDatabase,
   writeDirectory,
-  type Moment,
   type SourceDatabase,
   type TableDifference,
   type UndoOptions,
@@ -59,8 +50,8 @@ export interface PastOptions extends Protection {
   readonly archive?: string | PastPlace | undefined;
   /** The beginning of the cluster's identity, if the place has archives of several clusters. */
   readonly cluster?: string | undefined;
-  /** Gets the last entry that was restored so far, and the one that was asked for. */
-  readonly onProgress?: ((entry: number, last: number) => void) | undefined;
+  /** Gets the last entry restored so far, the one that was asked for, and the share of the bytes read, from 0 to 1. */
+  readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
 }
 
 /** The options of `connect`, without those that `Past` knows itself. */
@@ -84,16 +75,22 @@ export async function openPast(options: PastOptions): Promise<Past> {
   await checkArchived(options);
   const { onProgress = () => {} } = options;
   const at = momentOf(options);
-  const { access, reader } = await readerOf({ ...options, at });
+  const { access, archive } = await archiveOf({ ...options, at });
   const host = nodeHost();
-  const server = await PastServer.start(host, await restore(host, reader, at, onProgress));
-  return new Past(server, access, reader);
+  const restored = await restore(host, archive, at, onProgress);
+  return new Past(await PastServer.start(host, restored), access, archive, restored.point);
 }
 
-/** Returns what can be restored: the identity of the cluster, and its log entries without gaps, with their times. */
-export async function listMoments(options: PastOptions): Promise<{ cluster: string; spans: readonly Span[] }> {
-  const { catalog } = (await readerOf(options)).reader;
-  return { cluster: catalog.cluster, spans: spansOf(catalog) };
+/**
+ * Returns what can be restored: the identity of the cluster, and its log entries without gaps, with their times.
+ * `abandoned` exists if the cluster has gone back to an older copy of its data.
+ */
+export async function listMoments(
+  options: PastOptions,
+): Promise<{ cluster: string; spans: readonly Span[]; abandoned?: readonly AbandonedHistory[] }> {
+  const { archive } = await archiveOf(options);
+  const { spans, abandoned } = await archive.spans();
+  return { cluster: archive.cluster, spans, ...(abandoned.length > 0 && { abandoned }) };
 }
 
 /**
@@ -103,11 +100,11 @@ export async function listMoments(options: PastOptions): Promise<{ cluster: stri
 export async function* listChanges(options: PastOptions, database: string): AsyncGenerator<Change> {
   const at = momentOf(options);
   // Without a moment, the newest change of now has to be in the archive, too.
-  const { reader } = await readerOf({ ...options, at: at ?? new Date(nodeHost().clock.wallMs()) });
-  yield* changesBetween(reader, 0, await entryOf(reader, at), database);
+  const { archive } = await archiveOf({ ...options, at: at ?? new Date(nodeHost().clock.wallMs()) });
+  yield* archive.changesUpTo(at, database);
 }
 
-async function readerOf(options: PastOptions): Promise<{ access: Access | undefined; reader: ArchiveReader }> {
+async function archiveOf(options: PastOptions): Promise<{ access: Access | undefined; archive: Archive }> {
   const { servers, archive, secret, secretFile, tls } = options;
   const access = servers && { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers };
   const status = access && (await statusWith(momentOf(options), access));
@@ -119,13 +116,13 @@ async function readerOf(options: PastOptions): Promise<{ access: Access | undefi
     });
   }
   const text = secretFile === undefined ? secret : fileText(secretFile);
-  const reader = await openArchive({
+  const opened = await openArchive({
     host: nodeHost(),
     place: { ...given, to },
-    cluster: options.cluster ?? status?.cluster,
+    cluster: options.cluster ?? status?.cluster ?? status?.archive?.cluster,
     secrets: text === undefined ? [] : archiveSecrets(text, secretFile ?? 'the secret'),
   });
-  return { access, reader };
+  return { access, archive: opened };
 }
 
 function momentOf({ at }: PastOptions): Moment {
@@ -171,14 +168,16 @@ export class Past implements AsyncDisposable {
   readonly entry: number;
   readonly #server: PastServer;
   readonly #access: Access | undefined;
-  readonly #reader: ArchiveReader;
+  readonly #archive: Archive;
+  readonly #point: RestorePoint;
 
   /** Use `openPast`. */
-  constructor(server: PastServer, access: Access | undefined, reader: ArchiveReader) {
+  constructor(server: PastServer, access: Access | undefined, archive: Archive, point: RestorePoint) {
     this.entry = server.index;
     this.#server = server;
     this.#access = access;
-    this.#reader = reader;
+    this.#archive = archive;
+    this.#point = point;
   }
 
   /** The names of the databases that there were. */
@@ -216,8 +215,7 @@ export class Past implements AsyncDisposable {
    */
   async changesSince(database: string): Promise<number> {
     let count = 0;
-    const last = await entryOf(this.#reader, undefined);
-    for await (const _change of changesBetween(this.#reader, this.entry, last, database)) count++;
+    for await (const _change of this.#archive.changesAfter(this.#point, database)) count++;
     return count;
   }
 
@@ -252,7 +250,7 @@ export class Past implements AsyncDisposable {
     const host = nodeHost();
     const self = { id: RESTORED_ID, address };
     await writeDirectory(host, this.#server.engine, directory, { servers: [{ ...self, role: 'voter' }] });
-    await writeIdentity(host, directory, self, `${this.#reader.catalog.cluster} ${this.entry}`);
+    await writeIdentity(host, directory, self, `${this.#archive.cluster} ${this.entry}`);
   }
 
   /** Frees the memory. Close its clients first. */

@@ -22,6 +22,7 @@ const SIZE = 16;
 /** The first bytes of the entry's data. C dqlite treats the entry as an ordinary barrier. */
 const ENTRY_MARK = encodeUtf8('cluster\0');
 const KEY = 'cluster';
+const PROVISIONAL_KEY = 'provisional-cluster';
 
 export function newClusterId(random: Random): string {
   const bytes = new Uint8Array(SIZE);
@@ -51,6 +52,8 @@ export class ClusterIdentity {
   #id: string | undefined;
   /** The term in which this node proposed an identity. */
   #proposedIn: Term = 0;
+  /** False while this leader is asking whether other members already archive under a provisional identity. */
+  mayCreate: () => boolean = () => true;
   /** Called when this node has learnt the identity. */
   changed: () => void = () => {};
   /** Settles when the identity is on the disk. Never rejects. */
@@ -67,6 +70,17 @@ export class ClusterIdentity {
   /** The identity as 32 hexadecimal digits; undefined if it is not known yet. */
   get id(): string | undefined {
     return this.#id;
+  }
+
+  /** Names the archive until the cluster has an identity. A leader proposes it, so that the archive continues. */
+  get provisionalId(): string | undefined {
+    const id = this.#file.note(PROVISIONAL_KEY);
+    return id !== undefined && /^[\da-f]{32}$/.test(id) ? id : undefined;
+  }
+
+  /** Rejects with FileError. */
+  keepProvisionalId(id: string): Promise<void> {
+    return this.#file.write(this.#self, { [PROVISIONAL_KEY]: id });
   }
 
   /**
@@ -114,8 +128,9 @@ export class ClusterIdentity {
     const cluster = others.find(inbound => inbound?.cluster !== undefined)?.cluster;
     if (cluster !== undefined) this.learn(cluster);
     if (cluster !== undefined || others.includes(undefined)) return undefined;
+    if (this.provisionalId === undefined && !this.mayCreate()) return undefined;
     this.#proposedIn = term;
-    return encodeClusterEntry(newClusterId(random));
+    return encodeClusterEntry(this.provisionalId ?? newClusterId(random));
   }
 
   /** Returns whether a peer must not connect, and logs why. */

@@ -50,7 +50,7 @@ export class SimulatedObjects {
     const send = <Result extends { length: number } | undefined>(
       kind: ObjectRequest['kind'],
       names: readonly string[],
-      work: () => Result,
+      work: (fails: boolean) => Result,
     ): Promise<Result> => this.#send(clock, { kind, names, caller }, work);
     return {
       name: caller,
@@ -79,7 +79,10 @@ export class SimulatedObjects {
       remove: async names => {
         for (let start = 0; start < names.length; start += PAGE_KEYS) {
           const batch = names.slice(start, start + PAGE_KEYS);
-          await send('remove', batch, () => batch.filter(name => this.stored.delete(name)));
+          // A bulk delete that fails may have removed any of its objects.
+          await send('remove', batch, fails =>
+            batch.filter(name => (!fails || this.#random.chance(0.5)) && this.stored.delete(name)),
+          );
         }
       },
     };
@@ -88,12 +91,12 @@ export class SimulatedObjects {
   #send<Result extends { length: number } | undefined>(
     clock: Clock,
     request: ObjectRequest,
-    work: () => Result,
+    work: (fails: boolean) => Result,
   ): Promise<Result> {
     return new Promise((resolve, reject) => {
       clock.setTimer(this.delayMs(request), () => {
         const fails = this.#random.float() < this.faults.failures;
-        const result = fails && this.#random.chance(0.5) ? undefined : { value: work() };
+        const result = fails && this.#random.chance(0.5) ? undefined : { value: work(fails) };
         if (result !== undefined) this.served(request, result.value?.length ?? 0);
         clock.setTimer(this.#random.float() * REQUEST_MS, () => {
           if (fails || result === undefined) reject(new DqliteError('IO', `${request.caller}: no answer`));

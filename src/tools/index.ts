@@ -1,5 +1,6 @@
 /** The parts of the command line that work with data directories and databases. */
 
+export type { Moment } from '../archive/index.ts';
 export { assess, type State } from './assess.ts';
 export { dumpDatabase, type Dumped, type DumpOptions } from './dump.ts';
 export { exportDatabase, type ExportOptions } from './export-database.ts';
@@ -9,14 +10,12 @@ export { firstRows } from './first-rows.ts';
 export { inspectRecoverable, recover, type Recoverable } from './recover.ts';
 export {
   databaseNames,
-  entryOf,
   imageOf,
   openArchive,
   restore,
   sourceOf,
   writeDatabase,
   writeDirectory,
-  type Moment,
   type Databases,
 } from './restore.ts';
 export { replay } from './replay.ts';

@@ -1,24 +1,23 @@
 /** Restores databases from the archive of a cluster, as they were after one entry. */
 
 import {
+  Archive,
   ArchivedLog,
   clustersIn,
-  entryAt,
   openPlace,
-  readCatalog,
-  readKeys,
-  spansOf,
-  type ArchiveReader,
+  type Moment,
   type PlaceOptions,
+  type Progress,
+  type RestorePoint,
 } from '../archive/index.ts';
 import { bytesKey, keyBytes, NODE, type DatabaseImage, type Engine } from '../engine/index.ts';
-import { silentLogger, unpack, type Host } from '../host/index.ts';
+import { silentLogger, type Host } from '../host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../lib/bytes.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { Log, UNFINISHED } from '../log/index.ts';
 import type { Configuration } from '../raft/index.ts';
 import { checkOutput, writeOutput } from './output-file.ts';
-import { replay } from './replay.ts';
+import { replayArchive } from './replay.ts';
 import { SourceDatabase } from './source-database.ts';
 import { inMemory } from './wal-overlay.ts';
 
@@ -31,14 +30,8 @@ export interface ArchiveOptions {
   readonly secrets: readonly Uint8Array[];
 }
 
-export interface Restored {
-  readonly index: number;
-  /** The names of the databases, whose names inside of the engine are byte strings. */
-  readonly databases: readonly string[];
-}
-
 /** Opens the archive of one cluster. Rejects with DqliteError. */
-export async function openArchive({ host, place, cluster, secrets }: ArchiveOptions): Promise<ArchiveReader> {
+export async function openArchive({ host, place, cluster, secrets }: ArchiveOptions): Promise<Archive> {
   const objects = await openPlace(host, place);
   const found = (await clustersIn(objects)).filter(id => id.startsWith(cluster ?? ''));
   const [id, other] = found;
@@ -53,14 +46,8 @@ export async function openArchive({ host, place, cluster, secrets }: ArchiveOpti
       hint: `name one of them: --cluster ${id.slice(0, 8)}`,
     });
   }
-  const keys = await readKeys(objects, id, secrets);
-  const all = [...keys.values()];
-  const catalog = await readCatalog(objects, id);
-  return { objects, catalog, unpack: (packed, name) => unpack(packed, name, all) };
+  return Archive.open(objects, id, secrets, host.clock);
 }
-
-/** The number of an entry, or a time. Undefined: the newest entry. */
-export type Moment = number | Date | undefined;
 
 /** The databases as they were after an entry. */
 export interface Databases {
@@ -68,29 +55,26 @@ export interface Databases {
   readonly index: number;
 }
 
-/** Returns the databases as they were at a moment. The caller must close the engine. Rejects with DqliteError. */
+/** Returns the databases as they were at a restore point. The caller must close the engine. Rejects with DqliteError. */
 export async function restore(
   host: Host,
-  reader: ArchiveReader,
+  archive: Archive,
   moment: Moment,
-  onProgress: (done: number, total: number) => void,
-): Promise<Databases> {
-  const index = await entryOf(reader, moment);
-  const log = await ArchivedLog.open(reader, index, entry => onProgress(entry, index));
-  return { engine: await replay(host, log), index };
-}
-
-/** Returns the last entry at a moment. Rejects with DqliteError CONFIGURATION if the archive does not have it. */
-export async function entryOf(reader: ArchiveReader, moment: Moment): Promise<number> {
-  const spans = spansOf(reader.catalog);
-  const newest = spans[spans.length - 1];
-  if (newest === undefined)
-    throw new DqliteError('CONFIGURATION', `${reader.objects.name}: nothing can be restored yet`);
-  if (moment === undefined) return newest.last;
-  const index = typeof moment === 'number' ? moment : await entryAt(reader, moment.getTime());
-  if (spans.some(({ first, last }) => index >= first && index <= last)) return index;
-  const ranges = spans.map(({ first, last }) => (first === last ? `${first}` : `${first} to ${last}`)).join(', ');
-  throw new DqliteError('CONFIGURATION', `entry ${index} is not in the archive: it has ${ranges}`);
+  onProgress: (entry: number, last: number, share: number) => void,
+): Promise<Databases & { readonly point: RestorePoint }> {
+  const { reader } = archive;
+  let log = await archive.logAt(moment);
+  const { timeline, lastIndex: index } = log;
+  const report = ({ entry, share }: Progress): void => onProgress(entry, index, share);
+  for (;;) {
+    try {
+      return { engine: await replayArchive(host, log, report), index, point: { timeline, lastIndex: index } };
+    } catch (error) {
+      if (log.snapshot === undefined || !reader.unreadable.has(log.snapshot.path)) throw error;
+      // An earlier base snapshot and a longer log lead to the same state.
+      log = await ArchivedLog.open(reader, timeline, index).catch(() => Promise.reject(error));
+    }
+  }
 }
 
 const nameOf = (key: string): string => decodeUtf8(keyBytes(key));

@@ -1,9 +1,10 @@
 /** The way back to a moment, with the command line and an archive in a folder. */
 
 import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
+import { cpSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
+import { openPast } from '../../src/past/index.ts';
 import { tryArchive } from '../support/archive.ts';
 import { CommandLine } from '../support/command-line.ts';
 import { freePort } from '../support/ports.ts';
@@ -68,6 +69,44 @@ test('undo --missing leaves all rows that are there, and names those whose keys 
   assert.equal(await sql('SELECT count(*) FROM tea'), '3\n');
   const other = await dqliteNode(...undo.slice(0, 6), '--table', 'price', '--missing', '--yes');
   assert.match(other.stderr, /price has another definition now/);
+});
+
+test('after a node goes back to a copy of its directory, restore returns the new history, and the old one by time', async t => {
+  const { dqliteNode } = new CommandLine(t);
+  const folder = temporaryDirectory(t);
+  const address = `127.0.0.1:${await freePort()}`;
+  const [archive, original, copy] = ['archive', 'data', 'copy'].map(name => path.join(folder, name)) as [
+    string,
+    string,
+    string,
+  ];
+  const runWith = async (directory: string, sql: string): Promise<void> => {
+    const node = await serve(t, { directory, address, args: ['--archive', archive] });
+    assert.equal((await dqliteNode('sql', '-s', address, 'app.db', sql)).code, 0);
+    assert.match((await dqliteNode('verify', '-s', address)).stdout, /the archive equals the databases/);
+    await node.stop();
+  };
+  const restored = async (at?: Date): Promise<unknown> => {
+    const past = await openPast({ archive, at });
+    const db = past.connect('app.db');
+    const [row] = await db.sql`SELECT group_concat(day, ' ') AS days FROM visit`;
+    await db.close();
+    await past.close();
+    return row!['days'];
+  };
+  await runWith(original, "CREATE TABLE visit (day); INSERT INTO visit VALUES ('shared')");
+  cpSync(original, copy, { recursive: true });
+  await runWith(original, "INSERT INTO visit VALUES ('abandoned'); INSERT INTO visit VALUES ('too')");
+  const before = new Date();
+  await runWith(copy, "INSERT INTO visit VALUES ('new')");
+  assert.deepEqual([await restored(), await restored(before)], ['shared new', 'shared abandoned too']);
+  await runWith(copy, "INSERT INTO visit VALUES ('later')");
+  assert.equal(await restored(), 'shared new later');
+  const { stdout } = await dqliteNode('restore', '--from', archive, '--list');
+  assert.match(
+    stdout,
+    /^cluster \w+\nentries 1 to .*\nAt \S+ the cluster went back to older data.*\n {2}entries 1 to .*\n$/,
+  );
 });
 
 test('restore says what is wrong with what it was given', async t => {

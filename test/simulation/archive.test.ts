@@ -5,8 +5,8 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { decodePiece, encodePiece } from '../../src/archive/log-piece.ts';
-import { parsePiece } from '../../src/archive/names.ts';
+import { decodeChunk, encodeChunk } from '../../src/archive/format/chunk.ts';
+import { parseChunk } from '../../src/archive/format/names.ts';
 import { Client } from '../../src/client/client.ts';
 import type { ArchiveProof } from '../../src/client/index.ts';
 import { pack, unpack } from '../../src/host/index.ts';
@@ -24,6 +24,8 @@ const ROWS_PER_LIFE = 40;
 const LIST_LAG_MS = 3000;
 /** Longer than any pause of the archiver after failures. */
 const ARCHIVED_MS = 180_000;
+/** A leader that got its data as a snapshot may leave a gap. By this time a base snapshot follows it. */
+const SETTLED_MS = 30_000;
 
 let wasm: Disposable;
 
@@ -80,7 +82,7 @@ async function write(seed: number): Promise<Written> {
           assert.ok(world.scheduler.nowMs < endMs, 'the archive did not get the last entry');
           await world.sleep(1000);
         }
-        await world.sleep(LIST_LAG_MS);
+        await world.sleep(SETTLED_MS);
       })(),
       world.violation,
     ]),
@@ -159,34 +161,57 @@ for (const seed of SEEDS) {
   });
 }
 
-test('a wrong page and a flipped bit are found, a missing object is written again, and a state follows a damaged one', async () => {
+test('a cluster that has just been bootstrapped is archived within two seconds', async () => {
+  const objects = new SimulatedObjects(streamOf(1, 'archive'));
+  const world = new ClusterWorld(
+    {
+      ...{ seed: 1, nodes: 3, snapshotThreshold: 0, snapshotTrailing: 0, roles: {} },
+      ...{ logCacheBytes: 2 ** 20, fileLatencyMs: () => 0.5, latencyMs: () => 0.5, objects },
+    },
+    () => {},
+  );
+  await world.scheduler.run(world.found());
+  await world.scheduler.runUntil(() => objects.stored.size > 0, 2000, 'the first chunk');
+});
+
+test('a wrong page and a flipped bit are found, a missing object is written again, and a base snapshot follows a damaged one', async () => {
   const written = await write(4);
   const { world, objects } = written;
   const { scheduler } = world;
   const prover = world.members.find(({ node }) => node?.isLeader === false)!;
   const prove = (): Promise<ArchiveProof> =>
     scheduler.run(Promise.race([world.cluster.proveArchive(prover.address), world.violation]));
+  // A base snapshot of the last entry would make the last chunk unnecessary.
+  const db = await scheduler.run(Client.connect({ servers: world.addresses, database: 'x.db' }, world.clientHost));
+  await scheduler.run(
+    db
+      .exec('INSERT INTO t VALUES (0, 0)')
+      .then(() => db.close())
+      .then(() => world.sleep(2000)),
+  );
   const whole = await prove();
   assert.equal(whole.defect, undefined);
   const last = world.leader()!.node!.metrics().appliedIndex;
-  const newest = [...objects.stored].filter(([name]) => {
-    const piece = parsePiece(name.slice(name.lastIndexOf('/') + 1));
-    return piece !== undefined && piece.last === last;
-  });
-  assert.ok(newest.length > 0);
+  const newest = (): [string, { bytes: Uint8Array; listedMs: number }][] =>
+    [...objects.stored].filter(([name]) => {
+      const chunk = parseChunk(name.slice(name.lastIndexOf('/') + 1));
+      return chunk !== undefined && chunk.last === last;
+    });
   const change = (changed: (bytes: Uint8Array) => Uint8Array): void => {
-    for (const [name, object] of newest) objects.stored.set(name, { ...object, bytes: changed(object.bytes.slice()) });
+    assert.ok(newest().length > 0);
+    for (const [name, object] of newest())
+      objects.stored.set(name, { ...object, bytes: changed(object.bytes.slice()) });
   };
 
   change(bytes => {
-    const piece = decodePiece(unpack(bytes, 'a piece', []));
-    const command = piece.entries.findLast(({ type }) => type === 'command')!;
+    const chunk = decodeChunk(unpack(bytes, 'a chunk', []));
+    const command = chunk.entries.findLast(({ type }) => type === 'command')!;
     command.data[command.data.length - 1]! ^= 1;
-    return pack(encodePiece(piece), 3);
+    return pack(encodeChunk(chunk), 3);
   });
   assert.match((await prove()).defect ?? '', /^page \d+ of x\.db differs$/);
 
-  for (const [name] of newest) objects.stored.delete(name);
+  for (const [name] of newest()) objects.stored.delete(name);
   assert.equal((await prove()).defect, undefined);
 
   change(bytes => {
@@ -194,10 +219,10 @@ test('a wrong page and a flipped bit are found, a missing object is written agai
     return bytes;
   });
   assert.match((await prove()).defect ?? '', /is damaged: its checksum is wrong/);
-  // A whole state follows, and everything after it can be restored.
+  // A base snapshot follows, and everything after it can be restored.
   const endMs = scheduler.nowMs + ARCHIVED_MS;
   while ((await prove()).defect !== undefined) {
-    assert.ok(scheduler.nowMs < endMs, 'no state has followed');
+    assert.ok(scheduler.nowMs < endMs, 'no base snapshot has followed');
     await scheduler.run(world.sleep(1000));
   }
 });

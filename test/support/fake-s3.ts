@@ -27,6 +27,8 @@ export class FakeS3 {
   readonly objects: Map<string, Buffer> = new Map();
   readonly seen: SeenRequest[] = [];
   endpoint = '';
+  /** Time until a response is sent. */
+  latencyMs = 0;
   /** Returns undefined for the ordinary response. */
   intercept: (request: SeenRequest) => Reply | undefined = () => undefined;
 
@@ -50,7 +52,7 @@ export class FakeS3 {
   #answer(request: SeenRequest, response: ServerResponse): void {
     this.seen.push(request);
     const [status, body, headers] = this.intercept(request) ?? this.#ordinary(request);
-    response.writeHead(status, headers).end(body);
+    setTimeout(() => response.writeHead(status, headers).end(body), this.latencyMs);
   }
 
   #ordinary({ method, url, body }: SeenRequest): Reply {

@@ -1,7 +1,7 @@
 /** Collects the state of a node, and what it knows of its cluster, for its status and its metrics. */
 
 import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport, RoleOptions } from '../../cluster/index.ts';
-import type { Archiver } from '../../archive/index.ts';
+import { ARCHIVE_FORMAT, type Archiver } from '../../archive/index.ts';
 import type { Engine } from '../../engine/index.ts';
 import type { Clock } from '../../host/types.ts';
 import { VERSION } from '../../lib/version.ts';
@@ -62,6 +62,7 @@ export class Reporter {
       encryption: encryption.report,
       rights: { isOn: engine.rights.state.isOn },
       archive: archiver?.report,
+      archiveFormat: ARCHIVE_FORMAT,
       metrics: this.metrics(),
     };
   }

@@ -3,13 +3,15 @@
  * the leader has no work with it.
  */
 
-import type { ArchiveProof } from '../client/index.ts';
-import type { Clock, Logger, Objects, Timer } from '../host/types.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
-import type { Index } from '../raft/index.ts';
-import { readKeys } from './keys.ts';
-import type { Packer } from './packer.ts';
-import { tryRestore, type PinnedDatabases, type Trial } from './trial.ts';
+import type { ArchiveProof } from '../../client/index.ts';
+import type { Timer } from '../../host/types.ts';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
+import type { Index } from '../../raft/index.ts';
+import { BACKGROUND_REQUESTS, type ArchiverOptions } from '../archived-node.ts';
+import { readKeys } from '../keys.ts';
+import { Packer } from '../packer.ts';
+import { ArchiveReader, isDamage } from '../read/reader.ts';
+import { tryRestore, type Trial } from './trial.ts';
 
 const INTERVAL_MS = 86_400_000;
 /** The first proof of a process comes soon, because it does not know of those before. */
@@ -17,36 +19,27 @@ const FIRST_MS = 600_000;
 /** After a failure, and while this node leads. */
 const RETRY_MS = 3_600_000;
 
-export interface ProvingNode {
-  readonly clusterId: string | undefined;
-  /** Whether this node leads and another one could do the work. */
-  readonly isBusy: boolean;
-  /** Pins the databases. Undefined while a large transaction is incomplete, or before there is anything. */
-  pin(): PinnedDatabases | undefined;
-}
-
-export interface ProofsOptions {
-  readonly objects: Objects;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly secrets: () => readonly Uint8Array[];
-  readonly node: ProvingNode;
+export interface ProofLinks {
+  /** Whether the archive's current timeline is known to be this node's history. */
+  readonly isOnTimeline: () => boolean;
+  /** Called while the archive does not have the entry that is being verified. */
+  readonly onMissing: () => void;
+  /** Gets the entry that cannot be restored, because an object is damaged or missing. */
+  readonly onUnreadable: (index: Index) => void;
 }
 
 export class Proofs {
-  readonly #options: ProofsOptions;
-  readonly #packer: Packer;
-  readonly #onUnreadable: (index: Index) => void;
+  readonly #options: ArchiverOptions;
+  readonly #links: ProofLinks;
+  #packer: Packer | undefined = undefined;
   #timer: Timer | undefined = undefined;
   #running: Promise<ArchiveProof> | undefined = undefined;
   #isStopped = false;
   last: ArchiveProof | undefined = undefined;
 
-  /** `onUnreadable` gets the entry that cannot be restored, because an object is damaged or missing. */
-  constructor(options: ProofsOptions, packer: Packer, onUnreadable: (index: Index) => void) {
+  constructor(options: ArchiverOptions, links: ProofLinks) {
     this.#options = options;
-    this.#packer = packer;
-    this.#onUnreadable = onUnreadable;
+    this.#links = links;
   }
 
   start(): void {
@@ -56,6 +49,7 @@ export class Proofs {
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#timer?.cancel();
+    this.#packer?.close();
     await this.#running?.catch(() => {});
   }
 
@@ -90,8 +84,9 @@ export class Proofs {
   }
 
   async #prove(): Promise<ArchiveProof> {
-    const { objects, clock, logger, node, secrets } = this.#options;
-    const cluster = node.clusterId;
+    const { objects, clock, logger, node, secrets, threads } = this.#options;
+    const { isOnTimeline, onMissing, onUnreadable } = this.#links;
+    const cluster = node.clusterId ?? node.provisionalId;
     const pinned = node.pin();
     if (cluster === undefined || pinned === undefined) {
       pinned?.release();
@@ -101,16 +96,22 @@ export class Proofs {
     const at = new Date(clock.wallMs()).toISOString();
     let defect: string | undefined;
     let trial: Trial | undefined;
+    // A thread of its own, so that decoding large objects does not delay new chunks.
+    const packer = (this.#packer = new Packer(threads));
     try {
       const keys = [...(await readKeys(objects, cluster, secrets())).values()];
-      const unpack = (packed: Uint8Array, name: string): Promise<Uint8Array> => this.#packer.unpack(packed, name, keys);
-      trial = await tryRestore({ objects, cluster, clock, unpack, isStopped: () => this.#isStopped }, pinned);
+      const reader = new ArchiveReader({ objects, clock, keys, run: packer.run, parallel: BACKGROUND_REQUESTS });
+      trial = await tryRestore(
+        { reader, cluster, clock, isOnTimeline, onMissing, isStopped: () => this.#isStopped },
+        pinned,
+      );
       defect = trial.difference;
     } catch (error) {
-      if (!(error instanceof DqliteError) || error.code !== 'DAMAGED') throw error;
+      if (!isDamage(error)) throw error;
       defect = error.message;
-      this.#onUnreadable(entry);
+      onUnreadable(entry);
     } finally {
+      packer.close();
       pinned.release();
     }
     this.last = { entry, at, defect };

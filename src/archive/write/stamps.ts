@@ -1,7 +1,7 @@
 /** When entries were seen committed. */
 
-import type { Index } from '../raft/index.ts';
-import type { Moment } from './log-piece.ts';
+import type { Index } from '../../raft/index.ts';
+import type { Moment } from '../format/chunk.ts';
 
 /** Moments that wait to be archived. Beyond this number, entries get the time of the one before. */
 const MAX_MOMENTS = 100_000;
@@ -28,6 +28,11 @@ export class Stamps {
   /** The first entry whose time is known. */
   get first(): Index {
     return this.#moments[0]?.index ?? this.#last + 1;
+  }
+
+  /** The commit time of that entry, if it has been committed. */
+  get firstMs(): number | undefined {
+    return this.#moments[0]?.ms;
   }
 
   /** Returns the moments of the entries from `first` to `last`. All of them must have been seen. */

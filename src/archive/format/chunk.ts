@@ -1,13 +1,12 @@
-/**
- * A piece of the log in an archive: committed entries in order, and when they were seen committed. It is packed as a
- * whole (`host/packing.ts`).
- */
+/** A log chunk: consecutive committed entries and their commit times. It is packed as a whole (`host/packing.ts`). */
 
-import { DecodeError, Reader, Writer } from '../lib/bytes.ts';
-import type { Entry, EntryType, Index, Term } from '../raft/index.ts';
+import { DecodeError, Reader, Writer } from '../../lib/bytes.ts';
+import type { Entry, EntryType, Index, Term } from '../../raft/index.ts';
 
 const FORMAT = 1;
-const TYPES: readonly EntryType[] = ['command', 'barrier', 'change'];
+/** Readers rely on this limit to find the chunk that contains an entry. */
+export const MAX_CHUNK_ENTRIES = 2048;
+export const ENTRY_TYPES: readonly EntryType[] = ['command', 'barrier', 'change'];
 
 /** From this entry on, up to the next moment, entries were committed at this time. */
 export interface Moment {
@@ -15,7 +14,7 @@ export interface Moment {
   readonly ms: number;
 }
 
-export interface LogPiece {
+export interface Chunk {
   readonly first: Index;
   readonly previousTerm: Term;
   /** Times ascend. The first moment is that of the first entry. */
@@ -23,8 +22,8 @@ export interface LogPiece {
   readonly entries: readonly Entry[];
 }
 
-/** Returns the bytes in memory of their own, which can move to another thread. */
-export function encodePiece({ first, previousTerm, moments, entries }: LogPiece): Uint8Array {
+/** The result has its own buffer, which can be transferred to another thread. */
+export function encodeChunk({ first, previousTerm, moments, entries }: Chunk): Uint8Array {
   const dataSize = entries.reduce((sum, { data }) => sum + data.length + 24, 0);
   const writer = new Writer(dataSize + 16 * moments.length + 40);
   for (const value of [FORMAT, first, previousTerm, moments.length, entries.length]) writer.safeUint64(value);
@@ -34,7 +33,7 @@ export function encodePiece({ first, previousTerm, moments, entries }: LogPiece)
   }
   for (const { term, type, data } of entries) {
     writer.safeUint64(term);
-    writer.safeUint64(TYPES.indexOf(type));
+    writer.safeUint64(ENTRY_TYPES.indexOf(type));
     writer.safeUint64(data.length);
     writer.raw(data);
   }
@@ -42,10 +41,10 @@ export function encodePiece({ first, previousTerm, moments, entries }: LogPiece)
 }
 
 /** Throws DecodeError. */
-export function decodePiece(bytes: Uint8Array): LogPiece {
+export function decodeChunk(bytes: Uint8Array): Chunk {
   const reader = new Reader(bytes);
   const format = reader.safeUint64('format');
-  if (format !== FORMAT) throw new DecodeError(`a log piece of format ${format}, which a later version has written`, 0);
+  if (format !== FORMAT) throw new DecodeError(`a log chunk of format ${format}, which a later version has written`, 0);
   const first = reader.safeUint64('first entry');
   const previousTerm = reader.safeUint64('term');
   const momentCount = countOf(reader, 16, 'moments');
@@ -57,7 +56,7 @@ export function decodePiece(bytes: Uint8Array): LogPiece {
   const entries: Entry[] = [];
   for (let i = 0; i < entryCount; i++) {
     const term = reader.safeUint64('term');
-    const type = TYPES[reader.safeUint64('type')];
+    const type = ENTRY_TYPES[reader.safeUint64('type')];
     if (type === undefined) throw new DecodeError('an entry of an unknown type', reader.offset - 8);
     entries.push({ term, type, data: reader.slice(reader.safeUint64('size'), 'data') });
   }
@@ -71,4 +70,19 @@ function countOf(reader: Reader, size: number, what: string): number {
   const count = reader.safeUint64(`number of ${what}`);
   if (count * size > reader.remaining) throw new DecodeError(`${count} ${what} do not fit`, start);
   return count;
+}
+
+/** Returns the term of an entry in a chunk, or of the entry before its first one. */
+export function termInChunk({ first, previousTerm, entries }: Chunk, index: Index): Term | undefined {
+  return index === first - 1 ? previousTerm : entries[index - first]?.term;
+}
+
+/** Returns a function for the commit time of an entry. It is fastest when consecutive calls are for nearby entries. */
+export function commitTimes(moments: readonly Moment[]): (index: Index) => number {
+  let position = 0;
+  return index => {
+    while (position > 0 && moments[position]!.index > index) position--;
+    while ((moments[position + 1]?.index ?? Infinity) <= index) position++;
+    return moments[position]?.ms ?? 0;
+  };
 }

@@ -1,0 +1,163 @@
+/** Real nodes and restores against a slow bucket that holds a simulated month of history. */
+
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import os from 'node:os';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { DAY_MS } from '../src/archive/archived-node.ts';
+import { parseChunk } from '../src/archive/format/names.ts';
+import { numberOption } from '../src/cli/usage.ts';
+import { connect } from '../src/client/index.ts';
+import { clusterStatus } from '../src/cluster/index.ts';
+import { nodeHost, silentLogger } from '../src/host/index.ts';
+import { Log } from '../src/log/index.ts';
+import { IdFile } from '../src/node/directory/id-file.ts';
+import { openPast } from '../src/past/index.ts';
+import { MonthsRun } from '../test/simulation/archive-months.ts';
+import { CLUSTER, type ArchiveWorld } from '../test/simulation/archive-world.ts';
+import { FakeS3 } from '../test/support/fake-s3.ts';
+import { until } from '../test/support/wait.ts';
+import { freePort, NodeProcess } from './bench/cluster.ts';
+import { median } from './bench/medians.ts';
+import { orUsage, scriptArguments } from './options.ts';
+
+const USAGE = `node dist/scripts/archive-bucket.js [--every SECONDS]
+
+Simulates 30 days of commits, and serves that archive from a mock bucket whose requests take 100 ms. Compares restores after
+a day and after the month. Then three real nodes continue the archive: measures its lag while leaders are killed, and the
+requests of idle followers.
+
+  --every SECONDS         between two simulated commits (default 60). With 1 the simulation takes half an hour`;
+
+const { values } = scriptArguments({ every: { type: 'string' } }, USAGE);
+const commitEveryMs = 1000 * (orUsage(() => numberOption('every', values.every, [1, 3600], USAGE)) ?? 60);
+
+const LATENCY_MS = 100;
+const RESTORES = 5;
+const KILLS = 3;
+const WRITE_MS = 8000;
+const IDLE_MS = 120_000;
+
+const folder = mkdtempSync(path.join(os.tmpdir(), 'dqlite-node-bucket-'));
+const cleanups: (() => unknown)[] = [];
+
+async function bucketWith({ objects }: ArchiveWorld): Promise<FakeS3> {
+  const s3 = await FakeS3.start({ after: work => cleanups.push(work) });
+  s3.latencyMs = LATENCY_MS;
+  for (const [name, { bytes }] of objects.stored) s3.objects.set(name, Buffer.from(bytes));
+  return s3;
+}
+
+async function restoreMs({ endpoint }: FakeS3): Promise<number> {
+  const startMs = performance.now();
+  await (await openPast({ archive: { to: 's3://bucket', endpoint, keys: { id: 'restore', secret: 'x' } } })).close();
+  return performance.now() - startMs;
+}
+
+/** Writes the directory of a node that has the simulated cluster's identity and databases. */
+async function continueIn(
+  directory: string,
+  address: string,
+  { workload, lastIndex: index, term }: ArchiveWorld,
+): Promise<void> {
+  const host = nodeHost();
+  const configuration = { servers: [{ id: 1n, address, role: 'voter' as const }] };
+  const log = await Log.open({ ...host, directory, logger: silentLogger });
+  await log.bootstrap(configuration);
+  await log.storeTermAndVote(term, undefined);
+  const content = workload.model.content();
+  const snapshot = await log.receiveSnapshot({ index, term, configuration, configurationIndex: 1 }, content.length);
+  await snapshot.push(content);
+  await snapshot.finish();
+  await log.installSnapshot(snapshot);
+  await log.close();
+  await (await IdFile.open(host.files, directory)).write({ id: 1n, address }, { cluster: CLUSTER });
+}
+
+async function startNodes(s3: FakeS3, world: ArchiveWorld): Promise<NodeProcess[]> {
+  const servers = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
+  await continueIn(path.join(folder, '1'), servers[0]!, world);
+  const nodes = servers.map((address, i) => {
+    // The bucket tells the nodes apart by their keys.
+    const keys = path.join(folder, `keys${i + 1}`);
+    writeFileSync(keys, `${i + 1}\nsecret\n`, { mode: 0o600 });
+    const args = [
+      '--join',
+      servers.join(),
+      '--archive',
+      's3://bucket',
+      '--s3-endpoint',
+      s3.endpoint,
+      '--s3-keys-file',
+      keys,
+    ];
+    return new NodeProcess(BigInt(i + 1), address, path.join(folder, String(i + 1)), args);
+  });
+  for (const node of nodes) {
+    cleanups.unshift(() => node.stop());
+    await node.start();
+  }
+  return nodes;
+}
+
+async function measureNodes(s3: FakeS3, nodes: readonly NodeProcess[]): Promise<void> {
+  const servers = nodes.map(({ address }) => address);
+  const leader = async (): Promise<NodeProcess> => {
+    await until(async () => (await clusterStatus(nodeHost(), servers)).mayFail === 1, 'three voters');
+    const { leader: found } = await clusterStatus(nodeHost(), servers);
+    return nodes.find(({ address }) => address === found?.address)!;
+  };
+  await leader();
+  const db = await connect({ servers, database: 'app.db' });
+  await db.exec('CREATE TABLE t (x)');
+  await sleep(WRITE_MS);
+  let [archived, maxLagMs, isWriting] = [0, 0, true];
+  s3.intercept = ({ method, url }) => {
+    const chunk = method === 'PUT' ? parseChunk(path.basename(url.pathname)) : undefined;
+    if (chunk === undefined || chunk.last <= archived) return;
+    if (chunk.first > archived) maxLagMs = Math.max(maxLagMs, Date.now() - chunk.fromMs);
+    archived = chunk.last;
+  };
+  const writing = (async (): Promise<void> => {
+    for (; isWriting; await sleep(100)) await db.exec('INSERT INTO t VALUES (1)').catch(() => {});
+  })();
+  for (let kill = 0; kill < KILLS; kill++) {
+    const old = await leader();
+    await sleep(WRITE_MS);
+    await old.kill();
+    await sleep(WRITE_MS);
+    await old.start();
+  }
+  isWriting = false;
+  await writing;
+  await db.close();
+  console.log(`longest wait of an entry across ${KILLS} killed leaders: ${maxLagMs} ms`);
+  const { id } = await leader();
+  const start = s3.seen.length;
+  await sleep(IDLE_MS);
+  const requests = s3.seen.slice(start).filter(({ keyId }) => keyId !== String(id)).length;
+  console.log(`requests of each follower in the first idle minutes: ${requests / 2 / (IDLE_MS / 60_000)} a minute`);
+}
+
+try {
+  const run = new MonthsRun({ count: 1, days: 30, commitEveryMs, startMs: Date.now() - 30 * DAY_MS - 60_000 });
+  const { world } = run;
+  const after = async (days: number): Promise<FakeS3> => {
+    await world.run(() => run.writeUntil(days * DAY_MS).then(() => world.sleep(2000)));
+    return bucketWith(world);
+  };
+  const [day, month] = [await after(1), await after(30)];
+  console.log(`${world.lastIndex} entries in ${month.objects.size} objects`);
+  const times = { day: [] as number[], month: [] as number[] };
+  for (let i = 0; i < RESTORES; i++) {
+    times.day.push(await restoreMs(day));
+    times.month.push(await restoreMs(month));
+  }
+  console.log(
+    `restore after a day: ${median(times.day).toFixed(0)} ms, after a month: ${median(times.month).toFixed(0)} ms`,
+  );
+  await measureNodes(month, await startNodes(month, world));
+} finally {
+  for (const cleanup of cleanups) await cleanup();
+  rmSync(folder, { recursive: true });
+}

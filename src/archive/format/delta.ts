@@ -1,0 +1,86 @@
+/**
+ * The difference between two byte strings of equal length (docs/spec/archive.md, "Deltas"): first moves within the old
+ * bytes, then runs of new bytes.
+ */
+
+import { DecodeError, type Reader, type Writer } from '../../lib/bytes.ts';
+import { readVarint, writeVarint } from './varint.ts';
+
+/** Fewer equal bytes than this cost less inside a run than the header of a new run. */
+const MIN_GAP = 4;
+/** SQLite shifts a page's array of 2-byte cell pointers whenever it inserts or removes a cell. */
+const SHIFTS = [2, -2];
+const MIN_MOVE = 12;
+
+/** Writes what turns `image` into `next`, and applies it to `image`. */
+export function writeDelta(writer: Writer, image: Uint8Array, next: Uint8Array): void {
+  let runs = changedRuns(image, next);
+  if (writeMoves(writer, image, next, runs)) runs = changedRuns(image, next);
+  let done = 0;
+  for (const [start, end] of runs) {
+    writeVarint(writer, 2 * (end - start));
+    writeVarint(writer, start - done);
+    writer.raw(next.subarray(start, end));
+    done = end;
+  }
+  writeVarint(writer, 0);
+  image.set(next);
+}
+
+type Run = readonly [start: number, end: number];
+
+function changedRuns(image: Uint8Array, next: Uint8Array): Run[] {
+  const before = new DataView(image.buffer, image.byteOffset, image.length);
+  const after = new DataView(next.buffer, next.byteOffset, next.length);
+  const { length } = next;
+  const runs: Run[] = [];
+  for (let start = 0; ; start = runs.at(-1)![1]) {
+    while (start + 4 <= length && before.getInt32(start, true) === after.getInt32(start, true)) start += 4;
+    while (start < length && image[start] === next[start]) start++;
+    if (start === length) return runs;
+    let end = start + 1;
+    for (let i = end; i < length && i - end < MIN_GAP; i++) if (image[i] !== next[i]) end = i + 1;
+    runs.push([start, end]);
+  }
+}
+
+/** Looks for a shifted stretch around the middle of each run, and applies it. Returns whether there was one. */
+function writeMoves(writer: Writer, image: Uint8Array, next: Uint8Array, runs: readonly Run[]): boolean {
+  const before = writer.offset;
+  for (const [start, end] of runs) {
+    for (const shift of end - start < MIN_MOVE ? [] : SHIFTS) {
+      let [from, to] = [(start + end) >> 1, (start + end) >> 1];
+      while (from > start && image[from - 1 - shift] === next[from - 1]) from--;
+      while (to < end && image[to - shift] === next[to]) to++;
+      if (to - from < MIN_MOVE) continue;
+      for (const value of [2 * (to - from) + 1, from, shift > 0 ? 2 * shift : -2 * shift - 1])
+        writeVarint(writer, value);
+      image.copyWithin(from, from - shift, to - shift);
+      break;
+    }
+  }
+  return writer.offset > before;
+}
+
+/** Throws DecodeError. */
+export function applyDelta(reader: Reader, image: Uint8Array): void {
+  const check = (offset: number, size: number): void => {
+    if (offset < 0 || offset + size > image.length) throw new DecodeError('a delta outside of its page', reader.offset);
+  };
+  for (let done = 0; ;) {
+    const header = readVarint(reader, 'size of a run');
+    if (header === 0) return;
+    const [size, offset] = [Math.floor(header / 2), readVarint(reader, 'offset of a run')];
+    if (header % 2 === 0) {
+      check(done + offset, size);
+      image.set(reader.slice(size, 'run'), done + offset);
+      done += offset + size;
+      continue;
+    }
+    const shift = readVarint(reader, 'shift');
+    const source = offset - (shift % 2 === 0 ? shift / 2 : -(shift + 1) / 2);
+    check(offset, size);
+    check(source, size);
+    image.copyWithin(offset, source, source + size);
+  }
+}

@@ -1,0 +1,217 @@
+/** Builds one merged object from consecutive entries, in bounded memory. It keeps every byte of every entry. */
+
+import { pack } from '../../host/index.ts';
+import { DecodeError, Writer } from '../../lib/bytes.ts';
+import { PAGE_SIZE, sizeField, statedSize } from '../../pages/index.ts';
+import { decodeCommand, framesSize, type FramesCommand } from '../../protocol/disk/index.ts';
+import type { Entry, Index, Term } from '../../raft/index.ts';
+import { ENTRY_TYPES, type Moment } from './chunk.ts';
+import { writeDelta } from './delta.ts';
+import {
+  encodeCommits,
+  encodeIndex,
+  entrySum,
+  FIRST_DATABASE,
+  type Boundary,
+  type DatabaseIndex,
+} from './merged-index.ts';
+import type { MergedName } from './names.ts';
+import { writeVersions } from './page-block.ts';
+import { writeBytes, writeVarint } from './varint.ts';
+
+/** An object is full when it reaches any of these limits. One entry is never split, so it can exceed them. */
+const MAX_DELTA_BYTES = 24 * 1024 * 1024;
+const MAX_PAGES = 8192;
+const MAX_VERSIONS = 500_000;
+/** Uncompressed size at which a block ends. The versions of one page are always in one block. */
+const BLOCK_BYTES = 256 * 1024;
+/** Brotli's quality. Higher ones save a few percent and take several times as long. */
+const QUALITY = 5;
+
+export interface BuiltObject {
+  readonly name: Omit<MergedName, 'node' | 'writtenMs'>;
+  readonly bytes: Uint8Array;
+}
+
+interface PageHistory {
+  readonly image: Uint8Array;
+  readonly entries: Index[];
+  readonly deltas: Writer;
+}
+
+class DatabaseHistory {
+  readonly number: number;
+  readonly name: Uint8Array;
+  readonly pages = new Map<number, PageHistory>();
+  readonly boundaries: Boundary[] = [];
+  /** The previous command without its page numbers and pages. */
+  envelope: Uint8Array = new Uint8Array();
+  /** The size in pages, if a command in this object has shown it. */
+  #size: number | undefined = undefined;
+
+  constructor(number: number, name: Uint8Array) {
+    this.number = number;
+    this.name = new Uint8Array(name);
+  }
+
+  /** Records the command if it is a `Boundary`. Follows the size rules of `Database.apply`. */
+  classify(entry: Index, command: FramesCommand): void {
+    const { part, count, lastPage, firstPageIndex } = command;
+    const header = firstPageIndex < 0 ? undefined : command.pageData(firstPageIndex);
+    const isDeletion = header !== undefined && part === undefined && count === 1 && sizeField(header) === 0;
+    const stated = header && statedSize(header);
+    const known = this.#size;
+    const isPlain =
+      header === undefined
+        ? lastPage <= (known ?? Infinity)
+        : stated !== undefined && stated >= Math.max(known ?? Infinity, lastPage);
+    if (isPlain && part === undefined) {
+      this.#size = stated ?? known;
+      return;
+    }
+    this.#size = part === undefined ? stated : undefined;
+    const [isFirst, isLast] = [(part?.pagesBefore ?? 0) === 0, part?.isLast ?? true];
+    this.boundaries.push({ entry, isFirst, isLast, size: isDeletion ? 1 : (stated ?? 0) });
+  }
+}
+
+export class MergedBuilder {
+  readonly #first: Index;
+  readonly #terms: { starts: Index[]; values: Term[] };
+  readonly #databases = new Map<string, DatabaseHistory>();
+  readonly #moments: Moment[] = [];
+  readonly #kinds: number[] = [];
+  readonly #counts: number[] = [];
+  readonly #pages: number[] = [];
+  readonly #rest = new Writer();
+  #lastEntry: Entry | undefined = undefined;
+  #sum = 0;
+  #isLate = false;
+  #pageCount = 0;
+  #deltaBytes = 0;
+
+  constructor(first: Index, previousTerm: Term) {
+    this.#first = first;
+    this.#terms = { starts: [first - 1], values: [previousTerm] };
+  }
+
+  get last(): Index {
+    return this.#first + this.#kinds.length - 1;
+  }
+
+  get term(): Term {
+    return this.#terms.values.at(-1)!;
+  }
+
+  get isFull(): boolean {
+    return this.#load >= 1;
+  }
+
+  get #load(): number {
+    const bytes = (this.#deltaBytes + this.#rest.offset) / MAX_DELTA_BYTES;
+    return Math.max(bytes, this.#pageCount / MAX_PAGES, (this.#kinds.length + this.#pages.length) / MAX_VERSIONS);
+  }
+
+  add(entry: Entry, ms: number, isLate: boolean): void {
+    const index = this.last + 1;
+    if (entry.term !== this.term) {
+      this.#terms.starts.push(index);
+      this.#terms.values.push(entry.term);
+    }
+    if (this.#moments.at(-1)?.ms !== ms) this.#moments.push({ index, ms });
+    this.#isLate ||= isLate;
+    this.#sum = entrySum(entry, this.#sum);
+    this.#lastEntry = entry;
+    const command = framesOf(entry);
+    if (command !== undefined) return this.#addFrames(index, command, entry.data);
+    this.#kinds.push(ENTRY_TYPES.indexOf(entry.type));
+    writeBytes(this.#rest, entry.data);
+  }
+
+  #addFrames(index: Index, command: FramesCommand, data: Uint8Array): void {
+    const { name, count } = command;
+    const key = String.fromCharCode(...name);
+    const database = this.#databases.get(key) ?? new DatabaseHistory(this.#databases.size, name);
+    this.#databases.set(key, database);
+    database.classify(index, command);
+    this.#kinds.push(FIRST_DATABASE + database.number);
+    this.#counts.push(count);
+    const envelope = joined([data.subarray(0, framesSize(name, 0)), data.subarray(framesSize(name, count))]);
+    if (envelope.length !== database.envelope.length) database.envelope = new Uint8Array(envelope.length);
+    writeVarint(this.#rest, envelope.length);
+    writeDelta(this.#rest, database.envelope, envelope);
+    for (let i = 0; i < count; i++) {
+      const page = command.pageNumber(i);
+      let history = database.pages.get(page);
+      if (history === undefined) {
+        history = { image: new Uint8Array(PAGE_SIZE), entries: [], deltas: new Writer(64) };
+        database.pages.set(page, history);
+        this.#pageCount++;
+      }
+      this.#pages.push(page);
+      history.entries.push(index);
+      this.#deltaBytes -= history.deltas.offset;
+      writeDelta(history.deltas, history.image, command.pageData(i));
+      this.#deltaBytes += history.deltas.offset;
+    }
+  }
+
+  /** Requires at least one entry. */
+  finish(key: Uint8Array | undefined): BuiltObject {
+    const [first, last, terms, moments] = [this.#first, this.last, this.#terms, this.#moments];
+    const table = { moments, kinds: this.#kinds, counts: this.#counts, pages: this.#pages, rest: this.#rest.written() };
+    const commits = pack(encodeCommits(table), QUALITY, key);
+    const { databases, blocks } = this.#packPages(key);
+    const sums = { sum: this.#sum, lastSum: entrySum(this.#lastEntry!) };
+    const sizes = { commitsSize: commits.length, blockSizes: blocks.map(({ length }) => length) };
+    const index = pack(encodeIndex({ first, last, terms, databases, ...sums, ...sizes }), QUALITY, key);
+    return {
+      bytes: joined([index, commits, ...blocks]),
+      name: {
+        ...{ kind: 'merged', first, last, previousTerm: terms.values[0]!, term: this.term, isLate: this.#isLate },
+        fromMs: moments.reduce((earliest, { ms }) => Math.min(earliest, ms), Infinity),
+        toMs: moments.reduce((latest, { ms }) => Math.max(latest, ms), 0),
+        ...{ load: Math.min(100, Math.ceil(100 * this.#load)), indexSize: index.length },
+      },
+    };
+  }
+
+  #packPages(key: Uint8Array | undefined): { databases: DatabaseIndex[]; blocks: Uint8Array[] } {
+    const blocks: Uint8Array[] = [];
+    const block = new Writer();
+    const endBlock = (): void => {
+      if (block.offset > 0) blocks.push(pack(block.written(), QUALITY, key));
+      block.clear();
+    };
+    const databases = [...this.#databases.values()].map(({ number, name, boundaries, pages: histories }) => {
+      const pages = [...histories.keys()].toSorted((a, b) => a - b);
+      const blockOfPage = pages.map(page => {
+        const { entries, deltas } = histories.get(page)!;
+        if (block.offset + deltas.offset > BLOCK_BYTES) endBlock();
+        writeVersions(block, { database: number, page, entries, deltas: deltas.written() });
+        return blocks.length;
+      });
+      return { name, boundaries, pages, blocks: blockOfPage };
+    });
+    endBlock();
+    return { databases, blocks };
+  }
+}
+
+/** Returns undefined for any other entry, also for a command that this version cannot decode. */
+export function framesOf({ type, data }: Entry): FramesCommand | undefined {
+  if (type !== 'command') return undefined;
+  try {
+    const command = decodeCommand(data);
+    return command.kind === 'frames' ? command : undefined;
+  } catch (error) {
+    if (error instanceof DecodeError) return undefined;
+    throw error;
+  }
+}
+
+export function joined(parts: readonly Uint8Array[]): Uint8Array {
+  const writer = new Writer(parts.reduce((sum, { length }) => sum + length, 0));
+  for (const part of parts) writer.raw(part);
+  return writer.bytes;
+}

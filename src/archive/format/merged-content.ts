@@ -1,0 +1,178 @@
+/** Decodes a whole merged object: into the original entries, or into fewer entries with the same effect. */
+
+import { DecodeError, Reader } from '../../lib/bytes.ts';
+import { PAGE_SIZE } from '../../pages/index.ts';
+import { framesSize, writeFrames } from '../../protocol/disk/index.ts';
+import type { Entry, Index, Term } from '../../raft/index.ts';
+import { ENTRY_TYPES } from './chunk.ts';
+import { applyDelta } from './delta.ts';
+import {
+  decodeCommits,
+  decodeIndex,
+  entrySum,
+  FIRST_DATABASE,
+  type CommitTable,
+  type DatabaseIndex,
+  type MergedIndex,
+} from './merged-index.ts';
+import type { LogRange, MergedName } from './names.ts';
+import { decodeBlock, PageCursor, type PageVersions } from './page-block.ts';
+import { readBytes, readVarint } from './varint.ts';
+
+/** Limits the time that applying one combined command takes. */
+const COMBINED_PAGES = 256;
+const PAGE_NUMBER_SIZE = 8;
+
+/** One database during a pass over the entries. */
+interface DatabaseState {
+  readonly name: Uint8Array;
+  readonly boundaries: ReadonlySet<Index>;
+  readonly cursors: Map<number, PageCursor>;
+  envelope: Uint8Array;
+}
+
+/** An entry whose pages the cursors have not reached yet. The consumer must call `advance` or `entryOf`. */
+type Step = { readonly index: Index; readonly term: Term } & (
+  | { readonly database: undefined; readonly entry: Entry }
+  | { readonly database: DatabaseState; readonly pages: readonly number[] }
+);
+
+/** The constructor and all methods throw DecodeError. */
+export class MergedContent {
+  readonly index: MergedIndex;
+  readonly commits: CommitTable;
+  readonly #blocks: readonly PageVersions[][];
+
+  constructor(name: MergedName, bytes: Uint8Array, unpack: (packed: Uint8Array) => Uint8Array) {
+    const reader = new Reader(bytes);
+    this.index = checkedIndex(name, unpack(reader.slice(name.indexSize, 'index')));
+    this.commits = decodeCommits(unpack(reader.slice(this.index.commitsSize, 'commit table')));
+    this.#blocks = this.index.blockSizes.map(size => decodeBlock(unpack(reader.slice(size, 'page block'))));
+    if (this.commits.kinds.length !== name.last - name.first + 1) throw new DecodeError('entries are missing', 0);
+  }
+
+  /** Checks that decoding yields the entries from which the object was built. */
+  verify(): void {
+    let sum = 0;
+    for (const entry of this.entries(this.index.first, this.index.last)) sum = entrySum(entry, sum);
+    if (sum !== this.index.sum) throw new DecodeError('the entries differ from those that were merged', 0);
+  }
+
+  *entries(first: Index, last: Index): Generator<Entry> {
+    for (const step of this.#steps(first, last)) yield entryOf(step);
+  }
+
+  /**
+   * Returns commands that have the same effect on the databases as the entries from `first` to `last`. They skip page
+   * versions that are overwritten, so a restore takes time for the changed bytes, not for the number of commits.
+   */
+  combined(first: Index, last: Index): Entry[] {
+    const entries: Entry[] = [];
+    const changed = new Map<DatabaseState, Set<number>>();
+    let term = 0;
+    for (const step of this.#steps(first, last)) {
+      const { index, database } = step;
+      ({ term } = step);
+      if (database === undefined) {
+        if (step.entry.type === 'command') entries.push(step.entry);
+      } else if (database.boundaries.has(index)) {
+        entries.push(...newestVersions(database, changed.get(database) ?? [], term), entryOf(step));
+        changed.delete(database);
+      } else {
+        advance(step);
+        if (!changed.has(database)) changed.set(database, new Set());
+        for (const page of step.pages) changed.get(database)!.add(page);
+      }
+    }
+    for (const [database, pages] of changed) entries.push(...newestVersions(database, pages, term));
+    return entries;
+  }
+
+  *#steps(first: Index, last: Index): Generator<Step> {
+    const { kinds, counts, pages } = this.commits;
+    const { starts, values } = this.index.terms;
+    const databases = this.index.databases.map((database, number) => this.#stateOf(database, number));
+    const rest = new Reader(this.commits.rest);
+    let [termRun, command, pageOffset] = [0, 0, 0];
+    for (let index = this.index.first; index <= last; index++) {
+      if (starts[termRun + 1] === index) termRun++;
+      const term = values[termRun]!;
+      const kind = kinds[index - this.index.first]!;
+      const database = databases[kind - FIRST_DATABASE];
+      let step: Step;
+      if (database === undefined) {
+        const type = ENTRY_TYPES[kind];
+        if (type === undefined) throw new DecodeError(`entry ${index} belongs to no database`, 0);
+        step = { index, term, database, entry: { term, type, data: readBytes(rest, 'entry data') } };
+      } else {
+        const size = readVarint(rest, 'size of a command');
+        if (size !== database.envelope.length) database.envelope = new Uint8Array(size);
+        applyDelta(rest, database.envelope);
+        step = { index, term, database, pages: pages.slice(pageOffset, (pageOffset += counts[command++] ?? 0)) };
+      }
+      if (index >= first) yield step;
+      else advance(step);
+    }
+  }
+
+  /** Finds the pages through the index, as a range reader does, so that `verify` checks the index too. */
+  #stateOf({ name, boundaries, pages, blocks }: DatabaseIndex, number: number): DatabaseState {
+    const cursors = new Map<number, PageCursor>();
+    const blockOfPage = new Map(pages.map((page, position) => [page, blocks[position]]));
+    for (const block of new Set(blocks)) {
+      for (const versions of this.#blocks[block] ?? []) {
+        const { database, page } = versions;
+        if (database === number && blockOfPage.get(page) === block) cursors.set(page, new PageCursor(versions));
+      }
+    }
+    return { name, boundaries: new Set(boundaries.map(({ entry }) => entry)), cursors, envelope: new Uint8Array() };
+  }
+}
+
+/** Decodes the index of a merged object. Throws DecodeError, also if it does not match the object's name. */
+export function checkedIndex({ first, last }: LogRange, content: Uint8Array): MergedIndex {
+  const index = decodeIndex(content);
+  if (index.first !== first || index.last !== last) {
+    throw new DecodeError(`it has the entries ${index.first} to ${index.last}, not those of its name`, 0);
+  }
+  return index;
+}
+
+function cursorOf({ cursors }: DatabaseState, page: number): PageCursor {
+  const cursor = cursors.get(page);
+  if (cursor === undefined) throw new DecodeError(`page ${page} is missing`, 0);
+  return cursor;
+}
+
+function advance(step: Step): void {
+  if (step.database !== undefined) for (const page of step.pages) cursorOf(step.database, page).advance(step.index);
+}
+
+function entryOf(step: Step): Entry {
+  if (step.database === undefined) return step.entry;
+  const { index, term, database, pages } = step;
+  const headerSize = framesSize(database.name, 0);
+  if (database.envelope.length < headerSize) throw new DecodeError(`the command of entry ${index} is too short`, 0);
+  const data = new Uint8Array(database.envelope.length + pages.length * (PAGE_NUMBER_SIZE + PAGE_SIZE));
+  const view = new DataView(data.buffer);
+  data.set(database.envelope.subarray(0, headerSize));
+  data.set(database.envelope.subarray(headerSize), framesSize(database.name, pages.length));
+  const pagesOffset = headerSize + pages.length * PAGE_NUMBER_SIZE;
+  for (const [i, page] of pages.entries()) {
+    view.setUint32(headerSize + i * PAGE_NUMBER_SIZE, page, true);
+    data.set(cursorOf(database, page).advance(index), pagesOffset + i * PAGE_SIZE);
+  }
+  return { term, type: 'command', data };
+}
+
+/** Pages ascend, so page 1 sets the size of the database before the other commands write below it. */
+function* newestVersions(database: DatabaseState, changed: Iterable<number>, term: Term): Generator<Entry> {
+  const all = [...changed].toSorted((a, b) => a - b);
+  for (let start = 0; start < all.length; start += COMBINED_PAGES) {
+    const pages = all.slice(start, start + COMBINED_PAGES);
+    const data = new Uint8Array(framesSize(database.name, pages.length));
+    const pageData = (i: number): Uint8Array => cursorOf(database, pages[i]!).image;
+    writeFrames(data, 0, database.name, { count: pages.length, pageNumber: i => pages[i]!, pageData });
+    yield { term, type: 'command', data };
+  }
+}

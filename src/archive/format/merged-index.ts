@@ -1,0 +1,168 @@
+/**
+ * The index and the commit table of a merged object (docs/spec/archive.md, "Merged objects"). Decoders throw
+ * DecodeError.
+ */
+
+import { DecodeError, Reader, Writer } from '../../lib/bytes.ts';
+import { crc32 } from '../../protocol/disk/index.ts';
+import type { Entry, Index, Term } from '../../raft/index.ts';
+import { ENTRY_TYPES, type Moment } from './chunk.ts';
+import {
+  readBytes,
+  readCount,
+  readList,
+  readSeries,
+  readVarint,
+  writeBytes,
+  writeList,
+  writeSeries,
+  writeVarint,
+} from './varint.ts';
+
+const FORMAT = 2;
+
+/**
+ * A command that does more than overwrite pages and grow its database: it may shrink or delete the database, or it is
+ * part of a large transaction. Between two such commands, only the newest version of each page matters.
+ */
+export interface Boundary {
+  readonly entry: Index;
+  /** Both are true for a whole transaction. */
+  readonly isFirst: boolean;
+  readonly isLast: boolean;
+  /** The size in pages to which the transaction cuts the database. 0: this command does not set it. */
+  readonly size: number;
+}
+
+export interface DatabaseIndex {
+  readonly name: Uint8Array;
+  readonly boundaries: readonly Boundary[];
+  /** The pages that the object has versions of, ascending, and for each one the block that holds them. */
+  readonly pages: readonly number[];
+  readonly blocks: readonly number[];
+}
+
+/** From `starts[i]` on, entries have the term `values[i]`. The first start is the entry before the object's first one. */
+export interface Terms {
+  readonly starts: readonly Index[];
+  readonly values: readonly Term[];
+}
+
+export interface MergedIndex {
+  readonly first: Index;
+  readonly last: Index;
+  /** `entrySum` chained over all entries, computed from the sources before they were encoded. */
+  readonly sum: number;
+  /** `entrySum` of the last entry alone. */
+  readonly lastSum: number;
+  readonly terms: Terms;
+  /** The stored sizes of the commit table and of the page blocks, which follow the index in this order. */
+  readonly commitsSize: number;
+  readonly blockSizes: readonly number[];
+  readonly databases: readonly DatabaseIndex[];
+}
+
+export interface CommitTable {
+  readonly moments: readonly Moment[];
+  /** For each entry: its position in `ENTRY_TYPES`, or for FRAMES `FIRST_DATABASE` plus the position of the database. */
+  readonly kinds: readonly number[];
+  /** The number of pages of each FRAMES command, and all their page numbers in order. */
+  readonly counts: readonly number[];
+  readonly pages: readonly number[];
+  /** For each entry, the bytes that the other fields and the page blocks do not describe. */
+  readonly rest: Uint8Array;
+}
+
+export const FIRST_DATABASE: number = ENTRY_TYPES.length;
+
+export function entrySum({ term, type, data }: Entry, previous = 0): number {
+  const header = new Writer(16);
+  header.safeUint64(term);
+  header.safeUint64(ENTRY_TYPES.indexOf(type));
+  return crc32(data, crc32(header.written(), previous));
+}
+
+export function termIn({ starts, values }: Terms, index: Index): Term | undefined {
+  return values[starts.findLastIndex(start => start <= index)];
+}
+
+export function encodeIndex(index: MergedIndex): Uint8Array {
+  const writer = new Writer();
+  for (const value of [FORMAT, index.first, index.last, index.sum, index.lastSum]) writeVarint(writer, value);
+  writeSeries(writer, index.terms.starts);
+  writeList(writer, index.terms.values);
+  writeVarint(writer, index.commitsSize);
+  writeList(writer, index.blockSizes);
+  writeVarint(writer, index.databases.length);
+  for (const { name, boundaries, pages, blocks } of index.databases) {
+    writeBytes(writer, name);
+    const details = boundaries.map(({ isFirst, isLast, size }) => 4 * size + (isLast ? 2 : 0) + (isFirst ? 1 : 0));
+    writeSeries(
+      writer,
+      boundaries.map(({ entry }) => entry),
+    );
+    writeList(writer, details);
+    writeSeries(writer, pages);
+    writeSeries(writer, blocks);
+  }
+  return writer.written();
+}
+
+export function decodeIndex(bytes: Uint8Array): MergedIndex {
+  const reader = new Reader(bytes);
+  const format = readVarint(reader, 'format');
+  if (format !== FORMAT) throw new DecodeError(`a merged object of format ${format}, written by a later version`, 0);
+  return {
+    first: readVarint(reader, 'first entry'),
+    last: readVarint(reader, 'last entry'),
+    sum: readVarint(reader, 'checksum'),
+    lastSum: readVarint(reader, 'checksum of the last entry'),
+    terms: { starts: readSeries(reader, 'starts of terms'), values: readList(reader, 'terms') },
+    commitsSize: readVarint(reader, 'size of the commit table'),
+    blockSizes: readList(reader, 'block sizes'),
+    databases: Array.from({ length: readCount(reader, 'databases') }, () => readDatabase(reader)),
+  };
+}
+
+function readDatabase(reader: Reader): DatabaseIndex {
+  const name = readBytes(reader, 'database name');
+  const entries = readSeries(reader, 'boundaries');
+  const boundaries = readList(reader, 'boundaries').map((detail, i) => ({
+    ...{ entry: entries[i] ?? 0, size: Math.floor(detail / 4) },
+    ...{ isFirst: detail % 2 === 1, isLast: detail % 4 >= 2 },
+  }));
+  return { name, boundaries, pages: readSeries(reader, 'pages'), blocks: readSeries(reader, 'blocks') };
+}
+
+export function encodeCommits({ moments, kinds, counts, pages, rest }: CommitTable): Uint8Array {
+  const writer = new Writer();
+  writeSeries(
+    writer,
+    moments.map(({ index }) => index),
+  );
+  writeSeries(
+    writer,
+    moments.map(({ ms }) => ms),
+  );
+  for (const list of [kinds, counts, pages]) writeList(writer, list);
+  writeBytes(writer, rest);
+  return writer.written();
+}
+
+export function decodeCommits(bytes: Uint8Array): CommitTable {
+  const reader = new Reader(bytes);
+  const indexes = readSeries(reader, 'moments');
+  return {
+    moments: readSeries(reader, 'times').map((ms, i) => ({ index: indexes[i] ?? 0, ms })),
+    kinds: readList(reader, 'entries'),
+    counts: readList(reader, 'page counts'),
+    pages: readList(reader, 'page numbers'),
+    rest: readBytes(reader, 'entry data'),
+  };
+}
+
+/** Returns where a page block is in its object. */
+export function blockRange(index: MergedIndex, indexSize: number, block: number): { offset: number; size: number } {
+  const before = index.blockSizes.slice(0, block).reduce((sum, size) => sum + size, 0);
+  return { offset: indexSize + index.commitsSize + before, size: index.blockSizes[block] ?? 0 };
+}

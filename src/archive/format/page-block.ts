@@ -1,0 +1,59 @@
+/** A page block of a merged object: for each of its pages, all versions as a chain of deltas that starts from zeros. */
+
+import { DecodeError, Reader, type Writer } from '../../lib/bytes.ts';
+import { PAGE_SIZE } from '../../pages/index.ts';
+import type { Index } from '../../raft/index.ts';
+import { applyDelta } from './delta.ts';
+import { readBytes, readSeries, readVarint, writeBytes, writeSeries, writeVarint } from './varint.ts';
+
+export interface PageVersions {
+  /** The position of the database in the object's index. */
+  readonly database: number;
+  readonly page: number;
+  /** The entry that wrote each version. */
+  readonly entries: readonly Index[];
+  readonly deltas: Uint8Array;
+}
+
+export function writeVersions(writer: Writer, { database, page, entries, deltas }: PageVersions): void {
+  writeVarint(writer, database);
+  writeVarint(writer, page);
+  writeSeries(writer, entries);
+  writeBytes(writer, deltas);
+}
+
+/** Throws DecodeError. */
+export function decodeBlock(bytes: Uint8Array): PageVersions[] {
+  const reader = new Reader(bytes);
+  const pages: PageVersions[] = [];
+  while (reader.remaining > 0) {
+    pages.push({
+      database: readVarint(reader, 'database'),
+      page: readVarint(reader, 'page'),
+      entries: readSeries(reader, 'versions'),
+      deltas: readBytes(reader, 'deltas'),
+    });
+  }
+  return pages;
+}
+
+/** Steps through the versions of one page. */
+export class PageCursor {
+  /** The current version. `advance` changes it in place. */
+  readonly image: Uint8Array = new Uint8Array(PAGE_SIZE);
+  readonly #entries: readonly Index[];
+  readonly #deltas: Reader;
+  #position = 0;
+
+  constructor({ entries, deltas }: PageVersions) {
+    this.#entries = entries;
+    this.#deltas = new Reader(deltas);
+  }
+
+  /** Moves to the next version. Throws DecodeError unless `entry` wrote it. */
+  advance(entry: Index): Uint8Array {
+    if (this.#entries[this.#position++] !== entry) throw new DecodeError(`no page version for entry ${entry}`, 0);
+    applyDelta(this.#deltas, this.image);
+    return this.image;
+  }
+}

@@ -1,0 +1,164 @@
+/**
+ * The CPU-heavy work on archive objects. A node runs it on a background thread (`packer.ts`), so arguments and results
+ * are plain data. Jobs throw DqliteError: DAMAGED, or CONFIGURATION if no key decrypts the object.
+ */
+
+import { pack, unpack } from '../host/index.ts';
+import { DecodeError } from '../lib/bytes.ts';
+import { DqliteError } from '../lib/errors.ts';
+import type { Entry, Index, Term } from '../raft/index.ts';
+import { commitTimes, decodeChunk, termInChunk, type Chunk } from './format/chunk.ts';
+import { joined, MergedBuilder, type BuiltObject } from './format/merged-builder.ts';
+import { MergedContent } from './format/merged-content.ts';
+import { termIn, type Terms } from './format/merged-index.ts';
+import type { ChunkName, MergedName } from './format/names.ts';
+import { BLOCK_SLOTS, blockRanges, packPart, pagesOfBlock, PART_SLOTS } from './format/snapshot.ts';
+
+export interface Packed {
+  /** Where the bytes are from, for errors. */
+  readonly source: string;
+  readonly bytes: Uint8Array;
+  readonly keys: readonly Uint8Array[];
+}
+
+/** Some of the entries of a log object. */
+export interface Wanted {
+  readonly object: ChunkName | MergedName;
+  readonly first: Index;
+  readonly last: Index;
+}
+
+export interface Replayed {
+  /** The terms of the entry before the wanted ones, and of the last one. */
+  readonly previousTerm: Term | undefined;
+  readonly term: Term | undefined;
+  readonly entries: Entry[];
+}
+
+export class Jobs {
+  #builder: MergedBuilder | undefined = undefined;
+
+  pack(content: Uint8Array, quality: number, key: Uint8Array | undefined): Uint8Array {
+    return pack(content, quality, key);
+  }
+
+  unpack({ source, bytes, keys }: Packed): Uint8Array {
+    return unpack(bytes, source, keys);
+  }
+
+  packPart(number: number, pages: Uint8Array, quality: number, key: Uint8Array | undefined): Uint8Array {
+    return packPart(number, pages, quality, key);
+  }
+
+  /** Returns the pages of a snapshot part. */
+  unpackPart(packed: Packed, number: number): Uint8Array {
+    return decoding(packed.source, () => {
+      const blocks = blockRanges(packed.bytes).map(({ offset, size }, block) => {
+        const content = this.unpack({ ...packed, bytes: packed.bytes.subarray(offset, offset + size) });
+        return pagesOfBlock(content, (number - 1) * PART_SLOTS + block * BLOCK_SLOTS);
+      });
+      return joined(blocks);
+    });
+  }
+
+  /** Returns entries that have the same effect on the databases as the wanted ones. */
+  replay(packed: Packed, { object, first, last }: Wanted): Replayed {
+    return decoding(packed.source, () => {
+      if (object.kind === 'merged') {
+        const content = this.#merged(packed, object);
+        const { terms } = content.index;
+        return {
+          previousTerm: termIn(terms, first - 1),
+          term: termIn(terms, last),
+          entries: content.combined(first, last),
+        };
+      }
+      const chunk = checkedChunk(object, this.unpack(packed));
+      const entries = chunk.entries.slice(first - chunk.first, last + 1 - chunk.first);
+      return { previousTerm: termInChunk(chunk, first - 1), term: termInChunk(chunk, last), entries };
+    });
+  }
+
+  /** Decodes every entry of a merged object and compares them with the checksum of its sources. Returns their terms. */
+  verify(packed: Packed, object: MergedName): Terms {
+    return decoding(packed.source, () => {
+      const content = this.#merged(packed, object);
+      content.verify();
+      return content.index.terms;
+    });
+  }
+
+  /**
+   * Adds entries to the merged object that is being built, and returns the last one that it took. It takes fewer if the
+   * object is full, and none if they do not continue it. If this throws, nothing was added.
+   */
+  merge(packed: Packed, wanted: Wanted): Index {
+    const { object, first } = wanted;
+    const { previousTerm, timeOf, entries } = decoding(packed.source, () => this.#exactEntries(packed, wanted));
+    const builder = (this.#builder ??= new MergedBuilder(first, previousTerm));
+    if (builder.last !== first - 1 || builder.term !== previousTerm) return first - 1;
+    for (const entry of entries) {
+      if (builder.isFull) break;
+      builder.add(entry, timeOf(builder.last + 1), object.isLate);
+    }
+    return builder.last;
+  }
+
+  /** Returns the merged object that is being built, if any. The next `merge` begins a new one. */
+  finishMerge(key: Uint8Array | undefined): BuiltObject | undefined {
+    const builder = this.#builder;
+    this.#builder = undefined;
+    return builder?.finish(key);
+  }
+
+  #exactEntries(
+    packed: Packed,
+    { object, first, last }: Wanted,
+  ): { previousTerm: Term; timeOf: (index: Index) => number; entries: Iterable<Entry> } {
+    if (object.kind === 'chunk') {
+      const chunk = checkedChunk(object, this.unpack(packed));
+      const entries = chunk.entries.slice(first - chunk.first, last + 1 - chunk.first);
+      return { previousTerm: termInChunk(chunk, first - 1)!, timeOf: commitTimes(chunk.moments), entries };
+    }
+    const content = this.#merged(packed, object);
+    // Otherwise the new object's checksum would vouch for entries that were decoded wrongly.
+    content.verify();
+    const [previousTerm, timeOf] = [termIn(content.index.terms, first - 1)!, commitTimes(content.commits.moments)];
+    return { previousTerm, timeOf, entries: content.entries(first, last) };
+  }
+
+  #merged(packed: Packed, name: MergedName): MergedContent {
+    return new MergedContent(name, packed.bytes, bytes => this.unpack({ ...packed, bytes }));
+  }
+}
+
+/** Runs a job. Byte arrays of 64 KiB or more in the arguments may be transferred, so the caller must not reuse them. */
+export type RunJob = <Name extends keyof Jobs>(
+  name: Name,
+  ...parameters: Parameters<Jobs[Name]>
+) => Promise<ReturnType<Jobs[Name]>>;
+
+/** Returns a runner that works on the calling thread. */
+export function localRunner(): RunJob {
+  const jobs = new Jobs();
+  return async (name, ...parameters) => Reflect.apply(jobs[name], jobs, parameters) as ReturnType<Jobs[typeof name]>;
+}
+
+/** Decodes a chunk. Throws DecodeError, also if it does not match its name. */
+export function checkedChunk({ first, last }: ChunkName, content: Uint8Array): Chunk {
+  const chunk = decodeChunk(content);
+  if (chunk.first !== first || chunk.entries.length !== last - first + 1) {
+    throw new DecodeError(`it has ${chunk.entries.length} entries from ${chunk.first} on, not those of its name`, 0);
+  }
+  return chunk;
+}
+
+/** Turns a DecodeError into DqliteError DAMAGED. */
+export function decoding<Result>(source: string, decode: () => Result): Result {
+  try {
+    return decode();
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    throw new DqliteError('DAMAGED', `${source} is damaged: ${error.message}`, { cause: error });
+  }
+}

@@ -1,0 +1,73 @@
+/** Lists the clusters that have an archive in one location. It needs no secret, and reads no log or snapshot data. */
+
+import type { Objects } from '../../host/types.ts';
+import type { Index } from '../../raft/index.ts';
+import { readRecord, type Origin } from '../cluster-record.ts';
+import type { LogRange } from '../format/names.ts';
+import type { SortedFolder } from './sorted-folder.ts';
+import { extentOf, type Extent } from './spans.ts';
+import { readTimelines, type Timeline } from './timeline.ts';
+
+export interface ArchivedCluster {
+  readonly cluster: string;
+  /**
+   * The oldest and the newest entry and their times, without a check for gaps. Undefined if the archive has no entries.
+   * Entries are those of the current timeline; `fromMs` includes abandoned ones.
+   */
+  readonly extent: Extent | undefined;
+  /** Exact for the log up to a thousand objects, and extrapolated beyond. Snapshots count with the newest one's size. */
+  readonly approximateBytes: number;
+  /** These three are undefined for an archive that only version 0.3.0 has written. See `ClusterRecord`. */
+  readonly addresses: readonly string[] | undefined;
+  readonly beganMs: number | undefined;
+  readonly origin: Origin | undefined;
+}
+
+/** Returns the identities of the clusters, with one request for each thousand. */
+export async function clustersIn(objects: Objects): Promise<string[]> {
+  return (await objects.list('')).flatMap(({ name }) => /^([\da-f]{32})\/$/.exec(name)?.[1] ?? []);
+}
+
+/**
+ * Returns the clusters, the most recently written first. Each takes about 15 requests, and up to 30 more if it has
+ * millions of unmerged chunks.
+ */
+export async function listClusters(objects: Objects): Promise<ArchivedCluster[]> {
+  const clusters: ArchivedCluster[] = [];
+  for (const cluster of await clustersIn(objects)) clusters.push(await describe(objects, cluster));
+  return clusters.toSorted((a, b) => (b.extent?.toMs ?? 0) - (a.extent?.toMs ?? 0));
+}
+
+async function describe(objects: Objects, cluster: string): Promise<ArchivedCluster> {
+  const [record, timelines] = await Promise.all([readRecord(objects, cluster), readTimelines(objects, cluster)]);
+  let extent: Extent | undefined;
+  let approximateBytes = 0;
+  for (const timeline of timelines) {
+    const own = await extentOf(timeline);
+    if (own === undefined) continue;
+    extent = { ...own, fromMs: extent?.fromMs ?? own.fromMs };
+    const sizes = [logBytes(timeline.chunks, own.last), logBytes(timeline.merged, own.last), snapshotBytes(timeline)];
+    for (const size of await Promise.all(sizes)) approximateBytes += Math.round(size);
+  }
+  return {
+    cluster,
+    extent,
+    approximateBytes,
+    addresses: record?.addresses,
+    beganMs: record?.beganMs,
+    origin: record?.origin,
+  };
+}
+
+async function logBytes(folder: SortedFolder<LogRange>, last: Index): Promise<number> {
+  const { items, next } = await folder.page();
+  const bytes = items.reduce((sum, { size }) => sum + size, 0);
+  if (next === undefined || items.length === 0) return bytes;
+  const first = items[0]!.first;
+  return (bytes * (last - first + 1)) / (items.at(-1)!.last - first + 1);
+}
+
+async function snapshotBytes(timeline: Timeline): Promise<number> {
+  const [{ items }, newest] = await Promise.all([timeline.snapshots.page(), timeline.snapshotsUpTo(Infinity).next()]);
+  return newest.done === true ? 0 : items.length * newest.value.size;
+}

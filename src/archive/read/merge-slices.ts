@@ -1,0 +1,42 @@
+/** Builds merged objects from slices of the log. It holds one unfinished object and a bounded number of sources. */
+
+import type { BuiltObject } from '../format/merged-builder.ts';
+import type { Slice } from './chain.ts';
+import { prefetched } from './prefetch.ts';
+import type { ArchiveReader } from './reader.ts';
+
+/**
+ * A new object begins when one is full, and after a gap. An error ends the merge unless `maySkip` accepts it. What was
+ * merged before is still yielded, so that a long merge advances on an unreliable store. Only one merge at a time may
+ * use the reader's job runner.
+ */
+export async function* mergeSlices(
+  reader: ArchiveReader,
+  slices: readonly Slice[],
+  key: Uint8Array | undefined,
+  maySkip: (slice: Slice, error: unknown) => boolean = () => false,
+): AsyncGenerator<BuiltObject> {
+  if (slices.length === 0) return;
+  // Discard what an interrupted merge has left.
+  await reader.run('finishMerge', undefined);
+  let failure: { error: unknown } | undefined;
+  const fetch = ({ object }: Slice): ReturnType<ArchiveReader['fetch']> => reader.fetch(object.path);
+  for (const [slice, prefetch] of prefetched(slices, reader.parallel, ({ object }) => object.size, fetch)) {
+    try {
+      // A job may take ownership of the bytes, so the rest of a slice is fetched again.
+      for (let { first } = slice, fetched = prefetch; ; fetched = fetch(slice)) {
+        const wanted = { ...slice, first };
+        first = 1 + (await reader.using(slice.object.path, async () => reader.run('merge', await fetched, wanted)));
+        if (first > slice.last) break;
+        yield (await reader.run('finishMerge', key))!;
+      }
+    } catch (error) {
+      if (maySkip(slice, error)) continue;
+      failure = { error };
+      break;
+    }
+  }
+  const last = await reader.run('finishMerge', key);
+  if (last !== undefined) yield last;
+  if (failure !== undefined) throw failure.error;
+}

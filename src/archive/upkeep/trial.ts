@@ -1,0 +1,110 @@
+/**
+ * A trial restore: reads the archive up to an entry, and compares the checksum of each page with this node's databases
+ * at the same entry. This needs no disk space, and shows more than an integrity check: the archive equals the live data.
+ */
+
+import type { Clock } from '../../host/types.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { SnapshotContentReader } from '../../protocol/disk/index.ts';
+import type { Entry, Index } from '../../raft/index.ts';
+import type { PinnedDatabases } from '../archived-node.ts';
+import { PageSums } from '../page-sums.ts';
+import { ArchivedLog } from '../read/archived-log.ts';
+import type { ArchiveReader } from '../read/reader.ts';
+import { readTimelines, type Timeline } from '../read/timeline.ts';
+
+/** Bytes that are checksummed at once, which takes about a millisecond, and the pause after them. */
+const SLICE_BYTES = 1024 * 1024;
+const PAUSE_MS = 10;
+/** How long the archive may take to get the entry. The pause between checks doubles up to the maximum. */
+const ARCHIVED_MS = 120_000;
+const MIN_POLL_MS = 500;
+const MAX_POLL_MS = 8000;
+
+export interface TrialOptions {
+  readonly reader: ArchiveReader;
+  readonly cluster: string;
+  readonly clock: Clock;
+  /** Whether the node is being stopped. */
+  readonly isStopped: () => boolean;
+  readonly isOnTimeline: () => boolean;
+  /** Called while the archive does not have the entry. */
+  readonly onMissing: () => void;
+}
+
+export interface Trial {
+  readonly index: Index;
+  readonly pages: number;
+  /** The first difference, as a sentence; undefined: the archive equals the databases. */
+  readonly difference: string | undefined;
+}
+
+/** Rejects with DqliteError if the archive cannot be read or is damaged. */
+export async function tryRestore(options: TrialOptions, pinned: PinnedDatabases): Promise<Trial> {
+  const { index } = pinned;
+  let size = 0;
+  const paced = (bytes: number): Promise<void> | void => {
+    if ((size += bytes) < SLICE_BYTES) return;
+    size = 0;
+    return pause(options, PAUSE_MS);
+  };
+  const own = new PageSums();
+  try {
+    const reader = new SnapshotContentReader(own);
+    for (const piece of pinned.pieces()) {
+      reader.push(piece);
+      await paced(piece.length);
+    }
+    reader.finish();
+  } finally {
+    pinned.release();
+  }
+  const archived = new PageSums();
+  const apply = ({ term, type, data }: Entry): Promise<void> | void => {
+    if (type === 'command') archived.apply(term, data);
+    return paced(data.length);
+  };
+  const log = await openLog(options.reader, await timelineWith(options, index), index);
+  await log.replay(
+    () => archived,
+    apply,
+    () => pause(options, 0),
+  );
+  return { index, pages: own.pageCount, difference: own.difference(archived) };
+}
+
+function pause({ clock, isStopped }: TrialOptions, ms: number): Promise<void> {
+  if (isStopped()) throw new DqliteError('CLOSED', 'the node is being stopped');
+  return new Promise(resolve => clock.setTimer(ms, resolve));
+}
+
+/** Waits until the current timeline has the entry. */
+async function timelineWith(options: TrialOptions, index: Index): Promise<Timeline> {
+  const { reader, cluster, clock, isOnTimeline, onMissing } = options;
+  const endMs = clock.monotonicMs() + ARCHIVED_MS;
+  for (let pollMs = MIN_POLL_MS; ; pollMs = Math.min(MAX_POLL_MS, 2 * pollMs)) {
+    const timeline = isOnTimeline() ? (await readTimelines(reader.objects, cluster)).at(-1) : undefined;
+    if (timeline !== undefined && (await hasEntry(timeline, index))) return timeline;
+    if (clock.monotonicMs() > endMs) {
+      throw new DqliteError('TIMEOUT', `the archive has not got entry ${index} yet: "dqlite-node status" says why`);
+    }
+    onMissing();
+    await pause(options, pollMs);
+  }
+}
+
+async function hasEntry(timeline: Timeline, index: Index): Promise<boolean> {
+  if (((await timeline.head(index))?.last ?? 0) >= index) return true;
+  const { value: snapshot } = await timeline.snapshotsUpTo(index).next();
+  return snapshot?.index === index;
+}
+
+/** The entry is in the archive, so a missing base snapshot is damage. */
+async function openLog(reader: ArchiveReader, timeline: Timeline, index: Index): Promise<ArchivedLog> {
+  try {
+    return await ArchivedLog.open(reader, timeline, index);
+  } catch (error) {
+    if (!(error instanceof DqliteError) || error.code !== 'CONFIGURATION') throw error;
+    throw new DqliteError('DAMAGED', `no base snapshot precedes entry ${index}`, { cause: error });
+  }
+}

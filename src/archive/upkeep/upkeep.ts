@@ -1,0 +1,285 @@
+/**
+ * Everything but writing chunks: base snapshots, the cluster record, retention and merging. The node on duty runs these
+ * steps in cycles, beside the chunk writer and on a thread that exists only during a cycle. Each step is safe at any
+ * time on any node, so a deposed leader may finish its cycle.
+ */
+
+import type { ArchiveReport } from '../../cluster/index.ts';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
+import type { Index } from '../../raft/index.ts';
+import { BACKGROUND_REQUESTS, DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import { updateRecord, type Origin } from '../cluster-record.ts';
+import { hasFormatMarker, writeFormatMarker } from '../format/format-marker.ts';
+import { ARCHIVE_FORMAT } from '../format/names.ts';
+import { Packer } from '../packer.ts';
+import { basisOf } from '../read/archived-log.ts';
+import { gapsIn } from '../read/chain.ts';
+import { ArchiveReader } from '../read/reader.ts';
+import { oldestObjects } from '../read/spans.ts';
+import type { Timeline } from '../read/timeline.ts';
+import type { ChunkWriter } from '../write/chunk-writer.ts';
+import { landmarkOf, relationByTerm } from '../write/history-check.ts';
+import { SETTLE_MS, SHORTEST_PERIOD_MS } from './merge-plan.ts';
+import { GRACE_MS, Merger } from './merger.ts';
+import { Retention } from './retention.ts';
+import { isSnapshotDue } from './snapshot-policy.ts';
+import { uploadSnapshot } from './snapshot-writer.ts';
+
+/** A long backlog of chunks yields to the other steps after this time. */
+const MERGE_BUDGET_MS = 5 * MINUTE_MS;
+/** A gap that is listed for less time may be a listing that lags. */
+const GAP_MS = 10_000;
+/** After a failure, the pause doubles from the first of these times up to the second. */
+const MIN_PAUSE_MS = 2000;
+const MAX_PAUSE_MS = 5 * MINUTE_MS;
+/** Failures are a problem of the cluster once they have lasted this long. */
+const PATIENCE_MS = 15 * MINUTE_MS;
+
+export interface UpkeepLinks {
+  readonly isOnDuty: () => boolean;
+  /** Asks for a call of `tick` soon. */
+  readonly wake: () => void;
+}
+
+interface Cycle {
+  readonly timeline: Timeline;
+  readonly reader: ArchiveReader;
+  readonly key: Uint8Array | undefined;
+}
+
+export class Upkeep {
+  readonly #options: ArchiverOptions;
+  readonly #writer: ChunkWriter;
+  readonly #links: UpkeepLinks;
+  readonly #retention: Retention;
+  readonly #unreadable = new Set<string>();
+  #merger: Merger | undefined = undefined;
+  #packer: Packer | undefined = undefined;
+  #running: Promise<void> | undefined = undefined;
+  #isStopped = false;
+  /** The archive needs a base snapshot of this entry or a later one. */
+  #wanted: Index | undefined = undefined;
+  #recordedAddresses: string | undefined = undefined;
+  /** The end of the log at the previous cycle, which listings must show by now. */
+  #previous: { readonly end: Index; readonly ms: number } | undefined = undefined;
+  #suspectedGap: { readonly first: Index; readonly sinceMs: number } | undefined = undefined;
+  /** Monotonic times. */
+  #nextMs = 0;
+  #hourlyMs = 0;
+  #forgetMs = 0;
+  #busyUntilMs = 0;
+  #failure: { readonly message: string; readonly sinceMs: number; readonly pauseMs: number } | undefined = undefined;
+  /** Why the archive cannot use format 2 yet. */
+  #waitsFor: string | undefined = undefined;
+
+  constructor(options: ArchiverOptions, writer: ChunkWriter, links: UpkeepLinks) {
+    this.#options = options;
+    this.#writer = writer;
+    this.#links = links;
+    this.#retention = new Retention(options);
+  }
+
+  get report(): Pick<ArchiveReport, 'upkeepProblem' | 'mergeWaitsFor'> {
+    const { message, sinceMs = Infinity } = this.#failure ?? {};
+    const isLasting = this.#options.clock.monotonicMs() - sinceMs >= PATIENCE_MS;
+    return { upkeepProblem: isLasting ? message : undefined, mergeWaitsFor: this.#waitsFor };
+  }
+
+  /** Any node may call this, whether it is on duty or not. */
+  wantSnapshot(index: Index): void {
+    this.#wanted = Math.max(this.#wanted ?? 0, index);
+    this.#links.wake();
+  }
+
+  /** Starts a cycle if one is due. Returns the monotonic time at which to call it again. */
+  tick(): number {
+    const { node, clock } = this.#options;
+    const nowMs = clock.monotonicMs();
+    if (this.#running !== undefined || this.#isStopped || !this.#writer.isOnTimeline) return Infinity;
+    const isOnDuty = this.#links.isOnDuty();
+    if (!isOnDuty && this.#wanted === undefined) this.#failure = undefined;
+    const isAwaited = this.#wanted !== undefined && !this.#hasWantedSnapshot;
+    if (isAwaited) node.wantSnapshot(this.#wanted!);
+    const isUrgent = this.#hasWantedSnapshot || (isOnDuty && this.#addresses.join() !== this.#recordedAddresses);
+    // New entries end an hour-long idle wait.
+    if (this.#failure === undefined && node.appliedIndex !== this.#previous?.end) {
+      this.#nextMs = Math.min(this.#nextMs, this.#nextPeriodMs);
+    }
+    const dueMs = isUrgent && this.#failure === undefined ? nowMs : isOnDuty || isUrgent ? this.#nextMs : Infinity;
+    if (dueMs > nowMs) return isAwaited ? nowMs : dueMs;
+    this.#running = this.#cycle().finally(() => {
+      this.#running = undefined;
+      this.#links.wake();
+    });
+    return Infinity;
+  }
+
+  /** Never rejects. */
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    this.#packer?.close();
+    await this.#running;
+  }
+
+  get #hasWantedSnapshot(): boolean {
+    return (this.#options.node.log.snapshot?.index ?? -1) >= (this.#wanted ?? Infinity);
+  }
+
+  get #addresses(): string[] {
+    return this.#options.node.addresses.toSorted();
+  }
+
+  /** The monotonic time at which the next five minutes can be merged. */
+  get #nextPeriodMs(): number {
+    const { clock } = this.#options;
+    return clock.monotonicMs() + SHORTEST_PERIOD_MS - ((clock.wallMs() - SETTLE_MS) % SHORTEST_PERIOD_MS);
+  }
+
+  async #cycle(): Promise<void> {
+    const { clock, threads, logger } = this.#options;
+    const packer = (this.#packer = new Packer(threads));
+    try {
+      this.#nextMs = await this.#steps(packer);
+      this.#failure = undefined;
+    } catch (error) {
+      const [message, nowMs] = [messageOf(error), clock.monotonicMs()];
+      const { sinceMs = nowMs, pauseMs = MIN_PAUSE_MS / 2 } = this.#failure ?? {};
+      if (!this.#isStopped && message !== this.#failure?.message) {
+        const hint = error instanceof DqliteError ? error.hint : undefined;
+        logger.warn({ error: message, hint }, 'archive maintenance failed: it is retried');
+      }
+      // A missing base snapshot is urgent, because nothing after a gap can be restored without it.
+      const maxMs = this.#wanted === undefined ? MAX_PAUSE_MS : MINUTE_MS;
+      this.#failure = { message, sinceMs, pauseMs: Math.min(maxMs, 2 * pauseMs) };
+      this.#nextMs = nowMs + this.#failure.pauseMs;
+    } finally {
+      packer.close();
+    }
+  }
+
+  /** Returns when the next cycle is due. A step that fails does not keep the others from running. */
+  async #steps({ run }: Packer): Promise<number> {
+    const { objects, clock } = this.#options;
+    const { timeline } = this.#writer;
+    const [later, { current: key, all: keys }] = await Promise.all([timeline.later(), this.#writer.keys(true)]);
+    if (later.length > 0) {
+      this.#writer.distrust();
+      throw new DqliteError('CONFIGURATION', 'another node has begun a new timeline in the archive');
+    }
+    if (clock.monotonicMs() >= this.#forgetMs) {
+      // A read may have failed by chance.
+      this.#unreadable.clear();
+      this.#forgetMs = clock.monotonicMs() + DAY_MS;
+    }
+    const reader = new ArchiveReader({
+      objects,
+      clock,
+      keys,
+      run,
+      parallel: BACKGROUND_REQUESTS,
+      unreadable: this.#unreadable,
+    });
+    const cycle = { timeline, reader, key };
+    const isHourly = clock.monotonicMs() >= this.#hourlyMs;
+    const errors: unknown[] = [];
+    const step = async <Result>(isDue: boolean, work: () => Promise<Result>): Promise<Result | undefined> =>
+      isDue && !this.#isStopped ? work().catch((error: unknown) => void errors.push(error)) : undefined;
+    const { isOnDuty } = this.#links;
+    await step(isOnDuty() && (isHourly || this.#addresses.join() !== this.#recordedAddresses), () => this.#record());
+    await step(isOnDuty(), () => this.#inspect(cycle));
+    // The writer may have begun a new timeline during this cycle.
+    const isCurrent = timeline === this.#writer.timeline && this.#writer.isOnTimeline;
+    await step(this.#hasWantedSnapshot && isCurrent, () => this.#snapshot(cycle));
+    await step(isOnDuty() && isHourly, async () => {
+      await this.#retention.run(reader, this.#writer.timelines);
+      this.#hourlyMs = clock.monotonicMs() + HOUR_MS;
+    });
+    const outcome = await step(isOnDuty(), () => this.#merge(cycle));
+    if (errors.length > 0) throw errors[0];
+    const nowMs = clock.monotonicMs();
+    if (outcome === 'interrupted') return nowMs;
+    if (this.#suspectedGap !== undefined) return nowMs + GAP_MS;
+    if (outcome === 'waiting') return nowMs + GRACE_MS;
+    return nowMs < this.#busyUntilMs ? this.#nextPeriodMs : Math.max(this.#nextPeriodMs, this.#hourlyMs);
+  }
+
+  async #record(): Promise<void> {
+    const { objects, node, clock } = this.#options;
+    const { cluster, timelines } = this.#writer;
+    const addresses = this.#addresses;
+    await updateRecord(objects, cluster, async record => {
+      if (record?.origin !== undefined) return { ...record, addresses };
+      const [[oldest], members] = await Promise.all([oldestObjects(timelines[0]!), node.askMembers()]);
+      const from = members.find(({ restoredFrom }) => restoredFrom !== undefined)?.restoredFrom;
+      const isFromStart = oldest?.first === 1 || node.log.firstIndex === 1;
+      const origin: Origin | undefined = from
+        ? { kind: 'restored', ...from }
+        : isFromStart
+          ? { kind: 'bootstrapped' }
+          : undefined;
+      return { addresses, beganMs: record?.beganMs ?? oldest?.fromMs ?? Math.floor(clock.wallMs()), origin };
+    });
+    this.#recordedAddresses = addresses.join();
+  }
+
+  /** Checks that the newest entry can be restored, and whether a base snapshot is due. */
+  async #inspect({ reader, timeline }: Cycle): Promise<void> {
+    const { node, clock, days, logger } = this.#options;
+    const [previous, end, nowMs] = [this.#previous, this.#writer.end!, clock.monotonicMs()];
+    const basis = await basisOf(reader, timeline, Infinity);
+    if (end !== previous?.end) this.#busyUntilMs = nowMs + SHORTEST_PERIOD_MS + SETTLE_MS;
+    this.#previous = { end, ms: nowMs };
+    const base = basis.snapshot?.index ?? 0;
+    const last = basis.chain.at(-1)?.last ?? base;
+    const landmarks = basis.chain.map(({ object }) => landmarkOf(object));
+    const foreign = landmarks.find(landmark => relationByTerm(node, landmark) === 'foreign');
+    const isLost = previous !== undefined && last < previous.end && nowMs - previous.ms >= GRACE_MS;
+    if (foreign !== undefined || isLost || last > node.appliedIndex) this.#writer.distrust(foreign);
+    const suspected = this.#suspectedGap;
+    this.#suspectedGap = undefined;
+    if (foreign !== undefined || this.#wanted !== undefined) return;
+    const readable = basis.chain.filter(({ object }) => !reader.unreadable.has(object.path));
+    const gap = gapsIn(readable, base + 1, last).at(-1);
+    const sinceMs = gap?.first === suspected?.first ? suspected?.sinceMs : nowMs;
+    const isGap = gap !== undefined && nowMs - sinceMs! >= GAP_MS;
+    if (isGap) logger.warn(gap, 'entries are missing in the archive: a base snapshot follows');
+    else if (gap !== undefined) this.#suspectedGap = { first: gap.first, sinceMs: sinceMs! };
+    if (isGap || isSnapshotDue(basis, clock.wallMs(), days)) this.#wanted = node.appliedIndex;
+  }
+
+  async #snapshot({ timeline, reader: { run }, key }: Cycle): Promise<void> {
+    const format = (await this.#mayUseNewFormat()) ? ARCHIVE_FORMAT : 1;
+    const { index } = await uploadSnapshot(this.#options, { timeline, format, run, key });
+    if (index >= this.#wanted! && timeline === this.#writer.timeline) this.#wanted = undefined;
+  }
+
+  #merge({ timeline, reader, key }: Cycle): ReturnType<Merger['run']> {
+    const { clock } = this.#options;
+    if (this.#merger?.timeline !== timeline) this.#merger = new Merger(this.#options, timeline);
+    const endMs = clock.monotonicMs() + MERGE_BUDGET_MS;
+    const isSnapshotReady = (): boolean => this.#hasWantedSnapshot && this.#failure === undefined;
+    return this.#merger.run({
+      ...{ reader, key, mayWrite: () => this.#mayUseNewFormat() },
+      shouldYield: () => this.#isStopped || !this.#links.isOnDuty() || isSnapshotReady() || clock.monotonicMs() > endMs,
+    });
+  }
+
+  /** Switches the archive to format 2, for good, once every member reports that it can read it. */
+  async #mayUseNewFormat(): Promise<boolean> {
+    const { objects, node, logger } = this.#options;
+    const { cluster } = this.#writer;
+    const isMarked = await hasFormatMarker(objects, cluster);
+    const members = isMarked ? [] : await node.askMembers();
+    const behind = members.find(
+      ({ format }) => format === 'unknown' || (format !== 'other' && format < ARCHIVE_FORMAT),
+    );
+    const reason =
+      behind && `${behind.address} ${behind.format === 'unknown' ? 'does not answer' : 'runs an earlier version'}`;
+    if (reason !== undefined && reason !== this.#waitsFor) {
+      logger.warn({ reason }, 'the archive is not merged until every member reports the new format');
+    }
+    this.#waitsFor = reason;
+    if (!isMarked && reason === undefined) await writeFormatMarker(objects, cluster);
+    return reason === undefined;
+  }
+}

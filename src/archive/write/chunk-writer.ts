@@ -1,0 +1,216 @@
+/**
+ * Appends the node's committed entries to the archive of one cluster, as chunks.
+ *
+ * Two writers do no harm. Committed entries are the same on all nodes, and no object is overwritten. So there is no
+ * lease, and nothing to clean up after a crash. The exception is a cluster that has gone back to an older copy of its
+ * data. So before a node continues the archive, it checks that the newest entry there is its own.
+ */
+
+import type { ArchiveReport } from '../../cluster/index.ts';
+import { secretName } from '../../host/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import type { Index, Term } from '../../raft/index.ts';
+import { BACKGROUND_REQUESTS, type ArchiverOptions } from '../archived-node.ts';
+import { encodeChunk, MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
+import { writeFormatMarker } from '../format/format-marker.ts';
+import { formatChunk, type ChunkName } from '../format/names.ts';
+import type { RunJob } from '../jobs.ts';
+import { ensureKeys, type Keys } from '../keys.ts';
+import { ArchiveReader } from '../read/reader.ts';
+import { Timeline } from '../read/timeline.ts';
+import { landmarkOf, relationByTerm, relationOf, type Landmark } from './history-check.ts';
+import type { Stamps } from './stamps.ts';
+
+/** Entry data in one chunk. */
+const CHUNK_BYTES = 4 * 1024 * 1024;
+/** Brotli's quality: the usual one, and the one while more than `BEHIND_BYTES` wait. */
+const QUALITY = 3;
+const QUICK_QUALITY = 1;
+const BEHIND_BYTES = 4 * CHUNK_BYTES;
+/** A node that has just started expects the end of the archive within this many entries of its own. */
+const HINT_ENTRIES = 500;
+
+export class ChunkWriter {
+  readonly cluster: string;
+  /** The current one is the last. */
+  readonly timelines: Timeline[];
+  /** The last archived entry; undefined until the first `findEnd`. */
+  end: Index | undefined = undefined;
+  /** Whether `findEnd` must run before the next `write`. */
+  isStale = true;
+  gap: ArchiveReport['gap'] = undefined;
+  readonly #options: ArchiverOptions;
+  readonly #stamps: Stamps;
+  readonly #run: RunJob;
+  readonly #needsSnapshot: (index: Index) => void;
+  #endTerm: Term = 0;
+  #hint: Index | undefined = undefined;
+  /** Archived entries that must be compared with the log before the next chunk is written. */
+  #unchecked: Landmark[] = [];
+  #suspect: Landmark | undefined = undefined;
+  #hasBranched = false;
+  #keys: (Keys & { readonly secrets: string }) | undefined = undefined;
+
+  /** `needsSnapshot` gets the entry from which the log continues after a gap. */
+  constructor(
+    options: ArchiverOptions,
+    cluster: string,
+    stamps: Stamps,
+    run: RunJob,
+    needsSnapshot: (index: Index) => void,
+  ) {
+    this.cluster = cluster;
+    this.timelines = [new Timeline(options.objects, cluster)];
+    this.#options = options;
+    this.#stamps = stamps;
+    this.#run = run;
+    this.#needsSnapshot = needsSnapshot;
+  }
+
+  get timeline(): Timeline {
+    return this.timelines.at(-1)!;
+  }
+
+  /** Whether, as far as this node has looked, the current timeline is its own history. */
+  get isOnTimeline(): boolean {
+    const { node } = this.#options;
+    return this.end !== undefined && this.#unchecked.every(landmark => relationByTerm(node, landmark) === 'own');
+  }
+
+  /** Makes the next write start from what the archive has then. `suspect`: an entry that may be foreign. */
+  distrust(suspect?: Landmark): void {
+    this.isStale = true;
+    this.#suspect ??= suspect;
+  }
+
+  /** Returns the keys. Stores them for a new secret, and with `isFresh` checks that they are still stored. */
+  async keys(isFresh = false): Promise<Keys> {
+    const { objects, random } = this.#options;
+    const secrets = this.#options.secrets();
+    const names = secrets.map(secretName).join();
+    if (isFresh || this.#keys?.secrets !== names) {
+      this.#keys = { ...(await ensureKeys(objects, this.cluster, secrets, random, this.#keys)), secrets: names };
+    }
+    return this.#keys;
+  }
+
+  /** Finds where to continue the archived log, with a few requests for the newest names. */
+  async findEnd(): Promise<void> {
+    const { node } = this.#options;
+    const hint = this.#hint ?? Math.max(0, node.appliedIndex - HINT_ENTRIES);
+    const [later, known] = await Promise.all([this.timeline.later(), this.timeline.tail(hint), this.keys()]);
+    const timeline = later.at(-1) ?? this.timeline;
+    const tail = later.length === 0 ? known : await timeline.tail(hint);
+    const isInLog = (index: Index): boolean => index >= node.log.firstIndex - 1;
+    // A node that got its data as a snapshot leaves a gap, which this node may be able to fill.
+    const continued = tail.find(({ last }, i) => tail[i + 1]?.first !== last + 1 && isInLog(last))?.object;
+    const head = tail.at(-1)?.object;
+    const isRoutine = continued !== undefined && this.#hint !== undefined && later.length === 0;
+    const base = isRoutine ? undefined : (await timeline.snapshotsUpTo(Infinity).next()).value;
+    const snapshot: Landmark | undefined = base && { last: base.index, term: base.term };
+    const end = continued ?? ((snapshot?.last ?? 0) > (head?.last ?? 0) ? snapshot : head);
+    const suspect = later.length === 0 ? this.#suspect : undefined;
+    this.timelines.push(...later);
+    this.#unchecked = [head && landmarkOf(head), snapshot, suspect].filter(landmark => landmark !== undefined);
+    [this.end, this.#endTerm, this.#hint] = [end?.last ?? 0, end?.term ?? 0, (continued ?? head)?.first ?? 0];
+    [this.isStale, this.#suspect] = [false, undefined];
+    if (!node.isLeading) this.#stamps.forget(Math.min(this.end, node.appliedIndex));
+  }
+
+  /** Writes the entries that are applied now. Returns false if the archive is ahead of this node. */
+  async write(): Promise<boolean> {
+    const { node } = this.#options;
+    if (!(await this.#checkHistory())) return false;
+    // Chasing later entries would write a chunk for every round trip, and never end under steady writes.
+    for (const target = node.appliedIndex; this.end! < target;) {
+      if (this.end! < node.log.firstIndex - 1) this.#skipGap();
+      else await this.#writeChunk(this.end! + 1);
+    }
+    return true;
+  }
+
+  async #checkHistory(): Promise<boolean> {
+    if (this.#unchecked.length === 0) return true;
+    const { objects, clock, node } = this.#options;
+    const { all: keys } = await this.keys();
+    const reader = new ArchiveReader({ objects, clock, keys, run: this.#run, parallel: BACKGROUND_REQUESTS });
+    for (const landmark of this.#unchecked) {
+      const relation = await relationOf(node, reader, landmark);
+      if (relation === 'ahead') return false;
+      if (relation === 'foreign') return this.#branch(landmark);
+    }
+    this.#unchecked = [];
+    return true;
+  }
+
+  /** Only a confirmed leader may branch: a follower may itself be left over from the abandoned history. */
+  async #branch(foreign: Landmark): Promise<true> {
+    const { objects, node, clock, logger } = this.#options;
+    if (this.#hasBranched || !node.isLeading || !(await node.confirmLeadership())) {
+      this.distrust(foreign);
+      throw new DqliteError(
+        'CONFIGURATION',
+        `entry ${foreign.last} in ${objects.name} belongs to another history of this cluster`,
+        {
+          hint: this.#hasBranched
+            ? 'a copy of this cluster writes to the same archive: stop one of them, and restart the other'
+            : 'if the cluster went back to an older copy of its data, transfer the leadership to a node with --archive',
+        },
+      );
+    }
+    const { firstIndex, snapshot } = node.log;
+    const firstEntry = firstIndex === 1 ? 0 : snapshot!.index;
+    await writeFormatMarker(objects, this.cluster);
+    this.timelines.push(
+      await this.timeline.branch({ firstEntry, beganMs: this.#stamps.firstMs ?? Math.floor(clock.wallMs()) }),
+    );
+    [this.end, this.#endTerm, this.#hint, this.#unchecked, this.#hasBranched] = [0, 0, 0, [], true];
+    logger.warn(
+      { entry: foreign.last, timeline: this.timeline.number },
+      'the archive has entries that this cluster does not have, so a new timeline begins: the abandoned one can be restored by time',
+    );
+    return true;
+  }
+
+  /** The entries up to the node's snapshot are left out, because nothing before that snapshot can be restored. */
+  #skipGap(): void {
+    const { node, logger } = this.#options;
+    const { index, term } = node.log.snapshot!;
+    if (this.end! > 0) {
+      this.gap = { first: this.end! + 1, last: index };
+      logger.warn(this.gap, 'the log has dropped entries before they were archived: a base snapshot follows');
+    }
+    [this.end, this.#endTerm] = [index, term];
+    this.#needsSnapshot(index);
+  }
+
+  async #writeChunk(first: Index): Promise<void> {
+    const { objects, node, clock } = this.#options;
+    const stamps = this.#stamps;
+    const isLate = first < stamps.first;
+    const limit = Math.min(node.appliedIndex, first + MAX_CHUNK_ENTRIES - 1, isLate ? stamps.first - 1 : Infinity);
+    const all = await node.log.readEntries(first, limit, CHUNK_BYTES);
+    const seen = isLate
+      ? [{ index: first, ms: stamps.firstMs ?? Math.floor(clock.wallMs()) }]
+      : stamps.between(first, first + all.length - 1);
+    // Times ascend within a chunk, so a clock that was set back begins another one.
+    const cut = seen.findIndex(({ ms }, position) => position > 0 && ms < seen[position - 1]!.ms);
+    const moments = cut === -1 ? seen : seen.slice(0, cut);
+    const entries = cut === -1 ? all : all.slice(0, seen[cut]!.index - first);
+    const [last, previousTerm] = [first + entries.length - 1, this.#endTerm];
+    const name: ChunkName = {
+      ...{ kind: 'chunk', first, last, previousTerm, term: entries.at(-1)!.term, isLate },
+      ...{ fromMs: moments[0]!.ms, toMs: moments.at(-1)!.ms, node: node.id },
+    };
+    const quality = node.log.bytesAfter(last) > BEHIND_BYTES ? QUICK_QUALITY : QUALITY;
+    const packed = await this.#run(
+      'pack',
+      encodeChunk({ first, previousTerm, moments, entries }),
+      quality,
+      this.#keys!.current,
+    );
+    await objects.write(this.timeline.chunks.path + formatChunk(name), packed);
+    [this.end, this.#endTerm, this.#hint] = [last, name.term, first];
+    stamps.forget(last);
+  }
+}

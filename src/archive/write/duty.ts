@@ -1,0 +1,100 @@
+/**
+ * Decides whether a follower does the leader's archiving. If the leader does not archive, because it runs C dqlite,
+ * has no archive or cannot reach it, the capable member with the lowest id is its deputy. Two
+ * members that both believe this only duplicate work.
+ *
+ * A cluster that C dqlite bootstrapped has no identity until a dqlite-node member leads. Until then its members agree
+ * on a provisional one, which names the archive and which that leader later proposes.
+ */
+
+import { encodeHex } from '../../lib/bytes.ts';
+import { messageOf } from '../../lib/errors.ts';
+import type { ServerId } from '../../raft/index.ts';
+import { MINUTE_MS, type ArchiverOptions, type MemberAnswer } from '../archived-node.ts';
+import { ARCHIVE_FORMAT } from '../format/names.ts';
+
+const INTERVAL_MS = 5 * MINUTE_MS;
+/** Under a dqlite-node leader, a follower learns the real identity well within this time. */
+const IDENTITY_MS = 5000;
+const ID_BYTES = 16;
+
+export class Duty {
+  readonly #options: ArchiverOptions;
+  readonly #changed: () => void;
+  /** The leader for which `#isDeputy` holds. */
+  #leaderId: ServerId | undefined = undefined;
+  #isDeputy = false;
+  #askedUnder: ServerId | undefined = undefined;
+  #nextMs = 0;
+  /** No provisional identity is created before this time. */
+  #createMs = 0;
+  #isAsking = false;
+
+  /** `changed` is called after the members have answered. */
+  constructor(options: ArchiverOptions, changed: () => void) {
+    this.#options = options;
+    this.#changed = changed;
+  }
+
+  get isDeputy(): boolean {
+    const { node } = this.#options;
+    return this.#isDeputy && node.leaderId === this.#leaderId && node.leaderId !== node.id;
+  }
+
+  /** Whether this node has asked the members since the present leader was elected. */
+  get hasAsked(): boolean {
+    return this.#askedUnder !== undefined && this.#askedUnder === this.#options.node.leaderId;
+  }
+
+  /** Asks the members if that is due. Returns the monotonic time at which to call it again. */
+  tick(): number {
+    const { node, clock } = this.#options;
+    const nowMs = clock.monotonicMs();
+    const hasId = (node.clusterId ?? node.provisionalId) !== undefined;
+    if (node.leaderId !== this.#leaderId) {
+      [this.#leaderId, this.#isDeputy] = [node.leaderId, false];
+      [this.#nextMs, this.#createMs] = [nowMs, nowMs + IDENTITY_MS];
+    }
+    if (node.leaderId === undefined) return nowMs + (hasId ? INTERVAL_MS : IDENTITY_MS);
+    if (node.leaderId === node.id && hasId) return Infinity;
+    if (nowMs >= this.#nextMs && !this.#isAsking) {
+      this.#nextMs = nowMs + (hasId ? INTERVAL_MS : IDENTITY_MS);
+      void this.#ask();
+    }
+    return this.#nextMs;
+  }
+
+  async #ask(): Promise<void> {
+    const { node, logger, clock } = this.#options;
+    const leaderId = this.#leaderId;
+    this.#isAsking = true;
+    try {
+      const members = await node.askMembers();
+      const capable = members.filter(({ format, canArchive }) => canArchive && format === ARCHIVE_FORMAT);
+      const isFirst = capable.every(({ id }) => id >= node.id) && capable.some(({ id }) => id === node.id);
+      const leader = members.find(({ id }) => id === leaderId);
+      const isReplaced = leader !== undefined && leader.format !== 'unknown' && !leader.canArchive;
+      if (leaderId === this.#leaderId) this.#isDeputy = isFirst && isReplaced;
+      if (node.clusterId === undefined)
+        await this.#agreeOnId(members, isFirst && clock.monotonicMs() >= this.#createMs);
+    } catch (error) {
+      logger.warn({ error: messageOf(error) }, 'the members could not be asked who writes the archive');
+    } finally {
+      [this.#isAsking, this.#askedUnder] = [false, leaderId];
+      this.#changed();
+    }
+  }
+
+  /** Members that were cut off from each other may have chosen different ids. They converge on the lowest. */
+  async #agreeOnId(members: readonly MemberAnswer[], mayCreate: boolean): Promise<void> {
+    const { node, random } = this.#options;
+    const real = members.find(({ clusterId }) => clusterId !== undefined)?.clusterId;
+    let id = real ?? members.flatMap(({ provisionalId }) => provisionalId ?? []).toSorted()[0];
+    if (id === undefined && mayCreate) {
+      const bytes = new Uint8Array(ID_BYTES);
+      random.fill(bytes);
+      id = encodeHex(bytes);
+    }
+    if (id !== undefined && id !== node.provisionalId) await node.keepProvisionalId(id);
+  }
+}

@@ -1,0 +1,32 @@
+/** The cost of an archive does not grow with its age. Scaled down: `scripts/archive-months.ts` runs a year and 90 days. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
+import { MonthsRun } from './archive-months.ts';
+
+for (const [name, months] of [
+  ['quiet', { count: 5, days: 4, commitEveryMs: 3 * HOUR_MS }],
+  ['busy', { count: 4, days: 1, commitEveryMs: MINUTE_MS }],
+] as const) {
+  test(`a ${name} cluster keeps its retention period, at a constant cost`, t =>
+    new MonthsRun(months).run((month, number) => t.diagnostic(`${number}: ${JSON.stringify(month)}`)));
+}
+
+test('after a month, a restore takes no longer than after a day, and idle followers hardly send requests', async t => {
+  const run = new MonthsRun({ count: 1, days: 30, commitEveryMs: 4 * HOUR_MS });
+  const { world } = run;
+  await world.run(async () => {
+    await run.writeUntil(DAY_MS);
+    const afterDayMs = await run.restoreMs();
+    await run.writeUntil(30 * DAY_MS);
+    const afterMonthMs = await run.restoreMs();
+    assert.ok(afterMonthMs <= 2 * afterDayMs, `${afterMonthMs} ms against ${afterDayMs} ms`);
+    await world.sleep(2 * MINUTE_MS);
+    let requests = 0;
+    world.objects.served = ({ caller }) => void (caller !== world.leader!.name && requests++);
+    await world.sleep(DAY_MS);
+    t.diagnostic(`restores in ${afterDayMs} and ${afterMonthMs} ms; two followers send ${requests} requests a day`);
+    assert.ok(requests <= DAY_MS / MINUTE_MS, `${requests} requests`);
+  });
+});

@@ -1,0 +1,384 @@
+/** What readers get from an archive, and what it costs them: restore points, commits, single pages, timelines. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
+import { formatChunk } from '../../src/archive/format/names.ts';
+import { commitsBetween, listClusters, PageReader, type Commit } from '../../src/archive/index.ts';
+import { SortedFolder } from '../../src/archive/read/sorted-folder.ts';
+import { readTimelines } from '../../src/archive/read/timeline.ts';
+import { decodeUtf8 } from '../../src/lib/bytes.ts';
+import { decodeCommand } from '../../src/protocol/disk/index.ts';
+import { streamOf } from '../../src/simulation/index.ts';
+import { DATABASES, framesEntry, headerPage, type Model, Workload, ZEROS } from '../support/archive-model.ts';
+import { freshSeed } from '../support/fresh-seed.ts';
+import { ArchiveWorld, CLUSTER, type Checkpoint } from './archive-world.ts';
+
+/** Counts the requests of readers, and the bytes or names that they get. */
+function meter(world: ArchiveWorld): { requests: number; bytes: number; names: number } {
+  const counts = { requests: 0, bytes: 0, names: 0 };
+  world.objects.served = ({ kind, caller }, size) => {
+    if (caller !== 'restore') return;
+    counts.requests++;
+    counts[kind === 'list' ? 'names' : 'bytes'] += size;
+  };
+  return counts;
+}
+
+test('every page at every kind of commit is read through ranges, and the commits of a database are listed', async t => {
+  const seed = freshSeed();
+  t.diagnostic(`seed ${seed}`);
+  const world = new ArchiveWorld({ seed, nodes: 1, oddities: 0.3, secret: new Uint8Array(32) });
+  const states = new Map<number, Model['databases']>();
+  const commits: (Commit & { name: string })[] = [];
+  await world.run(async () => {
+    for (let i = 0; i < 600; i++) {
+      if (world.random.chance(0.02)) world.elect(world.nodes[0]!);
+      const { model } = world.workload;
+      const parts = new Map(model.parts);
+      world.commit();
+      states.set(world.lastIndex, new Map(model.databases));
+      const command = decodeCommand(world.entries.get(world.lastIndex)!.data);
+      if (command.kind === 'frames' && command.part?.isLast !== false) {
+        const name = decodeUtf8(command.name);
+        const earlier = command.part === undefined ? [] : parts.get(name)!.map(([page]) => page);
+        const pageNumbers = [...earlier, ...Array.from({ length: command.count }, (_, i) => command.pageNumber(i))];
+        commits.push({ name, entry: world.lastIndex, timeMs: world.checkpoint().timeMs, pageNumbers });
+      }
+      await world.sleep(i % 100 === 50 ? 11 * HOUR_MS : world.random.float() * 20_000);
+    }
+    assert.ok(world.paths('state').length > 0 && world.paths('merged').length > 2 && world.paths('log').length > 2);
+    const archive = await world.open();
+    for (const [index, databases] of [...states].filter(([index]) => index % 7 === 0 || index === world.lastIndex)) {
+      const name = world.random.pick(DATABASES);
+      const reader = new PageReader(archive.reader, await archive.logAt(index), name);
+      const pages = databases.get(name) ?? [];
+      for (let page = 1; page <= 13; page++) {
+        const expected = pages[page - 1] ?? ZEROS;
+        assert.ok(Buffer.from(await reader.page(page)).equals(expected), `page ${page} of ${name} at entry ${index}`);
+      }
+    }
+    const { timeline } = await archive.logAt(undefined);
+    for (const name of DATABASES) {
+      const found = [];
+      for await (const commit of commitsBetween(archive.reader, timeline, 0, world.lastIndex, name))
+        found.push({ name, ...commit });
+      assert.deepEqual(found, commits.filter(commit => commit.name === name).toReversed());
+    }
+  });
+});
+
+test('one page of a large archive costs a few small requests, also while its objects are merged again', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
+  const PAGES = 5000;
+  const write = (numbers: readonly number[]): void => {
+    const pages = numbers.map(number => {
+      const image = new Uint8Array(4096);
+      world.random.fill(image.subarray(3072));
+      return [number, number === 1 ? headerPage(PAGES) : image] as const;
+    });
+    const entry = framesEntry(world.term, 'large', pages);
+    world.workload.model.apply(entry);
+    world.commit(entry);
+  };
+  await world.run(async () => {
+    write(Array.from({ length: PAGES }, (_, i) => i + 1));
+    await world.sleep(26 * HOUR_MS);
+    assert.equal(world.paths('state').length, 3, 'two parts and an index');
+    for (let i = 0; i < 6; i++) {
+      write(Array.from({ length: 500 }, () => 2 + world.random.below(2000)));
+      await world.sleep(5 * MINUTE_MS);
+    }
+    const [index, pages] = [world.lastIndex, world.workload.model.databases.get('large')!];
+    const restored = world.checkpoint();
+    write([2, 4500]);
+    await world.sleep(10 * MINUTE_MS);
+    const counts = meter(world);
+    const archive = await world.open();
+    const reader = new PageReader(archive.reader, await archive.logAt(index), 'large');
+    assert.deepEqual(await reader.page(4500), pages[4499]);
+    assert.ok(counts.requests <= 15 && counts.bytes < 100_000, `from the snapshot: ${JSON.stringify(counts)}`);
+    for (const page of [2, 700, 1999]) {
+      Object.assign(counts, { requests: 0, bytes: 0 });
+      assert.deepEqual(await reader.page(page), pages[page - 1]);
+      assert.ok(counts.requests <= 2 && counts.bytes < 300_000, `page ${page}: ${JSON.stringify(counts)}`);
+    }
+    const before = world.paths('merged');
+    await world.sleep(2 * HOUR_MS);
+    assert.ok(before.slice(1).every(path => !world.objects.stored.has(path)));
+    for (let page = 100; page < 120; page++) assert.deepEqual(await reader.page(page), pages[page - 1]);
+    await world.assertRestores(restored);
+  });
+});
+
+test('a time selects the last commit before it, and a time that the clock passed twice is rejected', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
+  await world.run(async () => {
+    const checkpoints: Checkpoint[] = [];
+    for (let i = 0; i < 60; i++) {
+      await world.sleep(20_000);
+      world.commit();
+      checkpoints.push(world.checkpoint());
+    }
+    await world.sleep(2000);
+    for (const [i, checkpoint] of checkpoints.entries()) {
+      await world.assertRestores(checkpoint, new Date(checkpoint.timeMs + (i % 2 === 0 ? 0 : 19_999)));
+    }
+    await assert.rejects(
+      world.restore(new Date(0)),
+      /1970-01-01T00:00:00.000Z is before the archive: it begins at 2026-01-01/,
+    );
+    world.nodes[0]!.clock.moveWall(-3 * MINUTE_MS);
+    for (let i = 0; i < 20; i++) {
+      world.commit();
+      await world.sleep(20_000);
+    }
+    for (const pauseMs of [0, 2 * HOUR_MS]) {
+      await world.sleep(pauseMs);
+      await assert.rejects(
+        world.restore(new Date(checkpoints[55]!.timeMs)),
+        /has passed .* 2 times, after the entries 57, 66/,
+      );
+    }
+  });
+});
+
+test('after a gap, a base snapshot follows, and restore points in the gap are rejected', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
+  const node = world.nodes[0]!;
+  const commit = async (count: number): Promise<Checkpoint> => {
+    for (let i = 0; i < count; i++) {
+      await world.sleep(1000);
+      world.commit();
+    }
+    return world.checkpoint();
+  };
+  await world.run(async () => {
+    const before = await commit(4);
+    await world.sleep(1000);
+    world.objects.faults = { failures: 1, listLagMs: 0 };
+    const stored = new Map(world.objects.stored);
+    const lost = await commit(5);
+    await commit(5);
+    node.takeSnapshot(world.lastIndex + 1);
+    const after = await commit(5);
+    // The node that saw the gap dies before its snapshot is archived.
+    world.objects.served = ({ names: [path] }) =>
+      void (path!.includes('/state/0') && world.objects.stored.delete(path!));
+    for (const path of world.objects.stored.keys()) if (!stored.has(path)) world.objects.stored.delete(path);
+    world.objects.faults = { failures: 0, listLagMs: 0 };
+    await world.sleep(MINUTE_MS);
+    node.kill();
+    await assert.rejects(world.restore(undefined), /entries 6 to 15 are missing in restore/);
+    world.objects.served = () => {};
+    await world.sleep(MINUTE_MS);
+    node.start();
+    world.elect(node);
+    const newest = world.checkpoint();
+    await world.sleep(15_000);
+    await world.assertRestores(newest, undefined);
+    await world.assertRestores(before);
+    await assert.rejects(world.restore(after.index), /entries 6 to 15 are missing/);
+    await assert.rejects(world.restore(new Date(lost.timeMs)), /entries 6 to 15 are missing/);
+    const { spans } = await (await world.open()).spans();
+    assert.deepEqual(
+      spans.map(({ first, last }) => [first, last]),
+      [
+        [1, 5],
+        [21, 21],
+      ],
+    );
+  });
+});
+
+test('a follower fills the gap that a leader with a short log has left', async () => {
+  const world = new ArchiveWorld({ seed: 1, oddities: 0 });
+  await world.run(async () => {
+    await world.sleep(2000);
+    world.nodes[0]!.kill();
+    for (let i = 0; i < 5; i++) world.commit();
+    const inGap = world.checkpoint();
+    world.commit();
+    world.nodes[1]!.takeSnapshot(world.lastIndex + 1);
+    world.elect(world.nodes[1]!);
+    await world.sleep(5000);
+    await assert.rejects(world.restore(inGap.index), /entries 2 to 6 are missing/);
+    await world.sleep(2 * MINUTE_MS);
+    await world.assertRestores(inGap);
+  });
+});
+
+for (const [name, newEntries] of [
+  ['is shorter', 0],
+  ['has overtaken it in the same terms', 30],
+] as const) {
+  test(`a cluster that goes back to a copy begins a timeline, if its new history ${name}`, async () => {
+    const world = new ArchiveWorld({ seed: 1, days: 2, oddities: 0 });
+    const commit = async (count: number, pauseMs: number): Promise<Checkpoint> => {
+      for (let i = 0; i < count; i++) world.commit();
+      const checkpoint = world.checkpoint();
+      await world.sleep(pauseMs);
+      return checkpoint;
+    };
+    await world.run(async () => {
+      const shared = await commit(5, MINUTE_MS);
+      const databases = new Map(world.workload.model.databases);
+      world.elect(world.nodes[1]!);
+      const abandoned = await commit(20, HOUR_MS);
+      for (const node of world.nodes) node.kill();
+      [world.lastIndex, world.term, world.workload] = [shared.index, 1, new Workload(streamOf(2, 'again'), 0)];
+      for (const [database, pages] of databases) world.workload.model.databases.set(database, pages);
+      for (const node of world.nodes) node.appliedIndex = shared.index;
+      for (const node of world.nodes) node.start();
+      world.elect(world.nodes[1]!);
+      const first = await commit(newEntries, 3000);
+      await world.assertRestores(first, undefined);
+      const current = await commit(3, 10 * MINUTE_MS);
+      await world.assertRestores(current, undefined);
+      await world.assertRestores(current, new Date(current.timeMs));
+      await world.assertRestores(shared);
+      await world.assertRestores(abandoned, new Date(abandoned.timeMs + 1000));
+      const listed = await (await world.open()).spans();
+      assert.deepEqual(
+        [listed.spans.at(-1)!.last, listed.abandoned[0]!.spans[0]!.last],
+        [current.index, abandoned.index],
+      );
+      assert.deepEqual(
+        world.nodes.map(({ archiver }) => archiver!.report.problem),
+        [undefined, undefined, undefined],
+      );
+      await world.sleep(4 * DAY_MS);
+      assert.deepEqual([world.paths('log').length, world.paths('merged')], [1, []], 'only the marker remains');
+      await world.assertRestores(current, undefined);
+    });
+  });
+}
+
+test('a leader takes the archive back from a copy of its cluster once, and then reports a problem', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
+  const objects = world.objects.at('copy', world.clock);
+  const copyBranches = async (): Promise<void> => {
+    const nowMs = Math.floor(world.clock.wallMs());
+    const timeline = await (await readTimelines(objects, CLUSTER)).at(-1)!.branch({ firstEntry: 0, beganMs: nowMs });
+    const range = { first: 1, last: 2, previousTerm: 0, term: 77, fromMs: nowMs, toMs: nowMs, isLate: false };
+    await objects.write(timeline.chunks.path + formatChunk({ kind: 'chunk', ...range, node: 1n }), new Uint8Array(1));
+    world.commit();
+    await world.sleep(10 * MINUTE_MS);
+  };
+  await world.run(async () => {
+    await world.sleep(MINUTE_MS);
+    await copyBranches();
+    await world.assertRestores(world.checkpoint(), undefined);
+    await copyBranches();
+    assert.match(world.leader!.archiver!.report.problem ?? '', /entry 2 in n1 belongs to another history/);
+  });
+});
+
+test('a large database that rarely changes gets one base snapshot per retention period', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, days: 10, oddities: 0, hasInlineThreads: true });
+  const pages = Array.from({ length: 1200 }, (_, i) => {
+    const image = new Uint8Array(4096);
+    world.random.fill(image);
+    return [i + 1, i === 0 ? headerPage(1200) : image] as const;
+  });
+  const written: number[] = [];
+  world.objects.served = ({ kind, names: [path] }) => {
+    if (kind === 'write' && path!.endsWith('.index')) written.push(Math.floor(world.scheduler.nowMs / DAY_MS));
+  };
+  await world.run(async () => {
+    const entry = framesEntry(1, 'large', pages);
+    world.workload.model.apply(entry);
+    world.commit(entry);
+    for (let day = 0; day < 25; day++) {
+      await world.sleep(DAY_MS);
+      world.commit();
+    }
+  });
+  assert.deepEqual(written, [1, 11, 21]);
+});
+
+test('an archive stays in format 1 while a member is old or silent, but not for C dqlite', async () => {
+  const world = new ArchiveWorld({ seed: 1, days: 1, oddities: 0 });
+  const [leader, other] = [world.nodes[0]!, world.nodes[1]!];
+  await world.run(async () => {
+    for (const [format, reason] of [
+      [1, 'n2 runs an earlier version'],
+      ['unknown', 'n2 does not answer'],
+    ] as const) {
+      other.format = format;
+      for (let i = 0; i < 6; i++) {
+        world.commit();
+        await world.sleep(6 * HOUR_MS);
+      }
+      assert.equal(leader.archiver!.report.mergeWaitsFor, reason);
+    }
+    const formatOne = /\/(about\/.*json|state\/.*\.last|log\/\d{16}-0\d{15}-.*)$/;
+    assert.deepEqual(
+      [...world.objects.stored.keys()].filter(path => !formatOne.test(path)),
+      [],
+    );
+    await assert.rejects(world.restore(2), /is not in the archive/, 'retention works all the same');
+    other.format = 'other';
+    world.commit();
+    await world.sleep(15 * MINUTE_MS);
+    assert.ok(world.paths('merged').length > 0);
+    assert.equal(leader.archiver!.report.mergeWaitsFor, undefined);
+    await world.assertRestores(world.checkpoint(), undefined);
+  });
+});
+
+test('any position in a folder of 200,000 names takes a few dozen requests', async () => {
+  const names = Array.from({ length: 200_000 }, (_, i) => `${String(1 + 3 * i).padStart(16, '0')}.x`);
+  let [requests, listed] = [0, 0];
+  const unused = (): never => assert.fail('only lists');
+  const list = async (
+    _folder: string,
+    { after = '', limit = Infinity } = {},
+  ): Promise<{ name: string; size: number }[]> => {
+    const start = names.findIndex(name => name > after);
+    const page = start === -1 ? [] : names.slice(start, start + limit);
+    [requests, listed] = [requests + 1, listed + page.length];
+    return page.map(name => ({ name, size: 1 }));
+  };
+  const folder = new SortedFolder({ name: '', list, read: unused, write: unused, remove: unused }, '', name => ({
+    key: Number.parseInt(name, 10),
+  }));
+  for (const limit of [0, 1, 2998, 3001, 5000, 123_456, 599_997, 10 ** 9]) {
+    [requests, listed] = [0, 0];
+    const keys = (await folder.around(({ key }) => key <= limit)).map(({ key }) => key);
+    const before = Math.min(599_998, limit - ((limit + 2) % 3));
+    for (const key of [before, before + 3])
+      assert.ok(key < 1 || key > 599_998 || keys.includes(key), `${key} at ${limit}`);
+    assert.ok(requests <= 20 && listed <= 4000, `${requests} requests and ${listed} names for ${limit}`);
+  }
+});
+
+test('the clusters of a location are listed with times, size, addresses and origin, also those of version 0.3.0', async () => {
+  const world = new ArchiveWorld({ seed: 1 });
+  const [old, startMs] = ['f'.repeat(32), world.clock.wallMs()];
+  for (let i = 1; i <= 20_000; i++) {
+    const range = { first: i, last: i, previousTerm: 1, term: 1, fromMs: i, toMs: i, isLate: false };
+    world.objects.stored.set(`${old}/log/${formatChunk({ kind: 'chunk', ...range, node: 1n })}`, {
+      bytes: new Uint8Array(10),
+      listedMs: 0,
+    });
+  }
+  await world.run(async () => {
+    await world.sleep(5000);
+    world.commit();
+    await world.sleep(5000);
+    const counts = meter(world);
+    const bytes = world.paths('log').reduce((sum, path) => sum + world.objects.stored.get(path)!.bytes.length, 0);
+    assert.deepEqual(await listClusters(world.objects.at('restore', world.clock)), [
+      {
+        ...{ cluster: CLUSTER, addresses: ['n1', 'n2', 'n3'], beganMs: startMs, origin: { kind: 'bootstrapped' } },
+        ...{ extent: { first: 1, last: 2, fromMs: startMs, toMs: startMs + 5000 }, approximateBytes: bytes },
+      },
+      {
+        ...{ cluster: old, addresses: undefined, beganMs: undefined, origin: undefined },
+        ...{ extent: { first: 1, last: 20_000, fromMs: 1, toMs: 20_000 }, approximateBytes: 200_000 },
+      },
+    ]);
+    assert.ok(counts.requests <= 45 && counts.names <= 5000, JSON.stringify(counts));
+  });
+});

@@ -1,0 +1,319 @@
+/**
+ * Archivers on simulated machines, without the rest of their nodes: a model supplies the committed log. That is fast
+ * enough for months of simulated time, and lets a test keep a deposed leader believing for as long as it likes.
+ */
+
+import assert from 'node:assert/strict';
+import { DAY_MS } from '../../src/archive/archived-node.ts';
+import {
+  Archive,
+  ARCHIVE_FORMAT,
+  Archiver,
+  type ArchivedNode,
+  type MemberAnswer,
+  type Moment,
+} from '../../src/archive/index.ts';
+import { silentLogger, type Clock, type Logger, type Objects, type Threads } from '../../src/host/index.ts';
+import { DqliteError } from '../../src/lib/errors.ts';
+import type { SeededRandom } from '../../src/lib/random.ts';
+import type { Snapshot } from '../../src/log/index.ts';
+import type { Entry, Index, Term } from '../../src/raft/index.ts';
+import { SimulatedClock } from '../../src/simulation/clock.ts';
+import { Scheduler, SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
+import { SimulatedThreads } from '../../src/simulation/threads.ts';
+import { Model, Workload } from '../support/archive-model.ts';
+
+export const CLUSTER = '0123456789abcdef0123456789abcdef';
+const SNAPSHOT_ENTRIES = 1000;
+const TRAILING_ENTRIES = 50;
+
+export interface ArchiveWorldOptions {
+  readonly seed: number;
+  readonly nodes?: number;
+  readonly days?: number;
+  /** See `Workload`. */
+  readonly oddities?: number;
+  /** The wall-clock time at which the simulation begins. */
+  readonly startMs?: number | undefined;
+  readonly secret?: Uint8Array | undefined;
+  /** Jobs run at once and share memory with their callers. It halves the time of long runs. */
+  readonly hasInlineThreads?: boolean;
+}
+
+/** The state of the databases after an entry. */
+export interface Checkpoint {
+  readonly index: Index;
+  readonly timeMs: number;
+  readonly digest: string;
+}
+
+export class ModelNode implements ArchivedNode {
+  readonly id: bigint;
+  readonly name: string;
+  readonly clusterId: string = CLUSTER;
+  readonly provisionalId = undefined;
+  readonly restoredFrom = undefined;
+  readonly log: ArchivedNode['log'];
+  archiver: Archiver | undefined = undefined;
+  clock: SimulatedClock;
+  format: MemberAnswer['format'] = ARCHIVE_FORMAT;
+  /** A node that is cut off applies nothing and learns nothing, but still reaches the archive. */
+  isCutOff = false;
+  appliedIndex = 0;
+  term = 0;
+  leaderId: bigint | undefined = undefined;
+  firstIndex = 1;
+  snapshot: (Snapshot & { readonly content: Uint8Array }) | undefined = undefined;
+  #wanted = 0;
+  readonly #world: ArchiveWorld;
+
+  constructor(world: ArchiveWorld, number: number) {
+    this.#world = world;
+    this.id = BigInt(number);
+    this.name = `n${number}`;
+    this.clock = world.newClock();
+    this.log = logOf(this, world);
+  }
+
+  get isLeading(): boolean {
+    return this.leaderId === this.id;
+  }
+
+  get isBusy(): boolean {
+    return this.isLeading && this.#world.nodes.length > 1;
+  }
+
+  get addresses(): string[] {
+    return this.#world.nodes.map(({ name }) => name);
+  }
+
+  start(): void {
+    const world = this.#world;
+    const { days = 30, secret, hasInlineThreads = false } = world.options;
+    const clock = (this.clock = world.newClock());
+    const record = (fields: object, message: string): void => void world.logged.set(message, fields);
+    const logger: Logger = { ...silentLogger, warn: record, error: record };
+    const threads = hasInlineThreads ? inlineThreads() : new SimulatedThreads(clock, world.random, () => false);
+    this.archiver = new Archiver({
+      ...{ node: this, clock, random: world.random, threads, logger, days },
+      objects: world.objects.at(this.name, clock),
+      secrets: () => (secret === undefined ? [] : [secret]),
+    });
+    this.archiver.start();
+    this.catchUp();
+  }
+
+  kill(): void {
+    this.clock.stop();
+    [this.archiver, this.leaderId, this.isCutOff] = [undefined, undefined, false];
+  }
+
+  catchUp(): void {
+    const world = this.#world;
+    if (this.isCutOff || this.archiver === undefined) return;
+    [this.appliedIndex, this.term, this.leaderId] = [world.lastIndex, world.term, world.leader?.id];
+    this.archiver.applied(this.appliedIndex);
+    const since = this.appliedIndex - (this.snapshot?.index ?? 0);
+    if (since >= SNAPSHOT_ENTRIES || this.#wanted > (this.snapshot?.index ?? 0)) this.takeSnapshot();
+  }
+
+  /** `keptFrom`: the first entry that stays in the log. */
+  takeSnapshot(keptFrom?: Index): void {
+    const { model } = this.#world.workload;
+    const index = this.appliedIndex;
+    if (index !== this.#world.lastIndex || model.parts.size > 0) return;
+    const configuration = { configuration: { servers: [] }, configurationIndex: 0 };
+    this.snapshot = { index, term: this.termAt(index)!, timestampMs: 0, content: model.content(), ...configuration };
+    const first = keptFrom ?? Math.min(index - TRAILING_ENTRIES, this.archiver?.neededFrom ?? Infinity);
+    this.firstIndex = Math.max(this.firstIndex, first);
+  }
+
+  wantSnapshot(index: Index): void {
+    this.#wanted = index;
+    if (index > (this.snapshot?.index ?? 0)) this.takeSnapshot();
+  }
+
+  termAt(index: Index): Term | undefined {
+    return index < this.firstIndex - 1 || index > this.appliedIndex ? undefined : this.#world.entries.get(index)?.term;
+  }
+
+  async confirmLeadership(): Promise<boolean> {
+    return this.#world.leader === this && !this.isCutOff;
+  }
+
+  async keepProvisionalId(): Promise<void> {}
+
+  async askMembers(): Promise<MemberAnswer[]> {
+    return this.#world.nodes.map(node => {
+      const isReached = node === this || (node.archiver !== undefined && !node.isCutOff && !this.isCutOff);
+      return {
+        ...{ id: node.id, address: node.name, clusterId: CLUSTER, provisionalId: undefined, restoredFrom: undefined },
+        format: isReached ? node.format : 'unknown',
+        canArchive: isReached && node.archiver?.report.problem === undefined,
+      };
+    });
+  }
+
+  pin(): ReturnType<ArchivedNode['pin']> {
+    const { model } = this.#world.workload;
+    if (this.appliedIndex !== this.#world.lastIndex || model.parts.size > 0) return undefined;
+    const content = model.content();
+    return { index: this.appliedIndex, pieces: () => [content], release: () => {} };
+  }
+}
+
+function logOf(node: ModelNode, world: ArchiveWorld): ArchivedNode['log'] {
+  return {
+    get firstIndex() {
+      return node.firstIndex;
+    },
+    get lastIndex() {
+      return node.appliedIndex;
+    },
+    get snapshot() {
+      return node.snapshot;
+    },
+    bytesAfter: () => 0,
+    readEntries: async (first, last) => {
+      assert.ok(first >= node.firstIndex && last <= node.appliedIndex, 'the archiver reads only entries in the log');
+      return Array.from({ length: last - first + 1 }, (_, i) => world.entries.get(first + i)!);
+    },
+    openSnapshot: async () => {
+      const { content } = node.snapshot!;
+      return {
+        size: content.length,
+        async *chunks() {
+          yield content;
+        },
+        close: async () => {},
+      };
+    },
+  };
+}
+
+function inlineThreads(): Threads {
+  return {
+    start: (program, handlers) => {
+      const port = { post: (message: unknown): void => queueMicrotask(() => handlers.received(message)) };
+      const receive = program.main!(port, undefined as never);
+      return { id: 0, post: receive, computedMs: () => 0, stop: () => queueMicrotask(() => handlers.ended(undefined)) };
+    },
+  };
+}
+
+export class ArchiveWorld {
+  readonly options: ArchiveWorldOptions;
+  readonly scheduler: Scheduler = new Scheduler();
+  /** The clock of the test and of its restores. */
+  readonly clock: Clock;
+  readonly random: SeededRandom;
+  readonly objects: SimulatedObjects;
+  readonly nodes: readonly ModelNode[];
+  /** The committed entries that some node still has. */
+  readonly entries: Map<Index, Entry> = new Map();
+  /** The last fields of each warning and error. */
+  readonly logged: Map<string, object> = new Map();
+  workload: Workload;
+  leader: ModelNode | undefined = undefined;
+  lastIndex = 0;
+  term = 0;
+  #lastMs = 0;
+  #oldest = 1;
+
+  /** Starts the nodes, and elects the first one. */
+  constructor(options: ArchiveWorldOptions) {
+    const { seed, nodes = 3, oddities = 0.2 } = options;
+    this.options = options;
+    this.clock = this.newClock();
+    this.random = streamOf(seed, 'archive world');
+    this.objects = new SimulatedObjects(streamOf(seed, 'objects'));
+    this.workload = new Workload(streamOf(seed, 'workload'), oddities);
+    this.nodes = Array.from({ length: nodes }, (_, i) => new ModelNode(this, i + 1));
+    for (const node of this.nodes) node.start();
+    this.elect(this.nodes[0]!);
+  }
+
+  /** Times before this one may be gone from the archive. */
+  get promisedFromMs(): number {
+    return this.clock.wallMs() - (this.options.days ?? 30) * DAY_MS;
+  }
+
+  newClock(): SimulatedClock {
+    const clock = new SimulatedClock(this.scheduler);
+    const { startMs } = this.options;
+    if (startMs !== undefined) clock.moveWall(startMs + this.scheduler.nowMs - clock.wallMs());
+    return clock;
+  }
+
+  run<Result>(work: () => Promise<Result>): Promise<Result> {
+    return this.scheduler.run(work(), Infinity);
+  }
+
+  sleep(ms: number): Promise<void> {
+    return new Promise(resolve => this.clock.setTimer(ms, resolve));
+  }
+
+  elect(node: ModelNode): void {
+    [this.leader, node.isCutOff] = [node, false];
+    const barrier: Entry = { term: ++this.term, type: 'barrier', data: new Uint8Array(8) };
+    this.workload.model.apply(barrier);
+    this.#append(barrier);
+  }
+
+  commit(entry: Entry = this.workload.next(this.term)): void {
+    this.#append(entry);
+  }
+
+  #append(entry: Entry): void {
+    this.entries.set(++this.lastIndex, entry);
+    this.#lastMs = Math.floor(this.clock.wallMs());
+    for (const node of this.nodes) node.catchUp();
+    const kept = Math.min(...this.nodes.map(({ firstIndex }) => firstIndex)) - 1;
+    while (this.#oldest < kept) this.entries.delete(this.#oldest++);
+  }
+
+  checkpoint(): Checkpoint {
+    return { index: this.lastIndex, timeMs: this.#lastMs, digest: this.workload.model.digest() };
+  }
+
+  /** Opens the archive as a user does. Like the S3 client, this caller retries failed requests. */
+  open(caller = 'restore'): Promise<Archive> {
+    const objects = this.objects.at(caller, this.clock);
+    const retried = <Result>(request: () => Promise<Result>): Promise<Result> =>
+      request().catch((error: unknown) => (error instanceof DqliteError ? retried(request) : Promise.reject(error)));
+    const patient: Objects = {
+      ...objects,
+      list: (...parameters) => retried(() => objects.list(...parameters)),
+      read: (...parameters) => retried(() => objects.read(...parameters)),
+    };
+    const { secret } = this.options;
+    return Archive.open(patient, CLUSTER, secret === undefined ? [] : [secret], this.clock);
+  }
+
+  /** `pauseMs`: the time that the restore takes for each object. */
+  async restore(moment: Moment, pauseMs = 0): Promise<Omit<Checkpoint, 'timeMs'>> {
+    const log = await (await this.open()).logAt(moment);
+    const model = new Model();
+    await log.replay(
+      () => model,
+      entry => model.apply(entry),
+      () => (pauseMs === 0 ? undefined : this.sleep(pauseMs)),
+    );
+    return { index: log.lastIndex, digest: model.digest() };
+  }
+
+  async assertRestores({ index, digest }: Checkpoint, moment: Moment = index, pauseMs = 0): Promise<void> {
+    assert.deepEqual(await this.restore(moment, pauseMs), { index, digest });
+  }
+
+  /** Returns the paths in one folder of the first timeline. */
+  paths(folder: 'log' | 'merged' | 'state'): string[] {
+    return [...this.objects.stored.keys()].filter(path => path.startsWith(`${CLUSTER}/${folder}/`)).toSorted();
+  }
+
+  /** Flips a bit near the end of an object. */
+  damage(path: string): void {
+    const { bytes } = this.objects.stored.get(path)!;
+    bytes[bytes.length - 20]! ^= 1;
+  }
+}

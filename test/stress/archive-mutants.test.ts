@@ -1,0 +1,143 @@
+/** Plants bugs in a copy of the compiled archive, one at a time. The named test must notice each of them. */
+
+import assert from 'node:assert/strict';
+import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test } from 'node:test';
+import { run } from '../support/child.ts';
+import { ROOT } from '../support/paths.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+
+/** The bug, its file in `src/archive`, the compiled code to replace, and the test that must fail. */
+type Mutant = readonly [what: string, file: string, find: string, replace: string, test: string];
+
+const TESTS = ['test/simulation/archive-upkeep', 'test/simulation/archive-reading', 'src/archive/upkeep/merge-plan'];
+const CHAOS = 'under all faults at once';
+const MUTANTS: readonly Mutant[] = [
+  [
+    'sources are removed after only the index of their replacement was read',
+    'upkeep/merger',
+    "reader.run('verify', await reader.fetch(object.path), object)",
+    '(await reader.index(object)).terms',
+    CHAOS,
+  ],
+  ['a merged object replaces itself', 'upkeep/merge-plan', 'a.path > b.path', 'a.path >= b.path', 'crashes after'],
+  [
+    'a chunk is removed when only its beginning is merged',
+    'upkeep/merge-plan',
+    'gapsIn(slices, object.first, object.last).length === 0',
+    'slices.length > 0',
+    'never lose an entry',
+  ],
+  [
+    'the newest merged chunk is removed too',
+    'upkeep/merge-plan',
+    'replacement !== newest',
+    'true',
+    'miss a merged object',
+  ],
+  ['a reader does not list again', 'read/archived-log', 'await retry(error);', 'throw error;', 'a slow restore'],
+  [
+    'retention trusts its base snapshot',
+    'upkeep/retention',
+    'await readSnapshot(reader, snapshot, DISCARD, () => { });',
+    '',
+    'damaged base snapshot',
+  ],
+  [
+    'retention removes an object that reaches past its base',
+    'upkeep/retention',
+    '({ last }) => last <= index)',
+    '({ first }) => first <= index + 1)',
+    CHAOS,
+  ],
+  [
+    'retention removes its base snapshot',
+    'upkeep/retention',
+    'if (taken < index)',
+    'if (taken <= index)',
+    'crashes after',
+  ],
+  ['retention is a day early', 'upkeep/retention', 'days * DAY_MS - GRACE_MS', '(days - 1) * DAY_MS', CHAOS],
+  [
+    'retention follows a clock that jumps',
+    'upkeep/retention',
+    'timeMs <= oldest.timeMs + DAY_MS',
+    'true',
+    'jumps a year ahead',
+  ],
+  [
+    'retention trusts a time that is out of order',
+    'upkeep/retention',
+    'name.timeMs >= floorMs',
+    'true',
+    'was set back',
+  ],
+  [
+    'a deposed leader begins a timeline',
+    'archiver',
+    'this.#options = options;',
+    'this.#options = options; options.node.confirmLeadership = async () => true;',
+    CHAOS,
+  ],
+  [
+    'histories are compared by term alone',
+    'write/history-check',
+    'archived !== entrySum(entry)',
+    'false',
+    'in the same terms',
+  ],
+  [
+    'a restore combines entries across a shrink',
+    'format/merged-content',
+    'database.boundaries.has(index)',
+    'false',
+    CHAOS,
+  ],
+  [
+    'a range reader ignores that a database shrank',
+    'read/page-reader',
+    'size < page',
+    'false',
+    'every page at every kind',
+  ],
+  [
+    'an archive is merged while a member is old',
+    'upkeep/upkeep',
+    'format < ARCHIVE_FORMAT',
+    'false',
+    'stays in format 1',
+  ],
+];
+
+for (const [what, file, find, replace, name] of MUTANTS) {
+  test(what, async t => {
+    const folder = temporaryDirectory(t);
+    for (const part of ['src', 'test/simulation', 'test/support']) {
+      cpSync(path.join(ROOT, 'dist', part), path.join(folder, 'dist', part), {
+        recursive: true,
+        filter: name => !/\.(map|ts)$/.test(name),
+      });
+    }
+    for (const link of ['node_modules', 'package.json']) symlinkSync(path.join(ROOT, link), path.join(folder, link));
+    const target = path.join(folder, 'dist/src/archive', `${file}.js`);
+    const source = readFileSync(target, 'utf8');
+    assert.equal(source.split(find).length, 2, `${file} contains "${find}" once`);
+    writeFileSync(
+      target,
+      source.replace(find, () => replace),
+    );
+    const tests = TESTS.map(tested => path.join(folder, `dist/${tested}.test.js`)).filter(tested =>
+      readFileSync(tested, 'utf8').includes(name),
+    );
+    const { NODE_TEST_CONTEXT: _, ...env } = process.env;
+    const words = ['--test', '--test-reporter=tap', `--test-name-pattern=${name}`, ...tests];
+    const { stdout } = await run(t, process.execPath, words, {
+      env: { ...env, SEED: '1', FRESH_SEED: '1' },
+      deadlineMs: 300_000,
+    });
+    t.diagnostic(/^ *error: (?:\|-\n)?\s*(.*)/m.exec(stdout)?.[1] ?? 'no error');
+    // A test that cannot even be loaded would fail under the name of its file.
+    assert.match(stdout, new RegExp(`^\\s*not ok \\d+ - .*${name}`, 'm'));
+  });
+}
