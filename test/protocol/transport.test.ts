@@ -162,11 +162,11 @@ test('unknown types and schemas are refused, and the connection goes on', async 
     requestType.query,
     requestType.execSql,
     requestType.querySql,
+    requestType.changes,
   ];
   for (const type of Object.values(requestType)) {
     if (type === requestType.heartbeat) continue;
-    if (!both.includes(type) && type !== requestType.changes)
-      await refused(type, 1, 1005, 'unrecognized schema version');
+    if (!both.includes(type)) await refused(type, 1, 1005, 'unrecognized schema version');
     await refused(type, 2, both.includes(type) ? 1 : 1005, 'unrecognized schema version');
     await refused(type, 255, both.includes(type) ? 1 : 1005, 'unrecognized schema version');
   }
