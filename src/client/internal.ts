@@ -38,6 +38,7 @@ export {
   countersOf,
   leaveOwn,
   memberOf,
+  probe,
   recommitOwn,
   takesPages,
   type BroughtPages,

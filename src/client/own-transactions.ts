@@ -64,6 +64,16 @@ export function abandon(connection: Reserved, reason: string): void {
   server.close(new DqliteError('CONNECTION', `${server.address}: ${reason}`));
 }
 
+/**
+ * Sends a harmless request behind the running one. A machine that has rebooted answers with a reset. Without it, a
+ * connection on which the client only waits would stay open for ever.
+ */
+export function probe(connection: Reserved): void {
+  sessionOf(connection)
+    .connection.call({ kind: 'leader' })
+    .catch(() => {});
+}
+
 /** Returns what the server has said last of the counters of a connection. */
 export const countersOf = (connection: Reserved): Session['counters'] => sessionOf(connection)?.counters;
 

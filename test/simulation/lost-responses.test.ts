@@ -104,6 +104,20 @@ test('a write takes effect once if its leader falls silent', () =>
     }
   }));
 
+test('a write takes effect once if its leader loses power, and soon leads again', () =>
+  play(async ({ world, other, interrupt }) => {
+    const reboot = async (leader: Member): Promise<void> => {
+      leader.end('crash');
+      await leader.start();
+      while (world.leader() !== leader) {
+        await world.sleep(100);
+        await world.cluster.transfer(leader.id).catch(() => {});
+      }
+    };
+    assert.deepEqual(await interrupt({ statements: [[INSERT]] }, 2.5, reboot), { results: [changed(1, 2n)] });
+    assert.deepEqual(await other.query('SELECT count(*) AS n FROM t'), [{ n: 2 }]);
+  }));
+
 test('a transaction is rolled back if others write between its two leaders', () =>
   play(async ({ other, interrupt }) => {
     const order = { statements: [['SELECT 1'], [INSERT]], isTransaction: true, pauseMs: 5000 } as const;

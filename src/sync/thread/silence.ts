@@ -4,7 +4,7 @@
  */
 
 import type { Client } from '../../client/index.ts';
-import { abandon, memberOf, type Reserved } from '../../client/internal.ts';
+import { abandon, memberOf, probe, type Reserved } from '../../client/internal.ts';
 import type { ThreadHost } from '../../host/index.ts';
 
 const PAUSE_MS = 1000;
@@ -25,7 +25,10 @@ export async function unlessSilent<T>(
     if (isOver) return;
     if (leader === undefined) abandon(connection, 'no leader answers any more');
     else if (leader.address !== memberOf(connection)) abandon(connection, `no answer, and ${leader.address} leads now`);
-    else timer = clock.setTimer(PAUSE_MS, look);
+    else {
+      probe(connection);
+      timer = clock.setTimer(PAUSE_MS, look);
+    }
   };
   let timer = clock.setTimer(patienceMs, look);
   try {
