@@ -23,6 +23,7 @@ Runs whole nodes, and whole clusters, in a simulated world with faults, each run
   --seed N               the first seed (default: from the clock)
   --kind KIND            runs of one kind only: node, cluster, or coordination (once and locks)
   --steps N              starts of the node in a run (default ${DEFAULT_STEPS}), or faults of a cluster (${DEFAULT_HAPPENINGS}; coordination: ${DEFAULT_FAULTS})
+  --on-runners           all statements of a cluster move to other threads (default: in every fifth seed)
   --bail                 stop after the first run that fails
   --trace                print what happens`;
 
@@ -39,6 +40,7 @@ interface Settings {
   readonly firstSeed: number;
   readonly kinds: readonly Kind[];
   readonly steps: number | undefined;
+  readonly onRunners: boolean;
   readonly bail: boolean;
   readonly trace: boolean;
 }
@@ -55,6 +57,7 @@ function settings(): Settings {
     steps: text,
     trace: { type: 'boolean' },
     bail: { type: 'boolean' },
+    'on-runners': { type: 'boolean' },
   } as const;
   const { values } = scriptArguments(options, USAGE);
   const { kind, bail = false, trace = false } = values;
@@ -70,6 +73,7 @@ function settings(): Settings {
     firstSeed: seed ?? freshSeed(),
     kinds: kind === undefined ? (Object.keys(KINDS) as Kind[]) : [kind as Kind],
     steps: numberOption('steps', values.steps, ANY_NUMBER, USAGE),
+    onRunners: values['on-runners'] === true,
     bail,
     trace,
   };
@@ -80,7 +84,7 @@ function summarize(line: string): void {
   if (file !== undefined) appendFileSync(file, `${line}\n`);
 }
 
-const { seconds, runs, firstSeed, kinds, steps, bail, trace } = orUsage(settings);
+const { seconds, runs, firstSeed, kinds, steps, onRunners, bail, trace } = orUsage(settings);
 synchronousWasm();
 const endMs = performance.now() + seconds * 1000;
 const total: Record<string, Record<string, number>> = {};
@@ -89,7 +93,12 @@ let failed = 0;
 
 async function run(kind: Kind, seed: number): Promise<void> {
   const counted = (total[kind] ??= {});
-  const options = { seed, steps: steps ?? KINDS[kind].steps, ...(trace ? { onTrace: console.log } : {}) };
+  const options = {
+    seed,
+    steps: steps ?? KINDS[kind].steps,
+    ...(onRunners && { onRunners }),
+    ...(trace ? { onTrace: console.log } : {}),
+  };
   const { failure, hash, counts } = await KINDS[kind].run(options);
   for (const [what, count] of Object.entries(counts)) counted[what] = (counted[what] ?? 0) + count;
   if (trace) console.log(`${kind} seed ${seed}: ${hash}`);
@@ -99,7 +108,7 @@ async function run(kind: Kind, seed: number): Promise<void> {
   }
   failed++;
   console.error(`${kind} seed ${seed} failed: ${failure.stack ?? failure.message}`);
-  const again = `npm run sim -- --kind ${kind} --seed ${seed} --steps ${options.steps} --trace`;
+  const again = `npm run sim -- --kind ${kind} --seed ${seed} --steps ${options.steps}${onRunners ? ' --on-runners' : ''} --trace`;
   console.error(`to repeat it: ${again}`);
   summarize(`# ${again}`);
 }

@@ -2,26 +2,17 @@
 
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
-import { cpSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { ROOT } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { MUTANTS, type Mutant } from './mutants.ts';
+import { plant } from './plant.ts';
 
 const SEEDS = 400;
 const COPIED = ['src/lib', 'src/raft', 'src/simulation/event-queue.js', 'test/raft'];
 const UNIT_TESTS = ['lease', 'leadership', 'raft-paper'];
-
-function plant(folder: string, { file, find, replace }: Mutant): void {
-  const target = path.join(folder, 'src/raft', `${file}.js`);
-  const source = readFileSync(target, 'utf8');
-  assert.equal(source.split(find).length, 2, `${file}: "${find}" is there once`);
-  writeFileSync(
-    target,
-    source.replace(find, () => replace),
-  );
-}
 
 /** Whether a program ends well. */
 function succeeds(program: readonly string[], folder: string): Promise<boolean> {
@@ -45,7 +36,7 @@ for (const mutant of [HARMLESS, ...MUTANTS]) {
     const folder = temporaryDirectory(t);
     for (const name of COPIED) cpSync(path.join(ROOT, 'dist', name), path.join(folder, name), { recursive: true });
     writeFileSync(path.join(folder, 'package.json'), '{ "type": "module" }');
-    plant(folder, mutant);
+    plant(path.join(folder, 'src/raft'), mutant);
     const isMissed = await succeeds(['--test', ...UNIT_TESTS.map(name => `src/raft/${name}.test.js`)], folder);
     const isMissedByChaos =
       (isMissed || process.env['ALL_MUTANTS'] !== undefined) &&

@@ -1,0 +1,96 @@
+/**
+ * Bugs in the paths of the synchronous driver and of moved writes, which the cluster simulation must find without their
+ * regression tests. `file` is relative to `dist/src`.
+ */
+
+import type { Mutant } from './mutants.ts';
+
+export interface SimulatedMutant {
+  readonly what: string;
+  readonly edits: readonly Omit<Mutant, 'what'>[];
+  /** A seed at which the search begins. It only saves time: other seeds find the bug too. */
+  readonly seed: number;
+  /** The others are planted only with ALL_MUTANTS=1, because each search can take a minute. */
+  readonly isDefault?: true;
+  /** The bug is in code that only runs when statements move to other threads. */
+  readonly onRunners?: true;
+  /** What the simulation must report. */
+  readonly failure: RegExp;
+}
+
+const TRUSTS_OWN_NODE = {
+  file: 'sync/thread/node-copy',
+  find: 'const needed = index ??',
+  replace: 'const needed = this.#node.isLeader ? 0 : index ??',
+};
+
+const ACCEPTS_ANY_BASE = {
+  file: 'engine/session/brought-pages',
+  find: 'base >= database.changedIndex && ',
+  replace: '',
+};
+
+/** Otherwise that path would expose a missing check too. */
+const NEVER_SHIPS_AGAIN = { file: 'client/own-transactions', find: 'if (!session.checksBase)', replace: 'if (true)' };
+
+const VIOLATION = /Violation: /;
+
+export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
+  {
+    what: 'pages are built on a node that believes it leads, and the leader does not check their base',
+    edits: [TRUSTS_OWN_NODE, ACCEPTS_ANY_BASE, NEVER_SHIPS_AGAIN],
+    seed: 3,
+    isDefault: true,
+    failure: VIOLATION,
+  },
+  {
+    what: 'the driver reads from a node that believes it leads',
+    edits: [TRUSTS_OWN_NODE],
+    seed: 27,
+    failure: VIOLATION,
+  },
+  {
+    what: 'the next leader takes pages although others have written since their base',
+    edits: [ACCEPTS_ANY_BASE],
+    seed: 1,
+    failure: VIOLATION,
+  },
+  {
+    what: 'a moved transaction that loses leadership rolls back a connection that is gone',
+    edits: [
+      {
+        file: 'engine/session/moved-write',
+        find: 'client.refuseUntilRollback(error.message);',
+        replace: 'if (!client.isClosed) client.rollBack(error.message);',
+      },
+    ],
+    seed: 25,
+    isDefault: true,
+    onRunners: true,
+    failure: /gave up: TypeError/,
+  },
+  {
+    what: 'followers keep no receipts',
+    edits: [{ file: 'engine/engine', find: 'this.receipts.add(database.key, index, command.receipts);', replace: '' }],
+    seed: 13,
+    failure: VIOLATION,
+  },
+  {
+    what: 'the leader reports an outcome before it has committed what it has executed',
+    edits: [
+      {
+        file: 'server/driver-requests',
+        find: 'database.whenSendable(database.store.newest, false, error => {',
+        replace: '(answer => answer())(error => {',
+      },
+    ],
+    seed: 12,
+    failure: VIOLATION,
+  },
+  {
+    what: 'the rest of a script does not run after a failover',
+    edits: [{ file: 'client/receipts', find: 'tail === 0 ?', replace: 'true ?' }],
+    seed: 12,
+    failure: VIOLATION,
+  },
+];
