@@ -51,6 +51,20 @@ test('the error of a script does not deny the statements that it has committed',
   assert.throws(() => db.exec(twice(2)), { code: 'SQLITE_CONSTRAINT_UNIQUE', committed: false });
 });
 
+test('writes and transactions do not wait for a result that the application is still reading', () => {
+  using db = new sync.DatabaseSync('reading.db', { ...options, reads: 'leader' });
+  db.exec(`CREATE TABLE log (a); CREATE TABLE big AS
+    WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 10000) SELECT zeroblob(1000) AS bytes FROM n`);
+  for (const write of ['INSERT INTO log VALUES (1)', 'BEGIN; INSERT INTO log VALUES (2); COMMIT']) {
+    const rows = db.prepare('SELECT bytes FROM big').iterate();
+    rows.next();
+    // After a second the driver renews its tag before the write.
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1100);
+    db.exec(write);
+    assert.equal([...rows].length, 9999);
+  }
+});
+
 test('each statement knows the newest schema', () => {
   const db = new Database('schema.db', options).exec('CREATE TABLE t (a)');
   const add = db.transaction(() => db.exec('ALTER TABLE t ADD COLUMN b'));

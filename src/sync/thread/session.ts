@@ -80,6 +80,8 @@ export class Session {
   /** Results that the program reads in batches. */
   readonly #cursors = new Map<number, AsyncIterator<Value[]>>();
   #lastCursor = 0;
+  /** The leader may still be sending the rows of one of them. */
+  #isStreaming = false;
   /** Free the locks that the program has, by their names. */
   readonly #locks = new Map<string, () => Promise<void>>();
   readonly #transaction = new TransactionState();
@@ -186,6 +188,7 @@ export class Session {
     const open = (connection: Reserved): Promise<Batch> => {
       const query = connection.query(sql, values.map(parameterOf), STORED_ROWS);
       this.#cursors.set(cursor, query[Symbol.asyncIterator]());
+      this.#isStreaming = true;
       return this.#batch(cursor);
     };
     return { ...(await this.#attempt(sql, () => this.#link.call(open))), cursor };
@@ -422,6 +425,7 @@ export class Session {
     for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
       const { recoveries } = link;
       try {
+        if (isWrite) await this.#bufferCursors();
         const result = await work(statements);
         this.hasWritten = isWrite;
         if (statements.length === 1) this.#transaction.ran(sql, statements[0]!);
@@ -451,6 +455,13 @@ export class Session {
       }
       await sleep(this.#clock, pauseMs);
     }
+  }
+
+  /** Requests without SQL would wait for ever behind unread rows. Any statement makes the client read those into memory. */
+  async #bufferCursors(): Promise<void> {
+    if (this.#isStreaming && this.#cursors.size > 0)
+      await this.#link.call(connection => connection.query('SELECT 1').result());
+    this.#isStreaming = false;
   }
 
   async #prepare(connection: Reserved): Promise<void> {
