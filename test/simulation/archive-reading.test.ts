@@ -274,6 +274,19 @@ test('a leader takes the archive back from a copy of its cluster once, and then 
   });
 });
 
+test('a new secret opens the whole archive as soon as an entry is written under it', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, secret: new Uint8Array(32) });
+  await world.run(async () => {
+    world.commit();
+    await world.sleep(20 * MINUTE_MS);
+    world.secrets = [new Uint8Array(32).fill(1)];
+    await assert.rejects(world.restore(undefined), /is encrypted, and no secret that was given opens it/);
+    world.commit();
+    await world.sleep(1000);
+    await world.assertRestores(world.checkpoint(), undefined);
+  });
+});
+
 test('a large database that rarely changes gets one base snapshot per retention period', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, days: 10, oddities: 0, hasInlineThreads: true });
   const pages = Array.from({ length: 1200 }, (_, i) => {

@@ -89,7 +89,7 @@ export class ModelNode implements ArchivedNode {
 
   start(): void {
     const world = this.#world;
-    const { days = 30, secret, hasInlineThreads = false } = world.options;
+    const { days = 30, hasInlineThreads = false } = world.options;
     const clock = (this.clock = world.newClock());
     const record = (fields: object, message: string): void => void world.logged.set(message, fields);
     const logger: Logger = { ...silentLogger, warn: record, error: record };
@@ -97,7 +97,7 @@ export class ModelNode implements ArchivedNode {
     this.archiver = new Archiver({
       ...{ node: this, clock, random: world.random, threads, logger, days },
       objects: world.objects.at(this.name, clock),
-      secrets: () => (secret === undefined ? [] : [secret]),
+      secrets: () => world.secrets,
     });
     this.archiver.start();
     this.catchUp();
@@ -213,6 +213,7 @@ export class ArchiveWorld {
   readonly entries: Map<Index, Entry> = new Map();
   /** The last fields of each warning and error. */
   readonly logged: Map<string, object> = new Map();
+  secrets: readonly Uint8Array[];
   workload: Workload;
   leader: ModelNode | undefined = undefined;
   lastIndex = 0;
@@ -224,6 +225,7 @@ export class ArchiveWorld {
   constructor(options: ArchiveWorldOptions) {
     const { seed, nodes = 3, oddities = 0.2 } = options;
     this.options = options;
+    this.secrets = options.secret === undefined ? [] : [options.secret];
     this.clock = this.newClock();
     this.random = streamOf(seed, 'archive world');
     this.objects = new SimulatedObjects(streamOf(seed, 'objects'));
@@ -286,8 +288,7 @@ export class ArchiveWorld {
       list: (...parameters) => retried(() => objects.list(...parameters)),
       read: (...parameters) => retried(() => objects.read(...parameters)),
     };
-    const { secret } = this.options;
-    return Archive.open(patient, CLUSTER, secret === undefined ? [] : [secret], this.clock);
+    return Archive.open(patient, CLUSTER, this.secrets, this.clock);
   }
 
   /** `pauseMs`: the time that the restore takes for each object. */

@@ -121,6 +121,8 @@ export class ChunkWriter {
   async write(): Promise<boolean> {
     const { node } = this.#options;
     if (!(await this.#checkHistory())) return false;
+    // A new secret must open the archive before anything is written under it.
+    if (this.end! < node.appliedIndex) await this.keys();
     // Chasing later entries would write a chunk for every round trip, and never end under steady writes.
     for (const target = node.appliedIndex; this.end! < target;) {
       if (this.end! < node.log.firstIndex - 1) this.#skipGap();
