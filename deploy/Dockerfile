@@ -10,7 +10,7 @@ RUN npm install --global /tmp/dqlite-node-*.tgz \
 # The user "node" as a number, because Kubernetes checks that it is not root.
 USER 1000:1000
 
-# `docker run --memory` limits a node: 2.2 times the size of its databases, and 400 MiB (docs/OPERATING.md, "Memory and
+# `docker run --memory` limits a node: 2.2 times the size of its databases, and 400 MiB (docs/operations/running-a-cluster.md, "Memory and
 # disk").
 # Without a shell or npx between, so that SIGTERM reaches the program.
 ENTRYPOINT ["node", "--heap-growing-percent=300", "/usr/local/bin/dqlite-node"]

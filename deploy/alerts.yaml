@@ -1,4 +1,4 @@
-# Alerts for Prometheus (rule_files in prometheus.yml). The job of the nodes is called `dqlite`, as in docs/WATCHING.md, which says more about
+# Alerts for Prometheus (rule_files in prometheus.yml). The job of the nodes is called `dqlite`, as in docs/operations/monitoring.md, which says more about
 # each alert. With several clusters, give each a job of its own, and change the first expression.
 groups:
   - name: dqlite

@@ -1,10 +1,10 @@
-# Three nodes on one machine, to develop and to try things out: if the machine fails, all of them do (docs/DEPLOY.md).
+# Three nodes on one machine, to develop and to try things out: if the machine fails, all of them do (docs/operations/deployment.md).
 name: dqlite
 
 x-node: &node
   image: dqlite-node:0.3.0
   environment:
-    DQLITE_SECRET: ${DQLITE_SECRET:?write it into the file .env, as docs/DEPLOY.md says}
+    DQLITE_SECRET: ${DQLITE_SECRET:?write it into the file .env, as docs/operations/deployment.md says}
   restart: unless-stopped
   # Docker's default of 10 s can be too short for a node that hands over its lead while clients are busy.
   stop_grace_period: 30s

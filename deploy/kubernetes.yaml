@@ -1,4 +1,4 @@
-# Three nodes, spread over the machines. First create the Secret "dqlite" (docs/DEPLOY.md).
+# Three nodes, spread over the machines. First create the Secret "dqlite" (docs/operations/deployment.md).
 apiVersion: v1
 kind: Service
 metadata:
@@ -83,7 +83,7 @@ spec:
             httpGet: { path: /ready, port: http }
             periodSeconds: 5
             timeoutSeconds: 5
-          # Enough for 700 MiB of databases: 2.2 times their size, and 400 MiB (docs/OPERATING.md, "Memory and disk"). When
+          # Enough for 700 MiB of databases: 2.2 times their size, and 400 MiB (docs/operations/running-a-cluster.md, "Memory and disk"). When
           # the process has 80 % of the limit, writes that need more are refused.
           resources:
             requests: { cpu: 500m, memory: 2Gi }

@@ -2,7 +2,7 @@ openapi: 3.1.0
 info:
   title: dqlite-node, plain JSON
   version: '1'
-  description: SQL over HTTP for scripts. docs/HTTP.md says who may use it, and what else the endpoint answers.
+  description: SQL over HTTP for scripts. docs/reference/http-api.md says who may use it, and what else the endpoint answers.
   license: { name: Apache-2.0, identifier: Apache-2.0 }
 servers:
   - url: http://127.0.0.1:8081

@@ -1,5 +1,5 @@
 /**
- * The API reference, docs/api.md, from the declarations that the compiler writes with their docstrings. `npm test`
+ * The API reference, docs/reference/api.md, from the declarations that the compiler writes with their docstrings. `npm test`
  * compares, `npm run rewrite` writes it anew.
  *
  * The declarations are cut out by their layout, which is the compiler's: one that is exported starts a line, and ends
@@ -27,7 +27,7 @@ interface Exported {
 const MODULES = [
   ['dqlite-node/client', 'client/index.d.ts'],
   ['dqlite-node', 'node/index.d.ts'],
-  ['dqlite-node/past', 'past/index.d.ts'],
+  ['dqlite-node/past', 'point-in-time/index.d.ts'],
   ['dqlite-node/kysely', 'drivers/kysely/index.d.ts'],
   ['dqlite-node/drizzle', 'drivers/drizzle/index.d.ts'],
   ['dqlite-node/prisma', 'drivers/prisma/index.d.ts'],
@@ -35,7 +35,7 @@ const MODULES = [
 
 /** What users see of types that they cannot import. */
 const SHOWN: Readonly<Record<string, readonly (readonly [name: string, file: string])[]>> = {
-  'dqlite-node/client': [['Executor', 'client/executor.d.ts']],
+  'dqlite-node/client': [['Executor', 'client/query/executor.d.ts']],
   'dqlite-node': [['SqliteLimits', 'sqlite/sqlite.d.ts']],
 };
 

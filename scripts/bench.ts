@@ -50,7 +50,7 @@ const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const LOAD = fileURLToPath(new URL('bench/load.js', import.meta.url));
 const CLIENT_LOAD = fileURLToPath(new URL('bench/client-load.js', import.meta.url));
 const CALLERS = 16;
-const DOCUMENT = path.join(ROOT, 'docs/PERFORMANCE.md');
+const DOCUMENT = path.join(ROOT, 'docs/reference/performance.md');
 
 /** The C node refuses concurrent writers, so its best is what one of them gets. */
 const CASES: readonly (readonly [workload: WorkloadName, connections: number, peerConnections: number])[] = [
@@ -129,7 +129,7 @@ Prints a table and writes bench-results/bench.json and bench.svg.
                      and node:sqlite where these can be loaded (see NODE_PATH)
   --no-peer          without C nodes
   --dqbench FILE.c   a load generator to compile with gcc and to use for ${DQBENCH_KNOWS.join(', ')}
-  --update           write the table into docs/PERFORMANCE.md too`;
+  --update           write the table into docs/reference/performance.md too`;
 
 const TEXT = { type: 'string' } as const;
 const FLAG = { type: 'boolean', default: false } as const;

@@ -13,7 +13,7 @@ const USAGE = `npm run memory -- [options]
 
 Fills a node with rows, and prints the memory of its process beside the size of the databases, in MiB: the most during
 the inserts; the most under load, which is reads and updates of many clients; after a minute without work; and after a
-restart. What is above the limits of docs/OPERATING.md is marked with "!", and makes the exit code 1.
+restart. What is above the limits of docs/operations/running-a-cluster.md is marked with "!", and makes the exit code 1.
 
   --mib LIST       sizes of the databases together, in MiB (default 200,500,1000)
   --databases N    the number of databases (default 4)

@@ -8,7 +8,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { numberOption } from '../src/cli/usage.ts';
-import { load, type Libsql, type LibsqlClient } from '../test/support/packages.ts';
+import { load, type Libsql, type LibsqlClient } from '../test/support/builds/packages.ts';
 import { freePort, NodeProcess } from './bench/cluster.ts';
 import { orUsage, scriptArguments } from './options.ts';
 

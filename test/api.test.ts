@@ -1,4 +1,4 @@
-/** docs/api.md is what the declarations say: every export, with its docstring. */
+/** docs/reference/api.md is what the declarations say: every export, with its docstring. */
 
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -6,11 +6,11 @@ import path from 'node:path';
 import { test } from 'node:test';
 import * as client from '../src/client/index.ts';
 import * as node from '../src/node/index.ts';
-import * as past from '../src/past/index.ts';
+import * as past from '../src/point-in-time/index.ts';
 import { apiReference } from '../scripts/api.ts';
 import { ROOT } from './support/paths.ts';
 
-const FILE = path.join(ROOT, 'docs/api.md');
+const FILE = path.join(ROOT, 'docs/reference/api.md');
 
 test('the API reference is up to date', () => {
   const reference = apiReference(path.join(ROOT, 'dist/src'));

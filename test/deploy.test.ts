@@ -45,7 +45,7 @@ test('all files name the same memory for a node, which is enough under load', ()
     const [, times, mib] = rule.exec(text) ?? [];
     return [Number(times), Number(mib)];
   };
-  const [times, mib] = numbersOf('docs/OPERATING.md') as [number, number];
+  const [times, mib] = numbersOf('docs/operations/running-a-cluster.md') as [number, number];
   for (const file of ['Dockerfile', 'dqlite-node.service', 'kubernetes.yaml']) {
     assert.deepEqual(numbersOf(`deploy/${file}`), [times, mib], file);
   }

@@ -1,5 +1,5 @@
 /**
- * The codecs read and write the examples in docs/spec byte for byte. Cited design rules and sections exist.
+ * The codecs read and write the examples in docs/internals byte for byte. Cited design rules and sections exist.
  */
 
 import assert from 'node:assert/strict';
@@ -154,8 +154,8 @@ function checkRequests(stream: Uint8Array, where: string): void {
   }
 }
 
-test('the messages in docs/spec/wire.md', () => {
-  const all = examples('spec/wire.md');
+test('the messages in docs/internals/wire-protocol.md', () => {
+  const all = examples('internals/wire-protocol.md');
   assert.ok(all.length >= 25, `${all.length} examples`);
   for (const example of all) {
     const { where, kind } = example;
@@ -184,8 +184,8 @@ function withoutPadding(bytes: Uint8Array, size: number): string {
   return Buffer.from(bytes).fill(0, size).toString('hex');
 }
 
-test('the files in docs/spec/raft-and-disk.md', () => {
-  const all = examples('spec/raft-and-disk.md');
+test('the files in docs/internals/raft-and-disk-format.md', () => {
+  const all = examples('internals/raft-and-disk-format.md');
   assert.deepEqual(
     all.map(({ kind }) => kind),
     ['metadata', 'metadata', 'segment', 'snapshot-meta'],
@@ -229,7 +229,7 @@ function headingsOf(document: string, pattern: RegExp): Set<string> {
 }
 
 test('comments cite the design rules, each rule somewhere', () => {
-  const headings = headingsOf('design-rules.md', /^### (.+)$/gm);
+  const headings = headingsOf('internals/design-rules.md', /^### (.+)$/gm);
   const cited = new Set<string>();
   for (const [file, text] of commented()) {
     for (const [, names] of text.matchAll(/design rules((?:,? (?:and )?"[^"]+")+)/gi)) {
@@ -247,8 +247,8 @@ test('comments cite the design rules, each rule somewhere', () => {
 
 test('sections of the specifications that comments cite exist', () => {
   const sections = {
-    wire: headingsOf('spec/wire.md', /^#+ ([\d.]*\d)/gm),
-    'raft and disk': headingsOf('spec/raft-and-disk.md', /^#+ ([\d.]*\d)/gm),
+    wire: headingsOf('internals/wire-protocol.md', /^#+ ([\d.]*\d)/gm),
+    'raft and disk': headingsOf('internals/raft-and-disk-format.md', /^#+ ([\d.]*\d)/gm),
   };
   let count = 0;
   for (const [file, text] of commented()) {

@@ -1,5 +1,5 @@
 /**
- * The architecture as a test: which room of `src` may import which (docs/ARCHITECTURE.md), and what pure rooms may not
+ * The architecture as a test: which room of `src` may import which (docs/internals/architecture.md), and what pure rooms may not
  * use. A room is a folder, or a nested folder with a line of its own in the table. Tests may
  * import anything.
  */
@@ -37,7 +37,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   pages: { may: ['lib'], pure: true },
   sqlite: { may: ['lib', 'pages', 'sqlite/internals'] },
   'sqlite/internals': { may: ['lib'], packages: ['@sqlite.org/sqlite-wasm'], open: true },
-  near: { may: ['lib', 'host', 'pages', 'sqlite'] },
+  local: { may: ['lib', 'host', 'pages', 'sqlite'] },
   archive: {
     may: ['lib', 'host', 'pages', 'raft:types', 'protocol/disk', 'log:types', 'client:types', 'cluster:types'],
   },
@@ -107,13 +107,23 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   server: { may: ['lib', 'host:types', 'protocol/client', 'engine', 'raft:types'] },
   'http/console': { may: [], node: true },
   http: {
-    may: ['http/console', 'instances', 'lib', 'lib/sql', 'host', 'protocol/client', 'sqlite:types', 'engine', 'server'],
+    may: [
+      'http/console',
+      'coordination',
+      'lib',
+      'lib/sql',
+      'host',
+      'protocol/client',
+      'sqlite:types',
+      'engine',
+      'server',
+    ],
     packages: ['ws'],
     node: true,
   },
   peers: { may: ['lib', 'host:types', 'protocol/client', 'protocol/peer', 'raft:types'] },
-  instances: { may: ['lib', 'lib/sql'], node: true },
-  client: { may: ['instances', 'lib', 'lib/sql', 'host', 'protocol/client'] },
+  coordination: { may: ['lib', 'lib/sql'], node: true },
+  client: { may: ['coordination', 'lib', 'lib/sql', 'host', 'protocol/client'] },
   drivers: { may: ['client:types'] },
   'drivers/drizzle': {
     may: ['client'],
@@ -129,7 +139,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
       'host',
       'engine',
       'engine/runners',
-      'near',
+      'local',
       'raft',
       'log',
       'archive',
@@ -146,7 +156,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
       'lib',
       'lib/sql',
       'host',
-      'near',
+      'local',
       'node',
       'client',
       'pages',
@@ -158,14 +168,17 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     ],
     node: true,
   },
-  bundle: { may: ['archive', 'engine', 'host', 'node', 'past', 'sync'] },
-  tools: {
+  'thread.ts': { may: ['archive', 'engine', 'host', 'node', 'point-in-time', 'sync'] },
+  admin: {
     may: ['archive', 'lib', 'lib/sql', 'host', 'raft', 'protocol/disk', 'log', 'pages', 'sqlite', 'engine', 'client'],
   },
-  past: {
-    may: ['archive:types', 'lib', 'host', 'raft:types', 'engine', 'server', 'client', 'cluster', 'node', 'tools'],
+  'point-in-time': {
+    may: ['archive:types', 'lib', 'host', 'raft:types', 'engine', 'server', 'client', 'cluster', 'node', 'admin'],
   },
-  cli: { may: ['lib', 'host', 'raft:types', 'node', 'client', 'cluster', 'past', 'tools', 'cli/shell'], node: true },
+  cli: {
+    may: ['lib', 'host', 'raft:types', 'node', 'client', 'cluster', 'point-in-time', 'admin', 'cli/shell'],
+    node: true,
+  },
   'cli/shell': { may: ['lib', 'lib/sql', 'host', 'client'], node: true, open: true },
   simulation: { may: ['lib', 'host', 'protocol/disk'] },
 };
@@ -201,9 +214,9 @@ function withoutComments(text: string): string {
 /** What may be imported of a room beside its index.ts, and by whom: undefined, by all who may import the room. */
 const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'host/types.ts': undefined,
-  'host/mailbox.ts': ['near', 'node', 'sync'],
+  'host/mailbox.ts': ['local', 'node', 'sync'],
   'engine/options.ts': ['node'],
-  'engine/runners/near-reads.ts': ['node'],
+  'engine/runners/local-reader.ts': ['node'],
   'engine/database/changes.ts': ['sync'],
   'engine/database/shared-readers.ts': ['sync'],
   'engine/rows/run-statement.ts': ['sync'],
@@ -212,12 +225,12 @@ const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'raft/configuration.ts': undefined,
   'node/node.ts': ['sync'],
   'node/options.ts': ['sync'],
-  'node/thread/node-thread.ts': ['bundle'],
-  'past/past-program.ts': ['bundle'],
-  'sync/thread/sync-thread.ts': ['bundle'],
+  'node/thread/node-thread.ts': ['thread.ts'],
+  'point-in-time/past-program.ts': ['thread.ts'],
+  'sync/thread/sync-thread.ts': ['thread.ts'],
   'node/directory/id-file.ts': ['cli'],
-  'node/directory/new-identity.ts': ['past'],
-  'client/internal.ts': ['cli', 'cli/shell', 'cluster', 'drivers/kysely', 'sync', 'tools'],
+  'node/directory/new-identity.ts': ['point-in-time'],
+  'client/internal.ts': ['cli', 'cli/shell', 'cluster', 'drivers/kysely', 'sync', 'admin'],
 };
 
 function isExit(file: string, importer: string): boolean {
@@ -343,8 +356,8 @@ test('no files import each other in a circle, types included', () => {
   assert.deepEqual(circles(sources()), []);
 });
 
-test('docs/ARCHITECTURE.md names every room and the files of the core', () => {
-  const text = readFileSync(path.join(SOURCE, '../docs/ARCHITECTURE.md'), 'utf8');
+test('docs/internals/architecture.md names every room and the files of the core', () => {
+  const text = readFileSync(path.join(SOURCE, '../docs/internals/architecture.md'), 'utf8');
   const missing = Object.keys(LAYERS).filter(room => !text.includes(`\n| \`${room}\` |`));
   const core = readdirSync(path.join(SOURCE, 'raft')).filter(file => !file.includes('.test') && file !== 'index.ts');
   missing.push(...core.filter(file => !text.includes(`\`${file}\``) && file !== 'types.ts'));
@@ -373,7 +386,7 @@ test('the test of the layers finds forbidden imports', () => {
   assert.equal(breaches('server/x.ts', "import { nodeHost } from '../host/index.ts';\n").length, 1);
   assert.equal(breaches('server/x.ts', "import type { Clock } from '../host/index.ts';\n").length, 0);
   assert.equal(breaches('engine/x.ts', "import { Nodes } from '../pages/nodes.ts';\n").length, 1);
-  assert.equal(breaches('tools/x.ts', "import { Pool } from '../client/pool.ts';\n").length, 1);
+  assert.equal(breaches('admin/x.ts', "import { Pool } from '../client/pool.ts';\n").length, 1);
   assert.equal(breaches('cli/x.ts', "import { Plan } from '../client/internal.ts';\n").length, 0);
   assert.equal(breaches('simulation/x.ts', "import { Plan } from '../client/internal.ts';\n").length, 1);
   assert.equal(breaches('log/x.ts', "import init from '@sqlite.org/sqlite-wasm';\n").length, 1);

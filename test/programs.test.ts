@@ -1,4 +1,4 @@
-/** The programs in docs/HTTPS.md and docs/EMBEDDING.md work as they are printed there. */
+/** The programs in docs/guides/lxd.md and docs/guides/embedding.md work as they are printed there. */
 
 import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -14,7 +14,7 @@ import { Node } from '../src/node/index.ts';
 import { Child } from './support/child.ts';
 import { ROOT } from './support/paths.ts';
 import { freePort } from './support/ports.ts';
-import { blocksOf } from './support/readme.ts';
+import { blocksOf } from './support/docs/readme.ts';
 import { temporaryDirectory, type Scope } from './support/temporary.ts';
 import { until } from './support/wait.ts';
 
@@ -22,8 +22,9 @@ const DEADLINE_MS = 60_000;
 const END_OF_HEAD = '\r\n\r\n';
 
 /** GUIDES is the folder of an earlier version, whose programs are run then (test/stress/promises-programs.test.ts). */
-const programs = ['HTTPS.md', 'EMBEDDING.md']
-  .flatMap(name => blocksOf(`docs/${name}`, process.env['GUIDES'] ?? ROOT))
+const GUIDES = process.env['GUIDES'];
+const programs = (GUIDES === undefined ? ['guides/lxd.md', 'guides/embedding.md'] : ['HTTPS.md', 'EMBEDDING.md'])
+  .flatMap(name => blocksOf(`docs/${name}`, GUIDES ?? ROOT))
   .filter(({ language }) => language === 'js');
 
 /** Writes a program of a document to a file, with some of its texts replaced. */

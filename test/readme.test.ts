@@ -10,19 +10,30 @@ import { test } from 'node:test';
 import { defaultEngineOptions } from '../src/engine/index.ts';
 import { run } from './support/child.ts';
 import { MAIN, ROOT } from './support/paths.ts';
-import { play } from './support/play.ts';
-import { blocksOf, commandsOf } from './support/readme.ts';
+import { play } from './support/docs/play.ts';
+import { blocksOf, commandsOf } from './support/docs/readme.ts';
 
 /** These use the nodes and the database of those before them. */
 const PLAYED = [
   'README.md',
-  ...['MEMBERS', 'SECURITY', 'CLIENT', 'migrations', 'INSTANCES', 'TOOLS', 'ORMS', 'undo', 'BACKUP', 's3'].map(
-    name => `docs/${name}.md`,
-  ),
+  ...[
+    'operations/membership',
+    'operations/security',
+    'guides/client',
+    'guides/migrations',
+    'guides/multiple-instances',
+    'operations/import-and-export',
+    'guides/orms',
+    'operations/undo',
+    'operations/backup',
+    'operations/s3',
+  ].map(name => `docs/${name}.md`),
 ];
 const blocks = PLAYED.flatMap(name => blocksOf(name));
 /** Their commands cannot run in a test, but exist. */
-const CHECKED = ['OPERATING', 'WATCHING', 'MIGRATE'].map(name => `docs/${name}.md`);
+const CHECKED = ['operations/running-a-cluster', 'operations/monitoring', 'guides/switching'].map(
+  name => `docs/${name}.md`,
+);
 
 const MIGRATIONS = {
   'migrations/1_customer.sql': 'CREATE TABLE customer (name TEXT);',
@@ -94,7 +105,7 @@ test('commands with parts of file names find tests', () => {
     )
     .filter(file => file.endsWith('.test.ts'));
   let count = 0;
-  for (const document of ['docs/PROMISES.md', 'docs/TESTING.md']) {
+  for (const document of ['docs/reference/guarantees.md', 'docs/internals/testing.md']) {
     for (const [command, suite, parts] of read(document).matchAll(/npm (?:run )?(test|interop|stress) -- ([^`]+)`/g)) {
       const isOther = (file: string): boolean => /^test.(interop|stress)\b/.test(file);
       const own = files.filter(file =>
@@ -115,7 +126,7 @@ test('commands with parts of file names find tests', () => {
 test('limits are as they say', () => {
   const { sqlite, ...engine } = defaultEngineOptions;
   const limits = { ...engine, ...Object.fromEntries(Object.entries(sqlite).map(([k, v]) => [`sqlite.${k}`, v])) };
-  const told = [...read('docs/OPERATING.md').matchAll(/^\| `([a-zA-Z.]+)` \| (\d+)( MiB)? \|/gm)];
+  const told = [...read('docs/operations/running-a-cluster.md').matchAll(/^\| `([a-zA-Z.]+)` \| (\d+)( MiB)? \|/gm)];
   assert.ok(told.length > 8, `${told.length} limits were found`);
   for (const [, name, value, unit] of told) {
     const limit = (limits as Readonly<Record<string, number>>)[name!];

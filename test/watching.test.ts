@@ -1,4 +1,4 @@
-/** What docs/WATCHING.md quotes is what the code says. */
+/** What docs/operations/monitoring.md quotes is what the code says. */
 
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
@@ -6,7 +6,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { ROOT } from './support/paths.ts';
 
-const DOCUMENT = readFileSync(path.join(ROOT, 'docs/WATCHING.md'), 'utf8');
+const DOCUMENT = readFileSync(path.join(ROOT, 'docs/operations/monitoring.md'), 'utf8');
 
 /** The quoted words in a column of the table with this heading. */
 function quotedIn(heading: string, column = 0): string[] {

@@ -1,7 +1,7 @@
 /**
  * A theatre sells seats. The service runs as three instances behind a load balancer, each with a node of the database.
  * ADDRESS is that of the instance's node, such as 10.0.0.1:9001. CLUSTER has those of all instances, separated by commas.
- * PORT is for users, and SECRET_FILE has the secret of the cluster. docs/INSTANCES.md explains what comes from `db`.
+ * PORT is for users, and SECRET_FILE has the secret of the cluster. docs/guides/multiple-instances.md explains what comes from `db`.
  */
 
 import http from 'node:http';

@@ -9,7 +9,7 @@ import { administer } from '../../src/client/index.ts';
 
 const POLL_MS = 50;
 const MAIN = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));
-/** An option of V8 with which docs/OPERATING.md starts nodes. */
+/** An option of V8 with which docs/operations/running-a-cluster.md starts nodes. */
 const HEAP_GROWTH = '--heap-growing-percent=300';
 
 /** A port of 127.0.0.1 on which nobody listens. */

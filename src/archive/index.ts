@@ -1,4 +1,4 @@
-/** The archive of a cluster: every committed entry and base snapshots, in a directory or in S3 (docs/spec/archive.md). */
+/** The archive of a cluster: every committed entry and base snapshots, in a directory or in S3 (docs/internals/archive-format.md). */
 
 export type { ArchivedNode, MemberAnswer, RestoredFrom } from './archived-node.ts';
 export { Archiver } from './archiver.ts';

@@ -15,7 +15,7 @@ export const S3_OPTIONS = {
   's3-sts-endpoint': { type: 'string' },
 } as const;
 
-export const S3_USAGE = `  --s3-endpoint URL        an S3-compatible server (or AWS_ENDPOINT_URL; default: Amazon's). See docs/s3.md
+export const S3_USAGE = `  --s3-endpoint URL        an S3-compatible server (or AWS_ENDPOINT_URL; default: Amazon's). See docs/operations/s3.md
   --s3-region NAME         the region of the bucket (or AWS_REGION; default: us-east-1)
   --s3-addressing STYLE    path or virtual (default: virtual at Amazon, path with an endpoint)
   --s3-keys-file FILE      a credentials file, reloaded when it changes (or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)
@@ -34,7 +34,7 @@ export const ARCHIVE_OPTIONS: typeof S3_OPTIONS & {
 };
 
 export const ARCHIVE_USAGE: string = `  --archive PLACE          write every committed entry to a folder or to s3://bucket/path within a second: "dqlite-node
-                           restore" brings any moment back. Give it to all nodes (docs/BACKUP.md)
+                           restore" brings any moment back. Give it to all nodes (docs/operations/backup.md)
   --archive-days N         for how many days every moment stays (default 30)
 ${S3_USAGE}`;
 

@@ -1,9 +1,9 @@
 /** Opens the past of a running cluster, for the commands that go back in time. */
 
-import { openPast, type Past, type PastOptions } from '../past/index.ts';
+import { openPast, type Past, type PastOptions } from '../point-in-time/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { protectionOf, serversOption, type CONNECTION_OPTIONS } from './connection-options.ts';
-import { Progress } from './progress.ts';
+import { ProgressLine } from './progress.ts';
 
 export const PAST_OPTIONS: typeof S3_OPTIONS & { readonly from: { readonly type: 'string' } } = {
   from: { type: 'string' },
@@ -35,7 +35,7 @@ export function pastOptionsOf(values: Values, at: PastOptions['at'], usage: stri
 
 /** Shows how far the archive has been read. */
 export async function withProgress(options: PastOptions): Promise<Past> {
-  const progress = new Progress('restoring');
+  const progress = new ProgressLine('restoring');
   try {
     return await openPast({
       ...options,

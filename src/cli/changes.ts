@@ -1,6 +1,6 @@
 /** Shows which log entries changed a database lately, so that users find the one before an accident. */
 
-import { listChanges, type PastOptions } from '../past/index.ts';
+import { listChanges, type PastOptions } from '../point-in-time/index.ts';
 
 /** More do not fit on a screen. */
 const SHOWN = 20;

@@ -39,7 +39,7 @@ ${CONNECTION_USAGE}
 
 SERVER is an address, as the cluster knows it, or an id. CLIENT is the client's secret file, its certificate, a file with
 its token for HTTP, or its key or name as "rights" prints them. "shared" means all clients with the shared key, and
-"everybody" all clients. Who has the secret of the cluster may always do everything (docs/SECURITY.md, "Rights").`;
+"everybody" all clients. Who has the secret of the cluster may always do everything (docs/operations/security.md, "Rights").`;
 
 const OPTIONS = {
   ...CONNECTION_OPTIONS,

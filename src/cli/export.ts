@@ -1,8 +1,8 @@
 /** `dqlite-node export`: writes a database of a running server to a plain SQLite file. */
 
 import { checkOutputPath } from './output-path.ts';
-import { exportDatabase } from '../tools/index.ts';
-import { bytesText, Progress } from './progress.ts';
+import { exportDatabase } from '../admin/index.ts';
+import { bytesText, ProgressLine } from './progress.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { namedWords, readArguments } from './usage.ts';
 
@@ -29,7 +29,7 @@ export async function exportCommand(args: string[]): Promise<number> {
   const { servers, host } = connectionOf(values, USAGE);
   const [database, path] = namedWords(positionals, ['database', 'file'], USAGE);
   checkOutputPath(path!);
-  const progress = new Progress('exporting');
+  const progress = new ProgressLine('exporting');
   try {
     const pages = await exportDatabase({
       host,

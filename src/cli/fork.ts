@@ -1,6 +1,6 @@
 /** `dqlite-node fork`: copies a database of a running cluster to another name, as it is or as it was. */
 
-import { checkForkTarget } from '../tools/index.ts';
+import { checkForkTarget } from '../admin/index.ts';
 import { pastOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
 import { atOption } from './moment.ts';

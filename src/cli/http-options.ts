@@ -16,7 +16,7 @@ export const HTTP_OPTIONS = {
   'http-url': { type: 'string' },
 } as const;
 
-export const HTTP_USAGE = `  --http HOST:PORT         also answer HTTP there: for clients of libSQL, scripts, probes and Prometheus (docs/HTTP.md)
+export const HTTP_USAGE = `  --http HOST:PORT         also answer HTTP there: for clients of libSQL, scripts, probes and Prometheus (docs/reference/http-api.md)
   --http-token-file FILE   one token a line, at least 16 characters: clients must show one of them. Without it the endpoint
                            listens on this machine only
   --http-cert, --http-key FILE

@@ -10,8 +10,8 @@ import {
   SourceDatabase,
   type Imported,
   type ImportOptions,
-} from '../tools/index.ts';
-import { bytesText, Progress } from './progress.ts';
+} from '../admin/index.ts';
+import { bytesText, ProgressLine } from './progress.ts';
 import {
   addressOption,
   CONNECTION_USAGE,
@@ -107,7 +107,7 @@ async function load(
   { host, servers, database, file }: Target,
   ways: Pick<ImportOptions, 'add' | 'restart' | 'replace'>,
 ): Promise<Imported> {
-  const progress = new Progress('importing');
+  const progress = new ProgressLine('importing');
   let isStopped = false;
   const stop = (): void => {
     isStopped = true;

@@ -1,6 +1,6 @@
 /** Prints the result of `inspect`. */
 
-import type { EntryReport, MetadataReport, SegmentReport, SnapshotReport, State, Survey } from '../tools/index.ts';
+import type { EntryReport, MetadataReport, SegmentReport, SnapshotReport, State, Survey } from '../admin/index.ts';
 
 type Configuration = Survey['configurations'][number]['configuration'];
 

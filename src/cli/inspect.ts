@@ -5,9 +5,9 @@
 
 import { checkOutputPath } from './output-path.ts';
 import { nodeHost, silentLogger } from '../host/index.ts';
-import { assess, dumpDatabase, survey, type EntryReport } from '../tools/index.ts';
+import { assess, dumpDatabase, survey, type EntryReport } from '../admin/index.ts';
 import { entryText, inspectText } from './inspect-text.ts';
-import { bytesText, Progress } from './progress.ts';
+import { bytesText, ProgressLine } from './progress.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node inspect <dir> [--entries] [--json]
@@ -56,7 +56,7 @@ export async function inspect(args: string[]): Promise<number> {
 async function show(directory: string, withEntries: boolean, asJson: boolean): Promise<number> {
   const host = nodeHost();
   const entries: EntryReport[] = [];
-  const progress = new Progress('reading');
+  const progress = new ProgressLine('reading');
   try {
     const report = await survey({
       ...host,
@@ -86,7 +86,7 @@ async function dump(
   force: boolean,
   salvage: boolean,
 ): Promise<number> {
-  const progress = new Progress('dumping');
+  const progress = new ProgressLine('dumping');
   try {
     const { pages, index } = await dumpDatabase({
       host: nodeHost(),

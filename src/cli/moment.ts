@@ -1,7 +1,7 @@
 /** The options that name a restore point: a time, or the number of a log entry. */
 
 import { parseRestorePoint, timeText } from '../host/index.ts';
-import type { Moment } from '../tools/index.ts';
+import type { Moment } from '../admin/index.ts';
 import { asUsage } from './usage.ts';
 
 /** The Unix times of the years 2001 to 2286, in seconds or milliseconds. Few clusters have that many log entries. */

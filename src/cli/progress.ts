@@ -3,7 +3,7 @@
 const INTERVAL_MS = 100;
 const BAR_WIDTH = 24;
 
-export class Progress {
+export class ProgressLine {
   readonly #title: string;
   readonly #isShown: boolean = process.stderr.isTTY;
   #lastMs = performance.now();

@@ -8,7 +8,7 @@ import { nodeHost, parseAddress } from '../host/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { IdFile } from '../node/directory/id-file.ts';
 import type { Configuration, Server } from '../raft/index.ts';
-import { inspectRecoverable, recover, type Recoverable } from '../tools/index.ts';
+import { inspectRecoverable, recover, type Recoverable } from '../admin/index.ts';
 import { confirmed } from './confirm.ts';
 import { idOption, readOptions, UsageError } from './usage.ts';
 

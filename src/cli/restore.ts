@@ -3,7 +3,7 @@
 import { mkdirSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
-import { listMoments, type PastOptions, type Span } from '../past/index.ts';
+import { listMoments, type PastOptions, type Span } from '../point-in-time/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { withProgress } from './archive-reader.ts';
 import { showChanges } from './changes.ts';

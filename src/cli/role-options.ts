@@ -12,7 +12,7 @@ export const ROLE_OPTIONS = {
 } as const;
 
 export const ROLE_USAGE = `  --voters N               how many members vote (default 3). Give all nodes the same options for roles: those of the
-                           leader count (docs/MEMBERS.md, "Roles")
+                           leader count (docs/operations/membership.md, "Roles")
   --standbys N             how many further members have all data (default 3)
   --replace-after-seconds N
                            when another member takes over the role of one that is gone (default 60)

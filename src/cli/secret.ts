@@ -20,7 +20,7 @@ change the cluster, but they cannot pass themselves off as a node.
 
 A file that it is written to can be read by its owner only.
 
-To change the secret without a stop, see "Change the secret" in docs/SECURITY.md.`;
+To change the secret without a stop, see "Change the secret" in docs/operations/security.md.`;
 
 const OPTIONS = {
   client: { type: 'boolean' },

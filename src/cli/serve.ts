@@ -176,7 +176,7 @@ function warnOfAddress(address: string, boundAddress: string, protection: Protec
   if (!isEncrypted && !isLoopback(boundAddress)) {
     logger.warn(
       { address: boundAddress },
-      'anybody who reaches this address can read and write: make a secret with "dqlite-node secret", and see docs/SECURITY.md',
+      'anybody who reaches this address can read and write: make a secret with "dqlite-node secret", and see docs/operations/security.md',
     );
   }
 }

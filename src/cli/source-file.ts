@@ -3,7 +3,7 @@
 import fs from 'node:fs';
 import { systemText } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
-import type { SyncFile } from '../tools/index.ts';
+import type { SyncFile } from '../admin/index.ts';
 
 /** The first bytes of a rollback journal that SQLite would have to roll back (SQLite file format, section 3). */
 const JOURNAL_MAGIC = 'd9d505f920a163d7';

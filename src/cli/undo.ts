@@ -1,7 +1,7 @@
 /** `dqlite-node undo`: restores tables, or a whole database, of a running cluster to a restore point. */
 
 import { DqliteError } from '../lib/errors.ts';
-import type { Past, TableDifference, UndoOptions } from '../past/index.ts';
+import type { Past, TableDifference, UndoOptions } from '../point-in-time/index.ts';
 import { pastOf, pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText, withValue } from './command-text.ts';
@@ -16,7 +16,7 @@ dqlite-node undo -s <host:port,...> <database> --find [--to <time>]
 Restores tables of a running cluster to a restore point, with their indexes, triggers and search indexes. Rows that were
 written since then are removed, unless --missing is given. Without --table, restores the whole database.
 Shows a preview and asks first. The undo is one transaction, which another undo can revert. The cluster needs an archive
-(serve --archive). docs/undo.md has a runbook for each kind of accident.
+(serve --archive). docs/operations/undo.md has a runbook for each kind of accident.
 
   --to TIME                "10 minutes ago", 2026-12-24T09:30 (local time), "2026-12-24 09:30:00 UTC", @1798104600, or the
                            number of a log entry

@@ -15,31 +15,31 @@ import {
   type OnceOptions,
   type KeyFor,
   type OnceResult,
-} from '../instances/index.ts';
+} from '../coordination/index.ts';
 import { DqliteError } from '../lib/errors.ts';
-import type { Collected } from './call.ts';
-import { Cancellation } from './cancellation.ts';
-import { Cluster } from './cluster.ts';
-import { clientChannels, type Channels } from './events.ts';
-import { Executor } from './executor.ts';
-import { Overtaken, withEffect } from './failure.ts';
-import type { Fragment } from './fragment.ts';
+import type { Collected } from './transport/call.ts';
+import { Cancellation } from './transport/cancellation.ts';
+import { Cluster } from './admin/cluster.ts';
+import { clientChannels, type Channels } from './tracing/events.ts';
+import { Executor } from './query/executor.ts';
+import { Overtaken, withEffect } from './transport/failure.ts';
+import type { Fragment } from './values/fragment.ts';
 import type { ClientHost } from './host.ts';
-import { LeaderFinder } from './leader.ts';
-import { LocalCopy, type OwnNode } from './local-copy.ts';
+import { LeaderFinder } from './transport/leader.ts';
+import { LocalCopy, type OwnNode } from './local/local-replica.ts';
 import { settingsOf, type Settings } from './options.ts';
-import { Plan, Plans, type Bound } from './plan.ts';
-import { Pool, type PoolState } from './pool.ts';
-import { askToken } from './read-token.ts';
-import { Reserved } from './reserved.ts';
-import { Retries } from './retries.ts';
-import type { OpenedStream } from './row-iterator.ts';
-import { BEGIN, type Session } from './session.ts';
-import { rejection, SoleCaller } from './sole-caller.ts';
+import { Plan, Plans, type Bound } from './query/plan.ts';
+import { Pool, type PoolState } from './pool/pool.ts';
+import { askToken } from './local/read-token.ts';
+import { Reserved } from './pool/reserved.ts';
+import { Retries } from './pool/retries.ts';
+import type { OpenedStream } from './query/row-iterator.ts';
+import { BEGIN, type LeaderSession } from './transport/session.ts';
+import { rejection, SoleCaller } from './pool/sole-caller.ts';
 import { isTransactionControl } from '../lib/sql/statements.ts';
-import { resultOf, withJson } from './result.ts';
-import { runTransaction, type TransactionOwner } from './transaction-runner.ts';
-import type { Observer, Pinned, Transaction } from './transaction.ts';
+import { resultOf, withJson } from './values/result.ts';
+import { runTransaction, type TransactionOwner } from './transactions/transaction-runner.ts';
+import type { Observer, Pinned, Transaction } from './transactions/transaction.ts';
 import type {
   BatchStatement,
   CallOptions,
@@ -164,7 +164,7 @@ export class Client extends Executor implements AsyncDisposable {
   async #collect(bound: Bound, options: QueryOptions): Promise<Collected> {
     const { clock } = this.#host;
     const cancellation = Cancellation.of(clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
-    const run = async (session: Session, pool: Pool): Promise<Collected> => {
+    const run = async (session: LeaderSession, pool: Pool): Promise<Collected> => {
       const { plan } = bound;
       const isAlone = session.sharers === 0;
       const startMs = isAlone && plan.isRead ? clock.monotonicMs() : 0;
@@ -181,7 +181,7 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   async #execute(
-    session: Session,
+    session: LeaderSession,
     bound: Bound,
     options: QueryOptions,
     cancellation: Cancellation | undefined,
@@ -227,7 +227,7 @@ export class Client extends Executor implements AsyncDisposable {
     const { clock } = this.#host;
     const cancellation = Cancellation.of(clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
-      const open = (session: Session, pool: Pool): Promise<OpenedStream> =>
+      const open = (session: LeaderSession, pool: Pool): Promise<OpenedStream> =>
         this.#openOn(session, pool, bound, options, cancellation);
       return await this.#retries.run(bound.plan, cancellation, open, undefined, options.after ?? undefined);
     } catch (error) {
@@ -237,7 +237,7 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   async #openOn(
-    session: Session,
+    session: LeaderSession,
     pool: Pool,
     bound: Bound,
     options: QueryOptions,
@@ -306,7 +306,7 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /** Asks the leader something that changes nothing. */
-  async #askLeader<T>(question: (session: Session) => Promise<T>, options: CallOptions): Promise<T> {
+  async #askLeader<T>(question: (session: LeaderSession) => Promise<T>, options: CallOptions): Promise<T> {
     const { clock } = this.#host;
     const cancellation = Cancellation.of(clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
@@ -343,7 +343,7 @@ export class Client extends Executor implements AsyncDisposable {
     transaction.publish({ database, outcome, durationMs, ...(error === undefined ? {} : { error }) });
   }
 
-  #pinned(session: Session): Pinned {
+  #pinned(session: LeaderSession): Pinned {
     const finalize = (plan: Plan): void => this.finalize(plan);
     const { defaults } = this;
     const { traces } = this.#pool;
@@ -374,7 +374,7 @@ export class Client extends Executor implements AsyncDisposable {
     }
   }
 
-  async #takeBack(session: Session): Promise<void> {
+  async #takeBack(session: LeaderSession): Promise<void> {
     this.#copy?.written(session, false);
     if (session.isAltered) return this.#pool.discard(session);
     // If the server does not lead any more, `rollback` fails and closes the connection.

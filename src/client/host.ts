@@ -2,7 +2,7 @@
 
 import type { Clock, Host, Net, Random } from '../host/types.ts';
 
-export { sleep } from '../instances/index.ts';
+export { sleep } from '../coordination/index.ts';
 
 export interface ClientHost {
   readonly net: Net;

@@ -8,9 +8,9 @@
 
 import { hostOfClient, nodeHost, type Dial, type Protection } from '../host/index.ts';
 import { Client } from './client.ts';
-import { Cluster } from './cluster.ts';
-import { clientChannels } from './events.ts';
-import { LeaderFinder } from './leader.ts';
+import { Cluster } from './admin/cluster.ts';
+import { clientChannels } from './tracing/events.ts';
+import { LeaderFinder } from './transport/leader.ts';
 import { checkServers } from './options.ts';
 import type { ConnectOptions } from './types.ts';
 
@@ -23,7 +23,7 @@ export type {
   MigrationStatusOptions,
   OnceOptions,
   OnceResult,
-} from '../instances/index.ts';
+} from '../coordination/index.ts';
 export { DqliteError, type ErrorCode } from '../lib/errors.ts';
 export { Client } from './client.ts';
 export {
@@ -32,18 +32,18 @@ export {
   type DatabaseFile,
   type DatabaseSummary,
   type ServerDescription,
-} from './cluster.ts';
-export type { ConnectEvent, FailoverEvent, QueryEvent, RetryEvent, TransactionEvent } from './events.ts';
-export type { QueryTag } from './executor.ts';
-export { Fragment, sql, type SqlBuilder, type SqlHelpers, type TemplateValue } from './fragment.ts';
-export type { PoolState } from './pool.ts';
-export { Query } from './query.ts';
-export { real, type Real } from './real.ts';
-export { Reserved } from './reserved.ts';
-export type { ClusterRights, Grant, Right } from './rights.ts';
-export { Statement } from './statement.ts';
-export type { Trace } from './trace.ts';
-export { Transaction } from './transaction.ts';
+} from './admin/cluster.ts';
+export type { ConnectEvent, FailoverEvent, QueryEvent, RetryEvent, TransactionEvent } from './tracing/events.ts';
+export type { QueryTag } from './query/executor.ts';
+export { Fragment, sql, type SqlBuilder, type SqlHelpers, type TemplateValue } from './values/fragment.ts';
+export type { PoolState } from './pool/pool.ts';
+export { Query } from './query/query.ts';
+export { real, type Real } from './values/real.ts';
+export { Reserved } from './pool/reserved.ts';
+export type { ClusterRights, Grant, Right } from './admin/rights.ts';
+export { Statement } from './query/statement.ts';
+export type { Trace } from './tracing/trace.ts';
+export { Transaction } from './transactions/transaction.ts';
 export type {
   BatchStatement,
   Blobs,

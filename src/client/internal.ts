@@ -3,19 +3,19 @@
  * users import `index.ts`.
  */
 
-export { absentDatabase } from './absent-database.ts';
-export { Cancellation } from './cancellation.ts';
-export { ServerConnection } from './connection.ts';
-export { CopyStream, type CopiedPages, type CopyReceiver } from './copy-stream.ts';
-export { Dump } from './dump.ts';
-export { withEffect } from './failure.ts';
+export { absentDatabase } from './query/absent-database.ts';
+export { Cancellation } from './transport/cancellation.ts';
+export { ServerConnection } from './transport/connection.ts';
+export { CopyStream, type CopiedPages, type CopyReceiver } from './local/mirror-stream.ts';
+export { Dump } from './admin/dump.ts';
+export { withEffect } from './transport/failure.ts';
 export { allServersAt, sleep, type ClientHost } from './host.ts';
-export { clusterOf, leads } from './leader.ts';
-export { askReport } from './report.ts';
-export { LeaderAccess } from './leader-access.ts';
-export { Plan, Plans } from './plan.ts';
-export { openBatches } from './row-batches.ts';
-export { STORED_ROWS } from './row-decoder.ts';
+export { clusterOf, leads } from './transport/leader.ts';
+export { askReport } from './admin/report.ts';
+export { LeaderAccess } from './transport/leader-access.ts';
+export { Plan, Plans } from './query/plan.ts';
+export { openBatches } from './query/row-batches.ts';
+export { STORED_ROWS } from './values/row-decoder.ts';
 export {
   askOutcome,
   hasReceipts,
@@ -25,12 +25,12 @@ export {
   type Progress,
   type Receipt,
   type Tag,
-} from './receipts.ts';
-export { real } from './real.ts';
-export { BEGIN, STORED, type Session } from './session.ts';
+} from './transport/receipts.ts';
+export { real } from './values/real.ts';
+export { BEGIN, STORED, type LeaderSession } from './transport/session.ts';
 export type { Parameter } from './types.ts';
-export { acceptsFiles, sendPiece } from './upload.ts';
-export { holdLock, type HeldLock } from './held-lock.ts';
+export { acceptsFiles, sendPiece } from './admin/upload.ts';
+export { holdLock, type HeldLock } from './transactions/held-lock.ts';
 export {
   abandon,
   beginOwn,
@@ -41,7 +41,7 @@ export {
   probe,
   recommitOwn,
   takesPages,
-  type BroughtPages,
+  type ShippedPages,
   type OwnTransaction,
-} from './own-transactions.ts';
-export type { Reserved } from './reserved.ts';
+} from './transactions/shipped-transactions.ts';
+export type { Reserved } from './pool/reserved.ts';

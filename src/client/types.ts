@@ -1,7 +1,7 @@
 /** The public types of the client: options, values, results. */
 
 import type { Dial, Protection } from '../host/types.ts';
-import type { Real } from './real.ts';
+import type { Real } from './values/real.ts';
 
 /**
  * What can be bound. A whole number is sent as INTEGER, another one as FLOAT; `real(1)` sends a whole number as FLOAT.

@@ -1,5 +1,5 @@
 /**
- * Decides which roles the members of a cluster should have (docs/MEMBERS.md, "Roles"). These functions only compute
+ * Decides which roles the members of a cluster should have (docs/operations/membership.md, "Roles"). These functions only compute
  * the next change. The leader and nodes that join ask for it.
  *
  * 1. A cluster has one voter or at least three: with two, writes would stop as soon as either of them fails. So the

@@ -1,6 +1,6 @@
 /**
  * The replicated databases of one node. Executes SQL at once on the newest version, gathers the changes into batches,
- * proposes them to raft one append at a time, and applies committed entries (docs/ARCHITECTURE.md).
+ * proposes them to raft one append at a time, and applies committed entries (docs/internals/architecture.md).
  *
  * Relies on the replica: it commits entries in the order of their proposal, and calls `apply` once for each. Guarantees
  * that no client learns of a change before its commit, and that no committed change is undone.
@@ -14,7 +14,7 @@ import { SQLITE_ERROR, SQLITE_IOERR_NOT_LEADER } from '../lib/sqlite-codes.ts';
 import { PAGE_SIZE, PageSlabs, type HeldVersion } from '../pages/index.ts';
 import { InstanceBroken, Sqlite, SqliteError, type Environment } from '../sqlite/index.ts';
 import { decodeCommand } from '../protocol/disk/index.ts';
-import { Database } from './database/database.ts';
+import { ReplicatedDatabase } from './database/database.ts';
 import { EntryBuffers } from './database/entry-buffers.ts';
 import { notLeader } from './failure.ts';
 import { HeapRoom } from './upkeep/heap-room.ts';
@@ -30,7 +30,7 @@ import type {
 } from './interfaces.ts';
 import { Maintenance } from './maintenance.ts';
 import type { EngineOptions } from './options.ts';
-import { OwnConnections } from './upkeep/own-connections.ts';
+import { DedicatedConnections } from './upkeep/dedicated-connections.ts';
 import { Pause } from './database/pause.ts';
 import { Unfinished } from './database/pieces.ts';
 import type { SharedReaders } from './database/shared-readers.ts';
@@ -47,11 +47,11 @@ import { DatabaseImage, EngineSnapshot, SnapshotRestorer } from './database/snap
 
 const DRAIN_POLL_MS = 2;
 
-function isWritten({ store }: Database): boolean {
+function isWritten({ store }: ReplicatedDatabase): boolean {
   return store.committed > 1;
 }
 
-export class Engine implements DatabaseEngine<Database>, SessionEngine, ProposerEngine, MaintenanceEngine {
+export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine, ProposerEngine, MaintenanceEngine {
   readonly clock: Clock;
   /** Receives the durations of statements, commits and lock waits. Undefined: they are not measured. */
   observer: Observer | undefined = undefined;
@@ -68,7 +68,7 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
   readonly #logger: Logger;
   #sqlite: Sqlite;
   #replicator: Replicator | undefined = undefined;
-  readonly #databases = new Map<string, Database>();
+  readonly #databases = new Map<string, ReplicatedDatabase>();
   readonly #proposer: Proposer;
   #state: 'following' | 'starting' | 'leading' = 'following';
   #isRestarting = false;
@@ -79,7 +79,7 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
   /** Returns the error for writes while the log cannot be written; undefined if it can. */
   #diskRefusal: (() => SqliteError) | undefined = undefined;
   readonly #streams = new Set<OldReader>();
-  readonly connections: OwnConnections = new OwnConnections(this);
+  readonly connections: DedicatedConnections = new DedicatedConnections(this);
   readonly #maintenance: Maintenance;
   readRunners: ReadRunners | undefined = undefined;
   writeRunners: WriteRunners | undefined = undefined;
@@ -130,7 +130,7 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
     return this.#state === 'leading';
   }
 
-  get databases(): ReadonlyMap<string, Database> {
+  get databases(): ReadonlyMap<string, ReplicatedDatabase> {
     return this.#databases;
   }
 
@@ -339,11 +339,11 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
   }
 
   /** Removes a database that is empty and not in use any more (wire spec section 5.12). */
-  dropIfUnused(database: Database): void {
+  dropIfUnused(database: ReplicatedDatabase): void {
     if (database.isUnused && this.#databases.get(database.key) === database) this.#drop(database);
   }
 
-  #drop(database: Database): void {
+  #drop(database: ReplicatedDatabase): void {
     database.close();
     this.#proposer.remove(database);
     this.#databases.delete(database.key);
@@ -365,7 +365,7 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
 
   // --- Replication ----------------------------------------------------------------------------------------------
 
-  proposeSoon(database: Database): void {
+  proposeSoon(database: ReplicatedDatabase): void {
     this.#proposer.add(database);
   }
 
@@ -401,10 +401,10 @@ export class Engine implements DatabaseEngine<Database>, SessionEngine, Proposer
     return obstacle;
   }
 
-  #database(key: string): Database {
+  #database(key: string): ReplicatedDatabase {
     let database = this.#databases.get(key);
     if (database === undefined) {
-      database = new Database(key, this);
+      database = new ReplicatedDatabase(key, this);
       // An earlier database with this name may have been deleted.
       database.changedIndex = this.#appliedIndex;
       database.store.mayShrink = this.#mayShrink;

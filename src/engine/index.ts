@@ -1,5 +1,5 @@
 export { Activities } from './activity.ts';
-export { Database } from './database/database.ts';
+export { ReplicatedDatabase } from './database/database.ts';
 export { nameDefect } from './database/database-name.ts';
 export { Engine } from './engine.ts';
 export type { Command, Obstacle, Replicator } from './interfaces.ts';

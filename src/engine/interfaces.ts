@@ -245,7 +245,7 @@ export interface CompactionEngine {
   readonly databases: ReadonlyMap<string, MovableDatabase>;
 }
 
-export interface ThriftEngine {
+export interface ReclaimingEngine {
   readonly clock: Clock;
   readonly databases: ReadonlyMap<string, RestingDatabase>;
   readonly streams: ReadonlySet<OldReader>;
@@ -255,7 +255,7 @@ export interface ThriftEngine {
   replaceSqlite(mayReplace: () => boolean): void;
 }
 
-export interface MaintenanceEngine extends ThriftEngine {
+export interface MaintenanceEngine extends ReclaimingEngine {
   readonly options: EngineOptions;
   readonly databases: ReadonlyMap<string, RestingDatabase & { readonly store: PageStore; readonly lock: WriteLock }>;
 }

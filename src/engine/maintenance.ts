@@ -8,7 +8,7 @@ import type { Logger, Timer } from '../host/types.ts';
 import { PAGE_SIZE, type PageStore } from '../pages/index.ts';
 import type { MaintenanceEngine, OldReader } from './interfaces.ts';
 import { OLD_READ_MS } from './options.ts';
-import { Thrift } from './upkeep/thrift.ts';
+import { MemoryReclaim } from './upkeep/memory-reclaim.ts';
 
 const INTERVAL_MS = 1000;
 /** Page images examined in one turn of the loop. */
@@ -17,7 +17,7 @@ const RECYCLE_SLICE = 10_000;
 export class Maintenance {
   readonly #engine: MaintenanceEngine;
   readonly #logger: Logger;
-  readonly #thrift: Thrift;
+  readonly #thrift: MemoryReclaim;
   #timer: Timer | undefined = undefined;
   #isStopped = false;
   /** The databases with pages to recycle. They take turns. */
@@ -28,7 +28,7 @@ export class Maintenance {
   constructor(engine: MaintenanceEngine, logger: Logger) {
     this.#engine = engine;
     this.#logger = logger;
-    this.#thrift = new Thrift(engine);
+    this.#thrift = new MemoryReclaim(engine);
   }
 
   start(): void {

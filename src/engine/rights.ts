@@ -8,7 +8,7 @@
 import { decodeUtf8, encodeUtf8 } from '../lib/bytes.ts';
 import { SQLITE_DONE, SQLITE_PERM, SQLITE_ROW } from '../lib/sqlite-codes.ts';
 import { Connection, SqliteError, type Sqlite } from '../sqlite/index.ts';
-import type { Database } from './database/database.ts';
+import type { ReplicatedDatabase } from './database/database.ts';
 import { noDatabase } from './failure.ts';
 import { bytesKey, keyBytes } from './text/sql-text.ts';
 
@@ -55,7 +55,7 @@ export interface RightsState {
 /** The engine as the rights see it. */
 export interface RightsEngine {
   readonly sqlite: Sqlite;
-  readonly databases: ReadonlyMap<string, Database>;
+  readonly databases: ReadonlyMap<string, ReplicatedDatabase>;
   guard(work: () => void): void;
   defect(what: string, error: unknown): void;
 }
@@ -148,7 +148,7 @@ export class Rights {
 }
 
 /** Throws SqliteError. */
-function read(sqlite: Sqlite, { store }: Database): RightsState {
+function read(sqlite: Sqlite, { store }: ReplicatedDatabase): RightsState {
   const connection = new Connection(sqlite, store, 'shared');
   try {
     const texts = (sql: string, columns: number): string[][] => {

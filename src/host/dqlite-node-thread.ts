@@ -1,4 +1,4 @@
-/** The first module of each thread. In a bundle, `bundle/thread.ts` takes its place. */
+/** The first module of each thread. In a bundle, `thread.ts` takes its place. */
 
 import { runThread } from './run-thread.ts';
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, utimesSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { checkObjectStore } from '../../test/support/object-store.ts';
+import { checkObjectStore } from '../../test/support/archive/object-store.ts';
 import { temporaryDirectory } from '../../test/support/temporary.ts';
 import { simulatedHost } from '../simulation/index.ts';
 import { FolderObjects } from './folder-objects.ts';

@@ -1,6 +1,6 @@
 /**
  * Packs content that is stored elsewhere: compressed, encrypted if there is a key, and with a checksum. The form is in
- * docs/spec/archive.md.
+ * docs/internals/archive-format.md.
  */
 
 import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { beforeEach, test, type TestContext } from 'node:test';
-import { FakeS3, hastyClock, s3Error, type Reply } from '../../test/support/fake-s3.ts';
+import { FakeS3, hastyClock, s3Error, type Reply } from '../../test/support/archive/fake-s3.ts';
 import { temporaryDirectory } from '../../test/support/temporary.ts';
 import { until } from '../../test/support/wait.ts';
 import { keysFrom, s3LocationOf, webIdentityOf, type S3Options } from './s3-keys.ts';

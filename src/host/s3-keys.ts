@@ -13,7 +13,7 @@ import { readKeyFile, readToken } from './s3-key-file.ts';
 import type { WebIdentity } from './s3-web-identity.ts';
 import type { Clock, S3Keys, S3KeySource, S3Location } from './types.ts';
 
-/** How to reach a bucket (docs/s3.md). */
+/** How to reach a bucket (docs/operations/s3.md). */
 export interface S3Options {
   /** The URL of an S3-compatible server (also AWS_ENDPOINT_URL). Default: Amazon's. */
   readonly endpoint?: string | undefined;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { createHash, randomBytes } from 'node:crypto';
 import { test, type TestContext } from 'node:test';
-import { FakeS3, hastyClock, listing, s3Error, type Reply } from '../../test/support/fake-s3.ts';
+import { FakeS3, hastyClock, listing, s3Error, type Reply } from '../../test/support/archive/fake-s3.ts';
 import { addressOf } from './s3-address.ts';
 import { signedRequest } from './s3-client.ts';
 import { S3Objects } from './s3-objects.ts';

@@ -56,7 +56,7 @@ function newWorker(options: WorkerOptions): Worker {
   const first = new URL(FIRST_MODULE, import.meta.url);
   if (!existsSync(first)) {
     throw new DqliteError('CONFIGURATION', `${fileURLToPath(first)} is missing: threads of dqlite-node begin with it`, {
-      hint: 'tell the bundler to write it: docs/EMBEDDING.md, "Bundlers"',
+      hint: 'tell the bundler to write it: docs/guides/embedding.md, "Bundlers"',
     });
   }
   let inherited = threadOptions(process);

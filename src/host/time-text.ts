@@ -1,4 +1,4 @@
-/** The one rule for times that users write, on the command line, over HTTP and in the API (docs/undo.md, "Restore points"). */
+/** The one rule for times that users write, on the command line, over HTTP and in the API (docs/operations/undo.md, "Restore points"). */
 
 import { DqliteError } from '../lib/errors.ts';
 

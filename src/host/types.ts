@@ -163,7 +163,7 @@ export interface WriteOptions {
 
 /**
  * An object store. Objects are written once and never changed. Slashes in a name separate folders. Methods may run
- * concurrently, retry transient failures, and reject with DqliteError or `FileError`. `test/support/object-store.ts`
+ * concurrently, retry transient failures, and reject with DqliteError or `FileError`. `test/support/archive/object-store.ts`
  * checks this contract.
  */
 export interface Objects {

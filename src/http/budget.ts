@@ -3,7 +3,7 @@
 import { ALWAYS_FREE } from '../server/index.ts';
 import { Failure } from './failure.ts';
 
-export class Budget {
+export class MemoryBudget {
   readonly #limit: number;
   readonly #users: string;
   #used = 0;

@@ -1,5 +1,5 @@
 export { HttpListener } from './listener.ts';
-export type { PastReader } from './past.ts';
-export type { ProcessFigures } from './process.ts';
+export type { PastReader } from './admin/point-in-time.ts';
+export type { ProcessFigures } from './admin/process.ts';
 export { HttpService, type HttpNode } from './service.ts';
-export type { CopyState } from './own-copy.ts';
+export type { CopyState } from './local-replica.ts';

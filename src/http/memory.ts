@@ -2,7 +2,7 @@
 
 import type { Clock } from '../host/types.ts';
 import { RequestMemory } from '../server/index.ts';
-import { Budget } from './budget.ts';
+import { MemoryBudget } from './budget.ts';
 
 const MIB = 1024 * 1024;
 /** For all requests that are being read or answered, over HTTP and WebSockets, in bytes. */
@@ -13,7 +13,7 @@ const MAX_TEXT_LENGTH = 64 * MIB;
 export class HttpMemory {
   readonly clock: Clock;
   readonly requests: RequestMemory = new RequestMemory(MAX_REQUEST_BYTES);
-  readonly texts: Budget = new Budget(MAX_TEXT_LENGTH, 'the stored SQL texts');
+  readonly texts: MemoryBudget = new MemoryBudget(MAX_TEXT_LENGTH, 'the stored SQL texts');
 
   constructor(clock: Clock) {
     this.clock = clock;

@@ -13,28 +13,28 @@ import type { Successor } from '../server/index.ts';
 import { forwardedUser, peerOf, type Access } from './access.ts';
 import { parsed, withBody } from './body.ts';
 import { Buffered } from './buffered.ts';
-import { ConnectionStream } from './connection-stream.ts';
+import { ConnectionStream } from './forwarding/connection-stream.ts';
 import { refuseUpgrade, sendFailure, sendJson, sendText, type Exchange } from './exchange.ts';
 import { Failure, failureOf, LeaderGone, Misdirected, NoHttp } from './failure.ts';
-import { receiveFile, sendFile } from './files.ts';
-import { fingerprintOf, type Endpoint } from './fingerprint.ts';
-import { cursor, pipeline, single, type StreamKeeper } from './hrana-http.ts';
-import { HranaStream, databaseKey } from './hrana.ts';
-import type { Loss } from './loss.ts';
-import { Leadership } from './leadership.ts';
+import { receiveFile, sendFile } from './admin/files.ts';
+import { fingerprintOf, type Endpoint } from './plain/fingerprint.ts';
+import { cursor, pipeline, single, type StreamKeeper } from './hrana/pipeline.ts';
+import { HranaStream, databaseKey } from './hrana/requests.ts';
+import type { Loss } from './hrana/loss.ts';
+import { Leadership } from './forwarding/leadership.ts';
 import { HttpMemory } from './memory.ts';
-import { keyOf, once } from './once.ts';
-import { OwnCopy, wantsCopy, type CopyState } from './own-copy.ts';
-import { Operators, type OperatedNode } from './operators.ts';
-import { answerPast, type PastReader } from './past.ts';
-import { PlainSql } from './plain.ts';
-import { mayUseCopy, onlyReads, runsSql } from './repeatable.ts';
-import { processFigures, type ProcessFigures } from './process.ts';
-import { allowsChanges, streamRows } from './rows.ts';
+import { keyOf, once } from './plain/once.ts';
+import { OwnCopy, wantsCopy, type CopyState } from './local-replica.ts';
+import { Operators, type OperatedNode } from './admin/operators.ts';
+import { answerPast, type PastReader } from './admin/point-in-time.ts';
+import { PlainSql } from './plain/requests.ts';
+import { mayUseCopy, onlyReads, runsSql } from './forwarding/repeatable.ts';
+import { processFigures, type ProcessFigures } from './admin/process.ts';
+import { allowsChanges, streamRows } from './plain/rows.ts';
 import { text, type Fields } from './shape.ts';
-import { Sockets } from './sockets.ts';
+import { Sockets } from './hrana/sockets.ts';
 import { sharedCall } from './shared-call.ts';
-import { holderOf, lossElsewhere, Streams, type Lease } from './streams.ts';
+import { holderOf, lossElsewhere, Streams, type Lease } from './hrana/streams.ts';
 import { Turns } from './turns.ts';
 
 /** What the HTTP endpoint needs from the node. */
@@ -216,7 +216,7 @@ export class HttpService {
           isRepeatable: () => false,
         });
       default:
-        throw new Failure('NOT_FOUND', `there is no ${sent} ${url}: docs/HTTP.md lists the requests`, 404);
+        throw new Failure('NOT_FOUND', `no route for ${sent} ${url}: see docs/reference/http-api.md`, 404);
     }
   }
 

@@ -5,10 +5,10 @@ import { nodeHost, silentLogger } from '../host/index.ts';
 import type { Clock } from '../host/types.ts';
 import { Writer } from '../lib/bytes.ts';
 import type { Exchange } from './exchange.ts';
-import { pipeline } from './hrana-http.ts';
-import { HranaStream } from './hrana.ts';
+import { pipeline } from './hrana/pipeline.ts';
+import { HranaStream } from './hrana/requests.ts';
 import { HttpMemory } from './memory.ts';
-import { PlainSql } from './plain.ts';
+import { PlainSql } from './plain/requests.ts';
 import { Turns } from './turns.ts';
 
 const COUNT = 100;

@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test } from 'node:test';
-import { LeapingClock } from '../../test/support/host.ts';
+import { LeapingClock } from '../../test/support/faults/host.ts';
 import { until } from '../../test/support/wait.ts';
 import {
   clientFile,

@@ -153,7 +153,7 @@ export class Node {
   /**
    * Serves a connection that the application has accepted, when the node was started with `dial`. `head`: bytes that
    * the application has already read from the stream. `from`: whether the other end is a member or a client, which the
-   * application must have checked. A client has the rights of everybody (docs/SECURITY.md). Only a member can
+   * application must have checked. A client has the rights of everybody (docs/operations/security.md). Only a member can
    * replicate.
    */
   accept(stream: ByteStream, head: Uint8Array, from: PeerKind): void {

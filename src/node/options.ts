@@ -39,10 +39,10 @@ export interface NodeOptions extends Protection {
   readonly join?: readonly string[] | undefined;
   /**
    * Writes every committed entry to an archive, from which all moments can be restored: a folder, `s3://bucket/path`, or
-   * options for it (docs/BACKUP.md). Give it to all nodes.
+   * options for it (docs/operations/backup.md). Give it to all nodes.
    */
   readonly archive?: string | ArchiveOptions | undefined;
-  /** Also answer HTTP, for clients of libSQL, scripts, probes and Prometheus (docs/HTTP.md). */
+  /** Also answer HTTP, for clients of libSQL, scripts, probes and Prometheus (docs/reference/http-api.md). */
   readonly http?: HttpOptions | undefined;
   readonly logger?: Logger | undefined;
   /** Called with the error when the node stops by itself. */
@@ -61,7 +61,7 @@ export interface NodeOptions extends Protection {
    */
   readonly new?: boolean | undefined;
   /**
-   * How this node gives the members their roles while it leads (docs/MEMBERS.md). By default a node with
+   * How this node gives the members their roles while it leads (docs/operations/membership.md). By default a node with
    * `join` does so. `false`: roles are changed by hand only.
    */
   readonly roles?: RoleOptions | false | undefined;
@@ -88,7 +88,7 @@ export interface NodeOptions extends Protection {
    */
   readonly insecure?: boolean | undefined;
   /**
-   * The HTTPS server of the application, which shares its port with the node (docs/HTTPS.md). It must ask clients for
+   * The HTTPS server of the application, which shares its port with the node (docs/guides/lxd.md). It must ask clients for
    * certificates (`requestCert: true, rejectUnauthorized: false`). The node needs the option `tls` too, and does not
    * listen itself. `address` is the address of the server.
    */

@@ -16,9 +16,9 @@ import {
   type Net,
   type Protection,
 } from '../host/index.ts';
-import type { NearReads } from '../engine/runners/near-reads.ts';
+import type { LocalReader } from '../engine/runners/local-reader.ts';
 import { DqliteError } from '../lib/errors.ts';
-import type { NearSqlite } from '../near/index.ts';
+import type { LocalSqlite } from '../local/index.ts';
 import type { NodeOptions } from './options.ts';
 import type { RunningNode } from './running-node.ts';
 
@@ -60,7 +60,7 @@ export class OwnClients {
   /** Connects to other members. Made at first use. */
   #net: Net | undefined = undefined;
   /** SQLite in this thread. Started at first use. */
-  #sqlite: NearSqlite | undefined = undefined;
+  #sqlite: LocalSqlite | undefined = undefined;
   #isClosed = false;
 
   constructor(node: RunningNode, options: NodeOptions) {
@@ -100,7 +100,7 @@ export class OwnClients {
       this.#host,
       () => this.#clients.delete(client),
       reads === 'local'
-        ? { id: self.id, address: self.address, ...limit, nearReads: await this.#near(database) }
+        ? { id: self.id, address: self.address, ...limit, localReader: await this.#near(database) }
         : undefined,
     );
     this.#clients.add(client);
@@ -108,15 +108,15 @@ export class OwnClients {
   }
 
   /** Lets this thread read a database by itself. The simulator has one thread, and no shared memory. */
-  async #near(database: string): Promise<NearReads | undefined> {
+  async #near(database: string): Promise<LocalReader | undefined> {
     if (!(this.#host.threads instanceof NodeThreads)) return undefined;
-    const [{ NearSqlite }, { NearReads }] = await Promise.all([
-      import('../near/index.ts'),
-      import('../engine/runners/near-reads.ts'),
+    const [{ LocalSqlite }, { LocalReader }] = await Promise.all([
+      import('../local/index.ts'),
+      import('../engine/runners/local-reader.ts'),
     ]);
-    this.#sqlite ??= new NearSqlite(this.#host);
+    this.#sqlite ??= new LocalSqlite(this.#host);
     const copy = this.#sqlite.open(port => this.#node.share(database, port));
-    return new NearReads(copy);
+    return new LocalReader(copy);
   }
 
   /** Uses another secret or other certificates for new connections. The node must have accepted them. */

@@ -20,7 +20,7 @@ import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { FromPast, PastMoment, PastProgress, PastTask, ToPast } from '../lib/past-question.ts';
 
 /** No import: the program needs the code of the node itself. */
-const PROGRAM = { module: new URL('../past/past-program.js', import.meta.url).href, isBackground: true };
+const PROGRAM = { module: new URL('../point-in-time/past-program.js', import.meta.url).href, isBackground: true };
 
 const IDLE_MS = 60_000;
 /**

@@ -4,7 +4,7 @@ import type { ClusterStatus, NodeMetrics } from '../cluster/index.ts';
 import type { ByteStream, PeerKind, Protection } from '../host/index.ts';
 import type { MessagePort } from '../host/mailbox.ts';
 import type { HttpOptions } from '../http/options.ts';
-import type { HeldVersion } from '../near/index.ts';
+import type { HeldVersion } from '../local/index.ts';
 import type { Configuration, Peer, Role, ServerId } from '../raft/index.ts';
 import type { ReplicaEvent } from '../replica/index.ts';
 
@@ -35,7 +35,7 @@ export interface RunningNode {
   renew(protection: Protection): void;
   renewHttp(http: HttpOptions): void;
   accept(stream: ByteStream, head: Uint8Array, from: PeerKind): void;
-  /** Lets another thread of this process read a database by itself. `port`: that of `NearSqlite.open`. */
+  /** Lets another thread of this process read a database by itself. `port`: that of `LocalSqlite.open`. */
   share(database: string, port: MessagePort): void;
   /** Resolves when this node has applied an entry of the log, or after some time. Returns whether it has. */
   reach(index: number, timeoutMs: number): Promise<boolean>;

@@ -1,5 +1,5 @@
 /**
- * One database as a versioned page store (docs/ARCHITECTURE.md). A *version* is the state after one transaction. A
+ * One database as a versioned page store (docs/internals/architecture.md). A *version* is the state after one transaction. A
  * reader *pins* a version and reads from it for as long as it needs. The writer publishes a `WriteSet` as the next
  * version. Two versions are special: the *newest* one is the result of the last transaction, committed or not, and the
  * *committed* one is stored by a quorum. The versions between them are in batches: those in flight were sealed for

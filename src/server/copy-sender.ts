@@ -9,7 +9,7 @@ import {
   DatabaseImage,
   nameDefect,
   SqliteError,
-  type Database,
+  type ReplicatedDatabase,
   type Engine,
   type Session,
 } from '../engine/index.ts';
@@ -44,7 +44,7 @@ export class CopySender implements Successor {
   readonly #node: GatewayNode;
   /** Keeps the database open, and is closed when the client loses its right to read. */
   readonly #session: Session;
-  readonly #database: Database;
+  readonly #database: ReplicatedDatabase;
   readonly #writer = new Writer();
   /** The pages that have changed since they were sent. */
   readonly #changed = new Set<number>();
@@ -181,4 +181,4 @@ export class CopySender implements Successor {
   }
 }
 
-const databaseOf = (engine: Engine, key: string): Database => engine.databases.get(key)!;
+const databaseOf = (engine: Engine, key: string): ReplicatedDatabase => engine.databases.get(key)!;

@@ -261,7 +261,7 @@ export class Gateway implements Answer {
       case 'upload':
         return this.#whenServing(() => this.#attempt(() => this.#receive(request)));
       case 'changes':
-        return this.#whenServing(() => this.#attempt(() => this.#bringPages(request)));
+        return this.#whenServing(() => this.#attempt(() => this.#shipPages(request)));
       case 'session':
       case 'tag':
       case 'outcome':
@@ -399,10 +399,10 @@ export class Gateway implements Answer {
     return this.#answerEmpty();
   }
 
-  #bringPages(request: Extract<Request, { kind: 'changes' }>): void {
+  #shipPages(request: Extract<Request, { kind: 'changes' }>): void {
     const session = request.database === 0 ? this.#openSession() : undefined;
     if (session === undefined) throw noDatabase();
-    session.bringPages(request, this.#node.commitIndex());
+    session.shipPages(request, this.#node.commitIndex());
     this.#answerEmpty();
   }
 

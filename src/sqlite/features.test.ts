@@ -13,7 +13,7 @@ import {
   checkIntegrity,
   commitAll,
   dump,
-  Follower,
+  FollowingDatabase,
   isClean,
   numbers,
   pagesOf,
@@ -329,7 +329,7 @@ for (const [name, statements] of Object.entries(scenarios)) {
       const { store, slabs } = world.renew();
       const connection = world.connect(cachePages === undefined ? {} : { cachePages });
       const stock = new StockDatabase(world.sqlite);
-      const follower = new Follower(store, store.newest);
+      const follower = new FollowingDatabase(store, store.newest);
       for (const sql of statements) {
         assert.deepEqual(attempt(connection, sql), stock.attempt(sql), sql);
         if (!connection.autocommit) continue;

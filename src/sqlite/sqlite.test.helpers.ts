@@ -429,7 +429,7 @@ export function stateOf(store: PageStore, version: number): Buffer {
 }
 
 /** A copy of a database fed with nothing but sealed batches, as a follower's is. */
-export class Follower {
+export class FollowingDatabase {
   #pages: (Buffer | undefined)[] = [];
 
   /** Begins with the pages of a version. */

@@ -22,7 +22,16 @@ import {
 import type { Batch } from '../pages/index.ts';
 import { LOCK_RESERVED, SqliteError, type Connection, type Role, type Statement } from './index.ts';
 import type { World } from './sqlite.test.helpers.ts';
-import { checkIntegrity, column, commitAll, Follower, isClean, pagesOf, prepare, run } from './sqlite.test.helpers.ts';
+import {
+  checkIntegrity,
+  column,
+  commitAll,
+  FollowingDatabase,
+  isClean,
+  pagesOf,
+  prepare,
+  run,
+} from './sqlite.test.helpers.ts';
 import type { CallbackName } from './vfs.ts';
 
 interface Client {
@@ -58,7 +67,7 @@ export class Torture {
   #owner: Client | undefined = undefined;
   readonly #contents = new Map<number, Content>();
   #batches: { batch: Batch; pages: Buffer[] }[] = [];
-  readonly #follower: Follower;
+  readonly #follower: FollowingDatabase;
   #tables = 0;
 
   constructor(world: World, seed: number, autoVacuum: number) {
@@ -71,7 +80,7 @@ export class Torture {
     setUp.close();
     this.#record();
     commitAll(world.store);
-    this.#follower = new Follower(world.store, world.store.committed);
+    this.#follower = new FollowingDatabase(world.store, world.store.committed);
   }
 
   #count(what: string): void {

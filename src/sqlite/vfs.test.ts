@@ -20,7 +20,7 @@ import {
   column,
   commitAll,
   failure,
-  Follower,
+  FollowingDatabase,
   isClean,
   numbers,
   pagesOf,
@@ -733,7 +733,7 @@ describe('holes', () => {
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b)');
     commitAll(store);
-    const follower = new Follower(store, store.newest);
+    const follower = new FollowingDatabase(store, store.newest);
     run(
       connection,
       `BEGIN; INSERT INTO t VALUES (1, zeroblob(100000)); DELETE FROM t; INSERT INTO t VALUES (2, 'x'); COMMIT`,
@@ -752,7 +752,7 @@ describe('holes', () => {
     const connection = world.connect({ cachePages: 5 });
     run(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b); INSERT INTO t VALUES (1, 1)');
     commitAll(store);
-    const follower = new Follower(store, store.newest);
+    const follower = new FollowingDatabase(store, store.newest);
     const before = stateOf(store, store.newest);
     run(connection, `BEGIN; SAVEPOINT s; INSERT INTO t SELECT value, zeroblob(3000) FROM ${numbers(100, 2)}`);
     assert.ok(connection.file.set!.size > 50, 'it spilled');

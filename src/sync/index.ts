@@ -1,4 +1,4 @@
-/** The synchronous driver, with the interfaces of better-sqlite3 and node:sqlite (docs/SYNC.md). */
+/** The synchronous driver, with the interfaces of better-sqlite3 and node:sqlite (docs/guides/synchronous-driver.md). */
 
 import type { BackupProgress } from './better-sqlite3/backup.ts';
 import { callable } from './better-sqlite3/callable.ts';

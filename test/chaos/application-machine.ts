@@ -11,7 +11,7 @@ import type { Duplex, Readable, Writable } from 'node:stream';
 import type { ClusterOptions } from '../../src/sync/cluster/options.ts';
 import type { SyncApplication } from '../simulation/sync-worker.ts';
 import { ROOT } from '../support/paths.ts';
-import { APPLICATION, type SyncAnswer, type SyncOrder, type SyncSetup } from '../support/sync-client.ts';
+import { APPLICATION, type SyncAnswer, type SyncOrder, type SyncSetup } from '../support/sync/client.ts';
 import { within } from '../support/wait.ts';
 import { Machine, type MachineOptions } from './machine.ts';
 

@@ -6,7 +6,7 @@ import { SeededRandom } from '../../src/lib/random.ts';
 import { SUMMARY, type History } from '../simulation/history.ts';
 import { SyncWorker, type SyncApplication } from '../simulation/sync-worker.ts';
 import { Worker } from '../simulation/worker.ts';
-import { CuttableNet } from '../support/cluster.ts';
+import { CuttableNet } from '../support/cluster/cluster.ts';
 import { within } from '../support/wait.ts';
 
 /** Clients break a connection on which they have waited so long. */

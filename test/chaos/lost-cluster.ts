@@ -11,14 +11,14 @@ import { PageSums } from '../../src/archive/page-sums.ts';
 import { nodeHost } from '../../src/host/node.ts';
 import { silentLogger } from '../../src/host/types.ts';
 import { ReadOnlyLog, type LogContent } from '../../src/log/index.ts';
-import { openPast } from '../../src/past/index.ts';
+import { openPast } from '../../src/point-in-time/index.ts';
 import { SnapshotContentReader } from '../../src/protocol/disk/index.ts';
-import { replay } from '../../src/tools/index.ts';
+import { replay } from '../../src/admin/index.ts';
 import { Violation } from '../simulation/history.ts';
-import { SteadyWriter } from '../support/steady-writer.ts';
+import { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import type { Machine } from './machine.ts';
 
-/** docs/BACKUP.md promises that no more than this is lost. */
+/** docs/operations/backup.md promises that no more than this is lost. */
 const LOST_MS = 1000;
 const WRITES = 200;
 

@@ -9,7 +9,7 @@ import type { Lan } from './lan.ts';
 
 const PORT = 9001;
 const START_MS = 60_000;
-/** docs/OPERATING.md promises that a node ends within this time. */
+/** docs/operations/running-a-cluster.md promises that a node ends within this time. */
 const STOP_MS = 30_000;
 
 export interface MachineOptions {

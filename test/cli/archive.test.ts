@@ -4,11 +4,11 @@ import assert from 'node:assert/strict';
 import { cpSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { openPast } from '../../src/past/index.ts';
-import { tryArchive } from '../support/archive.ts';
-import { CommandLine } from '../support/command-line.ts';
+import { openPast } from '../../src/point-in-time/index.ts';
+import { tryArchive } from '../support/archive/accident.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
 import { freePort } from '../support/ports.ts';
-import { serve } from '../support/serve.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 test('an archive in a folder', async t => {

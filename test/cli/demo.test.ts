@@ -7,9 +7,9 @@ import { test } from 'node:test';
 import { Child, run } from '../support/child.ts';
 import { MAIN, ROOT } from '../support/paths.ts';
 import { canListen, freePort, freePorts } from '../support/ports.ts';
-import { serve } from '../support/serve.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
-import { playTranscript } from '../support/transcript.ts';
+import { playTranscript } from '../support/cli/transcript.ts';
 import { until } from '../support/wait.ts';
 
 const RUN_MS = 60_000;

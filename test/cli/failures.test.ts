@@ -7,13 +7,13 @@ import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } 
 import path from 'node:path';
 import { after, test } from 'node:test';
 import type { Finished } from '../support/child.ts';
-import { CommandLine } from '../support/command-line.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
 import { within } from '../support/wait.ts';
 import { MAIN } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
-import { serve, serveAndFail, serveArguments, type ServeOptions } from '../support/serve.ts';
+import { serve, serveAndFail, serveArguments, type ServeOptions } from '../support/cluster/serve.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
-import { Connection } from '../support/connection.ts';
+import { Connection } from '../support/client/connection.ts';
 
 const commandLine = new CommandLine({ after });
 

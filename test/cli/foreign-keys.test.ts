@@ -5,7 +5,7 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { after, before, test } from 'node:test';
 import { Node } from '../../src/node/index.ts';
-import { CommandLine } from '../support/command-line.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { CommandLine } from '../support/command-line.ts';
-import { readContent } from '../support/content.ts';
-import { copyOf } from '../support/copies.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { readContent } from '../support/cluster/content.ts';
+import { copyOf } from '../support/cluster/copies.ts';
 import { freePort } from '../support/ports.ts';
-import { serve, type ServedNode } from '../support/serve.ts';
+import { serve, type ServedNode } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { Connection } from '../support/connection.ts';
+import { Connection } from '../support/client/connection.ts';
 
 test('import and export', async t => {
   const { dqliteNode } = new CommandLine(t);

@@ -5,12 +5,12 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, truncateSync, w
 import path from 'node:path';
 import { after, test, type TestContext } from 'node:test';
 import { inspect as command } from '../../src/cli/inspect.ts';
-import { CommandLine } from '../support/command-line.ts';
-import { copyOf } from '../support/copies.ts';
-import { serve } from '../support/serve.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { copyOf } from '../support/cluster/copies.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { playTranscript } from '../support/transcript.ts';
-import { Connection } from '../support/connection.ts';
+import { playTranscript } from '../support/cli/transcript.ts';
+import { Connection } from '../support/client/connection.ts';
 
 const { dqliteNode } = new CommandLine({ after });
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { run } from '../support/child.ts';
-import { DROP, log, logOf, workspace } from '../support/migrations.ts';
+import { DROP, log, logOf, workspace } from '../support/client/migrations.ts';
 import { MAIN } from '../support/paths.ts';
 
 const { address, database, directory } = workspace();

@@ -6,10 +6,10 @@ import path from 'node:path';
 import { after, test } from 'node:test';
 import { connect, type DqliteError } from '../../src/client/index.ts';
 import { Child } from '../support/child.ts';
-import { CommandLine } from '../support/command-line.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
 import { MAIN } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
-import { serve, serveArguments } from '../support/serve.ts';
+import { serve, serveArguments } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const commandLine = new CommandLine({ after });

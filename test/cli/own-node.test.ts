@@ -5,7 +5,7 @@ import { copyFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import Database from '../../src/sync/index.ts';
-import { CommandLine } from '../support/command-line.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 

@@ -5,13 +5,13 @@ import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { after, test } from 'node:test';
 import { Child } from '../support/child.ts';
-import { CommandLine } from '../support/command-line.ts';
-import { copyOf } from '../support/copies.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { copyOf } from '../support/cluster/copies.ts';
 import { MAIN } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
-import { serve } from '../support/serve.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { Connection } from '../support/connection.ts';
+import { Connection } from '../support/client/connection.ts';
 
 const { dqliteNode } = new CommandLine({ after });
 

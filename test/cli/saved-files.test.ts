@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { after, test } from 'node:test';
-import { CommandLine } from '../support/command-line.ts';
-import { serve } from '../support/serve.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const commandLine = new CommandLine({ after });

@@ -6,11 +6,11 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { completeLines, run } from '../support/child.ts';
 import { MAIN } from '../support/paths.ts';
-import { serve, serveAndFail } from '../support/serve.ts';
+import { serve, serveAndFail } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { administer } from '../../src/client/index.ts';
 import { freePort } from '../support/ports.ts';
-import { Connection } from '../support/connection.ts';
+import { Connection } from '../support/client/connection.ts';
 
 const NODE_MAJOR = Number(process.versions.node.split('.')[0]);
 

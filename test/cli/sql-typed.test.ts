@@ -9,9 +9,9 @@ import { Script } from '../../src/cli/shell/script.ts';
 import { Shell } from '../../src/cli/shell/shell.ts';
 import { nodeHost } from '../../src/host/index.ts';
 import { freePort } from '../support/ports.ts';
-import { serve } from '../support/serve.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { playTranscript } from '../support/transcript.ts';
+import { playTranscript } from '../support/cli/transcript.ts';
 
 /** Keeps what a terminal would be sent. */
 class Terminal extends Writable {

@@ -4,14 +4,14 @@ import assert from 'node:assert/strict';
 import { createServer } from 'node:net';
 import { after, test } from 'node:test';
 import { Child, run } from '../support/child.ts';
-import { CommandLine } from '../support/command-line.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
 import { MAIN } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
-import { serve } from '../support/serve.ts';
-import { SqlDesk } from '../support/sql-desk.ts';
+import { serve } from '../support/cluster/serve.ts';
+import { SqlDesk } from '../support/cli/sql-desk.ts';
 import { within } from '../support/wait.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
-import { playTranscript } from '../support/transcript.ts';
+import { playTranscript } from '../support/cli/transcript.ts';
 
 /** Go-dqlite's founder: so that the transcript is the same on a C node. */
 const ID = 0x2dc171858c3155ben;

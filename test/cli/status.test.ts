@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ClusterStatus } from '../../src/node/index.ts';
-import { ServedCluster } from '../support/cluster.ts';
-import { CommandLine } from '../support/command-line.ts';
-import { playTranscript } from '../support/transcript.ts';
+import { ServedCluster } from '../support/cluster/cluster.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { playTranscript } from '../support/cli/transcript.ts';
 import { until } from '../support/wait.ts';
 
 const DEADLINE_MS = 60_000;

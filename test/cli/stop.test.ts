@@ -5,9 +5,9 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { test, type TestContext } from 'node:test';
 import { until } from '../support/wait.ts';
 import { canListen, freePort } from '../support/ports.ts';
-import { serve, type ServedNode } from '../support/serve.ts';
+import { serve, type ServedNode } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { Connection, Ended, requests } from '../support/connection.ts';
+import { Connection, Ended, requests } from '../support/client/connection.ts';
 
 const DATABASE = 'stop.db';
 /** A stopped node does not wait for the minute that a client may wait for another one. */

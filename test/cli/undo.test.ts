@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { openPast } from '../../src/past/index.ts';
-import { TestCluster } from '../support/cluster.ts';
-import { CommandLine } from '../support/command-line.ts';
-import { FakeS3, s3Error } from '../support/fake-s3.ts';
+import { openPast } from '../../src/point-in-time/index.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { FakeS3, s3Error } from '../support/archive/fake-s3.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

@@ -4,10 +4,10 @@ import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { test } from 'node:test';
 import { run } from '../support/child.ts';
-import { CommandLine } from '../support/command-line.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
 import { MAIN } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { playTranscript } from '../support/transcript.ts';
+import { playTranscript } from '../support/cli/transcript.ts';
 
 /** The words of a command line; '' is an empty one. */
 function words(line: string): string[] {

@@ -6,9 +6,9 @@
 import assert from 'node:assert/strict';
 import diagnostics from 'node:diagnostics_channel';
 import { test } from 'node:test';
-import { rejects } from '../support/client-suite.ts';
-import { notLeader, type FakeServer } from '../support/fake-server.ts';
-import { SimulatedServers } from '../support/simulated-servers.ts';
+import { rejects } from '../support/client/suite.ts';
+import { notLeader, type FakeServer } from '../support/client/fake-server.ts';
+import { SimulatedServers } from '../support/client/simulated-servers.ts';
 
 const PROMPT_MS = 50;
 

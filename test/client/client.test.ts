@@ -4,7 +4,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import os from 'node:os';
 import path from 'node:path';
 import { Node } from '../../src/node/index.ts';
-import { clientSuite } from '../support/client-suite.ts';
+import { clientSuite } from '../support/client/suite.ts';
 import { freePort } from '../support/ports.ts';
 
 clientSuite(

@@ -9,7 +9,7 @@ import { test } from 'node:test';
 import { DqliteError, type Client, type Transaction } from '../../src/client/index.ts';
 import { messageOf } from '../../src/lib/errors.ts';
 import type { SeededRandom } from '../../src/lib/random.ts';
-import { Disorder } from '../support/disorder.ts';
+import { Disorder } from '../support/client/disorder.ts';
 
 const CALLS = 40;
 const CHANGES = 8;

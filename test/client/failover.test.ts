@@ -14,10 +14,10 @@ import {
 import { commitOwn } from '../../src/client/internal.ts';
 import { Node } from '../../src/node/index.ts';
 import { feature } from '../../src/protocol/client/index.ts';
-import { rejects } from '../support/client-suite.ts';
-import { busy, FakeServer, leadershipLost, notLeader } from '../support/fake-server.ts';
+import { rejects } from '../support/client/suite.ts';
+import { busy, FakeServer, leadershipLost, notLeader } from '../support/client/fake-server.ts';
 import { freePort } from '../support/ports.ts';
-import { SimulatedServers } from '../support/simulated-servers.ts';
+import { SimulatedServers } from '../support/client/simulated-servers.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until, within } from '../support/wait.ts';
 

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { clientChannels } from '../../src/client/events.ts';
-import { LeaderFinder } from '../../src/client/leader.ts';
-import { searchLeader } from '../../src/client/leader-search.ts';
+import { clientChannels } from '../../src/client/tracing/events.ts';
+import { LeaderFinder } from '../../src/client/transport/leader.ts';
+import { searchLeader } from '../../src/client/transport/leader-search.ts';
 import { nodeHost } from '../../src/host/node.ts';
-import { rejects } from '../support/client-suite.ts';
-import { FakeServer } from '../support/fake-server.ts';
+import { rejects } from '../support/client/suite.ts';
+import { FakeServer } from '../support/client/fake-server.ts';
 import { until } from '../support/wait.ts';
 
 test('servers that name a new one each time are followed to the tenth', async () => {

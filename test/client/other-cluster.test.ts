@@ -4,10 +4,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { connect } from '../../src/client/index.ts';
 import { Node } from '../../src/node/index.ts';
-import { rejects } from '../support/client-suite.ts';
-import type { FakeServer } from '../support/fake-server.ts';
+import { rejects } from '../support/client/suite.ts';
+import type { FakeServer } from '../support/client/fake-server.ts';
 import { freePort } from '../support/ports.ts';
-import { SimulatedServers } from '../support/simulated-servers.ts';
+import { SimulatedServers } from '../support/client/simulated-servers.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const MINE = 'a'.repeat(32);

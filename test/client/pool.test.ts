@@ -6,9 +6,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Transaction } from '../../src/client/index.ts';
-import { rejects } from '../support/client-suite.ts';
-import { notLeader, type FakeServer } from '../support/fake-server.ts';
-import { SimulatedServers } from '../support/simulated-servers.ts';
+import { rejects } from '../support/client/suite.ts';
+import { notLeader, type FakeServer } from '../support/client/fake-server.ts';
+import { SimulatedServers } from '../support/client/simulated-servers.ts';
 
 const DEADLINE_MS = 10_000;
 /** Some messages there and back. */

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Connection } from '../../src/host/types.ts';
 import { feature, type Request } from '../../src/protocol/client/index.ts';
-import { notLeader, type FakeServer, type Reaction } from '../support/fake-server.ts';
-import { SimulatedServers } from '../support/simulated-servers.ts';
+import { notLeader, type FakeServer, type Reaction } from '../support/client/fake-server.ts';
+import { SimulatedServers } from '../support/client/simulated-servers.ts';
 
 const CALLERS = 10;
 const noDatabase: Reaction = { kind: 'failure', code: 12, message: 'no database opened' };

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { sql, type Fragment } from '../../src/client/index.ts';
-import { buildFragment, type TemplateValue } from '../../src/client/fragment.ts';
-import { Plans } from '../../src/client/plan.ts';
+import { buildFragment, type TemplateValue } from '../../src/client/values/fragment.ts';
+import { Plans } from '../../src/client/query/plan.ts';
 import { scanSql } from '../../src/lib/sql/statements.ts';
 import type { Parameter } from '../../src/client/types.ts';
 

@@ -6,7 +6,7 @@ import { tracingChannel } from 'node:diagnostics_channel';
 import { test, type TestContext } from 'node:test';
 import { connect, type Client, type Trace } from '../../src/client/index.ts';
 import { Node } from '../../src/node/index.ts';
-import { FakeServer, notLeader } from '../support/fake-server.ts';
+import { FakeServer, notLeader } from '../support/client/fake-server.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Node } from '../../src/node/index.ts';
-import { FakeS3, s3Error } from '../support/fake-s3.ts';
-import { ask } from '../support/http.ts';
+import { FakeS3, s3Error } from '../support/archive/fake-s3.ts';
+import { ask } from '../support/http/http.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';

@@ -9,11 +9,11 @@ import { connect, type Client } from '../../src/client/index.ts';
 import { clusterStatus, type ClusterStatus } from '../../src/cluster/index.ts';
 import { createSecret, hostOfClient, nodeHost } from '../../src/host/index.ts';
 import { Node } from '../../src/node/index.ts';
-import { listMoments, openPast } from '../../src/past/index.ts';
+import { listMoments, openPast } from '../../src/point-in-time/index.ts';
 import { Child, run, type Finished } from '../support/child.ts';
-import { mainOf, releaseFolder, RELEASES } from '../support/earlier-versions.ts';
+import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
 import { freePort } from '../support/ports.ts';
-import { shiftedHost } from '../support/shifted-clock.ts';
+import { shiftedHost } from '../support/faults/shifted-clock.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

@@ -4,10 +4,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { connect } from '../../src/client/index.ts';
 import { SQLITE_IOERR_NOT_LEADER } from '../../src/lib/sqlite-codes.ts';
-import { Connection, Failure, requests } from '../support/connection.ts';
-import { JoiningCluster, type JoiningNode } from '../support/joining.ts';
+import { Connection, Failure, requests } from '../support/client/connection.ts';
+import { JoiningCluster, type JoiningNode } from '../support/cluster/joining.ts';
 import { freePort } from '../support/ports.ts';
-import { StoppableProxy } from '../support/stoppable-proxy.ts';
+import { StoppableProxy } from '../support/cluster/stoppable-proxy.ts';
 import { until } from '../support/wait.ts';
 
 const WAIT_MS = 30_000;

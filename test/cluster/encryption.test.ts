@@ -20,8 +20,8 @@ import { encodeRequest, protocolVersion } from '../../src/protocol/client/index.
 import { encodeInstallSnapshot, encodeMessage } from '../../src/protocol/peer/index.ts';
 import type { Entry, InstallSnapshot, Message } from '../../src/raft/index.ts';
 import { freePort } from '../support/ports.ts';
-import { dqliteNode } from '../support/serve.ts';
-import { SteadyWriter } from '../support/steady-writer.ts';
+import { dqliteNode } from '../support/cluster/serve.ts';
+import { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

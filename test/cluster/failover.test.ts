@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { NodeEvent } from '../../src/node/index.ts';
-import { NumberedWrites, ServedCluster, TestCluster } from '../support/cluster.ts';
+import { NumberedWrites, ServedCluster, TestCluster } from '../support/cluster/cluster.ts';
 
 const WRITERS = 8;
 

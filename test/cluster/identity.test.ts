@@ -7,10 +7,10 @@ import { test } from 'node:test';
 import { DqliteError } from '../../src/client/index.ts';
 import { silentLogger } from '../../src/host/types.ts';
 import { Node } from '../../src/node/index.ts';
-import { Connection, requests } from '../support/connection.ts';
-import { ServedCluster, TestCluster, type AnyCluster } from '../support/cluster.ts';
+import { Connection, requests } from '../support/client/connection.ts';
+import { ServedCluster, TestCluster, type AnyCluster } from '../support/cluster/cluster.ts';
 import { freePort } from '../support/ports.ts';
-import { serve } from '../support/serve.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

@@ -5,12 +5,12 @@ import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { administer, connect, type Client } from '../../src/client/index.ts';
-import { LATENCY_MS, NumberedWrites } from '../support/cluster.ts';
+import { LATENCY_MS, NumberedWrites } from '../support/cluster/cluster.ts';
 import { Child } from '../support/child.ts';
-import { JoiningCluster } from '../support/joining.ts';
+import { JoiningCluster } from '../support/cluster/joining.ts';
 import { MAIN } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
-import { dqliteNode, serve, serveAndFail, type ServedNode, type ServeOptions } from '../support/serve.ts';
+import { dqliteNode, serve, serveAndFail, type ServedNode, type ServeOptions } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const WAIT_MS = 30_000;

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { DqliteError, type Client, type QueryEvent } from '../../src/client/index.ts';
 import { silentLogger } from '../../src/host/types.ts';
 import type { OwnClientOptions } from '../../src/node/index.ts';
-import { TestCluster, type Member } from '../support/cluster.ts';
+import { TestCluster, type Member } from '../support/cluster/cluster.ts';
 import type { Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ServedCluster } from '../support/cluster.ts';
+import { ServedCluster } from '../support/cluster/cluster.ts';
 
 const CLIENTS = 5;
 const ENDLESS = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s) SELECT max(n) AS n FROM s';

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NumberedWrites, TestCluster } from '../support/cluster.ts';
+import { NumberedWrites, TestCluster } from '../support/cluster/cluster.ts';
 import { until } from '../support/wait.ts';
 
 test('standby and spare, promotion, removal of a follower and of the leader, a replacement', async t => {

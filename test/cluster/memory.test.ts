@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import v8 from 'node:v8';
 import vm from 'node:vm';
-import { TestCluster } from '../support/cluster.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
 import { until } from '../support/wait.ts';
 
 const MIB = 1024 * 1024;

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { Child } from '../support/child.ts';
-import { TestCluster } from '../support/cluster.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
 import { ROOT } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 

@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { administer, connect, type Server } from '../../src/client/index.ts';
 import { nodeHost } from '../../src/host/index.ts';
 import { Node } from '../../src/node/index.ts';
-import { LATENCY_MS } from '../support/cluster.ts';
+import { LATENCY_MS } from '../support/cluster/cluster.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';

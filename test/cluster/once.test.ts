@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ServedCluster } from '../support/cluster.ts';
-import { OnceCounter } from '../support/once-counter.ts';
+import { ServedCluster } from '../support/cluster/cluster.ts';
+import { OnceCounter } from '../support/client/once-counter.ts';
 
 const { KILLS = '3' } = process.env;
 

@@ -8,7 +8,7 @@ import { DqliteError, type Client } from '../../src/client/index.ts';
 import { createSecret, type ByteStream } from '../../src/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
 import { freePort } from '../support/ports.ts';
-import { SteadyWriter } from '../support/steady-writer.ts';
+import { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

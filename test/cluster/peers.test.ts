@@ -8,11 +8,11 @@ import { test } from 'node:test';
 import { decodeMetadata, encodeSnapshotHeader, framesSize, writeFrames } from '../../src/protocol/disk/index.ts';
 import { encodeInstallSnapshot, encodeMessage } from '../../src/protocol/peer/index.ts';
 import { encodeConfiguration, type Configuration, type Entry } from '../../src/raft/index.ts';
-import { NumberedWrites, TestCluster, type Member } from '../support/cluster.ts';
+import { NumberedWrites, TestCluster, type Member } from '../support/cluster/cluster.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
-import { Connection, requests, words } from '../support/connection.ts';
+import { Connection, requests, words } from '../support/client/connection.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
-import { peerMessage, STRANGER } from '../support/fuzzer.ts';
+import { peerMessage, STRANGER } from '../support/faults/fuzzer.ts';
 
 /** A raft connection that says it is another member. */
 async function impostor(to: Member, as: Member): Promise<Connection> {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DqliteError, type Client } from '../../src/client/index.ts';
-import { LATENCY_MS, TestCluster, type Member } from '../support/cluster.ts';
+import { LATENCY_MS, TestCluster, type Member } from '../support/cluster/cluster.ts';
 import { until } from '../support/wait.ts';
 
 const DEADLINE_MS = 60_000;

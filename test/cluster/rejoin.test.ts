@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { NumberedWrites, TestCluster, type Member } from '../support/cluster.ts';
+import { NumberedWrites, TestCluster, type Member } from '../support/cluster/cluster.ts';
 import { until } from '../support/wait.ts';
 
 const DEADLINE_MS = 30_000;

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { test } from 'node:test';
 import { nodeHost, silentLogger } from '../../src/host/index.ts';
-import { survey } from '../../src/tools/index.ts';
-import { NumberedWrites, TestCluster } from '../support/cluster.ts';
-import { Connection, fails } from '../support/connection.ts';
+import { survey } from '../../src/admin/index.ts';
+import { NumberedWrites, TestCluster } from '../support/cluster/cluster.ts';
+import { Connection, fails } from '../support/client/connection.ts';
 import { until } from '../support/wait.ts';
 
 const COUNT = 'SELECT count(*) AS count FROM t';

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { cpSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { NumberedWrites, TestCluster } from '../support/cluster.ts';
+import { NumberedWrites, TestCluster } from '../support/cluster/cluster.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

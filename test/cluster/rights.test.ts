@@ -6,8 +6,8 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { administer, DqliteError, type Client } from '../../src/client/index.ts';
 import { clientFile, createSecret, ownClientFile, readSecret } from '../../src/host/index.ts';
-import { TestCluster } from '../support/cluster.ts';
-import { CommandLine } from '../support/command-line.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

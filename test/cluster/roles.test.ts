@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { connect, type Server } from '../../src/client/index.ts';
-import { NumberedWrites } from '../support/cluster.ts';
-import { JoiningCluster } from '../support/joining.ts';
-import { dqliteNode } from '../support/serve.ts';
+import { NumberedWrites } from '../support/cluster/cluster.ts';
+import { JoiningCluster } from '../support/cluster/joining.ts';
+import { dqliteNode } from '../support/cluster/serve.ts';
 
 const WAIT_MS = 30_000;
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { connect } from '../../src/client/index.ts';
-import { JoiningCluster } from '../support/joining.ts';
+import { JoiningCluster } from '../support/cluster/joining.ts';
 import { until } from '../support/wait.ts';
 
 const WAIT_MS = 60_000;

@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { administer, connect } from '../../src/client/index.ts';
-import { Connection } from '../support/connection.ts';
-import { releaseFolder, RELEASES } from '../support/earlier-versions.ts';
-import { JoiningNode } from '../support/joining.ts';
+import { Connection } from '../support/client/connection.ts';
+import { releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
+import { JoiningNode } from '../support/cluster/joining.ts';
 import { ROOT } from '../support/paths.ts';
 import { freePorts } from '../support/ports.ts';
-import { StoppableProxy } from '../support/stoppable-proxy.ts';
-import { SyncClient } from '../support/sync-client.ts';
+import { StoppableProxy } from '../support/cluster/stoppable-proxy.ts';
+import { SyncClient } from '../support/sync/client.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { CommandLine } from '../support/command-line.ts';
-import { TestCluster } from '../support/cluster.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
 import { until } from '../support/wait.ts';
 
 test('every node tells the status of the whole cluster; a member that is down hides no other', async t => {

@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { connect } from '../../src/client/index.ts';
 import Database from '../../src/sync/index.ts';
 import { freePort, freePorts } from '../support/ports.ts';
-import { SyncClient } from '../support/sync-client.ts';
+import { SyncClient } from '../support/sync/client.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

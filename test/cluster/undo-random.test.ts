@@ -7,11 +7,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DqliteError, messageOf } from '../../src/lib/errors.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
-import type { UndoOptions } from '../../src/tools/index.ts';
-import { TestCluster } from '../support/cluster.ts';
+import type { UndoOptions } from '../../src/admin/index.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
-import { RandomSchema } from '../support/random-accidents.ts';
-import { UndoScene } from '../support/undo.ts';
+import { RandomSchema } from '../support/archive/random-accidents.ts';
+import { UndoScene } from '../support/archive/undo.ts';
 
 const RUNS = Number(process.env['UNDO_RUNS'] ?? 60);
 /** A database with the ballast is too large to be replaced as a file, so it is restored by SQL. */

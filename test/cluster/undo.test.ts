@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { nodeHost } from '../../src/host/index.ts';
-import { connectServer } from '../../src/tools/index.ts';
-import { serverReader } from '../../src/tools/undo/reader.ts';
-import { idOf, rowsWith } from '../../src/tools/undo/rows.ts';
-import { readSchema } from '../../src/tools/undo/schema.ts';
-import { TestCluster } from '../support/cluster.ts';
-import { UndoScene } from '../support/undo.ts';
+import { connectServer } from '../../src/admin/index.ts';
+import { serverReader } from '../../src/admin/undo/reader.ts';
+import { idOf, rowsWith } from '../../src/admin/undo/rows.ts';
+import { readSchema } from '../../src/admin/undo/schema.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { UndoScene } from '../support/archive/undo.ts';
 
 const cluster = await TestCluster.start({ after }, 1);
 const play = (setup: string, ...accidents: string[]): Promise<UndoScene> =>

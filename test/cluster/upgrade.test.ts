@@ -12,7 +12,7 @@ import { Child } from '../support/child.ts';
 import { MAIN } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
-import { mainOf, version010, versionWithoutRights } from '../support/earlier-versions.ts';
+import { mainOf, version010, versionWithoutRights } from '../support/builds/earlier-versions.ts';
 import { until } from '../support/wait.ts';
 
 const DEADLINE_MS = 60_000;

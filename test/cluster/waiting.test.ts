@@ -6,7 +6,7 @@ import { Joiner } from '../../src/cluster/index.ts';
 import { silentLogger, type Logger } from '../../src/host/types.ts';
 import { sleep } from '../../src/client/internal.ts';
 import type { Response } from '../../src/protocol/client/index.ts';
-import { SimulatedServers } from '../support/simulated-servers.ts';
+import { SimulatedServers } from '../support/client/simulated-servers.ts';
 
 type ServerEntry = Extract<Response, { kind: 'servers' }>['servers'][number];
 

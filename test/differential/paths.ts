@@ -19,17 +19,17 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read in an optimistic transaction': path('optimistic', 'engine/session/concurrent-transaction', '#execute'),
   'read on a runner': path('runners', 'engine/runners/read-program', '#start'),
   'read in a transaction, on a runner': path('runners', 'engine/session/transaction-read', 'run'),
-  'read in the thread of a client': path('local-reads', 'engine/runners/near-reads', '#run'),
-  'read in the thread of the synchronous driver': path('sync', 'sync/cluster/near-connection', 'rows'),
-  'read on a mirror': path('sync-mirror', 'sync/thread/followed-copy', '#take'),
+  'read in the thread of a client': path('local-reads', 'engine/runners/local-reader', '#run'),
+  'read in the thread of the synchronous driver': path('sync', 'sync/cluster/local-connection', 'rows'),
+  'read on a mirror': path('sync-mirror', 'sync/thread/mirror', '#take'),
   'read that is stopped and moves to a runner': path('handover', 'engine/runners/read-program', '#start'),
   'read over HTTP, on a runner': path('http-runners', 'engine/runners/read-program', '#start'),
 
   'write in a group': path('inline', 'engine/database/group-statements', 'run'),
-  'write on a dedicated connection': path('inline', 'engine/session/own-statements', '#runGranted'),
+  'write on a dedicated connection': path('inline', 'engine/session/dedicated-statements', '#runGranted'),
   'write on a runner': path('runners', 'engine/session/long-write', '#take'),
   'write that is stopped and moves to a runner': path('handover', 'engine/session/long-write', '#take'),
-  'write in the thread of the synchronous driver': path('sync', 'sync/cluster/near-transaction', 'alone'),
+  'write in the thread of the synchronous driver': path('sync', 'sync/cluster/local-transaction', 'alone'),
   'file upload': path('inline', 'engine/database/upload', '#publishAll'),
 
   'locked transaction': path('inline', 'engine/rows/run-statement', 'inSavepoint'),
@@ -46,7 +46,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
     'runInGroup',
   ),
   'optimistic transaction, replayed alone': path('optimistic', 'engine/session/concurrent-transaction', 'takeOver'),
-  'transaction that ships pages': path('sync', 'engine/session/brought-pages', 'bringPages'),
+  'transaction that ships pages': path('sync', 'engine/session/shipped-pages', 'shipPages'),
   'synchronous transaction at the leader': path('sync-fallback', 'sync/cluster/cursors', 'withNumbers'),
 };
 
@@ -59,5 +59,5 @@ export const SHARED: readonly string[] = [
   'engine/database/gradual-write',
   'engine/database/write-group',
   'engine/rows/bind',
-  'sync/cluster/near-statements',
+  'sync/cluster/local-statements',
 ];

@@ -6,9 +6,9 @@ import { acceptsFiles, LeaderAccess, sendPiece } from '../../src/client/internal
 import { nodeHost } from '../../src/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
 import Database from '../../src/sync/index.ts';
-import type { Patch } from '../support/patched-build.ts';
+import type { Patch } from '../support/builds/patched-build.ts';
 import { freePort } from '../support/ports.ts';
-import { serve } from '../support/serve.ts';
+import { serve } from '../support/cluster/serve.ts';
 import type { Scope } from '../support/temporary.ts';
 import type { Stage } from './play.ts';
 import { clientSubject, httpSubject, syncSubject, type Subject } from './subjects.ts';

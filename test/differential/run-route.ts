@@ -2,7 +2,7 @@
 
 import path from 'node:path';
 import { Child } from '../support/child.ts';
-import { patchedBuild, type Patch } from '../support/patched-build.ts';
+import { patchedBuild, type Patch } from '../support/builds/patched-build.ts';
 import type { Scope } from '../support/temporary.ts';
 import type { Counts } from './play.ts';
 import { ROUTES } from './routes.ts';

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { DqliteError, type Client, type Transaction } from '../../src/client/index.ts';
-import { Plan } from '../../src/client/plan.ts';
+import { Plan } from '../../src/client/query/plan.ts';
 import { SqliteError, type Database } from '../../src/sync/index.ts';
 import { counted, nameOfCode, type Answer } from './reference.ts';
 import type { Step, Value } from './workload.ts';

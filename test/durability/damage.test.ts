@@ -4,9 +4,9 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { Connection } from '../support/connection.ts';
-import { TestNode } from '../support/node.ts';
-import { serve, serveAndFail } from '../support/serve.ts';
+import { Connection } from '../support/client/connection.ts';
+import { TestNode } from '../support/cluster/node.ts';
+import { serve, serveAndFail } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

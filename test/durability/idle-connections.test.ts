@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { serve } from '../support/serve.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { Connection, requests } from '../support/connection.ts';
+import { Connection, requests } from '../support/client/connection.ts';
 
 const CONNECTIONS = 1000;
 const ROWS = 2000;

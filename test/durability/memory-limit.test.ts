@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { connect, DqliteError, type Client } from '../../src/client/index.ts';
 import { Child } from '../support/child.ts';
 import { MAIN } from '../support/paths.ts';
-import { serveArguments } from '../support/serve.ts';
+import { serveArguments } from '../support/cluster/serve.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 
 const MIB = 1024 * 1024;

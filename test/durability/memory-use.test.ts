@@ -1,4 +1,4 @@
-/** The memory of a node beside the size of its databases, within what docs/OPERATING.md promises. */
+/** The memory of a node beside the size of its databases, within what docs/operations/running-a-cluster.md promises. */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';

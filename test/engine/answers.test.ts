@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { EngineWorld, type EngineClient } from '../support/engine-world.ts';
+import { EngineWorld, type EngineClient } from '../support/engine/engine-world.ts';
 
 /** A world without a lease, in which a table is there. */
 async function withoutLease(): Promise<[EngineWorld, EngineClient, EngineClient]> {

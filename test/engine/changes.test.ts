@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Database } from '../../src/engine/index.ts';
+import type { ReplicatedDatabase } from '../../src/engine/index.ts';
 import { PAGE_SIZE } from '../../src/pages/index.ts';
-import { EngineWorld } from '../support/engine-world.ts';
+import { EngineWorld } from '../support/engine/engine-world.ts';
 
 /** Follows a database by its changes alone, and checks each against the copy so far. */
 class Copy {
@@ -12,7 +12,7 @@ class Copy {
   published = 0;
   committed = 0;
 
-  constructor({ store, changes }: Database) {
+  constructor({ store, changes }: ReplicatedDatabase) {
     const read = (page: number, version: number): string => {
       const image = store.imageAt(page, version);
       const offset = store.slabs.offsetOf(image);

@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ConcurrentHistory, type Counts } from '../support/concurrent-history.ts';
+import { ConcurrentHistory, type Counts } from '../support/engine/concurrent-history.ts';
 
 const SECONDS = Number(process.env['CONCURRENT_SECONDS'] ?? 0);
 const FIRST_SEED = Number(process.env['SEED'] ?? 1);

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Connection } from '../../src/sqlite/index.ts';
-import { EngineWorld, type EngineClient } from '../support/engine-world.ts';
+import { EngineWorld, type EngineClient } from '../support/engine/engine-world.ts';
 
 const IDLE_MS = 31_000;
 

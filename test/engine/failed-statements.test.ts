@@ -9,7 +9,7 @@ import { test } from 'node:test';
 import { defaultEngineOptions } from '../../src/engine/index.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
 import { StockDatabase } from '../../src/sqlite/sqlite.test.helpers.ts';
-import { EngineWorld, type EngineClient, type Outcome } from '../support/engine-world.ts';
+import { EngineWorld, type EngineClient, type Outcome } from '../support/engine/engine-world.ts';
 
 const FIRST_SEED = Number(process.env['SEED'] ?? 1);
 const SEEDS = Number(process.env['SEEDS'] ?? 80);

@@ -6,8 +6,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EXTENSION_ID, feature } from '../../src/protocol/client/index.ts';
-import { requests } from '../support/connection.ts';
-import { EngineWorld, type EngineClient } from '../support/engine-world.ts';
+import { requests } from '../support/client/connection.ts';
+import { EngineWorld, type EngineClient } from '../support/engine/engine-world.ts';
 
 const REBUILD = [
   'CREATE TABLE new_parent (id INTEGER PRIMARY KEY, name TEXT, age)',

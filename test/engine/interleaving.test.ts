@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Interleaving, type Counts } from '../support/interleaving.ts';
+import { Interleaving, type Counts } from '../support/engine/interleaving.ts';
 
 const SECONDS = Number(process.env['INTERLEAVING_SECONDS'] ?? 0);
 const FIRST_SEED = Number(process.env['SEED'] ?? 1);

@@ -6,8 +6,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { EXTENSION_ID, feature } from '../../src/protocol/client/index.ts';
-import { requests } from '../support/connection.ts';
-import { EngineWorld, type EngineClient } from '../support/engine-world.ts';
+import { requests } from '../support/client/connection.ts';
+import { EngineWorld, type EngineClient } from '../support/engine/engine-world.ts';
 
 test('a transaction that has read nothing writes after those before it, whatever it had to compile', async () => {
   const world = await EngineWorld.create();

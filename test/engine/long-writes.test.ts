@@ -6,8 +6,8 @@ import { setImmediate } from 'node:timers/promises';
 import { LongWrite, type EngineOptions } from '../../src/engine/index.ts';
 import { decodeUtf8 } from '../../src/lib/bytes.ts';
 import { Connection, SqliteError } from '../../src/sqlite/index.ts';
-import { requests } from '../support/connection.ts';
-import { EngineWorld, type EngineClient, type Outcome } from '../support/engine-world.ts';
+import { requests } from '../support/client/connection.ts';
+import { EngineWorld, type EngineClient, type Outcome } from '../support/engine/engine-world.ts';
 
 const ROWS = 200;
 const ALL = [ROWS, (ROWS * (ROWS + 1)) / 2];

@@ -7,17 +7,21 @@ import { Compaction } from '../../src/engine/upkeep/compaction.ts';
 import { mailTo } from '../../src/host/mailbox.ts';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { SQLITE_ROW } from '../../src/lib/sqlite-codes.ts';
-import { NearSqlite, type NearCopy, type NearOptions } from '../../src/near/index.ts';
+import { LocalSqlite, type InProcessReplica, type LocalSqliteOptions } from '../../src/local/index.ts';
 import { PAGE_SIZE, SharedPages, SLAB_SLOTS } from '../../src/pages/index.ts';
 import { SqliteError, type Connection } from '../../src/sqlite/index.ts';
-import { copySnapshot, EngineWorld } from '../support/engine-world.ts';
+import { copySnapshot, EngineWorld } from '../support/engine/engine-world.ts';
 import { until } from '../support/wait.ts';
 
-const sqlite = new NearSqlite(undefined, undefined, { maxTransactionBytes: 2 ** 20 });
+const sqlite = new LocalSqlite(undefined, undefined, { maxTransactionBytes: 2 ** 20 });
 await sqlite.ready;
 
 /** Without a time limit: a busy machine may need more than 10 ms for anything. */
-function open({ engine }: EngineWorld, name: string, options: NearOptions = { maxMs: Infinity }): NearCopy {
+function open(
+  { engine }: EngineWorld,
+  name: string,
+  options: LocalSqliteOptions = { maxMs: Infinity },
+): InProcessReplica {
   return sqlite.open(port => {
     const readers = engine.sharedReaders(name);
     const end = mailTo(port, () => readers.remove(end));
@@ -37,7 +41,7 @@ function valuesOf(connection: Connection, sql: string): string[] {
   return values;
 }
 
-const values = (copy: NearCopy, sql: string): string[] | undefined => copy.read(near => valuesOf(near, sql));
+const values = (copy: InProcessReplica, sql: string): string[] | undefined => copy.read(near => valuesOf(near, sql));
 
 test('a read sees what is committed, and nothing that is undone', async () => {
   const world = await EngineWorld.create();
@@ -204,7 +208,7 @@ test('nothing is left of a reader that has gone, and nothing can be read from a 
 });
 
 /** Runs statements of a transaction in this thread. */
-const runWithin = (copy: NearCopy, ...sql: readonly string[]): string[][] =>
+const runWithin = (copy: InProcessReplica, ...sql: readonly string[]): string[][] =>
   sql.map(text => copy.within(connection => valuesOf(connection, text)));
 
 test('a transaction of this thread sees one version, and leaves its pages to the caller', async () => {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { EngineWorld } from '../support/engine-world.ts';
+import { EngineWorld } from '../support/engine/engine-world.ts';
 
 const DUMP = `BEGIN TRANSACTION;
   CREATE TABLE task (id INTEGER PRIMARY KEY AUTOINCREMENT, title TEXT);

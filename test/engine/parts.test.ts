@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SqliteError } from '../../src/engine/index.ts';
 import { decodeCommand } from '../../src/protocol/disk/index.ts';
-import { EngineWorld, type EngineClient } from '../support/engine-world.ts';
+import { EngineWorld, type EngineClient } from '../support/engine/engine-world.ts';
 
 const PAGE = 4096;
 /** Transactions of more than four pages travel in parts of one page. */

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { requests } from '../support/connection.ts';
-import { EngineWorld } from '../support/engine-world.ts';
+import { requests } from '../support/client/connection.ts';
+import { EngineWorld } from '../support/engine/engine-world.ts';
 
 const ENDLESS = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s) SELECT max(n) AS n FROM s';
 

@@ -6,9 +6,9 @@ import { setImmediate } from 'node:timers/promises';
 import type { Right } from '../../src/engine/index.ts';
 import type { Request } from '../../src/protocol/client/index.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
-import { requests } from '../support/connection.ts';
-import { copySnapshot, EngineWorld, type EngineClient, type Outcome } from '../support/engine-world.ts';
-import * as sql from '../support/interleaving-sql.ts';
+import { requests } from '../support/client/connection.ts';
+import { copySnapshot, EngineWorld, type EngineClient, type Outcome } from '../support/engine/engine-world.ts';
+import * as sql from '../support/engine/interleaving-sql.ts';
 
 const key = (digit: string): string => `key:${digit.repeat(64)}`;
 const [ANN, BOB] = [key('a'), key('b')];

@@ -5,9 +5,9 @@ import { test } from 'node:test';
 import { executionRequest, MemoryKeeper, NODE, type RowSource } from '../../src/engine/index.ts';
 import type { Logger } from '../../src/host/index.ts';
 import { decodeUtf8, encodeUtf8, Writer } from '../../src/lib/bytes.ts';
-import { requests } from '../support/connection.ts';
-import { EngineWorld, type EngineClient } from '../support/engine-world.ts';
-import { Interleaving } from '../support/interleaving.ts';
+import { requests } from '../support/client/connection.ts';
+import { EngineWorld, type EngineClient } from '../support/engine/engine-world.ts';
+import { Interleaving } from '../support/engine/interleaving.ts';
 
 const ROWS = 3000;
 const MAX_SEEDS = 20;

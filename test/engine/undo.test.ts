@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SqliteError } from '../../src/engine/index.ts';
-import { EngineWorld, type EngineClient } from '../support/engine-world.ts';
+import { EngineWorld, type EngineClient } from '../support/engine/engine-world.ts';
 
 const full = (): SqliteError => new SqliteError(13, 'database or disk is full');
 const FULL = { kind: 'failure', code: 13, message: 'database or disk is full' };

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MEMBER, SqliteError, UPLOAD_PIECE_BYTES } from '../../src/engine/index.ts';
-import { EngineWorld, type EngineClient } from '../support/engine-world.ts';
+import { EngineWorld, type EngineClient } from '../support/engine/engine-world.ts';
 
 const PAGES = 10_000;
 

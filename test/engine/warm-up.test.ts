@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defaultEngineOptions, warmUp } from '../../src/engine/index.ts';
-import { EngineWorld } from '../support/engine-world.ts';
+import { EngineWorld } from '../support/engine/engine-world.ts';
 
 test('a warm-up leaves no databases and connections', async () => {
   const world = await EngineWorld.following({}, warmUp);

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import net from 'node:net';
 import { test } from 'node:test';
-import { httpAddresses, ServedCluster, TestCluster } from '../support/cluster.ts';
-import { ask, execute, pipeline, results, valuesOf, type Result } from '../support/http.ts';
+import { httpAddresses, ServedCluster, TestCluster } from '../support/cluster/cluster.ts';
+import { ask, execute, pipeline, results, valuesOf, type Result } from '../support/http/http.ts';
 import { turns, until } from '../support/wait.ts';
 
 const options = { http: { address: '127.0.0.1:0' } };

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';
-import { TestNode } from '../support/node.ts';
-import { ask, httpNode, type Question } from '../support/http.ts';
+import { TestNode } from '../support/cluster/node.ts';
+import { ask, httpNode, type Question } from '../support/http/http.ts';
 import type { Scope } from '../support/temporary.ts';
 
 const BROWSER = { accept: 'text/html,application/xhtml+xml,*/*;q=0.8', 'sec-fetch-site': 'none' };

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import net from 'node:net';
 import { test } from 'node:test';
 import { RequestMemory } from '../../src/server/index.ts';
-import { ask, execute, httpNode, pipeline, results, valuesOf } from '../support/http.ts';
-import { TestNode } from '../support/node.ts';
+import { ask, execute, httpNode, pipeline, results, valuesOf } from '../support/http/http.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { until, within } from '../support/wait.ts';
 
 const TOKEN = 'correct-horse-battery';

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
-import { ask, begin, execute, httpNode, pipeline, results, valuesOf, type Pipeline } from '../support/http.ts';
-import { TestNode } from '../support/node.ts';
+import { ask, begin, execute, httpNode, pipeline, results, valuesOf, type Pipeline } from '../support/http/http.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const address = await httpNode({ after });

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { TestCluster, type Member } from '../support/cluster.ts';
-import { ask, execute, httpNode, pipeline, results, valuesOf, type Answer } from '../support/http.ts';
+import { TestCluster, type Member } from '../support/cluster/cluster.ts';
+import { ask, execute, httpNode, pipeline, results, valuesOf, type Answer } from '../support/http/http.ts';
 import { until } from '../support/wait.ts';
 
 const options = { http: { address: '127.0.0.1:0' } };

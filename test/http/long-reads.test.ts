@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import type { EngineOptions } from '../../src/engine/index.ts';
-import { TestCluster } from '../support/cluster.ts';
-import { ask, begin, execute, pipeline, results, valuesOf } from '../support/http.ts';
-import { TestNode } from '../support/node.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { ask, begin, execute, pipeline, results, valuesOf } from '../support/http/http.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { until, within } from '../support/wait.ts';
 
 const ENDLESS = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s) SELECT max(n) FROM s';

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import http from 'node:http';
 import { test } from 'node:test';
-import { TestCluster } from '../support/cluster.ts';
-import { ask, execute, results } from '../support/http.ts';
-import { TestNode } from '../support/node.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { ask, execute, results } from '../support/http/http.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
 import { createSecret } from '../../src/host/index.ts';
-import { TestCluster } from '../support/cluster.ts';
-import { ask, httpNode, type Answer } from '../support/http.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { ask, httpNode, type Answer } from '../support/http/http.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

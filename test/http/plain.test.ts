@@ -4,9 +4,9 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import http from 'node:http';
 import { after, test } from 'node:test';
-import { ask, httpNode, type Answer } from '../support/http.ts';
-import { TestNode } from '../support/node.ts';
-import { blocksOf } from '../support/readme.ts';
+import { ask, httpNode, type Answer } from '../support/http/http.ts';
+import { TestNode } from '../support/cluster/node.ts';
+import { blocksOf } from '../support/docs/readme.ts';
 import { until } from '../support/wait.ts';
 
 const MIB = 1024 * 1024;
@@ -103,7 +103,7 @@ test('a batch without statements is refused', async () => {
 });
 
 test('the commands in the documentation work, from first to last', async () => {
-  const commands = blocksOf('docs/HTTP.md').filter(block => block.text.startsWith('curl -'));
+  const commands = blocksOf('docs/reference/http-api.md').filter(block => block.text.startsWith('curl -'));
   assert.equal(commands.length, 2);
   const files = new Map<string, Uint8Array>();
   for (const command of commands.flatMap(({ text }) => text.trim().split('\n'))) {

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { TestCluster } from '../support/cluster.ts';
-import { ask } from '../support/http.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { ask } from '../support/http/http.ts';
 
 test('a follower lists the databases, and runs only what reads', async t => {
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });

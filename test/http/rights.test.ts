@@ -4,10 +4,10 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
 import { createSecret } from '../../src/host/index.ts';
-import { TestCluster } from '../support/cluster.ts';
-import { ask, execute, type Answer, type Pipeline } from '../support/http.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { ask, execute, type Answer, type Pipeline } from '../support/http/http.ts';
 import { until } from '../support/wait.ts';
-import { HranaClient } from '../support/websocket.ts';
+import { HranaClient } from '../support/http/websocket.ts';
 
 const [WRITER, READER, STRANGER] = ['writer', 'reader', 'stranger'].map(name => `the-token-of-the-${name}`);
 

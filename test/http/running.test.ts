@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { TestCluster } from '../support/cluster.ts';
-import { ask, execute, httpNode, pipeline, results } from '../support/http.ts';
-import { TestNode } from '../support/node.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { ask, execute, httpNode, pipeline, results } from '../support/http/http.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { until, within } from '../support/wait.ts';
 
 interface Running {

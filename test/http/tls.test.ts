@@ -9,7 +9,7 @@ import { test } from 'node:test';
 import { clientOfCertificate } from '../../src/host/index.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { TestNode } from '../support/node.ts';
+import { TestNode } from '../support/cluster/node.ts';
 
 interface Pair {
   readonly cert: string;

@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { TestCluster } from '../support/cluster.ts';
-import { execute, PATIENT, results, valuesOf } from '../support/http.ts';
-import { TestNode } from '../support/node.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { execute, PATIENT, results, valuesOf } from '../support/http/http.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { within } from '../support/wait.ts';
-import { HranaClient } from '../support/websocket.ts';
+import { HranaClient } from '../support/http/websocket.ts';
 
 const onStream = (id: number, request: object): object => ({ ...request, stream_id: id });
 

@@ -7,8 +7,8 @@ import { test } from 'node:test';
 import { connect } from '../../src/client/index.ts';
 import { clusterStatus } from '../../src/cluster/index.ts';
 import { nodeHost } from '../../src/host/index.ts';
-import { openPast } from '../../src/past/index.ts';
-import { MixedCluster } from '../support/mixed-cluster.ts';
+import { openPast } from '../../src/point-in-time/index.ts';
+import { MixedCluster } from '../support/cluster/mixed-cluster.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 test('followers of a C leader write one archive, which continues when one of them leads', async t => {

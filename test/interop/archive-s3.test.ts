@@ -7,8 +7,8 @@ import { nodeHost, type Objects } from '../../src/host/index.ts';
 import { addressOf } from '../../src/host/s3-address.ts';
 import { signedRequest, type S3Request } from '../../src/host/s3-client.ts';
 import { send } from '../../src/host/s3-http.ts';
-import { tryArchive } from '../support/archive.ts';
-import { checkObjectStore } from '../support/object-store.ts';
+import { tryArchive } from '../support/archive/accident.ts';
+import { checkObjectStore } from '../support/archive/object-store.ts';
 import { freePort } from '../support/ports.ts';
 import {
   behindTraefik,
@@ -17,7 +17,7 @@ import {
   startGarage,
   startSeaweedFs,
   type S3Server,
-} from '../support/s3-servers.ts';
+} from '../support/archive/s3-servers.ts';
 
 const open = (server: S3Server, path: string): Promise<Objects> =>
   nodeHost().objectsAt({ ...server, url: `s3://${path}` });

@@ -8,11 +8,11 @@ import { copyFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path';
 import { before, test } from 'node:test';
 import { run } from '../support/child.ts';
-import { dataFolder, needPrograms } from '../support/peers.ts';
+import { dataFolder, needPrograms } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
-import { serve } from '../support/serve.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { Connection } from '../support/connection.ts';
+import { Connection } from '../support/client/connection.ts';
 
 before(() => needPrograms('dqlite-benchmark'));
 

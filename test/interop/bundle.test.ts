@@ -1,13 +1,13 @@
-/** A program with a node, bundled by the command in docs/EMBEDDING.md, runs without the packages. */
+/** A program with a node, bundled by the command in docs/guides/embedding.md, runs without the packages. */
 
 import assert from 'node:assert/strict';
 import { mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { run } from '../support/child.ts';
-import { CLIENTS } from '../support/packages.ts';
+import { CLIENTS } from '../support/builds/packages.ts';
 import { ROOT } from '../support/paths.ts';
-import { blocksOf, commandsOf } from '../support/readme.ts';
+import { blocksOf, commandsOf } from '../support/docs/readme.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const DEADLINE_MS = 60_000;
@@ -28,7 +28,7 @@ const SYNC_PROGRAM = `
   db.prepare('INSERT INTO visit VALUES (?)').run('home');
   console.log(db.prepare('SELECT * FROM visit').get(), new Database(':memory:').prepare('SELECT 1').pluck().get());`;
 
-/** Bundles a program with the command in docs/EMBEDDING.md. Returns its folder, which has no packages any more. */
+/** Bundles a program with the command in docs/guides/embedding.md. Returns its folder, which has no packages any more. */
 async function bundled(t: TestContext, program: string): Promise<string> {
   const project = temporaryDirectory(t);
   const modules = path.join(project, 'node_modules');
@@ -37,7 +37,7 @@ async function bundled(t: TestContext, program: string): Promise<string> {
   symlinkSync(path.join(ROOT, 'node_modules/@sqlite.org'), path.join(modules, '@sqlite.org'));
   writeFileSync(path.join(project, 'service.mjs'), program);
 
-  const blocks = blocksOf('docs/EMBEDDING.md');
+  const blocks = blocksOf('docs/guides/embedding.md');
   const [[npx, name, ...args]] = commandsOf(blocks.find(({ text }) => text.includes('esbuild'))!) as [string[]];
   assert.deepEqual([npx, name], ['npx', 'esbuild']);
   const esbuild = path.join(CLIENTS, 'node_modules/esbuild/bin/esbuild');

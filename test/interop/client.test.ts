@@ -4,8 +4,8 @@ import { before } from 'node:test';
 import { mkdtempSync, rmSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
-import { clientSuite } from '../support/client-suite.ts';
-import { CNode, needPrograms } from '../support/peers.ts';
+import { clientSuite } from '../support/client/suite.ts';
+import { CNode, needPrograms } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
 
 const atEnd: (() => void | Promise<void>)[] = [];

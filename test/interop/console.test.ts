@@ -4,10 +4,10 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { before, test } from 'node:test';
-import { Page, withoutBrowser } from '../support/browser.ts';
-import { TestCluster } from '../support/cluster.ts';
-import { httpNode, PATIENT } from '../support/http.ts';
-import { load } from '../support/packages.ts';
+import { Page, withoutBrowser } from '../support/http/browser.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { httpNode, PATIENT } from '../support/http/http.ts';
+import { load } from '../support/builds/packages.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';
-import { runBatch } from '../support/differential.ts';
+import { runBatch } from '../support/engine/differential.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
-import { needPrograms } from '../support/peers.ts';
-import { serve } from '../support/serve.ts';
+import { needPrograms } from '../support/cluster/peers.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 before(() => needPrograms('sqlite3'));

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { before, test, type TestContext } from 'node:test';
-import { CNode, dataFolder, FOUNDER_ID, needPrograms } from '../support/peers.ts';
-import { fill, readAll, type Content } from '../support/content.ts';
+import { CNode, dataFolder, FOUNDER_ID, needPrograms } from '../support/cluster/peers.ts';
+import { fill, readAll, type Content } from '../support/cluster/content.ts';
 import { freePort } from '../support/ports.ts';
-import { serve, serveAndFail } from '../support/serve.ts';
+import { serve, serveAndFail } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { Connection } from '../support/connection.ts';
+import { Connection } from '../support/client/connection.ts';
 
 before(() => needPrograms('dqlite-demo'));
 

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { Node } from '../../src/node/index.ts';
 import { run } from '../support/child.ts';
-import { projectWith } from '../support/packages.ts';
+import { projectWith } from '../support/builds/packages.ts';
 import { ROOT } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';

@@ -6,7 +6,7 @@ import https from 'node:https';
 import path from 'node:path';
 import { test } from 'node:test';
 import { Child } from '../support/child.ts';
-import { CLIENTS } from '../support/packages.ts';
+import { CLIENTS } from '../support/builds/packages.ts';
 import { ROOT } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';

@@ -7,12 +7,12 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { before, test, type TestContext } from 'node:test';
 import { run } from '../support/child.ts';
-import { copyOf } from '../support/copies.ts';
-import { FOUNDER_ID, needPrograms } from '../support/peers.ts';
-import { replay } from '../support/replay.ts';
-import { serve } from '../support/serve.ts';
+import { copyOf } from '../support/cluster/copies.ts';
+import { FOUNDER_ID, needPrograms } from '../support/cluster/peers.ts';
+import { replay } from '../support/cluster/replay.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
-import { Connection } from '../support/connection.ts';
+import { Connection } from '../support/client/connection.ts';
 
 before(() => needPrograms('sqlite3', 'tar'));
 

@@ -7,7 +7,7 @@ import { after, before, describe, test } from 'node:test';
 import { administer, connect, type Client } from '../../src/client/index.ts';
 import { Child, run } from '../support/child.ts';
 import { MAIN, ROOT } from '../support/paths.ts';
-import { needPrograms } from '../support/peers.ts';
+import { needPrograms } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';

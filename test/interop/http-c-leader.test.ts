@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ask, execute } from '../support/http.ts';
-import { freeAddress, MixedCluster } from '../support/mixed-cluster.ts';
-import { needPrograms } from '../support/peers.ts';
+import { ask, execute } from '../support/http/http.ts';
+import { freeAddress, MixedCluster } from '../support/cluster/mixed-cluster.ts';
+import { needPrograms } from '../support/cluster/peers.ts';
 import { within } from '../support/wait.ts';
-import { HranaClient } from '../support/websocket.ts';
+import { HranaClient } from '../support/http/websocket.ts';
 
 const REASON = /is C dqlite or a version without HTTP: make another node the leader, or upgrade it/;
 const WRITE = { sql: 'CREATE TABLE t (a)' };

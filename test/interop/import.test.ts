@@ -7,11 +7,11 @@ import { before, test, type TestContext } from 'node:test';
 import { Child, run, type Finished } from '../support/child.ts';
 import { until } from '../support/wait.ts';
 import { MAIN, ROOT } from '../support/paths.ts';
-import { CNode, needPrograms } from '../support/peers.ts';
+import { CNode, needPrograms } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
-import { dqliteNode, serve } from '../support/serve.ts';
+import { dqliteNode, serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
-import { Connection } from '../support/connection.ts';
+import { Connection } from '../support/client/connection.ts';
 
 before(() => needPrograms('sqlite3', 'dqlite-demo'));
 

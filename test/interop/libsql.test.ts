@@ -4,11 +4,11 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { before, describe, test, type TestContext } from 'node:test';
 import { run } from '../support/child.ts';
-import { httpAddresses, ServedCluster, TestCluster } from '../support/cluster.ts';
-import { load, type Libsql, type LibsqlClient } from '../support/packages.ts';
+import { httpAddresses, ServedCluster, TestCluster } from '../support/cluster/cluster.ts';
+import { load, type Libsql, type LibsqlClient } from '../support/builds/packages.ts';
 import { ROOT } from '../support/paths.ts';
-import { needPrograms } from '../support/peers.ts';
-import { blocksOf } from '../support/readme.ts';
+import { needPrograms } from '../support/cluster/peers.ts';
+import { blocksOf } from '../support/docs/readme.ts';
 
 let libsql: Libsql;
 
@@ -112,7 +112,7 @@ test('by its fetch, a client reads the copy of any node, and sees what it has wr
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
   const leader = await cluster.leader();
   const followers = cluster.members.filter(member => member !== leader).map(({ node }) => node.httpAddress!);
-  const [code] = blocksOf('docs/HTTP.md').filter(({ text }) => text.includes("'dqlite-reads', 'local'"));
+  const [code] = blocksOf('docs/reference/http-api.md').filter(({ text }) => text.includes("'dqlite-reads', 'local'"));
   let turn = 0;
   const balance = (request: Request): Promise<Response> =>
     fetch(new Request(request.url.replace('127.0.0.1:8081', followers[turn++ % 2]!), request));

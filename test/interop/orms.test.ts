@@ -4,9 +4,9 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { describe, test } from 'node:test';
 import { Child, run } from '../support/child.ts';
-import { httpAddresses, ServedCluster } from '../support/cluster.ts';
-import { CLIENTS } from '../support/packages.ts';
-import { blocksOf } from '../support/readme.ts';
+import { httpAddresses, ServedCluster } from '../support/cluster/cluster.ts';
+import { CLIENTS } from '../support/builds/packages.ts';
+import { blocksOf } from '../support/docs/readme.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const DEADLINE_MS = 120_000;
@@ -19,8 +19,8 @@ describe('ORMs on three nodes', { timeout: 300_000 }, () => {
     const leader = await cluster.leader();
     const follower = (await httpAddresses(cluster)).find((_, i) => cluster.members[i] !== leader);
     const cwd = temporaryDirectory(t); // TypeORM and MikroORM make a folder `http:`
-    await t.test('the example in docs/ORMS.md', async () => {
-      const { text } = blocksOf('docs/ORMS.md').find(
+    await t.test('the example in docs/guides/orms.md', async () => {
+      const { text } = blocksOf('docs/guides/orms.md').find(
         ({ language, text }) => language === 'js' && text.includes('drizzle-orm'),
       )!;
       const code = text.replace('127.0.0.1:8081', follower!);

@@ -5,8 +5,8 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { Child, run } from '../support/child.ts';
-import { ServedCluster } from '../support/cluster.ts';
-import { CLIENTS, projectWith } from '../support/packages.ts';
+import { ServedCluster } from '../support/cluster/cluster.ts';
+import { CLIENTS, projectWith } from '../support/builds/packages.ts';
 
 const DEADLINE_MS = 120_000;
 const PROGRAM = 'prisma-adapter.mjs';

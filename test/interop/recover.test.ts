@@ -4,12 +4,12 @@ import assert from 'node:assert/strict';
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { before, test } from 'node:test';
-import { copyOf } from '../support/copies.ts';
-import { CNode, dataFolder, FOUNDER_ID, needPrograms } from '../support/peers.ts';
+import { copyOf } from '../support/cluster/copies.ts';
+import { CNode, dataFolder, FOUNDER_ID, needPrograms } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
-import { dqliteNode, serve } from '../support/serve.ts';
+import { dqliteNode, serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { Connection } from '../support/connection.ts';
+import { Connection } from '../support/client/connection.ts';
 
 before(() => needPrograms('dqlite-demo'));
 

@@ -5,12 +5,12 @@ import { readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { before, test } from 'node:test';
 import { run } from '../support/child.ts';
-import { CNode, dataFolder, dqliteShell, FOUNDER_ID, needPrograms } from '../support/peers.ts';
+import { CNode, dataFolder, dqliteShell, FOUNDER_ID, needPrograms } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
-import { serve } from '../support/serve.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
-import { playTranscript } from '../support/transcript.ts';
-import { Connection } from '../support/connection.ts';
+import { playTranscript } from '../support/cli/transcript.ts';
+import { Connection } from '../support/client/connection.ts';
 
 before(() => needPrograms('dqlite', 'dqlite-demo', 'sqlite3'));
 

@@ -11,11 +11,11 @@ import path from 'node:path';
 import { before, test, type TestContext } from 'node:test';
 import { parseFileName } from '../../src/protocol/disk/index.ts';
 import { Child, run } from '../support/child.ts';
-import { Connection } from '../support/connection.ts';
+import { Connection } from '../support/client/connection.ts';
 import { ROOT } from '../support/paths.ts';
-import { needPrograms } from '../support/peers.ts';
+import { needPrograms } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
-import { dqliteNode, serve } from '../support/serve.ts';
+import { dqliteNode, serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

@@ -7,12 +7,12 @@ import { before, test } from 'node:test';
 import { Child } from '../support/child.ts';
 import { until } from '../support/wait.ts';
 import { MAIN } from '../support/paths.ts';
-import { CNode, FOUNDER_ID, needPrograms } from '../support/peers.ts';
+import { CNode, FOUNDER_ID, needPrograms } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
-import { serve } from '../support/serve.ts';
-import { SqlDesk } from '../support/sql-desk.ts';
+import { serve } from '../support/cluster/serve.ts';
+import { SqlDesk } from '../support/cli/sql-desk.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
-import { playTranscript } from '../support/transcript.ts';
+import { playTranscript } from '../support/cli/transcript.ts';
 
 before(() => needPrograms('dqlite-demo', 'sqlite3', 'script'));
 

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';
 import type { ClusterStatus } from '../../src/node/index.ts';
-import { CommandLine } from '../support/command-line.ts';
-import { MixedCluster } from '../support/mixed-cluster.ts';
-import { needPrograms } from '../support/peers.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { MixedCluster } from '../support/cluster/mixed-cluster.ts';
+import { needPrograms } from '../support/cluster/peers.ts';
 
 before(() => needPrograms('dqlite-demo'));
 

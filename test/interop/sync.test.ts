@@ -4,9 +4,9 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { administer, connect } from '../../src/client/index.ts';
-import { freeAddress } from '../support/mixed-cluster.ts';
-import { CNode, FOUNDER_ID } from '../support/peers.ts';
-import { SyncClient } from '../support/sync-client.ts';
+import { freeAddress } from '../support/cluster/mixed-cluster.ts';
+import { CNode, FOUNDER_ID } from '../support/cluster/peers.ts';
+import { SyncClient } from '../support/sync/client.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { MixedCluster } from '../support/mixed-cluster.ts';
-import { needPrograms } from '../support/peers.ts';
-import { UndoScene } from '../support/undo.ts';
+import { MixedCluster } from '../support/cluster/mixed-cluster.ts';
+import { needPrograms } from '../support/cluster/peers.ts';
+import { UndoScene } from '../support/archive/undo.ts';
 
 const SETUP = `CREATE TABLE note (id INTEGER PRIMARY KEY AUTOINCREMENT, body TEXT, at DATETIME); CREATE VIEW bodies AS SELECT body FROM note;
   CREATE VIRTUAL TABLE search USING fts5(body, content=note);

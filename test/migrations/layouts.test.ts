@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { rmSync, symlinkSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { DROP, journal, log, logOf, statesOf, workspace, type Files } from '../support/migrations.ts';
+import { DROP, journal, log, logOf, statesOf, workspace, type Files } from '../support/client/migrations.ts';
 
 const { database, directory } = workspace();
 const [ONE, TWO, THREE] = [log(1), log(2), log(3)];

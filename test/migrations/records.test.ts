@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
-import { DROP, journal, log, logOf, overtaken, statesOf, workspace, type Files } from '../support/migrations.ts';
+import { DROP, journal, log, logOf, overtaken, statesOf, workspace, type Files } from '../support/client/migrations.ts';
 
 const { database, another, directory } = workspace();
 const [ONE, TWO, THREE] = [log(1), log(2), log(3)];

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Client } from '../../src/client/index.ts';
-import { journal, log, logOf, workspace } from '../support/migrations.ts';
+import { journal, log, logOf, workspace } from '../support/client/migrations.ts';
 
 const { database, directory } = workspace();
 const [ONE, TWO] = [log(1), log(2)];

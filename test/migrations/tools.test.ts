@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
-import { journal, log, logOf, overtaken, statesOf, workspace, type Files } from '../support/migrations.ts';
+import { journal, log, logOf, overtaken, statesOf, workspace, type Files } from '../support/client/migrations.ts';
 
 const { database, another, directory } = workspace();
 const hash = (algorithm: string, n: number): string => createHash(algorithm).update(log(n)).digest('hex');

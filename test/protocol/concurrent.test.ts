@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { SqliteError } from '../../src/engine/index.ts';
-import { fails, type Connection } from '../support/connection.ts';
-import { smallLimits, TestNode } from '../support/node.ts';
+import { fails, type Connection } from '../support/client/connection.ts';
+import { smallLimits, TestNode } from '../support/cluster/node.ts';
 
 const CONFLICT = /another transaction has changed what this one has read/;
 const BUSY_SNAPSHOT = 517;

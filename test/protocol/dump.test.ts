@@ -5,9 +5,9 @@ import { after, afterEach, before, test } from 'node:test';
 import init from '@sqlite.org/sqlite-wasm';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import type { DumpedFile } from '../../src/protocol/client/index.ts';
-import { fails, requests, type Connection } from '../support/connection.ts';
-import { begin } from '../support/http.ts';
-import { TestNode } from '../support/node.ts';
+import { fails, requests, type Connection } from '../support/client/connection.ts';
+import { begin } from '../support/http/http.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { turns, until } from '../support/wait.ts';
 
 let server: TestNode;

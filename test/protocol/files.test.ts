@@ -6,10 +6,10 @@ import { after, before, test } from 'node:test';
 import { UPLOAD_PIECE_BYTES } from '../../src/engine/index.ts';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { EXTENSION_ID, feature, uploadOption } from '../../src/protocol/client/index.ts';
-import { ask } from '../support/http.ts';
-import { TestNode } from '../support/node.ts';
+import { ask } from '../support/http/http.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { until } from '../support/wait.ts';
-import { fails, requests, type Connection } from '../support/connection.ts';
+import { fails, requests, type Connection } from '../support/client/connection.ts';
 
 const MIB = 1024 * 1024;
 const ROWS =

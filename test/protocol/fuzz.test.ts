@@ -2,7 +2,7 @@
 
 import { test } from 'node:test';
 import { freshSeed } from '../support/fresh-seed.ts';
-import { describeRun, fuzz } from '../support/fuzz-run.ts';
+import { describeRun, fuzz } from '../support/faults/fuzz-run.ts';
 
 /** SEED repeats one round. */
 const ONLY = process.env['SEED'];

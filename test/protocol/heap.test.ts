@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defaultEngineOptions } from '../../src/engine/index.ts';
-import { fails, requests, type Connection } from '../support/connection.ts';
-import { TestNode } from '../support/node.ts';
+import { fails, requests, type Connection } from '../support/client/connection.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { until } from '../support/wait.ts';
 
 const MIB = 1024 * 1024;

@@ -8,8 +8,18 @@ import net from 'node:net';
 import { after, afterEach, before, test } from 'node:test';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { requestType, responseType, type Request } from '../../src/protocol/client/index.ts';
-import { Connection, encoded, Ended, Failure, fails, message, requests, text, words } from '../support/connection.ts';
-import { TestNode } from '../support/node.ts';
+import {
+  Connection,
+  encoded,
+  Ended,
+  Failure,
+  fails,
+  message,
+  requests,
+  text,
+  words,
+} from '../support/client/connection.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { turns, until } from '../support/wait.ts';
 
 const KIB = 1024;

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
 import { responseType } from '../../src/protocol/client/index.ts';
-import { requests, type Connection } from '../support/connection.ts';
-import { NODE_ID, TestNode } from '../support/node.ts';
+import { requests, type Connection } from '../support/client/connection.ts';
+import { NODE_ID, TestNode } from '../support/cluster/node.ts';
 import { turns, until } from '../support/wait.ts';
 
 let server: TestNode;

@@ -7,8 +7,8 @@ import { SqliteError } from '../../src/sqlite/index.ts';
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
 import type { Session } from '../../src/engine/index.ts';
-import { fails, requests, type Connection } from '../support/connection.ts';
-import { TestNode } from '../support/node.ts';
+import { fails, requests, type Connection } from '../support/client/connection.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { turns } from '../support/wait.ts';
 
 const BUSY_TIMEOUT_MS = 5000;

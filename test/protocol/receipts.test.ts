@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { EXTENSION_ID, feature, outcomeState, sessionOption } from '../../src/protocol/client/index.ts';
-import { fails, requests, type Connection } from '../support/connection.ts';
-import { TestNode } from '../support/node.ts';
+import { fails, requests, type Connection } from '../support/client/connection.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { until } from '../support/wait.ts';
 
 const IDLE_MS = 100;

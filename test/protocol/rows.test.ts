@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { rowsMarker } from '../../src/protocol/client/index.ts';
-import { fails, requests, type Connection, type Message } from '../support/connection.ts';
-import { TestNode } from '../support/node.ts';
+import { fails, requests, type Connection, type Message } from '../support/client/connection.ts';
+import { TestNode } from '../support/cluster/node.ts';
 
 const PAGE = 4096;
 

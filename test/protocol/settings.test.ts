@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { fails, requests, type Connection, type Plain } from '../support/connection.ts';
-import { smallLimits, TestNode } from '../support/node.ts';
+import { fails, requests, type Connection, type Plain } from '../support/client/connection.ts';
+import { smallLimits, TestNode } from '../support/cluster/node.ts';
 import { until } from '../support/wait.ts';
 
 let server: TestNode;

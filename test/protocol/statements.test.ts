@@ -5,8 +5,8 @@ import { after, before, test } from 'node:test';
 import type { Session } from '../../src/engine/index.ts';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { RowsReader, requestType, responseType, type Request } from '../../src/protocol/client/index.ts';
-import { fails, message, parameters, requests, text, words, type Connection } from '../support/connection.ts';
-import { TestNode } from '../support/node.ts';
+import { fails, message, parameters, requests, text, words, type Connection } from '../support/client/connection.ts';
+import { TestNode } from '../support/cluster/node.ts';
 
 let server: TestNode;
 before(async () => {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { TestNode } from '../support/node.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { until } from '../support/wait.ts';
 
 const MIB = 1024 * 1024;

@@ -4,8 +4,17 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { requestType, responseType } from '../../src/protocol/client/index.ts';
-import { encoded, Ended, fails, message, requests, text, words, type Connection } from '../support/connection.ts';
-import { NODE_ADDRESS, NODE_ID, TestNode } from '../support/node.ts';
+import {
+  encoded,
+  Ended,
+  fails,
+  message,
+  requests,
+  text,
+  words,
+  type Connection,
+} from '../support/client/connection.ts';
+import { NODE_ADDRESS, NODE_ID, TestNode } from '../support/cluster/node.ts';
 import { turns } from '../support/wait.ts';
 
 const LEGACY = 0x86104dd760433fe5n;

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { defaultEngineOptions } from '../../src/engine/index.ts';
-import { fails } from '../support/connection.ts';
-import { TestNode } from '../support/node.ts';
+import { fails } from '../support/client/connection.ts';
+import { TestNode } from '../support/cluster/node.ts';
 
 const REFUSAL = /cause more than 50 changes to tables \(maxTriggers\)/;
 

@@ -10,8 +10,17 @@ import {
   STORED_ROWS_SCHEMA,
   valueType,
 } from '../../src/protocol/client/index.ts';
-import { encoded, fails, message, requests, text, words, type Connection, type Plain } from '../support/connection.ts';
-import { TestNode } from '../support/node.ts';
+import {
+  encoded,
+  fails,
+  message,
+  requests,
+  text,
+  words,
+  type Connection,
+  type Plain,
+} from '../support/client/connection.ts';
+import { TestNode } from '../support/cluster/node.ts';
 
 let server: TestNode;
 before(async () => {

@@ -7,8 +7,8 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
 import { FileError } from '../../src/host/types.ts';
-import { fails, requests, type Connection } from '../support/connection.ts';
-import { TestNode } from '../support/node.ts';
+import { fails, requests, type Connection } from '../support/client/connection.ts';
+import { TestNode } from '../support/cluster/node.ts';
 import { turns, until } from '../support/wait.ts';
 
 let server: TestNode;

@@ -10,7 +10,7 @@ import { readTimelines } from '../../src/archive/read/timeline.ts';
 import { decodeUtf8 } from '../../src/lib/bytes.ts';
 import { decodeCommand } from '../../src/protocol/disk/index.ts';
 import { streamOf } from '../../src/simulation/index.ts';
-import { DATABASES, framesEntry, headerPage, type Model, Workload, ZEROS } from '../support/archive-model.ts';
+import { DATABASES, framesEntry, headerPage, type Model, Workload, ZEROS } from '../support/archive/model.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { ArchiveWorld, CLUSTER, type Checkpoint } from './archive-world.ts';
 

@@ -21,7 +21,7 @@ import type { Entry, Index, Term } from '../../src/raft/index.ts';
 import { SimulatedClock } from '../../src/simulation/clock.ts';
 import { Scheduler, SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
 import { SimulatedThreads } from '../../src/simulation/threads.ts';
-import { Model, Workload } from '../support/archive-model.ts';
+import { Model, Workload } from '../support/archive/model.ts';
 
 export const CLUSTER = '0123456789abcdef0123456789abcdef';
 const SNAPSHOT_ENTRIES = 1000;

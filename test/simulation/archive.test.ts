@@ -13,7 +13,7 @@ import { pack, unpack } from '../../src/host/index.ts';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import { simulatedHost, SimulatedObjects, streamOf, synchronousWasm } from '../../src/simulation/index.ts';
-import { openArchive, restore, SourceDatabase } from '../../src/tools/index.ts';
+import { openArchive, restore, SourceDatabase } from '../../src/admin/index.ts';
 import { bytesKey, NODE, type Engine } from '../../src/engine/index.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { ClusterWorld } from './cluster-world.ts';

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { Database, type Obstacle } from '../../src/engine/index.ts';
+import { ReplicatedDatabase, type Obstacle } from '../../src/engine/index.ts';
 import type { OpenOptions } from '../../src/host/types.ts';
 import type { FramesCommand } from '../../src/protocol/disk/index.ts';
 import { synchronousWasm } from '../../src/simulation/index.ts';
@@ -70,16 +70,16 @@ test('it finds out that nodes promise what is not on their disks', async () => {
 });
 
 test('it finds out that the first parts of a transaction take effect without the last one', async () => {
-  const { apply } = Database.prototype;
+  const { apply } = ReplicatedDatabase.prototype;
   /** The pages of unfinished transactions. */
-  const gathered = new WeakMap<Database, Map<number, Uint8Array>>();
-  const write = (database: Database, pages: ReadonlyMap<number, Uint8Array>): Obstacle | undefined => {
+  const gathered = new WeakMap<ReplicatedDatabase, Map<number, Uint8Array>>();
+  const write = (database: ReplicatedDatabase, pages: ReadonlyMap<number, Uint8Array>): Obstacle | undefined => {
     const numbers = [...pages.keys()];
     const pageNumber = (index: number): number => numbers[index]!;
     const pageData = (index: number): Uint8Array => pages.get(numbers[index]!)!;
     return apply.call(database, { count: numbers.length, pageNumber, pageData } as FramesCommand);
   };
-  Database.prototype.apply = function (command) {
+  ReplicatedDatabase.prototype.apply = function (command) {
     const { part } = command;
     if (part?.pagesBefore === 0) gathered.set(this, new Map());
     const pages = gathered.get(this);
@@ -98,6 +98,6 @@ test('it finds out that the first parts of a transaction take effect without the
     }
     assert.fail('nothing was found');
   } finally {
-    Database.prototype.apply = apply;
+    ReplicatedDatabase.prototype.apply = apply;
   }
 });

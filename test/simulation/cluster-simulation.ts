@@ -15,7 +15,7 @@ import { ClusterWorld, type Member } from './cluster-world.ts';
 import { History, type Violation } from './history.ts';
 import { LeaderFaults } from './leader-faults.ts';
 import { LocalReader } from './local-reader.ts';
-import { OnceCounter } from '../support/once-counter.ts';
+import { OnceCounter } from '../support/client/once-counter.ts';
 import type { SimulationOptions, SimulationReport } from './simulation.ts';
 import { SimulatedClient } from './simulated-client.ts';
 import { Worker, type Surroundings } from './worker.ts';

@@ -1,8 +1,8 @@
 /** Several nodes on simulated machines, which form a cluster. */
 
-import { Cluster } from '../../src/client/cluster.ts';
-import { clientChannels } from '../../src/client/events.ts';
-import { LeaderFinder } from '../../src/client/leader.ts';
+import { Cluster } from '../../src/client/admin/cluster.ts';
+import { clientChannels } from '../../src/client/tracing/events.ts';
+import { LeaderFinder } from '../../src/client/transport/leader.ts';
 import { defaultEngineOptions } from '../../src/engine/index.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import type { Logger } from '../../src/host/types.ts';

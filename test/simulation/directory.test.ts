@@ -6,7 +6,7 @@ import { messageOf } from '../../src/lib/errors.ts';
 import { synchronousWasm } from '../../src/simulation/index.ts';
 import { DIRECTORY, NodeWorld } from './node-world.ts';
 
-/** What docs/OPERATING.md promises. */
+/** What docs/operations/running-a-cluster.md promises. */
 const PROMISED_MS = 100;
 const HEARTBEAT_MS = 500;
 

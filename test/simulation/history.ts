@@ -15,7 +15,7 @@ import { DqliteError } from '../../src/lib/errors.ts';
 import { SQLITE_CORRUPT } from '../../src/lib/sqlite-codes.ts';
 import { feature } from '../../src/protocol/client/index.ts';
 import type { SeededRandom } from '../../src/lib/random.ts';
-import type { Bound } from '../support/connection.ts';
+import type { Bound } from '../support/client/connection.ts';
 import { SimulatedClient, type Value } from './simulated-client.ts';
 
 /** Something that must not be. */

@@ -1,6 +1,6 @@
 /** Sequences of faults around a change of the leader, which independent random faults would rarely produce. */
 
-import { ServerConnection } from '../../src/client/connection.ts';
+import { ServerConnection } from '../../src/client/transport/connection.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import type { SeededRandom } from '../../src/lib/random.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';

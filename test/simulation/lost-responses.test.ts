@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
 import { synchronousWasm } from '../../src/simulation/index.ts';
-import type { SyncAnswer, SyncOrder } from '../support/sync-client.ts';
+import type { SyncAnswer, SyncOrder } from '../support/sync/client.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { SimulatedApplication } from './simulated-application.ts';
 

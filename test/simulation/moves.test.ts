@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { synchronousWasm } from '../../src/simulation/index.ts';
-import { recover } from '../../src/tools/index.ts';
+import { recover } from '../../src/admin/index.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { DIRECTORY } from './node-world.ts';
 

@@ -1,7 +1,7 @@
 /**
  * A process with the synchronous driver in the simulator. Everything in the driver's node thread is the real code
- * (`Databases`), and so is SQLite on the shared pages (`NearConnection`). The application's thread cannot block here, so this
- * file makes the calls that `ClusterConnection` and `NearTransaction` make, with `await`.
+ * (`Databases`), and so is SQLite on the shared pages (`LocalConnection`). The application's thread cannot block here, so this
+ * file makes the calls that `ClusterConnection` and `LocalTransaction` make, with `await`.
  */
 
 import { Client } from '../../src/client/client.ts';
@@ -11,11 +11,11 @@ import { scanSql } from '../../src/lib/sql/statements.ts';
 import type { Node } from '../../src/node/index.ts';
 import type { SimulatedHost } from '../../src/simulation/index.ts';
 import type { Answer, Calls } from '../../src/sync/cluster/messages.ts';
-import { NearConnection, OVERTAKEN } from '../../src/sync/cluster/near-connection.ts';
+import { LocalConnection, OVERTAKEN } from '../../src/sync/cluster/local-connection.ts';
 import type { NodeThread } from '../../src/sync/cluster/node-thread.ts';
 import { SqlFailure } from '../../src/sync/connection.ts';
 import { Databases } from '../../src/sync/thread/databases.ts';
-import type { SyncAnswer, SyncOrder, SyncStatement } from '../support/sync-client.ts';
+import type { SyncAnswer, SyncOrder, SyncStatement } from '../support/sync/client.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';
 import type { SyncApplication } from './sync-worker.ts';
 
@@ -32,7 +32,7 @@ class Process {
   readonly #host: SimulatedHost;
   readonly #databases: Databases;
   readonly #database: string;
-  readonly #near: NearConnection;
+  readonly #near: LocalConnection;
   readonly #count: (what: string) => void;
   #id: Promise<Answer> | undefined = undefined;
   #state: Pick<Answer, 'isBehind' | 'inTransaction'> = { isBehind: true, inTransaction: false };
@@ -62,7 +62,7 @@ class Process {
     });
     this.#databases.started();
     const share = (name: string, port: MessagePort): void => this.#databases.share(name, port);
-    this.#near = new NearConnection({ share } as NodeThread, database);
+    this.#near = new LocalConnection({ share } as NodeThread, database);
   }
 
   kill(): void {

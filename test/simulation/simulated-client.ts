@@ -1,7 +1,7 @@
 /** A client in a simulation: one connection to one node, with a database open. It repairs nothing. */
 
-import { ServerConnection } from '../../src/client/connection.ts';
-import { failureError } from '../../src/client/failure.ts';
+import { ServerConnection } from '../../src/client/transport/connection.ts';
+import { failureError } from '../../src/client/transport/failure.ts';
 import type { Net } from '../../src/host/types.ts';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import {
@@ -11,7 +11,7 @@ import {
   RowsReader,
   type WireValue,
 } from '../../src/protocol/client/index.ts';
-import { parameters, type Bound } from '../support/connection.ts';
+import { parameters, type Bound } from '../support/client/connection.ts';
 
 const CONNECT_MS = 5000;
 

@@ -6,10 +6,10 @@ import os from 'node:os';
 import path from 'node:path';
 import { test } from 'node:test';
 import { connect } from '../../src/client/index.ts';
-import { clientSuite, type SuiteServer } from '../support/client-suite.ts';
-import { FOUNDER_ID } from '../support/peers.ts';
+import { clientSuite, type SuiteServer } from '../support/client/suite.ts';
+import { FOUNDER_ID } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
-import { serve } from '../support/serve.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 
 /** In a process of its own, so that this one's memory is the client's. */

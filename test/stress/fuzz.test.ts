@@ -2,7 +2,7 @@
 
 import { test } from 'node:test';
 import { freshSeed } from '../support/fresh-seed.ts';
-import { describeRun, fuzz } from '../support/fuzz-run.ts';
+import { describeRun, fuzz } from '../support/faults/fuzz-run.ts';
 
 const SECONDS = Number(process.env['FUZZ_SECONDS'] ?? 180);
 const FIRST = Number(process.env['SEED'] ?? freshSeed());

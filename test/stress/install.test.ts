@@ -11,7 +11,7 @@ import { test, type TestContext } from 'node:test';
 import { Child, run } from '../support/child.ts';
 import { ROOT } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
-import { blocksOf, commandsOf } from '../support/readme.ts';
+import { blocksOf, commandsOf } from '../support/docs/readme.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const INSTALL_MS = 600_000;

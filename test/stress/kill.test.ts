@@ -1,6 +1,6 @@
 /** The long version of test/durability/kill.test.ts. */
 
 import { test } from 'node:test';
-import { testKills } from '../support/kill-report.ts';
+import { testKills } from '../support/faults/kill-report.ts';
 
 test('50 kills under the load of 16 writers', t => testKills(t, 50));

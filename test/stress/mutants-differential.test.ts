@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { runRoute } from '../differential/run-route.ts';
-import type { Patch } from '../support/patched-build.ts';
+import type { Patch } from '../support/builds/patched-build.ts';
 
 const SEEDS = 200;
 const STATEMENTS = 'engine/session/optimistic-statements';
@@ -36,7 +36,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string }>> = {
   },
   'the client does not learn a reassigned rowid': {
     route: 'optimistic',
-    file: 'client/session',
+    file: 'client/transport/session',
     find: 'ids?.settle(newRowids);',
     replace: 'ids?.settle([]);',
   },
@@ -48,13 +48,13 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string }>> = {
   },
   'a local read misses the temporary tables of its client': {
     route: 'local-reads',
-    file: 'client/retries',
+    file: 'client/pool/retries',
     find: 'mayBeLocal && !this.#pool.hasConnectionState',
     replace: 'mayBeLocal',
   },
   'a failed synchronous statement leaves its transaction open': {
     route: 'sync',
-    file: 'sync/cluster/near-transaction',
+    file: 'sync/cluster/local-transaction',
     find: 'return work();\n        }\n        finally {\n            this.#isAlone = false;',
     replace:
       "this.#near.runEnd('BEGIN'); const result = work(); this.#near.runEnd('COMMIT'); return result; } finally { this.#isAlone = false;",

@@ -25,13 +25,17 @@ const TRUSTS_OWN_NODE = {
 };
 
 const ACCEPTS_ANY_BASE = {
-  file: 'engine/session/brought-pages',
+  file: 'engine/session/shipped-pages',
   find: 'base >= database.changedIndex && ',
   replace: '',
 };
 
 /** Otherwise that path would expose a missing check too. */
-const NEVER_SHIPS_AGAIN = { file: 'client/own-transactions', find: 'if (!session.checksBase)', replace: 'if (true)' };
+const NEVER_SHIPS_AGAIN = {
+  file: 'client/transactions/shipped-transactions',
+  find: 'if (!session.checksBase)',
+  replace: 'if (true)',
+};
 
 const VIOLATION = /Violation: /;
 
@@ -89,7 +93,7 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
   },
   {
     what: 'the rest of a script does not run after a failover',
-    edits: [{ file: 'client/receipts', find: 'tail === 0 ?', replace: 'true ?' }],
+    edits: [{ file: 'client/transport/receipts', find: 'tail === 0 ?', replace: 'true ?' }],
     seed: 12,
     failure: VIOLATION,
   },

@@ -127,7 +127,8 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
 
   test('has what is needed and no more', () => {
     const files = readdirSync(home, { recursive: true, encoding: 'utf8' });
-    for (const file of ['LICENSE', 'README.md', 'CHANGELOG.md', 'docs/api.md']) assert.ok(files.includes(file), file);
+    for (const file of ['LICENSE', 'README.md', 'CHANGELOG.md', 'docs/reference/api.md'])
+      assert.ok(files.includes(file), file);
     assert.deepEqual(
       files.filter(file => /\.test\.|simulation|fixtures|tsbuildinfo|(?<!\.d)\.ts$/.test(file)),
       [],

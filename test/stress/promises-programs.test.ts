@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
-import { releaseFolder, RELEASES, type Release } from '../support/earlier-versions.ts';
+import { releaseFolder, RELEASES, type Release } from '../support/builds/earlier-versions.ts';
 import { run } from '../support/child.ts';
 import { ROOT } from '../support/paths.ts';
-import { play, type Guide } from '../support/play.ts';
-import { blocksOf } from '../support/readme.ts';
+import { play, type Guide } from '../support/docs/play.ts';
+import { blocksOf } from '../support/docs/readme.ts';
 
 interface Guides extends Pick<Guide, 'server' | 'corrections'> {
   /** These use the nodes and the databases of those before them. */

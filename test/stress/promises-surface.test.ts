@@ -5,8 +5,8 @@ import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { after, test } from 'node:test';
 import { run } from '../support/child.ts';
-import { CommandLine } from '../support/command-line.ts';
-import { mainOf, releaseFolder, RELEASES } from '../support/earlier-versions.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
 import { ROOT } from '../support/paths.ts';
 
 const commandLine = new CommandLine({ after });
@@ -19,9 +19,10 @@ interface Declared {
 /** Removed on purpose: it only threw an error, where `JSON.stringify` of a query had worked in version 0.1.0. */
 const CORRECTED: ReadonlySet<string> = new Set(['Query.toJSON']);
 
-/** The declarations in docs/api.md, by name. */
+/** The declarations in the API reference, by name. Up to version 0.3.0 it is directly in `docs`. */
 function declarations(root: string): ReadonlyMap<string, Declared> {
-  const text = readFileSync(path.join(root, 'docs/api.md'), 'utf8');
+  const file = ['docs/reference/api.md', 'docs/api.md'].map(name => path.join(root, name)).find(existsSync)!;
+  const text = readFileSync(file, 'utf8');
   const found = new Map<string, Declared>();
   for (const [, code] of text.matchAll(/^```ts\n([^]*?)^```$/gm)) {
     const [head = '', ...lines] = code!.split('\n');

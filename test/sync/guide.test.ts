@@ -1,4 +1,4 @@
-/** The program in docs/SYNC.md works as it is printed there. */
+/** The program in docs/guides/synchronous-driver.md works as it is printed there. */
 
 import assert from 'node:assert/strict';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -7,14 +7,16 @@ import { test } from 'node:test';
 import { Child } from '../support/child.ts';
 import { ROOT } from '../support/paths.ts';
 import { freePorts } from '../support/ports.ts';
-import { blocksOf } from '../support/readme.ts';
+import { blocksOf } from '../support/docs/readme.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
 const DEADLINE_MS = 60_000;
 
 test('three instances of the program share its database', async t => {
-  const { text } = blocksOf('docs/SYNC.md', ROOT).find(block => block.text.startsWith('// app.mjs\n'))!;
+  const { text } = blocksOf('docs/guides/synchronous-driver.md', ROOT).find(block =>
+    block.text.startsWith('// app.mjs\n'),
+  )!;
   // Inside `dist`, so that the package's name means the package.
   const file = path.join(ROOT, 'dist/programs/app.mjs');
   mkdirSync(path.dirname(file), { recursive: true });

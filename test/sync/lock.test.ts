@@ -9,7 +9,7 @@ import Database from '../../src/sync/index.ts';
 import { Child } from '../support/child.ts';
 import { ROOT } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
-import { StoppableProxy } from '../support/stoppable-proxy.ts';
+import { StoppableProxy } from '../support/cluster/stoppable-proxy.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const DRIVER = pathToFileURL(path.join(ROOT, 'dist/src/sync/index.js')).href;

@@ -8,10 +8,10 @@ import { Worker } from 'node:worker_threads';
 import { Child } from '../support/child.ts';
 import { ROOT } from '../support/paths.ts';
 import { freePort, freePorts } from '../support/ports.ts';
-import type { SyncAnswer, SyncOrder } from '../support/sync-process.ts';
+import type { SyncAnswer, SyncOrder } from '../support/sync/sync-process.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
-const PROGRAM = path.join(ROOT, 'dist/test/support/sync-process.js');
+const PROGRAM = path.join(ROOT, 'dist/test/support/sync/sync-process.js');
 const START = 'CREATE TABLE IF NOT EXISTS visit (name)';
 /** How long a call waits for a leader at least. */
 const LEADER_MS = 5000;

@@ -10,7 +10,7 @@ import { SeededRandom } from '../../src/lib/random.ts';
 import Database from '../../src/sync/index.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { freePort } from '../support/ports.ts';
-import { nextStatement, SCHEMA } from '../support/sync-statements.ts';
+import { nextStatement, SCHEMA } from '../support/sync/statements.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const DATABASES = 20;

@@ -4,15 +4,15 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { connect } from '../../src/client/index.ts';
 import { nodeHost } from '../../src/host/index.ts';
-import { Session } from '../../src/sync/thread/session.ts';
-import { FakeServer } from '../support/fake-server.ts';
+import { DriverSession } from '../../src/sync/thread/session.ts';
+import { FakeServer } from '../support/client/fake-server.ts';
 
 test('a call ends when no leader answers, but not while one computes', async t => {
   const server = await FakeServer.start();
   t.after(() => server.stop());
   const client = await connect({ servers: [server.address], database: 'x', acquireTimeoutMs: 2000 });
   t.after(() => client.close({ timeoutMs: 100 }));
-  const session = new Session(client, nodeHost(), 100, false);
+  const session = new DriverSession(client, nodeHost(), 100, false);
   let questions = 0;
   let isGone = false;
   server.react = ({ kind }) => {

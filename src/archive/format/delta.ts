@@ -1,5 +1,5 @@
 /**
- * The difference between two byte strings of equal length (docs/spec/archive.md, "Deltas"): first moves within the old
+ * The difference between two byte strings of equal length (docs/internals/archive-format.md, "Deltas"): first moves within the old
  * bytes, then runs of new bytes.
  */
 

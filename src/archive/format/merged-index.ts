@@ -1,5 +1,5 @@
 /**
- * The index and the commit table of a merged object (docs/spec/archive.md, "Merged objects"). Decoders throw
+ * The index and the commit table of a merged object (docs/internals/archive-format.md, "Merged objects"). Decoders throw
  * DecodeError.
  */
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { framesEntry, headerPage, Model, Workload } from '../../../test/support/archive-model.ts';
+import { framesEntry, headerPage, Model, Workload } from '../../../test/support/archive/model.ts';
 import { freshSeed } from '../../../test/support/fresh-seed.ts';
 import { nodeHost, unpack } from '../../host/index.ts';
 import { DecodeError } from '../../lib/bytes.ts';
@@ -8,7 +8,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { SeededRandom } from '../../lib/random.ts';
 import { SnapshotContentReader } from '../../protocol/disk/index.ts';
 import type { Entry } from '../../raft/index.ts';
-import { replay } from '../../tools/index.ts';
+import { replay } from '../../admin/index.ts';
 import { Jobs } from '../jobs.ts';
 import { MergedBuilder } from './merged-builder.ts';
 import { MergedContent } from './merged-content.ts';

@@ -1,5 +1,5 @@
 /**
- * Object names (docs/spec/archive.md, "Names"). A name describes the object's content and begins with an entry index,
+ * Object names (docs/internals/archive-format.md, "Names"). A name describes the object's content and begins with an entry index,
  * so a listing can start at any entry.
  */
 

@@ -1,5 +1,5 @@
 /**
- * A base snapshot of format 2 (docs/spec/archive.md, "Base snapshots"). The pages of all databases occupy consecutive
+ * A base snapshot of format 2 (docs/internals/archive-format.md, "Base snapshots"). The pages of all databases occupy consecutive
  * slots. A part holds a fixed number of slots, in blocks that can be read alone. Decoders throw DecodeError.
  */
 

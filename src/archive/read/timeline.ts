@@ -1,6 +1,6 @@
 /**
  * One linear history of a cluster in its archive. A cluster that goes back to an older copy of its data uses entry
- * indexes again, so it begins a new timeline, which is complete in itself (docs/spec/archive.md, "Timelines").
+ * indexes again, so it begins a new timeline, which is complete in itself (docs/internals/archive-format.md, "Timelines").
  *
  * A listing can lag behind: it never proves that an object is missing.
  */

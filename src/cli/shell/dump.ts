@@ -54,10 +54,10 @@ export interface DumpOptions {
 
 /** Writes a dump. The caller must run this in a transaction, so that all queries see the same state. */
 export async function dumpSql(query: Query, write: Write, options: DumpOptions): Promise<void> {
-  await new Dump(query, write, options).run();
+  await new SqlDump(query, write, options).run();
 }
 
-class Dump {
+class SqlDump {
   readonly #query: Query;
   readonly #write: Write;
   readonly #options: DumpOptions;

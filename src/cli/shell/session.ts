@@ -11,7 +11,7 @@ import {
   Plan,
   STORED,
   type LeaderAccess,
-  type Session,
+  type LeaderSession,
 } from '../../client/internal.ts';
 import type { Clock } from '../../host/index.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
@@ -50,12 +50,12 @@ export async function* inTurn<T>(...items: readonly T[]): AsyncGenerator<T> {
 
 /** All methods reject with DqliteError. */
 export class SqlSession {
-  readonly #session: Session;
+  readonly #session: LeaderSession;
   readonly #clock: Clock;
   readonly #signal: () => AbortSignal;
   readonly #transaction = new TransactionWords();
 
-  private constructor(session: Session, clock: Clock, signal: () => AbortSignal) {
+  private constructor(session: LeaderSession, clock: Clock, signal: () => AbortSignal) {
     this.#session = session;
     this.#clock = clock;
     this.#signal = signal;
@@ -148,7 +148,7 @@ export class SqlSession {
   }
 
   /** Runs a statement, and keeps track of the transaction. */
-  async #collectFrom(plan: Plan): ReturnType<Session['execute']> {
+  async #collectFrom(plan: Plan): ReturnType<LeaderSession['execute']> {
     const session = this.#session;
     // If the connection breaks in a transaction, its statements certainly had no effect. This is not so for COMMIT: if its
     // answer is lost, the transaction may be committed.
@@ -194,7 +194,7 @@ export class SqlSession {
     return (await openBatches(this.#session, bound, STORED, this.#cancellation())) as Rows;
   }
 
-  async #collect(plan: Plan, parameters: readonly string[] = []): ReturnType<Session['execute']> {
+  async #collect(plan: Plan, parameters: readonly string[] = []): ReturnType<LeaderSession['execute']> {
     const cancellation = this.#cancellation();
     try {
       return await this.#session.execute({ plan, parameters }, STORED, cancellation);

@@ -6,7 +6,7 @@ import type { SQLiteTransaction } from 'drizzle-orm/sqlite-core';
 import type { ExecResult } from '../../client/index.ts';
 import type { Executor, TransactionConfig } from './executor.ts';
 import { exportsOf, type Drizzle0 } from './installed.ts';
-import { Session } from './session-0.ts';
+import { Drizzle0Session } from './session-0.ts';
 
 const drizzle = exportsOf<Drizzle0>(0);
 const BaseSQLiteDatabase: Drizzle0['BaseSQLiteDatabase'] = drizzle.BaseSQLiteDatabase;
@@ -15,12 +15,12 @@ type Schema = Record<string, unknown>;
 
 export class Database0<S extends Schema, C extends Executor> extends BaseSQLiteDatabase<'async', ExecResult, S> {
   readonly $client: C;
-  readonly #session: Session<S, ExtractTablesWithRelations<S>>;
+  readonly #session: Drizzle0Session<S, ExtractTablesWithRelations<S>>;
 
   constructor(client: C, { schema, logger, casing, cache }: DrizzleConfig<S>) {
     const dialect = new drizzle.SQLiteAsyncDialect(casing === undefined ? {} : { casing });
     const relations = schema && relationsOf(schema);
-    const session = new Session<S, ExtractTablesWithRelations<S>>(client, {
+    const session = new Drizzle0Session<S, ExtractTablesWithRelations<S>>(client, {
       dialect,
       schema: relations,
       logger: logger === true ? new drizzle.DefaultLogger() : logger || undefined,

@@ -92,7 +92,7 @@ function callbacksOf(executor: Executor): object {
   return { all: callback('all'), get: callback('get'), run: callback('run'), batch };
 }
 
-class Session extends drizzle.SQLiteRemoteSession {
+class Drizzle1Session extends drizzle.SQLiteRemoteSession {
   readonly #executor: Executor;
   readonly #shared: Shared;
 
@@ -107,7 +107,14 @@ class Session extends drizzle.SQLiteRemoteSession {
     return transact(
       this.#executor,
       transaction =>
-        work(new drizzle.SQLiteAsyncTransaction('async', dialect, new Session(transaction, this.#shared), relations)),
+        work(
+          new drizzle.SQLiteAsyncTransaction(
+            'async',
+            dialect,
+            new Drizzle1Session(transaction, this.#shared),
+            relations,
+          ),
+        ),
       config,
     );
   }
@@ -119,7 +126,7 @@ export class Database1 extends SqliteRemoteDatabase {
   constructor(client: Executor, { relations = {}, logger, jit, codecs = defaultCodecs(), ...rest }: Config) {
     const dialect = new drizzle.SQLiteDialect({ codecs, useJitMappers: drizzle.jitCompatCheck(jit) });
     const options = { ...rest, logger: logger === true ? new drizzle.DefaultLogger() : logger || undefined };
-    super('async', dialect, new Session(client, { dialect, relations, options }), relations);
+    super('async', dialect, new Drizzle1Session(client, { dialect, relations, options }), relations);
     this.$client = client;
   }
 }

@@ -24,7 +24,7 @@ export interface Shared<S extends TablesRelationalConfig> {
 type Full = Record<string, unknown>;
 type Method = 'run' | 'all' | 'values' | 'get';
 
-export class Session<F extends Full, S extends TablesRelationalConfig> extends SQLiteSession<
+export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> extends SQLiteSession<
   'async',
   ExecResult,
   F,
@@ -95,7 +95,7 @@ export class Session<F extends Full, S extends TablesRelationalConfig> extends S
     return transact(
       this.#executor,
       transaction =>
-        work(new DqliteTransaction('async', dialect, new Session<F, S>(transaction, this.#shared), schema)),
+        work(new DqliteTransaction('async', dialect, new Drizzle0Session<F, S>(transaction, this.#shared), schema)),
       config,
     );
   }

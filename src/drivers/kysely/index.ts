@@ -61,35 +61,35 @@ class DqliteDriver implements Driver {
   async init(): Promise<void> {}
 
   async acquireConnection(): Promise<DatabaseConnection> {
-    return new Connection(this.#client, this.#plans);
+    return new KyselyConnection(this.#client, this.#plans);
   }
 
   async beginTransaction(connection: DatabaseConnection, { accessMode }: TransactionSettings): Promise<void> {
-    await (connection as Connection).begin(accessMode === 'read only');
+    await (connection as KyselyConnection).begin(accessMode === 'read only');
   }
 
   async commitTransaction(connection: DatabaseConnection): Promise<void> {
-    await (connection as Connection).scopes.commit();
+    await (connection as KyselyConnection).scopes.commit();
   }
 
   async rollbackTransaction(connection: DatabaseConnection): Promise<void> {
-    await (connection as Connection).scopes.rollBack();
+    await (connection as KyselyConnection).scopes.rollBack();
   }
 
   async savepoint(connection: DatabaseConnection, name: string): Promise<void> {
-    await (connection as Connection).scopes.savepoint(name);
+    await (connection as KyselyConnection).scopes.savepoint(name);
   }
 
   async rollbackToSavepoint(connection: DatabaseConnection, name: string): Promise<void> {
-    await (connection as Connection).scopes.rollBackTo(name);
+    await (connection as KyselyConnection).scopes.rollBackTo(name);
   }
 
   async releaseSavepoint(connection: DatabaseConnection, name: string): Promise<void> {
-    await (connection as Connection).scopes.releaseSavepoint(name);
+    await (connection as KyselyConnection).scopes.releaseSavepoint(name);
   }
 
   async releaseConnection(connection: DatabaseConnection): Promise<void> {
-    await (connection as Connection).release();
+    await (connection as KyselyConnection).release();
   }
 
   async destroy(): Promise<void> {
@@ -102,7 +102,7 @@ class DqliteDriver implements Driver {
  * effect. From the first one on that may change its connection, such as a PRAGMA or CREATE, all run on one that is
  * reserved.
  */
-class Connection implements MigratingConnection {
+class KyselyConnection implements MigratingConnection {
   lock: HeldLock | undefined = undefined;
   readonly scopes = new Scopes();
   readonly #client: Client;

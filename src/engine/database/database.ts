@@ -54,7 +54,7 @@ interface WaitingAnswer {
   readonly callback: Callback;
 }
 
-export class Database implements GroupDatabase, RestingDatabase {
+export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   /** The name as a byte string, one character per byte. */
   readonly key: string;
   readonly name: Uint8Array;
@@ -68,7 +68,7 @@ export class Database implements GroupDatabase, RestingDatabase {
   readonly longTexts: LongTexts = new LongTexts();
   readonly receipts: PendingReceipts = new PendingReceipts();
   readonly sessions: Set<DatabaseUser> = new Set();
-  readonly #engine: DatabaseEngine<Database>;
+  readonly #engine: DatabaseEngine<ReplicatedDatabase>;
   /** In the order of their versions. */
   readonly #waitingAnswers = new Queue<WaitingAnswer>();
   /** Batches that are full, and wait until the log has room. */
@@ -93,7 +93,7 @@ export class Database implements GroupDatabase, RestingDatabase {
   /** The number of open `DatabaseImage`s. */
   #images = 0;
 
-  constructor(key: string, engine: DatabaseEngine<Database>) {
+  constructor(key: string, engine: DatabaseEngine<ReplicatedDatabase>) {
     this.key = key;
     this.name = keyBytes(key);
     this.#engine = engine;

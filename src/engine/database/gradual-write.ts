@@ -5,14 +5,14 @@
 
 import type { Clock } from '../../host/types.ts';
 import type { SqliteError } from '../../sqlite/index.ts';
-import type { Database } from './database.ts';
+import type { ReplicatedDatabase } from './database.ts';
 import type { Callback, DatabaseUser } from '../interfaces.ts';
 
 /** Pages that are taken over in one turn of the event loop: about 5 ms. */
 const PAGES_AT_ONCE = 4096;
 
 export interface GradualWriteOptions {
-  readonly database: Database;
+  readonly database: ReplicatedDatabase;
   readonly clock: Clock;
   /** The numbers of the pages, and their images in the same order. */
   readonly pages: Int32Array;

@@ -10,7 +10,7 @@
 import type { Timer } from '../../host/types.ts';
 import { assert } from '../../lib/assert.ts';
 import { Queue } from '../../lib/queue.ts';
-import type { Database } from './database.ts';
+import type { ReplicatedDatabase } from './database.ts';
 import type { Command, ProposerEngine, Replicator } from '../interfaces.ts';
 import { APPEND_BYTES, SMALL_APPEND_BYTES } from '../options.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
@@ -22,7 +22,7 @@ const PART_SHARE = 0.49;
 
 interface Proposal {
   readonly index: number;
-  readonly database: Database;
+  readonly database: ReplicatedDatabase;
   readonly piece: Piece;
   /** When it was proposed, on the monotonic clock. */
   readonly startMs: number;
@@ -34,7 +34,7 @@ export class Proposer {
   replicator: Replicator | undefined = undefined;
   readonly #engine: ProposerEngine;
   /** Databases with something to propose, the longest waiting first. */
-  readonly #waiting = new Set<Database>();
+  readonly #waiting = new Set<ReplicatedDatabase>();
   /** Proposals of this leadership that are not committed. */
   readonly #proposals = new Queue<Proposal>();
   /** An append is under way. */
@@ -61,12 +61,12 @@ export class Proposer {
   }
 
   /** Notes that a database has something to propose. If no append is under way, proposes it soon. */
-  add(database: Database): void {
+  add(database: ReplicatedDatabase): void {
     this.#waiting.add(database);
     if (!this.#isAppending) this.#proposeSoon();
   }
 
-  remove(database: Database): void {
+  remove(database: ReplicatedDatabase): void {
     this.#waiting.delete(database);
   }
 
@@ -161,8 +161,8 @@ export class Proposer {
     });
     this.#isProposing = false;
     const commands: Command[] = [];
-    const pieces: { readonly database: Database; readonly piece: Piece }[] = [];
-    const later: Database[] = [];
+    const pieces: { readonly database: ReplicatedDatabase; readonly piece: Piece }[] = [];
+    const later: ReplicatedDatabase[] = [];
     let bytes = 0;
     const part = this.#nextPart();
     for (const database of part === undefined ? this.#waiting : [part]) {
@@ -207,9 +207,9 @@ export class Proposer {
    * in parts, and one part at a time. Other entries have their turn after each part, so that they wait for one at most. If
    * there are any, they get as much time as the part took.
    */
-  #nextPart(): Database | undefined {
+  #nextPart(): ReplicatedDatabase | undefined {
     if (this.#isPartOnWay) return undefined;
-    let next: Database | undefined;
+    let next: ReplicatedDatabase | undefined;
     let isOtherWaiting = false;
     for (const database of this.#waiting) {
       if (!database.hasPart) isOtherWaiting ||= database.hasBatch;

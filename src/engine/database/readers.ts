@@ -32,7 +32,7 @@ const IDLE_READERS = 2;
 const KEEPER = 'SELECT 1 UNION ALL SELECT 1 FROM sqlite_schema';
 
 export interface ReadStatement {
-  readonly reader: Reader;
+  readonly reader: ReadConnection;
   readonly statement: Statement;
   readonly encoder: RowEncoder;
   readonly key: string;
@@ -60,7 +60,7 @@ export type Compiled =
   | { readonly kind: 'empty' }
   | { readonly kind: 'error'; readonly error: SqliteError };
 
-export class Reader {
+export class ReadConnection {
   readonly connection: Connection;
   readonly #keeper: Statement;
   readonly #maxRowBytes: number;
@@ -159,7 +159,7 @@ export class Readers {
   readonly #sqlite: Sqlite;
   readonly #store: PageStore;
   readonly #maxRowBytes: number;
-  readonly #readers: Reader[] = [];
+  readonly #readers: ReadConnection[] = [];
   /** The kinds of texts that cannot run as shared reads. */
   readonly #others = new StatementCache<Compiled>(() => {});
 
@@ -184,15 +184,15 @@ export class Readers {
   }
 
   /** Returns a reader at the committed version, without a result. Throws SqliteError. */
-  acquire(): Reader {
-    let idle: Reader | undefined;
+  acquire(): ReadConnection {
+    let idle: ReadConnection | undefined;
     for (const reader of this.#readers) {
       if (reader.busy) continue;
       if (reader.version === this.#store.committed) return reader;
       idle = reader;
     }
     if (idle === undefined) {
-      idle = new Reader(this.#sqlite, this.#store, this.#maxRowBytes);
+      idle = new ReadConnection(this.#sqlite, this.#store, this.#maxRowBytes);
       this.#readers.push(idle);
     }
     idle.renew();

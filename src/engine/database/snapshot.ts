@@ -22,13 +22,13 @@ import {
   type WriteSet,
 } from '../../pages/index.ts';
 import { SqliteError } from '../../sqlite/index.ts';
-import type { Database } from './database.ts';
+import type { ReplicatedDatabase } from './database.ts';
 import type { OldReader, StreamEngine } from '../interfaces.ts';
 import { bytesKey } from '../text/sql-text.ts';
 
 /** The pages of a database at a pinned version, as in a database file. `release` must be called. */
 export class DatabaseImage implements OldReader {
-  readonly #database: Database;
+  readonly #database: ReplicatedDatabase;
   /** Set if the image may be ended because old versions take too much memory. */
   readonly #engine: StreamEngine | undefined;
   readonly readsSinceMs: number | undefined;
@@ -44,7 +44,7 @@ export class DatabaseImage implements OldReader {
    * its right.
    */
   constructor(
-    database: Database,
+    database: ReplicatedDatabase,
     engine?: StreamEngine,
     version: number = database.store.committed,
     refusal: () => SqliteError | undefined = () => undefined,
@@ -132,7 +132,7 @@ export class EngineSnapshot {
   /** In bytes. */
   readonly size: number;
 
-  constructor(databases: readonly Database[]) {
+  constructor(databases: readonly ReplicatedDatabase[]) {
     this.#images = databases.map(database => new DatabaseImage(database));
     this.size = snapshotContentSize(this.#images);
   }
@@ -153,14 +153,14 @@ export class EngineSnapshot {
 
 /** Fills databases from a snapshot. */
 export class SnapshotRestorer implements SnapshotSink {
-  readonly #create: (key: string) => Database;
+  readonly #create: (key: string) => ReplicatedDatabase;
   /** Names of the databases in the snapshot. */
   readonly keys: Set<string> = new Set();
-  #database: Database | undefined = undefined;
+  #database: ReplicatedDatabase | undefined = undefined;
   #set: WriteSet | undefined = undefined;
 
   /** `create` returns the database with a name. */
-  constructor(create: (key: string) => Database) {
+  constructor(create: (key: string) => ReplicatedDatabase) {
     this.#create = create;
   }
 

@@ -31,7 +31,7 @@ import {
   type WriteSet,
 } from '../../pages/index.ts';
 import { databasesFull, SqliteError } from '../../sqlite/index.ts';
-import type { Database } from './database.ts';
+import type { ReplicatedDatabase } from './database.ts';
 import { cannotShrink, clientLeft, databaseLocked } from '../failure.ts';
 import { checkContent } from './file-check.ts';
 import { GradualWrite } from './gradual-write.ts';
@@ -49,7 +49,7 @@ export interface UploadOptions {
   /** Whether the file takes the place of all that the database has. Otherwise the database must be empty. */
   readonly replaces: boolean;
   /** Returns the database, which is created if it does not exist. */
-  readonly database: () => Database;
+  readonly database: () => ReplicatedDatabase;
   readonly slabs: PageSlabs;
   /** Undefined: the content cannot be checked, because this node has no threads. */
   readonly runners: LongReads | undefined;
@@ -79,7 +79,7 @@ export class Upload implements LockOwner {
   #trunk = 0;
   #free = 0;
   /** The database, and its version after the piece that was written last. */
-  #left: { readonly database: Database; readonly version: number } | undefined = undefined;
+  #left: { readonly database: ReplicatedDatabase; readonly version: number } | undefined = undefined;
   #isBusy = false;
   #isClosed = false;
   /** The file is in WAL mode: its newest pages may be in another file. */
@@ -171,7 +171,7 @@ export class Upload implements LockOwner {
   }
 
   /** Returns why the database cannot have the first `size` pages of the file now, or undefined. */
-  #refusal(database: Database, size: number): SqliteError | undefined {
+  #refusal(database: ReplicatedDatabase, size: number): SqliteError | undefined {
     const { store } = database;
     const { replaces, slabs } = this.#options;
     if (this.#isClosed) return clientLeft();
@@ -214,7 +214,7 @@ export class Upload implements LockOwner {
   }
 
   /** Lets SQLite check the whole file, all of which has arrived. */
-  #check(database: Database, checked: Callback): void {
+  #check(database: ReplicatedDatabase, checked: Callback): void {
     const { runners, slabs, clock } = this.#options;
     const first = slabs.view(this.#held.get(1)!);
     toStored(first, 0);
@@ -232,7 +232,7 @@ export class Upload implements LockOwner {
   // --- Transactions ---------------------------------------------------------------------------------------------
 
   /** Calls `write` when this upload owns the write lock, which `write` must release. */
-  #whenLocked(size: number, done: Callback, write: (database: Database) => void): void {
+  #whenLocked(size: number, done: Callback, write: (database: ReplicatedDatabase) => void): void {
     // If the database was empty and unused, it may have been dropped meanwhile.
     const database = this.#options.database();
     const { lock } = database;
@@ -253,7 +253,7 @@ export class Upload implements LockOwner {
   }
 
   /** Calls back when the newest version, which this upload has made, is committed. */
-  #published(database: Database, done: Callback): void {
+  #published(database: ReplicatedDatabase, done: Callback): void {
     const version = database.store.newest;
     this.#left = { database, version };
     database.lock.release(this);

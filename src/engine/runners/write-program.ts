@@ -102,7 +102,7 @@ class WriteProgram {
     slabs.maxWholePages = start.maxWholePages;
     const store = new PageStore(slabs, start.version);
     store.mayShrink = start.mayShrink;
-    const progress = new Progress(start);
+    const progress = new WriteProgress(start);
     let connection: Connection | undefined;
     let failure: Failure | undefined;
     let isRefused = false;
@@ -135,7 +135,7 @@ class WriteProgram {
   }
 
   /** Runs the next statement. Returns false if it needs the client's own connection. Throws SqliteError. */
-  #runOne(connection: Connection, start: WriteStart, progress: Progress, endMs: number): boolean {
+  #runOne(connection: Connection, start: WriteStart, progress: WriteProgress, endMs: number): boolean {
     const { sql, mode, isTransaction } = start;
     // Each statement has the time that those before it have left.
     const restMs = (): number => (endMs === Infinity ? 0 : Math.max(1, endMs - this.#clock.monotonicMs()));
@@ -187,7 +187,7 @@ class WriteProgram {
 }
 
 /** What the statements of a job have done so far. */
-class Progress {
+class WriteProgress {
   counters: WriteResult['counters'];
   tail: number;
   parameterCount = 0;

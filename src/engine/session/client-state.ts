@@ -23,7 +23,7 @@ import {
 } from '../../sqlite/index.ts';
 import { compile, type OwnStatement } from '../text/compile.ts';
 import { ConcurrentTransaction } from './concurrent-transaction.ts';
-import type { Database } from '../database/database.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
 import type { Tag } from '../database/receipts.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import type { Callback, ConnectionHolder, SessionEngine } from '../interfaces.ts';
@@ -37,7 +37,7 @@ const CACHEABLE_FACTS = (FACT_SESSION | FACT_DEFINES | HARMLESS_FACTS) & ~FACT_C
 
 export class ClientState implements ClientCounters {
   readonly engine: SessionEngine;
-  readonly database: Database;
+  readonly database: ReplicatedDatabase;
   /** The session. It owns the write lock while the client's transaction writes. */
   readonly holder: ConnectionHolder;
   /** The client wants values as they are stored, with the declared types of their columns. */
@@ -100,7 +100,7 @@ export class ClientState implements ClientCounters {
 
   constructor(
     engine: SessionEngine,
-    database: Database,
+    database: ReplicatedDatabase,
     holder: ConnectionHolder,
     storedValues: boolean,
     isLocal: boolean,
@@ -115,7 +115,7 @@ export class ClientState implements ClientCounters {
   }
 
   /**
-   * Calls back, perhaps at once, when an answer that could have seen `version` may be sent (`Database.whenSendable`).
+   * Calls back, perhaps at once, when an answer that could have seen `version` may be sent (`ReplicatedDatabase.whenSendable`).
    * Local reads see only what is committed, and need no proof that this node leads. A concurrent transaction is proven by
    * its COMMIT.
    */

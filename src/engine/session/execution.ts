@@ -14,7 +14,7 @@ import { clientLeft, databaseLocked, emptyStatement, needsLeader, statementTail 
 import { GroupWrite } from './group-write.ts';
 import type { RequestOwner } from '../interfaces.ts';
 import { mayCompileElsewhere } from './long-write.ts';
-import { OwnStatements } from './own-statements.ts';
+import { DedicatedStatements } from './dedicated-statements.ts';
 import type { ReadStatement } from '../database/readers.ts';
 import { needsRows, refuseTail, type Answer, type ExecutionRequest } from '../request.ts';
 import { Response } from './response.ts';
@@ -29,7 +29,7 @@ export class Execution {
   readonly #request: ExecutionRequest;
   readonly #response: Response;
   /** Runs statements on the client's own connection. Made when the first statement needs that connection. */
-  #own: OwnStatements | undefined = undefined;
+  #own: DedicatedStatements | undefined = undefined;
 
   constructor(client: ClientState, owner: RequestOwner, request: ExecutionRequest, answer: Answer) {
     this.#client = client;
@@ -59,7 +59,7 @@ export class Execution {
 
   #runOwn(): void {
     if (this.#client.isLocal) throw needsLeader();
-    this.#own ??= new OwnStatements(this.#client, this.#request, this.#response, () => this.start());
+    this.#own ??= new DedicatedStatements(this.#client, this.#request, this.#response, () => this.start());
     this.#own.run();
   }
 

@@ -12,7 +12,7 @@ import type { Cursor } from '../rows/cursor.ts';
 import { readAtOnce } from '../rows/quick-read.ts';
 import type { Move } from '../rows/move.ts';
 import type { RemoteRead } from '../runners/remote-read.ts';
-import { refuseClosed } from './own-rows.ts';
+import { refuseClosed } from './dedicated-rows.ts';
 
 export class MovingRows {
   readonly #engine: StreamEngine;

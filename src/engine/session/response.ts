@@ -18,7 +18,7 @@ import { leadershipLost, resultUnwanted } from '../failure.ts';
 import type { Callback, RequestOwner, StreamResponse } from '../interfaces.ts';
 import type { Answer } from '../request.ts';
 import type { Move } from '../rows/move.ts';
-import { RowStream } from './row-stream.ts';
+import { RowProducer } from './row-stream.ts';
 
 export type RequestState =
   | 'running'
@@ -62,7 +62,7 @@ export class Response implements StreamResponse {
   hasWaitedForLock = false;
   /** The rowids that the COMMIT of an optimistic transaction has reassigned. */
   newRowids: readonly bigint[] | undefined = undefined;
-  #stream: RowStream | undefined = undefined;
+  #stream: RowProducer | undefined = undefined;
   /** The newest version that the answer could depend on. */
   #version: number;
   /** The last statement has made that version: its commit also proves that this node led after the execution. */
@@ -213,7 +213,7 @@ export class Response implements StreamResponse {
    */
   stream(cursor: Cursor, statementEnded: Callback, move?: Move): void {
     this.enter('streaming');
-    this.#stream = new RowStream(this.#client.engine, cursor, this, statementEnded, move);
+    this.#stream = new RowProducer(this.#client.engine, cursor, this, statementEnded, move);
     if (this.#client.isGone) this.#stream.terminate(resultUnwanted());
     this.#answer.rows(this.#stream);
   }

@@ -11,14 +11,14 @@ import type { Callback, OldReader, StreamEngine, StreamResponse } from '../inter
 import type { RowSource } from '../request.ts';
 import type { Move } from '../rows/move.ts';
 import { MovingRows } from './moving-rows.ts';
-import { OwnRows } from './own-rows.ts';
+import { DedicatedRows } from './dedicated-rows.ts';
 
-export class RowStream implements RowSource, OldReader {
+export class RowProducer implements RowSource, OldReader {
   readonly mayStop = true;
   readonly #engine: StreamEngine;
   readonly #response: StreamResponse;
   readonly #cursor: Cursor;
-  readonly #rows: OwnRows | MovingRows;
+  readonly #rows: DedicatedRows | MovingRows;
   /** Resets the statement; not called if its connection is gone. */
   readonly #statementEnded: Callback;
   /**
@@ -48,7 +48,7 @@ export class RowStream implements RowSource, OldReader {
     this.#response = response;
     this.#statementEnded = statementEnded;
     this.#rows =
-      move === undefined ? new OwnRows(engine, cursor) : new MovingRows(engine, cursor, move, statementEnded);
+      move === undefined ? new DedicatedRows(engine, cursor) : new MovingRows(engine, cursor, move, statementEnded);
   }
 
   fill(writer: Writer, size: number): boolean {

@@ -6,9 +6,9 @@
 import { assert } from '../../lib/assert.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_PERM } from '../../lib/sqlite-codes.ts';
 import { LOCK_NONE, SqliteError, type ClientCounters } from '../../sqlite/index.ts';
-import { bringPages } from './brought-pages.ts';
+import { shipPages } from './shipped-pages.ts';
 import { ClientState } from './client-state.ts';
-import type { Database } from '../database/database.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
 import { Execution } from './execution.ts';
 import { noStatement, resultUnwanted } from '../failure.ts';
 import type { ConnectionHolder, DatabaseUser, RequestOwner, SessionEngine } from '../interfaces.ts';
@@ -34,7 +34,7 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
   readonly client: ClientState;
   readonly isUsual = true;
   readonly #engine: SessionEngine;
-  readonly #database: Database;
+  readonly #database: ReplicatedDatabase;
   readonly #strictNames: boolean;
   readonly #isReader: boolean;
   /** The name under which the client has its rights. */
@@ -54,7 +54,7 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
 
   constructor(
     engine: SessionEngine,
-    database: Database,
+    database: ReplicatedDatabase,
     { storedValues, strictNames, isLocal = false, isReader = false }: Dialect,
     user: string,
     peer?: string,
@@ -164,11 +164,11 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
   }
 
   /** Takes pages that the client has changed in its open transaction. Throws SqliteError. */
-  bringPages(request: Parameters<typeof bringPages>[1], commitIndex: number): void {
+  shipPages(request: Parameters<typeof shipPages>[1], commitIndex: number): void {
     assert(this.#execution === undefined, 'a client has one request at a time');
     this.#idleSinceMs = this.#engine.clock.monotonicMs();
     try {
-      bringPages(this.client, request, commitIndex);
+      shipPages(this.client, request, commitIndex);
     } catch (error) {
       if (error instanceof SqliteError && this.client.inTransaction) this.client.pagesRefusal = error;
       throw error;

@@ -6,7 +6,7 @@ import { freePages, PAGE_SIZE } from '../../pages/index.ts';
 import { FACT_DEFINES, FACT_MAY_WRITE, SqliteError, type Statement } from '../../sqlite/index.ts';
 import { cannotShrink } from '../failure.ts';
 import type { ClientState } from '../session/client-state.ts';
-import type { Database } from '../database/database.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
 import { LEVEL, lacksRight } from '../rights.ts';
 
 /** For a write that has the lock. `length`: that of its text. */
@@ -30,7 +30,7 @@ export function writeRefusal(
 }
 
 /** VACUUM copies all pages but the free ones, several times. */
-function vacuumRefusal({ store }: Database, maxBytes: number): SqliteError | undefined {
+function vacuumRefusal({ store }: ReplicatedDatabase, maxBytes: number): SqliteError | undefined {
   const free = freePages(store.slabs.view(store.imageAt(1, store.newest)));
   const bytes = (store.size - free) * PAGE_SIZE;
   if (bytes <= maxBytes) return undefined;

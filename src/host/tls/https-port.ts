@@ -1,6 +1,6 @@
 /**
  * Connections between nodes through the HTTPS servers of their applications: one port for users and for the database
- * (docs/HTTPS.md). LXD and microcluster do the same, under the same path.
+ * (docs/guides/lxd.md). LXD and microcluster do the same, under the same path.
  */
 
 import type http from 'node:http';

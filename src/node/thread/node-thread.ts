@@ -32,11 +32,11 @@ interface Dialling {
 
 /** Called by the host of the thread. */
 export function main(port: ThreadPort, { clock }: ThreadHost): (message: unknown) => void {
-  const thread = new NodeThread(port, clock);
+  const thread = new HostedNode(port, clock);
   return message => thread.received(message as ToNode);
 }
 
-class NodeThread {
+class HostedNode {
   readonly #port: ThreadPort;
   readonly #clock: Clock;
   readonly #streams = new Map<number, BorrowedStream>();

@@ -1,4 +1,4 @@
-/** Encodes and decodes the protocol between clients and servers (docs/spec/wire.md). */
+/** Encodes and decodes the protocol between clients and servers (docs/internals/wire-protocol.md). */
 
 export * from './codes.ts';
 export type { DumpedFile, ServerAddress, ServerInfo } from './fields.ts';

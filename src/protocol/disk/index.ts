@@ -1,4 +1,4 @@
-/** Encodes and decodes the files of a data directory, and the commands in the log (docs/spec/raft-and-disk.md). */
+/** Encodes and decodes the files of a data directory, and the commands in the log (docs/internals/raft-and-disk-format.md). */
 
 export {
   type Command,

@@ -1,4 +1,4 @@
-/** Encodes and decodes the messages between members (docs/spec/raft-and-disk.md, section 2). */
+/** Encodes and decodes the messages between members (docs/internals/raft-and-disk-format.md, section 2). */
 
 export { ENTRY_SIZE_MAX, HEADER_SIZE_MAX } from './codes.ts';
 export { encodeInstallSnapshot, encodeMessage } from './encode.ts';

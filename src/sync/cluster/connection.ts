@@ -32,9 +32,9 @@ import { SchemaCopy } from './schema-copy.ts';
 import type { SchemaObject } from './messages.ts';
 import { ClusterStatement } from './cluster-statement.ts';
 import { LocalReads } from './local-reads.ts';
-import { NearConnection, type Definition, type Thrown } from './near-connection.ts';
+import { LocalConnection, type Definition, type Thrown } from './local-connection.ts';
 import { cursorOf, leaderCursor, withNumbers } from './cursors.ts';
-import { AT_LEADER, NearTransaction } from './near-transaction.ts';
+import { AT_LEADER, LocalTransaction } from './local-transaction.ts';
 import { createsTemporary, Placement } from './placement.ts';
 import { CREATE, NO_ROWS, Pragmas, type Execution } from './pragmas.ts';
 import { afterCommit, behind, busy, explained, onlyLocal, readOnly, tooManyRows } from './refusals.ts';
@@ -56,9 +56,9 @@ export class ClusterConnection implements SyncConnection {
   readonly #database: string;
   readonly #schema: SchemaCopy;
   readonly #settings: Settings;
-  readonly #near: NearConnection;
+  readonly #near: LocalConnection;
   readonly #reads: LocalReads;
-  readonly #transaction: NearTransaction;
+  readonly #transaction: LocalTransaction;
   readonly #pragmas: Pragmas;
   /** The leader runs all reads outside of transactions. */
   readonly #readsAtLeader: boolean;
@@ -78,9 +78,9 @@ export class ClusterConnection implements SyncConnection {
     this.#database = database;
     this.#settings = new Settings(timeoutMs, isReadOnly);
     this.#id = this.#thread.open({ database, timeoutMs, isReadOnly });
-    this.#near = new NearConnection(this.#thread, database);
+    this.#near = new LocalConnection(this.#thread, database);
     this.#reads = new LocalReads(this.#thread, this.#id, this.#near);
-    this.#transaction = new NearTransaction(this.#thread, this.#id, this.#near);
+    this.#transaction = new LocalTransaction(this.#thread, this.#id, this.#near);
     const load = (): SchemaObject[] => this.#thread.call('schema', this.#id);
     this.#schema = new SchemaCopy(isNewest => this.#schemaHere(!isNewest) ?? load(), !this.#readsAtLeader);
     const parts = { thread: this.#thread, id: this.#id, settings: this.#settings, schema: this.#schema };
@@ -109,7 +109,7 @@ export class ClusterConnection implements SyncConnection {
   /** The tables that statements in this thread find. It has them without a leader too. */
   #schemaHere(mayBeOld: boolean): SchemaObject[] | undefined {
     const { home } = this.#placement;
-    const read = (): ReturnType<NearConnection['rows']> => this.#near.rows(SCHEMA, [], false, Infinity);
+    const read = (): ReturnType<LocalConnection['rows']> => this.#near.rows(SCHEMA, [], false, Infinity);
     let found: Rows | undefined;
     if (this.#transaction.isOpen) found = this.#transaction.rows(SCHEMA, [], false, Infinity);
     else if (home === 'local' && !mayBeOld && this.#readsAtLeader) found = this.#reads.withoutWriters(read);
@@ -289,7 +289,7 @@ export class ClusterConnection implements SyncConnection {
     if (!text.isRead || this.inTransaction || COUNTERS.test(sql)) return undefined;
     const place = this.#placement.placeOf(sql, text);
     if (place === 'leader') return undefined;
-    const read = (): ReturnType<NearConnection['rows']> => this.#near.rows(sql, values, bigints, limit);
+    const read = (): ReturnType<LocalConnection['rows']> => this.#near.rows(sql, values, bigints, limit);
     if (!this.#readsAtLeader) return this.#reads.read(read, place !== 'any');
     return place === 'any' ? undefined : this.#reads.withoutWriters(read);
   }

@@ -1,7 +1,7 @@
 /** Rows that are read one after the other. */
 
 import type { Cursor, Rows, SqlValue } from '../connection.ts';
-import type { Thrown } from './near-connection.ts';
+import type { Thrown } from './local-connection.ts';
 import type { NodeThread } from './node-thread.ts';
 
 /** Integers that fit a number become one, in place. */

@@ -1,6 +1,6 @@
 /** Reads outside of transactions, on the replica in this process. It can be missing or behind, and commits can invalidate a read. */
 
-import { OVERTAKEN, type NearConnection } from './near-connection.ts';
+import { OVERTAKEN, type LocalConnection } from './local-connection.ts';
 import type { NodeThread } from './node-thread.ts';
 import { behind, busy } from './refusals.ts';
 
@@ -11,10 +11,10 @@ const unlessOvertaken = <T>(found: T | typeof OVERTAKEN): T | undefined => (foun
 export class LocalReads {
   readonly #thread: NodeThread;
   readonly #id: number;
-  readonly #near: NearConnection;
+  readonly #near: LocalConnection;
 
   /** `id`: of the opened database. */
-  constructor(thread: NodeThread, id: number, near: NearConnection) {
+  constructor(thread: NodeThread, id: number, near: LocalConnection) {
     this.#thread = thread;
     this.#id = id;
     this.#near = near;

@@ -1,8 +1,8 @@
 /** The messages between a program and the thread of its node. The program waits for each answer. */
 
 import type { MessagePort } from 'node:worker_threads';
-import type { BroughtPages, OwnTransaction } from '../../client/internal.ts';
-import type { HeldVersion } from '../../near/index.ts';
+import type { ShippedPages, OwnTransaction } from '../../client/internal.ts';
+import type { HeldVersion } from '../../local/index.ts';
 import type { Changes, SqlValue } from '../connection.ts';
 import type { Expiry } from '../lock-signal.ts';
 import type { ThreadNodeOptions } from './options.ts';
@@ -74,8 +74,8 @@ export interface Calls {
    */
   begin(id: number): Begun | undefined;
   /** Ends a transaction that the program has run. */
-  commit(id: number, brought: BroughtPages): void;
-  rollBack(id: number, counters: Omit<BroughtPages, 'size' | 'pages'>): void;
+  commit(id: number, brought: ShippedPages): void;
+  rollBack(id: number, counters: Omit<ShippedPages, 'size' | 'pages'>): void;
   /** Keeps other writers out until `resume`, and waits until the node here has all that was written. */
   hold(id: number): void;
   resume(id: number): void;

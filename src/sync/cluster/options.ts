@@ -83,7 +83,7 @@ export function completed(given: Partial<ThreadNodeOptions>, env: Environment): 
   const address = given.address ?? decisive(env, 'DQLITE_ADDRESS');
   if (address === undefined) {
     throw new TypeError(
-      'the node needs an address: set DQLITE_ADDRESS, such as 10.0.0.1:9001, or the option address (docs/SYNC.md)',
+      'the node needs an address: set DQLITE_ADDRESS, such as 10.0.0.1:9001, or the option address (docs/guides/synchronous-driver.md)',
     );
   }
   const options: { -readonly [Name in keyof NodeOptions]: NodeOptions[Name] } = {

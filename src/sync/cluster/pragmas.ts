@@ -3,8 +3,8 @@
 import { SQLITE_IOERR_WRITE } from '../../lib/sqlite-codes.ts';
 import { SqlFailure, type Rows } from '../connection.ts';
 import type { ClusterStatement } from './cluster-statement.ts';
-import type { NearConnection } from './near-connection.ts';
-import type { NearTransaction } from './near-transaction.ts';
+import type { LocalConnection } from './local-connection.ts';
+import type { LocalTransaction } from './local-transaction.ts';
 import type { NodeThread } from './node-thread.ts';
 import { readOnly } from './refusals.ts';
 import type { SchemaCopy } from './schema-copy.ts';
@@ -31,8 +31,8 @@ interface Parts {
   /** Of the opened database. */
   readonly id: number;
   readonly settings: Settings;
-  readonly near: NearConnection;
-  readonly transaction: NearTransaction;
+  readonly near: LocalConnection;
+  readonly transaction: LocalTransaction;
   readonly schema: SchemaCopy;
 }
 

@@ -29,7 +29,7 @@ interface Wasm {
 const { WebAssembly: wasm } = globalThis as unknown as { readonly WebAssembly: Wasm };
 
 const FILE = '@sqlite.org/sqlite-wasm/sqlite3.wasm';
-/** Where bundlers put it (docs/EMBEDDING.md). */
+/** Where bundlers put it (docs/guides/embedding.md). */
 const BESIDE_BUNDLE = './sqlite3.wasm';
 const PAGE = 65_536;
 const FIRST_PAGES = 128;
@@ -49,7 +49,7 @@ function compiled(): object {
   } catch (error) {
     throw new DqliteError('CONFIGURATION', `SQLite was not found: ${messageOf(error)}`, {
       cause: error,
-      hint: 'tell the bundler to write sqlite3.wasm: docs/EMBEDDING.md, "Bundlers"',
+      hint: 'tell the bundler to write sqlite3.wasm: docs/guides/embedding.md, "Bundlers"',
     });
   }
 }

@@ -6,9 +6,9 @@
 import type { Client } from '../../client/index.ts';
 import type { Timer } from '../../host/index.ts';
 import type { Node } from '../../node/index.ts';
-import { FollowedCopy, type CopySource } from './followed-copy.ts';
+import { Mirror, type CopySource } from './mirror.ts';
 import { NodeCopy } from './node-copy.ts';
-import type { OwnCopy } from './own-copy.ts';
+import type { OwnCopy } from './local-replica.ts';
 
 const ENOUGH_CALLS = 20;
 /** A larger database would take too much of the machine's memory in each process. */
@@ -26,7 +26,7 @@ export class Copies {
   readonly #access: CopiesAccess;
   readonly #clock: CopiesAccess['clock'];
   #ofNode: NodeCopy | undefined = undefined;
-  readonly #followed = new Map<string, FollowedCopy>();
+  readonly #followed = new Map<string, Mirror>();
   readonly #calls = new Map<string, number>();
   /** Databases that the node does not send. */
   readonly #refused = new Set<string>();
@@ -98,7 +98,7 @@ export class Copies {
       follow: (wanted, receiver) => access.follow(wanted, receiver),
       client: () => this.#clientFor(database),
     };
-    const copy = new FollowedCopy(source, () => {
+    const copy = new Mirror(source, () => {
       this.#followed.delete(database);
       if (!this.#isClosed) this.#lost();
       if (!copy.isRefused) return;

@@ -4,16 +4,16 @@
  */
 
 import type { Client, ConnectOptions } from '../../client/index.ts';
-import { sleep, type BroughtPages } from '../../client/internal.ts';
+import { sleep, type ShippedPages } from '../../client/internal.ts';
 import type { MessagePort } from '../../host/mailbox.ts';
 import type { Node } from '../../node/index.ts';
 import type { Answer, Begun, Opening, Request } from '../cluster/messages.ts';
 import { Copies } from './copies.ts';
 import { failedOf } from './failures.ts';
-import type { CopySource } from './followed-copy.ts';
+import type { CopySource } from './mirror.ts';
 import type { LinkHost } from './leader-link.ts';
-import type { Held, OwnCopy } from './own-copy.ts';
-import { Session } from './session.ts';
+import type { Held, OwnCopy } from './local-replica.ts';
+import { DriverSession } from './session.ts';
 import { START_MS } from './start.ts';
 
 const PAUSE_MS = 50;
@@ -38,7 +38,7 @@ export interface NodeAccess extends LinkHost, Pick<CopySource, 'follow'> {
 }
 
 interface Opened {
-  readonly session: Session;
+  readonly session: DriverSession;
   readonly database: string;
   /** The version that is held for a transaction of the application. */
   held: Held | undefined;
@@ -132,7 +132,7 @@ export class Databases {
   }
 
   /** Lets the copy catch up with what the call that began at `startMs` has written. */
-  async #catchUp(session: Session, copy: OwnCopy, startMs: number): Promise<void> {
+  async #catchUp(session: DriverSession, copy: OwnCopy, startMs: number): Promise<void> {
     const { hasWritten } = session;
     session.hasWritten = false;
     if (!hasWritten && (!copy.isBehind || copy.isCatchingUp)) return;
@@ -142,7 +142,7 @@ export class Databases {
     if (this.#access.node() !== undefined || session.isHolding) await caughtUp;
   }
 
-  #endOfWait({ timeoutMs }: Session): number {
+  #endOfWait({ timeoutMs }: DriverSession): number {
     return this.#clock.monotonicMs() + Math.max(timeoutMs, LEADER_MS);
   }
 
@@ -158,7 +158,7 @@ export class Databases {
     return opened.held && { table: opened.held.table, version: opened.held.version, counters: begun.counters };
   }
 
-  #commit({ session, held }: Opened, brought: BroughtPages): Promise<void> {
+  #commit({ session, held }: Opened, brought: ShippedPages): Promise<void> {
     return session.commit(brought, held!.index);
   }
 
@@ -184,7 +184,7 @@ export class Databases {
 
   async #open({ database, timeoutMs, isReadOnly }: Opening): Promise<number> {
     const client = await this.#clientOf(database, timeoutMs);
-    const session = new Session(client, this.#access, timeoutMs, isReadOnly, text => this.#access.report(text));
+    const session = new DriverSession(client, this.#access, timeoutMs, isReadOnly, text => this.#access.report(text));
     session.leaderMs = LEADER_MS;
     if (this.#isStarting && timeoutMs >= PATIENT_MS) session.leastMs = START_MS;
     this.#opened.set(++this.#lastId, { session, database, held: undefined });

@@ -11,7 +11,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { parseToken } from '../../lib/read-token.ts';
 import type { Node } from '../../node/index.ts';
 import { runningNodeOf } from '../../node/node.ts';
-import type { OwnCopy } from './own-copy.ts';
+import type { OwnCopy } from './local-replica.ts';
 
 /** Between two questions when there is no leader. */
 const PAUSE_MS = 50;

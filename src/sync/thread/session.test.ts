@@ -6,7 +6,7 @@ import type { Client } from '../../client/index.ts';
 import { nodeHost } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_CONSTRAINT } from '../../lib/sqlite-codes.ts';
-import { Session } from './session.ts';
+import { DriverSession } from './session.ts';
 
 /** A client that notes what runs. Its connection breaks at a statement with the word `lost`. */
 function fakeClient(ran: string[]): Client {
@@ -20,7 +20,7 @@ function fakeClient(ran: string[]): Client {
 
 test('after the loss of its leader, a transaction refuses everything until it is rolled back', async () => {
   const ran: string[] = [];
-  const session = new Session(fakeClient(ran), nodeHost(), 1000, false);
+  const session = new DriverSession(fakeClient(ran), nodeHost(), 1000, false);
   await session.run('BEGIN', []);
   await session.run('INSERT INTO a VALUES (1)', []);
   await assert.rejects(session.run('INSERT INTO lost VALUES (2)', []), /the connection broke/);
@@ -47,12 +47,12 @@ test('BEGIN is repeated when its connection breaks, and had no effect if there i
     return { rowsAffected: 0, lastInsertId: 0n };
   };
   const client = { reserve: async () => ({ exec, release: async () => {} }) } as unknown as Client;
-  const session = new Session(client, nodeHost(), 1000, false);
+  const session = new DriverSession(client, nodeHost(), 1000, false);
   await session.run('BEGIN', []);
   assert.equal(session.inTransaction, true);
   await session.run('COMMIT', []);
   losses = Infinity;
-  const hasty = new Session(client, nodeHost(), 1, false);
+  const hasty = new DriverSession(client, nodeHost(), 1, false);
   await assert.rejects(hasty.run('BEGIN', []), { code: 'CONNECTION', committed: false });
   await assert.rejects(hasty.run('INSERT INTO a VALUES (1)', []), { committed: 'unknown' });
 });
@@ -64,7 +64,7 @@ test('a statement that has failed half-way may have written', async () => {
   ];
   const exec = (): Promise<never> => Promise.reject(failures.shift());
   const client = { reserve: async () => ({ exec, release: async () => {} }) } as unknown as Client;
-  const session = new Session(client, nodeHost(), 1, false);
+  const session = new DriverSession(client, nodeHost(), 1, false);
   await assert.rejects(session.script('INSERT INTO a VALUES (1); INSERT INTO a VALUES (1)'), /UNIQUE/);
   assert.ok(session.hasWritten);
   // Without a leader, nobody could say when it is here, and reads must go on.

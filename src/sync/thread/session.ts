@@ -18,7 +18,7 @@ import {
   STORED_ROWS,
   takesPages,
   withEffect,
-  type BroughtPages,
+  type ShippedPages,
   type Counters,
   type OwnTransaction,
   type Receipt,
@@ -61,7 +61,7 @@ const PROBE = 'BEGIN';
 const SCHEMA = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
   UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
 
-export class Session {
+export class DriverSession {
   readonly #link: LeaderLink;
   readonly #clock: LinkHost['clock'];
   timeoutMs: number;
@@ -257,7 +257,7 @@ export class Session {
   }
 
   /** Commits such a transaction, which ran on the state after the log entry `base`. */
-  async commit(brought: BroughtPages, base: number): Promise<void> {
+  async commit(brought: ShippedPages, base: number): Promise<void> {
     this.outcome = undefined;
     this.hasWritten = false;
     this.#counted(brought);
@@ -276,7 +276,7 @@ export class Session {
   }
 
   /** Pages that were lost with a leader go to the next one, which takes them if nobody has written since. */
-  async #ship(brought: BroughtPages, base: number): Promise<void> {
+  async #ship(brought: ShippedPages, base: number): Promise<void> {
     const link = this.#link;
     const send = (commit: typeof commitOwn): Promise<void> =>
       link.write(
@@ -305,7 +305,7 @@ export class Session {
   }
 
   /** Ends a transaction that has changed nothing. The program has ended it already, so this cannot fail. */
-  async rollBack(counters: Omit<BroughtPages, 'size' | 'pages'>): Promise<void> {
+  async rollBack(counters: Omit<ShippedPages, 'size' | 'pages'>): Promise<void> {
     this.outcome = undefined;
     this.hasWritten = false;
     this.#counted(counters);

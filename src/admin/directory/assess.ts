@@ -1,0 +1,84 @@
+/**
+ * Finds out whether a node would start from a data directory, and if not, how much data can be saved. Changes nothing.
+ */
+
+import { parseFileName } from '../../protocol/disk/index.ts';
+import { silentLogger, type Host } from '../../host/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { ReadOnlyLog } from '../../log/index.ts';
+import { isBadEnd, SalvagedLog } from './salvage.ts';
+import type { Survey } from './survey.ts';
+
+export type State =
+  /** The directory has no log. A node that may found a cluster would found one. */
+  | { readonly kind: 'empty' }
+  | {
+      readonly kind: 'opens';
+      readonly term: number;
+      /** The entries on disk. `lastIndex` is one less than `firstIndex` if there are none. */
+      readonly firstIndex: number;
+      readonly lastIndex: number;
+      /** The index of the snapshot; 0 if there is none. */
+      readonly snapshotIndex: number;
+      /** The error of a newer snapshot that is not needed, because the log has its entries. */
+      readonly damagedSnapshot?: string;
+    }
+  | {
+      readonly kind: 'damaged';
+      /** What is damaged, and where. */
+      readonly message: string;
+      readonly hint: string;
+      /** The index of the newest readable snapshot; 0 if there is none. */
+      readonly snapshotIndex: number;
+      /** The last entry that follows that snapshot without a gap; 0 if nothing can be read. */
+      readonly salvageableIndex: number;
+      /** The last entry that any file mentions. */
+      readonly highestIndex: number;
+      /** Whether an unknown number of entries follows after the damage. */
+      readonly mayHaveMore: boolean;
+    };
+
+/** Rejects with `FileError`. */
+export async function assess(host: Host, report: Survey): Promise<State> {
+  const options = { ...host, directory: report.directory, logger: silentLogger };
+  if (report.metadata.length + report.segments.length + report.snapshots.length === 0) return { kind: 'empty' };
+  try {
+    const log = await ReadOnlyLog.open(options);
+    try {
+      const { snapshot, firstIndex, lastIndex, term, damagedSnapshot } = log;
+      const snapshotIndex = snapshot?.index ?? 0;
+      const damage = damagedSnapshot === undefined ? {} : { damagedSnapshot };
+      return { kind: 'opens', term, firstIndex, lastIndex, snapshotIndex, ...damage };
+    } finally {
+      await log.close();
+    }
+  } catch (error) {
+    if (!(error instanceof DqliteError)) throw error;
+    const salvaged = await SalvagedLog.open(options, report);
+    try {
+      const { snapshot, lastIndex } = salvaged;
+      const { message, hint = '' } = error;
+      const highestIndex = Math.max(lastIndex, ...report.segments.map(highestOf), ...report.snapshots.map(highestOf));
+      const snapshotIndex = snapshot?.index ?? 0;
+      const mayHaveMore = report.segments.some(segment => segment.kind === 'open' && isBadEnd(segment.end));
+      return {
+        kind: 'damaged',
+        message,
+        hint,
+        snapshotIndex,
+        salvageableIndex: lastIndex,
+        highestIndex,
+        mayHaveMore,
+      };
+    } finally {
+      await salvaged.close();
+    }
+  }
+}
+
+/** Returns the last entry that a file contains, or should contain according to its name. */
+function highestOf(file: { readonly file: string; readonly lastIndex?: number }): number {
+  const name = parseFileName(file.file);
+  if (name?.kind === 'closed') return Math.max(name.last, file.lastIndex ?? 0);
+  return name?.kind === 'snapshot' ? name.index : (file.lastIndex ?? 0);
+}

@@ -1,0 +1,54 @@
+/**
+ * Gives a cluster that has lost its majority a new configuration, in the directory of a stopped node (raft and disk
+ * spec section 6.14). It appends one entry with the remaining members, in its own closed segment.
+ */
+
+import { silentLogger, type Host } from '../../host/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { Log, ReadOnlyLog } from '../../log/index.ts';
+import { encodeConfiguration, type Configuration } from '../../raft/index.ts';
+
+/** C dqlite always writes this term. All nodes must write the same one. */
+const RECOVERY_TERM = 1;
+
+export interface Recoverable {
+  readonly term: number;
+  readonly lastIndex: number;
+  /** The term of the last entry. */
+  readonly lastTerm: number;
+  /** The members in the directory's present configuration. */
+  readonly configuration: Configuration;
+}
+
+/**
+ * Returns what `recover` will change, without changing anything. Rejects with DqliteError DAMAGED or CONFIGURATION, or
+ * with `FileError`.
+ */
+export async function inspectRecoverable(host: Host, directory: string): Promise<Recoverable> {
+  const log = await ReadOnlyLog.open({ ...host, directory, logger: silentLogger });
+  try {
+    const { term, lastIndex } = log;
+    const { lastTerm, configuration } = await log.end();
+    if (configuration !== undefined) return { term, lastIndex, lastTerm, configuration };
+  } finally {
+    await log.close();
+  }
+  throw new DqliteError('CONFIGURATION', `${directory} holds no log of a cluster: there is nothing to recover`, {
+    hint: 'name the data directory of a node that was a member',
+  });
+}
+
+/**
+ * Appends the configuration. Resolves with the index of its entry when that is durable. Rejects with DqliteError
+ * LOCKED, DAMAGED or IO. Then nothing has changed, except for leftovers that each start removes.
+ */
+export async function recover(host: Host, directory: string, configuration: Configuration): Promise<number> {
+  const log = await Log.open({ ...host, directory, logger: silentLogger });
+  try {
+    await log.append([{ term: RECOVERY_TERM, type: 'change', data: encodeConfiguration(configuration) }]);
+    return log.lastIndex;
+  } finally {
+    // This closes the segment, which then has its final name.
+    await log.close();
+  }
+}

@@ -1,0 +1,87 @@
+/**
+ * Loads the databases of a data directory or an archive without starting a node. Applies all entries of a directory's
+ * log, whether or not a majority has committed them.
+ */
+
+import type { ArchivedLog, Progress } from '../../archive/index.ts';
+import { defaultEngineOptions, Engine } from '../../engine/index.ts';
+import { silentLogger, type Host } from '../../host/index.ts';
+import { DecodeError } from '../../lib/bytes.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import type { LogContent } from '../../log/index.ts';
+import type { Entry } from '../../raft/index.ts';
+
+const READ_BYTES = 1024 * 1024;
+
+/**
+ * Returns an engine with the databases after the last entry. The caller must close it. `onProgress` gets the bytes that
+ * were applied, and the bytes of all entries. Rejects with DqliteError DAMAGED, or with `FileError`.
+ */
+export function replay(
+  host: Host,
+  log: LogContent,
+  onProgress: (done: number, total: number) => void = () => {},
+): Promise<Engine> {
+  return filledEngine(host, async engine => {
+    let applied = log.snapshot?.index ?? 0;
+    if (log.snapshot !== undefined) await log.readSnapshot(engine.restorer());
+    const total = log.bytesAfter(applied);
+    let done = 0;
+    while (applied < log.lastIndex) {
+      for (const entry of await log.readEntries(applied + 1, log.lastIndex, READ_BYTES)) {
+        done += entry.data.length;
+        apply(engine, ++applied, entry, `entry ${applied}`);
+      }
+      onProgress(done, total);
+    }
+  });
+}
+
+/** The same for an archive. Rejects with DqliteError. */
+export function replayArchive(host: Host, log: ArchivedLog, onProgress: (progress: Progress) => void): Promise<Engine> {
+  return filledEngine(host, engine => {
+    // The archive combines entries, so the number of a single one is not known.
+    let before = log.snapshot?.index ?? 0;
+    return log.replay(
+      () => engine.restorer(),
+      entry => apply(engine, before + 1, entry, `an entry after ${before}`),
+      progress => {
+        before = progress.entry;
+        onProgress(progress);
+      },
+    );
+  });
+}
+
+async function filledEngine(host: Host, fill: (engine: Engine) => Promise<void>): Promise<Engine> {
+  const { clock, random, sameBytes } = host;
+  const environment = {
+    wallMs: () => clock.wallMs(),
+    monotonicMs: () => clock.monotonicMs(),
+    fillRandom: (bytes: Uint8Array) => random.fill(bytes),
+    sameBytes,
+  };
+  const engine = await Engine.create(defaultEngineOptions, clock, environment, silentLogger);
+  try {
+    await fill(engine);
+    // A large transaction whose last part is missing never takes effect. No entry has the term 0.
+    engine.unfinished.enterTerm(0);
+    return engine;
+  } catch (error) {
+    engine.close();
+    throw error;
+  }
+}
+
+function apply(engine: Engine, index: number, { term, type, data }: Entry, name: string): void {
+  engine.unfinished.enterTerm(term);
+  try {
+    if (type === 'command') engine.apply(index, data);
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    throw new DqliteError('DAMAGED', `${name} cannot be applied: ${error.message}`, {
+      cause: error,
+      hint: 'a newer version of dqlite may have written it',
+    });
+  }
+}

@@ -1,0 +1,42 @@
+/** The parts of the command line that work with data directories and databases. */
+
+export type { Moment } from '../archive/index.ts';
+export { assess, type State } from './directory/assess.ts';
+export { dumpDatabase, type Dumped, type DumpOptions } from './directory/dump.ts';
+export { exportDatabase, type ExportOptions } from './transfer/export-database.ts';
+export {
+  importDatabase,
+  ONE_TRANSACTION_BYTES,
+  type Imported,
+  type ImportOptions,
+} from './transfer/import-database.ts';
+export { checkForkTarget, fork } from './restore/fork.ts';
+export { firstRows } from './restore/first-rows.ts';
+export { inspectRecoverable, recover, type Recoverable } from './directory/recover.ts';
+export {
+  databaseNames,
+  imageOf,
+  openArchive,
+  restore,
+  sourceOf,
+  writeDatabase,
+  writeDirectory,
+  type Databases,
+} from './restore/restore.ts';
+export { replay } from './directory/replay.ts';
+export { connectServer, type Server } from './transfer/server.ts';
+export { SourceDatabase } from './transfer/source-database.ts';
+export type { TableDifference } from './undo/differences.ts';
+export type { UndoOptions } from './undo/scope.ts';
+export { previewUndo, undo, type UndoPreview } from './undo/undo.ts';
+export { fileSender } from './transfer/upload.ts';
+export {
+  survey,
+  type DatabaseReport,
+  type EntryReport,
+  type MetadataReport,
+  type SegmentReport,
+  type SnapshotReport,
+  type Survey,
+} from './directory/survey.ts';
+export type { SyncFile } from './transfer/wal-overlay.ts';

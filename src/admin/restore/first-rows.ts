@@ -1,0 +1,50 @@
+/** Reads the first rows of a statement, as JSON for people who look at them. */
+
+import type { Value } from '../../client/index.ts';
+import { Cancellation, LeaderAccess, openBatches, Plan, STORED, type ClientHost } from '../../client/internal.ts';
+
+const MAX_ROWS = 1000;
+const MAX_MS = 60_000;
+
+/** `rows`: as `POST /<database>/read` returns them. */
+export interface FirstRows {
+  readonly columns: readonly string[];
+  readonly rows: readonly unknown[][];
+  /** Whether there are more. */
+  readonly isCut: boolean;
+}
+
+/** Rejects with DqliteError. */
+export async function firstRows(
+  host: ClientHost,
+  servers: readonly string[],
+  database: string,
+  sql: string,
+): Promise<FirstRows> {
+  const session = await new LeaderAccess(host, servers).openSession(database);
+  try {
+    const cancellation = Cancellation.of(host.clock, undefined, MAX_MS)!;
+    const { columns, batches } = await openBatches(
+      session,
+      { plan: new Plan(sql), parameters: [] },
+      STORED,
+      cancellation,
+    );
+    const rows: unknown[][] = [];
+    for await (const batch of batches as AsyncGenerator<Value[][]>) {
+      rows.push(...batch.slice(0, MAX_ROWS - rows.length).map(row => row.map(plain)));
+      if (rows.length === MAX_ROWS) return { columns, rows, isCut: true };
+    }
+    return { columns, rows, isCut: false };
+  } finally {
+    session.close();
+  }
+}
+
+function plain(value: Value): unknown {
+  if (typeof value === 'bigint') {
+    const number = Number(value);
+    return Number.isSafeInteger(number) ? number : { integer: String(value) };
+  }
+  return value instanceof Uint8Array ? { base64: Buffer.from(value).toString('base64') } : value;
+}

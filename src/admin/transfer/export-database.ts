@@ -1,0 +1,106 @@
+/**
+ * Writes a database of a running server to a plain SQLite file, while it arrives. Merges the files that DUMP sends: the
+ * main file and its write-ahead log.
+ */
+
+import type { Host } from '../../host/index.ts';
+import { absentDatabase, Dump, LeaderAccess, type ServerConnection } from '../../client/internal.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { DQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
+import { plainFirstPage } from '../../pages/index.ts';
+import { checkOutput, OutputFile, WRITE_BYTES } from '../output-file.ts';
+import { inMemory, readWal } from './wal-overlay.ts';
+
+export interface ExportOptions {
+  readonly host: Host;
+  readonly servers: readonly string[];
+  readonly database: string;
+  readonly path: string;
+  /** Whether to replace an existing file. */
+  readonly force: boolean;
+  readonly onProgress: (written: number, total: number) => void;
+}
+
+const PAGE_SIZE = 4096;
+
+/** Returns the number of pages. Rejects with DqliteError, or with `FileError`. Then no file was created. */
+export async function exportDatabase({ host, servers, database, path, ...options }: ExportOptions): Promise<number> {
+  const output = { files: host.files, random: host.random, path, force: options.force };
+  await checkOutput(output);
+  const access = new LeaderAccess(host, servers);
+  const connection = await access.connect();
+  const noDatabase = async (): Promise<DqliteError> =>
+    (await absentDatabase(access.cluster, database)) ??
+    new DqliteError('CONFIGURATION', `the cluster has no database "${database}"`, {
+      hint: 'names are compared letter by letter',
+    });
+  try {
+    const dump = await begin(connection, database, noDatabase);
+    let pageCount = 0;
+    await OutputFile.create(output, async file => {
+      pageCount = await write(dump, file, options.onProgress);
+      if (pageCount === 0) throw await noDatabase();
+    });
+    return pageCount;
+  } finally {
+    connection.close();
+  }
+}
+
+async function begin(
+  connection: ServerConnection,
+  database: string,
+  noDatabase: () => Promise<DqliteError>,
+): Promise<Dump> {
+  try {
+    return await Dump.begin(connection, database);
+  } catch (error) {
+    const isUnknown = error instanceof DqliteError && error.sqliteCode === DQLITE_NOTFOUND;
+    throw isUnknown ? await noDatabase() : error;
+  }
+}
+
+/** Writes a database while it arrives. Returns its size in pages; 0 if the server does not know it (C dqlite 1.11). */
+async function write(dump: Dump, file: OutputFile, onProgress: ExportOptions['onProgress']): Promise<number> {
+  const mainSize = (await dump.nextFile())?.size ?? 0;
+  let first: Uint8Array | undefined;
+  for (let offset = 0; offset < mainSize;) {
+    const pieces = await piecesOf(dump, Math.min(WRITE_BYTES, mainSize - offset));
+    first ??= Buffer.concat(pieces).subarray(0, PAGE_SIZE);
+    await file.write(pieces, offset);
+    for (const piece of pieces) offset += piece.length;
+    onProgress(offset, mainSize);
+  }
+  // Only C dqlite 1.11 has a part of the content here. It is small, because the server empties it again and again.
+  const log = Buffer.concat(await piecesOf(dump, (await dump.nextFile())?.size ?? 0));
+  const overlay = log.length === 0 ? undefined : readWal(inMemory(log));
+  const pageCount = overlay?.pageCount ?? mainSize / PAGE_SIZE;
+  if (!Number.isInteger(mainSize / PAGE_SIZE) || (overlay !== undefined && overlay.pageSize !== PAGE_SIZE)) {
+    throw new DqliteError('PROTOCOL', `what the server sent is not a database: ${mainSize} bytes`);
+  }
+  if (pageCount === 0) return 0;
+  for (let page = 1; page <= pageCount; page++) {
+    const place = overlay?.pages.get(page);
+    if (place === undefined) {
+      if (page * PAGE_SIZE <= mainSize) continue;
+      throw new DqliteError('PROTOCOL', `page ${page} is missing in what the server sent`);
+    }
+    const content = log.subarray(place, place + PAGE_SIZE);
+    if (page === 1) first = content;
+    else await file.write([content], (page - 1) * PAGE_SIZE);
+  }
+  await file.write([plainFirstPage(first!, pageCount)], 0);
+  await file.truncate(pageCount * PAGE_SIZE);
+  return pageCount;
+}
+
+/** Returns the next `size` bytes as they have arrived. */
+async function piecesOf(dump: Dump, size: number): Promise<Uint8Array[]> {
+  const pieces: Uint8Array[] = [];
+  for (let left = size; left > 0;) {
+    const piece = await dump.read(left);
+    pieces.push(piece);
+    left -= piece.length;
+  }
+  return pieces;
+}

@@ -1,0 +1,384 @@
+/**
+ * Loads an SQLite file into a database of a running server.
+ *
+ * If possible, the server gets the file as it is (`upload.ts`). Otherwise this uses SQL: with C servers, other page
+ * sizes, or beside tables that are there. A small file is loaded in one transaction. A larger one needs many transactions, because servers limit their size, and because other clients would have to wait. During
+ * such an import, a table with a special name marks the database as unfinished. The last transaction removes it. If the
+ * import fails, it removes everything that it has created. If that fails too, the mark remains, and a later import with
+ * `restart` first removes everything.
+ */
+
+import type { Clock } from '../../host/index.ts';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
+import { SQLITE_BUSY } from '../../lib/sqlite-codes.ts';
+import { planImport, quoted, text, type ImportPlan, type RowCopy, type SchemaObject } from './import-plan.ts';
+import { inserts } from './insert.ts';
+import type { Server } from './server.ts';
+import type { SourceDatabase } from './source-database.ts';
+import { isSendable, type SendFile } from './upload.ts';
+
+export interface ImportOptions {
+  readonly clock: Clock;
+  readonly source: SourceDatabase;
+  /** Opens the database on a new connection to the leader. */
+  readonly connect: () => Promise<Server>;
+  /** The name of the file, for the mark. */
+  readonly sourceName: string;
+  /** Whether the database may already have tables, but none with the same names. */
+  readonly add: boolean;
+  /** Whether to remove an unfinished import first. */
+  readonly restart: boolean;
+  /** Whether the file takes the place of all that the database has. */
+  readonly replace: boolean;
+  readonly sendFile: SendFile;
+  /** Returns whether to give up. Called often. */
+  readonly isStopped: () => boolean;
+  /** `table` and `rows` are missing if the server gets the file as it is. */
+  readonly onProgress: (progress: Progress) => void;
+  /** Called after the last row, before the import takes effect. Throws if the file has changed meanwhile. */
+  readonly checkSource: () => void;
+}
+
+interface Progress {
+  readonly bytes: number;
+  readonly rows?: number;
+  readonly table?: string;
+}
+
+export interface Imported {
+  readonly tables: number;
+  readonly rows: number;
+  readonly notes: readonly string[];
+}
+
+/**
+ * Larger files are loaded in several transactions. The pages of the tables and indexes must fit into the server's limit
+ * for one transaction.
+ */
+export const ONE_TRANSACTION_BYTES: number = 16 * 1024 * 1024;
+/** The size of the rows in one transaction of a larger file. */
+const TRANSACTION_BYTES = 4 * 1024 * 1024;
+const TRANSACTION_ROWS = 50_000;
+export const MARKER = 'dqlite-node import, unfinished';
+/**
+ * After this time the import gives up waiting for another client's transaction. Each attempt takes as long as the
+ * server itself waits for the lock.
+ */
+const BUSY_MS = 10_000;
+const BUSY_RETRY_MS = 20;
+/** How long to look for a leader after a failure, to remove what was created. */
+const LEADER_MS = 10_000;
+const LEADER_RETRY_MS = 100;
+const NOTHING_CHANGED = 'nothing was imported';
+const OUTCOME_UNKNOWN = 'it is not known whether the import took effect';
+
+/** Rejects with DqliteError. Its message describes the state of the database. */
+export async function importDatabase(options: ImportOptions): Promise<Imported> {
+  const plan = planImport(options.source);
+  const server = await options.connect();
+  const run = new ImportRun(options, plan, server);
+  try {
+    return await run.load();
+  } finally {
+    run.server.close();
+  }
+}
+
+class ImportRun {
+  server: Server;
+  readonly #options: ImportOptions;
+  readonly #plan: ImportPlan;
+  readonly #isOneTransaction: boolean;
+  /** The objects that were created, in this order. The newest ones may not be committed yet. */
+  readonly #made: SchemaObject[] = [];
+  #rows = 0;
+  #bytes = 0;
+  #pendingBytes = 0;
+  #pendingRows = 0;
+  #committing = false;
+  #isMarked = false;
+
+  constructor(options: ImportOptions, plan: ImportPlan, server: Server) {
+    this.#options = options;
+    this.#plan = plan;
+    this.server = server;
+    this.#isOneTransaction = options.source.size <= ONE_TRANSACTION_BYTES;
+  }
+
+  async load(): Promise<Imported> {
+    await this.server.exec('PRAGMA foreign_keys = OFF');
+    if (this.#options.restart) await this.#removeUnfinished();
+    const { add, replace } = this.#options;
+    const tables = this.#plan.tables.length;
+    if (!add && isSendable(this.#options.source)) {
+      if (!replace) await this.#checkTarget();
+      const rows = this.#countRows();
+      if (await this.#send()) return { tables, rows, notes: [] };
+    }
+    if (replace && !this.#isOneTransaction) throw this.#cannotReplace();
+    await this.#begin();
+    try {
+      if (replace) await this.#removeAll();
+      else await this.#checkTarget();
+      await this.#loadAll();
+      return { tables, rows: this.#rows, notes: this.#plan.notes };
+    } catch (error) {
+      throw await this.#failed(error);
+    }
+  }
+
+  /** Sends the file as it is. Returns false if the server does not accept files. */
+  async #send(): Promise<boolean> {
+    const { source, isStopped, checkSource, onProgress, replace } = this.#options;
+    try {
+      return await this.#options.sendFile({
+        ...{ source, isStopped, checkSource, replaces: replace },
+        onProgress: bytes => onProgress({ bytes }),
+      });
+    } catch (error) {
+      const isUnknown = error instanceof DqliteError && error.committed === 'unknown';
+      throw withState(error, isUnknown ? OUTCOME_UNKNOWN : NOTHING_CHANGED);
+    }
+  }
+
+  #countRows(): number {
+    const { tables, ownTables } = this.#plan;
+    const copies = [...tables.flatMap(table => table.copies), ...ownTables.map(({ copy }) => copy)];
+    return copies.reduce((rows, { count }) => rows + Number(this.#options.source.texts(count)[0]![0]), 0);
+  }
+
+  #cannotReplace(): DqliteError {
+    const { source } = this.#options;
+    const message = `the file has ${source.size} bytes, and SQL can replace at most ${ONE_TRANSACTION_BYTES} in one transaction`;
+    const conversion = 'PRAGMA journal_mode=DELETE; PRAGMA auto_vacuum=0; PRAGMA page_size=4096; VACUUM';
+    const hint = isSendable(source)
+      ? 'the leader accepts no files: upgrade it, or import the file under a new name'
+      : `convert a copy of the file, which is then replaced without SQL: sqlite3 copy.db "${conversion}"`;
+    return new DqliteError('LIMIT', `${message}; ${NOTHING_CHANGED}`, { hint });
+  }
+
+  async #loadAll(): Promise<void> {
+    const { tables, indexes, viewsAndTriggers, ownTables, pragmas } = this.#plan;
+    const large = !this.#isOneTransaction;
+    if (large && !this.#options.add) {
+      this.#isMarked = true;
+      await this.#make({ type: 'table', name: MARKER, sql: `CREATE TABLE ${quoted(MARKER)} (file TEXT)` });
+      await this.server.exec(`INSERT INTO ${quoted(MARKER)} VALUES (${text(this.#options.sourceName)})`);
+      await this.#commitAndBegin();
+    }
+    for (const table of tables) {
+      await this.#make(table);
+      if (large) await this.#commitAndBegin();
+    }
+    // Create indexes before the rows. Building an index over many rows takes longer than a server allows for one step.
+    if (large) for (const index of indexes) await this.#make(index);
+    for (const { copies } of tables) for (const copy of copies) await this.#copy(copy);
+    if (!large) for (const index of indexes) await this.#make(index);
+    for (const object of viewsAndTriggers) await this.#make(object);
+    for (const { make, copy } of ownTables) {
+      if (make !== undefined) await this.server.exec(make);
+      else if (!(await this.#has(copy.table))) continue;
+      // Replace only the rows of imported tables. The rows of tables that were there before stay.
+      for (const [name] of this.#options.source.query(
+        `SELECT DISTINCT ${firstColumn(copy)} FROM ${quoted(copy.table)}`,
+      )) {
+        const [insert] = inserts({ ...copy, columnCount: 1 }, [[name!]]);
+        await this.server.exec(`DELETE FROM ${quoted(copy.table)} WHERE ${firstColumn(copy)} IS ?`, insert!.parameters);
+      }
+      await this.#copy(copy);
+    }
+    // If the database already has tables, keep its version numbers.
+    if (!this.#options.add) for (const pragma of pragmas) await this.server.exec(pragma);
+    this.#options.checkSource();
+    if (this.#isMarked) await this.server.exec(`DROP TABLE ${quoted(MARKER)}`);
+    await this.#commit();
+  }
+
+  async #copy(copy: RowCopy): Promise<void> {
+    for (const { sql, parameters, bytes, rows } of inserts(copy, this.#options.source.query(copy.select))) {
+      if (this.#options.isStopped()) throw new DqliteError('CLOSED', 'interrupted');
+      await this.#run(sql, copy.table, parameters);
+      this.#rows += rows;
+      this.#bytes += bytes;
+      this.#pendingBytes += bytes;
+      this.#pendingRows += rows;
+      this.#options.onProgress({ table: copy.table, rows: this.#rows, bytes: this.#bytes });
+      if (this.#isOneTransaction) continue;
+      if (this.#pendingBytes >= TRANSACTION_BYTES || this.#pendingRows >= TRANSACTION_ROWS)
+        await this.#commitAndBegin();
+    }
+  }
+
+  async #make(object: SchemaObject): Promise<void> {
+    await this.#run(object.sql, object.name);
+    this.#made.push(object);
+  }
+
+  /** Runs a statement. Adds `about` to its error. */
+  async #run(sql: string, about: string, parameters?: Parameters<Server['exec']>[1]): Promise<void> {
+    try {
+      await this.server.exec(sql, parameters);
+    } catch (error) {
+      if (!(error instanceof DqliteError) || error.code !== 'SQLITE') throw error;
+      const { message, hint, sqliteCode } = error;
+      throw new DqliteError('SQLITE', `"${about}": ${message}`, {
+        cause: error,
+        hint,
+        ...(sqliteCode === undefined ? {} : { sqliteCode }),
+      });
+    }
+  }
+
+  async #commitAndBegin(): Promise<void> {
+    await this.#commit();
+    await this.#begin();
+  }
+
+  async #commit(): Promise<void> {
+    this.#committing = true;
+    await this.server.exec('COMMIT');
+    this.#committing = false;
+    this.#pendingBytes = 0;
+    this.#pendingRows = 0;
+  }
+
+  /** Servers of C dqlite refuse at once while another client writes. */
+  async #begin(): Promise<void> {
+    const { clock } = this.#options;
+    const endMs = clock.monotonicMs() + BUSY_MS;
+    for (;;) {
+      try {
+        return await this.server.exec('BEGIN IMMEDIATE');
+      } catch (error) {
+        if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_BUSY || clock.monotonicMs() > endMs)
+          throw error;
+      }
+      await new Promise<void>(resolve => clock.setTimer(BUSY_RETRY_MS, resolve, true));
+    }
+  }
+
+  async #checkTarget(): Promise<void> {
+    const sql = "SELECT name FROM sqlite_schema WHERE name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY rowid";
+    const names = (await this.server.rows(sql)).map(([name]) => String(name));
+    if (names.includes(MARKER)) {
+      const [row] = await this.server.rows(`SELECT file FROM ${quoted(MARKER)}`);
+      throw new DqliteError('CONFIGURATION', `an import of ${String(row?.[0])} into the database was not finished`, {
+        hint: 'add --restart to remove what it has loaded and begin again',
+      });
+    }
+    if (names.length === 0 || this.#options.add) return;
+    const some = names.slice(0, 3).join(', ') + (names.length > 3 ? ', ...' : '');
+    throw new DqliteError('CONFIGURATION', `the database is not empty, it has ${some}`, {
+      hint: 'choose another database, or add --replace to replace all that is there, or --add to import beside it',
+    });
+  }
+
+  async #has(table: string): Promise<boolean> {
+    return (await this.server.rows(`SELECT 1 FROM sqlite_schema WHERE name = ${text(table)}`)).length > 0;
+  }
+
+  /** Removes what was created. Returns the error to throw, which describes the state of the database. */
+  async #failed(error: unknown): Promise<unknown> {
+    const isOver = this.#isOneTransaction || this.#made.length === 0;
+    try {
+      await this.server.exec('ROLLBACK');
+    } catch {
+      // The transaction or the connection no longer exists.
+    }
+    if (isOver) {
+      const state = this.#committing ? OUTCOME_UNKNOWN : NOTHING_CHANGED;
+      return withState(error, state);
+    }
+    try {
+      await this.#removeMade();
+      return withState(error, 'what was imported so far has been removed');
+    } catch (second) {
+      const what = this.#isMarked
+        ? 'what was imported so far is still there: import again with --restart'
+        : `what was imported so far is still there: ${this.#made.map(({ name }) => name).join(', ')}`;
+      return withState(error, `${what} (removing it failed: ${messageOf(second)})`);
+    }
+  }
+
+  async #removeMade(): Promise<void> {
+    await this.#reconnect();
+    await this.server.exec('PRAGMA foreign_keys = OFF');
+    await this.#begin();
+    // The mark is first in the list, so it is removed last.
+    for (const { type, name } of this.#made.toReversed())
+      await this.server.exec(`DROP ${type} IF EXISTS ${quoted(name)}`);
+    if (this.#committing) await this.#removeRest();
+    await this.#commit();
+    await this.#shrink();
+  }
+
+  /** Frees the pages of what was removed. If the server refuses that, they stay free for the next import. */
+  async #shrink(): Promise<void> {
+    try {
+      await this.server.shrink();
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+    }
+  }
+
+  /** Opens a new connection. Waits for a new leader if necessary. */
+  async #reconnect(): Promise<void> {
+    const { clock, connect } = this.#options;
+    this.server.close();
+    const endMs = clock.monotonicMs() + LEADER_MS;
+    for (;;) {
+      try {
+        this.server = await connect();
+        return;
+      } catch (error) {
+        if (!(error instanceof DqliteError) || clock.monotonicMs() > endMs) throw error;
+      }
+      await new Promise<void>(resolve => clock.setTimer(LEADER_RETRY_MS, resolve, true));
+    }
+  }
+
+  /** Removes the objects of a transaction with an unknown outcome. */
+  async #removeRest(): Promise<void> {
+    const { tables, viewsAndTriggers } = this.#plan;
+    for (const { type, name } of [...viewsAndTriggers.toReversed(), ...tables]) {
+      await this.server.exec(`DROP ${type} IF EXISTS ${quoted(name)}`);
+    }
+  }
+
+  /** Removes everything if the mark shows an unfinished import. */
+  async #removeUnfinished(): Promise<void> {
+    await this.#begin();
+    if (await this.#has(MARKER)) await this.#removeAll();
+    await this.#commit();
+  }
+
+  async #removeAll(): Promise<void> {
+    for (const { type, name } of await this.#objects()) {
+      await this.server.exec(`DROP ${type} IF EXISTS ${quoted(name)}`);
+    }
+  }
+
+  /** Returns all objects in an order in which they can be dropped, with the mark at the end. */
+  async #objects(): Promise<{ readonly type: string; readonly name: string }[]> {
+    const rows = await this.server.rows(
+      `SELECT type, name FROM sqlite_schema
+       WHERE type IN ('view', 'trigger', 'table') AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'
+       ORDER BY name = ${text(MARKER)}, type <> 'trigger', type <> 'view', sql NOT LIKE 'CREATE VIRTUAL%', rowid`,
+    );
+    return rows.map(([type, name]) => ({ type: String(type), name: String(name) }));
+  }
+}
+
+function firstColumn(copy: RowCopy): string {
+  return copy.table === 'sqlite_sequence' ? 'name' : 'tbl';
+}
+
+function withState(error: unknown, state: string): unknown {
+  if (!(error instanceof DqliteError)) return error;
+  const { code, message, hint, sqliteCode } = error;
+  return new DqliteError(code, `${message}; ${state}`, {
+    cause: error,
+    hint,
+    ...(sqliteCode === undefined ? {} : { sqliteCode }),
+  });
+}

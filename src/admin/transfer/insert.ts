@@ -1,0 +1,96 @@
+/**
+ * Makes INSERT statements for the rows of a source database, with as many rows as fit into the parameters of one
+ * request. A text that contains a NUL or is not UTF-8 is sent as a blob, which the statement converts to a text.
+ */
+
+import { real, type Parameter } from '../../client/internal.ts';
+import type { RowCopy } from './import-plan.ts';
+import { SourceText, type SourceValue } from './source-database.ts';
+
+/** Limit for the parameters of one request. All servers accept this many. */
+const MAX_PARAMETERS = 255;
+/** Rows are collected up to about this size. */
+const MAX_STATEMENT_BYTES = 256 * 1024;
+
+export interface Insert {
+  readonly sql: string;
+  readonly parameters: readonly Parameter[];
+  /** The approximate size of the rows in bytes. */
+  readonly bytes: number;
+  readonly rows: number;
+}
+
+const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+
+/** Returns the statements in the order of the rows. */
+export function* inserts(
+  copy: Pick<RowCopy, 'insert' | 'columnCount'>,
+  rows: Iterable<SourceValue[]>,
+): Generator<Insert> {
+  const rowsPerStatement = Math.max(1, Math.floor(MAX_PARAMETERS / copy.columnCount));
+  let tuples: string[] = [];
+  let parameters: Parameter[] = [];
+  let bytes = 0;
+  const take = (): Insert => {
+    const insert = { sql: `${copy.insert} VALUES ${tuples.join(', ')}`, parameters, bytes, rows: tuples.length };
+    tuples = [];
+    parameters = [];
+    bytes = 0;
+    return insert;
+  };
+  for (const row of rows) {
+    const cells = row.map((value, column) => {
+      bytes += sizeOf(value);
+      // If a row has more columns than parameters, write the other values into the statement.
+      if (column >= MAX_PARAMETERS) return literal(value);
+      const { parameter, asText } = parameterOf(value);
+      parameters.push(parameter);
+      return asText ? 'CAST(? AS TEXT)' : '?';
+    });
+    tuples.push(`(${cells.join(', ')})`);
+    if (tuples.length >= rowsPerStatement || bytes >= MAX_STATEMENT_BYTES) yield take();
+  }
+  if (tuples.length > 0) yield take();
+}
+
+export function sizeOf(value: SourceValue): number {
+  if (value instanceof SourceText) return value.bytes.length;
+  return value instanceof Uint8Array ? value.length : 8;
+}
+
+function parameterOf(value: SourceValue): { readonly parameter: Parameter; readonly asText: boolean } {
+  if (typeof value === 'number') return { parameter: real(value), asText: false };
+  if (!(value instanceof SourceText)) return { parameter: value, asText: false };
+  const text = plainText(value.bytes);
+  return text === undefined ? { parameter: value.bytes, asText: true } : { parameter: text, asText: false };
+}
+
+/** Returns undefined if a parameter would change the text. */
+function plainText(bytes: Uint8Array): string | undefined {
+  if (bytes.includes(0)) return undefined;
+  try {
+    return strictUtf8.decode(bytes);
+  } catch {
+    return undefined;
+  }
+}
+
+export function literal(value: SourceValue): string {
+  if (value === null) return 'NULL';
+  if (typeof value === 'bigint') return value === -(2n ** 63n) ? '(-9223372036854775807 - 1)' : String(value);
+  if (typeof value === 'number') return realLiteral(value);
+  if (value instanceof Uint8Array) return `X'${hex(value)}'`;
+  return `CAST(X'${hex(value.bytes)}' AS TEXT)`;
+}
+
+function realLiteral(value: number): string {
+  if (!Number.isFinite(value)) return value > 0 ? '9e999' : '-9e999';
+  if (Object.is(value, -0)) return '-0.0';
+  // JavaScript's shortest form has the same value. An exponent makes it a REAL.
+  const text = String(value);
+  return /[.e]/.test(text) ? text : `${text}.0`;
+}
+
+function hex(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('hex');
+}

@@ -1,0 +1,86 @@
+/**
+ * Sends an SQLite file to the leader as it is, page by page (wire spec section 3.23). That is many times faster than
+ * SQL. Only servers of this project accept it.
+ */
+
+import { acceptsFiles, LeaderAccess, sendPiece, type ServerConnection } from '../../client/internal.ts';
+import { UPLOAD_PIECE_BYTES } from '../../engine/index.ts';
+import type { Host } from '../../host/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { headerDefect, PAGE_SIZE } from '../../pages/index.ts';
+import type { SourceDatabase } from './source-database.ts';
+
+export interface UploadOptions {
+  readonly source: SourceDatabase;
+  /** Whether the file takes the place of all that the database has. */
+  readonly replaces: boolean;
+  /** Returns whether to give up. */
+  readonly isStopped: () => boolean;
+  readonly onProgress: (bytes: number) => void;
+  /** Called before the last piece is sent. Throws if the file has changed meanwhile. */
+  readonly checkSource: () => void;
+}
+
+/** Sends a file to a database of the leader. Resolves with false if the leader accepts no files: it is a C server, or older. */
+export type SendFile = (options: UploadOptions) => Promise<boolean>;
+
+/** The attempts if the leader changes. Before the last piece, nothing has happened. */
+const ATTEMPTS = 5;
+/** These errors show that the leader has changed, or was restarted. */
+const LEADER_GONE: readonly unknown[] = ['NOT_LEADER', 'LEADERSHIP_LOST', 'CONNECTION'];
+
+/** Returns whether the pages of a file can be those of a replicated database. */
+export function isSendable(source: SourceDatabase): boolean {
+  const first = new Uint8Array(PAGE_SIZE);
+  // Members of old versions cannot apply a database that shrinks by itself.
+  const shrinks = source.texts('PRAGMA auto_vacuum')[0]?.[0] !== '0';
+  return source.size > 0 && source.read(first, 0) && headerDefect(first) === undefined && !shrinks;
+}
+
+export function fileSender(host: Host, servers: readonly string[], database: string): SendFile {
+  const access = new LeaderAccess(host, servers);
+  return async options => {
+    for (let attempt = 1; ; attempt++) {
+      const connection = await access.connect();
+      try {
+        if (!(await acceptsFiles(connection))) return false;
+        await send(connection, database, options);
+        return true;
+      } catch (error) {
+        const isUnchanged = error instanceof DqliteError && error.committed !== 'unknown';
+        if (!isUnchanged || attempt === ATTEMPTS || !LEADER_GONE.includes(error.code)) throw error;
+      } finally {
+        connection.close();
+      }
+    }
+  };
+}
+
+/** Rejects with DqliteError. `committed` is `'unknown'` if the file may have become the content of the database. */
+async function send(
+  connection: ServerConnection,
+  database: string,
+  { source, replaces, isStopped, onProgress, checkSource }: UploadOptions,
+): Promise<void> {
+  const size = Number(source.texts('PRAGMA page_count')[0]![0]) * PAGE_SIZE;
+  // One piece is on its way while the next one is read.
+  let sent: Promise<unknown> = Promise.resolve();
+  for (let offset = 0; offset < size; offset += UPLOAD_PIECE_BYTES) {
+    const content = new Uint8Array(Math.min(UPLOAD_PIECE_BYTES, size - offset));
+    if (!source.read(content, offset)) throw new DqliteError('DAMAGED', 'the file ends early');
+    await sent;
+    if (isStopped()) throw new DqliteError('CLOSED', 'interrupted');
+    const isLast = offset + content.length === size;
+    if (isLast) checkSource();
+    sent = sendPiece(connection, { database, content, isLast, replaces });
+    sent.catch(() => {}); // reported when the next piece is sent
+    onProgress(offset + content.length);
+  }
+  try {
+    await sent;
+  } catch (error) {
+    if (!(error instanceof DqliteError) || !['LEADERSHIP_LOST', 'CONNECTION'].includes(error.code)) throw error;
+    const { code, message, hint } = error;
+    throw new DqliteError(code, message, { cause: error, hint, committed: 'unknown' });
+  }
+}

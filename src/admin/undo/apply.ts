@@ -1,0 +1,145 @@
+/** Carries out a plan, inside a write transaction with foreign keys off. */
+
+import { DqliteError, messageOf } from '../../lib/errors.ts';
+import { quoted, text } from '../transfer/import-plan.ts';
+import { inserts } from '../transfer/insert.ts';
+import type { Server } from '../transfer/server.ts';
+import { isUnchanged } from './comparison.ts';
+import { hasInternalTable } from './counters.ts';
+import { clearIndex, fillFromContent, isSameIndex } from './fts5.ts';
+import type { Plan } from './plan.ts';
+import type { SchemaObject, Table } from './schema.ts';
+import { SchemaCheck } from './schema-check.ts';
+import { TriggerReplay } from './trigger-replay.ts';
+import { isFilledByTriggers, type IndexStep } from './virtual-tables.ts';
+import { removeRows, writeRows } from './write-rows.ts';
+
+export interface ApplyOptions {
+  readonly missing: boolean;
+  /** Indexes that the caller creates after the commit. */
+  readonly deferred: ReadonlySet<string>;
+  /** Called with each index before it is created, and without one afterwards. */
+  readonly onIndex: (index: SchemaObject | undefined) => void;
+}
+
+/** Adds what it finds to the notes and objections of the plan. Rejects with DqliteError. */
+export async function applyPlan(server: Server, plan: Plan, options: ApplyOptions): Promise<void> {
+  const { comparison, scope } = plan;
+  const { created, dropped, result } = scope;
+  const check = await SchemaCheck.before(server, scope);
+  const replays = await prepareReplays(server, plan);
+
+  // All triggers of a table are created again, because their order decides in which order they run.
+  const touched = new Set([...(await tablesWithWrites(plan)), ...[...created].map(({ owner }) => owner)]);
+  const suspended = comparison.present.schema.triggers.filter(({ owner }) => touched.has(owner));
+  const isVirtual = (object: SchemaObject): boolean => object.type === 'table' && object.kind !== 'ordinary';
+  for (const { type, name } of [...suspended, ...[...dropped].filter(isVirtual), ...dropped]) {
+    await server.exec(`DROP ${type} IF EXISTS ${quoted(name)}`);
+  }
+  for (const object of created) {
+    if (object.type === 'view') await server.exec(object.sql);
+    if (object.type === 'table') for (const sql of [object.sql, ...object.settings]) await server.exec(sql);
+  }
+  await removeRows(server, plan);
+  await createIndexes(server, plan, options);
+  const written = await writeRows(server, plan);
+  await writeCounters(server, plan);
+  await writeStatistics(server, plan);
+
+  for (const [replay, source] of replays) {
+    const hasGap = result.feeders(replay.index).some(trigger => trigger.owner === source && created.has(trigger));
+    await replay[hasGap && replay.index.kind === 'stored' ? 'resync' : 'run'](written.get(source) ?? []);
+  }
+  for (const step of plan.indexes) {
+    if (step.method === 'rebuild') await rebuild(server, plan, step);
+    else if (step.method === 'copy' && !step.isExact) await catchUp(server, plan, step.table);
+  }
+  for (const { owner, sql } of result.triggers) if (touched.has(owner)) await server.exec(sql);
+  await check.after(plan);
+}
+
+async function tablesWithWrites({ copied, completed, comparison, missingRows }: Plan): Promise<string[]> {
+  const names = completed.filter(table => missingRows.restorable(table).length > 0).map(({ owner }) => owner);
+  for (const { owner } of copied) if (!isUnchanged(await comparison.changes(owner))) names.push(owner);
+  return names;
+}
+
+/** Before the rows, so that each statement is short, and so that a unique index keeps conflicting missing rows out. */
+async function createIndexes(server: Server, { scope, notes }: Plan, options: ApplyOptions): Promise<void> {
+  for (const index of scope.created) {
+    if (index.type !== 'index' || options.deferred.has(index.name)) continue;
+    options.onIndex(index);
+    try {
+      await server.exec(index.sql);
+    } catch (error) {
+      if (!options.missing || !(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE')
+        throw error;
+      notes.push(`the index ${index.name} is not restored, because newer rows violate it: ${messageOf(error)}`);
+    }
+    options.onIndex(undefined);
+  }
+}
+
+async function writeCounters(server: Server, { sequences, pragmas }: Plan): Promise<void> {
+  for (const [{ name }, value] of sequences) {
+    await server.exec(`DELETE FROM sqlite_sequence WHERE name = ${text(name)} COLLATE NOCASE`);
+    if (value !== undefined) await server.exec('INSERT INTO sqlite_sequence VALUES (?, ?)', [name, value]);
+  }
+  for (const [name, value] of pragmas) await server.exec(`PRAGMA ${name} = ${value}`);
+}
+
+/** DROP removes what ANALYZE has found out about a table or index. */
+async function writeStatistics(server: Server, { comparison: { past, present }, scope }: Plan): Promise<void> {
+  const names = [...scope.created].map(({ name }) => text(name)).join(', ');
+  for (const { reader } of [past, present])
+    if (names === '' || !(await hasInternalTable(reader, 'sqlite_stat1'))) return;
+  const from = `FROM sqlite_stat1 WHERE tbl IN (${names}) OR idx IN (${names})`;
+  await server.exec(`DELETE ${from}`);
+  const rows = await past.reader.select(['tbl', 'idx', 'stat'], from);
+  for (const { sql, parameters } of inserts({ insert: 'INSERT INTO sqlite_stat1', columnCount: 3 }, rows)) {
+    await server.exec(sql, parameters);
+  }
+}
+
+function replaysOf(server: Server, { comparison, scope: { result } }: Plan, index: Table): [TriggerReplay, string][] {
+  const sources = new Set(result.feeders(index).map(({ owner }) => owner));
+  const { reader } = comparison.present;
+  return [...sources].map(name => [new TriggerReplay(server, reader, result, index, result.table(name)!), name]);
+}
+
+async function prepareReplays(server: Server, plan: Plan): Promise<[TriggerReplay, string][]> {
+  const { comparison, copied, indexes } = plan;
+  const { reader, schema } = comparison.present;
+  const replays = indexes.flatMap(({ table, method }) => (method === 'replay' ? replaysOf(server, plan, table) : []));
+  for (const [replay, source] of replays) {
+    if (!copied.some(({ owner }) => owner === source)) continue;
+    const { inserted, updated } = await comparison.changes(source);
+    await replay.remember(reader, schema.table(source), [...inserted, ...updated]);
+  }
+  return replays;
+}
+
+/** Brings an index that has the rows of the restore point up to date with tables that do not have them. */
+async function catchUp(server: Server, plan: Plan, index: Table): Promise<void> {
+  const { past } = plan.comparison;
+  const comparison = plan.comparison.renewed(plan.scope.result);
+  for (const [replay, source] of replaysOf(server, plan, index)) {
+    const { inserted, deleted, updated } = await comparison.changes(source);
+    await replay.remember(past.reader, past.schema.table(source), [...deleted, ...updated]);
+    await replay.run([...inserted, ...updated]);
+  }
+}
+
+async function rebuild(server: Server, plan: Plan, { table, isExact }: IndexStep): Promise<void> {
+  const { past, present } = plan.comparison;
+  await clearIndex(server, table);
+  if (!isFilledByTriggers(plan.scope.result, table)) await fillFromContent(server, table);
+  else for (const [replay] of replaysOf(server, plan, table)) await replay.fill();
+  if (!isExact || (await isSameIndex(past.reader, present.reader, table))) return;
+  const message = `the rebuilt index ${table.name} differs from the restore point, where it did not match the tables that it indexes`;
+  if (table.kind === 'external' || plan.scope.created.has(table)) plan.notes.push(message);
+  else {
+    const hint = 'use the option missing, or restore the whole database. The option force keeps the rebuilt index';
+    plan.objections.push(new DqliteError('CONFIGURATION', message, { hint }));
+  }
+}

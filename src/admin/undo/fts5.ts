@@ -1,0 +1,79 @@
+/** FTS5 indexes that do not store their text: compares them, and fills them from their content table. */
+
+import { quoted, text } from '../transfer/import-plan.ts';
+import { literal } from '../transfer/insert.ts';
+import type { Server } from '../transfer/server.ts';
+import type { Side } from './comparison.ts';
+import { countOf, type Reader, type Row } from './reader.ts';
+import { isSameRow } from './rows.ts';
+import type { Table } from './schema.ts';
+import { optionOf } from './sql-text.ts';
+
+const VOCABULARY = 'temp."dqlite-node undo terms"';
+const PAGE_TERMS = 5000;
+const BATCH_ROWS = 250;
+const PRIME = 2_147_483_647;
+
+/** Runs `use` while each reader has a table with the tokens of the index. */
+async function withTerms<T>(readers: readonly Reader[], { name }: Table, use: () => Promise<T>): Promise<T> {
+  for (const reader of readers) {
+    await reader.exec(`DROP TABLE IF EXISTS ${VOCABULARY}`);
+    await reader.exec(`CREATE VIRTUAL TABLE ${VOCABULARY} USING fts5vocab(main, ${text(name)}, instance)`);
+  }
+  const result = await use();
+  for (const reader of readers) await reader.exec(`DROP TABLE ${VOCABULARY}`);
+  return result;
+}
+
+/** Compares a checksum of the positions of each term. The shadow tables of equal indexes can differ in every byte. */
+export function isSameIndex(past: Reader, present: Reader, table: Table): Promise<boolean> {
+  const column = `CASE col ${table.columns.map((name, i) => `WHEN ${text(name)} THEN ${i}`).join(' ')} ELSE 0 END`;
+  const position = `((doc % ${PRIME} * 48271 + coalesce(offset, 0) * 2053 + ${column} + 1) % ${PRIME})`;
+  const page = (reader: Reader, after: Row | undefined): Promise<Row[]> =>
+    reader.select(
+      ['term', 'checksum'],
+      `FROM (SELECT term, sum(${position} * ${position} % ${PRIME}) AS checksum FROM ${VOCABULARY}
+       ${after === undefined ? '' : `WHERE term > ${literal(after[0]!)}`} GROUP BY term ORDER BY term LIMIT ${PAGE_TERMS})`,
+    );
+  return withTerms([past, present], table, async () => {
+    for (let last: Row | undefined; ;) {
+      const [then, now] = [await page(past, last), await page(present, last)];
+      if (then.length !== now.length || !then.every((row, i) => isSameRow(row, now[i]!))) return false;
+      if (then.length < PAGE_TERMS) return true;
+      last = then.at(-1);
+    }
+  });
+}
+
+export function isEmptyIndex(reader: Reader, table: Table): Promise<boolean> {
+  return withTerms(
+    [reader],
+    table,
+    async () => (await reader.select(['1'], `FROM ${VOCABULARY} LIMIT 1`)).length === 0,
+  );
+}
+
+/** Returns whether an external-content index has as many documents as its table has rows; undefined if FTS5 does not count them. */
+export async function isCompleteIndex({ reader, schema }: Side, { name, sql }: Table): Promise<boolean | undefined> {
+  const content = optionOf(sql, 'content')!;
+  if (optionOf(sql, 'columnsize') === '0' || schema.table(content) === undefined) return undefined;
+  return (await countOf(reader, quoted(`${name}_docsize`))) === (await countOf(reader, quoted(content)));
+}
+
+export const clearIndex = (server: Server, { name }: Table): Promise<void> =>
+  server.exec(`INSERT INTO ${quoted(name)} (${quoted(name)}) VALUES ('delete-all')`);
+
+/** Does what FTS5's `rebuild` does, in statements that stay below the time limit for one step of a transaction. */
+export async function fillFromContent(server: Server, { name, sql, columns }: Table): Promise<void> {
+  const id = `t.${quoted(optionOf(sql, 'content_rowid') ?? 'rowid')}`;
+  const content = `${quoted(optionOf(sql, 'content')!)} AS t`;
+  const insert = `INSERT INTO ${quoted(name)} (rowid, ${columns.map(quoted).join(', ')})`;
+  const values = columns.map(column => `t.${quoted(column)}`).join(', ');
+  for (let after = '1'; ;) {
+    const batch = `FROM ${content} WHERE ${after} ORDER BY ${id} LIMIT ${BATCH_ROWS}`;
+    const [row] = await server.rows(`SELECT max(id + 0) FROM (SELECT ${id} AS id ${batch})`);
+    if (row![0] === null) return;
+    await server.exec(`${insert} SELECT ${id}, ${values} ${batch}`);
+    after = `${id} > ${literal(row![0] as bigint)}`;
+  }
+}

@@ -1,0 +1,53 @@
+/** Reads the database of the restore point and the live database through one interface, with exact values. */
+
+import type { Value } from '../../client/index.ts';
+import type { Server } from '../transfer/server.ts';
+import { SourceText, textOf, type SourceDatabase, type SourceValue } from '../transfer/source-database.ts';
+
+export type Row = SourceValue[];
+
+export interface Reader {
+  /** Runs `SELECT expressions rest`. */
+  select(expressions: readonly string[], rest: string): Promise<Row[]>;
+  /** Creates or drops a temporary table. */
+  exec(sql: string): Promise<void>;
+}
+
+export function sourceReader(source: SourceDatabase): Reader {
+  return {
+    select: async (expressions, rest) => [...source.query(`SELECT ${expressions.join(', ')} ${rest}`)],
+    async exec(sql) {
+      for (const statement of ['PRAGMA query_only = OFF', sql, 'PRAGMA query_only = ON']) source.texts(statement);
+    },
+  };
+}
+
+export function serverReader(server: Server): Reader {
+  return {
+    async select(expressions, rest) {
+      const rows = await server.rows(`SELECT ${expressions.map(tagged).join(', ')} ${rest}`);
+      return rows.map(row => row.map(untagged));
+    },
+    exec: sql => server.exec(sql),
+  };
+}
+
+/** The protocol cuts a text at a NUL and the client repairs invalid UTF-8, so texts travel as blobs behind a type tag. */
+const tagged = (value: string): string =>
+  `CASE WHEN typeof(${value}) IN ('text', 'blob') THEN CAST(substr(typeof(${value}), 1, 1) || (${value}) AS BLOB) ELSE ${value} END`;
+
+const TEXT_TAG = 't'.charCodeAt(0);
+
+function untagged(value: Value): SourceValue {
+  if (!(value instanceof Uint8Array)) return value as SourceValue;
+  return value[0] === TEXT_TAG ? new SourceText(value.subarray(1)) : value.subarray(1);
+}
+
+/** Returns small values as strings, and NULL as the empty string. */
+export async function selectTexts(reader: Reader, expressions: readonly string[], rest: string): Promise<string[][]> {
+  return (await reader.select(expressions, rest)).map(row => row.map(textOf));
+}
+
+export async function countOf(reader: Reader, from: string): Promise<number> {
+  return Number((await reader.select(['n'], `FROM (SELECT count(*) AS n FROM ${from})`))[0]![0]);
+}

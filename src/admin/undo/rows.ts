@@ -1,0 +1,164 @@
+/** Reads rows in bounded batches, so that no statement runs long and no table has to fit into memory. */
+
+import { moduleOf } from '../../lib/virtual-table.ts';
+import { quoted, text } from '../transfer/import-plan.ts';
+import { literal, sizeOf } from '../transfer/insert.ts';
+import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
+import type { Reader, Row } from './reader.ts';
+import type { KeyColumn, Table } from './schema.ts';
+
+/** The values of a row's `Table.key`, as SQL literals. */
+export type RowId = string;
+
+export interface StoredRow {
+  readonly id: RowId;
+  readonly values: Row;
+}
+
+/** No literal contains it. */
+const SEPARATOR = ', ';
+export const idOf = (key: readonly SourceValue[]): RowId => key.map(literal).join(SEPARATOR);
+
+const BATCH_ROWS = 250;
+const FIRST_PAGE_ROWS = 16;
+const MAX_PAGE_ROWS = 4096;
+const PAGE_BYTES = 4 * 1024 * 1024;
+
+export function* batches<T>(items: readonly T[]): Generator<T[]> {
+  for (let start = 0; start < items.length; start += BATCH_ROWS) yield items.slice(start, start + BATCH_ROWS);
+}
+
+/** All statements call their table `t`. Without the prefix, SQLite would take an unknown column for a string. */
+const column = (name: string): string => `t.${quoted(name)}`;
+const collated = (sql: string, { collation }: KeyColumn): string =>
+  collation === undefined ? sql : `${sql} COLLATE ${quoted(collation)}`;
+
+function keyComparison({ key }: Table, operator: string, id: RowId): string {
+  const values = id.split(SEPARATOR).map((value, position) => collated(value, key[position]!));
+  return `(${key.map(({ name }) => column(name)).join(', ')}) ${operator} (${values.join(', ')})`;
+}
+
+/** Returns `table AS t WHERE ...` for one batch of rows. */
+export function rowsWith({ name, key }: Table, ids: readonly RowId[]): string {
+  const from = `${quoted(name)} AS t WHERE`;
+  if (key.length === 1) return `${from} ${collated(column(key[0]!.name), key[0]!)} IN (${ids.join(', ')})`;
+  // SQLite searches the primary key for this form, and scans the table for a chain of ORs.
+  const values = key.map((part, position) => collated(`+column${position + 1}`, part)).join(', ');
+  const wanted = `SELECT ${values} FROM (VALUES ${ids.map(id => `(${id})`).join(', ')})`;
+  return `${from} (${key.map(part => column(part.name)).join(', ')}) IN (${wanted})`;
+}
+
+const orderOf = ({ key }: Table): string => `ORDER BY ${key.map(part => collated(column(part.name), part)).join(', ')}`;
+
+async function select(reader: Reader, table: Table, columns: readonly string[], rest: string): Promise<StoredRow[]> {
+  const { length } = table.key;
+  const rows = await reader.select([...table.key.map(({ name }) => name), ...columns].map(column), rest);
+  return rows.map(row => ({ id: idOf(row.slice(0, length)), values: row.slice(length) }));
+}
+
+/** Yields those of the rows that exist. */
+export async function* readRows(
+  reader: Reader,
+  table: Table,
+  columns: readonly string[],
+  ids: readonly RowId[],
+): AsyncGenerator<StoredRow[]> {
+  for (const batch of batches(ids)) {
+    yield await select(reader, table, columns, `FROM ${rowsWith(table, batch)} ${orderOf(table)}`);
+  }
+}
+
+export interface KeyRange {
+  readonly after?: RowId | undefined;
+  readonly last?: RowId | undefined;
+  /** How many rows the first page should have. */
+  readonly pageRows?: number;
+}
+
+/** Yields rows in the order of their keys. */
+export async function* scanRows(
+  reader: Reader,
+  table: Table,
+  columns: readonly string[],
+  { after, last, pageRows = FIRST_PAGE_ROWS }: KeyRange = {},
+): AsyncGenerator<StoredRow[]> {
+  for (;;) {
+    const bounds = [
+      after === undefined ? 1 : keyComparison(table, '>', after),
+      last === undefined ? 1 : keyComparison(table, '<=', last),
+    ];
+    const rest = `FROM ${orderedSource(table)} AS t WHERE ${bounds.join(' AND ')} ${orderOf(table)} LIMIT ${pageRows}`;
+    const page = await select(reader, table, columns, rest);
+    if (page.length > 0) yield page;
+    if (page.length < pageRows) return;
+    after = page.at(-1)!.id;
+    const bytes = page.flatMap(({ values }) => values).reduce((sum: number, value) => sum + sizeOf(value), 1);
+    pageRows = Math.min(MAX_PAGE_ROWS, pageRows * 4, Math.ceil((pageRows * PAGE_BYTES) / bytes));
+  }
+}
+
+/** An R-Tree would be scanned and sorted for each page. One of its shadow tables has the rowids in order. */
+function orderedSource({ name, sql, key }: Table): string {
+  if (moduleOf(sql)?.startsWith('rtree') !== true) return quoted(name);
+  const tables = `${quoted(`${name}_rowid`)} AS k CROSS JOIN ${quoted(name)} AS r ON r.${key[0]!.name} = k.rowid`;
+  return `(SELECT k.rowid AS ${key[0]!.name}, r.* FROM ${tables})`;
+}
+
+export async function allIds(reader: Reader, table: Table): Promise<RowId[]> {
+  const ids: RowId[] = [];
+  if (table.key.length === 0) return ids;
+  for await (const page of scanRows(reader, table, [])) for (const { id } of page) ids.push(id);
+  return ids;
+}
+
+/** Returns, for each tuple of one batch, the rows that match it by SQL's rules for the columns of `key`. */
+export async function lookUp(
+  reader: Reader,
+  table: Table,
+  key: readonly KeyColumn[],
+  tuples: readonly Row[],
+  columns: readonly string[],
+): Promise<StoredRow[][]> {
+  const found = tuples.map((): StoredRow[] => []);
+  if (tuples.length === 0) return found;
+  const wanted = tuples.map((tuple, position) => `(${position}, ${idOf(tuple)})`).join(', ');
+  // The plus sign removes the affinity of the value, so that only that of the column applies.
+  const match = key.map((part, position) => `${column(part.name)} = ${collated(`+w.column${position + 2}`, part)}`);
+  const rows = await reader.select(
+    ['w.column1', ...[...table.key.map(({ name }) => name), ...columns].map(column)],
+    `FROM (VALUES ${wanted}) AS w CROSS JOIN ${quoted(table.name)} AS t ON ${match.join(' AND ')}`,
+  );
+  for (const [position, ...row] of rows) {
+    found[Number(position)]!.push({ id: idOf(row.slice(0, table.key.length)), values: row.slice(table.key.length) });
+  }
+  return found;
+}
+
+/** Values of different types differ, also 1 and 1.0. */
+export function isSameValue(a: SourceValue, b: SourceValue): boolean {
+  if (a instanceof SourceText) return b instanceof SourceText && Buffer.compare(a.bytes, b.bytes) === 0;
+  if (a instanceof Uint8Array) return b instanceof Uint8Array && Buffer.compare(a, b) === 0;
+  return Object.is(a, b);
+}
+
+export const isSameRow = (a: Row, b: Row): boolean => a.every((value, position) => isSameValue(value, b[position]!));
+
+const NAMED_ROWS = 20;
+const VALUE_CHARACTERS = 60;
+
+/** Names rows for a message: by their primary keys, or by all values without one. */
+export async function nameRows(reader: Reader, table: Table, ids: readonly RowId[]): Promise<string> {
+  const columns = table.primaryKey.length > 0 ? table.primaryKey.map(({ name }) => name) : table.columns;
+  const names: string[] = [];
+  for await (const rows of readRows(reader, table, columns, ids.slice(0, NAMED_ROWS))) {
+    for (const { values } of rows) names.push(values.map((value, i) => `${columns[i]} ${shown(value)}`).join(', '));
+  }
+  return names.join('; ') + (ids.length > NAMED_ROWS ? `, and ${ids.length - NAMED_ROWS} more` : '');
+}
+
+function shown(value: SourceValue): string {
+  const sql = value instanceof SourceText ? text(textOf(value)) : literal(value);
+  return sql.length > VALUE_CHARACTERS ? `${sql.slice(0, VALUE_CHARACTERS)}...` : sql;
+}
+
+export const rowCount = (count: number): string => (count === 1 ? '1 row' : `${count} rows`);

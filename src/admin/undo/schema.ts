@@ -1,0 +1,243 @@
+/** The schema of a database, as far as undo needs it: objects, keys, and which table feeds which virtual table. */
+
+import { COPYABLE_MODULES, moduleOf } from '../../lib/virtual-table.ts';
+import { quoted, text } from '../transfer/import-plan.ts';
+import { literal } from '../transfer/insert.ts';
+import { textOf } from '../transfer/source-database.ts';
+import { selectTexts, type Reader } from './reader.ts';
+import { fold, isSameSql, namesRead, optionOf, parseTrigger, wordsOf, type TriggerBody } from './sql-text.ts';
+
+interface Definition {
+  readonly name: string;
+  /** The folded name of the table or view that an index or trigger belongs to. Otherwise the object's own. */
+  readonly owner: string;
+  readonly sql: string;
+}
+
+export interface KeyColumn {
+  readonly name: string;
+  /** Set if an index prescribes one. */
+  readonly collation?: string;
+}
+
+export interface ForeignKey {
+  readonly columns: readonly string[];
+  /** Folded. */
+  readonly parent: string;
+  /** Empty for the parent's primary key. */
+  readonly parentColumns: readonly string[];
+}
+
+export interface Table extends Definition {
+  readonly type: 'table';
+  /**
+   * Virtual tables: `stored` ones hold their rows (R-Tree, plain FTS5), `external` and `contentless` ones are FTS5 indexes
+   * without rows of their own, and `opaque` ones belong to another module.
+   */
+  readonly kind: 'ordinary' | 'stored' | 'external' | 'contentless' | 'opaque';
+  /** The columns that an INSERT can set. */
+  readonly columns: readonly string[];
+  readonly generatedColumns: readonly string[];
+  /** Identifies a row in storage: the rowid, or the primary key without one. Empty if columns hide all names of the rowid. */
+  readonly key: readonly KeyColumn[];
+  /** Whether `key` is a rowid that no column holds. Such a rowid says nothing about the identity of a row. */
+  readonly hasHiddenKey: boolean;
+  readonly primaryKey: readonly KeyColumn[];
+  /** Unique indexes on plain columns, without partial ones. An INTEGER PRIMARY KEY has none. */
+  readonly uniqueKeys: readonly (readonly KeyColumn[])[];
+  readonly foreignKeys: readonly ForeignKey[];
+  /** The statements that set the options of an FTS5 table, such as `rank`. */
+  readonly settings: readonly string[];
+}
+
+export interface Trigger extends Definition {
+  readonly type: 'trigger';
+  readonly body: TriggerBody;
+}
+
+export type SchemaObject = Table | Trigger | (Definition & { readonly type: 'index' | 'view' });
+
+/** Triggers have a namespace of their own. */
+const keyOf = ({ type, name }: Pick<SchemaObject, 'type' | 'name'>): string =>
+  `${type === 'trigger' ? 'trigger' : 'object'} ${fold(name)}`;
+
+export function isSameDefinition(a: SchemaObject, b: SchemaObject): boolean {
+  if (a.type === 'table' && b.type === 'table' && a.settings.join() !== b.settings.join()) return false;
+  return a.type === b.type && isSameSql(a.sql, b.sql);
+}
+
+export const hasRows = ({ kind }: Table): boolean => kind === 'ordinary' || kind === 'stored';
+
+const ROWID_NAMES = ['rowid', '_rowid_', 'oid'];
+
+/** Returns whether a SELECT can read a column of this name. */
+export function hasColumn({ columns, generatedColumns, key }: Table, name: string): boolean {
+  const isRowid = ROWID_NAMES.includes(fold(name)) && ROWID_NAMES.includes(key[0]?.name ?? '');
+  return isRowid || [...columns, ...generatedColumns].some(column => fold(column) === fold(name));
+}
+
+export class Schema {
+  /** In the order of creation, without SQLite's internal tables and the shadow tables of known modules. */
+  readonly objects: readonly SchemaObject[];
+  readonly tables: readonly Table[];
+  readonly triggers: readonly Trigger[];
+  readonly #byKey: ReadonlyMap<string, SchemaObject>;
+
+  constructor(objects: readonly SchemaObject[]) {
+    this.objects = objects;
+    this.tables = objects.filter(object => object.type === 'table');
+    this.triggers = objects.filter(object => object.type === 'trigger');
+    this.#byKey = new Map(objects.map(object => [keyOf(object), object]));
+  }
+
+  /** Returns the object that has the name of `other`. It may be of another type. */
+  counterpart(other: Pick<SchemaObject, 'type' | 'name'>): SchemaObject | undefined {
+    return this.#byKey.get(keyOf(other));
+  }
+
+  /** Returns the table, view or index of this name. */
+  named(name: string): SchemaObject | undefined {
+    return this.counterpart({ type: 'table', name });
+  }
+
+  table(name: string): Table | undefined {
+    const object = this.named(name);
+    return object?.type === 'table' ? object : undefined;
+  }
+
+  /** Returns the indexes and triggers of a table or view. */
+  dependents(parent: SchemaObject): SchemaObject[] {
+    return this.objects.filter(object => object.owner === fold(parent.name) && object !== parent);
+  }
+
+  /** Returns the triggers on tables that write to a virtual table. */
+  feeders({ owner: name }: Table): Trigger[] {
+    return this.triggers.filter(
+      ({ owner, body }) => this.table(owner) !== undefined && body.statements.some(({ target }) => target === name),
+    );
+  }
+
+  /** Returns the folded names of the tables whose rows a virtual table indexes. */
+  sources(table: Table): string[] {
+    const names = new Set(table.kind === 'external' ? [optionOf(table.sql, 'content')!] : []);
+    for (const name of names) for (const read of this.reads(this.named(name))) names.add(read);
+    for (const { owner } of this.feeders(table)) names.add(owner);
+    return [...names].filter(name => this.named(name)?.type !== 'view');
+  }
+
+  /** Returns the folded names of the tables and views that a view reads. */
+  reads(view: SchemaObject | undefined): string[] {
+    if (view?.type !== 'view') return [];
+    return namesRead(wordsOf(view.sql)).filter(name => name !== view.owner && this.named(name)?.owner === name);
+  }
+}
+
+/** Rejects with DqliteError. */
+export async function readSchema(reader: Reader): Promise<Schema> {
+  const rows = await selectTexts(
+    reader,
+    ['type', 'name', 'tbl_name', 'sql'],
+    "FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY rowid",
+  );
+  const shadows = new Set(
+    rows.flatMap(([, name, , sql]) => (shadowSuffixes(sql!) ?? []).map(suffix => `${fold(name!)}_${suffix}`)),
+  );
+  const objects: SchemaObject[] = [];
+  for (const [type, name, owner, sql] of rows as [SchemaObject['type'], string, string, string][]) {
+    const definition = { name, owner: fold(owner), sql };
+    if (type === 'trigger') objects.push({ ...definition, type, body: parseTrigger(sql) });
+    else if (type !== 'table') objects.push({ ...definition, type });
+    else if (!shadows.has(fold(name))) objects.push(await readTable(reader, definition));
+  }
+  return new Schema(objects);
+}
+
+function shadowSuffixes(sql: string): readonly string[] | undefined {
+  const module = moduleOf(sql) ?? '';
+  return Object.hasOwn(COPYABLE_MODULES, module) ? COPYABLE_MODULES[module] : undefined;
+}
+
+function kindOf(sql: string): Table['kind'] {
+  const module = moduleOf(sql);
+  if (module === undefined) return 'ordinary';
+  if (shadowSuffixes(sql) === undefined) return 'opaque';
+  const content = module === 'fts5' ? optionOf(sql, 'content') : undefined;
+  if (content === undefined) return 'stored';
+  return content === '' ? 'contentless' : 'external';
+}
+
+async function readTable(reader: Reader, definition: Definition): Promise<Table> {
+  const { name, sql } = definition;
+  const kind = kindOf(sql);
+  // The module of an opaque table may be missing, and then every access fails.
+  const all =
+    kind === 'opaque'
+      ? []
+      : await selectTexts(reader, ['name', 'hidden', 'pk'], `FROM pragma_table_xinfo(${text(name)}) ORDER BY cid`);
+  const named = (test: (column: string[]) => boolean): string[] => all.filter(test).map(([column]) => column!);
+  const rowid = ROWID_NAMES.find(candidate => !all.some(([column]) => fold(column!) === candidate));
+  const columns = named(([, hidden]) => hidden === '0');
+  const table = {
+    ...definition,
+    ...{ type: 'table' as const, kind, columns, generatedColumns: named(([, hidden]) => Number(hidden) > 1) },
+    ...{ key: rowid === undefined ? [] : [{ name: rowid }], uniqueKeys: [], foreignKeys: [], settings: [] },
+  };
+  if (kind === 'ordinary') {
+    const { primaryIndex, isWithoutRowid, uniqueKeys } = await readKeys(reader, name);
+    const primaryKey = primaryIndex ?? named(([, , part]) => part !== '0').map(column => ({ name: column }));
+    const isAlias = primaryIndex === undefined && primaryKey.length > 0;
+    const key = isWithoutRowid || (isAlias && rowid === undefined) ? primaryKey : table.key;
+    const foreignKeys = await readForeignKeys(reader, name);
+    return { ...table, key, hasHiddenKey: !isAlias && !isWithoutRowid, primaryKey, uniqueKeys, foreignKeys };
+  }
+  if (moduleOf(sql) !== 'fts5') {
+    return { ...table, hasHiddenKey: false, primaryKey: columns.slice(0, 1).map(column => ({ name: column })) };
+  }
+  const options = await reader.select(['k', 'v'], `FROM ${quoted(`${name}_config`)} WHERE k <> 'version' ORDER BY k`);
+  const settings = options.map(
+    ([k, v]) => `INSERT INTO ${quoted(name)} (${quoted(name)}, rank) VALUES (${text(textOf(k!))}, ${literal(v!)})`,
+  );
+  // Applications join FTS5 tables by rowid, so it counts as a primary key.
+  return { ...table, hasHiddenKey: false, primaryKey: table.key, settings };
+}
+
+async function readKeys(
+  reader: Reader,
+  table: string,
+): Promise<{ primaryIndex: KeyColumn[] | undefined; isWithoutRowid: boolean; uniqueKeys: KeyColumn[][] }> {
+  const rows = await selectTexts(
+    reader,
+    ['i.name', 'i.origin', 'c.cid', 'c.key', 'c.name', 'c.coll'],
+    `FROM pragma_index_list(${text(table)}) AS i, pragma_index_xinfo(i.name) AS c
+     WHERE i."unique" AND NOT i.partial ORDER BY i.name, c.seqno`,
+  );
+  const columnsOf = (parts: string[][]): KeyColumn[] =>
+    parts.filter(part => part[3] === '1').map(part => ({ name: part[4]!, collation: part[5]! }));
+  const indexes = groups(rows).filter(parts => parts.every(([, , cid]) => cid !== '-2'));
+  const primary = indexes.find(parts => parts[0]![1] === 'pk');
+  return {
+    primaryIndex: primary && columnsOf(primary),
+    // Every other index ends with the rowid, which has the number -1.
+    isWithoutRowid: primary?.every(([, , cid]) => cid !== '-1') ?? false,
+    uniqueKeys: indexes.map(columnsOf),
+  };
+}
+
+async function readForeignKeys(reader: Reader, table: string): Promise<ForeignKey[]> {
+  const from = `FROM pragma_foreign_key_list(${text(table)}) AS k ORDER BY id, seq`;
+  return groups(await selectTexts(reader, ['id', 'k."table"', 'k."from"', 'k."to"'], from)).map(parts => ({
+    parent: fold(parts[0]![1]!),
+    columns: parts.map(part => part[2]!),
+    parentColumns: parts.map(part => part[3]!).filter(column => column !== ''),
+  }));
+}
+
+/** Groups sorted rows by their first value. */
+function groups(rows: readonly string[][]): string[][][] {
+  const all: string[][][] = [];
+  for (const row of rows) {
+    if (all.at(-1)?.[0]![0] === row[0]) all.at(-1)!.push(row);
+    else all.push([row]);
+  }
+  return all;
+}

@@ -1,0 +1,118 @@
+/** Writes the rows of a plan. Triggers and foreign keys are off meanwhile. */
+
+import { quoted } from '../transfer/import-plan.ts';
+import { inserts } from '../transfer/insert.ts';
+import type { Server } from '../transfer/server.ts';
+import type { Plan } from './plan.ts';
+import type { Row } from './reader.ts';
+import { batches, readRows, rowsWith, scanRows, type RowId } from './rows.ts';
+import type { Table } from './schema.ts';
+
+/** For each table by folded name, the rows that were written, as the table identifies them now. */
+type Written = ReadonlyMap<string, readonly RowId[]>;
+
+async function deleteRows(server: Server, table: Table, ids: readonly RowId[]): Promise<void> {
+  for (const batch of batches(ids)) await server.exec(`DELETE FROM ${rowsWith(table, batch)}`);
+}
+
+/** Removes the rows that are newer than the restore point or have changed. */
+export async function removeRows(server: Server, { copied, scope, comparison }: Plan): Promise<void> {
+  for (const table of copied.filter(other => !scope.created.has(other))) {
+    const { inserted, updated } = await comparison.changes(table.owner);
+    await deleteRows(server, table, [...inserted, ...updated]);
+  }
+}
+
+export async function writeRows(server: Server, plan: Plan): Promise<Written> {
+  const { comparison, scope, missingRows } = plan;
+  const { present } = comparison;
+  const written = new Map<string, readonly RowId[]>();
+  for (const table of plan.copied) {
+    const { deleted, updated } = await comparison.changes(table.owner);
+    written.set(table.owner, [...deleted, ...updated]);
+    if (!scope.created.has(table)) await copyRows(server, plan, table, written.get(table.owner)!, 'ABORT');
+    else await copyTable(server, plan, table);
+  }
+  const targets = new Map<Table, (id: RowId) => RowId>();
+  const tried = new Map(plan.completed.map(table => [table, missingRows.restorable(table)]));
+  for (const [table, ids] of tried) {
+    const target = await rowidsFor(plan, table, ids);
+    targets.set(table, target);
+    if (table.key.length === 0) await copyTable(server, plan, table);
+    else await copyRows(server, plan, table, ids, 'IGNORE', target);
+    const stored = new Set<RowId>();
+    for await (const rows of readRows(present.reader, table, [], ids.map(target)))
+      for (const { id } of rows) stored.add(id);
+    for (const id of ids) if (!stored.has(target(id))) missingRows.reject(table, id);
+  }
+  // The children of a rejected row may have been written before it.
+  for (const [table, ids] of tried) {
+    const target = targets.get(table)!;
+    const kept = new Set(missingRows.restorable(table));
+    await deleteRows(server, table, ids.filter(id => !kept.has(id)).map(target));
+    written.set(table.owner, [...kept].map(target));
+  }
+  return written;
+}
+
+/** Missing rows keep their hidden rowids if all of these are free. Otherwise they are appended in their order. */
+async function rowidsFor({ comparison }: Plan, table: Table, ids: readonly RowId[]): Promise<(id: RowId) => RowId> {
+  const taken = new Set((await comparison.changes(table.owner)).updated);
+  if (!table.hasHiddenKey || !ids.some(id => taken.has(id))) return id => id;
+  const rowid = table.key[0]!.name;
+  const [last] = await comparison.present.reader.select(
+    [rowid],
+    `FROM ${quoted(table.name)} ORDER BY ${rowid} DESC LIMIT 1`,
+  );
+  const rowids = new Map(ids.map((id, position) => [id, String((last![0] as bigint) + BigInt(position + 1))]));
+  return id => rowids.get(id)!;
+}
+
+/** The rowid is among them unless a column holds it. */
+function columnsOf({ columns, key, primaryKey, hasHiddenKey }: Table): string[] {
+  const needsRowid = hasHiddenKey || primaryKey.some(({ name }) => !columns.includes(name));
+  return [...(needsRowid ? key.map(({ name }) => name) : []), ...columns];
+}
+
+async function insertRows(server: Server, table: Table, onConflict: string, rows: readonly Row[]): Promise<void> {
+  const columns = columnsOf(table);
+  // An explicit conflict clause overrides ON CONFLICT REPLACE in the table's definition, which would delete rows.
+  const insert = `INSERT OR ${onConflict} INTO ${quoted(table.name)} (${columns.map(quoted).join(', ')})`;
+  for (const { sql, parameters } of inserts({ insert, columnCount: columns.length }, rows)) {
+    await server.exec(sql, parameters);
+  }
+}
+
+async function copyRows(
+  server: Server,
+  { comparison }: Plan,
+  table: Table,
+  ids: readonly RowId[],
+  onConflict: 'ABORT' | 'IGNORE',
+  target: (id: RowId) => RowId = id => id,
+): Promise<void> {
+  for await (const rows of readRows(comparison.past.reader, table, columnsOf(table), ids)) {
+    const moved = rows.map(({ id, values }) => (target(id) === id ? values : values.with(0, BigInt(target(id)))));
+    await insertRows(server, table, onConflict, moved);
+  }
+}
+
+async function copyTable(server: Server, { comparison }: Plan, table: Table): Promise<void> {
+  const { reader } = comparison.past;
+  if (table.key.length === 0) {
+    return insertRows(
+      server,
+      table,
+      'ABORT',
+      await reader.select(table.columns.map(quoted), `FROM ${quoted(table.name)}`),
+    );
+  }
+  for await (const rows of scanRows(reader, table, columnsOf(table))) {
+    await insertRows(
+      server,
+      table,
+      'ABORT',
+      rows.map(({ values }) => values),
+    );
+  }
+}

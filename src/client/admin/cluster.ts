@@ -1,0 +1,367 @@
+/**
+ * Shows and changes the members of a cluster (wire spec sections 3.1, 3.9 to 3.16). Each call opens its own connection.
+ */
+
+import { DqliteError } from '../../lib/errors.ts';
+import { withTextIds } from '../../lib/json.ts';
+import { clientRole, type Request, type Response } from '../../protocol/client/index.ts';
+import { Cancellation, orCancelled } from '../transport/cancellation.ts';
+import { ServerConnection } from '../transport/connection.ts';
+import { Dump } from './dump.ts';
+import { allServersAt, sleep, type ClientHost } from '../host.ts';
+import { whileNobodyLeads, type LeaderFinder } from '../transport/leader.ts';
+import { answersReport } from './report.ts';
+import { readRights, type ClusterRights, type Grant } from './rights.ts';
+import type { CallOptions, Server, ServerRole } from '../types.ts';
+
+/** What a server has found when it compared the archive of its cluster with its databases. */
+export interface ArchiveProof {
+  /** The entry whose state was compared. */
+  readonly entry: number;
+  /** When, as ISO 8601. */
+  readonly at: string;
+  /** What differs, or why the archive cannot be read; undefined if it equals the databases. */
+  readonly defect?: string | undefined;
+}
+
+export interface ClusterSettings {
+  readonly connectTimeoutMs: number;
+  /** How long to look for a leader. */
+  readonly acquireTimeoutMs: number;
+  /** Whether to give up at once if no server answers at all. */
+  readonly endsInSilence?: boolean;
+  /** Called with the reason each time that founding a cluster has to wait. */
+  readonly onWait?: (reason: DqliteError) => void;
+}
+
+/** A server's own description. Both numbers are for role management to use. */
+export interface ServerDescription {
+  readonly failureDomain: bigint;
+  readonly weight: bigint;
+}
+
+/** A database of the cluster. */
+export interface DatabaseSummary {
+  readonly name: string;
+  /** Its size. It includes free pages, which VACUUM removes. */
+  readonly bytes: number;
+}
+
+/** A file of a database: the main file, and its write-ahead log, which may be empty. */
+export interface DatabaseFile {
+  readonly name: string;
+  readonly content: Uint8Array;
+}
+
+/** The shortest pause between two attempts to found a cluster. It is random, so that two callers do not collide again. */
+const FOUND_PAUSE_MS = 200;
+
+type Answer = Exclude<Response, { kind: 'failure' }>;
+type Connect = () => Promise<ServerConnection>;
+/** Asks one thing on a connection of its own. */
+type Question<T> = (connection: ServerConnection) => Promise<T>;
+
+const ROLES = ['voter', 'standby', 'spare'] as const satisfies readonly ServerRole[];
+
+export class Cluster {
+  readonly #host: ClientHost;
+  readonly #finder: LeaderFinder;
+  readonly #settings: ClusterSettings;
+
+  constructor(host: ClientHost, finder: LeaderFinder, settings: ClusterSettings) {
+    this.#host = host;
+    this.#finder = finder;
+    this.#settings = settings;
+  }
+
+  /** Returns the leader's id and address. Rejects with DqliteError NO_LEADER. */
+  async leader(options?: CallOptions): Promise<{ readonly id: bigint; readonly address: string }> {
+    const answer = await this.#askLeader({ kind: 'leader' }, options);
+    if (answer.kind !== 'server') throw unexpected(answer);
+    return withTextIds({ id: answer.id, address: answer.address });
+  }
+
+  /**
+   * Founds the cluster of nodes that were started with the same `join` list, and wait for each other. The first server
+   * becomes the first member, and the others join it. Resolves with false if the cluster exists already, so every
+   * instance of a program may call this at each start, with the servers in the same order. Until all nodes of the list
+   * answer, it tries again for up to `acquireTimeoutMs`. Then it rejects with DqliteError, which names a node that does
+   * not.
+   */
+  async found(options?: CallOptions): Promise<boolean> {
+    const { clock, random } = this.#host;
+    const servers = await allServersAt(this.#host, this.#finder.servers);
+    const isFromDns = servers.some(server => !this.#finder.servers.includes(server));
+    const endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
+    for (;;) {
+      if (await isAnyTrue(servers.map(server => this.#hasMembers(server, options)))) return false;
+      // Two nodes that each know only themselves would found two clusters.
+      if (isFromDns)
+        throw new DqliteError(
+          'USAGE',
+          'found() needs the addresses of all nodes, and DNS may not know all of them yet',
+          {
+            hint: 'found the cluster once by hand: dqlite-node found -s host:port',
+          },
+        );
+      try {
+        await this.#ask(servers[0], { kind: 'found', isQuestion: 0 }, options);
+        return true;
+      } catch (error) {
+        const isWorthRetrying = error instanceof DqliteError && ['SQLITE', 'CONNECTION'].includes(error.code);
+        if (!isWorthRetrying || clock.monotonicMs() >= endMs) throw error;
+        this.#settings.onWait?.(error);
+        await sleep(clock, FOUND_PAUSE_MS + (random.uint32() % FOUND_PAUSE_MS));
+      }
+    }
+  }
+
+  /** Whether a server belongs to a cluster. False if it does not answer. */
+  async #hasMembers(server: string, options: CallOptions | undefined): Promise<boolean> {
+    try {
+      const ask: Question<Answer> = connection =>
+        connection.callWithin(this.#host.clock, this.#settings.connectTimeoutMs, { kind: 'cluster', format: 1 });
+      const answer = await this.#at(server, ask, options);
+      return answer.kind === 'servers' && answer.servers.length > 0;
+    } catch (error) {
+      if (error instanceof DqliteError && ['SQLITE', 'CONNECTION'].includes(error.code)) return false;
+      throw error;
+    }
+  }
+
+  /** All servers with their roles, as the leader knows them. `JSON.stringify` writes their ids as strings. */
+  async servers(options?: CallOptions): Promise<Server[]> {
+    const answer = await this.#askLeader({ kind: 'cluster', format: 1 }, options);
+    if (answer.kind !== 'servers') throw unexpected(answer);
+    return answer.servers.map(({ id, address, role }) => withTextIds({ id, address, role: ROLES[role] ?? 'spare' }));
+  }
+
+  /** Adds a server, as a spare unless a role is given. If it cannot get that role, it stays a spare. */
+  async add(
+    { id, address, role = 'spare' }: { readonly id: bigint; readonly address: string; readonly role?: ServerRole },
+    options?: CallOptions,
+  ): Promise<void> {
+    await this.#change({ kind: 'add', id, address }, options);
+    if (role === 'spare') return;
+    try {
+      await this.assign(id, role, options);
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      const { code, message, hint, sqliteCode } = error;
+      throw new DqliteError(code, `${address} was added as a spare, and is no ${role} yet: ${message}`, {
+        hint,
+        cause: error,
+        ...(sqliteCode === undefined ? {} : { sqliteCode }),
+      });
+    }
+  }
+
+  /** Gives a server another role. To become a voter it must catch up first, which may take long. */
+  async assign(id: bigint, role: ServerRole, options?: CallOptions): Promise<void> {
+    if (!ROLES.includes(role)) throw new DqliteError('USAGE', `role is ${role as string}, not ${ROLES.join(', ')}`);
+    await this.#change({ kind: 'assign', id, role: clientRole[role] }, options);
+  }
+
+  async remove(id: bigint, options?: CallOptions): Promise<void> {
+    await this.#change({ kind: 'remove', id }, options);
+  }
+
+  /** Transfers leadership to a voter. Without `id` the leader chooses one. */
+  async transfer(id: bigint = 0n, options?: CallOptions): Promise<void> {
+    await this.#change({ kind: 'transfer', id }, options);
+    this.#finder.forgetLeader();
+  }
+
+  /** Returns a server's failure domain and weight; the leader's if no address is given. */
+  async describe(address?: string, options?: CallOptions): Promise<ServerDescription> {
+    const answer = await this.#ask(address, { kind: 'describe', format: 0 }, options);
+    if (answer.kind !== 'metadata') throw unexpected(answer);
+    return withTextIds({ failureDomain: answer.failureDomain, weight: answer.weight });
+  }
+
+  /** Sets a server's weight, until it restarts. */
+  async weight(weight: bigint, address?: string, options?: CallOptions): Promise<void> {
+    await this.#ask(address, { kind: 'weight', weight }, options);
+  }
+
+  /** Lists the databases that this client may read, by name. */
+  async databases(options?: CallOptions): Promise<DatabaseSummary[]> {
+    const json = await this.#askForJson({ kind: 'databases' }, 'does not list its databases', options);
+    try {
+      return (JSON.parse(json) as DatabaseSummary[]).toSorted((a, b) => (a.name < b.name ? -1 : 1));
+    } catch (error) {
+      throw new DqliteError('PROTOCOL', 'the list of databases cannot be read', { cause: error });
+    }
+  }
+
+  /** Returns the files of a database on a server (the leader if no address is given). SQLite can open them. */
+  async dump(database: string, address?: string, options?: CallOptions): Promise<DatabaseFile[]> {
+    return this.#at(address, connection => dumpedFiles(connection, database), options);
+  }
+
+  /**
+   * Makes a server compare the archive of its cluster with its databases, which can take minutes. Without an address it is
+   * one that does not lead, so that the leader has no work with it.
+   */
+  async proveArchive(address?: string, options?: CallOptions): Promise<ArchiveProof> {
+    const proving = address ?? (await this.#followerOrLeader(options));
+    const answer = await this.#ask(proving, { kind: 'prove' }, options);
+    if (answer.kind !== 'report') throw unexpected(answer);
+    return JSON.parse(answer.json) as ArchiveProof;
+  }
+
+  async #followerOrLeader(options: CallOptions | undefined): Promise<string> {
+    const [leader, servers] = [await this.leader(options), await this.servers(options)];
+    const follower = servers.find(({ id, role }) => role !== 'spare' && id !== leader.id);
+    return follower?.address ?? leader.address;
+  }
+
+  /** Returns what each client may do. This and the next three methods need the right `admin`. */
+  rights(options?: CallOptions): Promise<ClusterRights> {
+    return this.#rights(undefined, options);
+  }
+
+  /** Gives a client a right. It replaces the one that the client had on this database, or on all of them. */
+  async grant({ client, name, database, right }: Grant, options?: CallOptions): Promise<ClusterRights> {
+    return this.#rights({ kind: 'grant', client, name, database, right }, options);
+  }
+
+  /**
+   * Takes back what a client was granted on a database, or everything if none is given. The client's open transactions
+   * are rolled back if they need the right.
+   */
+  async revoke(
+    { client, database }: { readonly client: string; readonly database?: string | undefined },
+    options?: CallOptions,
+  ): Promise<ClusterRights> {
+    return this.#rights({ kind: 'revoke', client, database }, options);
+  }
+
+  /**
+   * With true, clients may only do what is granted from now on, with false everything. Nodes and whoever has the secret of
+   * the cluster may always do everything.
+   */
+  enforceRights(isOn: boolean, options?: CallOptions): Promise<ClusterRights> {
+    return this.#rights({ kind: 'enforce', isOn }, options);
+  }
+
+  async #rights(change: object | undefined, options: CallOptions | undefined): Promise<ClusterRights> {
+    const text = change === undefined ? '' : JSON.stringify(change);
+    return readRights(await this.#askForJson({ kind: 'rights', change: text }, 'knows no rights', options));
+  }
+
+  /** Sends a request that only this project's servers know. `defect`: what is wrong with a leader that does not. */
+  async #askForJson(request: Request, defect: string, options: CallOptions | undefined): Promise<string> {
+    const unsupported = (cause?: DqliteError): DqliteError =>
+      new DqliteError('UNSUPPORTED', `the leader ${defect}: it runs C dqlite or an older version`, {
+        hint: 'upgrade all members',
+        cause,
+      });
+    const connect = async (): Promise<ServerConnection> => {
+      const connection = await this.#finder.connect();
+      if (await answersReport(connection)) return connection;
+      connection.close();
+      throw unsupported();
+    };
+    try {
+      const answer = await this.#askLeader(request, options, connect);
+      if (answer.kind !== 'report') throw unexpected(answer);
+      return answer.json;
+    } catch (error) {
+      if (!(error instanceof DqliteError) || !error.message.startsWith('unrecognized request')) throw error;
+      throw unsupported(error);
+    }
+  }
+
+  async #change(request: Request, options: CallOptions | undefined): Promise<void> {
+    const answer = await this.#askLeader(request, options);
+    if (answer.kind !== 'empty') throw unexpected(answer);
+  }
+
+  #ask(address: string | undefined, request: Request, options: CallOptions | undefined): Promise<Answer> {
+    return this.#at(address, connection => connection.call(request), options);
+  }
+
+  #askLeader(request: Request, options: CallOptions | undefined, connect?: Connect): Promise<Answer> {
+    return this.#atLeader(connection => connection.call(request), options, connect);
+  }
+
+  /** Asks a server; the leader if no address is given. */
+  #at<T>(address: string | undefined, question: Question<T>, options: CallOptions | undefined): Promise<T> {
+    if (address === undefined) return this.#atLeader(question, options);
+    const { net } = this.#host;
+    const connect = (): Promise<ServerConnection> =>
+      ServerConnection.open(net, address, this.#settings.connectTimeoutMs);
+    return this.#cancellable(options, cancellation => this.#call(connect, question, cancellation));
+  }
+
+  /** Asks the leader. While there is none, tries again for up to `acquireTimeoutMs`. */
+  #atLeader<T>(
+    question: Question<T>,
+    options: CallOptions | undefined,
+    connect: Connect = () => this.#finder.connect(),
+  ): Promise<T> {
+    const { acquireTimeoutMs: waitMs, endsInSilence } = this.#settings;
+    return this.#cancellable(options, cancellation => {
+      const patience = { waitMs, endsInSilence, isCancelled: () => cancellation?.error !== undefined };
+      return whileNobodyLeads(this.#host.clock, this.#finder, patience, () =>
+        this.#call(connect, question, cancellation),
+      );
+    });
+  }
+
+  /**
+   * Runs `work`. Rejects as soon as the caller cancels the call or its time limit has passed, even during the search
+   * for a leader.
+   */
+  async #cancellable<T>(
+    { signal, timeoutMs = 0 }: CallOptions = {},
+    work: (cancellation: Cancellation | undefined) => Promise<T>,
+  ): Promise<T> {
+    const cancellation = Cancellation.of(this.#host.clock, signal, timeoutMs);
+    try {
+      return await orCancelled(work(cancellation), cancellation);
+    } finally {
+      cancellation?.end();
+    }
+  }
+
+  async #call<T>(connect: Connect, question: Question<T>, cancellation: Cancellation | undefined): Promise<T> {
+    const connection = await connect();
+    // Cancelling the call closes the connection, at once if the call is already cancelled.
+    if (cancellation !== undefined) cancellation.handler = error => connection.close(error);
+    try {
+      return await question(connection);
+    } finally {
+      connection.close();
+    }
+  }
+}
+
+/** Resolves as soon as one answer is true, without waiting for the others. */
+function isAnyTrue(answers: readonly Promise<boolean>[]): Promise<boolean> {
+  return new Promise((resolve, reject) => {
+    const each = answers.map(answer => answer.then(isTrue => isTrue && resolve(true)));
+    Promise.all(each).then(() => resolve(false), reject);
+  });
+}
+
+/** Reads each file into memory once. */
+async function dumpedFiles(connection: ServerConnection, database: string): Promise<DatabaseFile[]> {
+  const dump = await Dump.begin(connection, database);
+  const files: DatabaseFile[] = [];
+  for (let file = await dump.nextFile(); file !== undefined; file = await dump.nextFile()) {
+    const content = new Uint8Array(file.size);
+    for (let offset = 0; offset < content.length;) {
+      const bytes = await dump.read(content.length - offset);
+      content.set(bytes, offset);
+      offset += bytes.length;
+    }
+    files.push({ name: file.name, content });
+  }
+  return files;
+}
+
+function unexpected(answer: Answer): DqliteError {
+  return new DqliteError('PROTOCOL', `unexpected answer of kind ${answer.kind}`);
+}

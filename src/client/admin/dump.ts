@@ -1,0 +1,110 @@
+/**
+ * Reads the answer to DUMP while it arrives (wire spec sections 3.12 and 4.5). It is one message with a whole database,
+ * which may be larger than the memory.
+ */
+
+import { DecodeError, decodeUtf8, encodeUtf8, uint32At, WORD_SIZE } from '../../lib/bytes.ts';
+import { ByteQueue } from '../../lib/byte-queue.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { decodeFailure, responseType } from '../../protocol/client/index.ts';
+import type { RawReceiver, ServerConnection } from '../transport/connection.ts';
+import { failureError } from '../transport/failure.ts';
+
+/** If more bytes than this have arrived and were not read, the server must wait. */
+const READ_AHEAD_BYTES = 4 * 1024 * 1024;
+const MAX_FAILURE_BYTES = 1024 * 1024;
+
+export type DumpingServer = Pick<ServerConnection, 'address' | 'call' | 'divert' | 'pause' | 'resume'>;
+
+export class Dump implements RawReceiver {
+  readonly #connection: DumpingServer;
+  readonly #bytes = new ByteQueue();
+  #error: DqliteError | undefined = undefined;
+  #wake: (() => void) | undefined = undefined;
+  #filesLeft = 0;
+  /** The bytes of the message that have not been taken. */
+  #size = 2 * WORD_SIZE;
+
+  private constructor(connection: DumpingServer) {
+    this.#connection = connection;
+  }
+
+  /** Asks for a database. The connection is of no other use afterwards. Rejects with DqliteError. */
+  static async begin(connection: DumpingServer, database: string): Promise<Dump> {
+    // Its answer shows that all earlier ones have arrived.
+    await connection.call({ kind: 'leader' });
+    const dump = new Dump(connection);
+    connection.divert({ kind: 'dump', name: encodeUtf8(database) }, dump);
+    const header = await dump.#take(WORD_SIZE);
+    const type = header[4]!;
+    dump.#size = uint32At(header, 0) * WORD_SIZE;
+    if (type === responseType.files) {
+      dump.#filesLeft = await dump.#number();
+      return dump;
+    }
+    if (type !== responseType.failure || dump.#size > MAX_FAILURE_BYTES) throw dump.#invalid();
+    throw dump.#failure(await dump.#take(dump.#size));
+  }
+
+  /** Returns the name and size of the next file, whose content must then be read; undefined after the last one. */
+  async nextFile(): Promise<{ readonly name: string; readonly size: number } | undefined> {
+    if (this.#filesLeft === 0) return undefined;
+    this.#filesLeft--;
+    const name: number[] = [];
+    while (!name.includes(0)) name.push(...(await this.#take(WORD_SIZE)));
+    const size = await this.#number();
+    if (size > this.#size) throw this.#invalid();
+    return { name: decodeUtf8(Uint8Array.from(name.slice(0, name.indexOf(0)))), size };
+  }
+
+  /** Returns the next bytes of a file: at least one, and at most `size`. */
+  async read(size: number): Promise<Uint8Array> {
+    while (this.#bytes.size === 0) await this.#arrival();
+    const bytes = this.#bytes.takeSome(size)!;
+    this.#size -= bytes.length;
+    if (this.#bytes.size < READ_AHEAD_BYTES) this.#connection.resume();
+    return bytes;
+  }
+
+  received(bytes: Uint8Array): void {
+    this.#bytes.push(bytes);
+    if (this.#bytes.size >= READ_AHEAD_BYTES) this.#connection.pause();
+    this.#wake?.();
+  }
+
+  broken(error: DqliteError): void {
+    this.#error = error;
+    this.#wake?.();
+  }
+
+  async #number(): Promise<number> {
+    const word = await this.#take(WORD_SIZE);
+    return uint32At(word, 0) + uint32At(word, 4) * 2 ** 32;
+  }
+
+  async #take(size: number): Promise<Uint8Array> {
+    if (size > this.#size) throw this.#invalid();
+    this.#size -= size;
+    while (this.#bytes.size < size) await this.#arrival();
+    return this.#bytes.take(size);
+  }
+
+  #failure(body: Uint8Array): DqliteError {
+    try {
+      return failureError(decodeFailure(body), undefined);
+    } catch (error) {
+      if (!(error instanceof DecodeError)) throw error;
+      return this.#invalid(error);
+    }
+  }
+
+  #invalid(cause?: unknown): DqliteError {
+    return new DqliteError('PROTOCOL', `${this.#connection.address} sent an invalid answer to DUMP`, { cause });
+  }
+
+  /** Resolves when more has arrived. */
+  async #arrival(): Promise<void> {
+    if (this.#error !== undefined) throw this.#error;
+    await new Promise<void>(resolve => (this.#wake = resolve));
+  }
+}

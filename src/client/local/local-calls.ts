@@ -1,0 +1,85 @@
+/**
+ * Reads in the program's own thread, on the pages of the program's own node. A short read then needs no message, which is
+ * most of its time (design rules, "Reads in the program's thread").
+ */
+
+import type { Clock } from '../../host/types.ts';
+import { Reader, Writer } from '../../lib/bytes.ts';
+import { FrameParser, ParameterTuple } from '../../protocol/client/index.ts';
+import { Collected } from '../transport/call.ts';
+import { MAX_SCHEMA_0_PARAMETERS, writeParameters } from '../values/parameters.ts';
+import type { Bound } from '../query/plan.ts';
+import type { RowFormat } from '../values/row-decoder.ts';
+import type { DateParameters } from '../types.ts';
+
+/** Reads the pages (`engine/runners/local-reader.ts`). */
+export interface LocalReader {
+  /**
+   * Runs a statement. Returns the messages that the node would send, which are valid until the next call; undefined if the
+   * node must run the statement.
+   */
+  query(sql: Uint8Array, strictNames: boolean, parameters: ParameterTuple): Uint8Array | undefined;
+  close(): void;
+}
+
+interface LocalSettings {
+  readonly doubleQuotedStrings: boolean;
+  readonly dateParameters: DateParameters;
+}
+
+/** How long reads may take together in one turn of the event loop. */
+const TURN_MS = 10;
+
+export class LocalCalls {
+  readonly #reads: LocalReader;
+  readonly #clock: Clock;
+  readonly #settings: LocalSettings;
+  readonly #writer = new Writer();
+  /** When the first read of this turn of the event loop began; undefined if there was none. */
+  #turnMs: number | undefined = undefined;
+  #nextTurn: Promise<void> = Promise.resolve();
+
+  constructor(reads: LocalReader, clock: Clock, settings: LocalSettings) {
+    this.#reads = reads;
+    this.#clock = clock;
+    this.#settings = settings;
+  }
+
+  /**
+   * Returns undefined if a read may run now. Otherwise returns a promise for the next turn of the event loop. Answers come at
+   * once here, so a program that reads in a loop would never let its event loop turn.
+   */
+  pause(): Promise<void> | undefined {
+    const nowMs = this.#clock.monotonicMs();
+    if (this.#turnMs === undefined) {
+      this.#turnMs = nowMs;
+      this.#nextTurn = new Promise(resolve => {
+        this.#clock.defer(() => {
+          this.#turnMs = undefined;
+          resolve();
+        });
+      });
+    }
+    return nowMs - this.#turnMs < TURN_MS ? undefined : this.#nextTurn;
+  }
+
+  /** Runs a read. Returns undefined if a server must run it. */
+  collect({ plan, parameters }: Bound, format: RowFormat): Collected | undefined {
+    const writer = this.#writer;
+    writer.clear();
+    const schema = parameters.length > MAX_SCHEMA_0_PARAMETERS ? 1 : 0;
+    writeParameters(writer, parameters, schema, this.#settings.dateParameters);
+    const tuple = ParameterTuple.decode(new Reader(writer.bytes, 0, writer.offset), schema);
+    const rows = this.#reads.query(plan.bytes, !this.#settings.doubleQuotedStrings, tuple);
+    if (rows === undefined) return undefined;
+    const call = new Collected(plan, format);
+    const parser = new FrameParser(Infinity);
+    parser.push(rows);
+    for (let frame = parser.next(); frame !== undefined; frame = parser.next()) call.message(frame);
+    return call;
+  }
+
+  close(): void {
+    this.#reads.close();
+  }
+}

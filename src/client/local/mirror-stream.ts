@@ -1,0 +1,68 @@
+/** Receives a copy of a database, and each change of it, from a node of this machine (wire spec section 3.26). */
+
+import type { Net } from '../../host/types.ts';
+import { encodeUtf8 } from '../../lib/bytes.ts';
+import { copyOption, decodeResponse, encodeRequest, type Response } from '../../protocol/client/index.ts';
+import { ServerConnection } from '../transport/connection.ts';
+
+const CONNECT_MS = 2000;
+
+export type CopiedPages = Omit<Extract<Response, { kind: 'copy' }>, 'kind' | 'options'> & {
+  /** The copy has the state of one moment now. */
+  readonly isLast: boolean;
+  /** The schema may be another one although its cookie is the same. */
+  readonly hasNewSchema: boolean;
+};
+
+export interface CopyReceiver {
+  copied(pages: CopiedPages): void;
+  /** The node does not send this database. */
+  refused(): void;
+  /** The node sends nothing, or nothing more. */
+  ended(): void;
+}
+
+export class CopyStream {
+  readonly #connection: ServerConnection;
+
+  private constructor(connection: ServerConnection) {
+    this.#connection = connection;
+  }
+
+  /** Asks for a database that has `maxBytes` at most. Rejects with DqliteError if the node cannot be reached. */
+  static async open(
+    net: Net,
+    address: string,
+    { database, maxBytes }: { readonly database: string; readonly maxBytes: number },
+    receiver: CopyReceiver,
+  ): Promise<CopyStream> {
+    const connection = await ServerConnection.open(net, address, CONNECT_MS);
+    encodeRequest(connection.writer, { kind: 'follow', name: encodeUtf8(database), maxBytes });
+    connection.submit({
+      message: ({ type, schema, body }) => {
+        const response = decodeResponse(type, schema, body);
+        if (response.kind !== 'copy') {
+          receiver.refused();
+          connection.close();
+          return true;
+        }
+        const { kind: _kind, options, ...copied } = response;
+        const isLast = (options & copyOption.last) !== 0;
+        receiver.copied({ ...copied, isLast, hasNewSchema: (options & copyOption.newSchema) !== 0 });
+        return false;
+      },
+      broken: () => receiver.ended(),
+    });
+    return new CopyStream(connection);
+  }
+
+  /** Asks for a message as soon as the node has applied this entry of the log. */
+  want(index: number): void {
+    this.#connection.writer.uint64(BigInt(index));
+    this.#connection.tell();
+  }
+
+  close(): void {
+    this.#connection.close();
+  }
+}

@@ -1,0 +1,109 @@
+/**
+ * Finds in SQL what belongs to one connection: settings, temporary tables, and the counters behind `last_insert_rowid()`
+ * and `changes()`. Calls of a client share several connections, so the next call may see the state of another caller.
+ */
+
+import { isTransactionControl, stageAfter, type Stage, type StatementText } from '../../lib/sql/statements.ts';
+import { tokensOf } from '../../lib/sql/tokens.ts';
+
+/** Why a text gives wrong results on a connection that others use too. */
+export interface Defect {
+  readonly state: 'setting' | 'counters' | 'temporary';
+  readonly message: string;
+  readonly hint: string;
+}
+
+export interface ConnectionUse {
+  /** Undefined if the text can run on any connection. */
+  readonly defect: Defect | undefined;
+  /** The temporary objects that it creates, with names in lower case. */
+  readonly created: readonly { readonly name: string; readonly isTrigger: boolean }[];
+  /** The name in lower case, if it is a single DROP statement. */
+  readonly dropped: string | undefined;
+}
+
+/**
+ * A PRAGMA that changes for one connection which rows a statement finds, or may write. Servers have foreign keys on, so
+ * programs may switch them on again.
+ */
+const SETTING =
+  /\bPRAGMA\s+(?:\w+\s*\.\s*)?(?!foreign_keys\s*[=(]\s*(?:1|on|yes|true)\b)(foreign_keys|ignore_check_constraints|recursive_triggers|case_sensitive_like|query_only)\s*[=(]/i;
+
+/** Most texts have none of these, and are not looked at more closely. */
+const SUSPICIOUS = /\b(?:last_insert_rowid|changes|total_changes|temp|temporary)\b/i;
+const COUNTER = /\b(last_insert_rowid|changes|total_changes) \( \)/i;
+const TEMPORARY = /^CREATE (?:TEMP|TEMPORARY) |^CREATE (?:UNIQUE )?\w+ (?:IF NOT EXISTS )?temp \. /i;
+const OBJECT =
+  /\b(TABLE|VIEW|INDEX|TRIGGER) (?:IF (?:NOT )?EXISTS )?(?:temp \. )?("(?:[^"]|"")*"|`[^`]*`|\[[^\]]*\]|\S+)/i;
+
+const NONE: ConnectionUse = { defect: undefined, created: [], dropped: undefined };
+const OWN = 'use reserve() for a connection of your own';
+
+export function connectionUse(sql: string, statements: readonly StatementText[]): ConnectionUse {
+  const setting = statements.some(({ kind }) => kind === 'pragma') ? SETTING.exec(sql)?.[1] : undefined;
+  if (setting !== undefined) return { ...NONE, defect: defect('setting', `PRAGMA ${setting} changes`, OWN) };
+  if (statements.length === 1 && statements[0]!.verb === 'DROP') {
+    return { ...NONE, dropped: objectOf(plainStatements(sql)[0]!).name };
+  }
+  if (!SUSPICIOUS.test(sql)) return NONE;
+  const created: ReturnType<typeof objectOf>[] = [];
+  const use = (found: Defect | undefined): ConnectionUse => ({
+    ...NONE,
+    defect: found,
+    created,
+  });
+  let hasInserted = false;
+  let hasChanged = false;
+  let isUnused = false;
+  for (const [i, text] of plainStatements(sql).entries()) {
+    const statement = statements[i]!;
+    if (isTransactionControl(statement)) continue;
+    isUnused = TEMPORARY.test(text);
+    if (isUnused) created.push(objectOf(text));
+    if (statement.verb === 'CREATE') continue; // a trigger has counters of its own
+    const counter = COUNTER.exec(text)?.[1]!.toLowerCase();
+    if (counter !== undefined && !(counter === 'last_insert_rowid' ? hasInserted : hasChanged)) {
+      const result = counter === 'last_insert_rowid' ? 'lastInsertId' : 'rowsAffected';
+      const hint = `use ${result} of the result, RETURNING, or transaction(); or ${OWN.slice(4)}`;
+      return use(defect('counters', `${counter}() reads the state of`, hint));
+    }
+    hasChanged ||= statement.kind === 'change';
+    hasInserted ||= statement.verb === 'INSERT' || statement.verb === 'REPLACE';
+  }
+  return use(isUnused ? defect('temporary', 'what is temporary belongs to', `${OWN}, or transaction()`) : undefined);
+}
+
+/** Returns whether the text has this name, which is in lower case, outside of strings and comments. */
+export function mentions(sql: string, name: string): boolean {
+  for (const { kind, start, end } of tokensOf(sql)) {
+    if ((kind === 'word' || kind === 'name') && nameOf(sql.slice(start, end)) === name) return true;
+  }
+  return false;
+}
+
+/** Returns the object of a CREATE or DROP statement, from its plain text. */
+function objectOf(text: string): { readonly name: string; readonly isTrigger: boolean } {
+  const [, type = '', name = ''] = OBJECT.exec(text) ?? [];
+  return { name: nameOf(name), isTrigger: type.toUpperCase() === 'TRIGGER' };
+}
+
+const nameOf = (token: string): string => (/^["`[]/.test(token) ? token.slice(1, -1) : token).toLowerCase();
+
+function defect(state: Defect['state'], what: string, hint: string): Defect {
+  return { state, message: `${what} one connection, and calls share several`, hint };
+}
+
+/** Returns the statements of a text with one blank between their tokens, and without comments and the texts in strings. */
+function plainStatements(sql: string): string[] {
+  const all: string[] = [];
+  const words: string[] = [];
+  let stage: Stage = 'none';
+  for (const token of tokensOf(sql)) {
+    const next = stageAfter(stage, sql, token);
+    stage = next === 'end' ? 'none' : next;
+    if (next === 'end') all.push(words.splice(0).join(' '));
+    else if (next !== 'none') words.push(token.kind === 'string' ? "''" : sql.slice(token.start, token.end));
+  }
+  if (words.length > 0) all.push(words.join(' '));
+  return all;
+}

@@ -1,0 +1,38 @@
+/** A connection that `reserve` lends to one caller. The caller begins and ends transactions by hand. */
+
+import type { LeaderSession } from '../transport/session.ts';
+import { Transaction, type Pinned } from '../transactions/transaction.ts';
+
+const sessions = new WeakMap<Reserved, LeaderSession>();
+
+/** Only for this package. */
+export const sessionOf = (reserved: Reserved): LeaderSession => sessions.get(reserved)!;
+
+export class Reserved extends Transaction implements AsyncDisposable {
+  readonly #release: () => Promise<void>;
+  #isOpen = true;
+
+  constructor(pinned: Pinned, release: () => Promise<void>) {
+    super(pinned, undefined);
+    sessions.set(this, pinned.session);
+    this.#release = release;
+  }
+
+  /** Everything is allowed. */
+  protected override checkPlan(): void {}
+
+  /** Checks nothing: the caller must know whether a transaction is open. */
+  protected override async examine(): Promise<void> {}
+
+  /** Waits for running statements, rolls back an open transaction, and returns the connection or closes it. */
+  async release(): Promise<void> {
+    if (!this.#isOpen) return;
+    this.#isOpen = false;
+    await this.leave(undefined);
+    await this.#release();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.release();
+  }
+}

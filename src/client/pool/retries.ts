@@ -1,0 +1,178 @@
+/** Repeats what had no effect: the server did not lead, its connection broke, or the database was locked. */
+
+import type { Clock } from '../../host/types.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import type { Cancellation } from '../transport/cancellation.ts';
+import type { Channels } from '../tracing/events.ts';
+import { isBusy, mayRunElsewhere, Overtaken, withEffect } from '../transport/failure.ts';
+import { sleep, type ClientHost } from '../host.ts';
+import type { LocalCopy } from '../local/local-replica.ts';
+import type { Settings } from '../options.ts';
+import type { Plan } from '../query/plan.ts';
+import type { Pool } from './pool.ts';
+import type { LeaderSession } from '../transport/session.ts';
+
+/** Pauses before a statement that had no effect is repeated. They grow, and are a little random. */
+const FIRST_PAUSE_MS = 2;
+const MAX_PAUSE_MS = 200;
+/**
+ * If a server answers "not leader" only after this time, the statement may have kept it too busy to stay leader. A
+ * server that did not lead in the first place answers at once.
+ */
+const SUSPICIOUS_MS = 250;
+/** A statement is not retried after this many servers were lost while it ran: perhaps it crashes every server. */
+const MAX_LOST_SERVERS = 2;
+
+/** How long one call may still wait for a connection to the leader. All its attempts count together. */
+export class Patience {
+  readonly #clock: Clock;
+  #leftMs: number;
+  #sinceMs: number | undefined = undefined;
+
+  constructor(clock: Clock, limitMs: number) {
+    this.#clock = clock;
+    this.#leftMs = limitMs;
+  }
+
+  get leftMs(): number {
+    return this.#leftMs - (this.#sinceMs === undefined ? 0 : this.#clock.monotonicMs() - this.#sinceMs);
+  }
+
+  /** The call waits from now on, unless it did so before. */
+  lost(): void {
+    this.#sinceMs ??= this.#clock.monotonicMs();
+  }
+
+  /** The call has a connection. */
+  found(): void {
+    this.#leftMs = this.leftMs;
+    this.#sinceMs = undefined;
+  }
+}
+
+type Work<T> = (session: LeaderSession, pool: Pool) => Promise<T>;
+
+export class Retries {
+  readonly #settings: Settings;
+  readonly #host: ClientHost;
+  readonly #channels: Channels;
+  readonly #pool: Pool;
+  readonly #copy: LocalCopy | undefined;
+
+  /** `copy`: the copy of the program's own node, if reads may use it. */
+  constructor(settings: Settings, host: ClientHost, channels: Channels, pool: Pool, copy: LocalCopy | undefined) {
+    this.#settings = settings;
+    this.#host = host;
+    this.#channels = channels;
+    this.#pool = pool;
+    this.#copy = copy;
+  }
+
+  /** For one call, which may run several works. */
+  patience(): Patience {
+    return new Patience(this.#host.clock, this.#settings.acquireTimeoutMs);
+  }
+
+  /**
+   * Runs work on a connection, and repeats it if it had no effect. Releases the connection after each failure. After a
+   * success, `work` or the caller of this method must release it. `after`: the read token of a read.
+   */
+  async run<T>(
+    plan: Plan,
+    cancellation: Cancellation | undefined,
+    work: Work<T>,
+    patience: Patience = this.patience(),
+    after?: string,
+  ): Promise<T> {
+    const { clock } = this.#host;
+    const mayBeLocal = plan.isRead && !plan.needsLeader && this.#copy?.isFresh === true;
+    const copy = mayBeLocal && !this.#pool.hasConnectionState ? this.#copy : undefined;
+    if (copy !== undefined && (after === undefined || (await copy.hasWrite(after, cancellation)))) {
+      try {
+        return await this.#once(copy.pool, cancellation, work);
+      } catch (error) {
+        if (!(error instanceof DqliteError) || cancellation?.error !== undefined || !copy.refused(plan, error))
+          throw error;
+      }
+    }
+    let firstTryMs: number | undefined;
+    let lostServers = 0;
+    for (let attempt = 1; ; attempt++) {
+      // Nothing may interrupt statements on a shared connection.
+      const shares = plan.isQuick && cancellation === undefined;
+      const session =
+        (shares ? this.#pool.takeShared() : undefined) ??
+        this.#pool.takeIdle() ??
+        (await this.#acquire(plan, cancellation, patience, shares, after));
+      if (session === undefined) return this.run(plan, cancellation, work, patience, after);
+      patience.found();
+      const startMs = clock.monotonicMs();
+      firstTryMs ??= startMs;
+      try {
+        return await work(session, this.#pool);
+      } catch (error) {
+        this.#pool.release(session, error);
+        if (error instanceof Overtaken) {
+          // The next attempt has a connection of its own.
+          plan.isQuick = false;
+          continue;
+        }
+        if (!(error instanceof DqliteError)) throw error;
+        const nowMs = clock.monotonicMs();
+        const isElsewhere = mayRunElsewhere(error);
+        if (isElsewhere) patience.lost();
+        if (isElsewhere && (error.code === 'CONNECTION' || nowMs - startMs > SUSPICIOUS_MS)) lostServers++;
+        const isWorthIt = isElsewhere
+          ? patience.leftMs > 0
+          : isBusy(error) && nowMs - firstTryMs < this.#settings.busyTimeoutMs;
+        const mayRetry = isWorthIt && error.committed !== 'unknown' && lostServers < MAX_LOST_SERVERS;
+        if (!mayRetry || cancellation?.error !== undefined) throw error;
+        await this.pause(attempt, error);
+        if (cancellation?.error !== undefined) throw notRun(cancellation.error, plan);
+      }
+    }
+  }
+
+  /** Waits for a connection. Returns undefined if the own node's copy is to be read instead. */
+  async #acquire(
+    plan: Plan,
+    cancellation: Cancellation | undefined,
+    patience: Patience,
+    shares: boolean,
+    after: string | undefined,
+  ): Promise<LeaderSession | undefined> {
+    patience.lost();
+    try {
+      return await this.#pool.acquire(cancellation, patience.leftMs, shares);
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      const mayBeLocal = error.code === 'NO_LEADER' && !this.#pool.hasConnectionState;
+      if (mayBeLocal && this.#copy?.isBetterThanNothing(plan, after) === true) return undefined;
+      throw notRun(this.#copy?.explained(plan, error) ?? error, plan);
+    }
+  }
+
+  /** Runs work on a connection, which it must release after a success. */
+  async #once<T>(pool: Pool, cancellation: Cancellation | undefined, work: Work<T>): Promise<T> {
+    const session = pool.takeIdle() ?? (await pool.acquire(cancellation));
+    try {
+      return await work(session, pool);
+    } catch (error) {
+      pool.release(session, error);
+      throw error;
+    }
+  }
+
+  /** Waits before the next attempt. */
+  async pause(attempt: number, error: unknown): Promise<void> {
+    const longest = Math.min(FIRST_PAUSE_MS * 2 ** attempt, MAX_PAUSE_MS);
+    const delayMs = longest * (0.5 + this.#host.random.uint32() / 2 ** 33);
+    const { retry } = this.#channels;
+    if (retry.hasSubscribers) retry.publish({ database: this.#settings.database, attempt, delayMs, error });
+    await sleep(this.#host.clock, delayMs);
+  }
+}
+
+function notRun(error: DqliteError, { sql, isRead }: Plan): DqliteError {
+  return withEffect(error, { sql, committed: isRead ? undefined : false });
+}

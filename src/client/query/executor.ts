@@ -1,0 +1,216 @@
+/** The methods for running statements that the client and a transaction share. */
+
+import { DqliteError } from '../../lib/errors.ts';
+import type { Collected } from '../transport/call.ts';
+import { withHelpers, type Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
+import { checkCallOptions } from '../options.ts';
+import { checkParameters } from '../values/parameters.ts';
+import type { Bound, Plan, Plans } from './plan.ts';
+import { Query, refusedQuery, type Runner } from './query.ts';
+import { AS_STORED, type RowFormat } from '../values/row-decoder.ts';
+import { RowIterator, type OpenedStream } from './row-iterator.ts';
+import { Statement } from './statement.ts';
+import type {
+  BatchStatement,
+  Blobs,
+  CallOptions,
+  DateParameters,
+  ExecResult,
+  Integers,
+  NamedParameters,
+  Parameter,
+  QueryOptions,
+  Row,
+  RowOptions,
+  Value,
+} from '../types.ts';
+
+/** `` db.sql`...` ``: a query, with the helpers that `sql` has. */
+export interface QueryTag extends SqlHelpers {
+  <R = Row>(strings: TemplateStringsArray, ...values: readonly TemplateValue[]): Query<R>;
+}
+
+export interface Defaults {
+  readonly integers: Integers;
+  readonly dates: 'stored' | 'date';
+  readonly dateParameters: DateParameters;
+  readonly blobs: Blobs;
+  readonly timeoutMs: number;
+}
+
+export abstract class Executor implements Runner {
+  readonly #plans: Plans;
+  protected readonly defaults: Defaults;
+
+  /**
+   * Runs the SQL of a template; each `${value}` is sent as a parameter and can never become SQL. Nothing is sent until
+   * the query is awaited or iterated. A query can also stand in another template.
+   *
+   *     const users = await db.sql<User>`SELECT * FROM user WHERE id = ${id}`;
+   *     for await (const row of db.sql`SELECT * FROM log`) console.log(row);
+   */
+  readonly sql: QueryTag = withHelpers(
+    <R = Row>(strings: TemplateStringsArray, ...values: readonly TemplateValue[]) => {
+      try {
+        if (!Array.isArray(strings)) {
+          throw new DqliteError('USAGE', 'sql is for templates', {
+            hint: 'write sql`...`, or query(text, parameters)',
+          });
+        }
+        const bound = this.#plans.ofTemplate(strings, values);
+        return this.#query<R>(bound.plan, bound.parameters, {});
+      } catch (error) {
+        return refusedQuery<R>(error);
+      }
+    },
+  );
+
+  constructor(plans: Plans, defaults: Defaults) {
+    this.#plans = plans;
+    this.defaults = defaults;
+  }
+
+  /**
+   * Returns a query with the values of its parameters: an array for `?`, or an object for `:a`, `@a` and `$a`. It is
+   * sent when it is awaited or iterated, as with `sql`.
+   */
+  query(
+    sql: string,
+    parameters: readonly Parameter[] | NamedParameters | undefined,
+    options: QueryOptions & { readonly rows: 'array' },
+  ): Query<Value[]>;
+  query<R = Row>(
+    sql: string,
+    parameters?: readonly Parameter[] | NamedParameters,
+    options?: QueryOptions & { readonly rows?: 'object' | undefined },
+  ): Query<R>;
+  query(
+    sql: string,
+    parameters: readonly Parameter[] | NamedParameters = [],
+    options: QueryOptions = {},
+  ): Query<unknown> {
+    try {
+      const plan = this.#plans.of(sql);
+      return this.#query(plan, plan.order(parameters), options);
+    } catch (error) {
+      return refusedQuery(error);
+    }
+  }
+
+  #query<R>(plan: Plan, parameters: readonly Parameter[], options: QueryOptions): Query<R> {
+    if (plan.statements.length > 1) {
+      throw new DqliteError('USAGE', `${plan.statements.length} statements in one query`, {
+        hint: 'exec() runs several, batch() runs them as one transaction',
+        sql: plan.sql,
+      });
+    }
+    checkParameters(parameters, this.defaults.dateParameters);
+    checkCallOptions(options);
+    this.checkPlan(plan);
+    return new Query<R>(this, { plan, parameters }, options);
+  }
+
+  /**
+   * Runs one or several statements that return no rows. Several are not a transaction: if one fails, those before it
+   * stay in effect (see `batch`). Rejects with DqliteError; its code is USAGE if a statement would return rows.
+   */
+  async exec(
+    sql: string,
+    parameters: readonly Parameter[] | NamedParameters = [],
+    options: CallOptions = {},
+  ): Promise<ExecResult> {
+    const plan = this.#plans.of(sql);
+    const values = plan.order(parameters);
+    checkParameters(values, this.defaults.dateParameters);
+    checkCallOptions(options);
+    this.checkPlan(plan);
+    for (const statement of plan.statements) {
+      if (!statement.givesRows || statement.verb === 'PRAGMA') continue;
+      throw new DqliteError('USAGE', `${statement.verb}${statement.returning ? ' ... RETURNING' : ''} gives rows`, {
+        hint: 'use query() or a template',
+        sql,
+      });
+    }
+    return (await this.collect({ plan, parameters: values }, options)).result;
+  }
+
+  /**
+   * A statement to be run often: each connection compiles it once. Close it when it is not needed any more.
+   *
+   *     const byId = db.prepare<User>('SELECT * FROM user WHERE id = ?');
+   *     const [user] = await byId.query([id]);
+   */
+  prepare(sql: string, options: RowOptions & { readonly rows: 'array' }): Statement<Value[]>;
+  prepare<R = Row>(sql: string, options?: RowOptions & { readonly rows?: 'object' | undefined }): Statement<R>;
+  prepare(sql: string, options: RowOptions = {}): Statement<unknown> {
+    const statement = new Statement<unknown>(this, sql, options, this.defaults.dateParameters, plan =>
+      this.finalize(plan),
+    );
+    this.checkPlan(statement.plan);
+    return statement;
+  }
+
+  /**
+   * Runs statements as one transaction: all of them take effect, or none. Sends them as one request if the server
+   * supports that. Returns the result of the last statement.
+   */
+  abstract batch(
+    statements: readonly (string | BatchStatement | Fragment)[],
+    options?: CallOptions,
+  ): Promise<ExecResult>;
+
+  abstract collect(bound: Bound, options: QueryOptions): Promise<Collected>;
+
+  /**
+   * A write with RETURNING runs to its end before the loop gets its first row. Other rows arrive as SQLite finds them.
+   */
+  iterate(bound: Bound, options: QueryOptions): AsyncIterableIterator<unknown> {
+    if (bound.plan.first.returning || !bound.plan.givesRows) return this.#iterateCollected(bound, options);
+    return new RowIterator(() => this.openStream(bound, options));
+  }
+
+  async *#iterateCollected(bound: Bound, options: QueryOptions): AsyncGenerator<unknown, void> {
+    const { rows } = await this.collect(bound, options);
+    yield* rows;
+  }
+
+  /** Starts a query whose rows are taken one by one. */
+  protected abstract openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream>;
+
+  /** Frees the plan's prepared statements on the server. */
+  protected abstract finalize(plan: Plan): void;
+
+  /** Throws DqliteError USAGE for a statement that is not allowed here. `isPart`: others run on its connection first. */
+  protected abstract checkPlan(plan: Plan, isPart?: boolean): void;
+
+  protected format(options: RowOptions): RowFormat {
+    const { rows, integers, dates, blobs } = options;
+    const { defaults } = this;
+    return {
+      asArrays: rows === 'array',
+      integers: integers ?? defaults.integers,
+      dates: (dates ?? defaults.dates) === 'date',
+      blobs: blobs ?? defaults.blobs,
+      booleans: !(AS_STORED in options),
+    };
+  }
+
+  /** Checks the statements of a `batch`, and returns them with their parameters. */
+  protected bindAll(statements: readonly (string | BatchStatement | Fragment)[]): Bound[] {
+    return statements.map((statement, i) => {
+      const { sql, parameters = [] } = typeof statement === 'string' ? { sql: statement } : statement;
+      const plan = this.#plans.of(sql);
+      const values = plan.order(parameters);
+      checkParameters(values, this.defaults.dateParameters);
+      this.checkPlan(plan, true);
+      if (plan.statements.length > 1 || plan.givesRows) {
+        const defect = plan.givesRows ? 'gives rows' : 'is several statements';
+        throw new DqliteError('USAGE', `statement ${i + 1} of the batch ${defect}`, {
+          hint: plan.givesRows ? 'use transaction()' : 'give them one by one',
+          sql,
+        });
+      }
+      return { plan, parameters: values };
+    });
+  }
+}

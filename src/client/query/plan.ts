@@ -1,0 +1,185 @@
+/**
+ * What the client knows of a SQL text before it sends it: the encoded text, its statements, and the columns of the last
+ * result. Plans are cached.
+ */
+
+import { encodeUtf8 } from '../../lib/bytes.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { buildFragment, Fragment, type TemplateValue } from '../values/fragment.ts';
+import { connectionUse, type ConnectionUse } from '../pool/connection-state.ts';
+import type { RowShape } from '../values/row-decoder.ts';
+import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
+import { orderedByName } from '../values/parameters.ts';
+import type { CallTrace } from '../tracing/trace.ts';
+import type { NamedParameters, Parameter } from '../types.ts';
+
+export interface PlanOptions {
+  readonly prepared?: boolean;
+  readonly isAtomic?: boolean;
+  /**
+   * Whether to send comments after the last statement. SQLite stores them with the table or view that the statement
+   * creates.
+   */
+  readonly keepsComments?: boolean;
+}
+
+export class Plan {
+  readonly sql: string;
+  /**
+   * The text that is sent. It ends with the last statement, because old servers lose the result if something follows.
+   */
+  readonly bytes: Uint8Array;
+  readonly statements: readonly StatementText[];
+  /** A script that is one transaction: all of it takes effect, or nothing. */
+  readonly #isAtomic: boolean;
+  /** Whether each connection prepares the statement, instead of sending its text each time. */
+  readonly prepared: boolean;
+  /**
+   * Whether a statement may change the state of the connection itself: settings, temporary tables, attached databases.
+   * True for everything but reads, changes of rows, and the control of transactions.
+   */
+  readonly altersConnection: boolean;
+  readonly connectionUse: ConnectionUse;
+  /** Whether a statement may insert, update or delete rows. */
+  readonly changesRows: boolean;
+  readonly insertsRows: boolean;
+  /** The program's own node has refused it, although it looks like a read. */
+  needsLeader = false;
+  /** It is a read, and its last run was short: it may share a connection with others. */
+  isQuick = false;
+  /** Columns of the last result. */
+  shape: RowShape | undefined = undefined;
+
+  constructor(sql: string, { prepared = false, isAtomic = false, keepsComments = false }: PlanOptions = {}) {
+    if (sql.includes('\0')) throw new DqliteError('USAGE', 'SQL cannot have a NUL character inside', { sql });
+    const { statements, end } = scanSql(sql);
+    this.sql = sql;
+    this.bytes = encodeUtf8(keepsComments ? sql : sql.slice(0, end));
+    this.statements = statements;
+    this.prepared = prepared;
+    this.#isAtomic = isAtomic;
+    this.altersConnection = statements.some(altersConnection);
+    this.connectionUse = connectionUse(sql, statements);
+    this.changesRows = statements.some(({ kind }) => kind === 'change');
+    this.insertsRows = statements.some(({ verb }) => verb === 'INSERT' || verb === 'REPLACE');
+    if (statements.length === 0) throw new DqliteError('USAGE', 'the SQL text has no statement in it', { sql });
+  }
+
+  get first(): StatementText {
+    return this.statements[0]!;
+  }
+
+  /** Whether the text takes effect as a whole or not at all. */
+  get isSingle(): boolean {
+    return this.statements.length === 1 || this.#isAtomic;
+  }
+
+  /** Whether it changes nothing, so that it can always be repeated. */
+  get isRead(): boolean {
+    return this.statements.length === 1 && this.first.isRead;
+  }
+
+  /** Whether to send the text as a query, which must be one statement. A script may begin with a PRAGMA. */
+  get givesRows(): boolean {
+    const { first, statements } = this;
+    return first.givesRows && (statements.length === 1 || first.kind !== 'pragma');
+  }
+
+  /** Returns the values in the order of SQLite's indexes. Throws DqliteError USAGE if they do not fit the text. */
+  order(parameters: readonly Parameter[] | NamedParameters): readonly Parameter[] {
+    if (Array.isArray(parameters)) {
+      this.#checkCount(parameters.length);
+      return parameters;
+    }
+    if (typeof parameters !== 'object' || parameters === null) {
+      throw new DqliteError('USAGE', `parameters are ${parameters === null ? 'null' : `a ${typeof parameters}`}`, {
+        hint: 'write an array, [a, b], or an object with their names, { a, b }',
+        sql: this.sql,
+      });
+    }
+    if (this.statements.length > 1) {
+      this.#checkCount(Object.keys(parameters).length);
+      return [];
+    }
+    return orderedByName(parameters as NamedParameters, this.first, this.sql);
+  }
+
+  #checkCount(count: number): void {
+    if (this.statements.length > 1) {
+      if (count === 0) return;
+      throw new DqliteError('USAGE', 'several statements in one text cannot have parameters', {
+        hint: 'use batch([{ sql, parameters }, ...])',
+        sql: this.sql,
+      });
+    }
+    const { parameterCount } = this.first;
+    if (count === parameterCount) return;
+    throw new DqliteError('USAGE', `the statement has ${parameterCount} parameters, ${count} values were given`, {
+      sql: this.sql,
+    });
+  }
+}
+
+function altersConnection(statement: StatementText): boolean {
+  // SQLite runs some PRAGMAs when it compiles them, even behind EXPLAIN.
+  if (statement.verb === 'EXPLAIN') return true;
+  return !statement.isRead && statement.kind !== 'change' && !isTransactionControl(statement);
+}
+
+/** A plan with its values. */
+export interface Bound {
+  readonly plan: Plan;
+  readonly parameters: readonly Parameter[];
+  /** Of this call, if somebody listens. */
+  readonly trace?: CallTrace | undefined;
+}
+
+/** How many plans are cached. */
+const MAX_PLANS = 500;
+/** Longer texts are not cached: they are hardly ever sent twice. */
+const MAX_KEPT_SQL = 10_000;
+
+export class Plans {
+  readonly #bySql = new Map<string, Plan>();
+  /** Templates in which all values are parameters have the same text each time. */
+  #byTemplate = new WeakMap<readonly string[], Plan>();
+
+  of(sql: string): Plan {
+    const kept = this.#bySql.get(sql);
+    if (kept !== undefined) return kept;
+    const plan = new Plan(sql);
+    if (sql.length > MAX_KEPT_SQL) return plan;
+    if (this.#bySql.size >= MAX_PLANS) {
+      // Remove the oldest half: a map keeps the order of insertion.
+      for (const key of [...this.#bySql.keys()].slice(0, MAX_PLANS / 2)) this.#bySql.delete(key);
+    }
+    this.#bySql.set(sql, plan);
+    return plan;
+  }
+
+  /** Throws DqliteError USAGE. */
+  ofTemplate(strings: readonly string[], values: readonly TemplateValue[]): Bound {
+    const kept = this.#byTemplate.get(strings);
+    if (kept !== undefined && values.every(isParameter)) return { plan: kept, parameters: values as Parameter[] };
+    const bound = this.ofFragment(buildFragment(strings, values));
+    if (values.every(isParameter)) this.#byTemplate.set(strings, bound.plan);
+    return bound;
+  }
+
+  /** Throws DqliteError USAGE. */
+  ofFragment({ sql, parameters }: Fragment): Bound {
+    const plan = this.of(sql);
+    const expected = plan.statements.reduce((sum, { parameterCount }) => sum + parameterCount, 0);
+    if (expected !== parameters.length) {
+      throw new DqliteError('USAGE', `a template with ${parameters.length} values has ${expected} places for them`, {
+        hint: 'do not put quotes around ${}, and write no ? or :name of your own',
+        sql,
+      });
+    }
+    return { plan, parameters };
+  }
+}
+
+function isParameter(value: TemplateValue): boolean {
+  return !(value instanceof Fragment) && !Array.isArray(value);
+}

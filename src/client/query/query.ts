@@ -1,0 +1,112 @@
+/**
+ * A query is sent when it is awaited or iterated. `await` returns all rows, `for await` returns rows as they arrive.
+ */
+
+import { DqliteError } from '../../lib/errors.ts';
+import type { Collected } from '../transport/call.ts';
+import { Fragment } from '../values/fragment.ts';
+import { Plan, type Bound } from './plan.ts';
+import { RowIterator } from './row-iterator.ts';
+import type { ExecResult, QueryOptions, QueryResult, Row, Value } from '../types.ts';
+
+/** What runs queries: the client, or a transaction. */
+export interface Runner {
+  collect(bound: Bound, options: QueryOptions): Promise<Collected>;
+  iterate(bound: Bound, options: QueryOptions): AsyncIterableIterator<unknown>;
+}
+
+export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R> {
+  readonly [Symbol.toStringTag] = 'Query';
+  readonly #runner: Runner;
+  readonly #bound: Bound;
+  readonly #options: QueryOptions;
+  #rows: Promise<R[]> | undefined = undefined;
+
+  constructor(runner: Runner, bound: Bound, options: QueryOptions) {
+    super(bound.plan.sql, bound.parameters);
+    this.#runner = runner;
+    this.#bound = bound;
+    this.#options = options;
+  }
+
+  /** Returns the same query with other options: a signal, a time limit, or the form of the rows. */
+  with(options: QueryOptions & { readonly rows: 'array' }): Query<Value[]>;
+  with(options: QueryOptions & { readonly rows: 'object' }): Query<R extends readonly Value[] ? Row : R>;
+  with(options: QueryOptions & { readonly rows?: undefined }): Query<R>;
+  with(options: QueryOptions): Query<unknown> {
+    return new Query(this.#runner, this.#bound, { ...this.#options, ...options });
+  }
+
+  /**
+   * Resolves with all rows. The query is sent only once, even if it is awaited several times. Rejects with DqliteError,
+   * or RangeError (see `Value`).
+   */
+  // A thenable on purpose: `await` is how a query is sent.
+  // oxlint-disable-next-line unicorn/no-thenable
+  then<A = R[], B = never>(
+    onRows?: ((rows: R[]) => A | PromiseLike<A>) | null,
+    onError?: ((error: unknown) => B | PromiseLike<B>) | null,
+  ): Promise<A | B> {
+    this.#rows ??= this.#collectRows();
+    return this.#rows.then(onRows, onError);
+  }
+
+  catch<B = never>(onError?: ((error: unknown) => B | PromiseLike<B>) | null): Promise<R[] | B> {
+    return this.then(undefined, onError);
+  }
+
+  finally(onEnd?: (() => void) | null): Promise<R[]> {
+    return this.then().finally(onEnd);
+  }
+
+  async #collectRows(): Promise<R[]> {
+    const { rows } = await this.#runner.collect(this.#bound, this.#options);
+    return rows as R[];
+  }
+
+  /** The first row, or undefined. The others are received and dropped: write LIMIT 1 if there are many. */
+  async first(): Promise<R | undefined> {
+    return (await this)[0];
+  }
+
+  /** Sends the query. Returns its rows, its columns, and what the statement changed. */
+  async result(): Promise<QueryResult<R>> {
+    const { rows, columns, result } = await this.#runner.collect(this.#bound, this.#options);
+    return Object.assign(result, { columns, rows: rows as R[] });
+  }
+
+  /**
+   * Runs a statement without rows, and returns what it changed. Rejects with DqliteError USAGE if the statement would
+   * return rows.
+   */
+  async run(): Promise<ExecResult> {
+    if (this.#bound.plan.givesRows) {
+      throw new DqliteError('USAGE', 'run() is for statements without rows', {
+        hint: 'await the query itself',
+        sql: this.sql,
+      });
+    }
+    return (await this.#runner.collect(this.#bound, this.#options)).result;
+  }
+
+  /** Rows as they arrive. A slow loop slows the server down. Leaving the loop ends the query on the server. */
+  [Symbol.asyncIterator](): AsyncIterableIterator<R> {
+    return this.#runner.iterate(this.#bound, this.#options) as AsyncIterableIterator<R>;
+  }
+}
+
+const NOTHING: Bound = { plan: new Plan('BEGIN'), parameters: [] };
+
+/** Returns a query that is not sent, and rejects with this error: errors of usage arrive where others do. */
+export function refusedQuery<R>(error: unknown): Query<R> {
+  const fail = async (): Promise<never> => {
+    throw error;
+  };
+  const runner: Runner = { collect: fail, iterate: () => new RowIterator(fail) };
+  // A template that contains the query has the same error.
+  return Object.defineProperty(new Query<R>(runner, NOTHING, {}), 'sql', {
+    get(): never {
+      throw error;
+    },
+  });
+}

@@ -1,0 +1,83 @@
+/** Rows in batches as they arrive, with the names of their columns. For printing them. */
+
+import { DecodeError } from '../../lib/bytes.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import type { Cancellation } from '../transport/cancellation.ts';
+import type { Bound } from './plan.ts';
+import type { RowFormat } from '../values/row-decoder.ts';
+import type { RowStream } from './row-stream.ts';
+import type { LeaderSession } from '../transport/session.ts';
+
+export interface RowBatches {
+  readonly columns: readonly string[];
+  /**
+   * Each batch has the rows that have arrived since the last one, and is never empty. Read all batches or leave the
+   * loop, which ends the statement on the server. Rejects with DqliteError. A cancelled call drops the rows that were
+   * not read yet.
+   */
+  readonly batches: AsyncGenerator<unknown[]>;
+}
+
+/**
+ * Starts a query. Resolves when its first rows have arrived: most errors are known by then. Calls `cancellation.end`
+ * when the query is over.
+ */
+export async function openBatches(
+  session: LeaderSession,
+  bound: Bound,
+  format: RowFormat,
+  cancellation: Cancellation,
+): Promise<RowBatches> {
+  let stream: RowStream;
+  try {
+    stream = await session.stream(bound, format, cancellation);
+  } catch (error) {
+    cancellation.end();
+    throw error;
+  }
+  const unwatch = session.watch(stream, cancellation);
+  const over = async (): Promise<void> => {
+    const end = await stream.ended;
+    unwatch();
+    cancellation.end();
+    const isLeft = stream.isStopped && cancellation.error === undefined;
+    if (end.kind !== 'done' && !isLeft) throw session.errorOf(bound.plan, end, cancellation);
+    // All rows have arrived, but the caller did not get them all.
+    if (cancellation.error !== undefined && stream.hasRows) throw cancellation.error;
+  };
+  await stream.begun();
+  if (stream.end !== undefined && !stream.hasRows) await over();
+  return { columns: stream.columns.map(({ name }) => name), batches: batches(stream, cancellation, over) };
+}
+
+async function* batches(
+  stream: RowStream,
+  cancellation: Cancellation,
+  over: () => Promise<void>,
+): AsyncGenerator<unknown[]> {
+  try {
+    for (;;) {
+      const rows = cancellation.error === undefined ? atHand(stream) : [];
+      if (rows.length > 0) yield rows;
+      else if (stream.end !== undefined) break;
+      else await stream.more();
+    }
+    await over();
+  } finally {
+    if (stream.end === undefined) {
+      stream.stop();
+      await over().catch(() => {});
+    }
+  }
+}
+
+function atHand(stream: RowStream): unknown[] {
+  const rows: unknown[] = [];
+  try {
+    for (let row = stream.take(); row !== undefined; row = stream.take()) rows.push(row);
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    throw new DqliteError('PROTOCOL', 'the server sent invalid rows', { cause: error });
+  }
+  return rows;
+}

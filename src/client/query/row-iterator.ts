@@ -1,0 +1,110 @@
+/** `for await` over a stream of rows. It holds a connection from the first row to the last. */
+
+import { DqliteError } from '../../lib/errors.ts';
+import type { RowStream } from './row-stream.ts';
+
+/** A stream that was opened. */
+export interface OpenedStream {
+  readonly stream: RowStream;
+  /** Waits for the end of the stream and releases its connection. Rejects if the stream failed. */
+  end(): Promise<void>;
+}
+
+const DONE: IteratorResult<unknown> = { done: true, value: undefined };
+
+export class RowIterator implements AsyncIterableIterator<unknown> {
+  readonly #open: () => Promise<OpenedStream>;
+  #opened: OpenedStream | undefined = undefined;
+  #isOver = false;
+  /** Calls that have to wait for rows run one after the other. */
+  #tail: Promise<void> = Promise.resolve();
+
+  constructor(open: () => Promise<OpenedStream>) {
+    this.#open = open;
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.return();
+  }
+
+  next(): Promise<IteratorResult<unknown>> {
+    const opened = this.#opened;
+    if (opened !== undefined && !this.#isOver) {
+      try {
+        const value = opened.stream.take();
+        if (value !== undefined) return Promise.resolve({ done: false, value });
+      } catch (error) {
+        return this.#failed(opened, error);
+      }
+    }
+    return this.#inTurn();
+  }
+
+  /** The caller alone waits for the returned promise, so that V8 finds it for the stack of an error. */
+  async #inTurn(): Promise<IteratorResult<unknown>> {
+    const before = this.#tail;
+    let leave!: () => void;
+    this.#tail = new Promise<void>(resolve => (leave = resolve));
+    await before;
+    try {
+      return await this.#next();
+    } finally {
+      leave();
+    }
+  }
+
+  async #next(): Promise<IteratorResult<unknown>> {
+    if (this.#isOver) return DONE;
+    let opened = this.#opened;
+    if (opened === undefined) {
+      try {
+        opened = this.#opened = await this.#open();
+      } catch (error) {
+        this.#isOver = true;
+        throw error;
+      }
+    }
+    const { stream } = opened;
+    for (;;) {
+      let value: unknown;
+      try {
+        value = stream.take();
+      } catch (error) {
+        return this.#failed(opened, error);
+      }
+      if (value !== undefined) return { done: false, value };
+      if (stream.end !== undefined) break;
+      await stream.more();
+    }
+    this.#isOver = true;
+    await opened.end();
+    return DONE;
+  }
+
+  /** Ends the stream because a row cannot be decoded. */
+  async #failed(opened: OpenedStream, error: unknown): Promise<never> {
+    this.#isOver = true;
+    opened.stream.stop();
+    await opened.end().catch(() => {});
+    if (error instanceof RangeError) throw error;
+    throw new DqliteError('PROTOCOL', 'the server sent invalid rows', { cause: error });
+  }
+
+  /** Called when the loop is left. Resolves when the connection is free again. */
+  async return(): Promise<IteratorResult<unknown>> {
+    await this.#tail;
+    const opened = this.#opened;
+    if (this.#isOver || opened === undefined) {
+      this.#isOver = true;
+      return DONE;
+    }
+    this.#isOver = true;
+    opened.stream.stop();
+    await opened.end().catch(() => {});
+    return DONE;
+  }
+}

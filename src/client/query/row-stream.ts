@@ -1,0 +1,158 @@
+/**
+ * Rows as they arrive, for `for await`. Messages stay undecoded until the loop asks for their rows. When many wait, the
+ * client stops reading the connection, and the server stops producing rows. So a slow loop needs memory for a few
+ * messages, not for the whole result.
+ */
+
+import { DqliteError } from '../../lib/errors.ts';
+import { Queue } from '../../lib/queue.ts';
+import type { Frame } from '../../protocol/client/index.ts';
+import { Call, type CallEnd } from '../transport/call.ts';
+import type { ServerConnection } from '../transport/connection.ts';
+import type { Plan } from './plan.ts';
+import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
+
+/** Bytes of waiting messages at which the client stops reading. */
+const HIGH_WATER_BYTES = 256 * 1024;
+/** How much memory the remaining rows may take when another statement needs the connection. */
+export const MAX_SPOOLED_BYTES: number = 64 * 1024 * 1024;
+
+export class RowStream extends Call {
+  readonly #connection: ServerConnection;
+  readonly #reader: RowDecoder;
+  readonly #messages = new Queue<Frame>();
+  #waitingBytes = 0;
+  #hasMessage = false;
+  #end: CallEnd | undefined = undefined;
+  #wake: (() => void) | undefined = undefined;
+  #isSpooling = false;
+  #isStopped = false;
+  #tooMuch: DqliteError | undefined = undefined;
+  #resolve!: (end: CallEnd) => void;
+  readonly ended: Promise<CallEnd> = new Promise<CallEnd>(resolve => {
+    this.#resolve = resolve;
+  });
+
+  constructor(plan: Plan, format: RowFormat, connection: ServerConnection) {
+    super(plan, format);
+    this.#connection = connection;
+    this.#reader = new RowDecoder(format, plan.shape);
+  }
+
+  protected override rowsArrived(message: Frame): void {
+    this.#messages.push(message);
+    this.#waitingBytes += message.body.length;
+    if (this.#isSpooling) {
+      if (this.#waitingBytes > MAX_SPOOLED_BYTES) this.#giveUp();
+    } else if (this.#waitingBytes > HIGH_WATER_BYTES) {
+      this.#connection.pause();
+    }
+    this.#wakeUp();
+  }
+
+  /** After a cancellation, or when the loop was left, no row is read any more. */
+  protected override get dropsWhenInterrupted(): boolean {
+    return true;
+  }
+
+  protected override over(end: CallEnd): void {
+    this.#end = end;
+    this.#connection.resume();
+    this.#wakeUp();
+    this.#resolve(end);
+  }
+
+  #wakeUp(): void {
+    const wake = this.#wake;
+    this.#wake = undefined;
+    wake?.();
+  }
+
+  #giveUp(): void {
+    this.#tooMuch = new DqliteError(
+      'LIMIT',
+      `rows that another statement of the transaction had to wait for take more than ${MAX_SPOOLED_BYTES} bytes`,
+      { hint: 'collect the rows first, or read them in portions' },
+    );
+    this.#drop();
+    this.interrupt(this.#connection);
+  }
+
+  #drop(): void {
+    this.#messages.drain();
+    this.#waitingBytes = 0;
+    this.#hasMessage = false;
+  }
+
+  /** Reads the remaining rows into memory, because another statement waits for the connection. */
+  spool(): void {
+    this.#isSpooling = true;
+    this.#connection.resume();
+  }
+
+  /** Returns the next row; undefined if none has arrived yet or the stream has ended. May throw RangeError. */
+  take(): unknown {
+    for (;;) {
+      if (this.#hasMessage) {
+        const row = this.#reader.row();
+        if (row !== undefined) {
+          this.rowCount++;
+          return row;
+        }
+        this.#hasMessage = false;
+      }
+      const message = this.#messages.shift();
+      if (message === undefined) return undefined;
+      this.#waitingBytes -= message.body.length;
+      if (this.#waitingBytes <= HIGH_WATER_BYTES / 2) this.#connection.resume();
+      this.#reader.begin(message);
+      this.#hasMessage = true;
+    }
+  }
+
+  /** How the stream ended; undefined while more rows may come. */
+  get end(): CallEnd | undefined {
+    return this.#end;
+  }
+
+  /** Set if the remaining rows took too much memory and were dropped. */
+  get tooMuch(): DqliteError | undefined {
+    return this.#tooMuch;
+  }
+
+  /** Resolves when `take` has more rows, or the stream has ended. */
+  more(): Promise<void> {
+    return new Promise(resolve => {
+      this.#wake = resolve;
+    });
+  }
+
+  /** Resolves when the first rows have arrived, or the stream has ended without any. */
+  async begun(): Promise<void> {
+    if (!this.hasRows && this.#end === undefined) await this.more();
+  }
+
+  /**
+   * Whether a received message may have rows that were not taken. Stays true after its last row until the next `take`.
+   */
+  get hasRows(): boolean {
+    return this.#hasMessage || this.#messages.length > 0;
+  }
+
+  /** Whether `stop` was called. */
+  get isStopped(): boolean {
+    return this.#isStopped;
+  }
+
+  /** Ends the stream: the caller has left the loop. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#drop();
+    this.interrupt(this.#connection);
+  }
+
+  override interrupt(connection: ServerConnection): void {
+    super.interrupt(connection);
+    connection.resume();
+  }
+}

@@ -1,0 +1,82 @@
+/** A statement that is run often: compiled once per connection, then sent by number. */
+
+import { checkParameters } from '../values/parameters.ts';
+import { Plan, type Bound } from './plan.ts';
+import { Query, refusedQuery, type Runner } from './query.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import type {
+  CallOptions,
+  DateParameters,
+  ExecResult,
+  NamedParameters,
+  Parameter,
+  QueryOptions,
+  Row,
+  RowOptions,
+  Value,
+} from '../types.ts';
+
+export class Statement<R> {
+  readonly plan: Plan;
+  readonly #runner: Runner;
+  readonly #options: RowOptions;
+  readonly #dates: DateParameters;
+  readonly #finalize: (plan: Plan) => void;
+  #isClosed = false;
+
+  constructor(runner: Runner, sql: string, options: RowOptions, dates: DateParameters, finalize: (plan: Plan) => void) {
+    this.plan = new Plan(sql, { prepared: true });
+    if (this.plan.statements.length > 1) {
+      throw new DqliteError('USAGE', 'a prepared statement is one statement', { sql });
+    }
+    this.#runner = runner;
+    this.#options = options;
+    this.#dates = dates;
+    this.#finalize = finalize;
+  }
+
+  /** Returns a query with these values. It is sent when it is awaited or iterated. */
+  query(
+    parameters: readonly Parameter[] | NamedParameters | undefined,
+    options: QueryOptions & { readonly rows: 'array' },
+  ): Query<Value[]>;
+  query(
+    parameters: readonly Parameter[] | NamedParameters | undefined,
+    options: QueryOptions & { readonly rows: 'object' },
+  ): Query<R extends readonly Value[] ? Row : R>;
+  query(
+    parameters?: readonly Parameter[] | NamedParameters,
+    options?: QueryOptions & { readonly rows?: undefined },
+  ): Query<R>;
+  query(parameters: readonly Parameter[] | NamedParameters = [], options: QueryOptions = {}): Query<unknown> {
+    try {
+      return new Query(this.#runner, this.#bind(parameters), { ...this.#options, ...options });
+    } catch (error) {
+      return refusedQuery(error);
+    }
+  }
+
+  /** Runs a statement that returns no rows. */
+  async run(parameters: readonly Parameter[] | NamedParameters = [], options: CallOptions = {}): Promise<ExecResult> {
+    return new Query<R>(this.#runner, this.#bind(parameters), options).run();
+  }
+
+  #bind(parameters: readonly Parameter[] | NamedParameters): Bound {
+    const { plan } = this;
+    if (this.#isClosed) throw new DqliteError('CLOSED', 'the statement was closed', { sql: plan.sql });
+    const values = plan.order(parameters);
+    checkParameters(values, this.#dates);
+    return { plan, parameters: values };
+  }
+
+  /** Frees the statement on the servers. */
+  close(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#finalize(this.plan);
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+}

@@ -1,0 +1,100 @@
+/** What subscribers of the tracing channels learn of one call. */
+
+import { parseAddress } from '../../host/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { isTransactionControl, type StatementText } from '../../lib/sql/statements.ts';
+import { summaryOf, withoutLiterals } from '../../lib/sql/summary.ts';
+
+/**
+ * What subscribers of the tracing channels `dqlite-node:query`, `dqlite-node:transaction` and `dqlite-node:connect` get.
+ * All messages about one call have the same object.
+ */
+export interface Trace {
+  /** A name for the span: `SELECT user`, `TRANSACTION app.db` or `CONNECT app.db`. */
+  readonly name: string;
+  readonly database: string;
+  /** The SQL text, without the values of its parameters. Undefined for a transaction and a connection. */
+  readonly query: string | undefined;
+  /** The host of the server that the call has used last. Before that, the leader's, if it is known. */
+  readonly serverAddress: string | undefined;
+  readonly serverPort: number | undefined;
+  /** What the call has failed with. */
+  readonly error?: unknown;
+  /**
+   * What is known at this moment, as OpenTelemetry names it: `db.system.name`, `db.namespace`, `db.query.text`,
+   * `db.query.summary`, `db.operation.name`, `db.operation.batch.size`, `db.response.status_code`, `server.address`,
+   * `server.port` and `error.type`. A text without parameters has `?` in place of its strings and numbers.
+   */
+  readonly attributes: Readonly<Record<string, string | number>>;
+}
+
+/** The SQL of a query, or what else the call does. */
+export type Traced =
+  | 'TRANSACTION'
+  | 'CONNECT'
+  | { readonly sql: string; readonly statements: readonly StatementText[] };
+
+/** A trace of this package: it learns where the call is sent. */
+export class CallTrace implements Trace {
+  readonly name: string;
+  readonly database: string;
+  readonly query: string | undefined;
+  serverAddress: string | undefined = undefined;
+  serverPort: number | undefined = undefined;
+  error?: unknown;
+  readonly #about: Readonly<Record<string, string | number>>;
+
+  constructor(database: string, server: string | undefined, about: Traced) {
+    this.database = database;
+    if (typeof about === 'string') {
+      this.name = `${about} ${database}`;
+      this.query = undefined;
+      this.#about = { 'db.operation.name': about };
+    } else {
+      this.#about = attributesOf(about);
+      const { [SUMMARY]: summary = `${about.statements[0]!.verb} ${database}` } = this.#about;
+      this.name = String(summary);
+      this.query = about.sql;
+    }
+    if (server !== undefined) this.sentTo(server);
+  }
+
+  sentTo(server: string): void {
+    const parsed = parseAddress(server);
+    this.serverAddress = parsed.kind === 'tcp' ? parsed.host : server;
+    this.serverPort = parsed.kind === 'tcp' ? parsed.port : undefined;
+  }
+
+  get attributes(): Readonly<Record<string, string | number>> {
+    const { database, serverAddress, serverPort, error } = this;
+    return {
+      'db.system.name': 'sqlite',
+      'db.namespace': database,
+      ...this.#about,
+      ...(serverAddress === undefined ? {} : { 'server.address': serverAddress }),
+      ...(serverPort === undefined ? {} : { 'server.port': serverPort }),
+      ...(error === undefined ? {} : attributesOfError(error)),
+    };
+  }
+}
+
+const SUMMARY = 'db.query.summary';
+
+function attributesOf({ sql, statements }: Exclude<Traced, string>): Record<string, string | number> {
+  const summary = summaryOf(sql);
+  const count = statements.filter(statement => !isTransactionControl(statement)).length;
+  return {
+    'db.query.text': statements.some(({ parameterCount }) => parameterCount > 0) ? sql : withoutLiterals(sql),
+    ...(summary === '' ? {} : { [SUMMARY]: summary }),
+    ...(count > 1 ? { 'db.operation.batch.size': count } : {}),
+  };
+}
+
+function attributesOfError(error: unknown): Record<string, string> {
+  if (!(error instanceof DqliteError)) return { 'error.type': error instanceof Error ? error.name : '_OTHER' };
+  const { code, sqliteCode, sqliteName = code } = error;
+  return {
+    'error.type': sqliteName,
+    ...(sqliteCode === undefined ? {} : { 'db.response.status_code': String(sqliteCode) }),
+  };
+}

@@ -1,0 +1,92 @@
+/**
+ * Traces calls through `tracingChannel` of Node's `diagnostics_channel`. The channels are `dqlite-node:query`,
+ * `dqlite-node:transaction` and `dqlite-node:connect`.
+ */
+
+import { tracingChannel, type TracingChannel } from '../../host/index.ts';
+import type { Bound } from '../query/plan.ts';
+import type { OpenedStream } from '../query/row-iterator.ts';
+import { CallTrace, type Traced } from './trace.ts';
+
+export class Traces {
+  readonly #database: string;
+  readonly #leader: () => string | undefined;
+  readonly #query: TracingChannel = tracingChannel('dqlite-node:query');
+  readonly #transaction: TracingChannel = tracingChannel('dqlite-node:transaction');
+  readonly #connect: TracingChannel = tracingChannel('dqlite-node:connect');
+
+  /** `leader` returns the leader's address, if it is known. */
+  constructor(database: string, leader: () => string | undefined) {
+    this.#database = database;
+    this.#leader = leader;
+  }
+
+  /** Runs a statement or a script. `run` gets it with its trace. */
+  query<T>(bound: Bound, run: (bound: Bound) => Promise<T>): Promise<T> {
+    if (!this.#query.hasSubscribers) return run(bound);
+    const trace = this.#begin(bound.plan);
+    return traced(this.#query, trace, () => run({ ...bound, trace }));
+  }
+
+  /** Opens a stream, whose trace ends with it. */
+  stream(bound: Bound, open: (bound: Bound) => Promise<OpenedStream>): Promise<OpenedStream> {
+    return this.#query.hasSubscribers ? this.#tracedStream(bound, open) : open(bound);
+  }
+
+  async #tracedStream(bound: Bound, open: (bound: Bound) => Promise<OpenedStream>): Promise<OpenedStream> {
+    const trace = this.#begin(bound.plan);
+    let opening!: Promise<OpenedStream>;
+    let succeed!: () => void;
+    let fail!: (error: unknown) => void;
+    const life = new Promise<void>((resolve, reject) => {
+      succeed = resolve;
+      fail = reject;
+    });
+    const begin = (): Promise<void> => {
+      opening = open({ ...bound, trace });
+      return life;
+    };
+    this.#query.tracePromise(begin, trace).catch(() => {});
+    try {
+      const { stream, end } = await opening;
+      const endTraced = async (): Promise<void> => {
+        try {
+          await end();
+          succeed();
+        } catch (error) {
+          fail(error);
+          throw error;
+        }
+      };
+      return { stream, end: endTraced };
+    } catch (error) {
+      fail(error);
+      throw error;
+    }
+  }
+
+  transaction<T>(run: (trace?: CallTrace) => Promise<T>): Promise<T> {
+    if (!this.#transaction.hasSubscribers) return run();
+    const trace = this.#begin('TRANSACTION');
+    return traced(this.#transaction, trace, () => run(trace));
+  }
+
+  connect<T>(run: (trace?: CallTrace) => Promise<T>): Promise<T> {
+    if (!this.#connect.hasSubscribers) return run();
+    const trace = this.#begin('CONNECT');
+    return traced(this.#connect, trace, () => run(trace));
+  }
+
+  #begin(about: Traced): CallTrace {
+    return new CallTrace(this.#database, this.#leader(), about);
+  }
+}
+
+/** Keeps the result from subscribers, to whom Node would pass it: it can have personal data. */
+async function traced<T>(channel: TracingChannel, trace: CallTrace, work: () => Promise<T>): Promise<T> {
+  let result!: T;
+  await channel.tracePromise(async () => {
+    result = await work();
+  }, trace);
+  return result;
+}

@@ -1,0 +1,114 @@
+/** Runs the function of `db.transaction()`: begins, commits or rolls back, and retries attempts that had no effect. */
+
+import { DqliteError } from '../../lib/errors.ts';
+import { SQLITE_BUSY_SNAPSHOT } from '../../lib/sqlite-codes.ts';
+import { Cancellation, orCancelled } from '../transport/cancellation.ts';
+import { isBusy, mayRunElsewhere } from '../transport/failure.ts';
+import type { ClientHost } from '../host.ts';
+import type { Patience, Retries } from '../pool/retries.ts';
+import { BEGIN, type Mode, type LeaderSession } from '../transport/session.ts';
+import type { CallTrace } from '../tracing/trace.ts';
+import { Transaction, type Pinned } from './transaction.ts';
+import type { TransactionOptions } from '../types.ts';
+
+const MODES: readonly Mode[] = ['immediate', 'concurrent', 'deferred'];
+
+/** What a transaction needs from its client. */
+export interface TransactionOwner {
+  readonly host: ClientHost;
+  readonly retries: Retries;
+  readonly timeoutMs: number;
+  pinned(session: LeaderSession): Pinned;
+  /** Called after each attempt, with its error if it failed. Must release the session. */
+  ended(session: LeaderSession, startMs: number, failure: unknown): void;
+}
+
+type Attempt<T> =
+  | { readonly isCommitted: true; readonly result: T }
+  | { readonly isCommitted: false; readonly failure: unknown; readonly mayRetry: boolean; readonly needsLock: boolean };
+
+export async function runTransaction<T>(
+  owner: TransactionOwner,
+  work: (transaction: Transaction) => Promise<T>,
+  options: TransactionOptions,
+  trace: CallTrace | undefined,
+): Promise<T> {
+  const { retries = 0, signal, timeoutMs = owner.timeoutMs } = options;
+  let { mode = retries > 0 ? 'concurrent' : 'immediate' } = options;
+  if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode is ${mode}, not one of ${MODES.join(', ')}`);
+  const { clock } = owner.host;
+  const cancellation = Cancellation.of(clock, signal, timeoutMs);
+  const patience = owner.retries.patience();
+  try {
+    for (let count = 1; ; count++) {
+      const startMs = clock.monotonicMs();
+      const session = await begin(owner.retries, mode, cancellation, patience);
+      trace?.sentTo(session.address);
+      const attempt = await runAttempt(owner.pinned(session), work, cancellation);
+      owner.ended(session, startMs, attempt.isCommitted ? undefined : attempt.failure);
+      if (attempt.isCommitted) return attempt.result;
+      if (count > retries || cancellation?.error !== undefined || !attempt.mayRetry) throw attempt.failure;
+      // The last attempt takes the lock, so that it cannot conflict.
+      if (mode === 'concurrent' && (attempt.needsLock || count >= retries)) mode = 'immediate';
+      await owner.retries.pause(count, attempt.failure);
+    }
+  } finally {
+    cancellation?.end();
+  }
+}
+
+/** BEGIN has retries of its own, because the function has not run yet. */
+function begin(
+  retries: Retries,
+  mode: Mode,
+  cancellation: Cancellation | undefined,
+  patience: Patience,
+): Promise<LeaderSession> {
+  const run = async (session: LeaderSession): Promise<LeaderSession> => {
+    await session.begin(mode, cancellation);
+    return session;
+  };
+  return retries.run(BEGIN.plan, cancellation, run, patience);
+}
+
+/** Runs the function once in the transaction that is open on the session, and ends it. Never rejects. */
+async function runAttempt<T>(
+  pinned: Pinned,
+  work: (transaction: Transaction) => Promise<T>,
+  cancellation: Cancellation | undefined,
+): Promise<Attempt<T>> {
+  const { session } = pinned;
+  const ids = session.provisionalIds;
+  const transaction = new Transaction(pinned, cancellation);
+  try {
+    const result = await orCancelled(work(transaction), cancellation, false);
+    // The callbacks of a statement that the function did not await may run after COMMIT is sent.
+    if (transaction.isBusy) ids?.keepAll();
+    await transaction.settled();
+    transaction.close(undefined);
+    await transaction.idle();
+    await session.commit(cancellation);
+    return { isCommitted: true, result };
+  } catch (error) {
+    const failure = await session.causeOf(error);
+    await transaction.leave(error);
+    const isOpen = session.inTransaction;
+    if (isOpen) await session.rollback();
+    // Whatever the function threw, it does not count if it may come from a conflict that the function caught, or from
+    // the stale data of a deposed leader. Only a leader answers the ROLLBACK of an optimistic transaction.
+    const isVoid = ids !== undefined && isOpen && (session.isBroken || hadNoEffect(transaction.endedBy));
+    const needsLock = ids?.isExposed === true && (isConflict(failure) || isConflict(transaction.endedBy));
+    return { isCommitted: false, failure, mayRetry: isVoid || hadNoEffect(failure), needsLock };
+  }
+}
+
+const isConflict = (error: unknown): boolean =>
+  error instanceof DqliteError && error.sqliteCode === SQLITE_BUSY_SNAPSHOT;
+
+/** Returns whether a transaction that failed with this error had no effect, so that it can be run again. */
+function hadNoEffect(thrown: unknown): boolean {
+  // An ORM that runs inside the transaction wraps the client's error in its own.
+  const error = thrown instanceof Error && !(thrown instanceof DqliteError) ? thrown.cause : thrown;
+  if (!(error instanceof DqliteError) || error.committed === 'unknown') return false;
+  return isBusy(error) || mayRunElsewhere(error) || isConflict(error) || error.code === 'NO_LEADER';
+}

@@ -1,0 +1,389 @@
+/**
+ * One transaction on one connection. Its statements run in the order of their calls, one after the other. Once the
+ * transaction has ended, even if SQLite rolled it back by itself, it refuses further statements: they would be
+ * committed one by one.
+ */
+
+import { DqliteError } from '../../lib/errors.ts';
+import type { Collected } from '../transport/call.ts';
+import { Cancellation } from '../transport/cancellation.ts';
+import { Executor, type Defaults } from '../query/executor.ts';
+import { withEffect } from '../transport/failure.ts';
+import type { Fragment } from '../values/fragment.ts';
+import type { ClientHost } from '../host.ts';
+import type { Bound, Plan, Plans } from '../query/plan.ts';
+import type { OpenedStream } from '../query/row-iterator.ts';
+import type { RowStream } from '../query/row-stream.ts';
+import type { LeaderSession } from '../transport/session.ts';
+import { isTransactionControl } from '../../lib/sql/statements.ts';
+import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import { resultOf } from '../values/result.ts';
+import type { Traces } from '../tracing/traces.ts';
+import type { BatchStatement, CallOptions, ExecResult, QueryOptions } from '../types.ts';
+
+/** How long the server may still send rows of a stopped stream before an open transaction loses its connection. */
+const DRAIN_MS = 30_000;
+
+/** Called for each statement that has ended. */
+export type Observer = (session: LeaderSession, plan: Plan, startMs: number, rowCount: number, error: unknown) => void;
+
+/** What a transaction shares with its savepoints. */
+export interface Pinned {
+  readonly session: LeaderSession;
+  readonly plans: Plans;
+  readonly defaults: Defaults;
+  readonly host: ClientHost;
+  readonly observe: Observer;
+  readonly traces: Traces;
+  readonly finalize: (plan: Plan) => void;
+}
+
+/** Runs statements one after the other. If one waits for a stream, the stream's remaining rows are read into memory. */
+class Line {
+  #tail: Promise<unknown> = Promise.resolve();
+  #waiting = 0;
+  #stream: RowStream | undefined = undefined;
+
+  async run<T>(work: () => Promise<T>): Promise<T> {
+    this.#waiting++;
+    this.#stream?.spool();
+    const before = this.#tail;
+    let leave!: () => void;
+    this.#tail = new Promise<void>(resolve => {
+      leave = resolve;
+    });
+    await before;
+    this.#waiting--;
+    try {
+      return await work();
+    } finally {
+      leave();
+    }
+  }
+
+  /** Registers the stream that the work in `run` waits for. */
+  streaming(stream: RowStream): void {
+    this.#stream = stream;
+    if (this.#waiting > 0) stream.spool();
+  }
+
+  streamed(): void {
+    this.#stream = undefined;
+  }
+
+  /** Ends the stream that is still open. Returns whether there was one. */
+  abandon(): boolean {
+    this.#stream?.stop();
+    return this.#stream !== undefined;
+  }
+
+  /** Resolves when no statement runs or waits. */
+  async idle(): Promise<void> {
+    for (let tail: unknown; tail !== this.#tail;) {
+      tail = this.#tail;
+      await tail;
+    }
+  }
+}
+
+/** The transaction has ended as its function did. An error for each, with its stack, would take long to make. */
+interface Ended {
+  readonly cause: unknown;
+}
+
+function errorOf(closed: DqliteError | Ended | undefined): DqliteError | undefined {
+  if (closed === undefined || closed instanceof DqliteError) return closed;
+  return new DqliteError('CLOSED', 'the transaction has ended', { cause: closed.cause });
+}
+
+export class Transaction extends Executor {
+  readonly #pinned: Pinned;
+  readonly #line: Line;
+  readonly #depth: number;
+  readonly #outer: Transaction | undefined;
+  readonly #cancellation: Cancellation | undefined;
+  /** Why the transaction refuses statements; undefined while it is open. */
+  #closed: DqliteError | Ended | undefined = undefined;
+  /** Statements that were started and have not ended. */
+  #running = new Set<Promise<unknown>>();
+  /** The savepoint that is open. Until it ends, statements must use its transaction. */
+  #inner: Promise<unknown> | undefined = undefined;
+
+  /** `outer`: the transaction around this savepoint. */
+  constructor(pinned: Pinned, cancellation: Cancellation | undefined, outer?: Transaction) {
+    super(pinned.plans, pinned.defaults);
+    this.#pinned = pinned;
+    this.#cancellation = cancellation;
+    this.#outer = outer;
+    this.#line = outer === undefined ? new Line() : outer.#line;
+    this.#depth = outer === undefined ? 0 : outer.#depth + 1;
+  }
+
+  /** The address of the server it runs on. */
+  get server(): string {
+    return this.#pinned.session.address;
+  }
+
+  /** Whether a statement is still running. */
+  get isBusy(): boolean {
+    return this.#running.size > 0;
+  }
+
+  override collect(bound: Bound, options: QueryOptions): Promise<Collected> {
+    return this.#track(() => this.#pinned.traces.query(bound, traced => this.#collect(traced, options)));
+  }
+
+  async #collect(bound: Bound, options: QueryOptions): Promise<Collected> {
+    this.#checkUsable();
+    const { host } = this.#pinned;
+    const own = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
+    try {
+      return await this.#line.run(() => this.#runNow(bound, options, own));
+    } finally {
+      own?.end();
+    }
+  }
+
+  /** Runs a statement when its turn has come. */
+  async #runNow(bound: Bound, options: QueryOptions, own: Cancellation | undefined): Promise<Collected> {
+    this.#checkOpen(bound.plan);
+    const { session, host, observe } = this.#pinned;
+    const startMs = host.clock.monotonicMs();
+    try {
+      const collected = await session.execute(bound, this.format(options), own ?? this.#cancellation);
+      observe(session, bound.plan, startMs, collected.rowCount, undefined);
+      return collected;
+    } catch (error) {
+      observe(session, bound.plan, startMs, 0, error);
+      await this.examine(error);
+      throw error;
+    }
+  }
+
+  /**
+   * After a failure, checks whether SQLite has ended the transaction: the next statement would then commit by itself.
+   */
+  protected async examine(error: unknown): Promise<void> {
+    if (!(error instanceof DqliteError) || error.sqliteCode === SQLITE_ERROR) return;
+    const { session } = this.#pinned;
+    if (session.isBroken) {
+      this.#closed ??= new DqliteError(error.code, `the transaction ended with its connection: ${error.message}`, {
+        cause: error,
+        committed: false,
+      });
+    } else if (!(await session.isTransactionOpen(this.#cancellation))) {
+      this.#closed ??= new DqliteError(error.code, `the transaction was rolled back: ${error.message}`, {
+        cause: error,
+        committed: false,
+        ...(error.sqliteCode === undefined ? {} : { sqliteCode: error.sqliteCode }),
+      });
+    }
+  }
+
+  #checkUsable(): void {
+    if (this.#inner === undefined) return;
+    throw new DqliteError('USAGE', 'a nested transaction is open: use the one that its function was given');
+  }
+
+  /** Why statements are refused here: this transaction, or one around it, has ended or was cancelled. */
+  get #refusal(): DqliteError | undefined {
+    const outer = this.#outer;
+    return errorOf(this.#closed) ?? this.#cancellation?.error ?? (outer === undefined ? undefined : outer.#refusal);
+  }
+
+  #checkOpen(plan: Plan): void {
+    const error = this.#refusal;
+    if (error !== undefined) throw withEffect(error, { sql: plan.sql, committed: false });
+  }
+
+  /**
+   * Runs a statement, and remembers it: the transaction waits for it even if the caller's function does not. V8 finds the
+   * caller for the stack of an error only if the caller alone waits for the returned promise. So the transaction waits
+   * for another one.
+   */
+  async #track<T>(work: () => Promise<T>): Promise<T> {
+    let succeed!: () => void;
+    let fail!: (error: unknown) => void;
+    const running = new Promise<void>((resolve, reject) => {
+      succeed = resolve;
+      fail = reject;
+    });
+    running.catch(() => {});
+    this.#running.add(running);
+    try {
+      const result = await work();
+      succeed();
+      return result;
+    } catch (error) {
+      fail(error);
+      throw error;
+    } finally {
+      this.#running.delete(running);
+    }
+  }
+
+  protected override openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
+    return this.#pinned.traces.stream(bound, traced => this.#openStream(traced, options));
+  }
+
+  async #openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
+    this.#checkUsable();
+    const { session, host, observe } = this.#pinned;
+    const own = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
+    const cancellation = own ?? this.#cancellation;
+    return new Promise((resolve, reject) => {
+      // Other statements wait until the stream is over.
+      const over = this.#line.run(async () => {
+        let error: unknown;
+        try {
+          this.#checkOpen(bound.plan);
+          const startMs = host.clock.monotonicMs();
+          const stream = await session.stream(bound, this.format(options), cancellation);
+          this.#line.streaming(stream);
+          const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
+          const end = (): Promise<void> => (stream.isStopped ? this.#drained(over) : over);
+          resolve({ stream, end });
+          const ended = await stream.ended;
+          unwatch?.();
+          this.#line.streamed();
+          if (ended.kind !== 'done') {
+            const isLeft = ended.kind === 'stopped' && cancellation?.error === undefined;
+            error = isLeft ? stream.tooMuch : (stream.tooMuch ?? session.errorOf(bound.plan, ended, cancellation));
+            await this.examine(isLeft ? LEFT : error);
+          } else {
+            error = stream.tooMuch;
+          }
+          observe(session, bound.plan, startMs, stream.rowCount, error);
+        } finally {
+          own?.end();
+        }
+        if (error !== undefined) throw error;
+      });
+      over.catch(reject);
+      void this.#track(() => over).catch(() => {});
+    });
+  }
+
+  /** Runs statements so that all take effect in this transaction, or none. */
+  override async batch(
+    statements: readonly (string | BatchStatement | Fragment)[],
+    options: CallOptions = {},
+  ): Promise<ExecResult> {
+    const bound = this.bindAll(statements);
+    return this.transaction(async inner => {
+      const results: ExecResult[] = [];
+      for (const one of bound) results.push(await inner.collect(one, options));
+      return resultOf(results, this.defaults.integers);
+    });
+  }
+
+  /**
+   * Runs a function in a savepoint. If it throws, its changes are undone, and the transaction around it continues.
+   * Several calls at the same time run one after the other. Until they have ended, run statements only on the argument
+   * of the function.
+   */
+  async transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
+    while (this.#inner !== undefined) await this.#inner.catch(() => {});
+    const inner = new Transaction(this.#pinned, this.#cancellation, this);
+    const name = `dqlite_node_${this.#depth + 1}`;
+    const nested = this.#nest(inner, name, work);
+    this.#inner = nested;
+    try {
+      return await this.#track(() => nested);
+    } finally {
+      this.#inner = undefined;
+    }
+  }
+
+  async #nest<T>(inner: Transaction, name: string, work: (transaction: Transaction) => Promise<T>): Promise<T> {
+    const run = (sql: string): Promise<unknown> =>
+      this.#line.run(() => this.#runNow({ plan: this.#pinned.plans.of(sql), parameters: [] }, {}, undefined));
+    await run(`SAVEPOINT ${name}`);
+    let result: T;
+    try {
+      result = await work(inner);
+      await inner.settled();
+    } catch (error) {
+      inner.close(error);
+      if (inner.#line.abandon()) await inner.#drained(inner.idle());
+      else await inner.idle();
+      this.#closed ??= inner.endedBy;
+      if (this.#refusal === undefined) {
+        await run(`ROLLBACK TO ${name}`);
+        await run(`RELEASE ${name}`);
+      }
+      throw error;
+    }
+    inner.close(undefined);
+    await run(`RELEASE ${name}`);
+    return result;
+  }
+
+  /** The error with which the server or the connection has ended the transaction. */
+  get endedBy(): DqliteError | undefined {
+    return this.#closed instanceof DqliteError ? this.#closed : undefined;
+  }
+
+  /**
+   * Ends an open stream, and waits for statements that the caller did not await. Rejects if one of them fails, or if
+   * the transaction has ended or was cancelled.
+   */
+  async settled(): Promise<void> {
+    const settle = async (): Promise<void> => {
+      while (this.#running.size > 0) await Promise.all(this.#running);
+    };
+    await (this.#line.abandon() ? this.#drained(settle()) : settle());
+    const error = this.#refusal;
+    if (error !== undefined) throw withEffect(error, { committed: false });
+  }
+
+  /** Refuses statements from now on. */
+  close(cause: unknown): void {
+    this.#closed ??= { cause };
+  }
+
+  /**
+   * Waits for the end of a stream that was stopped. C dqlite sends all its rows first. Closes the connection if that
+   * takes longer than `DRAIN_MS`.
+   */
+  async #drained(over: Promise<void>): Promise<void> {
+    const timer = this.#pinned.session.closeLater(DRAIN_MS);
+    try {
+      await over;
+    } finally {
+      timer.cancel();
+    }
+  }
+
+  /**
+   * Refuses statements from now on, and waits for those that run. Closes the connection if the server does not soon
+   * stop a stream: nothing on it is needed any more.
+   */
+  async leave(cause: unknown): Promise<void> {
+    this.close(cause);
+    const timer = this.#line.abandon() ? this.#pinned.session.closeLater() : undefined;
+    await this.idle();
+    timer?.cancel();
+  }
+
+  /** Resolves when no statement runs. */
+  idle(): Promise<void> {
+    return this.#line.idle();
+  }
+
+  protected override finalize(plan: Plan): void {
+    this.#pinned.finalize(plan);
+  }
+
+  protected override checkPlan(plan: Plan): void {
+    const control = plan.statements.find(isTransactionControl);
+    if (control === undefined) return;
+    throw new DqliteError('USAGE', `${control.verb} in a transaction`, {
+      hint: 'it is committed when its function returns and rolled back when it throws; nest transaction() for a savepoint',
+      sql: plan.sql,
+    });
+  }
+}
+
+/** The caller has left a loop. Nothing failed, but the server may have rolled back the transaction at the INTERRUPT. */
+const LEFT = new DqliteError('ABORTED', 'a stream of rows was left');

@@ -1,0 +1,223 @@
+/**
+ * One statement that runs on a session: receives the messages that answer it. After an INTERRUPT the call discards
+ * further rows, and ends with the EMPTY that answers the INTERRUPT. A server that stops the statement sends only this
+ * EMPTY; others send the statement's answer first (wire spec section 5.9).
+ */
+
+import { DecodeError } from '../../lib/bytes.ts';
+import type { DqliteError } from '../../lib/errors.ts';
+import { decodeFailure, responseType, type Failure, type Frame } from '../../protocol/client/index.ts';
+import type { Receiver, ServerConnection } from './connection.ts';
+import type { Plan } from '../query/plan.ts';
+import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
+import { lazyResult, withJson } from '../values/result.ts';
+import type { Column, ExecResult, Integers } from '../types.ts';
+
+/** How a call ended. */
+export type CallEnd =
+  | { readonly kind: 'done' }
+  /**
+   * Ended by an INTERRUPT. `tookEffect`: the server had completed the statement, and only rows were dropped on this
+   * side.
+   */
+  | { readonly kind: 'stopped'; readonly tookEffect: boolean }
+  | { readonly kind: 'failed'; readonly failure: Failure }
+  /** The answer has a value that JavaScript cannot represent in the form that the caller wants. */
+  | { readonly kind: 'unreadable'; readonly error: RangeError }
+  /** A call before it on a shared connection takes long. Its own answer will be dropped. */
+  | { readonly kind: 'overtaken' }
+  /** The connection broke. */
+  | { readonly kind: 'broken'; readonly error: DqliteError };
+
+const OVERTAKEN: CallEnd = { kind: 'overtaken' };
+const DONE: CallEnd = { kind: 'done' };
+const STOPPED: CallEnd = { kind: 'stopped', tookEffect: false };
+const DROPPED: CallEnd = { kind: 'stopped', tookEffect: true };
+
+const NO_ROWIDS: readonly bigint[] = [];
+
+export abstract class Call implements Receiver {
+  readonly plan: Plan;
+  rowsAffected = 0;
+  #lastInsertId = 0n;
+  /** Reads the rowid instead, in an optimistic transaction. */
+  provisionalId: (() => bigint) | undefined = undefined;
+  /** The rowids that a COMMIT has reassigned. */
+  newRowids: readonly bigint[] = NO_ROWIDS;
+  /** The values for `last_insert_rowid()` and `changes()` on the connection afterwards, if the server has sent them. */
+  counters: { readonly lastInsertId: bigint; readonly changes: number } | undefined = undefined;
+  rowCount = 0;
+  readonly #integers: Integers;
+  protected readonly decoder: RowDecoder;
+  /** How the call ended. After an INTERRUPT the connection still has to receive the EMPTY that answers it. */
+  #end: CallEnd | undefined = undefined;
+  #interrupted = false;
+  /** Rows that came after the INTERRUPT were dropped: the answer is incomplete. */
+  #hasDropped = false;
+  /** Called when the session can send the next statement. */
+  onOver: ((call: Call, end: CallEnd) => void) | undefined = undefined;
+
+  constructor(plan: Plan, format: RowFormat) {
+    this.plan = plan;
+    this.#integers = format.integers;
+    this.decoder = new RowDecoder(format, plan.shape);
+  }
+
+  /** Handles a message with rows, which `decoder` has begun to read. May throw RangeError. */
+  protected abstract rowsArrived(frame: Frame): void;
+
+  /** The call has ended: no more rows will come. */
+  protected abstract over(end: CallEnd): void;
+
+  /** Whether to drop rows that come after an INTERRUPT. */
+  protected get dropsWhenInterrupted(): boolean {
+    return this.plan.isRead;
+  }
+
+  /** Whether the result has the rowid of an inserted row. */
+  get #hasInserted(): boolean {
+    return this.plan.insertsRows && (this.rowsAffected > 0 || this.plan.statements.length > 1);
+  }
+
+  get lastInsertId(): bigint {
+    return this.#hasInserted ? (this.provisionalId?.() ?? this.#lastInsertId) : 0n;
+  }
+
+  /** What the statement has changed, as its caller gets it. */
+  get result(): ExecResult {
+    if (this.provisionalId !== undefined && this.#hasInserted) {
+      return withJson(lazyResult(this.rowsAffected, this.provisionalId), this.#integers);
+    }
+    const { rowsAffected, lastInsertId } = this;
+    return withJson({ rowsAffected, lastInsertId }, this.#integers);
+  }
+
+  get columns(): readonly Column[] {
+    return this.decoder.shape?.columns ?? [];
+  }
+
+  /** Sends INTERRUPT behind the statement. */
+  interrupt(connection: ServerConnection): void {
+    if (this.#interrupted || this.#end !== undefined) return;
+    this.#interrupted = true;
+    this.#connection = connection;
+    const { writer } = connection;
+    writer.uint32(1);
+    writer.uint32(INTERRUPT_TYPE);
+    writer.zeros(8);
+    connection.submit(this.#afterwards);
+  }
+
+  /** Ends the call for its caller, who runs the statement elsewhere. The answer is dropped when it comes. */
+  abandon(): void {
+    if (this.#end !== undefined) return;
+    this.#end = OVERTAKEN;
+    this.over(OVERTAKEN);
+  }
+
+  #connection: ServerConnection | undefined = undefined;
+
+  /** Waits for the EMPTY that comes after the whole answer. */
+  readonly #afterwards: Receiver = {
+    message: frame => {
+      if (frame.type !== responseType.empty) throw new DecodeError(`response type ${frame.type} to an INTERRUPT`, 0);
+      this.#finish(this.#end ?? STOPPED);
+      return true;
+    },
+    broken: error => this.#finish(this.#end ?? { kind: 'broken', error }),
+  };
+
+  message(frame: Frame): boolean {
+    const { type, body } = frame;
+    switch (type) {
+      case responseType.rows: {
+        this.decoder.begin(frame);
+        const { isLast } = this.decoder;
+        if (this.#end === undefined) {
+          if (this.#interrupted && this.dropsWhenInterrupted) this.#hasDropped = true;
+          else this.#takeRows(frame);
+        }
+        if (!isLast) return false;
+        this.plan.shape = this.decoder.shape;
+        this.#takeAnswer(this.#end ?? (this.#hasDropped ? DROPPED : DONE));
+        return true;
+      }
+      case responseType.result: {
+        if (body.length < 16) throw new DecodeError('result ends early', 0);
+        const view = new DataView(body.buffer, body.byteOffset, body.length);
+        const counters = { lastInsertId: view.getBigInt64(0, true), changes: Number(view.getBigUint64(8, true)) };
+        this.counters = counters;
+        // The connection may have done this for another caller.
+        if (this.plan.changesRows) this.rowsAffected = counters.changes;
+        this.#lastInsertId = counters.lastInsertId;
+        if (body.length > 16) {
+          this.newRowids = Array.from({ length: body.length / 8 - 2 }, (_, i) => view.getBigInt64(16 + 8 * i, true));
+        }
+        this.#takeAnswer(DONE);
+        return true;
+      }
+      case responseType.failure:
+        this.#takeAnswer({ kind: 'failed', failure: decodeFailure(body, frame.schema) });
+        return true;
+      case responseType.empty:
+        if (!this.#interrupted) break;
+        // One EMPTY answers both the statement and the INTERRUPT.
+        this.#connection!.withdrawLast();
+        this.#finish(STOPPED);
+        return true;
+    }
+    throw new DecodeError(`response type ${type} to a statement`, 0);
+  }
+
+  broken(error: DqliteError): void {
+    if (this.#interrupted) this.#end ??= { kind: 'broken', error };
+    else this.#finish({ kind: 'broken', error });
+  }
+
+  #takeRows(frame: Frame): void {
+    try {
+      this.rowsArrived(frame);
+    } catch (error) {
+      if (!(error instanceof RangeError)) throw error;
+      // Read and drop the rest of the answer, so that the connection can be used again.
+      this.#end = { kind: 'unreadable', error };
+    }
+  }
+
+  #takeAnswer(end: CallEnd): void {
+    if (this.#interrupted) this.#end = end;
+    else this.#finish(end);
+  }
+
+  #finish(end: CallEnd): void {
+    this.#end = end;
+    const onOver = this.onOver;
+    this.onOver = undefined;
+    onOver?.(this, end);
+    this.over(end);
+  }
+}
+
+const INTERRUPT_TYPE = 10;
+
+/** Collects all rows. */
+export class Collected extends Call {
+  readonly rows: unknown[] = [];
+  #resolve!: (end: CallEnd) => void;
+  /** Resolves when the connection is ready for the next statement. */
+  readonly ended: Promise<CallEnd> = new Promise<CallEnd>(resolve => {
+    this.#resolve = resolve;
+  });
+
+  protected override rowsArrived(): void {
+    const { decoder, rows } = this;
+    for (let row = decoder.row(); row !== undefined; row = decoder.row()) rows.push(row);
+    this.rowCount = rows.length;
+    // The server sends no count beside rows. RETURNING returns one row for each row that was changed.
+    if (this.plan.first.returning) this.rowsAffected = rows.length;
+  }
+
+  protected override over(end: CallEnd): void {
+    this.#resolve(end);
+  }
+}

@@ -1,0 +1,79 @@
+/** A call's AbortSignal and deadline. The part of the client that works for the call at the moment sets the handler. */
+
+import type { Clock, Timer } from '../../host/types.ts';
+import { abortError, DqliteError } from '../../lib/errors.ts';
+import { withEffect } from './failure.ts';
+
+export class Cancellation {
+  readonly #signal: AbortSignal | undefined;
+  readonly #timer: Timer | undefined;
+  #error: DqliteError | undefined = undefined;
+  #action: ((error: DqliteError) => void) | undefined = undefined;
+  #handler: ((error: DqliteError) => void) | undefined = undefined;
+
+  /** Returns undefined if the call has neither a signal nor a deadline (`timeoutMs` 0). */
+  static of(clock: Clock, signal: AbortSignal | undefined, timeoutMs: number): Cancellation | undefined {
+    return signal === undefined && timeoutMs === 0 ? undefined : new Cancellation(clock, signal, timeoutMs);
+  }
+
+  private constructor(clock: Clock, signal: AbortSignal | undefined, timeoutMs: number) {
+    this.#signal = signal;
+    if (signal?.aborted === true) {
+      this.#error = abortError(signal);
+      this.#timer = undefined;
+      return;
+    }
+    signal?.addEventListener('abort', this.#aborted, { once: true });
+    const late = (): void => this.#cancel(new DqliteError('TIMEOUT', `not done within ${timeoutMs} ms`));
+    this.#timer = timeoutMs === 0 ? undefined : clock.setTimer(timeoutMs, late, true);
+  }
+
+  /** Why the call is cancelled, once it is. */
+  get error(): DqliteError | undefined {
+    return this.#error;
+  }
+
+  /** Called when the call is cancelled, at once if it already is. Replaces the handler before it. */
+  set handler(handler: ((error: DqliteError) => void) | undefined) {
+    this.#handler = handler;
+    if (this.#error !== undefined) handler?.(this.#error);
+  }
+
+  /** Calls a second function, once, when the call is cancelled. */
+  onceCancelled(action: (error: DqliteError) => void): void {
+    if (this.#error !== undefined) action(this.#error);
+    else this.#action = action;
+  }
+
+  /** Ends the timer, and stops listening to the signal. */
+  end(): void {
+    this.#handler = undefined;
+    this.#timer?.cancel();
+    this.#signal?.removeEventListener('abort', this.#aborted);
+  }
+
+  readonly #aborted = (): void => this.#cancel(abortError(this.#signal!));
+
+  #cancel(error: DqliteError): void {
+    if (this.#error !== undefined) return;
+    this.#error = error;
+    this.#handler?.(error);
+    this.#action?.(error);
+  }
+}
+
+/**
+ * Settles like the work, or rejects with the cancellation's error, whichever comes first. The work itself continues.
+ * `committed`: the value of `committed` in that error.
+ */
+export function orCancelled<T>(
+  work: Promise<T>,
+  cancellation: Cancellation | undefined,
+  committed?: false,
+): Promise<T> {
+  if (cancellation === undefined) return work;
+  const cancelled = new Promise<never>((_resolve, reject) => {
+    cancellation.onceCancelled(error => reject(withEffect(error, { committed })));
+  });
+  return Promise.race([work, cancelled]);
+}

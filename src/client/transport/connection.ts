@@ -1,0 +1,211 @@
+/**
+ * One connection to one server. Requests may be pipelined. Each has a receiver, which takes the messages of its answer.
+ */
+
+import type { Clock, Connection, ConnectionHandlers, Net } from '../../host/types.ts';
+import { assert } from '../../lib/assert.ts';
+import { DecodeError, Writer } from '../../lib/bytes.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { Queue } from '../../lib/queue.ts';
+import {
+  decodeResponse,
+  encodeRequest,
+  FrameParser,
+  protocolVersion,
+  type Frame,
+  type Request,
+  type Response,
+  type ResponseVariant,
+} from '../../protocol/client/index.ts';
+import { failureError } from './failure.ts';
+
+/** Takes the messages that answer one request. */
+export interface Receiver {
+  /** Handles a message. Returns whether it was the last one of the answer. If it throws, the connection is closed. */
+  message(frame: Frame): boolean;
+  /** The connection broke; there will be no more messages. */
+  broken(error: DqliteError): void;
+}
+
+/** Takes all further bytes of a connection as they arrive. */
+export interface RawReceiver {
+  received(bytes: Uint8Array): void;
+  /** The connection broke; there will be no more bytes. */
+  broken(error: DqliteError): void;
+}
+
+/** Limit of one message. It is high because a dump is one message. */
+const MAX_RESPONSE_BYTES = 2 ** 32;
+
+export class ServerConnection implements ConnectionHandlers {
+  /** The address that was dialled. */
+  readonly address: string;
+  /** The server's address in its cluster. It differs from `address` behind a published port or a tunnel. */
+  memberAddress: string;
+  /** The identity of the server's cluster, if the server states it. */
+  clusterId: string | undefined = undefined;
+  /** Where the next request is written, to be sent by `submit`. */
+  readonly writer: Writer = new Writer();
+  #connection: Connection | undefined = undefined;
+  readonly #parser = new FrameParser(MAX_RESPONSE_BYTES);
+  readonly #receivers = new Queue<Receiver>();
+  #rawReceiver: RawReceiver | undefined = undefined;
+  #error: DqliteError | undefined = undefined;
+  #isPaused = false;
+  /** Bytes received so far. */
+  receivedBytes = 0;
+  /** Called once, when the connection breaks or is closed. */
+  onBroken: (() => void) | undefined = undefined;
+
+  private constructor(address: string) {
+    this.address = this.memberAddress = address;
+  }
+
+  /** Connects and sends the protocol version. Rejects with DqliteError CONNECTION. */
+  static async open(net: Net, address: string, timeoutMs: number): Promise<ServerConnection> {
+    const attach = await net.connect(address, timeoutMs);
+    const opened = new ServerConnection(address);
+    opened.#connection = attach(opened);
+    opened.writer.uint64(protocolVersion.current);
+    opened.#flush();
+    return opened;
+  }
+
+  /** Whether a request waits for its answer, and the client is reading. */
+  get awaitsAnswer(): boolean {
+    return this.#receivers.length > 0 && !this.#isPaused && this.#error === undefined;
+  }
+
+  /** Why nothing can be sent any more. */
+  get error(): DqliteError | undefined {
+    return this.#error;
+  }
+
+  /** Sends a request whose answer is one message. Rejects with DqliteError for a FAILURE or a broken connection. */
+  call(request: Request, variant?: ResponseVariant): Promise<Exclude<Response, { kind: 'failure' }>> {
+    return new Promise((resolve, reject) => {
+      if (this.#error !== undefined) throw this.#error;
+      try {
+        encodeRequest(this.writer, request);
+      } catch (error) {
+        this.writer.clear();
+        throw error;
+      }
+      this.submit({
+        message: frame => {
+          const response = decodeResponse(frame.type, frame.schema, frame.body, variant);
+          if (response.kind === 'failure') reject(failureError(response, undefined));
+          else resolve(response);
+          return true;
+        },
+        broken: reject,
+      });
+    });
+  }
+
+  /** Like `call`, but closes the connection if there is no answer within `limitMs`. */
+  async callWithin(clock: Clock, limitMs: number, request: Request): ReturnType<ServerConnection['call']> {
+    const late = (): void => this.close(new DqliteError('CONNECTION', `no answer within ${limitMs} ms`));
+    const timer = clock.setTimer(limitMs, late);
+    try {
+      return await this.call(request);
+    } finally {
+      timer.cancel();
+    }
+  }
+
+  /** Sends the request in `writer`. The connection must not be broken. */
+  submit(receiver: Receiver): void {
+    this.#receivers.push(receiver);
+    this.#flush();
+  }
+
+  /** Sends a request whose answer is too large to be held in memory. All earlier answers must have arrived. */
+  divert(request: Request, receiver: RawReceiver): void {
+    assert(this.#receivers.length === 0, 'no other request waits for its answer');
+    if (this.#error !== undefined) throw this.#error;
+    encodeRequest(this.writer, request);
+    this.#rawReceiver = receiver;
+    this.#flush();
+  }
+
+  /** Sends what is in `writer`, which has no answer of its own. */
+  tell(): void {
+    if (this.#error === undefined) this.#flush();
+    else this.writer.clear();
+  }
+
+  /** Removes the receiver that was submitted last, because its request gets no answer of its own. */
+  withdrawLast(): void {
+    this.#receivers.pop();
+  }
+
+  /** Stops reading, so that the server must wait. Messages that were already read may still arrive. */
+  pause(): void {
+    if (this.#isPaused) return;
+    this.#isPaused = true;
+    this.#connection!.pause();
+  }
+
+  resume(): void {
+    if (!this.#isPaused) return;
+    this.#isPaused = false;
+    this.#connection!.resume();
+  }
+
+  close(error?: DqliteError): void {
+    if (this.#error === undefined) {
+      this.#break(error ?? new DqliteError('CLOSED', `the connection to ${this.address} was closed`));
+    }
+    this.#connection!.destroy();
+  }
+
+  #flush(): void {
+    if (this.#connection!.send(this.writer.written())) this.writer.clear();
+    else this.writer.renew();
+  }
+
+  received(bytes: Uint8Array): void {
+    this.receivedBytes += bytes.length;
+    if (this.#error !== undefined) return;
+    if (this.#rawReceiver !== undefined) return this.#rawReceiver.received(bytes);
+    this.#parser.push(bytes);
+    try {
+      for (let frame = this.#parser.next(); frame !== undefined; frame = this.#parser.next()) {
+        const receiver = this.#receivers.peek();
+        if (receiver === undefined) return this.#refused(frame);
+        if (receiver.message(frame)) this.#receivers.shift();
+      }
+    } catch (error) {
+      const isHttp = this.receivedBytes === bytes.length && String.fromCharCode(...bytes.subarray(0, 5)) === 'HTTP/';
+      const message = isHttp ? `${this.address} speaks HTTP` : `${this.address} sent an invalid message`;
+      const hint = isHttp ? 'use the address of serve --address, not that of --http' : undefined;
+      this.close(new DqliteError('PROTOCOL', message, { cause: error, hint }));
+    }
+  }
+
+  /** A server that stops refuses the next request before it arrives, and ends the connection. */
+  #refused({ type, schema, body }: Frame): void {
+    const response = decodeResponse(type, schema, body);
+    if (response.kind !== 'failure') throw new DecodeError('a message that nobody asked for', 0);
+    this.close(failureError(response, undefined));
+  }
+
+  drained(): void {}
+
+  ended(): void {
+    this.#connection!.destroy();
+  }
+
+  closed(error: Error | undefined): void {
+    this.#break(new DqliteError('CONNECTION', `the connection to ${this.address} was lost`, { cause: error }));
+  }
+
+  #break(error: DqliteError): void {
+    if (this.#error !== undefined) return;
+    this.#error = error;
+    for (const receiver of this.#receivers.drain()) receiver.broken(error);
+    this.#rawReceiver?.broken(error);
+    this.onBroken?.();
+  }
+}

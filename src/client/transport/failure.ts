@@ -1,0 +1,185 @@
+/** Turns a server's FAILURE (wire spec section 4.6) into an error that says whether something was written. */
+
+import { DqliteError, TOO_SLOW, TOO_SLOW_HINT, type DqliteErrorOptions, type ErrorCode } from '../../lib/errors.ts';
+import {
+  LEGACY_IOERR_LEADERSHIP_LOST,
+  LEGACY_IOERR_NOT_LEADER,
+  SQLITE_ABORT,
+  SQLITE_ABORT_ROLLBACK,
+  SQLITE_AUTH,
+  SQLITE_BUSY,
+  SQLITE_BUSY_SNAPSHOT,
+  SQLITE_CONSTRAINT,
+  SQLITE_IOERR,
+  SQLITE_IOERR_LEADERSHIP_LOST,
+  SQLITE_IOERR_NOT_LEADER,
+  SQLITE_NOTFOUND,
+  SQLITE_PERM,
+} from '../../lib/sqlite-codes.ts';
+import type { Failure } from '../../protocol/client/index.ts';
+
+/** The statement that failed. */
+export interface Sent {
+  readonly sql: string;
+  /** The statement changes nothing. */
+  readonly isRead: boolean;
+  /**
+   * Whether it takes effect as a whole or not at all. Of other scripts, a part may have taken effect before an error.
+   */
+  readonly isSingle: boolean;
+  /** A later COMMIT decides whether it takes effect. */
+  readonly inTransaction: boolean;
+  /** The server states in each FAILURE whether changed rows stay. */
+  readonly statesKeptRows: boolean;
+}
+
+function errorCode({ code, message }: Failure): ErrorCode {
+  switch (code) {
+    case SQLITE_IOERR_NOT_LEADER:
+    case LEGACY_IOERR_NOT_LEADER:
+      return 'NOT_LEADER';
+    case SQLITE_IOERR_LEADERSHIP_LOST:
+    case LEGACY_IOERR_LEADERSHIP_LOST:
+      return 'LEADERSHIP_LOST';
+    case SQLITE_NOTFOUND:
+      // A server that loses leadership closes the databases of its connections.
+      return /^no (database opened|statement with)/.test(message) ? 'NOT_LEADER' : 'SQLITE';
+    default:
+      return 'SQLITE';
+  }
+}
+
+const HINTS: Readonly<Partial<Record<ErrorCode, string>>> = {
+  LEADERSHIP_LOST: 'read what was written to find out whether it took effect',
+  NOT_LEADER: 'connect again: another server leads, or will',
+};
+
+const KEPT_ROWS_HINT =
+  'the rows that the statement had changed before the error stay changed: a FAIL clause of the statement or the schema asks for that';
+
+/** The right "admin" is for the whole cluster: `grant` refuses a database with it. */
+function noRightHint(message: string): string {
+  const words = message.includes('administer the cluster') ? 'admin' : 'RIGHT DATABASE';
+  return `an administrator can grant it: dqlite-node cluster grant CLIENT ${words}`;
+}
+
+const SQLITE_HINTS: Readonly<Record<number, string>> = {
+  [SQLITE_BUSY]:
+    'another connection is writing; try again, or set a longer busyTimeoutMs. Inside transaction(tx => ...) write with tx: ' +
+    'everything else waits until it ends',
+  [SQLITE_BUSY_SNAPSHOT]:
+    'others have written since this transaction began to read; run it again, or begin it with mode immediate',
+  [SQLITE_ABORT_ROLLBACK]: 'run the transaction again',
+  [SQLITE_AUTH]:
+    'leave it out: the server sets how databases are stored (journal_mode, synchronous, cache_size), and has no files to attach. ' +
+    'Instead of PRAGMA busy_timeout there is busyTimeoutMs',
+};
+
+/** For requests without SQL. */
+function requestHint({ code, message }: Failure): string | undefined {
+  if (code === SQLITE_AUTH) {
+    return message.includes('its certificate')
+      ? 'connect with a certificate or a secret that the cluster accepts'
+      : 'connect with the secret of the cluster: --secret-file FILE, or connect({ secret })';
+  }
+  if (message.startsWith('no connection to remote server')) {
+    return 'is the server running, and does the leader reach it at the address that the cluster has for it?';
+  }
+  if (!message.startsWith('a configuration change')) return undefined;
+  return 'one change can be made at a time: a server that is to become a voter has to catch up first, and must run for that';
+}
+
+/** Codes that servers also send when they do not know whether a write was committed. */
+const UNCLEAR = new Set<number>([SQLITE_ABORT, SQLITE_IOERR]);
+
+/**
+ * With OR FAIL, SQLite keeps the rows that a statement changed before the one that violates a constraint. Servers
+ * without `statesKeptRows` do not say whether that happened, so the client looks at the text of the statement. It does
+ * not see FAIL clauses in the schema.
+ */
+const KEEPS_ROWS = /\bOR\s+FAIL\b/i;
+
+/**
+ * Returns `unknown` if a statement that failed after it was sent may have taken effect, false if it has not, undefined
+ * for reads.
+ */
+export function committedAfter(sent: Sent, failure: Failure | undefined): false | 'unknown' | undefined {
+  if (sent.isRead) return undefined;
+  if (sent.inTransaction) return false;
+  if (failure === undefined || !sent.isSingle) return 'unknown';
+  const code = errorCode(failure);
+  if (code === 'NOT_LEADER') return false;
+  if (failure.keptRows === true) return 'unknown';
+  const mayKeepRows = !sent.statesKeptRows && (failure.code & 0xff) === SQLITE_CONSTRAINT;
+  if (mayKeepRows && KEEPS_ROWS.test(sent.sql)) return 'unknown';
+  return code === 'LEADERSHIP_LOST' || UNCLEAR.has(failure.code & 0xff) ? 'unknown' : false;
+}
+
+/** More than the calls inside this client between the program and the place where an error is made. */
+const OWN_FRAMES = 20;
+
+/** Returns an error whose stack reaches back to the program. By default V8 records only ten calls. */
+function errorForProgram(code: ErrorCode, message: string, options: DqliteErrorOptions): DqliteError {
+  const { stackTraceLimit } = Error;
+  // `Reflect.set`, because a program may have frozen `Error`.
+  Reflect.set(Error, 'stackTraceLimit', stackTraceLimit + OWN_FRAMES);
+  try {
+    return new DqliteError(code, message, options);
+  } finally {
+    Reflect.set(Error, 'stackTraceLimit', stackTraceLimit);
+  }
+}
+
+function hintFor(failure: Failure, code: ErrorCode, sent: Sent | undefined): string | undefined {
+  if (failure.keptRows === true) return KEPT_ROWS_HINT;
+  if (failure.code === SQLITE_PERM) return noRightHint(failure.message);
+  if (failure.message === TOO_SLOW) return TOO_SLOW_HINT;
+  return HINTS[code] ?? (sent === undefined ? requestHint(failure) : SQLITE_HINTS[failure.code]);
+}
+
+/** Returns a FAILURE as an error. `sent` is undefined for requests without SQL. */
+export function failureError(failure: Failure, sent: Sent | undefined): DqliteError {
+  const code = errorCode(failure);
+  return errorForProgram(code, failure.message, {
+    sqliteCode: failure.code,
+    hint: hintFor(failure, code, sent),
+    committed: sent === undefined ? undefined : committedAfter(sent, failure),
+    sql: sent?.sql,
+  });
+}
+
+/** A statement had no effect, and must run on another connection: for example, a read before it on this one takes long. */
+export class Overtaken extends Error {}
+
+/** Whether the statement did not run because another client holds the write lock. */
+export function isBusy(error: DqliteError): boolean {
+  return (
+    error.code === 'SQLITE' &&
+    error.sqliteCode !== undefined &&
+    (error.sqliteCode & 0xff) === SQLITE_BUSY &&
+    error.sqliteCode !== SQLITE_BUSY_SNAPSHOT
+  );
+}
+
+/**
+ * Whether a statement had no effect because its server does not lead, or its connection broke. Another server may run
+ * it.
+ */
+export function mayRunElsewhere(error: DqliteError): boolean {
+  return error.code === 'NOT_LEADER' || (error.code === 'CONNECTION' && error.committed !== 'unknown');
+}
+
+/** Returns a copy of the error that names this statement and effect. */
+export function withEffect(
+  { code, message, sqliteCode, hint, cause }: DqliteError,
+  effect: { readonly sql?: string; readonly committed: boolean | 'unknown' | undefined },
+): DqliteError {
+  const { sql, committed } = effect;
+  return errorForProgram(code, message, {
+    hint: committed === 'unknown' ? 'the write may or may not have been committed: read to find out' : hint,
+    committed,
+    sql,
+    cause,
+    ...(sqliteCode === undefined ? {} : { sqliteCode }),
+  });
+}

@@ -1,0 +1,72 @@
+/** Access to the leader for callers that use a single connection instead of a pool. */
+
+import type { ClientHost } from '../host.ts';
+import { Cluster, type ClusterSettings } from '../admin/cluster.ts';
+import type { ServerConnection } from './connection.ts';
+import { clientChannels } from '../tracing/events.ts';
+import { LeaderFinder, whileNobodyLeads } from './leader.ts';
+import { checkServers } from '../options.ts';
+import { LeaderSession } from './session.ts';
+
+const CONNECT_MS = 5000;
+/** How long to wait for a leader. A crashed one is replaced within a second, one that hangs after 3 to 6 seconds. */
+const WAIT_MS = 10_000;
+
+export class LeaderAccess {
+  readonly cluster: Cluster;
+  readonly #host: ClientHost;
+  readonly #finder: LeaderFinder;
+  readonly #doubleQuotedStrings: boolean;
+
+  /**
+   * `doubleQuotedStrings`: see `ConnectOptions`. `clusterId`: the only cluster whose leader is accepted. `settings`:
+   * for the methods of `cluster`. Throws DqliteError USAGE if `servers` is no list of addresses.
+   */
+  constructor(
+    host: ClientHost,
+    servers: readonly string[],
+    doubleQuotedStrings = false,
+    clusterId?: string,
+    settings: Partial<ClusterSettings> = {},
+  ) {
+    checkServers(servers);
+    this.#host = host;
+    this.#doubleQuotedStrings = doubleQuotedStrings;
+    this.#finder = new LeaderFinder(host, servers, CONNECT_MS, clientChannels(), clusterId);
+    const defaults = { connectTimeoutMs: CONNECT_MS, acquireTimeoutMs: WAIT_MS, endsInSilence: true };
+    this.cluster = new Cluster(host, this.#finder, { ...defaults, ...settings });
+  }
+
+  /** The identity of the cluster whose leader was found, if its servers state it. */
+  get clusterId(): string | undefined {
+    return this.#finder.clusterId;
+  }
+
+  /**
+   * Resolves with a session with the leader. While servers answer but none leads, tries again for about 10 s or until
+   * `signal` aborts. A cancelled call on that session waits for the server without a limit. Rejects with DqliteError;
+   * NO_LEADER lists each server's answer.
+   */
+  openSession(database: string, signal?: AbortSignal): Promise<LeaderSession> {
+    const patience = { waitMs: WAIT_MS, endsInSilence: true, isCancelled: () => signal?.aborted === true };
+    return whileNobodyLeads(this.#host.clock, this.#finder, patience, () => this.#open(database));
+  }
+
+  /** Resolves with a new connection to the leader, for requests without a session. Waits and rejects like `openSession`. */
+  connect(): Promise<ServerConnection> {
+    const patience = { waitMs: WAIT_MS, endsInSilence: true, isCancelled: () => false };
+    return whileNobodyLeads(this.#host.clock, this.#finder, patience, () => this.#finder.connect());
+  }
+
+  async #open(database: string): Promise<LeaderSession> {
+    const connection = await this.#finder.connect();
+    const doubleQuotedStrings = this.#doubleQuotedStrings;
+    const options = { host: this.#host, openTimeoutMs: CONNECT_MS, cancelGraceMs: Infinity, doubleQuotedStrings };
+    try {
+      return await LeaderSession.open(connection, database, options);
+    } catch (error) {
+      this.#finder.forget(connection);
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,124 @@
+/** One search for the leader among servers of which some may be down, hang, or be in the middle of an election. */
+
+import type { Clock } from '../../host/types.ts';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
+import type { ServerConnection } from './connection.ts';
+import { sleep, type ClientHost } from '../host.ts';
+
+/**
+ * A server's answer: the leader's address in the cluster, empty if it knows none, and the connection if it leads
+ * itself.
+ */
+export interface LeaderAnswer {
+  readonly leader: string;
+  /** The server belongs to no cluster yet. */
+  readonly isNew?: boolean;
+  readonly connection?: ServerConnection;
+}
+
+/** The last answer of each server that was asked, by its address. Undefined: none yet. */
+type Answers = ReadonlyMap<string, LeaderAnswer | Error | undefined>;
+
+const FIRST_PAUSE_MS = 10;
+const MAX_PAUSE_MS = 250;
+const PAUSE_GROWTH = 1.5;
+/**
+ * Limit of servers that are asked only because others named them. After an election that is one server. The limit ends
+ * the search if a server keeps naming new ones.
+ */
+const MAX_NAMED = 10;
+
+/**
+ * Asks all servers at the same time, and those that they name, until one leads. The search fails as soon as each has
+ * answered or could not be reached. Until then the others are asked again: one server that hangs must not hide a leader
+ * that is elected meanwhile. Rejects with DqliteError NO_LEADER, which lists each server's last answer.
+ */
+export function searchLeader(
+  clock: Clock,
+  servers: Iterable<string>,
+  ask: (address: string) => Promise<LeaderAnswer>,
+  serversAt: ClientHost['serversAt'] = () => undefined,
+): Promise<ServerConnection> {
+  return new Promise((resolve, reject) => {
+    const answers = new Map<string, LeaderAnswer | Error | undefined>();
+    const silent = new Set<string>();
+    let named = 0;
+    let isOver = false;
+
+    const poll = async (address: string): Promise<void> => {
+      answers.set(address, undefined);
+      silent.add(address);
+      for (let pauseMs = FIRST_PAUSE_MS; !isOver; pauseMs = Math.min(pauseMs * PAUSE_GROWTH, MAX_PAUSE_MS)) {
+        const answer = await ask(address).catch((error: unknown) =>
+          error instanceof Error ? error : new Error(String(error)),
+        );
+        answers.set(address, answer);
+        if (!(answer instanceof Error)) {
+          const { leader, connection } = answer;
+          if (connection !== undefined) {
+            if (isOver) return connection.close();
+            isOver = true;
+            return resolve(connection);
+          }
+          if (leader !== '' && !answers.has(leader) && ++named <= MAX_NAMED) void poll(leader);
+        }
+        silent.delete(address);
+        if (silent.size === 0 && !isOver) {
+          isOver = true;
+          reject(noLeader(answers));
+        }
+        if (!isOver) await sleep(clock, pauseMs);
+      }
+    };
+
+    /** The search goes on until the name is resolved, or another server leads. */
+    const pollAll = async (name: string, resolving: Promise<readonly string[]>): Promise<void> => {
+      silent.add(name);
+      for (const address of await resolving) if (!answers.has(address)) void poll(address);
+      if (!answers.has(name)) silent.delete(name);
+    };
+
+    for (const address of servers) {
+      const resolving = serversAt(address);
+      if (resolving === undefined) void poll(address);
+      else void pollAll(address, resolving);
+    }
+  });
+}
+
+function noLeader(answers: Answers): DqliteError {
+  const list = [...answers].map(([address, answer]) => describe(address, answer)).join('; ');
+  for (const [address, answer] of answers) {
+    if (answer === undefined || answer instanceof Error || !(answers.get(answer.leader) instanceof Error)) continue;
+    const { leader } = answer;
+    return new DqliteError('NO_LEADER', `the leader, ${leader}, cannot be reached: ${list}`, {
+      hint:
+        `${leader} is the leader's address in its cluster, says ${address}. If that server runs, add an address to the ` +
+        'servers by which it can be reached from here, such as a published port or a tunnel',
+      committed: false,
+    });
+  }
+  return new DqliteError('NO_LEADER', `no server leads: ${list}`, { hint: hintOf(answers), committed: false });
+}
+
+function hintOf(answers: Answers): string {
+  const reached = [...answers].filter(([, answer]) => answer !== undefined && !(answer instanceof Error));
+  // If others answer, a connection that broke is not the reason.
+  const explained = [...answers.values()].find(
+    answer =>
+      answer instanceof DqliteError &&
+      answer.hint !== undefined &&
+      (answer.code !== 'CONNECTION' || reached.length === 0),
+  );
+  if (explained !== undefined) return (explained as DqliteError).hint!;
+  const isNew = reached.length > 0 && reached.every(([, answer]) => (answer as LeaderAnswer).isNew === true);
+  if (!isNew) return 'is a majority of the servers running?';
+  return `a new cluster has to be founded: when all of its nodes run, call once: dqlite-node found -s ${reached[0]![0]}`;
+}
+
+function describe(address: string, answer: LeaderAnswer | Error | undefined): string {
+  if (answer === undefined) return `${address} has not answered`;
+  if (answer instanceof Error) return `${address}: ${messageOf(answer)}`;
+  if (answer.isNew === true) return `${address} belongs to no cluster yet`;
+  return answer.leader === '' ? `${address} knows no leader` : `${address} names ${answer.leader}`;
+}

@@ -1,0 +1,341 @@
+/**
+ * Finds the leader (wire spec section 7.2). The finder asks the last leader first, then all servers at the same time
+ * and those that they name. What counts is that a server leads, not what it calls itself: behind a published port or a
+ * tunnel, clients dial another address than the one that the cluster knows.
+ */
+
+import type { Clock } from '../../host/types.ts';
+import { encodeUtf8 } from '../../lib/bytes.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { SQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
+import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/client/index.ts';
+import { sleep, type ClientHost } from '../host.ts';
+import { ServerConnection } from './connection.ts';
+import type { Channels } from '../tracing/events.ts';
+import { searchLeader, type LeaderAnswer } from './leader-search.ts';
+
+/** The last leader has this long to answer. Then the other servers are asked too. */
+const HEAD_START_MS = 250;
+
+/** Members of the cluster that the client remembers. */
+const MAX_LEARNED = 100;
+
+interface Leader {
+  /** The address that was dialled. */
+  readonly address: string;
+  readonly memberAddress: string;
+}
+
+export class LeaderFinder {
+  readonly #host: ClientHost;
+  readonly #timeoutMs: number;
+  readonly #channels: Channels;
+  readonly #servers: readonly string[];
+  /** The addresses of the members, as the leader returned them. */
+  #learned: readonly string[] = [];
+  /** When they were asked for. */
+  #learnedMs = -Infinity;
+  #leader: Leader | undefined = undefined;
+  /** The identity of the cluster that the client has used. A leader of another cluster is refused. */
+  #clusterId: string | undefined = undefined;
+  /** The leader that was found last, even after `forget`. */
+  #previous: Leader | undefined = undefined;
+  #search: Promise<ServerConnection> | undefined = undefined;
+  #isAnswered = false;
+  /** When servers could not be reached last, by the addresses that were dialled. */
+  readonly #unreachableMs = new Map<string, number>();
+
+  /** `clusterId`: the only cluster whose leader is looked for, if it is known. */
+  constructor(host: ClientHost, servers: readonly string[], timeoutMs: number, channels: Channels, clusterId?: string) {
+    this.#clusterId = clusterId;
+    this.#host = host;
+    this.#servers = servers;
+    this.#timeoutMs = timeoutMs;
+    this.#channels = channels;
+  }
+
+  /** The addresses that the caller has given. */
+  get servers(): readonly string[] {
+    return this.#servers;
+  }
+
+  /** The address at which the leader was reached, if one is known. */
+  get leader(): string | undefined {
+    return this.#leader?.address;
+  }
+
+  /** Returns whether this is the leader, as far as is known. */
+  isLeader({ memberAddress }: Leader): boolean {
+    return this.#leader?.memberAddress === memberAddress;
+  }
+
+  /** Returns whether the server at the other end still names itself as the leader. */
+  leadsStill({ memberAddress }: Leader, leader: string): boolean {
+    return leader === memberAddress;
+  }
+
+  /** Whether a server has answered in the last search: if it did not lead, an election may be under way. */
+  get isAnswered(): boolean {
+    return this.#isAnswered;
+  }
+
+  /** To be called when a server no longer leads, or is gone. */
+  forget(server: Leader): void {
+    if (this.isLeader(server)) this.#leader = undefined;
+  }
+
+  /** To be called after a request that ends the leadership. */
+  forgetLeader(): void {
+    this.#leader = undefined;
+  }
+
+  /**
+   * Asks the leader for the cluster's members, so that the client still finds a server when all configured ones are
+   * gone. Does nothing if it asked less than `maxAgeMs` ago. The caller can send requests on the connection at once.
+   */
+  learn(connection: ServerConnection, maxAgeMs = 0): void {
+    const nowMs = this.#host.clock.monotonicMs();
+    if (nowMs - this.#learnedMs < maxAgeMs || !this.isLeader(connection)) return;
+    this.#learnedMs = nowMs;
+    connection.call({ kind: 'cluster', format: 1 }).then(
+      answer => {
+        if (answer.kind !== 'servers') return;
+        this.#learned = answer.servers.slice(0, MAX_LEARNED).map(server => server.address);
+      },
+      () => (this.#learnedMs = -Infinity),
+    );
+  }
+
+  /** Returns a connection to the leader. Rejects with DqliteError NO_LEADER, which lists each server's answer. */
+  async connect(): Promise<ServerConnection> {
+    const leader = this.#leader;
+    let late: Promise<LeaderAnswer> | undefined;
+    if (leader !== undefined) {
+      const asked = this.#ask(leader.address);
+      const answer = await this.#headStart(asked);
+      if (answer === 'late') late = asked;
+      else if (answer?.connection !== undefined) {
+        // A cluster of C dqlite gets its identity when all servers are upgraded.
+        this.#clusterId ??= answer.connection.clusterId;
+        return answer.connection;
+      }
+      this.forget(leader);
+    }
+    if (this.#search !== undefined) {
+      // All callers share one search. Its connection belongs to the caller that began it, so the others open their own.
+      abandon(late);
+      late = undefined;
+      const found = await this.#search;
+      const { connection } = await this.#ask(found.address);
+      if (connection !== undefined) return connection;
+      this.forget(found);
+    }
+    try {
+      return await this.#searchFor(address => {
+        // The last leader was asked already, but has not answered yet. Wait for that answer instead of asking again.
+        const asked = address === leader?.address ? late : undefined;
+        if (asked === undefined) return this.#ask(address);
+        late = undefined;
+        return asked;
+      });
+    } finally {
+      abandon(late); // the search did not need this answer
+    }
+  }
+
+  /** Asks all servers who leads, and resolves with a connection to the leader. Rejects as `connect` does. */
+  search(): Promise<ServerConnection> {
+    return this.#searchFor(address => this.#ask(address));
+  }
+
+  async #searchFor(ask: (address: string) => Promise<LeaderAnswer>): Promise<ServerConnection> {
+    this.#isAnswered = false;
+    const { clock, serversAt } = this.#host;
+    const search = searchLeader(clock, new Set([...this.#servers, ...this.#learned]), ask, serversAt);
+    this.#search = search;
+    try {
+      const connection = await search;
+      try {
+        // Another search may have found the leader of another cluster meanwhile.
+        this.#checkCluster(connection);
+      } catch (error) {
+        connection.close();
+        throw error;
+      }
+      this.#found(connection);
+      return connection;
+    } finally {
+      if (this.#search === search) this.#search = undefined;
+    }
+  }
+
+  /**
+   * Resolves with the last leader's answer; undefined if that server could not be asked; `late` if it takes too long.
+   */
+  #headStart(asked: Promise<LeaderAnswer>): Promise<LeaderAnswer | 'late' | undefined> {
+    return new Promise(resolve => {
+      const timer = this.#host.clock.setTimer(HEAD_START_MS, () => resolve('late'));
+      const answered = (answer: LeaderAnswer | undefined): void => {
+        timer.cancel();
+        resolve(answer);
+      };
+      // The search that follows will ask it again, and list its answer.
+      asked.then(answered, () => answered(undefined));
+    });
+  }
+
+  /** Returns when connecting to a server failed last; -Infinity if it never did. */
+  unreachableMs(address: string): number {
+    return this.#unreachableMs.get(address) ?? -Infinity;
+  }
+
+  async #dial(address: string): Promise<ServerConnection> {
+    try {
+      return await ServerConnection.open(this.#host.net, address, this.#timeoutMs);
+    } catch (error) {
+      this.#unreachableMs.set(address, this.#host.clock.monotonicMs());
+      throw error;
+    }
+  }
+
+  /** Opens a connection and asks who leads. The connection stays open if this server does. */
+  async #ask(address: string): Promise<LeaderAnswer> {
+    const { clock } = this.#host;
+    const connection = await this.#dial(address);
+    const timer = clock.setTimer(this.#timeoutMs, () =>
+      connection.close(new DqliteError('CONNECTION', `no answer within ${this.#timeoutMs} ms`)),
+    );
+    try {
+      const [named, clusterId] = await Promise.all([leaderNamedBy(connection), clusterOf(connection)]);
+      connection.clusterId = clusterId;
+      this.#checkCluster(connection);
+      let leader = named;
+      this.#isAnswered = true;
+      let isLeader = leader === address;
+      if (!isLeader && leader !== '' && (await leads(connection))) {
+        // Ask again: if this server became leader after its first answer, that answer named an older leader.
+        leader = await leaderNamedBy(connection);
+        isLeader = leader !== '';
+      }
+      if (isLeader) {
+        connection.memberAddress = leader;
+        return { leader, connection };
+      }
+      const isNew = leader === '' && (await belongsToNone(connection));
+      connection.close();
+      return { leader, isNew };
+    } catch (error) {
+      connection.close();
+      throw error;
+    } finally {
+      timer.cancel();
+    }
+  }
+
+  /** The identity of the cluster whose leader was found, if its servers state it. */
+  get clusterId(): string | undefined {
+    return this.#clusterId;
+  }
+
+  /** Throws DqliteError CONFIGURATION for a server of another cluster than the client has used. */
+  #checkCluster({ clusterId }: ServerConnection): void {
+    const known = this.#clusterId;
+    if (clusterId === undefined || known === undefined || clusterId === known) return;
+    throw new DqliteError(
+      'CONFIGURATION',
+      `belongs to cluster ${clusterId}, and this client has used cluster ${known}`,
+      {
+        hint: 'give the client only servers of one cluster. If the cluster was replaced on purpose, start the client again',
+      },
+    );
+  }
+
+  #found(connection: ServerConnection): void {
+    const { address, memberAddress } = connection;
+    this.#clusterId ??= connection.clusterId;
+    const previous = this.#previous;
+    this.#leader = this.#previous = { address, memberAddress };
+    if (previous !== undefined && previous.memberAddress !== memberAddress && this.#channels.failover.hasSubscribers) {
+      this.#channels.failover.publish({ from: previous.address, to: address });
+    }
+    this.learn(connection);
+  }
+}
+
+/** Returns the identity of the server's cluster, if the server states it. */
+export async function clusterOf(connection: ServerConnection): Promise<string | undefined> {
+  const answer = await connection.call({ kind: 'client', id: EXTENSION_ID, features: feature.clusterId });
+  return answer.kind === 'welcome' ? answer.cluster : undefined;
+}
+
+/** The leader's address in the cluster; empty if the server knows none. */
+async function leaderNamedBy(connection: ServerConnection): Promise<string> {
+  const answer = await connection.call({ kind: 'leader' });
+  return answer.kind === 'server' ? answer.address : '';
+}
+
+/** Whether a server waits to become a member of a cluster: it knows no members. */
+async function belongsToNone(connection: ServerConnection): Promise<boolean> {
+  try {
+    const answer = await connection.call({ kind: 'cluster', format: 1 });
+    return answer.kind === 'servers' && answer.servers.length === 0;
+  } catch (error) {
+    if (error instanceof DqliteError && error.sqliteCode !== undefined) return false;
+    throw error;
+  }
+}
+
+/**
+ * Returns whether a server leads. Sends a statement although no database is open. A leader refuses it for that reason,
+ * any other server because it does not lead.
+ */
+export async function leads(connection: ServerConnection): Promise<boolean> {
+  const statement = { kind: 'execSql', database: 0, sql: encodeUtf8(''), parameters: ParameterTuple.of([]) } as const;
+  try {
+    await connection.call(statement);
+    return true;
+  } catch (error) {
+    if (!(error instanceof DqliteError) || error.sqliteCode === undefined) throw error;
+    return error.sqliteCode === SQLITE_NOTFOUND;
+  }
+}
+
+/** Closes the connection of an answer that is not needed any more. */
+function abandon(asked: Promise<LeaderAnswer> | undefined): void {
+  asked?.then(
+    ({ connection }) => connection?.close(),
+    () => {},
+  );
+}
+
+/** Between two attempts. A planned handover takes some 10 ms, so the first pauses are short. */
+const FIRST_PAUSE_MS = 5;
+const LONGEST_PAUSE_MS = 100;
+
+export interface Patience {
+  readonly waitMs: number;
+  /** Whether to give up at once if no server answers at all. */
+  readonly endsInSilence: boolean | undefined;
+  readonly isCancelled: () => boolean;
+}
+
+/** Repeats an attempt for up to `waitMs` while no server leads. Rejects as the last attempt does. */
+export async function whileNobodyLeads<T>(
+  clock: Clock,
+  finder: LeaderFinder,
+  { waitMs, endsInSilence = false, isCancelled }: Patience,
+  attempt: () => Promise<T>,
+): Promise<T> {
+  const endMs = clock.monotonicMs() + waitMs;
+  for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      const isWorthRetrying =
+        error.code === 'NOT_LEADER' || (error.code === 'NO_LEADER' && (finder.isAnswered || !endsInSilence));
+      if (!isWorthRetrying || clock.monotonicMs() > endMs || isCancelled()) throw error;
+      await sleep(clock, pauseMs);
+    }
+  }
+}

@@ -1,0 +1,80 @@
+/**
+ * Tags writes, and asks a leader what became of one whose response was lost (wire spec sections 3.27 to 3.29; design rules,
+ * "Receipts").
+ */
+
+import { decodeUtf8 } from '../../lib/bytes.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { FrameParser, outcomeState, sessionOption } from '../../protocol/client/index.ts';
+import { Collected } from './call.ts';
+import { Plan } from '../query/plan.ts';
+import { sessionOf, type Reserved } from '../pool/reserved.ts';
+import { STORED } from './session.ts';
+
+export interface Tag {
+  /** A random number for one connection. */
+  readonly writer: bigint;
+  readonly sequence: number;
+}
+
+/** The values of `last_insert_rowid()` and `changes()`. */
+export interface Counters {
+  readonly lastInsertId: bigint;
+  readonly changes: number;
+}
+
+export interface Progress extends Counters {
+  /** A committed log entry. It is not before any write that was acknowledged on this connection. */
+  readonly index: number;
+}
+
+/** What the lost response of a committed request said. */
+export interface Receipt extends Progress {
+  readonly collected: Collected;
+  /** The statement failed, but may have kept rows. */
+  readonly error: Error | undefined;
+  /** The end of a script, which has not run. */
+  readonly rest: string;
+}
+
+export const hasReceipts = (connection: Reserved): boolean => sessionOf(connection)?.hasReceipts === true;
+
+/** Continues the counters of an earlier connection. Idle transactions keep the write lock until another writer wants it. */
+export async function resumeSession(connection: Reserved, { lastInsertId, changes }: Counters): Promise<void> {
+  const options = sessionOption.keepsIdleLock;
+  await sessionOf(connection).connection.call({ kind: 'session', options, lastInsertId, changes });
+}
+
+/** Tags the requests that follow on a connection. */
+export async function setTag(connection: Reserved, tag: Tag): Promise<Progress> {
+  const answer = await sessionOf(connection).connection.call({ kind: 'tag', ...tag });
+  if (answer.kind !== 'tagged') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to TAG`);
+  return answer;
+}
+
+/**
+ * Asks what became of a request with this SQL, which was sent after the log entry `since` was committed. `absent`: it was not
+ * committed, and never will be. `forgotten`: this leader cannot tell.
+ */
+export async function askOutcome(
+  connection: Reserved,
+  tag: Tag & { readonly since: number },
+  sql: string,
+): Promise<Receipt | 'absent' | 'forgotten'> {
+  const session = sessionOf(connection);
+  const answer = await session.connection.call({ kind: 'outcome', ...tag });
+  if (answer.kind !== 'outcome') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to OUTCOME`);
+  const { state, index, tail, response } = answer;
+  if (state !== outcomeState.committed) return state === outcomeState.absent ? 'absent' : 'forgotten';
+  const plan = new Plan(sql);
+  const messages = new FrameParser(response.length);
+  messages.push(response);
+  const counted = new Collected(plan, STORED);
+  counted.message(messages.next()!);
+  const collected = messages.bufferedBytes === 0 ? counted : new Collected(plan, STORED);
+  for (let frame = messages.next(); frame !== undefined; frame = messages.next()) collected.message(frame);
+  const end = await collected.ended;
+  const error = end.kind === 'done' ? undefined : session.errorOf(plan, end, undefined);
+  const rest = tail === 0 ? '' : decodeUtf8(plan.bytes.subarray(tail));
+  return { ...counted.counters!, index, collected, error, rest };
+}

@@ -1,0 +1,593 @@
+/**
+ * A connection to the leader with the database open. Statements run on it one at a time. Each call resolves when the
+ * server's answer is complete, so that the next caller can use the session at once.
+ */
+
+import { DqliteError } from '../../lib/errors.ts';
+import { Queue } from '../../lib/queue.ts';
+import { encodeUtf8 } from '../../lib/bytes.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import {
+  beginMessage,
+  endMessage,
+  EXTENSION_ID,
+  feature,
+  ParameterTuple,
+  requestType,
+  valueType,
+} from '../../protocol/client/index.ts';
+import { Collected, type Call, type CallEnd } from './call.ts';
+import type { Cancellation } from './cancellation.ts';
+import type { ServerConnection } from './connection.ts';
+import { committedAfter, failureError, Overtaken, withEffect, type Sent } from './failure.ts';
+import type { ClientHost } from '../host.ts';
+import type { LocalCalls } from '../local/local-calls.ts';
+import type { ConnectionUse } from '../pool/connection-state.ts';
+import { MAX_SCHEMA_0_PARAMETERS, refuseNul, writeParameters } from '../values/parameters.ts';
+import { Plan, type Bound } from '../query/plan.ts';
+import { ProvisionalIds } from '../values/provisional-ids.ts';
+import type { RowFormat } from '../values/row-decoder.ts';
+import { RowStream } from '../query/row-stream.ts';
+import type { SoleCaller } from '../pool/sole-caller.ts';
+import type { DateParameters, Parameter, TransactionOptions } from '../types.ts';
+
+/** Limit of prepared statements per connection. Beyond it, the oldest one is freed. */
+const MAX_PREPARED = 100;
+const MAX_TEMPORARY = 100;
+
+/** The format for values as they are stored, without any conversion. */
+export const STORED: RowFormat = { asArrays: true, integers: 'bigint', dates: false, blobs: 'bytes', booleans: false };
+
+/**
+ * Sent with the values 7 and 8. It succeeds only on servers of 1.18.2 or later, which give each statement its own
+ * value.
+ */
+const MODERN_PROBE = 'SELECT 1 WHERE ? IS NOT 7; SELECT 1 WHERE ? IS NOT 8';
+
+export interface SessionOptions {
+  readonly host: ClientHost;
+  readonly openTimeoutMs: number;
+  /** How long a cancelled call waits for the server before the connection is closed. Infinity: for ever. */
+  readonly cancelGraceMs: number;
+  /** See `ConnectOptions`. */
+  readonly doubleQuotedStrings: boolean;
+  /** See `ConnectOptions`. */
+  readonly dateParameters?: DateParameters;
+  /** See `ConnectOptions`. */
+  readonly lockTimeoutMs?: number | undefined;
+  /** Of the session's pool, if that has several connections. */
+  readonly soleCaller?: SoleCaller | undefined;
+  /** Runs reads in this thread, if they are short. */
+  readonly near?: LocalCalls | undefined;
+  /** The server reads its own copy for this session, whether it leads or not, and refuses everything else. */
+  readonly readsLocally?: boolean | undefined;
+}
+
+export type Mode = NonNullable<TransactionOptions['mode']>;
+
+export class LeaderSession {
+  readonly connection: ServerConnection;
+  readonly #options: SessionOptions;
+  /** The features that the server has granted. */
+  readonly #features: number;
+  /** Statements whose answers are not complete, in the order in which they were sent. */
+  readonly #running = new Queue<Call>();
+  readonly #prepared = new Map<Plan, number>();
+  /** Statements that are being prepared. */
+  readonly #preparing = new Map<Plan, Promise<void>>();
+  readonly #toFinalize = new Queue<Plan>();
+  #isModern: Promise<boolean> | undefined = undefined;
+  /** Whether statements run in a transaction, so that a later COMMIT decides whether they take effect. */
+  inTransaction = false;
+  /** The answer to the last BEGIN CONCURRENT. */
+  #begun: Promise<unknown> = Promise.resolve();
+  /** The rowids of the open transaction, if it is optimistic. */
+  provisionalIds: ProvisionalIds | undefined = undefined;
+  /** Whether a statement with `altersConnection` in its plan has run since a caller reserved this connection. */
+  isAltered = false;
+  /** The latest temporary objects that statements on it may have created. */
+  temporary: ConnectionUse['created'] = [];
+  /** Whether it may have temporary tables or settings that change what a read returns. */
+  hasState = false;
+  /** The calls that share it: quick reads, which nothing interrupts. 0: it belongs to one call, or is idle. */
+  sharers = 0;
+  /** What the server has said last of `last_insert_rowid()` and `changes()`. */
+  counters: Call['counters'] = undefined;
+  /** When the pool last got it back. */
+  usedMs = 0;
+  /** Bytes received at the last check by the pool, if a request was waiting for its answer then; otherwise -1. */
+  heardBytes = -1;
+  /** When its pool first noticed that the server is silent; Infinity: it is not. */
+  silentMs: number = Infinity;
+
+  private constructor(connection: ServerConnection, options: SessionOptions, features: number) {
+    this.connection = connection;
+    this.#features = features;
+    this.#options = options;
+  }
+
+  /** Opens the database; closes the connection if that fails. */
+  static async open(connection: ServerConnection, database: string, options: SessionOptions): Promise<LeaderSession> {
+    let granted = 0;
+    const { lockTimeoutMs } = options;
+    const flags = BigInt(lockTimeoutMs ?? 0);
+    const open = { kind: 'open', name: encodeUtf8(database), flags, vfs: encodeUtf8('volatile') } as const;
+    const timer = options.host.clock.setTimer(options.openTimeoutMs, () =>
+      connection.close(new DqliteError('CONNECTION', `${connection.address} has not opened the database in time`)),
+    );
+    try {
+      const features =
+        feature.storedValues |
+        feature.keptRows |
+        feature.readsAhead |
+        feature.changes |
+        feature.changesBase |
+        feature.receipts |
+        feature.provisionalIds |
+        (options.doubleQuotedStrings ? 0 : feature.strictNames) |
+        (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
+        (options.readsLocally === true ? feature.localReads : 0);
+      const greeting = { kind: 'client', id: EXTENSION_ID, features } as const;
+      const [welcome, answer] = await Promise.all([connection.call(greeting), connection.call(open)]);
+      if (answer.kind !== 'db') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to OPEN`);
+      if (welcome.kind === 'welcome') granted = welcome.features ?? 0;
+    } catch (error) {
+      connection.close();
+      throw error;
+    } finally {
+      timer.cancel();
+    }
+    return new LeaderSession(connection, options, granted);
+  }
+
+  /** The address that was dialled. */
+  get address(): string {
+    return this.connection.address;
+  }
+
+  /** Whether several reads may be under way at once. */
+  get mayBeShared(): boolean {
+    return (this.#features & feature.readsAhead) !== 0;
+  }
+
+  /** Whether a transaction can take pages that the client has changed itself. */
+  get takesPages(): boolean {
+    return (this.#features & feature.changes) !== 0;
+  }
+
+  /** Whether the server checks which version such pages were built on. */
+  get checksBase(): boolean {
+    return (this.#features & feature.changesBase) !== 0;
+  }
+
+  /** Whether the server can tell what became of a tagged request. */
+  get hasReceipts(): boolean {
+    return (this.#features & feature.receipts) !== 0;
+  }
+
+  /** The statement whose answer comes next. */
+  get oldest(): Call | undefined {
+    return this.#running.peek();
+  }
+
+  /** Sends all calls elsewhere that wait for this one. */
+  overtake(slow: Call): void {
+    for (const call of this.#running) if (call !== slow) call.abandon();
+  }
+
+  get isBroken(): boolean {
+    return this.connection.error !== undefined;
+  }
+
+  close(): void {
+    this.connection.close();
+  }
+
+  /**
+   * Runs a statement to its end. Rejects with DqliteError, or with RangeError for a value that JavaScript cannot
+   * represent as the caller wants.
+   */
+  async execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+    const { plan } = bound;
+    this.#note(plan);
+    const { near } = this.#options;
+    const pause = near?.pause();
+    if (pause !== undefined) await pause;
+    const read = cancellation?.error === undefined ? near?.collect(bound, format) : undefined;
+    if (read !== undefined) {
+      const end = await read.ended;
+      if (end.kind === 'done') return read;
+      throw this.errorOf(plan, end, cancellation);
+    }
+    if (this.#needsCare(bound)) {
+      const collected = await this.#withCare(bound, format, cancellation);
+      if (collected !== undefined) return collected;
+    }
+    const call = new Collected(plan, format);
+    const end = await this.#run(call, bound, plan.givesRows, cancellation);
+    if (end.kind === 'done') return call;
+    if (plan.first.verb === 'PRAGMA' && isIgnored(end)) {
+      const again = new Collected(plan, format);
+      const endAgain = await this.#run(again, bound, false, cancellation);
+      if (endAgain.kind === 'done') return again;
+      throw this.errorOf(plan, endAgain, cancellation);
+    }
+    throw this.errorOf(plan, end, cancellation);
+  }
+
+  /** Starts a statement whose rows the caller takes as they come. Rejects with DqliteError. */
+  async stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
+    this.#note(bound.plan);
+    if (this.#needsCare(bound)) await this.#withCare(bound, format, cancellation);
+    const stream = this.#startStream(bound, format, true);
+    if (bound.plan.first.verb !== 'PRAGMA') return stream;
+    // Some PRAGMAs return no rows, and the text does not show which.
+    const unwatch = cancellation === undefined ? undefined : this.watch(stream, cancellation);
+    await stream.begun();
+    unwatch?.();
+    return stream.end !== undefined && isIgnored(stream.end) ? this.#startStream(bound, format, false) : stream;
+  }
+
+  #note(plan: Plan): void {
+    this.#options.soleCaller?.running(this, plan);
+    if (!plan.altersConnection) return;
+    this.isAltered = true;
+    const { created, defect } = plan.connectionUse;
+    this.temporary = [...this.temporary, ...created].slice(-MAX_TEMPORARY);
+    this.hasState ||= created.length > 0 || defect?.state === 'setting';
+  }
+
+  #startStream(bound: Bound, format: RowFormat, wantsRows: boolean): RowStream {
+    const stream = new RowStream(bound.plan, format, this.connection);
+    this.#start(stream, bound, wantsRows);
+    return stream;
+  }
+
+  /**
+   * Returns the server's error for a text, without running it; undefined if there is none. Rejects if the connection
+   * breaks.
+   */
+  async complaintAbout(sql: string): Promise<string | undefined> {
+    try {
+      const answer = await this.connection.call({ kind: 'prepare', schema: 0, database: 0, sql: encodeUtf8(sql) });
+      if (answer.kind !== 'stmt') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to PREPARE`);
+      await this.connection.call({ kind: 'finalize', database: 0, statement: answer.statement });
+      return undefined;
+    } catch (error) {
+      if (!(error instanceof DqliteError) || error.code !== 'SQLITE') throw error;
+      return error.message;
+    }
+  }
+
+  /** Returns the error for a statement or a stream that did not succeed. */
+  errorOf(plan: Plan, end: Exclude<CallEnd, { kind: 'done' }>, cancellation: Cancellation | undefined): Error {
+    if (end.kind === 'unreadable') return end.error;
+    if (end.kind === 'overtaken') return new Overtaken();
+    const sent: Sent = {
+      sql: plan.sql,
+      isRead: plan.isRead,
+      isSingle: plan.isSingle,
+      inTransaction: this.inTransaction,
+      statesKeptRows: (this.#features & feature.keptRows) !== 0,
+    };
+    const cause = cancellation?.error;
+    const { sql } = plan;
+    if (end.kind === 'failed') {
+      if (cause === undefined) return failureError(end.failure, sent);
+      return withEffect(cause, { sql, committed: committedAfter(sent, end.failure) });
+    }
+    if (end.kind === 'stopped') {
+      const committed = sent.isRead
+        ? undefined
+        : sent.inTransaction
+          ? false
+          : end.tookEffect
+            ? true
+            : sent.isSingle
+              ? false
+              : 'unknown';
+      return withEffect(cause ?? new DqliteError('ABORTED', 'the statement was stopped'), { sql, committed });
+    }
+    return withEffect(cause ?? end.error, { sql, committed: committedAfter(sent, undefined) });
+  }
+
+  /**
+   * Whether the server supports what dqlite 1.18.2 does: parameters for scripts, RETURNING, more than 255 parameters.
+   */
+  isModern(): Promise<boolean> {
+    // The program's own node is modern, and refuses the probe while it answers from its own copy.
+    const isOwn = this.#options.readsLocally === true;
+    this.#isModern ??= isOwn ? Promise.resolve(true) : this.#probe();
+    return this.#isModern;
+  }
+
+  async #probe(): Promise<boolean> {
+    const parameters = ParameterTuple.of([
+      { type: valueType.integer, value: 7n },
+      { type: valueType.integer, value: 8n },
+    ]);
+    try {
+      await this.connection.call({ kind: 'execSql', database: 0, sql: encodeUtf8(MODERN_PROBE), parameters });
+      return true;
+    } catch (error) {
+      if (!(error instanceof DqliteError) || error.code !== 'SQLITE') {
+        this.#isModern = undefined;
+        throw error;
+      }
+      return false;
+    }
+  }
+
+  // --- The usual way --------------------------------------------------------------------------------------------
+
+  async #run(call: Collected, bound: Bound, wantsRows: boolean, cancellation?: Cancellation): Promise<CallEnd> {
+    if (cancellation === undefined) {
+      this.#start(call, bound, wantsRows);
+      return call.ended;
+    }
+    if (cancellation.error !== undefined) throw notRun(cancellation.error, bound.plan);
+    this.#start(call, bound, wantsRows);
+    const unwatch = this.watch(call, cancellation);
+    const end = await call.ended;
+    unwatch();
+    return end;
+  }
+
+  /**
+   * Lets the cancellation interrupt the call, and close the connection if that takes too long. Returns a function that
+   * ends this.
+   */
+  watch(call: Call, cancellation: Cancellation): () => void {
+    let timer: { cancel(): void } | undefined;
+    cancellation.handler = () => {
+      call.interrupt(this.connection);
+      timer ??= this.closeLater();
+    };
+    return () => {
+      cancellation.handler = undefined;
+      timer?.cancel();
+    };
+  }
+
+  /** Closes the connection after `limitMs`, unless the returned timer is cancelled before. */
+  closeLater(limitMs: number = this.#options.cancelGraceMs): { cancel(): void } {
+    if (limitMs === Infinity) return NO_TIMER;
+    const message = `${this.address} did not stop a cancelled statement within ${limitMs} ms`;
+    return this.#options.host.clock.setTimer(
+      limitMs,
+      () => this.connection.close(new DqliteError('CONNECTION', message)),
+      true,
+    );
+  }
+
+  #start(call: Call, { plan, parameters, trace }: Bound, wantsRows: boolean): void {
+    const { connection } = this;
+    trace?.sentTo(connection.address);
+    if (connection.error !== undefined) throw notRun(connection.error, plan);
+    if ((this.#features & feature.storedValues) === 0) refuseNul(parameters, plan);
+    const { writer } = connection;
+    const schema = parameters.length > MAX_SCHEMA_0_PARAMETERS ? 1 : 0;
+    const statement = plan.prepared ? this.#prepared.get(plan) : undefined;
+    let start: number;
+    if (statement === undefined) {
+      start = beginMessage(writer, wantsRows ? requestType.querySql : requestType.execSql, schema);
+      writer.zeros(8);
+      writer.textBytes(plan.bytes);
+    } else {
+      start = beginMessage(writer, wantsRows ? requestType.query : requestType.exec, schema);
+      writer.uint32(0);
+      writer.uint32(statement);
+    }
+    writeParameters(writer, parameters, schema, this.#options.dateParameters ?? 'sqlite');
+    endMessage(writer, start);
+    this.#running.push(call);
+    call.onOver = this.#over;
+    connection.submit(call);
+  }
+
+  readonly #over = (call: Call): void => {
+    const { counters, plan } = call;
+    if (counters !== undefined) this.counters = counters;
+    const ids = this.provisionalIds;
+    if (ids !== undefined && plan !== BEGIN_CONCURRENT.plan) {
+      if (counters !== undefined) call.provisionalId = ids.add(counters.lastInsertId);
+      else ids.isExposed ||= plan.insertsRows && plan.first.returning;
+    }
+    this.#running.shift();
+    this.#finalizeAll();
+  };
+
+  // --- What takes more than one request -------------------------------------------------------------------------
+
+  #needsCare({ plan, parameters }: Bound): boolean {
+    return (
+      (plan.prepared && !this.#prepared.has(plan)) ||
+      parameters.length > MAX_SCHEMA_0_PARAMETERS ||
+      (plan.first.returning && !this.inTransaction)
+    );
+  }
+
+  /**
+   * Prepares the statement if necessary, and checks that the server supports it. If an old server needs a transaction
+   * for a write with RETURNING, runs it here and returns its result; otherwise returns undefined.
+   */
+  async #withCare(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected | undefined> {
+    const { plan, parameters } = bound;
+    if (cancellation?.error !== undefined) throw notRun(cancellation.error, plan);
+    let timer: { cancel(): void } | undefined;
+    if (cancellation !== undefined) cancellation.handler = () => (timer ??= this.closeLater());
+    try {
+      if (plan.prepared && !this.#prepared.has(plan)) await this.#prepare(plan);
+      const isLong = parameters.length > MAX_SCHEMA_0_PARAMETERS;
+      const isReturning = plan.first.returning && !this.inTransaction;
+      if ((!isLong && !isReturning) || (await this.isModern())) return undefined;
+      if (isLong) {
+        throw new DqliteError('UNSUPPORTED', `${parameters.length} parameters, this server takes 255`, {
+          hint: 'divide the statement; servers from dqlite 1.12 on take more',
+          sql: plan.sql,
+          committed: false,
+        });
+      }
+    } catch (error) {
+      // Nothing was run yet.
+      const cause = cancellation?.error ?? error;
+      if (!(cause instanceof DqliteError)) throw cause;
+      throw notRun(cause, plan);
+    } finally {
+      timer?.cancel();
+      if (cancellation !== undefined) cancellation.handler = undefined;
+    }
+    return this.#returning(bound, format, cancellation);
+  }
+
+  /**
+   * Runs a write with RETURNING in a transaction. Without BEGIN and COMMIT, old servers lose the write, and crash at
+   * the next one (wire spec section 3.6).
+   */
+  async #returning(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+    await this.execute(BEGIN_IMMEDIATE, STORED, cancellation);
+    this.inTransaction = true;
+    let collected: Collected;
+    try {
+      collected = await this.execute(bound, format, cancellation);
+    } catch (error) {
+      await this.rollback();
+      throw error;
+    }
+    await this.commit(cancellation);
+    return collected;
+  }
+
+  /** Prepares a statement once, also if several calls need it. */
+  #prepare(plan: Plan): Promise<void> {
+    const preparing = this.#preparing.get(plan) ?? this.#prepareNow(plan).finally(() => this.#preparing.delete(plan));
+    this.#preparing.set(plan, preparing);
+    return preparing;
+  }
+
+  async #prepareNow(plan: Plan): Promise<void> {
+    if (this.isBroken) throw this.connection.error!;
+    const answer = await this.connection.call({ kind: 'prepare', schema: 0, database: 0, sql: plan.bytes });
+    if (answer.kind !== 'stmt') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to PREPARE`);
+    this.#prepared.set(plan, answer.statement);
+    if (this.#prepared.size > MAX_PREPARED) {
+      const [oldest] = this.#prepared.keys();
+      this.finalize(oldest!);
+    }
+  }
+
+  finalize(plan: Plan): void {
+    if (!this.#prepared.has(plan)) return;
+    this.#toFinalize.push(plan);
+    this.#finalizeAll();
+  }
+
+  /** Sends FINALIZE unless a statement runs that may be interrupted: the answer looks like the one to INTERRUPT. */
+  #finalizeAll(): void {
+    if (this.#running.length > 0 && this.sharers === 0) return;
+    for (let plan = this.#toFinalize.shift(); plan !== undefined; plan = this.#toFinalize.shift()) {
+      const statement = this.#prepared.get(plan);
+      if (statement === undefined || this.isBroken) continue;
+      this.#prepared.delete(plan);
+      this.connection.call({ kind: 'finalize', database: 0, statement }).catch(() => this.close());
+    }
+  }
+
+  // --- Transactions ---------------------------------------------------------------------------------------------
+
+  /**
+   * Begins a transaction. An optimistic one takes the lock on C dqlite, and on 0.3.0, whose optimistic transactions can
+   * differ from locked ones. Elsewhere its BEGIN travels with the first statement: if BEGIN fails, the server rejects all
+   * statements until ROLLBACK.
+   */
+  async begin(mode: Mode, cancellation: Cancellation | undefined): Promise<void> {
+    if (mode === 'concurrent' && (this.#features & feature.provisionalIds) !== 0) {
+      this.#begun = this.execute(BEGIN_CONCURRENT, STORED, cancellation);
+      this.#begun.catch(() => {});
+      this.provisionalIds = new ProvisionalIds();
+    } else {
+      await this.execute(mode === 'deferred' ? BEGIN : BEGIN_IMMEDIATE, STORED, cancellation);
+    }
+    this.inTransaction = true;
+  }
+
+  /** Returns the error of BEGIN, if the server has refused a statement because of it; otherwise the same error. */
+  async causeOf(error: unknown): Promise<unknown> {
+    if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_ABORT_ROLLBACK) return error;
+    return this.#begun.then(
+      () => error,
+      (cause: unknown) => cause,
+    );
+  }
+
+  /**
+   * Commits the transaction. Rejects with a DqliteError that says whether it was committed. In any case no transaction
+   * is open afterwards.
+   */
+  async commit(cancellation?: Cancellation): Promise<void> {
+    this.inTransaction = false;
+    const ids = this.provisionalIds;
+    this.provisionalIds = undefined;
+    const commit = ids === undefined ? COMMIT : { plan: COMMIT.plan, parameters: ids.commit() };
+    try {
+      const { newRowids } = await this.execute(commit, STORED, cancellation);
+      ids?.settle(newRowids);
+    } catch (error) {
+      const isRolledBack = error instanceof DqliteError && error.committed === false;
+      ids?.settle(isRolledBack ? [] : 'unknown');
+      if (isRolledBack) await this.rollback();
+      else this.close();
+      throw error;
+    }
+  }
+
+  /** Rolls the transaction back. If that fails, closes the connection, which also rolls it back. Never rejects. */
+  async rollback(): Promise<void> {
+    this.inTransaction = false;
+    this.provisionalIds = undefined;
+    const timer = this.closeLater();
+    try {
+      await this.execute(ROLLBACK, STORED);
+    } catch (error) {
+      const isOver = error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
+      if (!isOver) this.close();
+    } finally {
+      timer.cancel();
+    }
+  }
+
+  /**
+   * Returns whether the transaction is still open: SQLite ends it by itself after some errors. Finds out with BEGIN,
+   * which fails inside a transaction. So if the transaction has ended, a new one is open afterwards.
+   */
+  async isTransactionOpen(cancellation: Cancellation | undefined): Promise<boolean> {
+    try {
+      await this.execute(BEGIN, STORED, cancellation);
+      return false;
+    } catch (error) {
+      return error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
+    }
+  }
+}
+
+function bare(sql: string): Bound {
+  return { plan: new Plan(sql), parameters: [] as readonly Parameter[] };
+}
+
+export const BEGIN: Bound = bare('BEGIN');
+export const BEGIN_IMMEDIATE: Bound = bare('BEGIN IMMEDIATE');
+const BEGIN_CONCURRENT: Bound = bare('BEGIN CONCURRENT');
+const COMMIT: Bound = bare('COMMIT');
+const ROLLBACK: Bound = bare('ROLLBACK');
+
+const NO_TIMER = { cancel(): void {} };
+
+/** Returns whether an old server has refused to run a statement as a query because it has no columns. */
+function isIgnored(end: CallEnd): boolean {
+  return end.kind === 'failed' && end.failure.code === SQLITE_ERROR && end.failure.message === 'not an error';
+}
+
+/** The error for a statement that was not sent. */
+function notRun(error: DqliteError, { sql, isRead }: Plan): DqliteError {
+  return withEffect(error, { sql, committed: isRead ? undefined : false });
+}

@@ -1,0 +1,196 @@
+/** Values on their way to the server (wire spec sections 2.3, 2.6). */
+
+import { encodeUtf8, type Writer } from '../../lib/bytes.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { valueType, writeBlob } from '../../protocol/client/index.ts';
+import type { StatementText } from '../../lib/sql/statements.ts';
+import { sqliteText } from './dates.ts';
+import { Real } from './real.ts';
+import type { DateParameters, NamedParameters, Parameter } from '../types.ts';
+
+/** The most parameters that schema 0 can send: their count is one byte. */
+export const MAX_SCHEMA_0_PARAMETERS = 255;
+
+/** SQLite's own limit. */
+const MAX_PARAMETERS = 32_766;
+const MIN_INT64 = -(2n ** 63n);
+const MAX_INT64 = 2n ** 63n - 1n;
+
+/**
+ * Returns the values of named parameters in the order of SQLite's indexes. Throws DqliteError USAGE if a name is
+ * missing or unknown, or a value cannot be sent.
+ */
+export function orderedByName(values: NamedParameters, statement: StatementText, sql: string): Parameter[] {
+  const { parameterCount, parameterNames } = statement;
+  if (parameterNames.size < parameterCount) {
+    throw new DqliteError('USAGE', 'the statement has parameters without a name, and the values are in an object', {
+      hint: 'write an array, [a, b], or give each parameter a name, such as :a',
+      sql,
+    });
+  }
+  const names = new Set<string>();
+  const ordered: Parameter[] = [];
+  for (const marked of parameterNames) {
+    const name = marked.slice(1);
+    if (!Object.hasOwn(values, name)) {
+      throw new DqliteError('USAGE', `the parameter ${marked} has no value`, { hint: `write { ${name}: ... }`, sql });
+    }
+    const value = values[name]!;
+    const defect = defectOf(value);
+    if (defect !== undefined) throw new DqliteError('USAGE', `parameter ${marked} ${defect}`, { sql });
+    names.add(name);
+    ordered.push(value);
+  }
+  const extra = Object.keys(values).find(name => !names.has(name));
+  if (extra === undefined) return ordered;
+  throw new DqliteError('USAGE', `the statement has no parameter named ${extra}`, {
+    hint:
+      names.size === 0
+        ? 'it has no parameters; options come after the parameters: [], { ... }'
+        : `its parameters are ${[...names].join(', ')}`,
+    sql,
+  });
+}
+
+/** Throws DqliteError USAGE for a value that cannot be sent. The message names its position. `dates`: see `ConnectOptions`. */
+export function checkParameters(parameters: readonly Parameter[], dates: DateParameters): void {
+  if (parameters.length > MAX_PARAMETERS) {
+    throw new DqliteError('USAGE', `${parameters.length} parameters, SQLite takes ${MAX_PARAMETERS} at most`);
+  }
+  for (let i = 0; i < parameters.length; i++) {
+    const value = parameters[i];
+    const defect = defectOf(value) ?? (value instanceof Date && dates === 'sqlite' ? defectOfDate(value) : undefined);
+    if (defect !== undefined) throw new DqliteError('USAGE', `parameter ${i + 1} ${defect}`);
+  }
+}
+
+function defectOf(value: unknown): string | undefined {
+  switch (typeof value) {
+    case 'number':
+      return Number.isNaN(value) ? 'is NaN, which SQLite has no value for' : undefined;
+    case 'string':
+    case 'boolean':
+      return undefined;
+    case 'bigint':
+      return value < MIN_INT64 || value > MAX_INT64 ? `is ${value}, which does not fit 64 bits` : undefined;
+    case 'undefined':
+      return 'is undefined; write null for NULL';
+    case 'object':
+      if (value === null || value instanceof Uint8Array) return undefined;
+      if (value instanceof Real) return defectOfReal(value.value);
+      if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'is an invalid Date' : undefined;
+      return `is ${Array.isArray(value) ? 'an array' : `an object (${value.constructor?.name ?? 'no prototype'})`}; SQLite has text, numbers and Uint8Array`;
+    default:
+      return `is a ${typeof value}`;
+  }
+}
+
+/** The text of such a date begins with a sign, and so sorts before all others. */
+function defectOfDate(date: Date): string | undefined {
+  const year = date.getUTCFullYear();
+  if (year >= 0 && year <= 9999) return undefined;
+  return `is a Date in the year ${year}, and those of SQLite are from 0 to 9999: write null or 9999-12-31 for "never"`;
+}
+
+function defectOfReal(value: unknown): string | undefined {
+  return typeof value === 'number' ? defectOf(value) : `is real() of a ${typeof value}, not of a number`;
+}
+
+/** Writes values that were checked. `schema` 0 is for up to 255 values. `dates`: see `ConnectOptions`. */
+export function writeParameters(
+  writer: Writer,
+  parameters: readonly Parameter[],
+  schema: number,
+  dates: DateParameters,
+): void {
+  const count = parameters.length;
+  if (count === 0) return;
+  const start = writer.offset;
+  if (schema === 0) writer.uint8(count);
+  else writer.uint32(count);
+  const types = writer.offset;
+  for (let i = 0; i < count; i++) writer.uint8(typeOf(parameters[i]!));
+  writer.padFrom(start);
+  for (let i = 0; i < count; i++) writeValue(writer, parameters[i]!, writer.bytes[types + i]!, dates);
+}
+
+const hasNul = (value: Parameter): boolean => typeof value === 'string' && value.includes('\0');
+
+/** Throws DqliteError USAGE for text with a NUL. Call this for C dqlite, which cannot receive it. */
+export function refuseNul(parameters: readonly Parameter[], { sql }: { readonly sql: string }): void {
+  const position = parameters.findIndex(hasNul) + 1;
+  if (position === 0) return;
+  throw new DqliteError('USAGE', `parameter ${position} has a NUL character inside, which this server cannot receive`, {
+    hint: 'send a Uint8Array',
+    sql,
+  });
+}
+
+function typeOf(value: Parameter): number {
+  switch (typeof value) {
+    case 'number':
+      return isInteger(value) ? valueType.integer : valueType.float;
+    case 'string':
+      return hasNul(value) ? valueType.countedText : valueType.text;
+    case 'bigint':
+      return valueType.integer;
+    case 'boolean':
+      return valueType.boolean;
+    case 'object':
+      if (value === null) return valueType.null;
+      if (value instanceof Uint8Array) return valueType.blob;
+      return value instanceof Date ? valueType.iso8601 : valueType.float;
+  }
+}
+
+/** Returns whether a number is sent as INTEGER. Minus zero is not: only a FLOAT can hold it. */
+function isInteger(value: number): boolean {
+  return Number.isSafeInteger(value) && !Object.is(value, -0);
+}
+
+function writeValue(writer: Writer, value: Parameter, type: number, dates: DateParameters): void {
+  switch (typeof value) {
+    case 'number':
+      if (isInteger(value)) writeInteger(writer, value);
+      else writer.double(value);
+      break;
+    case 'string':
+      if (type === valueType.countedText) writeBlob(writer, encodeUtf8(value));
+      else writeText(writer, value);
+      break;
+    case 'bigint':
+      writer.int64(value);
+      break;
+    case 'boolean':
+      writer.safeUint64(value ? 1 : 0);
+      break;
+    case 'object':
+      if (value === null) writer.safeUint64(0);
+      else if (value instanceof Uint8Array) writeBlob(writer, value);
+      else if (value instanceof Date) writeText(writer, dates === 'iso' ? value.toISOString() : sqliteText(value));
+      else writer.double(value.value);
+  }
+}
+
+/** Two's complement, without a bigint. */
+function writeInteger(writer: Writer, value: number): void {
+  writer.uint32(value >>> 0);
+  writer.uint32(Math.floor(value / 4294967296) >>> 0);
+}
+
+/** Up to this length of a text, a loop is faster than a call of the encoder. */
+const SHORT_TEXT = 32;
+
+function writeText(writer: Writer, text: string): void {
+  const { length } = text;
+  if (length > SHORT_TEXT) return writer.textBytes(encodeUtf8(text));
+  writer.reserve(length + 8);
+  const { bytes, offset } = writer;
+  for (let i = 0; i < length; i++) {
+    const code = text.charCodeAt(i);
+    if (code > 0x7f) return writer.textBytes(encodeUtf8(text));
+    bytes[offset + i] = code;
+  }
+  writer.offset = offset + length;
+  writer.zeros(8 - (length % 8));
+}

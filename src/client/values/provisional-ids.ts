@@ -1,0 +1,58 @@
+/**
+ * The `lastInsertId` values of an optimistic transaction (design rules, "Concurrent transactions").
+ *
+ * Rowids rise in commit order, so the rowid that an INSERT got may be taken by the time its transaction commits. That is
+ * a conflict only if the application has read it. Otherwise the server assigns another one, and the result shows that one
+ * after the COMMIT.
+ */
+
+import { DqliteError } from '../../lib/errors.ts';
+
+export class ProvisionalIds {
+  /** The rowid of each RESULT in the transaction. */
+  readonly #ids: bigint[] = [];
+  /** How many of them, from the first one on, must not change. */
+  #seen = 0;
+  #state: 'open' | 'committing' | 'unknown' | 'final' = 'open';
+  /** The application has seen a new rowid, so a retry without the lock would probably conflict again. */
+  isExposed = false;
+
+  /** Adds the rowid of the next RESULT. Returns the function by which the application reads it. */
+  add(id: bigint): () => bigint {
+    const position = this.#ids.push(id) - 1;
+    return () => this.#read(position);
+  }
+
+  /** Treats all rowids as read, including those that are still to come. */
+  keepAll(): void {
+    this.#seen = Infinity;
+  }
+
+  /** Returns the parameters of COMMIT (wire spec section 3.2.1). */
+  commit(): [count: number, seen: number] {
+    this.#state = 'committing';
+    return [this.#ids.length, Math.min(this.#seen, this.#ids.length)];
+  }
+
+  /** Must be called when the transaction has ended. `assigned`: the rowids that the answer to COMMIT lists. */
+  settle(assigned: readonly bigint[] | 'unknown'): void {
+    this.#state = assigned === 'unknown' ? 'unknown' : 'final';
+    if (assigned !== 'unknown') for (const [i, id] of assigned.entries()) this.#ids[this.#seen + i] = id;
+  }
+
+  #read(position: number): bigint {
+    if (position >= this.#seen && this.#state !== 'final') {
+      if (this.#state !== 'open') throw unassigned(this.#state === 'unknown');
+      this.#seen = position + 1;
+      this.isExposed = true;
+    }
+    return this.#ids[position]!;
+  }
+}
+
+function unassigned(isUnknown: boolean): DqliteError {
+  const reason = isUnknown ? 'the outcome of its transaction is unknown' : 'its transaction is still committing';
+  return new DqliteError('USAGE', `lastInsertId is not known: ${reason}`, {
+    hint: 'read it inside the transaction function, or after the transaction has committed',
+  });
+}

@@ -1,0 +1,282 @@
+/**
+ * Decodes the rows in ROWS messages to JavaScript values (wire spec sections 2.4, 4.4). The client spends most of its
+ * time here, so this creates no objects but the rows and their values.
+ */
+
+import { DecodeError, WORD_SIZE, pad8 } from '../../lib/bytes.ts';
+import {
+  declaredKind,
+  declaredKindOf,
+  rowHeaderSize,
+  rowsMarker,
+  STORED_ROWS_SCHEMA,
+  valueType,
+  type DeclaredKind,
+  type Frame,
+} from '../../protocol/client/index.ts';
+import { isDateType, parseDate, timeOfNumber } from './dates.ts';
+import type { Blobs, Column, Integers, Value } from '../types.ts';
+
+/** The caller's options for rows, with the defaults filled in. */
+export interface RowFormat {
+  readonly asArrays: boolean;
+  readonly integers: Integers;
+  readonly dates: boolean;
+  readonly blobs: Blobs;
+  /** Whether BOOLEAN columns return booleans. Otherwise they return the stored integers. */
+  readonly booleans: boolean;
+}
+
+/** Marks query options for which BOOLEAN columns return the stored integers. */
+export const AS_STORED: unique symbol = Symbol('as stored');
+/** Query options for arrays of values that no declared type has changed. */
+export const STORED_ROWS = { rows: 'array', [AS_STORED]: true } as { readonly rows: 'array' };
+
+/** The columns of a result. All messages of a result repeat them, and so does the next run of the same statement. */
+export interface RowShape {
+  readonly columns: readonly Column[];
+  readonly names: readonly string[];
+  /** The bytes that describe the columns at the beginning of each message with this `schema`. */
+  readonly preamble: Uint8Array;
+  readonly schema: number;
+  /** How the declared types of the columns change stored values; undefined if they change none. */
+  readonly kinds: readonly DeclaredKind[] | undefined;
+  /** Whether a column is named `__proto__`. A plain assignment would set the prototype of the row. */
+  readonly hasProto: boolean;
+}
+
+/** The upper 32 bits of `Number.MAX_SAFE_INTEGER`. */
+const MAX_SAFE_HIGH = 0x1fffff;
+const TWO_32 = 4294967296;
+/** For texts up to this length, looking for the end byte by byte is faster than a call. */
+const SHORT_TEXT = 64;
+
+/** A FLOAT that is a date: a type that no message can have. */
+const FLOAT_DATE = 16;
+
+/** Decodes one message after the other: `begin` starts with a message, `row` returns its rows. */
+export class RowDecoder {
+  readonly #format: RowFormat;
+  #shape: RowShape | undefined;
+  #bytes: Buffer = EMPTY;
+  #position = 0;
+  #end = 0;
+  /** Whether the message begun last is the last of the result. */
+  isLast = false;
+
+  /** `shape`: the columns of the statement's last result, which are probably the same again. */
+  constructor(format: RowFormat, shape: RowShape | undefined) {
+    this.#format = format;
+    this.#shape = shape;
+  }
+
+  get shape(): RowShape | undefined {
+    return this.#shape;
+  }
+
+  /** Starts with a message. Throws DecodeError. */
+  begin({ schema, body }: Frame): void {
+    const bytes = Buffer.isBuffer(body) ? body : Buffer.from(body.buffer, body.byteOffset, body.length);
+    const end = bytes.length - WORD_SIZE;
+    if (end < WORD_SIZE) throw new DecodeError('rows end early', 0);
+    const marker = bytes[end]!;
+    if (marker !== rowsMarker.done && marker !== rowsMarker.part) throw new DecodeError('rows without end marker', end);
+    for (let i = end + 1; i < bytes.length; i++) {
+      if (bytes[i] !== marker) throw new DecodeError('rows without end marker', end);
+    }
+    let shape = this.#shape;
+    if (shape === undefined || shape.schema !== schema || !startsWith(bytes, shape.preamble))
+      shape = this.#shape = readShape(bytes, end, schema);
+    this.#bytes = bytes;
+    this.#position = shape.preamble.length;
+    this.#end = end;
+    this.isLast = marker === rowsMarker.done;
+  }
+
+  /**
+   * Returns the next row of the message; undefined after the last one. Throws DecodeError, or RangeError for a value
+   * that JavaScript cannot represent as the caller wants.
+   */
+  row(): unknown {
+    if (this.#position === this.#end) return undefined;
+    const { names, kinds, hasProto } = this.#shape!;
+    const count = names.length;
+    const header = this.#position;
+    this.#position += rowHeaderSize(count);
+    if (count === 0 || this.#position > this.#end) throw new DecodeError('row header ends early', header);
+    const bytes = this.#bytes;
+    if (this.#format.asArrays) {
+      const row: Value[] = [];
+      for (let i = 0; i < count; i++) {
+        const type = (bytes[header + (i >> 1)]! >> ((i & 1) << 2)) & 15;
+        row.push(this.#value(kinds === undefined ? type : this.#declaredType(type, kinds[i]!), i));
+      }
+      return row;
+    }
+    const row: Record<string, Value> = {};
+    for (let i = 0; i < count; i++) {
+      const type = (bytes[header + (i >> 1)]! >> ((i & 1) << 2)) & 15;
+      const value = this.#value(kinds === undefined ? type : this.#declaredType(type, kinds[i]!), i);
+      if (hasProto) define(row, names[i]!, value);
+      else row[names[i]!] = value;
+    }
+    return row;
+  }
+
+  /** Returns the protocol's type for a stored value in a column that is declared BOOLEAN or as a date. */
+  #declaredType(type: number, kind: DeclaredKind): number {
+    if (kind === declaredKind.boolean) return type === valueType.integer ? valueType.boolean : type;
+    if (kind !== declaredKind.date || !this.#format.dates) return type;
+    if (type === valueType.integer) return valueType.unixtime;
+    if (type === valueType.float) return FLOAT_DATE;
+    return type === valueType.text ? valueType.iso8601 : type;
+  }
+
+  #value(type: number, column: number): Value {
+    const start = this.#position;
+    const bytes = this.#bytes;
+    switch (type) {
+      case valueType.integer:
+        this.#take(start, WORD_SIZE);
+        return this.#integer(start, column);
+      case valueType.float:
+        this.#take(start, WORD_SIZE);
+        return bytes.readDoubleLE(start);
+      case valueType.text:
+        return this.#text(start);
+      case valueType.countedText: {
+        const { from, length } = this.#counted(start);
+        const text = bytes.toString('utf8', from, from + length);
+        const isDate = this.#format.dates && this.#shape!.kinds?.[column] === declaredKind.date;
+        return isDate ? this.#date(NaN, column, JSON.stringify(text)) : text;
+      }
+      case valueType.blob: {
+        const { from, length } = this.#counted(start);
+        if (this.#format.blobs === 'base64') return bytes.toString('base64', from, from + length);
+        // Copy the bytes: a view would keep the whole message in memory.
+        return Uint8Array.prototype.slice.call(new Uint8Array(bytes.buffer, bytes.byteOffset + from, length));
+      }
+      case valueType.null:
+        this.#take(start, WORD_SIZE);
+        return null;
+      case valueType.boolean:
+        this.#take(start, WORD_SIZE);
+        if (!this.#format.booleans) return this.#integer(start, column);
+        return bytes.readUInt32LE(start) !== 0 || bytes.readUInt32LE(start + 4) !== 0;
+      case valueType.unixtime: {
+        this.#take(start, WORD_SIZE);
+        if (!this.#format.dates) return this.#integer(start, column);
+        const value = bytes.readBigInt64LE(start);
+        return this.#date(timeOfNumber(Number(value)), column, String(value));
+      }
+      case FLOAT_DATE: {
+        this.#take(start, WORD_SIZE);
+        const value = bytes.readDoubleLE(start);
+        return this.#date(timeOfNumber(value), column, String(value));
+      }
+      case valueType.iso8601: {
+        const text = this.#text(start);
+        if (text === '') return null;
+        return this.#format.dates ? this.#date(parseDate(text), column, JSON.stringify(text)) : text;
+      }
+      default:
+        throw new DecodeError(`unknown value type ${type}`, start);
+    }
+  }
+
+  /** Takes a value that begins with its length. */
+  #counted(start: number): { from: number; length: number } {
+    const bytes = this.#bytes;
+    this.#take(start, WORD_SIZE);
+    const length = bytes.readUInt32LE(start) + bytes.readUInt32LE(start + 4) * TWO_32;
+    const from = start + WORD_SIZE;
+    this.#take(from, pad8(length));
+    return { from, length };
+  }
+
+  #take(start: number, size: number): void {
+    if (size > this.#end - start) throw new DecodeError('value ends early', start);
+    this.#position = start + size;
+  }
+
+  #integer(start: number, column: number): number | bigint | string {
+    const { integers } = this.#format;
+    if (integers === 'number') return this.#number(start, column);
+    const value = this.#bytes.readBigInt64LE(start);
+    return integers === 'bigint' ? value : String(value);
+  }
+
+  #number(start: number, column: number): number {
+    const bytes = this.#bytes;
+    const high = bytes.readInt32LE(start + 4);
+    const low = bytes.readUInt32LE(start);
+    if (high > MAX_SAFE_HIGH || high < -MAX_SAFE_HIGH - 1 || (high === -MAX_SAFE_HIGH - 1 && low === 0)) {
+      const name = this.#shape!.names[column];
+      throw new RangeError(
+        `column "${name}" holds ${bytes.readBigInt64LE(start)}, which a number cannot hold exactly: ask for { integers: 'bigint' } or 'string'`,
+      );
+    }
+    return high * TWO_32 + low;
+  }
+
+  #date(ms: number, column: number, stored: string): Date {
+    const date = new Date(ms);
+    if (!Number.isNaN(date.getTime())) return date;
+    const name = this.#shape!.names[column];
+    throw new RangeError(`column "${name}" holds ${stored}, which is not a date: ask for { dates: 'stored' }`);
+  }
+
+  #text(start: number): string {
+    const bytes = this.#bytes;
+    const limit = Math.min(start + SHORT_TEXT, this.#end);
+    let stop = start;
+    while (stop < limit && bytes[stop] !== 0) stop++;
+    if (stop === limit) {
+      stop = bytes.indexOf(0, stop);
+      if (stop === -1 || stop >= this.#end) throw new DecodeError('text without end', start);
+    }
+    this.#take(start, pad8(stop - start + 1));
+    return bytes.toString('utf8', start, stop);
+  }
+}
+
+const EMPTY = Buffer.alloc(0);
+
+function startsWith(bytes: Buffer, preamble: Uint8Array): boolean {
+  const { length } = preamble;
+  if (bytes.length < length) return false;
+  for (let i = 0; i < length; i++) if (bytes[i] !== preamble[i]) return false;
+  return true;
+}
+
+function readShape(bytes: Buffer, end: number, schema: number): RowShape {
+  if (schema > STORED_ROWS_SCHEMA) throw new DecodeError(`rows with the unknown schema ${schema}`, 0);
+  const count = bytes.readUInt32LE(0) + bytes.readUInt32LE(4) * TWO_32;
+  let position = WORD_SIZE;
+  const readTexts = (): string[] => {
+    const texts: string[] = [];
+    while (texts.length < count) {
+      const stop = bytes.indexOf(0, position);
+      if (stop === -1 || stop >= end) throw new DecodeError('column name without end', position);
+      texts.push(bytes.toString('utf8', position, stop));
+      position += pad8(stop - position + 1);
+      if (position > end) throw new DecodeError('column name ends early', position);
+    }
+    return texts;
+  };
+  const names = readTexts();
+  const types = schema === STORED_ROWS_SCHEMA ? readTexts().map(type => (type === '' ? undefined : type)) : [];
+  const kinds = types.map(type => (isDateType(type) ? declaredKind.date : declaredKindOf(type)));
+  return {
+    columns: names.map((name, column) => ({ name, declaredType: types[column] })),
+    names,
+    preamble: Buffer.from(bytes.subarray(0, position)),
+    schema,
+    kinds: kinds.some(kind => kind !== declaredKind.other) ? kinds : undefined,
+    hasProto: names.includes('__proto__'),
+  };
+}
+
+function define(row: Record<string, Value>, name: string, value: Value): void {
+  Object.defineProperty(row, name, { value, enumerable: true, configurable: true, writable: true });
+}

@@ -1,0 +1,56 @@
+/** The rows of a statement that can only run on the node's own thread, a piece at a time. */
+
+import type { Writer } from '../../lib/bytes.ts';
+import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import { SqliteError, type Connection } from '../../sqlite/index.ts';
+import type { StreamEngine } from '../interfaces.ts';
+import type { Cursor } from '../rows/cursor.ts';
+
+export class DedicatedRows {
+  readonly #engine: StreamEngine;
+  readonly #cursor: Cursor;
+  readonly isFilled = true;
+  readonly isInterrupted = false;
+  /** The bytes of SQLite's heap that the running statement holds. */
+  heapBytes = 0;
+
+  constructor(engine: StreamEngine, cursor: Cursor) {
+    this.#engine = engine;
+    this.#cursor = cursor;
+  }
+
+  /** Writes the next piece. Returns whether that is the last one. Throws SqliteError or InstanceBroken. */
+  fill(writer: Writer, size: number): boolean {
+    const { connection } = this.#cursor.statement;
+    refuseClosed(connection);
+    const { clock, pause } = this.#engine;
+    const { sqlite } = connection;
+    const usedBytes = sqlite.usedBytes;
+    const startMs = clock.monotonicMs();
+    try {
+      const isComplete = this.#cursor.fill(writer, size);
+      if (!isComplete) this.heapBytes += sqlite.usedBytes - usedBytes;
+      return isComplete;
+    } finally {
+      pause.stepped(startMs);
+    }
+  }
+
+  whenFilled(callback: () => void): void {
+    callback();
+  }
+
+  whenMore(callback: () => void): void {
+    this.#engine.pause.whenOver(callback);
+  }
+
+  /** Returns whether the statement is still open here. */
+  close(): boolean {
+    return true;
+  }
+}
+
+/** Throws SqliteError. */
+export function refuseClosed({ closed }: Connection): void {
+  if (closed) throw new SqliteError(SQLITE_ERROR, 'the result was ended: the connection that produced it was closed');
+}

@@ -1,0 +1,322 @@
+/**
+ * Runs the statements of a request one after the other on the client's dedicated connection: autocommit reads on the
+ * committed version, everything else on the newest one.
+ *
+ * This file compiles each statement and decides what it needs first: nothing, the write lock (`lock-wait.ts`), or the
+ * rules of an optimistic transaction (`optimistic-statements.ts`). `statement-step.ts` then runs it.
+ */
+
+import { assert } from '../../lib/assert.ts';
+import { isTransactionControl, type StatementKind } from '../../lib/sql/statements.ts';
+import { SQLITE_BUSY_SNAPSHOT } from '../../lib/sqlite-codes.ts';
+import {
+  FACT_DELETE_DATABASE,
+  FACT_JOURNAL_MODE,
+  LOCK_SHARED,
+  SqliteError,
+  type Connection,
+} from '../../sqlite/index.ts';
+import { emptyStatement, statementTail, transactionAborted } from '../failure.ts';
+import { SLICE_MS } from '../options.ts';
+import { needsRows, refuseTail, type ExecutionRequest } from '../request.ts';
+import { LEVEL, lacksRight } from '../rights.ts';
+import { noRows } from '../rows/cursor.ts';
+import type { OwnStatement } from '../text/compile.ts';
+import { commitRefusal, deletionRefusal, rightRefusal, writeRefusal } from '../text/refusal.ts';
+import { concurrentBegin, hasStatement, mayActWhenCompiled, statementKind } from '../text/sql-text.ts';
+import type { ClientState } from './client-state.ts';
+import { LockWait, type LockedWrite } from './lock-wait.ts';
+import { MovedWrite } from './moved-write.ts';
+import { OptimisticStatements } from './optimistic-statements.ts';
+import type { Response } from './response.ts';
+import { stepStatement, type Progress, type RunningRequest } from './statement-step.ts';
+import { TextPosition } from './text-position.ts';
+
+export class DedicatedStatements {
+  readonly #client: ClientState;
+  readonly #request: ExecutionRequest;
+  readonly #response: Response;
+  /**
+   * Starts the request again from the current statement, when the connection is gone or a table was not committed yet.
+   */
+  readonly #restart: () => void;
+  readonly #position: TextPosition;
+  readonly #lock: LockWait;
+  readonly #moved: MovedWrite;
+  readonly #running: RunningRequest;
+  readonly #optimistic: OptimisticStatements;
+
+  constructor(client: ClientState, request: ExecutionRequest, response: Response, restart: () => void) {
+    this.#client = client;
+    this.#request = request;
+    this.#response = response;
+    this.#restart = restart;
+    this.#position = new TextPosition(request);
+    this.#moved = new MovedWrite(client, request, response, this.#position, () => this.run());
+    this.#running = { client, request, response, position: this.#position, moved: this.#moved };
+    this.#optimistic = new OptimisticStatements(this.#running, () => this.run());
+    this.#lock = new LockWait(client, request, response, {
+      run: write => {
+        if (this.#runGranted(write) === 'next') this.run();
+      },
+      startAgain: () => this.#startAgain(),
+    });
+  }
+
+  /** Whether the first statement of a script has run. */
+  get hasBegun(): boolean {
+    return this.#position.offset > 0;
+  }
+
+  /** Runs the text from the current statement on. Throws SqliteError. */
+  run(): void {
+    const { database, engine } = this.#client;
+    const { clock } = engine;
+    if (this.#client.concurrent === undefined) {
+      database.closeGroup();
+      this.#response.seesNewest();
+    } else if (!this.hasBegun) {
+      this.#response.seesOnlyCommitted();
+    }
+    const startMs = clock.monotonicMs();
+    while (this.#runOne() === 'next') {
+      if (clock.monotonicMs() - startMs < SLICE_MS) continue;
+      // Between the statements of a long script other clients have their turn.
+      clock.defer(() => this.#response.whenReady(() => this.#response.guard(() => this.run())));
+      return;
+    }
+  }
+
+  /** Stops a write that waits for the lock or runs on another thread. The caller must end the request or fail it. */
+  stop(): void {
+    this.#moved.cancel();
+    this.#lock.stop();
+  }
+
+  #runOne(): Progress {
+    const client = this.#client;
+    const response = this.#response;
+    const { mode, sql } = this.#request;
+    const { offset } = this.#position;
+    const kind = statementKind(sql, offset);
+    response.statementBegins();
+    if (client.abortCause !== undefined && mode !== 'prepare') {
+      if (kind !== 'rollback') throw transactionAborted(client.abortCause);
+      return this.#acknowledgeAbort();
+    }
+    if (this.#moved.mayCompileElsewhere) return this.#runUnseen(kind);
+    if (client.engine.pause.isOn && !isTransactionControl({ kind })) {
+      // Go on from here. On a shared connection, a long text would be compiled first, and begin another pause.
+      response.retryAfterPause(() => response.guard(() => this.run()));
+      return 'stop';
+    }
+    // The replay must not run with a setting that the client changed afterwards.
+    if (client.concurrent !== undefined && mayActWhenCompiled(sql, offset)) return this.#takeLockEarly(kind);
+    const connection = client.connection();
+    const { inTransaction } = client;
+    // All of a script runs on the newest version, because its first write needs that version.
+    const isConcurrent = kind === 'begin' && concurrentBegin(sql, offset) !== undefined;
+    const isBegin = (kind === 'begin' && !isConcurrent) || kind === 'savepoint';
+    const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin;
+    if (!inTransaction) connection.lookAt(onNewest ? 'newest' : 'committed');
+    const own = this.#compile(kind, onNewest);
+    if (own === 'retry') return 'stop';
+    if (own === undefined) {
+      if (mode !== 'script') throw emptyStatement();
+      response.succeed(offset === 0);
+      return 'stop';
+    }
+    return mode === 'prepare' ? this.#prepared(own) : this.#runCompiled(own, kind, onNewest);
+  }
+
+  /**
+   * Returns undefined if there is no statement any more, `retry` if the request will start again. Throws SqliteError.
+   */
+  #compile(kind: StatementKind, onNewest: boolean): OwnStatement | 'retry' | undefined {
+    const { clock, pause } = this.#client.engine;
+    const startMs = clock.monotonicMs();
+    let own: OwnStatement | undefined;
+    try {
+      own = this.#client.compile(this.#request, this.#position.offset);
+    } catch (error) {
+      if (error instanceof SqliteError) this.#optimistic.rejected(kind, error);
+      if (!(error instanceof SqliteError) || onNewest || !this.#response.mayRetry) throw error;
+      this.#response.retryWhenCommitted(this.#restart);
+      return 'retry';
+    } finally {
+      pause.stepped(startMs);
+    }
+    if (own === undefined) return own;
+    if (this.#moved.staysHere && kind === 'begin') return this.#replace(own, 'BEGIN IMMEDIATE');
+    // Answer "wal" as C dqlite does, which runs in WAL mode.
+    return (own.statement.facts & FACT_JOURNAL_MODE) === 0 ? own : this.#replace(own, "SELECT 'wal' AS journal_mode");
+  }
+
+  /** Returns a statement of this program in place of that of the client. */
+  #replace(own: OwnStatement, sql: string): OwnStatement {
+    this.#finish(own);
+    return { ...own, statement: own.statement.connection.prepareOwn(sql) };
+  }
+
+  #finish(own: OwnStatement): void {
+    this.#client.finish(this.#request.key, own);
+  }
+
+  #prepared(own: OwnStatement): Progress {
+    const { parameterCount } = own.statement;
+    this.#request.form?.compiled?.(own.statement);
+    this.#finish(own);
+    refuseTail(this.#request, own.tail);
+    this.#response.prepared(parameterCount, own.tail);
+    return 'stop';
+  }
+
+  #runCompiled(own: OwnStatement, kind: StatementKind, onNewest: boolean): Progress {
+    const client = this.#client;
+    const { mode, sql } = this.#request;
+    const { statement, tail } = own;
+    const { connection } = statement;
+    if (mode === 'query' && hasStatement(sql, tail)) {
+      this.#finish(own);
+      throw statementTail();
+    }
+    if ((statement.facts & FACT_DELETE_DATABASE) !== 0) {
+      this.#finish(own);
+      return this.#deleteDatabase(connection, tail);
+    }
+    const progress = this.#optimistic.run(own, kind);
+    if (progress === 'needs lock') return this.#takeLockEarly(kind);
+    if (progress !== 'as usual') return progress;
+    if (statement.needsLock) return this.#runWithLock(own, kind);
+    if (!onNewest) this.#response.seesOnlyCommitted();
+    // Read the schema before the transaction begins. Inside it, SQLite would stay on the version that it read the
+    // schema from, and a write that has to wait for the lock would fail.
+    if (!client.inTransaction && (kind === 'begin' || kind === 'savepoint')) connection.readSchema();
+    const mayCommit = kind === 'commit' || kind === 'release';
+    const refusal = mayCommit && client.ownsWriteLock ? commitRefusal(client) : undefined;
+    if (refusal !== undefined) {
+      // The transaction stays open.
+      this.#finish(own);
+      throw refusal;
+    }
+    return stepStatement(this.#running, own, kind);
+  }
+
+  // --- Writes ---------------------------------------------------------------------------------------------------
+
+  #runWithLock(own: OwnStatement, kind: StatementKind): Progress {
+    const client = this.#client;
+    const { store } = client.database;
+    const { file } = own.statement.connection;
+    if (file.lock === LOCK_SHARED && file.version !== store.newest && !client.ownsWriteLock) {
+      // A transaction that has read an old version can never write: only ROLLBACK helps.
+      this.#finish(own);
+      throw new SqliteError(SQLITE_BUSY_SNAPSHOT, 'database is locked');
+    }
+    const refusal = client.engine.writeRefusal() ?? rightRefusal(client, own.statement, kind);
+    if (refusal !== undefined) {
+      this.#finish(own);
+      throw refusal;
+    }
+    return this.#takeLock({ own, kind });
+  }
+
+  /** Runs a long text on another thread, which compiles it. Throws SqliteError. */
+  #runUnseen(kind: StatementKind): Progress {
+    const { database, engine, level } = this.#client;
+    const refusal = engine.writeRefusal() ?? (level < LEVEL.write ? lacksRight(database.key, 'write') : undefined);
+    if (refusal !== undefined) throw refusal;
+    return this.#takeLock({ own: undefined, kind });
+  }
+
+  #takeLock(write: LockedWrite): Progress {
+    return this.#lock.take(write) ? this.#runGranted(write) : 'stop';
+  }
+
+  /** Takes the lock for an optimistic transaction, which then replays its record. */
+  #takeLockEarly(kind: StatementKind): Progress {
+    return this.#takeLock({ own: undefined, kind, isTakeover: true });
+  }
+
+  #startAgain(): void {
+    this.#client.releaseLock();
+    this.#response.whenReady(this.#restart);
+  }
+
+  /** Runs a write whose client has the lock. */
+  #runGranted({ own, kind, isTakeover = false }: LockedWrite): Progress {
+    if (isTakeover) return this.#optimistic.takeOver(kind);
+    if (own === undefined) {
+      this.#moved.begin(kind);
+      return 'stop';
+    }
+    const client = this.#client;
+    const { connection } = own.statement;
+    if (connection.closed) {
+      // An undo or a restart of SQLite has closed the connection while this write waited.
+      this.#startAgain();
+      return 'stop';
+    }
+    const refusal = writeRefusal(client, own.statement, kind, own.tail - this.#position.offset);
+    if (refusal !== undefined) {
+      this.#finish(own);
+      client.statementEnded(kind, undefined);
+      throw refusal;
+    }
+    if (connection.autocommit) connection.lookAt('newest');
+    connection.file.ticket = true;
+    // While this write waited, the lock's owner may have made newer versions.
+    this.#response.seesNewest();
+    const isCurrent = own.cookie === connection.file.schemaCookie;
+    return stepStatement(this.#running, isCurrent ? own : this.#compileAgain(own, kind), kind);
+  }
+
+  /**
+   * Compiles a write again because the schema has changed since. SQLite would do so inside its step, but take a dropped
+   * column in double quotes for a string, even for clients with strict names. Throws SqliteError.
+   */
+  #compileAgain(own: OwnStatement, kind: StatementKind): OwnStatement {
+    const client = this.#client;
+    this.#finish(own);
+    try {
+      const again = client.compile(this.#request, this.#position.offset);
+      assert(again !== undefined, 'the statement is still there');
+      return again;
+    } catch (error) {
+      client.statementEnded(kind, undefined);
+      throw error;
+    }
+  }
+
+  // --- Without a step -------------------------------------------------------------------------------------------
+
+  /** Handles `PRAGMA delete_database` (wire spec section 5.12), which takes effect with the COMMIT. */
+  #deleteDatabase(connection: Connection, tail: number): Progress {
+    const refusal = deletionRefusal(this.#client, connection.isWriting);
+    if (refusal !== undefined) throw refusal;
+    this.#client.deleteOnCommit = true;
+    if (this.#position.advance(tail)) return 'next';
+    this.#succeedWithoutRows(false);
+    return 'stop';
+  }
+
+  /** Answers the ROLLBACK of a transaction that the server has already rolled back. */
+  #acknowledgeAbort(): Progress {
+    const client = this.#client;
+    client.connection().lookAt('committed');
+    const own = client.compile(this.#request, this.#position.offset);
+    if (own === undefined) throw emptyStatement();
+    this.#finish(own);
+    if (this.#request.mode === 'query') refuseTail(this.#request, own.tail);
+    client.acknowledgeAbort();
+    if (this.#position.advance(own.tail)) return 'next';
+    this.#succeedWithoutRows(true);
+    return 'stop';
+  }
+
+  /** Answers RESULT, or ROWS without columns to a QUERY. */
+  #succeedWithoutRows(atOnce: boolean): void {
+    if (needsRows(this.#request)) this.#response.deliverRows(noRows(), atOnce);
+    else this.#response.succeed(atOnce);
+  }
+}

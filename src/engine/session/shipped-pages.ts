@@ -1,0 +1,78 @@
+/**
+ * A client can run a transaction itself, on its own copy of the database (wire spec section 3.25). It holds the write lock
+ * here meanwhile. Before COMMIT it sends the pages that it has changed, and their base: the last log entry that its copy had
+ * applied. They become what its connection here has written, and take effect with the COMMIT.
+ */
+
+import { Reader } from '../../lib/bytes.ts';
+import {
+  SQLITE_ABORT_ROLLBACK,
+  SQLITE_FULL,
+  SQLITE_IOERR_WRITE,
+  SQLITE_MISUSE,
+  SQLITE_NOTADB,
+} from '../../lib/sqlite-codes.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStored, type WriteSet } from '../../pages/index.ts';
+import type { Request } from '../../protocol/client/index.ts';
+import { databasesFull, SqliteError, type MainFile } from '../../sqlite/index.ts';
+import { transactionAborted } from '../failure.ts';
+import { LEVEL, lacksRight } from '../rights.ts';
+import type { ClientState } from './client-state.ts';
+
+/** Adds pages to the open transaction. Throws SqliteError. */
+export function shipPages(
+  client: ClientState,
+  request: Extract<Request, { kind: 'changes' }>,
+  commitIndex: number,
+): void {
+  const { database, engine, level } = client;
+  const refusal = engine.writeRefusal() ?? (level < LEVEL.owner ? lacksRight(database.key, 'owner') : undefined);
+  if (refusal !== undefined) throw refusal;
+  if (client.abortCause !== undefined) throw transactionAborted(client.abortCause);
+  const file = client.openConnection?.file;
+  const hasLock = client.ownsWriteLock && client.concurrent === undefined;
+  if (!hasLock || file?.set === undefined || client.mayHaveWritten || client.deleteOnCommit) {
+    const message =
+      'changed pages need a transaction that began with BEGIN IMMEDIATE and has not written anything else';
+    throw new SqliteError(SQLITE_MISUSE, message);
+  }
+  if (request.size > 0 || request.pages.length > 0) checkBase(client, request.base ?? client.assumedBase, commitIndex);
+  client.hasPages = true;
+  const { store } = file;
+  write(file, file.set, request.pages, engine.options.sqlite.maxTransactionBytes / PAGE_SIZE);
+  const first = file.set.imageOf(1);
+  const cookie =
+    first === undefined ? undefined : schemaCookie(store.slabs.bytesOf(first), store.slabs.offsetOf(first));
+  client.hasNewSchema ||= cookie !== undefined && cookie !== store.schemaCookieAt(store.newest);
+  if (!store.mayHave(request.size)) throw new SqliteError(SQLITE_FULL, databasesFull(store));
+  // Without a size, there are only counters.
+  if (request.size > 0) file.set.truncate(request.size);
+  const { lastInsertId, changes, totalChanges } = request;
+  client.takeCounters({ lastInsertId, changes, totalChanges: client.totalChanges + totalChanges });
+}
+
+/** Pages fit only the version that they were built on. On any other they would corrupt the database. Throws SqliteError. */
+function checkBase({ database }: ClientState, base: number | undefined, commitIndex: number): void {
+  if (base !== undefined && base >= database.changedIndex && base <= commitIndex && !database.hasUncommitted) return;
+  const reason = base === undefined ? 'may not have been' : 'was not';
+  throw new SqliteError(SQLITE_ABORT_ROLLBACK, `the transaction ran on a replica that ${reason} up to date`);
+}
+
+function write(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: number): void {
+  const { slabs } = file.store;
+  const reader = new Reader(pages);
+  while (reader.remaining >= PAGE_SIZE) {
+    const page = reader.safeUint64('page number');
+    const content = reader.slice(PAGE_SIZE, 'page');
+    if (page === 0 || page === LOCK_BYTE_PAGE) throw new SqliteError(SQLITE_NOTADB, `page ${page} cannot be written`);
+    const refusal = page === 1 ? file.headerRefusal(content, 0) : undefined;
+    if (refusal !== undefined) throw new SqliteError(SQLITE_IOERR_WRITE, refusal);
+    const isFull = set.imageOf(page) === undefined ? file.sizeRefusal(set, maxPages) : undefined;
+    if (isFull !== undefined) throw new SqliteError(SQLITE_FULL, isFull);
+    const image = set.write(page);
+    const start = slabs.offsetOf(image);
+    const bytes = slabs.bytesOf(image);
+    bytes.set(content, start);
+    if (page === 1) toStored(bytes, start);
+  }
+}

@@ -1,0 +1,62 @@
+/** The clients' own connections to SQLite, for statements that cannot run on shared ones. Limits their number. */
+
+import type { PageStore } from '../../pages/index.ts';
+import { Connection } from '../../sqlite/index.ts';
+import type { ConnectionHolder, Connections, SessionEngine } from '../interfaces.ts';
+
+/** A new connection above this number closes the oldest one that has no state, if there is one. */
+const MAX_IDLE_CONNECTIONS = 256;
+
+export class DedicatedConnections implements Connections {
+  readonly #engine: Pick<SessionEngine, 'sqlite' | 'guard'>;
+  /** The sessions that have opened a connection, the oldest first. */
+  readonly #holders = new Set<ConnectionHolder>();
+
+  constructor(engine: Pick<SessionEngine, 'sqlite' | 'guard'>) {
+    this.#engine = engine;
+  }
+
+  get holders(): ReadonlySet<ConnectionHolder> {
+    return this.#holders;
+  }
+
+  open(holder: ConnectionHolder, store: PageStore): Connection {
+    if (this.#holders.size >= MAX_IDLE_CONNECTIONS) this.#disposeOldest();
+    const connection = new Connection(this.#engine.sqlite, store, 'session');
+    this.#holders.add(holder);
+    return connection;
+  }
+
+  close(connection: Connection): void {
+    if (connection.sqlite.broken === undefined) this.#engine.guard(() => connection.close());
+  }
+
+  disposeIdle(): void {
+    for (const holder of this.#holders) {
+      if (!holder.isDisposable) continue;
+      this.#holders.delete(holder);
+      holder.dispose();
+    }
+  }
+
+  holderClosed(holder: ConnectionHolder): void {
+    this.#holders.delete(holder);
+  }
+
+  /** Forgets all connections, because their SQLite instance is broken. */
+  clear(): void {
+    this.#holders.clear();
+  }
+
+  #disposeOldest(): void {
+    for (const holder of this.#holders) {
+      if (!holder.hasConnection) {
+        this.#holders.delete(holder);
+      } else if (holder.isDisposable) {
+        this.#holders.delete(holder);
+        holder.dispose();
+        return;
+      }
+    }
+  }
+}

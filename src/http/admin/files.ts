@@ -1,0 +1,103 @@
+/** Sends databases as SQLite files, and receives such files. */
+
+import type { IncomingMessage } from 'node:http';
+import { Writer } from '../../lib/bytes.ts';
+import { SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER } from '../../lib/sqlite-codes.ts';
+import { UnreadAnswer, UPLOAD_PIECE_BYTES, type Engine } from '../../engine/index.ts';
+import { HeldRequest } from '../body.ts';
+import type { HttpMemory } from '../memory.ts';
+import { SEEN_HEADER, sendPiece, sendText, type Exchange } from '../exchange.ts';
+import { Failure, interrupted } from '../failure.ts';
+
+const PIECE_SIZE = 256 * 1024;
+/** If one of these errors comes before the last piece of an upload, the database is still empty. */
+const LOST: readonly number[] = [SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER];
+
+/** Sends the committed content of a database. Writes go on meanwhile. */
+export async function sendFile({ request, response, user }: Exchange, engine: Engine, database: string): Promise<void> {
+  await new Promise<void>((resolve, reject) => {
+    engine.whenSendable(error => (error === undefined ? resolve() : reject(error)));
+  });
+  const image = engine.image(database, user);
+  if (image === undefined) throw new Failure('NOT_FOUND', 'there is no such database', 404);
+  try {
+    response.writeHead(200, { 'content-type': 'application/vnd.sqlite3', 'content-length': image.size });
+    if (request.method === 'HEAD') return void response.end();
+    const writer = new Writer(PIECE_SIZE);
+    const unread = new UnreadAnswer(engine.unread, () => response.destroy());
+    for (const page of image.plainPages()) {
+      writer.raw(page);
+      if (writer.offset >= PIECE_SIZE) await sendPiece(response, writer, unread);
+    }
+    await sendPiece(response, writer, unread);
+    response.end();
+  } finally {
+    image.release();
+  }
+}
+
+/** What the client must know after it has sent a file in WAL mode. */
+const WAL_NOTE = `note: the file is in WAL mode. If a program has it open, or was killed, its newest rows are in another file, whose name ends
+in -wal, and are missing here. "dqlite-node import" reads both. Or end the program, run "PRAGMA wal_checkpoint(TRUNCATE)" with sqlite3, and
+send the file again with ?replace at the end of the URL.
+`;
+
+/** Writes a file into an empty database while it arrives; with \`?replace\`, in place of all that the database has. */
+export async function receiveFile(
+  exchange: Exchange,
+  engine: Engine,
+  memory: HttpMemory,
+  database: string,
+): Promise<void> {
+  const { request, response, user, seen } = exchange;
+  const upload = engine.upload(database, user, replaces(request.url));
+  const held = new HeldRequest(memory, () => response.destroy());
+  let size = 0;
+  try {
+    for await (const { piece, isLast } of piecesOf(request, held)) {
+      size += piece.length;
+      await new Promise<void>((resolve, reject) =>
+        upload.add(piece, isLast, error => {
+          if (error === undefined) resolve();
+          else reject(isLast || !LOST.includes(error.code) ? error : interrupted());
+        }),
+      );
+    }
+  } finally {
+    held.release();
+    upload.close();
+  }
+  response.setHeader(SEEN_HEADER, seen());
+  sendText(exchange, 201, `${size} bytes\n${upload.isWalMode ? WAL_NOTE : ''}`);
+}
+
+/** Returns whether a URL has the parameter `replace`. */
+function replaces(url = ''): boolean {
+  const value = new URLSearchParams(url.split('?')[1]).get('replace');
+  return value !== null && value !== '0' && value !== 'false';
+}
+
+/** Splits the body into pieces for the engine. Each is valid until the next one is requested. */
+async function* piecesOf(
+  request: IncomingMessage,
+  held: HeldRequest,
+): AsyncGenerator<{ piece: Buffer; isLast: boolean }> {
+  held.grow(UPLOAD_PIECE_BYTES);
+  const buffer = Buffer.allocUnsafe(UPLOAD_PIECE_BYTES);
+  let length = 0;
+  for await (const bytes of request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
+    held.grow(0);
+    for (let taken = 0; taken < bytes.length;) {
+      if (length === buffer.length) {
+        held.complete();
+        yield { piece: buffer, isLast: false };
+        length = 0;
+      }
+      const count = bytes.copy(buffer, length, taken);
+      length += count;
+      taken += count;
+    }
+  }
+  held.complete();
+  yield { piece: buffer.subarray(0, length), isLast: true };
+}

@@ -1,0 +1,56 @@
+/** Changes the members of the cluster, and who leads, for operators who use the console or scripts. */
+
+import { lacksRight, SqliteError } from '../../engine/index.ts';
+import { clientRole, type Request } from '../../protocol/client/index.ts';
+import { membershipFailure, type GatewayNode } from '../../server/index.ts';
+import { peerOf } from '../access.ts';
+import { sendText, type Exchange } from '../exchange.ts';
+import { Failure } from '../failure.ts';
+import { text, type Fields } from '../shape.ts';
+
+/** What dqlite's own clients ask for the same. */
+type MemberChange = Extract<Request, { kind: 'assign' | 'remove' | 'transfer' }>;
+
+export type AdministeredNode = Pick<GatewayNode, 'engine' | 'administered' | 'change' | 'transfer'>;
+
+/** Makes one change, and answers when it is committed. Rejects with Failure or SqliteError. */
+export async function changeMembers(exchange: Exchange, node: AdministeredNode, fields: Fields): Promise<void> {
+  const change = changeOf(fields);
+  const isRefused = !node.engine.rights.mayAdminister(exchange.user);
+  node.administered(
+    { user: exchange.user, peer: peerOf(exchange.request, exchange.isForwarded) ?? 'a member' },
+    change,
+    isRefused,
+  );
+  if (isRefused) throw lacksRight('', 'admin');
+  await new Promise<void>((resolve, reject) => {
+    const finished: Parameters<GatewayNode['transfer']>[1] = error => {
+      if (error === undefined) return resolve();
+      const { code, message } = membershipFailure(error);
+      reject(new SqliteError(code, message));
+    };
+    if (change.kind === 'transfer') node.transfer(change.id, finished);
+    else if (change.kind === 'remove') node.change({ kind: 'remove', id: change.id }, finished);
+    else
+      node.change({ kind: 'assign', id: change.id, role: text(fields, 'role') as keyof typeof clientRole }, finished);
+  });
+  sendText(exchange, 200, '{"done":true}', 'application/json');
+}
+
+/** Throws Failure. */
+function changeOf(fields: Fields): MemberChange {
+  const kind = (['assign', 'remove', 'transfer'] as const).find(name => fields[name] !== undefined);
+  if (kind === undefined)
+    throw new Failure('REQUEST_INVALID', 'the request needs "transfer", "assign" or "remove" with the id of a member');
+  const id = text(fields, kind);
+  if (!/^\d{1,20}$/.test(id))
+    throw new Failure('REQUEST_INVALID', `"${kind}" is the id of a member, as a text of digits`);
+  if (kind !== 'assign') return { kind, id: BigInt(id) };
+  const role = text(fields, 'role');
+  if (!Object.hasOwn(clientRole, role))
+    throw new Failure(
+      'REQUEST_INVALID',
+      `"role" is ${Object.keys(clientRole).join(', ')}, not ${JSON.stringify(role)}`,
+    );
+  return { kind, id: BigInt(id), role: clientRole[role as keyof typeof clientRole] };
+}

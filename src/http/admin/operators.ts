@@ -1,0 +1,84 @@
+/** Answers what operators ask about the cluster, and do with it: for the console, and for scripts. */
+
+import { Activities } from '../../engine/index.ts';
+import { changeMembers, type AdministeredNode } from './membership.ts';
+import { answerDatabases } from './databases.ts';
+import { sendText, type Exchange } from '../exchange.ts';
+import { Failure } from '../failure.ts';
+import type { Leadership, LeadershipNode } from '../forwarding/leadership.ts';
+import { answerRunning, endRunning } from './running.ts';
+import type { Fields } from '../shape.ts';
+
+/** What operators can ask a node for. */
+export interface OperatedNode extends LeadershipNode {
+  addressOf(id: bigint): string | undefined;
+  /** Returns the figures of this node after a time, as JSON. */
+  history(afterMs: number): string;
+  /** Returns the log messages of this node after the one with this number, as JSON. */
+  events(after: number): string;
+  administration(): AdministeredNode;
+}
+
+/** Reads the body of a request, and calls `serve` with it. */
+type WithFields = (exchange: Exchange, serve: (fields: Fields, body: Buffer) => Promise<void>) => Promise<void>;
+
+const NO_BODY = { body: new Uint8Array(0), isRepeatable: () => true } as const;
+
+export class Operators {
+  readonly #node: OperatedNode;
+  readonly #leadership: Leadership;
+  readonly #withFields: WithFields;
+  readonly #activities: Activities;
+
+  constructor(node: OperatedNode, leadership: Leadership, withFields: WithFields) {
+    this.#node = node;
+    this.#leadership = leadership;
+    this.#withFields = withFields;
+    this.#activities = new Activities(node.engine);
+  }
+
+  /** Returns undefined if this is no request of an operator. */
+  answer(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
+    const { engine } = this.#node;
+    const atLeader = (here: () => Promise<void>): Promise<void> => this.#leadership.run(exchange, { ...NO_BODY, here });
+    switch (`${method} ${name}`) {
+      case 'GET databases':
+        return atLeader(() => answerDatabases(exchange, engine));
+      case 'GET running':
+        return atLeader(async () => answerRunning(exchange, engine, this.#activities));
+      case 'POST running':
+        return this.#change(exchange, true, async fields => endRunning(exchange, engine, this.#activities, fields));
+      case 'POST cluster':
+        return this.#change(exchange, false, fields => changeMembers(exchange, this.#node.administration(), fields));
+      case 'GET history':
+        return this.#atMember(exchange, after => this.#node.history(after));
+      case 'GET events':
+        return this.#atMember(exchange, after => {
+          // Messages can have SQL texts with data of clients.
+          engine.rights.check(exchange.user, '', 'admin');
+          return this.#node.events(after);
+        });
+      default:
+        return undefined;
+    }
+  }
+
+  #change(exchange: Exchange, isRepeatable: boolean, serve: (fields: Fields) => Promise<void>): Promise<void> {
+    return this.#withFields(exchange, (fields, body) =>
+      this.#leadership.run(exchange, { body, here: () => serve(fields), isRepeatable: () => isRepeatable }),
+    );
+  }
+
+  /** Answers with what this node knows, or the one with the id `node`. `after`: the newest item that the client has. */
+  async #atMember(exchange: Exchange, answer: (after: number) => string): Promise<void> {
+    const parameters = new URLSearchParams(exchange.request.url?.split('?')[1]);
+    const member = parameters.get('node') ?? '';
+    if (member !== '' && member !== String(this.#node.id) && !exchange.isForwarded) {
+      const address = /^\d{1,20}$/.test(member) ? this.#node.addressOf(BigInt(member)) : undefined;
+      if (address === undefined) throw new Failure('NOT_FOUND', `no member has the id ${member}`, 404);
+      if (await this.#leadership.forward(exchange, address, NO_BODY.body)) return;
+      throw new Failure('NO_ANSWER', `${address} does not answer`, 502);
+    }
+    sendText(exchange, 200, answer(Number(parameters.get('after') ?? 0)), 'application/json');
+  }
+}

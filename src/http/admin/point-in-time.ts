@@ -1,0 +1,75 @@
+/**
+ * Answers what a database looked like, and brings it back. Reading the archive takes long, so the answer begins with lines
+ * that say how far it is.
+ */
+
+import type { Engine } from '../../engine/index.ts';
+import { parseRestorePoint, timeText } from '../../host/index.ts';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
+import type { PastMoment, PastProgress, PastTask } from '../../lib/past-question.ts';
+import type { Exchange } from '../exchange.ts';
+import { Failure } from '../failure.ts';
+import { databaseKey } from '../hrana/requests.ts';
+import { isWanted, list, text, type Fields } from '../shape.ts';
+
+/** A browser computes times by its own clock. */
+const CLOCK_SKEW_MS = 5 * 60_000;
+
+export interface PastReader {
+  /** Resolves with JSON, rejects with DqliteError. */
+  ask(at: PastMoment | undefined, task: PastTask, onProgress: (progress: PastProgress) => void): Promise<string>;
+}
+
+/** The answer is one line after lines with the progress. An error is a line too, because the status was sent before. */
+export async function answerPast(
+  { user, response }: Exchange,
+  { rights }: Engine,
+  past: PastReader | undefined,
+  database: string,
+  fields: Fields,
+): Promise<void> {
+  const task = taskOf(database, fields);
+  rights.check(user, databaseKey(database), task.kind === 'undo' ? 'owner' : 'read');
+  if (past === undefined) {
+    throw new Failure('NO_ARCHIVE', 'this node has no archive: start it with --archive', 404);
+  }
+  const at = task.kind === 'changes' ? undefined : momentOf(fields['at']);
+  const understood = typeof at === 'string' ? `,"at":"${timeText(new Date(at))}"` : '';
+  response.writeHead(200, { 'content-type': 'application/x-ndjson' });
+  try {
+    const answer = await past.ask(at, task, ({ entry, last }) =>
+      response.write(`{"restored":${entry},"of":${last}}\n`),
+    );
+    response.end(`{"result":${answer}${understood}}\n`);
+  } catch (error) {
+    // The hints are shared with the command line.
+    const hint = error instanceof DqliteError ? error.hint?.replace(/--at (\d+)/, '"at":$1') : undefined;
+    response.end(`{"error":${JSON.stringify({ code: 'PAST', message: messageOf(error), hint })}${understood}}\n`);
+  }
+}
+
+/** Throws Failure. */
+function taskOf(database: string, fields: Fields): PastTask {
+  if (fields['sql'] !== undefined) return { database, kind: 'read', sql: text(fields, 'sql') };
+  const kind = text(fields, 'do');
+  if (kind === 'changes') return { database, kind };
+  if (kind !== 'compare' && kind !== 'undo') throw new Failure('REQUEST_INVALID', '"do" is compare, changes or undo');
+  const tables = fields['tables'] === undefined ? undefined : list(fields, 'tables').map(String);
+  const flag = (name: string): boolean => fields[name] !== undefined && isWanted(fields, name);
+  if (flag('missing') && tables === undefined) throw new Failure('REQUEST_INVALID', '"missing" needs "tables"');
+  return { database, kind, tables, missing: flag('missing'), trustKeys: flag('trustKeys'), force: flag('force') };
+}
+
+/** Throws Failure. */
+function momentOf(at: unknown): PastMoment {
+  if (typeof at === 'number' && Number.isSafeInteger(at) && at >= 0) return at;
+  if (typeof at !== 'string') {
+    throw new Failure('REQUEST_INVALID', '"at" is a time such as "2026-12-24T09:30:00Z", or the number of an entry');
+  }
+  try {
+    const moment = parseRestorePoint(at, '"at"', Date.now(), CLOCK_SKEW_MS);
+    return typeof moment === 'number' ? moment : moment.toISOString();
+  } catch (error) {
+    throw new Failure('REQUEST_INVALID', messageOf(error));
+  }
+}

@@ -1,0 +1,20 @@
+/** Shows operators what clients do at the leader, and ends it. Texts of clients can hold data: only administrators see them. */
+
+import type { Activities, Engine } from '../../engine/index.ts';
+import { sendText, type Exchange } from '../exchange.ts';
+import { Failure } from '../failure.ts';
+import { text, type Fields } from '../shape.ts';
+
+const CAUSE = 'an operator has ended it';
+
+export function answerRunning(exchange: Exchange, { rights }: Engine, activities: Activities): void {
+  rights.check(exchange.user, '', 'admin');
+  sendText(exchange, 200, JSON.stringify(activities.list()), 'application/json');
+}
+
+export function endRunning(exchange: Exchange, { rights }: Engine, activities: Activities, fields: Fields): void {
+  rights.check(exchange.user, '', 'admin');
+  const isEnded = activities.end(text(fields, 'end'), CAUSE);
+  if (!isEnded) throw new Failure('NOT_FOUND', 'it is over already', 404);
+  sendText(exchange, 200, '{"ended":true}', 'application/json');
+}

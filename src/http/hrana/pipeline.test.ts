@@ -1,0 +1,18 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Exchange } from '../exchange.ts';
+import { Failure } from '../failure.ts';
+import { pipeline, type StreamKeeper } from './pipeline.ts';
+import type { HranaStream } from './requests.ts';
+
+test('a stream that cannot be kept is refused before its statements run', async () => {
+  let served = 0;
+  const stream = { serve: () => Promise.resolve(void served++) } as unknown as HranaStream;
+  const admit = (): never => {
+    throw new Failure('LIMIT', 'too many streams', 503);
+  };
+  const requests = [{ type: 'execute', stmt: { sql: 'INSERT INTO t VALUES (1)' } }];
+  const answer = pipeline({} as Exchange, stream, { requests }, { admit } as unknown as StreamKeeper);
+  await assert.rejects(answer, Failure);
+  assert.equal(served, 0);
+});

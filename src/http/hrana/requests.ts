@@ -1,0 +1,462 @@
+/**
+ * The requests of a stream in Hrana, the protocol of libSQL's clients (versions 1 to 3 of the specification). HTTP and
+ * WebSockets have these requests in common.
+ */
+
+import type { Clock } from '../../host/types.ts';
+import {
+  columnsOf,
+  headOf,
+  noDatabase,
+  SqliteError,
+  type Engine,
+  type Parameters,
+  type RowStyle,
+  type Session,
+  type SqlValue,
+} from '../../engine/index.ts';
+import { scanSql } from '../../lib/sql/statements.ts';
+import { SQLITE_ABORT_ROLLBACK } from '../../lib/sqlite-codes.ts';
+import { Failure, failureOf, Misdirected, needsLeader, type Report } from '../failure.ts';
+import { StreamLost, verdict, type Loss, type StreamState } from './loss.ts';
+import { entriesOf, NO_COLUMNS, RESULT_WITHOUT_ROWS, resultOf } from './style.ts';
+import { decodeBase64 } from '../base64.ts';
+import { ascii, json } from '../../lib/json-text.ts';
+import { integer, isWanted, list, object, text, type Fields } from '../shape.ts';
+import { NO_PARAMETERS, run, type Effect, type Output, type StatementRequest } from '../statement.ts';
+import type { HttpMemory } from '../memory.ts';
+import { StoredTexts } from './stored-texts.ts';
+import { Turns } from '../turns.ts';
+
+/** Created once, because creating an error costs more than a short request. */
+const CLOSED = noDatabase();
+/** A client that does not continue its write transaction loses it after this time, because others cannot write. */
+export const WRITER_IDLE_MS = 4000;
+/** Limit for the nesting of conditions in a batch. */
+const MAX_DEPTH = 100;
+
+export interface StreamOptions {
+  readonly engine: Engine;
+  readonly clock: Clock;
+  readonly memory: HttpMemory;
+  /** The name of the database as a byte string. */
+  readonly database: string;
+  /** The name under which the client has its rights. */
+  readonly user: string;
+  /** The version of Hrana that the client speaks. */
+  readonly version: number;
+  /** The first request reads this node's own copy. */
+  readonly isLocal?: boolean;
+  /** The address of the client, for operators. */
+  readonly peer?: string | undefined;
+}
+
+export class HranaStream {
+  readonly user: string;
+  readonly #engine: Engine;
+  readonly #clock: Clock;
+  readonly #database: string;
+  readonly #peer: string | undefined;
+  readonly #style: RowStyle;
+  readonly #texts: StoredTexts;
+  readonly #ownsTexts: boolean;
+  #session: Session | undefined = undefined;
+  #hasRun = false;
+  #isLocal: boolean;
+  /** The client has disconnected. */
+  #isGone = false;
+  /** The client believes that this stream is an earlier one, which is gone. */
+  #loss: Loss | undefined = undefined;
+  /** The client has learnt of the loss in this request. */
+  #isOver = false;
+
+  /** `texts`: those that the stream shares with others; by default it has its own. */
+  constructor(options: StreamOptions, texts?: StoredTexts) {
+    const { engine, clock, memory, database, user, version, isLocal = false, peer } = options;
+    this.#peer = peer;
+    this.#isLocal = isLocal;
+    this.user = user;
+    this.#engine = engine;
+    this.#clock = clock;
+    this.#database = database;
+    this.#style = resultOf(version);
+    this.#texts = texts ?? new StoredTexts(memory.texts);
+    this.#ownsTexts = texts === undefined;
+  }
+
+  /**
+   * Whether a request has run, even if it failed: the next leader may still commit a write whose outcome is not known.
+   * From then on only this node can continue the stream.
+   */
+  get hasRun(): boolean {
+    return this.#hasRun;
+  }
+
+  /** Takes the place of a stream that is gone. */
+  replace(loss: Loss): void {
+    this.#loss = loss;
+  }
+
+  /** Must be called between two HTTP requests. If the node does not lead any more, the stream begins anew. */
+  resume(): void {
+    // The next request may write.
+    if (this.#isLocal) this.#session?.forget(CLOSED);
+    this.#isLocal = false;
+    if (this.#session?.isClosed !== true) return;
+    const { state } = this;
+    this.#session = undefined;
+    this.#hasRun = false;
+    if (state !== 'none') this.#loss = { failure: replaced(), state, wasUsed: false };
+  }
+
+  /** Undefined if the stream has not taken the place of another one. */
+  get loss(): Loss | undefined {
+    return this.#loss;
+  }
+
+  /** Throws StreamLost if the stream has taken the place of another one. */
+  checkLoss(): void {
+    if (this.#loss !== undefined) throw lost(this.#loss);
+  }
+
+  /** Whether the client must open a new stream. */
+  get isOver(): boolean {
+    return this.#isOver;
+  }
+
+  get state(): StreamState {
+    if (this.#loss !== undefined) return this.#loss.state;
+    return this.#ownsTexts && !this.#texts.isEmpty ? 'settings' : (this.#session?.holds ?? 'none');
+  }
+
+  /** Whether other clients cannot write until this stream ends its transaction. */
+  get ownsWriteLock(): boolean {
+    return this.#session?.ownsWriteLock === true;
+  }
+
+  /** Ends the stream and rolls back its transaction. */
+  close(): void {
+    if (this.#ownsTexts) this.#texts.clear();
+    this.#session?.forget(CLOSED);
+  }
+
+  /** Must be called when the client has disconnected: its write does not wait for the lock, and its reads end. */
+  disconnected(): void {
+    this.#isGone = true;
+    this.#session?.disconnected();
+  }
+
+  /** Ends the result that the client is reading. */
+  endResult(): void {
+    this.#session?.endResult();
+  }
+
+  /** Runs a request and writes its response. Rejects with Misdirected if another node leads and nothing was done. */
+  async serve(request: Fields, output: Output): Promise<void> {
+    const { writer } = output;
+    const { type } = request;
+    switch (type) {
+      case 'execute':
+        ascii(writer, '{"type":"execute","result":');
+        await this.#execute(object(request['stmt'], 'stmt'), output);
+        return ascii(writer, '}');
+      case 'batch':
+        ascii(writer, '{"type":"batch","result":');
+        await this.#batch(object(request['batch'], 'batch'), output);
+        return ascii(writer, '}');
+      case 'sequence':
+        await this.#run({ mode: 'script', sql: this.#textOf(request), style: RESULT_WITHOUT_ROWS }, output);
+        break;
+      case 'describe':
+        return this.#describe(this.#textOf(request), output);
+      case 'store_sql':
+        this.#texts.store(request);
+        break;
+      case 'close_sql':
+        this.#texts.close(request);
+        break;
+      case 'get_autocommit':
+        return json(writer, { type, is_autocommit: this.#isAutocommit });
+      default:
+        throw new Failure('REQUEST_INVALID', `there is no request of type ${named(type)}`);
+    }
+    return json(writer, { type });
+  }
+
+  /** Runs a batch and writes its results as entries of a cursor, one per line. */
+  async writeEntries(batch: Fields, { writer, flush }: Output): Promise<void> {
+    const output: Output = { writer, flush: () => this.#whileRead(flush()) };
+    await this.#steps(batch, async (step, statement) => {
+      const style = wantsRows(statement) ? entriesOf(step) : { ...entriesOf(step), isWithoutRows: true };
+      let hasFailed = false;
+      try {
+        const { hasRows, affectedRows, lastInsertId } = await this.#statement(statement, style, output);
+        if (!hasRows) ascii(writer, headOf(style, []));
+        const counters = { affected_row_count: affectedRows, last_insert_rowid: String(lastInsertId) };
+        json(writer, { type: 'step_end', ...counters });
+      } catch (error) {
+        json(writer, { type: 'step_error', step, error: reported(error) });
+        hasFailed = true;
+      }
+      ascii(writer, '\n');
+      await output.flush();
+      return !hasFailed;
+    });
+  }
+
+  /** Waits until the client has taken a piece of a result. Rolls its write transaction back if that takes too long. */
+  async #whileRead(taken: Promise<void> | void): Promise<void> {
+    if (!this.ownsWriteLock) return taken;
+    const cause = `the client read no rows for ${WRITER_IDLE_MS / 1000} s inside a write transaction`;
+    const error = new SqliteError(SQLITE_ABORT_ROLLBACK, cause);
+    const timer = this.#clock.setTimer(WRITER_IDLE_MS, () => this.#session?.abort(error));
+    try {
+      return await taken;
+    } finally {
+      timer.cancel();
+    }
+  }
+
+  get #isAutocommit(): boolean {
+    if (this.#loss?.state === 'transaction') return this.#isOver;
+    return this.#session?.isAutocommit !== false;
+  }
+
+  /** Runs a statement and writes a StmtResult. */
+  async #execute(statement: Fields, output: Output): Promise<void> {
+    const { writer } = output;
+    ascii(writer, '{');
+    const style = wantsRows(statement) ? this.#style : RESULT_WITHOUT_ROWS;
+    const { hasRows, affectedRows, lastInsertId } = await this.#statement(statement, style, output);
+    if (!hasRows) ascii(writer, NO_COLUMNS);
+    ascii(writer, `,"affected_row_count":${affectedRows},"last_insert_rowid":"${lastInsertId}"}`);
+  }
+
+  /** Runs a batch and writes a BatchResult. */
+  async #batch(batch: Fields, output: Output): Promise<void> {
+    const { writer } = output;
+    const errors: unknown[] = [];
+    ascii(writer, '{"step_results":[');
+    await this.#steps(
+      batch,
+      async (step, statement) => {
+        if (step > 0) ascii(writer, ',');
+        const start = writer.offset;
+        try {
+          await this.#execute(statement, output);
+          errors.push(null);
+          return true;
+        } catch (error) {
+          errors.push(reported(error));
+          writer.offset = start;
+          ascii(writer, 'null');
+          return false;
+        }
+      },
+      step => {
+        ascii(writer, step > 0 ? ',null' : 'null');
+        errors.push(null);
+      },
+    );
+    ascii(writer, '],"step_errors":');
+    json(writer, errors);
+    ascii(writer, '}');
+  }
+
+  /** Runs the steps whose conditions hold. `runStep` returns whether the step succeeded. */
+  async #steps(
+    batch: Fields,
+    runStep: (step: number, statement: Fields) => Promise<boolean>,
+    skipped: (step: number) => void = () => {},
+  ): Promise<void> {
+    const succeeded: (boolean | undefined)[] = [];
+    const turns = new Turns(this.#clock);
+    for (const [position, value] of list(batch, 'steps').entries()) {
+      await turns.next();
+      const step = object(value, 'steps');
+      const condition = step['condition'] ?? undefined;
+      if (condition === undefined || this.#holds(object(condition, 'condition'), succeeded, 0)) {
+        succeeded.push(await runStep(position, object(step['stmt'], 'stmt')));
+      } else {
+        skipped(position);
+        succeeded.push(undefined);
+      }
+    }
+  }
+
+  #holds(condition: Fields, succeeded: readonly (boolean | undefined)[], depth: number): boolean {
+    if (depth > MAX_DEPTH) throw new Failure('LIMIT', `conditions are nested more than ${MAX_DEPTH} deep`);
+    const holds = (inner: unknown): boolean => this.#holds(object(inner, 'condition'), succeeded, depth + 1);
+    switch (condition['type']) {
+      case 'ok':
+      case 'error': {
+        const step = integer(condition, 'step');
+        if (step < 0 || step >= succeeded.length) {
+          throw new Failure('REQUEST_INVALID', `a condition refers to step ${step}, which is not before its own`);
+        }
+        return succeeded[step] === (condition['type'] === 'ok');
+      }
+      case 'not':
+        return !holds(condition['cond']);
+      case 'and':
+        return list(condition, 'conds').every(holds);
+      case 'or':
+        return list(condition, 'conds').some(holds);
+      case 'is_autocommit':
+        return this.#isAutocommit;
+      default:
+        throw new Failure('REQUEST_INVALID', `there is no condition of type ${named(condition['type'])}`);
+    }
+  }
+
+  async #describe(sql: string, output: Output): Promise<void> {
+    let result: object | undefined;
+    const compiled: StatementRequest['compiled'] = statement => {
+      const names = Array.from({ length: statement.parameterCount }, (_, index) => statement.parameterName(index + 1));
+      result = {
+        params: names.map(name => ({ name: name ?? null })),
+        cols: columnsOf(statement),
+        is_explain: statement.isExplain,
+        is_readonly: statement.isReadOnly,
+      };
+    };
+    await this.#run({ mode: 'prepare', sql, style: RESULT_WITHOUT_ROWS, compiled }, output);
+    json(output.writer, { type: 'describe', result });
+  }
+
+  #statement(statement: Fields, style: RowStyle, output: Output): Promise<Effect> {
+    const parameters = parametersOf(statement);
+    return this.#run({ mode: 'query', sql: this.#textOf(statement), parameters, style }, output);
+  }
+
+  async #run(
+    request: Omit<StatementRequest, 'parameters'> & { readonly parameters?: Parameters },
+    output: Output,
+  ): Promise<Effect> {
+    if (this.#loss !== undefined && request.mode !== 'prepare' && !this.#mayRun(this.#loss, request.sql))
+      return NOTHING;
+    try {
+      const effect = await run(this.#open(), this.#clock, { parameters: NO_PARAMETERS, ...request }, output);
+      this.#hasRun = true;
+      return effect;
+    } catch (error) {
+      if (needsLeader(error, this.#isLocal) && (!this.#hasRun || this.#isLocal)) throw new Misdirected();
+      this.#hasRun = true;
+      throw error;
+    }
+  }
+
+  /** Returns the SQL text of a request. The texts that a lost stream had stored are gone with it. */
+  #textOf(request: Fields): string {
+    try {
+      return this.#texts.of(request);
+    } catch (error) {
+      throw this.#loss === undefined ? error : lost(this.#loss);
+    }
+  }
+
+  /** Returns false if a statement on a lost stream has nothing to do. Throws Failure if it must not run. */
+  #mayRun(loss: Loss, sql: string): boolean {
+    if (this.#isOver) throw loss.failure;
+    switch (verdict(loss, scanSql(sql).statements)) {
+      case 'acknowledge':
+        // Without its settings the client must not go on, such as `PRAGMA foreign_keys = OFF` before it rebuilds a table.
+        this.#isOver = loss.state !== 'settings';
+        return false;
+      case 'run':
+        this.#loss = undefined;
+        return true;
+      case 'refuse':
+        this.#isOver = true;
+        throw loss.failure;
+      case 'fail':
+        throw lost(loss);
+    }
+  }
+
+  #open(): Session {
+    if (this.#session?.isClosed === true) {
+      if (this.#hasRun) throw replaced();
+      this.#session = undefined;
+    }
+    const isLocal = this.#isLocal;
+    const refusal = this.#session === undefined && !isLocal ? this.#engine.refusal() : undefined;
+    if (refusal !== undefined) throw refusal;
+    if (this.#session === undefined) {
+      const dialect = { storedValues: true, strictNames: true, isLocal };
+      this.#session = this.#engine.open(this.#database, dialect, this.user, this.#peer);
+      if (this.#isGone) this.#session.disconnected();
+    }
+    return this.#session;
+  }
+}
+
+const replaced = (): Failure => {
+  const reason =
+    'the stream has ended because another node leads now: a transaction that was not committed was rolled back';
+  return new Failure('STREAM_EXPIRED', reason);
+};
+
+function lost({ failure: { code, message, status }, state }: Loss): StreamLost {
+  const settings = '. Connect again: temporary tables, settings or stored texts may be gone';
+  return new StreamLost(code, state === 'settings' ? message + settings : message, status);
+}
+
+const NOTHING: Effect = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
+
+const wantsRows = (statement: Fields): boolean => isWanted(statement, 'want_rows');
+
+/** Returns an error as a field of the response. Throws it again if it concerns the whole HTTP request. */
+export function reported(error: unknown): Report {
+  if (error instanceof Misdirected || error instanceof StreamLost) throw error;
+  return failureOf(error).report;
+}
+
+function parametersOf(statement: Fields): Parameters {
+  const named = list(statement, 'named_args').map(argument => {
+    const fields = object(argument, 'named_args');
+    return [text(fields, 'name'), valueOf(object(fields['value'], 'value'))] as const;
+  });
+  const values = new Map(named);
+  if (values.size < named.length) throw new Failure('REQUEST_INVALID', 'two of the "named_args" have the same name');
+  const positional = list(statement, 'args').map(argument => valueOf(object(argument, 'args')));
+  return { positional, named: values };
+}
+
+function valueOf(value: Fields): SqlValue {
+  switch (value['type']) {
+    case 'null':
+      return null;
+    case 'integer': {
+      if (typeof value['value'] === 'number' && Math.abs(value['value']) > Number.MAX_SAFE_INTEGER) {
+        // The parser may have changed the last digits.
+        throw new Failure('REQUEST_INVALID', 'an integer beyond 2^53 must be a text in JSON, not a number');
+      }
+      const digits = value['value'];
+      if (Number.isInteger(digits)) return BigInt(digits as number);
+      if (typeof digits !== 'string' || !/^-?\d{1,20}$/.test(digits)) break;
+      return BigInt(digits);
+    }
+    case 'float':
+      if (typeof value['value'] === 'number') return value['value'];
+      break;
+    case 'text':
+      return text(value, 'value');
+    case 'blob': {
+      const bytes = decodeBase64(text(value, 'base64'));
+      if (bytes !== undefined) return bytes;
+      throw new Failure('REQUEST_INVALID', 'an argument of type blob is not base64');
+    }
+    default:
+  }
+  throw new Failure('REQUEST_INVALID', `an argument of type ${named(value['type'])} is no value of SQL`);
+}
+
+/** Returns the byte string by which the engine knows a database. */
+export const databaseKey = (name: string): string => Buffer.from(name).toString('latin1');
+
+/**
+ * Describes a value that should be a name, for an error message. Does not print other values than texts, because they
+ * can be nested without limit.
+ */
+const named = (value: unknown): string => (typeof value === 'string' ? `"${value}"` : `a ${typeof value}`);

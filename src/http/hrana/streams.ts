@@ -1,0 +1,171 @@
+/**
+ * Keeps Hrana streams between two HTTP requests. The client names its stream by a baton, which is different in each
+ * response. A baton begins with the id of the node that has the stream, so that any other node can forward the request.
+ * It also tells what the stream had beside the database. If it had nothing, a new stream can take its place, on any node.
+ */
+
+import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
+import type { Clock, Timer } from '../../host/types.ts';
+import { Failure } from '../failure.ts';
+import { WRITER_IDLE_MS, type HranaStream } from './requests.ts';
+import type { Loss, StreamState } from './loss.ts';
+
+/** How long a stream is kept for the next request. With a write transaction the time is `WRITER_IDLE_MS`. */
+const IDLE_MS = 10_000;
+const MAX_STREAMS = 10_000;
+/** Batons of streams that have ended by themselves, so that their clients learn it. */
+const MAX_EXPIRED = 10_000;
+
+/** A stream that is kept. `release` must be called when the request that has kept it does not use it any more. */
+export interface Lease {
+  readonly baton: string;
+  release(): void;
+}
+
+interface Kept {
+  readonly stream: HranaStream;
+  readonly database: string;
+  /** Ends the request that still uses the stream. */
+  readonly interrupt: () => void;
+  timer: Timer | undefined;
+  /** The next request waits for the stream. */
+  released: (() => void) | undefined;
+}
+
+export class Streams {
+  readonly #node: string;
+  readonly #clock: Clock;
+  readonly #key = randomBytes(32);
+  readonly #kept = new Map<string, Kept>();
+  readonly #expired = new Map<string, StreamState>();
+  #last = 0;
+
+  constructor(node: bigint, clock: Clock) {
+    this.#node = node.toString(36);
+    this.#clock = clock;
+  }
+
+  get count(): number {
+    return this.#kept.size;
+  }
+
+  /** Throws Failure if a new stream would be one too many. */
+  admit({ hasRun }: HranaStream): void {
+    if (!hasRun && this.#kept.size >= MAX_STREAMS) {
+      throw new Failure('LIMIT', `${MAX_STREAMS} streams are open on this node`, 503);
+    }
+  }
+
+  /**
+   * Keeps a stream until the client sends the baton. If the client does that before the stream is released, `interrupt`
+   * is called.
+   */
+  keep(stream: HranaStream, database: string, state: StreamState, interrupt: () => void): Lease {
+    const name = `${this.#node}.${(++this.#last).toString(36)}-${state}`;
+    const baton = `${name}.${this.#sign(name)}`;
+    const kept: Kept = { stream, database, interrupt, timer: undefined, released: undefined };
+    this.#kept.set(baton, kept);
+    const release = (): void => {
+      // The next request has taken the stream already, or the node is being stopped.
+      if (!this.#kept.has(baton)) return kept.released?.();
+      const idleMs = stream.ownsWriteLock ? WRITER_IDLE_MS : IDLE_MS;
+      kept.timer = this.#clock.setTimer(idleMs, () => this.#expire(baton, stream));
+    };
+    return { baton, release };
+  }
+
+  #expire(baton: string, stream: HranaStream): void {
+    this.#kept.delete(baton);
+    this.#expired.set(baton, stream.state);
+    for (const oldest of this.#expired.keys()) {
+      if (this.#expired.size <= MAX_EXPIRED) break;
+      this.#expired.delete(oldest);
+    }
+    stream.close();
+  }
+
+  /**
+   * Resolves with the stream of a baton, or with what is known of it if this node does not have it. Each baton can be used
+   * once. `user`: the stream must belong to this client; undefined if every client may do everything. Rejects with Failure.
+   */
+  async take(baton: string, database: string, user?: string): Promise<HranaStream | Loss> {
+    const kept = this.#kept.get(baton);
+    if (kept === undefined) return this.#lossOf(baton);
+    const { stream, timer } = kept;
+    if (kept.database !== database) throw new Failure('BATON_INVALID', 'the baton belongs to another database');
+    if (user !== undefined && user !== stream.user) {
+      throw new Failure('BATON_INVALID', 'the baton belongs to another client', 403);
+    }
+    this.#kept.delete(baton);
+    if (timer !== undefined) timer.cancel();
+    else {
+      // The client has read only a part of a cursor.
+      await new Promise<void>(resolve => {
+        kept.released = resolve;
+        kept.interrupt();
+      });
+    }
+    stream.resume();
+    return stream;
+  }
+
+  #lossOf(baton: string): Loss {
+    const [node = '', number = '', signature = ''] = baton.split('.');
+    const expected = Buffer.from(this.#sign(`${node}.${number}`));
+    const given = Buffer.from(signature);
+    // After a restart the node has a new key.
+    if (given.length !== expected.length || !timingSafeEqual(given, expected)) return lossElsewhere(baton, GONE);
+    const state = this.#expired.get(baton);
+    if (state === undefined) return { failure: reused(), state: stateIn(baton), wasUsed: true };
+    this.#expired.delete(baton);
+    return { failure: idle(), state, wasUsed: false };
+  }
+
+  close(): void {
+    for (const { stream, timer } of this.#kept.values()) {
+      timer?.cancel();
+      stream.close();
+    }
+    this.#kept.clear();
+  }
+
+  #sign(name: string): string {
+    return createHmac('sha256', this.#key).update(name).digest('base64url').slice(0, 22);
+  }
+}
+
+const GONE = 'this node has no stream for the baton: a transaction that was not committed was rolled back';
+
+const idle = (): Failure => {
+  const limits = `${WRITER_IDLE_MS / 1000} s with a write transaction, or ${IDLE_MS / 1000} s without`;
+  return new Failure('STREAM_EXPIRED', `the stream was idle for ${limits}: an open transaction was rolled back`);
+};
+
+/** The message says nothing about the stream, which may go on, or may have been closed after a COMMIT. */
+const reused = (): Failure =>
+  new Failure(
+    'BATON_REUSED',
+    'the baton was already used, and this request did nothing: the answer to the earlier request has the outcome',
+  );
+
+/** Describes a stream of a node that does not know it any more, or cannot be reached. */
+export const lossElsewhere = (baton: string, message: string, status?: number): Loss => ({
+  failure: new Failure('STREAM_EXPIRED', message, status),
+  state: stateIn(baton),
+  wasUsed: false,
+});
+
+/** Returns what a stream had when its baton was issued. Batons of older versions do not say it. */
+function stateIn(baton: string): StreamState {
+  const state = /^[^.]*\.[^.]*-([a-z]+)\./.exec(baton)?.[1];
+  return state === 'none' || state === 'transaction' ? state : 'settings';
+}
+
+/** Returns the id of the node that has the stream of a baton; undefined if the text is not a baton. */
+export function holderOf(baton: string): bigint | undefined {
+  const [node] = baton.split('.');
+  if (node === undefined || !/^[0-9a-z]{1,13}$/.test(node)) return undefined;
+  let id = 0n;
+  for (const digit of node) id = id * 36n + BigInt(parseInt(digit, 36));
+  return id;
+}

@@ -1,0 +1,95 @@
+/**
+ * Plain JSON writes that take effect once: those with an `Idempotency-Key`. Their keys and answers are those of the
+ * client's `once` (`coordination/once-table.ts`), in the same table.
+ */
+
+import type { IncomingMessage } from 'node:http';
+import { SqliteError } from '../../engine/index.ts';
+import { KEEP_SECONDS, missingRight, ONCE } from '../../coordination/index.ts';
+import { decodeUtf8, encodeUtf8, Writer } from '../../lib/bytes.ts';
+import { SQLITE_PERM } from '../../lib/sqlite-codes.ts';
+import { Failure, failureOf, Misdirected } from '../failure.ts';
+import type { PlainSql } from './requests.ts';
+import { endsTransaction, onlyReads } from '../forwarding/repeatable.ts';
+import type { Fields } from '../shape.ts';
+import type { Output } from '../statement.ts';
+
+/** Returns the key of a request; undefined if it has none, or only reads. Throws Failure. */
+export function keyOf({ headers }: IncomingMessage, fields: Fields): string | undefined {
+  const { 'idempotency-key': key } = headers;
+  if (key === undefined || onlyReads(fields)) return undefined;
+  if (typeof key !== 'string' || !/^[\x20-\x7e]+$/.test(key)) {
+    throw new Failure('REQUEST_INVALID', 'an Idempotency-Key is a text of ASCII characters');
+  }
+  if (!endsTransaction(fields)) return key;
+  const message = 'with an Idempotency-Key the statements are one transaction: leave out BEGIN, COMMIT and ROLLBACK';
+  throw new Failure('REQUEST_INVALID', message);
+}
+
+/** A plain JSON write with a key. */
+export interface KeyedRequest {
+  readonly key: string;
+  /** Resolves with a hash of what the request does. Rejects with Failure if it is malformed. */
+  readonly fingerprint: () => Promise<string>;
+  /** Runs the statements, and writes their answer. */
+  readonly run: () => Promise<void>;
+}
+
+/**
+ * Runs a request in one transaction with its key. A repeated request gets the first answer. Rejects with Misdirected if
+ * this node has lost its leadership and the request certainly had no effect.
+ */
+export async function once(sql: PlainSql, request: KeyedRequest, output: Output): Promise<void> {
+  let isCommitting = false;
+  try {
+    await rowsOf(sql, 'BEGIN IMMEDIATE');
+    await answer(sql, request, output);
+    isCommitting = true;
+    await rowsOf(sql, 'COMMIT');
+  } catch (error) {
+    const { code } = failureOf(error);
+    throw code === 'NOT_LEADER' || (code === 'OUTCOME_UNKNOWN' && !isCommitting) ? new Misdirected() : error;
+  }
+}
+
+async function answer(sql: PlainSql, { key, fingerprint, run }: KeyedRequest, { writer }: Output): Promise<void> {
+  const [taken] = await withTable(sql, () => rowsOf(sql, ONCE.take, key, KEEP_SECONDS, 0));
+  if (taken === undefined) {
+    const [stored, request] = (await rowsOf(sql, ONCE.readRequest, key))[0]!;
+    // The client's `once`, and nodes of version 0.3.0, store no fingerprint.
+    if (request !== null && request !== (await fingerprint())) {
+      const message = 'this Idempotency-Key was used with a different request, so nothing was run: send a new key';
+      throw new Failure('IDEMPOTENCY_KEY_REUSED', message, 422);
+    }
+    writer.raw(encodeUtf8(String(stored)));
+    return;
+  }
+  const start = writer.offset;
+  await rowsOf(sql, ONCE.forget);
+  await run();
+  await rowsOf(sql, ONCE.keep, key, decodeUtf8(writer.bytes.subarray(start, writer.offset)));
+  await rowsOf(sql, ONCE.keepRequest, key, await fingerprint());
+}
+
+async function rowsOf(sql: PlainSql, text: string, ...args: (string | number)[]): Promise<unknown[][]> {
+  const writer = new Writer();
+  await sql.step({ sql: text, args }, { writer, flush() {} });
+  return (JSON.parse(decodeUtf8(writer.written())) as { readonly rows?: unknown[][] }).rows ?? [];
+}
+
+/** Runs work that uses the table of keys, and creates the table if it does not exist. */
+async function withTable<T>(sql: PlainSql, work: () => Promise<T>): Promise<T> {
+  try {
+    return await work();
+  } catch (error) {
+    if (!(error instanceof SqliteError) || !error.message.includes(`no such table: ${ONCE.table}`)) throw error;
+  }
+  try {
+    await sql.execute({ sql: ONCE.definition }, { writer: new Writer(), flush() {} });
+  } catch (error) {
+    if (!(error instanceof SqliteError) || error.code !== SQLITE_PERM) throw error;
+    const { message, hint } = missingRight(ONCE.table, ONCE.definition);
+    throw new Failure('SQLITE_PERM', `${message}: ${hint}`, 403);
+  }
+  return work();
+}

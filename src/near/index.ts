@@ -1,2 +1,0 @@
-export { NearSqlite, type NearCopy, type NearOptions } from './near-sqlite.ts';
-export type { HeldVersion, WrittenPages } from '../pages/index.ts';

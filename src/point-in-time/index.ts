@@ -1,0 +1,20 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+/**
+ * The past of a cluster, from its archive: to read it, to undo what was done since, to copy and to restore databases.
+ *
+ *     await using past = await openPast({ servers: ['127.0.0.1:9001'], at: new Date('2026-12-24T09:30') });
+ *     await past.undo('app.db', { tables: ['user'] });
+ */
+
+export type { AwsCredentials, S3Keys, S3KeySource, S3Options } from '../host/index.ts';
+export type { AbandonedHistory, Change, PlaceOptions, Span } from '../archive/index.ts';
+export type { TableDifference, UndoOptions, UndoPreview } from '../admin/index.ts';
+export {
+  listChanges,
+  listMoments,
+  openPast,
+  Past,
+  type PastClientOptions,
+  type PastOptions,
+  type PastPlace,
+} from './past.ts';

@@ -1,0 +1,66 @@
+/** The thread that has the databases as they were, and answers questions about them (`node/past-thread.ts`). */
+
+import { RemoteKeys, type KeysMessage, type ThreadMain } from '../host/index.ts';
+import { DqliteError, messageOf } from '../lib/errors.ts';
+import type { FromPast, PastTask, ToPast } from '../lib/past-question.ts';
+import { firstRows } from '../admin/index.ts';
+import { listChanges, openPast, type Past, type PastOptions, type PastPlace } from './past.ts';
+
+/** Time between two messages on how far the archive is read. */
+const PROGRESS_MS = 300;
+/** More changes do not fit on a page. */
+const MAX_CHANGES = 30;
+
+export const main: ThreadMain = (port, { clock }) => {
+  const post = (message: FromPast): void => port.post(message);
+  let toldMs = -Infinity;
+  const onProgress = (entry: number, last: number): void => {
+    const nowMs = clock.monotonicMs();
+    if (nowMs - toldMs < PROGRESS_MS) return;
+    toldMs = nowMs;
+    post({ entry, last });
+  };
+  let opened: Promise<Past> | undefined;
+  let entry: number | undefined;
+  const answer = async (task: PastTask, options: PastOptions): Promise<string> => {
+    const { database } = task;
+    if (task.kind === 'changes') return JSON.stringify(await latestChanges(options, database));
+    opened ??= openPast({ ...options, onProgress });
+    const past = await opened;
+    ({ entry } = past);
+    switch (task.kind) {
+      case 'read': {
+        const { host, servers } = past.access(database);
+        return JSON.stringify(await firstRows(host, servers, database, task.sql));
+      }
+      case 'compare': {
+        const changes = await past.changesSince(database);
+        const { differences, notes, refusal } = await past.preview(database, task);
+        return JSON.stringify({ entry, changes, tables: differences, ...(notes.length > 0 && { notes }), refusal });
+      }
+      case 'undo':
+        return JSON.stringify({ entry, notes: await past.undo(database, task) });
+    }
+  };
+  const keys = new RemoteKeys(request => port.post(request));
+  return received => {
+    const message = received as ToPast<Omit<PastOptions, 'archive'> & { readonly archive: PastPlace }> | KeysMessage;
+    if ('kind' in message) return keys.answered(message);
+    const { job, task, at, options, asksForKeys } = message;
+    const archive = asksForKeys ? { ...options.archive, keys: keys.source } : options.archive;
+    answer(task, { ...options, archive, at: typeof at === 'string' ? new Date(at) : at }).then(
+      json => post({ job, json, entry }),
+      (error: unknown) =>
+        post({ job, error: messageOf(error), hint: error instanceof DqliteError ? error.hint : undefined }),
+    );
+  };
+};
+
+async function latestChanges(options: PastOptions, database: string): Promise<object[]> {
+  const found: object[] = [];
+  for await (const { entry, timeMs, pages } of listChanges(options, database)) {
+    found.push({ entry, at: new Date(timeMs).toISOString(), pages });
+    if (found.length === MAX_CHANGES) break;
+  }
+  return found;
+}

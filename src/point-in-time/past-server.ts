@@ -1,0 +1,117 @@
+/**
+ * Serves restored databases to clients of this process, without a log, a port or files. Clients can do everything that
+ * they can do with a leader, except write.
+ */
+
+import { MEMBER, SqliteError, type Engine, type Replicator } from '../engine/index.ts';
+import { ChannelNet, streamPair, withNet, type Clock, type Connection, type Host } from '../host/index.ts';
+import { Writer } from '../lib/bytes.ts';
+import { SQLITE_READONLY } from '../lib/sqlite-codes.ts';
+import type { Configuration } from '../raft/index.ts';
+import { Acceptor, Gateway, RefusingHandler, type GatewayNode, type Successor } from '../server/index.ts';
+import { imageOf, type Databases } from '../admin/index.ts';
+
+/** What clients connect to. It is no real address: the host of the clients knows it. */
+const ADDRESS = '@past';
+const ID = 1n;
+const CONFIGURATION: Configuration = { servers: [{ id: ID, address: ADDRESS, role: 'voter' }] };
+
+const MAX_CONNECTIONS = 1000;
+const MAX_REQUEST_BYTES = 256 * 1024 * 1024;
+const WRITER_BYTES = 64 * 1024;
+
+/** Leads alone, and proposes nothing. */
+const REPLICATOR: Replicator = {
+  canPropose: false,
+  propose: () => 0,
+  hasLease: () => true,
+  confirmLeadership: confirmed => confirmed(true),
+  confirmBeside: read => read(),
+};
+
+export class PastServer {
+  /** The last entry that the databases have. */
+  readonly index: number;
+  /** For clients of this server, together with `servers`. */
+  readonly host: Host;
+  readonly servers: readonly string[] = [ADDRESS];
+  readonly engine: Engine;
+  readonly #acceptor: Acceptor;
+
+  /** Takes over the engine: `close` closes it, too. */
+  static async start(host: Host, databases: Databases): Promise<PastServer> {
+    const server = new PastServer(host, databases);
+    await server.#acceptor.listen(ADDRESS);
+    return server;
+  }
+
+  private constructor(host: Host, { engine, index }: Databases) {
+    this.index = index;
+    this.engine = engine;
+    // Nothing else keeps a process that waits for a long read here: there is no socket.
+    engine.useThreads({
+      start: (program, handlers) => host.threads.start({ ...program, keepsProcess: true }, handlers),
+    });
+    engine.start(REPLICATOR);
+    engine.startLeading();
+    const message = `the past (entry ${index}) can only be read: "dqlite-node fork --at ${index}" makes a copy to write to`;
+    engine.writeFailed(() => new SqliteError(SQLITE_READONLY, message));
+    const { clock } = host;
+    const net = new ChannelNet(() => {
+      const [ours, theirs] = streamPair();
+      net.accept(theirs, new Uint8Array(), 'member');
+      return Promise.resolve(ours);
+    }, clock);
+    this.host = withNet(host, net);
+    const node = pastNode(engine, clock, index, message);
+    this.#acceptor = new Acceptor({
+      ...{ net, clock, maxConnections: MAX_CONNECTIONS },
+      ...{ maxRequestBytes: MAX_REQUEST_BYTES, maxBufferedBytes: 2 * MAX_REQUEST_BYTES },
+      handler: (inbound, legacy) => new Gateway(inbound, node, legacy, { user: MEMBER, peer: ADDRESS }),
+      refuse: (inbound, reason) => new RefusingHandler(inbound, node, reason),
+      refusal: () => undefined,
+      complain: () => {},
+    });
+  }
+
+  /** Throws DqliteError CONFIGURATION if there was no such database: clients would create it. */
+  check(database: string): void {
+    imageOf(this.engine, database).release();
+  }
+
+  async close(): Promise<void> {
+    await this.#acceptor.close();
+    this.engine.close();
+  }
+}
+
+/** Answers what clients ask about the node and its cluster. `refusal`: the message for changes of the cluster. */
+function pastNode(engine: Engine, clock: Clock, index: number, refusal: string): GatewayNode {
+  const refuse = (connection: Connection): Successor => {
+    connection.destroy();
+    return { received() {}, close() {} };
+  };
+  return {
+    ...{ id: ID, engine, clock, writer: new Writer(WRITER_BYTES) },
+    ...{ weight: 0n, failureDomain: 0n, doubleQuotedStrings: true },
+    leader: () => CONFIGURATION.servers[0],
+    configuration: () => CONFIGURATION,
+    commitIndex: () => index,
+    appliedIndex: () => index,
+    whenApplied: () => () => {},
+    getsData: () => true,
+    knowsThisLeader: () => true,
+    clusterId: () => undefined,
+    report: () => '{}',
+    change: (_change, finished) => finished('cannotChange'),
+    transfer: (_target, finished) => finished('noConnection'),
+    peerConnected: refuse,
+    httpConnected: refuse,
+    administered: () => {},
+    rightsObstacles: () => Promise.resolve([refusal]),
+    greeted: () => {},
+    readerCame: () => () => {},
+    found: (_isQuestion, finished) => finished(refusal),
+    prove: finished => finished(undefined, refusal),
+  };
+}

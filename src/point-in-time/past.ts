@@ -1,0 +1,278 @@
+/** All databases of a cluster as they were at one moment, restored from its archive into the memory of this process. */
+
+import type { AbandonedHistory, Archive, Change, Moment, PlaceOptions, RestorePoint, Span } from '../archive/index.ts';
+import { Client, type ConnectOptions } from '../client/index.ts';
+import { clusterStatus, type ClusterStatus } from '../cluster/index.ts';
+import {
+  archiveSecrets,
+  fileText,
+  hostOfClient,
+  nodeHost,
+  parseAddress,
+  parseRestorePoint,
+  timeText,
+  type Host,
+  type Protection,
+} from '../host/index.ts';
+import { DqliteError } from '../lib/errors.ts';
+import { writeIdentity } from '../node/directory/new-identity.ts';
+import {
+  databaseNames,
+  fork,
+  openArchive,
+  previewUndo,
+  restore,
+  sourceOf,
+  undo,
+  writeDatabase,
+  writeDirectory,
+  type SourceDatabase,
+  type TableDifference,
+  type UndoOptions,
+  type UndoPreview,
+} from '../admin/index.ts';
+import { PastServer } from './past-server.ts';
+
+/** The place of an archive, and the keys for it. */
+export interface PastPlace extends Omit<PlaceOptions, 'to'> {
+  /** Needed if no server runs, or if this program reaches the archive by another name than they do. */
+  readonly to?: string | undefined;
+}
+
+export interface PastOptions extends Protection {
+  /**
+   * Servers of the cluster, as for `connect`. Without them, `archive` is needed, and nothing can be undone or forked.
+   */
+  readonly servers?: readonly string[] | undefined;
+  /** A time, the number of a log entry, or a string as `--at` takes it. Default: the newest entry in the archive. */
+  readonly at?: Date | number | string | undefined;
+  /** Default: the place that the servers name, with keys for S3 from the environment. */
+  readonly archive?: string | PastPlace | undefined;
+  /** The beginning of the cluster's identity, if the place has archives of several clusters. */
+  readonly cluster?: string | undefined;
+  /** Gets the last entry restored so far, the one that was asked for, and the share of the bytes read, from 0 to 1. */
+  readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
+}
+
+/** The options of `connect`, without those that `Past` knows itself. */
+export type PastClientOptions = Omit<ConnectOptions, 'servers' | 'database' | 'dial' | keyof Protection>;
+
+/** An entry is archived within a second. After this time the archive is behind, and the error says so. */
+const ARCHIVED_MS = 5000;
+const POLL_MS = 200;
+const RESTORED_ID = 1n;
+
+interface Access {
+  readonly host: Host;
+  readonly servers: readonly string[];
+}
+
+/**
+ * Restores all databases of a cluster as they were at a moment, into the memory of this process. The cluster goes on
+ * meanwhile. Rejects with DqliteError CONFIGURATION if the archive does not have this moment.
+ */
+export async function openPast(options: PastOptions): Promise<Past> {
+  await checkArchived(options);
+  const { onProgress = () => {} } = options;
+  const at = momentOf(options);
+  const { access, archive } = await archiveOf({ ...options, at });
+  const host = nodeHost();
+  const restored = await restore(host, archive, at, onProgress);
+  return new Past(await PastServer.start(host, restored), access, archive, restored.point);
+}
+
+/**
+ * Returns what can be restored: the identity of the cluster, and its log entries without gaps, with their times.
+ * `abandoned` exists if the cluster has gone back to an older copy of its data.
+ */
+export async function listMoments(
+  options: PastOptions,
+): Promise<{ cluster: string; spans: readonly Span[]; abandoned?: readonly AbandonedHistory[] }> {
+  const { archive } = await archiveOf(options);
+  const { spans, abandoned } = await archive.spans();
+  return { cluster: archive.cluster, spans, ...(abandoned.length > 0 && { abandoned }) };
+}
+
+/**
+ * Returns the log entries that changed a database, the newest first, up to `at`: one of them was the accident. The state before
+ * it has the number of the entry before it.
+ */
+export async function* listChanges(options: PastOptions, database: string): AsyncGenerator<Change> {
+  const at = momentOf(options);
+  // Without a moment, the newest change of now has to be in the archive, too.
+  const { archive } = await archiveOf({ ...options, at: at ?? new Date(nodeHost().clock.wallMs()) });
+  yield* archive.changesUpTo(at, database);
+}
+
+async function archiveOf(options: PastOptions): Promise<{ access: Access | undefined; archive: Archive }> {
+  const { servers, archive, secret, secretFile, tls } = options;
+  const access = servers && { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers };
+  const status = access && (await statusWith(momentOf(options), access));
+  const given = typeof archive === 'string' ? { to: archive } : archive;
+  const to = given?.to ?? status?.archive?.place;
+  if (to === undefined) {
+    throw new DqliteError('CONFIGURATION', 'the cluster has no archive, so its past is gone', {
+      hint: 'start its nodes with --archive; or name the place of an archive',
+    });
+  }
+  const text = secretFile === undefined ? secret : fileText(secretFile);
+  const opened = await openArchive({
+    host: nodeHost(),
+    place: { ...given, to },
+    cluster: options.cluster ?? status?.cluster ?? status?.archive?.cluster,
+    secrets: text === undefined ? [] : archiveSecrets(text, secretFile ?? 'the secret'),
+  });
+  return { access, archive: opened };
+}
+
+function momentOf({ at }: PastOptions): Moment {
+  if (typeof at === 'string') return parseRestorePoint(at, 'at', nodeHost().clock.wallMs());
+  const value = at instanceof Date ? at.getTime() : at;
+  if (value === undefined || (Number.isSafeInteger(value) && value >= 0)) return at;
+  throw new DqliteError('USAGE', `at is ${String(at)}, not a Date or the number of a log entry`);
+}
+
+/** A time after the end of a lagging archive would resolve to its last entry, and an undo would remove all writes since. */
+async function checkArchived(options: PastOptions): Promise<void> {
+  const [at, { servers, secret, secretFile, tls }] = [momentOf(options), options];
+  if (!(at instanceof Date) || servers === undefined) return;
+  const host = hostOfClient(nodeHost(), { secret, secretFile, tls });
+  const { entry, lagMs = 0 } = (await statusWith(at, { host, servers })).archive ?? {};
+  const end = new Date(host.clock.wallMs() - lagMs);
+  if (entry === undefined || lagMs < ARCHIVED_MS || end >= at) return;
+  throw new DqliteError('CONFIGURATION', `${timeText(at)} is not in the archive yet: it ends at ${timeText(end)}`, {
+    hint: `"dqlite-node status" says why it is behind. Its newest restore point is entry ${entry}`,
+  });
+}
+
+/** Returns the state of the cluster, as soon as the moment is in its archive. */
+async function statusWith(moment: Moment, { host, servers }: Access): Promise<ClusterStatus> {
+  const { clock } = host;
+  const endMs = clock.monotonicMs() + ARCHIVED_MS;
+  for (;;) {
+    const status = await clusterStatus(host, servers);
+    const { archive } = status;
+    const isReached = (entry: number, lagMs: number): boolean =>
+      moment === undefined ||
+      (typeof moment === 'number' ? entry >= moment : clock.wallMs() - lagMs >= moment.getTime());
+    // A new archive has no entry yet.
+    const isThere = archive === undefined || (archive.entry !== undefined && isReached(archive.entry, archive.lagMs));
+    if (isThere || clock.monotonicMs() >= endMs) return status;
+    await new Promise<void>(resolve => clock.setTimer(POLL_MS, resolve, true));
+  }
+}
+
+/** All databases of a cluster at one moment. It takes as much memory as they have, until it is closed. */
+export class Past implements AsyncDisposable {
+  /** The last log entry that the databases have. */
+  readonly entry: number;
+  readonly #server: PastServer;
+  readonly #access: Access | undefined;
+  readonly #archive: Archive;
+  readonly #point: RestorePoint;
+
+  /** Use `openPast`. */
+  constructor(server: PastServer, access: Access | undefined, archive: Archive, point: RestorePoint) {
+    this.entry = server.index;
+    this.#server = server;
+    this.#access = access;
+    this.#archive = archive;
+    this.#point = point;
+  }
+
+  /** The names of the databases that there were. */
+  get databases(): readonly string[] {
+    return databaseNames(this.#server.engine);
+  }
+
+  /** Returns a client that reads a database as it was. Writes fail with SQLITE_READONLY. Throws DqliteError CONFIGURATION. */
+  connect(database: string, options: PastClientOptions = {}): Client {
+    const { host, servers } = this.access(database);
+    return Client.create({ ...options, servers, database }, host);
+  }
+
+  /** What code inside of this package needs to read a database as it was. */
+  access(database: string): Access {
+    this.#server.check(database);
+    const { host, servers } = this.#server;
+    return { host, servers };
+  }
+
+  /** Returns what `undo` would change, what it would leave different, and whether it would refuse. It takes no write lock. */
+  async preview(database: string, options: UndoOptions = {}): Promise<UndoPreview> {
+    const target = { ...this.#present, database };
+    return this.#withSource(database, source => previewUndo(source, target, options));
+  }
+
+  /** Returns the `differences` of `preview`. */
+  async compare(database: string, options: UndoOptions = {}): Promise<readonly TableDifference[]> {
+    return (await this.preview(database, options)).differences;
+  }
+
+  /**
+   * Returns how many log entries have changed a database since: what `undo` without tables takes back. Writes of many
+   * clients can share an entry.
+   */
+  async changesSince(database: string): Promise<number> {
+    let count = 0;
+    for await (const _change of this.#archive.changesAfter(this.#point, database)) count++;
+    return count;
+  }
+
+  /**
+   * Restores tables of the running cluster, or a whole database, in one transaction (docs/operations/undo.md). Rows that were written
+   * since are removed, except with `missing`. Resolves with notes on what still differs. Rejects with DqliteError
+   * CONFIGURATION, and changes nothing, if the result would be inconsistent.
+   */
+  async undo(database: string, options: UndoOptions = {}): Promise<readonly string[]> {
+    const target = { ...this.#present, database };
+    return this.#withSource(database, source => undo(source, target, options));
+  }
+
+  /** Copies a database to a new name in the running cluster. */
+  async fork(database: string, name: string): Promise<void> {
+    const target = { ...this.#present, database: name };
+    return this.#withSource(database, source => fork(source, `${database} ${this.entry}`, target));
+  }
+
+  /** Writes a database to an SQLite file. Replaces one that is there only with `force`. */
+  save(
+    database: string,
+    file: string,
+    { force = false }: { readonly force?: boolean | undefined } = {},
+  ): Promise<void> {
+    return writeDatabase(nodeHost(), this.#server.engine, database, file, force);
+  }
+
+  /** Writes a data directory with all databases. The node that is started there, at this address, founds a new cluster. */
+  async saveDirectory(directory: string, address: string): Promise<void> {
+    parseAddress(address);
+    const host = nodeHost();
+    const self = { id: RESTORED_ID, address };
+    await writeDirectory(host, this.#server.engine, directory, { servers: [{ ...self, role: 'voter' }] });
+    await writeIdentity(host, directory, self, `${this.#archive.cluster} ${this.entry}`);
+  }
+
+  /** Frees the memory. Close its clients first. */
+  close(): Promise<void> {
+    return this.#server.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  get #present(): Access {
+    if (this.#access !== undefined) return this.#access;
+    throw new DqliteError('USAGE', 'the running cluster is not known: name its servers');
+  }
+
+  async #withSource<T>(database: string, use: (source: SourceDatabase) => Promise<T>): Promise<T> {
+    const source = await sourceOf(this.#server.engine, database);
+    try {
+      return await use(source);
+    } finally {
+      source.close();
+    }
+  }
+}

@@ -1,0 +1,173 @@
+/** Statements that SQLite has compiled in the thread of the program, and what comes of their runs. */
+
+import { countersOf, runStatement } from '../../engine/rows/run-statement.ts';
+import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
+import { SqliteError, type Connection, type Statement } from '../../sqlite/index.ts';
+import type { Changes, Cursor, Rows, SqlValue } from '../connection.ts';
+import { bindValue, columnValue } from '../plain/values.ts';
+
+export interface LocalStatement {
+  readonly connection: Connection;
+  readonly statement: Statement;
+  /** The columns, and when SQLite has compiled them. */
+  names: readonly string[];
+  generation: number;
+}
+
+export interface Found extends Rows {
+  readonly generation: number;
+}
+
+function bind({ statement, connection }: LocalStatement, values: readonly SqlValue[]): void {
+  const { pointer } = statement;
+  for (let i = 0; i < values.length; i++) {
+    const code = bindValue(connection.sqlite, pointer, i + 1, values[i]!);
+    if (code !== SQLITE_OK) throw new SqliteError(code, 'a parameter could not be bound');
+  }
+}
+
+const namesOf = (statement: Statement): string[] =>
+  Array.from({ length: statement.columnCount }, (_, i) => Buffer.from(statement.columnName(i)).toString());
+
+function rowOf({ statement, connection }: LocalStatement, length: number, bigints: boolean): SqlValue[] {
+  const row: SqlValue[] = [];
+  for (let i = 0; i < length; i++) row.push(columnValue(connection.sqlite, statement.pointer, i, bigints));
+  return row;
+}
+
+/** Returns up to `limit` rows. With `mayStop`, an error ends them. Throws SqliteError. */
+export function readRows(
+  compiled: LocalStatement,
+  values: readonly SqlValue[],
+  bigints: boolean,
+  limit: number,
+  mayStop: () => boolean,
+): Found {
+  const { statement, connection } = compiled;
+  bind(compiled, values);
+  try {
+    const rows: SqlValue[][] = [];
+    let code = statement.step();
+    const { generation } = statement;
+    const names = generation === compiled.generation ? compiled.names : namesOf(statement);
+    for (; code === SQLITE_ROW; code = statement.step()) {
+      if (rows.push(rowOf(compiled, names.length, bigints)) === limit) break;
+    }
+    // A write with RETURNING commits when it is reset, and that can fail.
+    if (code === SQLITE_ROW) code = statement.reset();
+    if (code !== SQLITE_OK && code !== SQLITE_DONE && !mayStop()) throw connection.error(code);
+    return { names, generation, rows };
+  } finally {
+    statement.reset();
+  }
+}
+
+/** Runs a statement to its end, without its rows. `keepsChildren`: see `StatementRules`. Throws SqliteError. */
+export function runToEnd(compiled: LocalStatement, values: readonly SqlValue[], keepsChildren = false): Changes {
+  const { statement, connection } = compiled;
+  const before = countersOf(connection);
+  const step = (): void => {
+    let code: number;
+    do code = statement.step();
+    while (code === SQLITE_ROW);
+    if (code !== SQLITE_DONE) throw connection.error(code);
+  };
+  try {
+    const { error } = runStatement(
+      statement,
+      before,
+      { maxStepMs: 0, keepsChildren },
+      () => bind(compiled, values),
+      step,
+    );
+    if (error !== undefined) throw error;
+  } finally {
+    statement.reset();
+  }
+  return changesOf(connection, before.totalChanges);
+}
+
+/** `before`: the number of rows that the connection had changed before a statement. */
+export function changesOf(connection: Connection, before: number): Changes {
+  const latestChanges = connection.changes;
+  const changes = connection.totalChanges === before ? 0 : latestChanges;
+  return { changes, latestChanges, lastInsertRowid: connection.lastInsertId };
+}
+
+export function finalize(statement: Statement): void {
+  const { sqlite } = statement.connection;
+  if (sqlite.broken === undefined && !statement.connection.closed) sqlite.run(() => statement.finalize());
+}
+
+/** Rows of an open transaction that are taken one by one. The statement is its own. */
+export class LocalCursor implements Cursor {
+  names: readonly string[] = [];
+  readonly #compiled: LocalStatement;
+  readonly #bigints: boolean;
+  readonly #within: <T>(work: () => T) => T;
+  readonly #closed: (cursor: LocalCursor) => void;
+  /** Rows that were read ahead, because the transaction has ended. */
+  #rest: SqlValue[][] | undefined = undefined;
+  /** The error that followed those rows. */
+  #failure: { readonly error: unknown } | undefined = undefined;
+  #position = 0;
+  #isOver = false;
+
+  constructor(
+    compiled: LocalStatement,
+    values: readonly SqlValue[],
+    bigints: boolean,
+    within: <T>(work: () => T) => T,
+    closed: (cursor: LocalCursor) => void,
+  ) {
+    this.#compiled = compiled;
+    this.#bigints = bigints;
+    this.#within = within;
+    this.#closed = closed;
+    within(() => bind(compiled, values));
+  }
+
+  next(): SqlValue[] | undefined {
+    if (this.#rest !== undefined) {
+      if (this.#position === this.#rest.length && this.#failure !== undefined) throw this.#failure.error;
+      return this.#rest[this.#position++];
+    }
+    if (this.#isOver) return undefined;
+    try {
+      const row = this.#within(() => this.#step());
+      if (row === undefined) this.close();
+      return row;
+    } catch (error) {
+      this.close();
+      throw error;
+    }
+  }
+
+  #step(): SqlValue[] | undefined {
+    const { statement, connection } = this.#compiled;
+    const code = statement.step();
+    if (this.names.length === 0) this.names = namesOf(statement);
+    if (code === SQLITE_ROW) return rowOf(this.#compiled, this.names.length, this.#bigints);
+    if (code !== SQLITE_DONE) throw connection.error(code);
+    return undefined;
+  }
+
+  /** Must be called before the end of the transaction. */
+  readAhead(): void {
+    const rest: SqlValue[][] = [];
+    try {
+      for (let row = this.next(); row !== undefined; row = this.next()) rest.push(row);
+    } catch (error) {
+      // The error belongs to the iterator, not to the statement that ends the transaction.
+      this.#failure = { error };
+    }
+    this.#rest = rest;
+  }
+
+  close(): void {
+    if (this.#isOver) return;
+    this.#isOver = true;
+    finalize(this.#compiled.statement);
+    this.#closed(this);
+  }
+}

@@ -1,0 +1,49 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { scanSql } from '../../lib/sql/statements.ts';
+import type { LocalConnection } from './local-connection.ts';
+import { LocalTransaction } from './local-transaction.ts';
+import type { NodeThread } from './node-thread.ts';
+
+test('a BEGIN that fails leaves no transaction at the leader', () => {
+  const calls: unknown[][] = [];
+  const call = (...values: unknown[]): void => {
+    calls.push(values);
+    if (values[0] === 'begin') throw new Error('the copy was lost');
+  };
+  // The leader has begun it before the error.
+  const thread = { call, isInTransaction: () => true } as unknown as NodeThread;
+  const transaction = new LocalTransaction(thread, 1, { isHere: true } as unknown as LocalConnection);
+  assert.throws(() => transaction.begin(), /the copy was lost/);
+  assert.deepEqual(calls, [
+    ['begin', 1],
+    ['run', 1, 'ROLLBACK', []],
+  ]);
+});
+
+test('a COMMIT that notices the loss of the lock ends the transaction', () => {
+  const calls: unknown[] = [];
+  const call = (method: string): object => {
+    calls.push(method);
+    return {};
+  };
+  const thread = { call, isInTransaction: () => true, works: () => {} } as unknown as NodeThread;
+  const near = {
+    isHere: true,
+    hasLostLock: false,
+    isOpen: true,
+    begin: () => true,
+    end: () => ({ written: undefined, counters: {} }),
+    runEnd(sql: string) {
+      this.hasLostLock = sql === 'COMMIT';
+      if (this.hasLostLock) throw new Error('a page is gone');
+    },
+  };
+  const transaction = new LocalTransaction(thread, 1, near as unknown as LocalConnection);
+  transaction.begin();
+  const run = (sql: string): unknown => transaction.control(sql, scanSql(sql).statements[0]!);
+  run('BEGIN');
+  assert.throws(() => run('COMMIT'), { code: 'SQLITE_ABORT_ROLLBACK', committed: false });
+  assert.equal(transaction.isOpen, false);
+  assert.deepEqual(calls, ['begin', 'rollBack']);
+});

@@ -1,0 +1,70 @@
+/** Earlier versions of this package, compiled from the history of the repository. */
+
+import { execFileSync } from 'node:child_process';
+import { existsSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { MAIN, ROOT } from '../paths.ts';
+
+/** The versions whose data and programs must go on working. A version with a new format on disk adds its line here. */
+export const RELEASES = [
+  { version: '0.1.0', commit: 'adc27ab' },
+  { version: '0.2.0', commit: '8b4047f' },
+  { version: '0.3.0', commit: 'df62f85' },
+] as const;
+
+export type Release = (typeof RELEASES)[number];
+
+/** The last commit without rights of clients. */
+const WITHOUT_RIGHTS = 'cb29a02';
+const COMPILED = path.join(ROOT, 'dist/earlier-versions');
+
+export const version010 = (): string | undefined => versionAt(RELEASES[0].commit);
+export const versionWithoutRights = (): string | undefined => versionAt(WITHOUT_RIGHTS);
+
+/** Returns the folder of a compiled release, which has its documents too. */
+export function releaseFolder({ version, commit }: Release): string {
+  const folder = versionAt(commit);
+  if (folder !== undefined) return folder;
+  throw new Error(`this copy of the repository lacks commit ${commit}, version ${version}: run git fetch --unshallow`);
+}
+
+/** The command line of a version, by its folder. */
+export const mainOf = (folder: string): string => path.join(folder, path.relative(ROOT, MAIN));
+
+/**
+ * Returns the folder of the compiled package. It stays for later runs. Undefined: this copy of the repository does not
+ * have the commit.
+ */
+function versionAt(commit: string): string | undefined {
+  const folder = path.join(COMPILED, commit);
+  if (existsSync(folder)) return folder;
+  // Several files of tests may do this at the same time.
+  const unfinished = `${folder}-${process.pid}`;
+  mkdirSync(unfinished, { recursive: true });
+  try {
+    const archive = path.join(unfinished, 'source.tar');
+    try {
+      const args = ['archive', '--output', archive, commit];
+      execFileSync('git', args, { cwd: ROOT, stdio: 'ignore' });
+    } catch {
+      return undefined;
+    }
+    execFileSync('tar', ['-xf', archive], { cwd: unfinished });
+    symlinkSync(path.join(ROOT, 'node_modules'), path.join(unfinished, 'node_modules'));
+    compile(unfinished);
+    if (!existsSync(folder)) renameSync(unfinished, folder);
+    return folder;
+  } finally {
+    rmSync(unfinished, { recursive: true, force: true });
+  }
+}
+
+function compile(folder: string): void {
+  const project = path.join(folder, 'tsconfig.src.json');
+  writeFileSync(
+    project,
+    JSON.stringify({ extends: './tsconfig.json', include: ['src'], exclude: ['src/**/*.test.*'] }),
+  );
+  const compiler = path.join(ROOT, 'node_modules/typescript/bin/tsc');
+  execFileSync(process.execPath, [compiler, '-p', project, '--noCheck'], { cwd: folder });
+}

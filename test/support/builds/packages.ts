@@ -1,0 +1,73 @@
+/** Packages of others for the tests in `test/interop`: they have a folder of their own, and are installed only for these. */
+
+import { copyFileSync, cpSync, existsSync, mkdirSync, symlinkSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import path from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { ROOT } from '../paths.ts';
+import { temporaryDirectory, type Scope } from '../temporary.ts';
+
+/** Where the clients of others are installed, and the programs that use them. */
+export const CLIENTS: string = path.join(ROOT, 'test/interop/clients');
+
+/**
+ * Makes a project that has this package and, by name, folders of `clients/node_modules`, and copies files of `clients`
+ * into it. Returns its folder.
+ */
+export function projectWith(scope: Scope, packages: Readonly<Record<string, string>>, files: string[]): string {
+  const project = temporaryDirectory(scope);
+  const modules = path.join(project, 'node_modules');
+  // A copy, because a link would find the packages of this project.
+  mkdirSync(path.join(modules, 'dqlite-node/dist'), { recursive: true });
+  copyFileSync(path.join(ROOT, 'package.json'), path.join(modules, 'dqlite-node/package.json'));
+  cpSync(path.join(ROOT, 'dist/src'), path.join(modules, 'dqlite-node/dist/src'), { recursive: true });
+  for (const [name, installed] of Object.entries(packages)) {
+    symlinkSync(path.join(CLIENTS, 'node_modules', installed), path.join(modules, name));
+  }
+  for (const file of files) copyFileSync(path.join(CLIENTS, file), path.join(project, file));
+  return project;
+}
+
+/** Loads a package. Its types are not there when this project is compiled: the caller says what it uses. */
+export async function load<Exports>(name: string): Promise<Exports> {
+  if (!existsSync(path.join(CLIENTS, 'node_modules'))) {
+    throw new Error('the clients are not installed: npm ci --ignore-scripts --prefix test/interop/clients');
+  }
+  const file = createRequire(path.join(CLIENTS, 'package.json')).resolve(name);
+  return (await import(pathToFileURL(file).href)) as Exports;
+}
+
+/** What the tests use of `@libsql/client`. */
+export interface Libsql {
+  createClient(options: {
+    url: string;
+    authToken?: string;
+    fetch?: (request: Request) => Promise<Response>;
+  }): LibsqlClient;
+}
+
+type Statement =
+  | string
+  | { readonly sql: string; readonly args: readonly unknown[] | Readonly<Record<string, unknown>> };
+
+interface ResultSet {
+  readonly columns: readonly string[];
+  readonly columnTypes: readonly string[];
+  readonly rows: readonly (Readonly<Record<string, unknown>> & ArrayLike<unknown>)[];
+  readonly rowsAffected: number;
+  readonly lastInsertRowid: bigint | undefined;
+}
+
+interface Executor {
+  execute(statement: Statement): Promise<ResultSet>;
+  executeMultiple(sql: string): Promise<void>;
+}
+
+export interface LibsqlClient extends Executor {
+  batch(statements: readonly Statement[], mode: 'read' | 'write' | 'deferred'): Promise<ResultSet[]>;
+  transaction(
+    mode: 'read' | 'write' | 'deferred',
+  ): Promise<Executor & { commit(): Promise<void>; rollback(): Promise<void>; close(): void }>;
+  migrate(statements: readonly Statement[]): Promise<ResultSet[]>;
+  close(): void;
+}

@@ -1,0 +1,229 @@
+/**
+ * A server that speaks the protocol and does what a test tells it, to bring a client into situations that a real one
+ * gets into once in a year.
+ */
+
+import { nodeHost } from '../../../src/host/node.ts';
+import type { Clock, Connection, ConnectionHandlers, Listener, Net } from '../../../src/host/types.ts';
+import { encodeUtf8, Writer } from '../../../src/lib/bytes.ts';
+import {
+  decodeRequest,
+  encodeResponse,
+  feature,
+  FrameParser,
+  valueType,
+  writeColumns,
+  writeRow,
+  writeRowsEnd,
+  beginMessage,
+  endMessage,
+  responseType,
+  type Request,
+  type Response,
+} from '../../../src/protocol/client/index.ts';
+
+/** What to do with a request: answer, say nothing, or close the connection. */
+/** `endless`: rows as fast as the client takes them. `first rows`: some of them, and then nothing. */
+export type Reaction =
+  | Response
+  | 'silence'
+  | 'hang up'
+  | 'garbage'
+  | 'endless'
+  | 'first rows'
+  | 'default'
+  | { readonly rows: readonly number[] };
+
+export const notLeader: Response = { kind: 'failure', code: 10250, message: 'not leader' };
+const noDatabase: Response = { kind: 'failure', code: 12, message: 'no database opened' };
+export const leadershipLost: Response = { kind: 'failure', code: 10506, message: 'disk I/O error' };
+export const busy: Response = { kind: 'failure', code: 5, message: 'database is locked' };
+
+const result: Response = { kind: 'result', lastInsertId: 0n, rowsAffected: 0 };
+
+function writeNumbers(writer: Writer, numbers: readonly number[], done: boolean): void {
+  const start = beginMessage(writer, responseType.rows);
+  writeColumns(writer, [encodeUtf8('x')]);
+  for (const number of numbers) writeRow(writer, [{ type: valueType.integer, value: BigInt(number) }]);
+  writeRowsEnd(writer, done);
+  endMessage(writer, start);
+}
+
+interface Place {
+  readonly net: Net;
+  readonly clock: Clock;
+}
+
+interface Client {
+  readonly connection: Connection;
+  hasDatabase: boolean;
+  isStreaming: boolean;
+  /** Sends more rows: the system has taken the last ones. */
+  drained: () => void;
+}
+
+export class FakeServer {
+  readonly address: string;
+  /** What its cluster calls it. */
+  name: string;
+  /** The identity of its cluster; undefined for a server of C dqlite. */
+  clusterId: string | undefined = undefined;
+  /** What it grants to clients that ask for features. */
+  features = 0;
+  /** The name of the server that it says leads. */
+  leader: string;
+  /** Decides about requests; `default` leaves it to the usual. */
+  react: (request: Request, sql: string, connection: Connection) => Reaction = () => 'default';
+  /** The members it names; itself if none. */
+  members: readonly string[] = [];
+  /** What was asked, connection by connection together. */
+  readonly requests: { readonly kind: string; readonly sql: string }[] = [];
+  /** Bytes of endless rows. */
+  streamedBytes = 0;
+  readonly #host: Place;
+  #listener: Listener | undefined;
+  readonly #clients = new Set<Client>();
+
+  private constructor(host: Place, address: string) {
+    this.#host = host;
+    this.address = address;
+    this.name = this.leader = address;
+  }
+
+  static async start(host: Place = nodeHost(), address = '127.0.0.1:0'): Promise<FakeServer> {
+    const listener = await host.net.listen(address, connection => server.#accept(connection));
+    const server: FakeServer = new FakeServer(host, listener.address);
+    server.#listener = listener;
+    return server;
+  }
+
+  get connections(): number {
+    return this.#clients.size;
+  }
+
+  /** The statements that came, without those of the pool itself. */
+  statements(): string[] {
+    return this.requests.filter(({ sql }) => sql !== '').map(({ sql }) => sql);
+  }
+
+  hangUp(): void {
+    for (const { connection } of this.#clients) connection.destroy();
+  }
+
+  /** Refuses connections from now on. */
+  async stop(): Promise<void> {
+    this.hangUp();
+    const listener = this.#listener;
+    this.#listener = undefined;
+    await listener?.close();
+  }
+
+  /** Listens again at the same address. */
+  async restart(): Promise<void> {
+    this.#listener ??= await this.#host.net.listen(this.address, connection => this.#accept(connection));
+  }
+
+  #accept(connection: Connection): ConnectionHandlers {
+    const client: Client = { connection, hasDatabase: false, isStreaming: false, drained: () => {} };
+    this.#clients.add(client);
+    const parser = new FrameParser(2 ** 24);
+    let greeted = false;
+    return {
+      received: bytes => {
+        parser.push(bytes);
+        greeted ||= parser.handshake() !== undefined;
+        if (!greeted) return;
+        for (let frame = parser.next(); frame !== undefined && this.#clients.has(client); frame = parser.next()) {
+          this.#serve(client, decodeRequest(frame.type, frame.schema, frame.body));
+        }
+      },
+      drained: () => {
+        const { drained } = client;
+        client.drained = () => {};
+        drained();
+      },
+      ended: () => connection.destroy(),
+      closed: () => void this.#clients.delete(client),
+    };
+  }
+
+  #serve(client: Client, request: Request): void {
+    const { connection } = client;
+    if (request.kind === 'open') client.hasDatabase = true;
+    if (request.kind === 'execSql' && !client.hasDatabase) return this.#refuse(connection);
+    const sql = 'sql' in request ? new TextDecoder().decode(request.sql) : '';
+    this.requests.push({ kind: request.kind, sql });
+    const chosen = this.react(request, sql, connection);
+    const reaction = chosen === 'default' ? this.#usual(request) : chosen;
+    if (reaction === 'hang up') {
+      this.#clients.delete(client);
+      return connection.destroy();
+    }
+    if (reaction === 'silence') return;
+    if (reaction === 'endless') return this.#stream(client);
+    if (request.kind === 'interrupt') client.isStreaming = false;
+    const writer = new Writer();
+    if (reaction === 'first rows') writeNumbers(writer, [1, 2], false);
+    else if (reaction === 'garbage') writer.raw(new Uint8Array([1, 0, 0, 0, 99, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8]));
+    else if ('rows' in reaction) writeNumbers(writer, reaction.rows, true);
+    else encodeResponse(writer, reaction);
+    connection.send(writer.copy());
+  }
+
+  /** As every server does without a database; whether it leads comes first. */
+  #refuse(connection: Connection): void {
+    const writer = new Writer();
+    encodeResponse(writer, this.leader === this.name ? noDatabase : notLeader);
+    connection.send(writer.copy());
+  }
+
+  #stream(client: Client): void {
+    const writer = new Writer();
+    writeNumbers(
+      writer,
+      Array.from({ length: 1000 }, (_, i) => i),
+      false,
+    );
+    const message = writer.copy();
+    client.isStreaming = true;
+    const more = (): void => {
+      if (!client.isStreaming || !this.#clients.has(client)) return;
+      this.streamedBytes += message.length;
+      // A turn later: an INTERRUPT must have a chance.
+      if (client.connection.send(message)) this.#host.clock.defer(more);
+      else client.drained = more;
+    };
+    more();
+  }
+
+  #usual(request: Request): Response | { readonly rows: readonly number[] } {
+    switch (request.kind) {
+      case 'leader':
+        return { kind: 'server', id: 1n, address: this.leader };
+      case 'client':
+        return {
+          kind: 'welcome',
+          heartbeatTimeoutMs: 15_000,
+          features:
+            this.clusterId === undefined && this.features === 0
+              ? undefined
+              : this.features | (this.clusterId === undefined ? 0 : feature.clusterId),
+          cluster: this.clusterId,
+        };
+      case 'open':
+        return { kind: 'db', database: 0 };
+      case 'cluster': {
+        const members = this.members.length > 0 ? this.members : [this.address];
+        return { kind: 'servers', servers: members.map((address, i) => ({ id: BigInt(i + 1), address, role: 0 })) };
+      }
+      case 'query':
+      case 'querySql':
+        return { rows: [1] };
+      case 'exec':
+      case 'execSql':
+        return result;
+      default:
+        return { kind: 'empty' };
+    }
+  }
+}

@@ -1,0 +1,66 @@
+/** Callers that add to a counter by `once`, again and again until they are told that it is done. Each addition must count once. */
+
+import assert from 'node:assert/strict';
+import type { Client } from '../../../src/client/index.ts';
+import { DqliteError } from '../../../src/lib/errors.ts';
+import { until } from '../wait.ts';
+
+const CALLERS = 6;
+const DEADLINE_MS = 120_000;
+
+export class OnceCounter {
+  /** Additions whose callers know that they are done. */
+  added = 0;
+  /** Calls that have failed, and were made again. */
+  failures = 0;
+  #isOver = false;
+  readonly #db: Client;
+  readonly #pause: () => Promise<unknown>;
+  readonly #working: Promise<unknown>;
+
+  /** `pause`: waits after a failure. */
+  constructor(db: Client, pause: () => Promise<unknown>) {
+    this.#db = db;
+    this.#pause = pause;
+    this.#working = Promise.all(Array.from({ length: CALLERS }, (_, caller) => this.#count(caller)));
+    this.#working.catch(() => {});
+  }
+
+  async #count(caller: number): Promise<void> {
+    for (let turn = 0; !this.#isOver; turn++) {
+      await this.#repeated(() =>
+        this.#db.once(`${caller} ${turn}`, async tx => {
+          await tx.exec('CREATE TABLE IF NOT EXISTS counter AS SELECT 0 AS n');
+          await tx.exec('UPDATE counter SET n = n + 1');
+        }),
+      );
+      this.added++;
+    }
+  }
+
+  async #repeated<T>(call: () => Promise<T>): Promise<T> {
+    for (;;) {
+      try {
+        return await call();
+      } catch (error) {
+        if (!(error instanceof DqliteError) || error.code === 'CLOSED') throw error;
+        this.failures++;
+        await this.#pause();
+      }
+    }
+  }
+
+  /** Resolves when so many more additions are done. */
+  async more(count: number): Promise<void> {
+    const wanted = this.added + count;
+    await Promise.race([this.#working, until(() => this.added >= wanted, `${count} more additions`, DEADLINE_MS)]);
+  }
+
+  /** Ends the callers, and checks the counter. */
+  async verify(): Promise<void> {
+    this.#isOver = true;
+    await this.#working;
+    const rows = await this.#repeated(() => this.#db.query('SELECT n FROM counter').result());
+    assert.deepEqual(rows.rows, [{ n: this.added }]);
+  }
+}

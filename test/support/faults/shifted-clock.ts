@@ -1,0 +1,20 @@
+/** A real host whose clocks a test can move forwards, to reach what a node does only every few minutes or days. */
+
+import { nodeHost, type Host } from '../../../src/host/index.ts';
+
+/** Timers keep their real length. The archiver notices a jump at the next commit. */
+export function shiftedHost(): Host & { advance(ms: number): void } {
+  const host = nodeHost();
+  const { clock } = host;
+  let aheadMs = 0;
+  return {
+    ...host,
+    advance: ms => void (aheadMs += ms),
+    clock: {
+      wallMs: () => clock.wallMs() + aheadMs,
+      monotonicMs: () => clock.monotonicMs() + aheadMs,
+      setTimer: (...timer) => clock.setTimer(...timer),
+      defer: callback => clock.defer(callback),
+    },
+  };
+}

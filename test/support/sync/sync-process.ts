@@ -1,0 +1,114 @@
+/**
+ * A program with the synchronous driver, for tests: it opens `app.db` with what the environment says, and runs the
+ * orders that come as lines of JSON. Each answer is a line of JSON too.
+ */
+
+import { createInterface } from 'node:readline';
+import { isMainThread, parentPort } from 'node:worker_threads';
+import Database, { SqliteError } from '../../../src/sync/index.ts';
+
+export interface SyncOrder {
+  readonly sql?: string;
+  /** The name of a function that doubles its argument. */
+  readonly defines?: string;
+  /** Runs the statement when the process ends. */
+  readonly isLast?: boolean;
+  /** The process of the leader, which is killed in a transaction. */
+  readonly kills?: number;
+  /** That transaction begins and ends with these statements, not with those of `transaction()`. */
+  readonly byHand?: readonly [begin: string, end: string];
+  readonly values?: readonly (string | number)[];
+  /** Runs the statement so often, with the number of the run as its last value. */
+  readonly times?: number;
+  /** Each run is a transaction, which also reads: its number must be that of all rows before it. */
+  readonly counts?: boolean;
+}
+
+export interface SyncAnswer {
+  readonly rows?: unknown;
+  /** The runs that succeeded. */
+  readonly done?: readonly number[];
+  /** The codes of errors. */
+  readonly codes: readonly string[];
+}
+
+const db = new Database('app.db');
+
+/** Goes on after each error, as programs do that expect some. Returns what became of each step. */
+function loseTransaction(leader: number, byHand: SyncOrder['byHand']): SyncAnswer {
+  const codes: string[] = [];
+  const step = (work: () => unknown): void => {
+    try {
+      work();
+      codes.push('done');
+    } catch (error) {
+      codes.push(error instanceof SqliteError ? error.code : String(error));
+    }
+  };
+  const insert = db.prepare('INSERT INTO visit VALUES (?)');
+  const work = (): void => {
+    insert.run('debit');
+    process.kill(leader, 'SIGKILL');
+    step(() => insert.run('first'));
+    step(() => insert.run('second'));
+    step(() => db.exec("INSERT INTO visit VALUES ('script')"));
+    step(() => db.transaction(() => insert.run('inner'))());
+    step(() => db.exec("BEGIN; INSERT INTO visit VALUES ('other')"));
+    step(() => db.prepare('SELECT count(*) FROM visit').get());
+    step(() => [...db.prepare('SELECT name FROM visit').iterate()]);
+    codes.push(`${db.inTransaction}`);
+  };
+  if (byHand === undefined) step(db.transaction(work));
+  else {
+    db.exec(byHand[0]);
+    work();
+    step(() => db.prepare(byHand[1]).run());
+  }
+  codes.push(`${db.inTransaction}`);
+  // Programs send it after each failed COMMIT.
+  if (byHand !== undefined) step(() => db.exec('ROLLBACK'));
+  step(() => insert.run('after'));
+  return { codes };
+}
+
+function run({ sql = '', values = [], times, counts, defines, isLast, kills, byHand }: SyncOrder): SyncAnswer {
+  if (defines !== undefined) db.function(defines, (value: number) => 2 * value);
+  if (kills !== undefined) return loseTransaction(kills, byHand);
+  if (isLast === true) {
+    process.on('exit', () => db.exec(sql));
+    return { codes: [] };
+  }
+  const done: number[] = [];
+  const codes: string[] = [];
+  let statement: ReturnType<typeof db.prepare>;
+  try {
+    statement = db.prepare(sql);
+  } catch (error) {
+    return { codes: [(error as SqliteError).code] };
+  }
+  const runCounted = db.transaction(() => {
+    statement.run(...values, db.prepare<[], number>('SELECT count(*) FROM visit').pluck().get()!);
+  });
+  for (let i = 0; i < (times ?? 0); i++) {
+    try {
+      if (counts === true) runCounted();
+      else statement.run(...values, i);
+      done.push(i);
+      if (i === 5) console.log('writing');
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      codes.push(error.code);
+    }
+  }
+  if (times !== undefined) return { done, codes };
+  return { rows: statement.reader ? statement.all(...values) : statement.run(...values), codes };
+}
+
+if (isMainThread) {
+  console.log('ready');
+  createInterface({ input: process.stdin })
+    .on('line', line => console.log(`answer ${JSON.stringify(run(JSON.parse(line) as SyncOrder))}`))
+    .on('close', () => process.exit());
+} else {
+  parentPort!.postMessage(run({ sql: 'INSERT INTO visit VALUES (?)', values: ['worker'] }));
+}
