@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { inspect } from 'node:util';
 import { after, before, test } from 'node:test';
-import type { Client, ExecResult } from '../../src/client/index.ts';
+import type { Client, ExecResult, Transaction } from '../../src/client/index.ts';
 import { Node } from '../../src/node/index.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -127,4 +127,64 @@ test('a function that hides a conflict behind its own error runs again', async (
     { retries: 3 },
   );
   assert.equal(runs, 2);
+});
+
+/** Takes far longer than a statement may without the lock. */
+const SLOW_UPDATE = `UPDATE log SET n = n + iif(n = 1, 10,
+  (WITH RECURSIVE c (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c WHERE i < 600000) SELECT min(i) FROM c))`;
+
+test('a transaction stays whole if a long write does not get the lock and the function continues', async () => {
+  await using impatient = await node.connect('concurrent.db', { lockTimeoutMs: 0 });
+  await db.exec('CREATE TABLE log (n); INSERT INTO log VALUES (1), (2)');
+  const numbers = async (on: Client | Transaction): Promise<unknown[]> =>
+    (await on.query('SELECT n FROM log', [], { rows: 'array' })).flat();
+  const work = async (tx: Transaction): Promise<void> => {
+    await tx.exec('INSERT INTO log VALUES (3)');
+    await db.transaction(() => assert.rejects(tx.exec(SLOW_UPDATE), { sqliteName: 'SQLITE_BUSY' }));
+    assert.deepEqual(await numbers(tx), [1, 2, 3]);
+    await tx.exec('INSERT INTO log VALUES (4)');
+  };
+  const failing = (tx: Transaction): Promise<void> => work(tx).then(() => Promise.reject(new Error('undo')));
+  await assert.rejects(impatient.transaction(failing, { mode: 'concurrent' }), { message: 'undo' });
+  assert.deepEqual(await numbers(db), [1, 2]);
+  await impatient.transaction(work, { mode: 'concurrent' });
+  assert.deepEqual(await numbers(db), [1, 2, 3, 4]);
+});
+
+test('a search followed by a long write conflicts only if another client has written in between', async () => {
+  await using client = await node.connect('search.db');
+  await client.exec(
+    'CREATE TABLE log (n); INSERT INTO log VALUES (1), (2); CREATE VIRTUAL TABLE note USING fts5(text)',
+  );
+  const run = (between: () => unknown): Promise<void> =>
+    client.transaction(
+      async tx => {
+        await tx.query("SELECT * FROM note('tea')");
+        await between();
+        await tx.exec(SLOW_UPDATE);
+      },
+      { mode: 'concurrent' },
+    );
+  await assert.rejects(
+    run(() => client.exec("INSERT INTO note VALUES ('tea')")),
+    { sqliteName: 'SQLITE_BUSY_SNAPSHOT' },
+  );
+  await run(() => {});
+  assert.deepEqual(await client.query('SELECT n FROM log'), [{ n: 11 }, { n: 3 }]);
+});
+
+test('an unread rowid is reassigned after a statement with many parameters, and a result can be changed', async () => {
+  await using client = await node.connect('parameters.db');
+  await client.exec('CREATE TABLE log (n)');
+  const values = Array.from({ length: 300 }, (_, i) => i);
+  const result = await client.transaction(
+    async tx => {
+      const inserted = await tx.exec(`INSERT INTO log SELECT 1 IN (${values.map(() => '?').join()})`, values);
+      await client.exec('INSERT INTO log VALUES (0)');
+      return inserted;
+    },
+    { mode: 'concurrent' },
+  );
+  assert.equal(result.lastInsertId, 2n);
+  assert.equal(Object.assign(result, { lastInsertId: 5n }).lastInsertId, 5n);
 });

@@ -98,6 +98,15 @@ class Player {
     return run(step);
   }
 
+  /** Runs a step while another client holds the write lock. Returns undefined if it needed the lock, and had no effect. */
+  async #askBlocked(run: Subject['run'], step: Step): Promise<Answer | undefined> {
+    const { other } = this.#stage;
+    if (hasFailed(await this.#ask(other.run, plain('BEGIN IMMEDIATE'), 'other'))) return this.#ask(run, step);
+    const answer = await this.#ask(run, step);
+    await this.#ask(other.run, plain('ROLLBACK'), 'other');
+    return hasFailed(answer, 'SQLITE_BUSY') ? undefined : answer;
+  }
+
   #compare(ours: Answer, theirs: Answer): void {
     this.#counts.statements++;
     if (hasFailed(theirs)) this.#counts.errors++;
@@ -138,7 +147,7 @@ class Player {
    * Another client writes just before the COMMIT. If the transaction commits all the same, and has written, its answers
    * must be those that SQLite gives when it runs after that write.
    */
-  async #optimistic({ steps, commits, rival, readsIds }: TransactionUnit): Promise<void> {
+  async #optimistic({ steps, commits, rival, readsIds, blocked }: TransactionUnit): Promise<void> {
     const { subject, other, hasTime } = this.#stage;
     const mine = this.#mine;
     const idBefore = mine.lastInsertId;
@@ -149,8 +158,9 @@ class Player {
     this.history.push('BEGIN CONCURRENT;');
     mine.exec('BEGIN');
     const end = await subject.optimistic!(async run => {
-      for (const step of steps) {
-        const answer = await this.#ask(run, step);
+      for (const [i, step] of steps.entries()) {
+        const answer = await (i === blocked ? this.#askBlocked(run, step) : this.#ask(run, step));
+        if (answer === undefined) continue;
         ours.push(readsIds ? { ...answer } : answer);
         theirs.push(mine.run(step));
         ran.push(step);

@@ -39,10 +39,10 @@ export interface Route {
 
 type Options = Pick<Stage, 'transactions' | 'hasFunctions' | 'hasTime'>;
 
-const ONE_CONNECTION = { maxConnections: 1, busyTimeoutMs: 0, acquireTimeoutMs: 60_000 };
+const ONE_CONNECTION = { maxConnections: 1, busyTimeoutMs: 0, lockTimeoutMs: 0, acquireTimeoutMs: 60_000 };
 
 async function stageOf(address: string, database: string, subject: Subject, options: Options): Promise<Stage> {
-  const other = await connect({ servers: [address], database, ...ONE_CONNECTION, lockTimeoutMs: 0 });
+  const other = await connect({ servers: [address], database, ...ONE_CONNECTION });
   return {
     ...options,
     subject,
@@ -70,9 +70,8 @@ function serverRoute(
     scope.after(() => node.close());
     const open = async (database: string): Promise<Subject> => {
       if (api === 'http') return httpSubject(`http://${http}/${database}`);
-      return clientSubject(
-        await node.connect(database, { ...ONE_CONNECTION, reads: api === 'client' ? 'leader' : 'local' }),
-      );
+      const reads = api === 'client' ? 'leader' : 'local';
+      return clientSubject(await node.connect(database, { ...ONE_CONNECTION, reads }));
     };
     const options = { transactions, hasFunctions: false, hasTime: engine === INLINE };
     return async database => stageOf(address, database, await open(database), options);

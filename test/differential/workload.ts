@@ -25,6 +25,8 @@ export interface TransactionUnit {
   readonly rival: Step;
   /** Whether the application reads `lastInsertId` before the transaction ends. */
   readonly readsIds: boolean;
+  /** The position of the step during which another client holds the write lock, if the transaction is optimistic. */
+  readonly blocked: number;
 }
 
 export type Unit =
@@ -124,7 +126,11 @@ export class Workload {
     const rival = random.chance(0.5)
       ? this.#write()
       : plain("INSERT INTO pair VALUES ('rival', 0) ON CONFLICT DO UPDATE SET v = v + 1");
-    return { kind: 'transaction', begin, steps, commits: random.chance(0.85), rival, readsIds: random.chance(0.5) };
+    const [commits, readsIds] = [random.chance(0.85), random.chance(0.5)];
+    // A slow statement needs the lock on some routes, and only after it has begun.
+    const slow = steps.findIndex(({ sql }) => sql.includes(SLOW));
+    const blocked = slow !== -1 && random.chance(0.5) ? slow : random.below(6);
+    return { kind: 'transaction', begin, steps, commits, rival, readsIds, blocked };
   }
 
   #step(): Step {
@@ -274,7 +280,7 @@ export class Workload {
   }
 
   #savepoint(): Step {
-    const name = `s${this.#random.below(2)}`;
+    const name = this.#pick('s0', 's0', 's1', 's1', 'outermost');
     return plain(this.#pick(`SAVEPOINT ${name}`, `SAVEPOINT ${name}`, `RELEASE ${name}`, `ROLLBACK TO ${name}`));
   }
 }

@@ -16,6 +16,12 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string }>> = {
     find: 'client.mayHaveWritten = true;\n            if (outcome.error',
     replace: 'if (outcome.error',
   },
+  'a transaction continues without its writes after a long one did not get the lock': {
+    route: 'optimistic-handover',
+    file: OPTIMISTIC,
+    find: 'this.#tornVersion !== undefined || !PRIVATE_KINDS',
+    replace: '!PRIVATE_KINDS',
+  },
   'the replay loses a temporary table': {
     route: 'optimistic',
     file: STATEMENTS,

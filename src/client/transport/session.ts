@@ -87,6 +87,8 @@ export class LeaderSession {
   isAltered = false;
   /** The latest temporary objects that statements on it may have created. */
   temporary: ConnectionUse['created'] = [];
+  /** Its caller treats it as the same connection after a failover, and must learn when temporary objects are lost. */
+  isResumed = false;
   /** Whether it may have temporary tables or settings that change what a read returns. */
   hasState = false;
   /** The calls that share it: quick reads, which nothing interrupts. 0: it belongs to one call, or is idle. */
@@ -296,8 +298,9 @@ export class LeaderSession {
    */
   isModern(): Promise<boolean> {
     // The program's own node is modern, and refuses the probe while it answers from its own copy.
-    const isOwn = this.#options.readsLocally === true;
-    this.#isModern ??= isOwn ? Promise.resolve(true) : this.#probe();
+    // In an optimistic transaction the server would count the probe among the results.
+    const isKnown = this.#options.readsLocally === true || (this.#features & feature.provisionalIds) !== 0;
+    this.#isModern ??= isKnown ? Promise.resolve(true) : this.#probe();
     return this.#isModern;
   }
 

@@ -30,6 +30,9 @@ export function lazyResult(rowsAffected: number, read: () => bigint): ExecResult
     get lastInsertId(): bigint {
       return read();
     },
+    set lastInsertId(value) {
+      Object.defineProperty(this, 'lastInsertId', { value, writable: true });
+    },
   };
   return Object.defineProperty(result, Symbol.for('nodejs.util.inspect.custom'), AS_PLAIN);
 }

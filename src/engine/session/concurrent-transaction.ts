@@ -114,8 +114,11 @@ export class ConcurrentTransaction {
   #computedMs = 0;
   /** A statement uses what belongs to one connection, such as `changes()` or a savepoint. */
   #needsConnection = false;
-  /** A write was stopped halfway on the private version, which must not be published. */
-  #isTorn = false;
+  /**
+   * The version that the transaction read, if a statement was stopped halfway and has damaged or rolled back the private
+   * pages. From then on only a replay can continue the transaction.
+   */
+  #tornVersion: number | undefined = undefined;
   /** The position in the record during a replay. */
   #position: number | undefined = undefined;
   /** The client has read something that is not recorded: the version must still be the newest at the COMMIT. */
@@ -132,17 +135,19 @@ export class ConcurrentTransaction {
   run(statement: Statement, part: Part): Outcome | undefined {
     const { connection, facts, isReadOnly } = statement;
     if ((facts & FACT_SESSION) !== 0) this.#needsConnection = true;
-    if (!PRIVATE_KINDS.has(part.kind) || (facts & ~PRIVATE_FACTS) !== 0) return undefined;
+    if (this.#tornVersion !== undefined || !PRIVATE_KINDS.has(part.kind)) return undefined;
+    if ((facts & ~PRIVATE_FACTS) !== 0) return undefined;
     const { engine } = this.#client;
     const { maxFastMs, maxFastWriteMs } = engine.options;
     if (engine.concurrentBytes >= MAX_CONCURRENT_BYTES) return undefined;
     const moment = engine.sqlite.moment();
+    const { version } = connection.file;
     connection.continueCounting(this.#client);
     const startMs = engine.clock.monotonicMs();
     const outcome = this.#execute(statement, part, moment, isReadOnly ? maxFastMs : maxFastWriteMs, true);
     this.#computedMs += engine.clock.monotonicMs() - startMs;
     if (outcome === undefined) {
-      this.#isTorn ||= !isReadOnly;
+      if (!isReadOnly || connection.autocommit) this.#tear(connection, version);
       return undefined;
     }
     this.hasWritten ||= !isReadOnly;
@@ -152,6 +157,13 @@ export class ConcurrentTransaction {
     this.#count(pageBytes - this.#pageBytes);
     this.#pageBytes = pageBytes;
     return outcome;
+  }
+
+  #tear(connection: Connection, version: number): void {
+    this.#tornVersion = version;
+    this.hasWritten = true;
+    // The lock may not be granted. The client then continues its transaction, so one must be open.
+    if (connection.autocommit) connection.execute('BEGIN');
   }
 
   /** Records that a statement could not be compiled. */
@@ -194,9 +206,9 @@ export class ConcurrentTransaction {
     const { engine, database } = this.#client;
     const { file } = connection;
     if (this.#position === undefined) {
-      const isNewest = !connection.autocommit && file.version === database.store.newest;
+      const isNewest = !connection.autocommit && (this.#tornVersion ?? file.version) === database.store.newest;
       if (!isNewest && this.hasReadMore) throw conflict();
-      const mayStay = isNewest && connection.isWriting && !this.#isTorn;
+      const mayStay = isNewest && connection.isWriting && this.#tornVersion === undefined;
       if (!mayStay && !connection.autocommit) connection.rollBack();
       file.isPrivate = false;
       file.ticket = true;
