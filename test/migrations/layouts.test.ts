@@ -116,6 +116,11 @@ const REFUSED: readonly (readonly [Files, RegExp])[] = [
   ],
   [{ '1.sql': `${ONE}\n-- //@UNDO\n${DROP}` }, /may have a down section/],
   [{ '1.sql': `-- ==== UP: log\n${ONE}\n-- ==== DOWN remove it\n${DROP}` }, /may have a down section/],
+  [{ '1.sql': `${ONE}\n--Down\nBEGIN;\n${DROP}\nCOMMIT;` }, /may have a down section/],
+  [{ '1.sql': `${ONE}\n-- ROLLBACK\n-- rebuild it\nCREATE TABLE old (n); ${DROP}` }, /may have a down section/],
+  [{ '1_create.sql': ONE, '1_rollback.sql': DROP }, /1_rollback.sql may be the down migration of 1_create.sql/],
+  [{ '01_add_up.sql': ONE, '01-drop_DOWN.sql': DROP }, /may be the down migration/],
+  [{ '1_a/migration.sql': ONE, '1_a_undo/migration.sql': DROP }, /may be the down migration/],
   [{ '1.sql': `-- Down\n${DROP}\n-- Up\n${ONE}` }, /may have a down section/],
   [{ '1.sql': `-- Up\n-- down payments\n${ONE}\n-- Down\n${DROP}` }, /may have a down section/],
   [{ '1_a.sql': `${ONE}\n-- +goose Down\n${DROP}` }, /has SQL before its first marker/],
@@ -145,6 +150,13 @@ test('refuses what it cannot be sure of, before it applies anything', async () =
     await assert.rejects(db.migrate(directory(files)), { code: 'CONFIGURATION', message });
   await assert.rejects(db.migrate(path.join(directory({ a: '' }), 'nowhere')), { code: 'CONFIGURATION' });
   assert.deepEqual(await logOf(db), []);
+});
+
+test('applies files whose names or comments only mention a rollback', async () => {
+  const db = await database();
+  const documented = `${ONE}\n-- Rollback:\n-- DELETE FROM log;\n${TWO} UPDATE log SET n = n;`;
+  await db.migrate(directory({ '2024-01-05_a.sql': documented, '2024-02-01_revert_a.sql': log(3) }));
+  assert.deepEqual(await logOf(db), [1, 2, 3]);
 });
 
 test('accounts for every entry, and warns about those that could be meant to run', async () => {

@@ -111,3 +111,12 @@ test('a baseline marks migrations as applied without running them, including tho
     /1_a.sql has changed/,
   );
 });
+
+test('a baseline refuses two files with one name', async () => {
+  const db = await database();
+  const folder = directory({ 'a/V1__a.sql': log(1), 'b/V1__a.sql': log(2), 'V2__b.sql': log(3) });
+  await assert.rejects(db.migrate(folder, { baseline: true, signal: AbortSignal.timeout(20_000) }), {
+    code: 'CONFIGURATION',
+    message: 'the migration V1__a.sql exists twice: a/V1__a.sql and b/V1__a.sql',
+  });
+});

@@ -145,3 +145,20 @@ test('a deletion that would leave orphans cascades with a warning, or is refused
   assert.deepEqual(await postsOf(db), [1]);
   assert.match(warnings.join(), /ran with foreign keys on/);
 });
+
+test('ON UPDATE actions do not run for tools that leave foreign keys off', async () => {
+  const tables = `CREATE TABLE user (id INTEGER PRIMARY KEY); CREATE TABLE post (user REFERENCES user ON UPDATE CASCADE);
+    INSERT INTO user VALUES (2), (3); INSERT INTO post VALUES (3);`;
+  const renumber = 'UPDATE user SET id = id - 1; UPDATE post SET user = user - 1';
+  for (const files of [{ '1_a.up.sql': tables, '2_b.up.sql': renumber }, { '1_a.up.sql': tables + renumber }]) {
+    const db = await database();
+    await db.migrate(directory(files), { warning: assert.fail });
+    assert.deepEqual(await db.query('SELECT user FROM post'), [{ user: 2 }]);
+  }
+});
+
+test('PRAGMA ignore_check_constraints does not disable the check for orphans', async () => {
+  const db = await database(FAMILY);
+  const sql = 'PRAGMA foreign_keys=OFF; PRAGMA ignore_check_constraints=ON; DELETE FROM user';
+  await assert.rejects(db.migrate(directory({ '1.sql': sql })), /rows have lost the rows/);
+});

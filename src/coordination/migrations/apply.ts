@@ -29,6 +29,8 @@ export interface Context {
 type ForeignKeys = 'on' | 'off';
 
 const VIOLATIONS = '(SELECT count(*) FROM pragma_foreign_key_check)';
+const UPDATE_ACTION = `SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS k
+  WHERE t.type = 'table' AND k.on_update NOT IN ('NO ACTION', 'RESTRICT') LIMIT 1`;
 const PAUSE_MS = 100;
 const TRANSIENT: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
 const COULD_BE_STRING = /no such column: ("[^]*") - should this be a string literal/;
@@ -40,7 +42,7 @@ export async function apply(context: Context, recorder: Recorder, migration: Mig
   const { db, call, warn } = context;
   const { name } = migration;
   const script = scriptOf(migration.sql);
-  const [first, second] = foreignKeysFor(migration, script);
+  const [first, second] = await foreignKeysFor(context, migration, script);
   const run = (keys: ForeignKeys): Promise<boolean> =>
     runWithQuotes(context, migration, keys, transactionOf(recorder, migration, script, keys));
   try {
@@ -66,15 +68,19 @@ export async function apply(context: Context, recorder: Recorder, migration: Mig
 }
 
 /** Returns the setting to try, and the one to try if foreign keys make that attempt fail. */
-function foreignKeysFor(
-  { format }: Migration,
-  { foreignKeys, mayDelete }: Script,
-): readonly [ForeignKeys, ForeignKeys?] {
+async function foreignKeysFor(
+  { db, call }: Context,
+  { format, sql }: Migration,
+  { foreignKeys, mayDelete, mayUpdate }: Script,
+): Promise<readonly [ForeignKeys, ForeignKeys?]> {
   if (foreignKeys !== undefined) return [foreignKeys];
   if (format === 'plain' || format === 'Prisma') return ['on'];
   // The other tools leave foreign keys off unless the application turns them on. Running without them costs a check of
-  // the whole database, which a migration that deletes nothing rarely needs.
-  if (!mayDelete) return ['on', 'off'];
+  // the whole database, which is rarely needed if the migration triggers no actions of foreign keys.
+  const hasUpdateAction = async (): Promise<boolean> =>
+    /\bON\s+UPDATE\s+(?:CASCADE|SET)\b/i.test(sql) ||
+    (await db.query(UPDATE_ACTION, [], { ...call, rows: 'array' })).length > 0;
+  if (!mayDelete && !(mayUpdate && (await hasUpdateAction()))) return ['on', 'off'];
   return format === 'Diesel' || format === 'Flyway' ? ['off'] : ['off', 'on'];
 }
 
@@ -104,6 +110,8 @@ function transactionOf(recorder: Recorder, migration: Migration, { statements }:
     recorder.claim(migration),
     count('-'),
     ...body,
+    // The check for orphans is a CHECK constraint.
+    statements.some(({ head }) => head.includes('IGNORE_CHECK')) ? 'PRAGMA ignore_check_constraints=OFF;' : '',
     count('+'),
     recorder.finish(migration),
     'COMMIT',

@@ -38,6 +38,7 @@ const JOURNAL = 'meta/_journal.json';
 const SQL = /\.sql$/i;
 const CODE = /(?<!_test|\.test|\.spec|\.d)\.(?:[cm]?[jt]s|go|py|rb|php|rs|java|kt|cs|exs|sh|fizz|xml|ya?ml)$/i;
 const FLYWAY = /^(?:[VBU]\d+(?:[._]\d+)*|R)__.*\.sql$|^V\d+(?:[._]\d+)*\.sql$/;
+const DOWN_WORD = /([._-])(?:down|undo|rollback|revert)(?=[._-]|$)/i;
 const MAX_DEPTH = 8;
 
 /** Rejects with DqliteError if the directory has no migrations, or cannot be read. */
@@ -214,14 +215,24 @@ async function readNumbered(root: string, entries: readonly Entry[]): Promise<Fo
       isTwin && CODE.test(entry.name) ? ignore(entry, 'is not an SQL file', true) : unrecognized(entry, isWrangler),
     );
   }
-  return [...migrations.map(migration => checkedForYoyo(migration, migrations)), ...found];
+  return [...migrations.map(migration => checkedForDown(checkedForYoyo(migration, migrations), migrations)), ...found];
 }
 
 /** `scale_down.sql` is an ordinary name, unless `scale_up.sql` or `scale.sql` exists too. */
 function isDown(name: string, names: ReadonlySet<string>): boolean {
   if (/\.(?:down|rollback|revert)\.sql$|^\d+\.undo\b|\.undo\.sql$/.test(name)) return true;
-  const word = /([._-])(?:down|undo|rollback|revert)(?=[._-])/;
-  return SQL.test(name) && word.test(name) && ['$1up', '$1do', ''].some(up => names.has(name.replace(word, up)));
+  const isTwin = (up: string): boolean => names.has(name.replace(DOWN_WORD, up));
+  return SQL.test(name) && DOWN_WORD.test(name) && ['$1up', '$1do', ''].some(isTwin);
+}
+
+/** `1_rollback.sql` may undo `1_create.sql`, or be a migration of its own. */
+function checkedForDown(migration: Migration, all: readonly Migration[]): Migration {
+  if (migration.format !== 'plain' || !DOWN_WORD.test(migration.name)) return migration;
+  const prefixOf = ({ name }: Migration): string | undefined => /^\d+(?:[._-]\d+)*/.exec(name)?.[0];
+  const up = all.find(other => prefixOf(other) === prefixOf(migration) && !DOWN_WORD.test(other.name));
+  if (up === undefined) return migration;
+  const hint = 'if it is, name it NUMBER.down.sql; otherwise give it a number of its own';
+  return { ...migration, refusal: { reason: `may be the down migration of ${up.name}`, hint } };
 }
 
 async function readFile(root: string, { name }: Entry): Promise<Migration | undefined> {

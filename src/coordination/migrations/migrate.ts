@@ -103,7 +103,12 @@ function baselineOf(steps: readonly Step[], last: true | string): Step[] {
   if (problem !== undefined) refuse(problem);
   const files = steps.filter(({ migration }) => migration !== undefined);
   const end = last === true ? files.length - 1 : indexOf(files, last);
-  return files.slice(0, end + 1).filter(({ isRecorded, state }) => !isRecorded && state !== 'ignored');
+  const marked = files.slice(0, end + 1).filter(({ isRecorded, state }) => !isRecorded && state !== 'ignored');
+  // Equal names are next to each other. Their records would conflict for ever.
+  const second = marked.findIndex(({ name }, i) => name === marked[i - 1]?.name);
+  if (second === -1) return marked;
+  const [one, other] = marked.slice(second - 1, second + 1).map(({ migration }) => migration!.file);
+  return refuse({ ...marked[second]!, reason: `exists twice: ${one} and ${other}`, hint: 'give one a new version' });
 }
 
 function indexOf(steps: readonly Step[], wanted: string): number {

@@ -17,6 +17,7 @@ export interface Script {
   readonly foreignKeys: 'on' | 'off' | undefined;
   /** Whether it may delete rows, so that actions of foreign keys may run. */
   readonly mayDelete: boolean;
+  readonly mayUpdate: boolean;
   /** VACUUM cannot run in a transaction, so it runs after the commit. */
   readonly vacuums: boolean;
   /** The PRAGMAs that are left out. */
@@ -46,6 +47,7 @@ export function scriptOf(sql: string): Script {
     statements: all.filter(({ head }) => !handled.some(pattern => pattern.test(head))),
     foreignKeys: isOff ? 'off' : settings.length > 0 ? 'on' : undefined,
     mayDelete,
+    mayUpdate: all.some(({ text, head }) => !head.startsWith('CREATE') && /\bUPDATE\b/i.test(text)),
     vacuums: all.some(({ head }) => VACUUM.test(head)),
     omitted: all.flatMap(({ head }) => FILE_SETTING.exec(head)?.[1]!.toLowerCase() ?? []),
     refusal: textRefusal(sql, isComplete) ?? controlRefusal(all),

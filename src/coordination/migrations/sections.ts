@@ -1,5 +1,6 @@
 /** Finds the up direction in a file that may also contain the down direction. */
 
+import { scanSql } from '../../lib/sql/statements.ts';
 import { tokenAt, tokensOf } from '../../lib/sql/tokens.ts';
 import type { Format, Refusal } from './migration.ts';
 
@@ -94,7 +95,7 @@ function unmarked(text: string, comments: readonly Comment[]): Sections {
   return { format, sql, refusal: { reason, hint } };
 }
 
-/** Returns a comment that reads like the start of a down section and is followed by a statement that undoes something. */
+/** Returns a comment that reads like the start of a down section and is followed by statements that undo something. */
 function otherMarker(sql: string, comments: readonly Comment[]): Comment | undefined {
   const hasLooseUp = comments.some(({ text }) => /^--\W*(?:\w+\W+)?up\b/i.test(text));
   return comments.find(({ text, start }) => {
@@ -103,8 +104,11 @@ function otherMarker(sql: string, comments: readonly Comment[]): Comment | undef
       OTHER_DOWN.test(words) || /^--\W*down\s*[:(]/i.test(text) || (hasLooseUp && /^(?:\w+ )?down\b/i.test(words));
     if (!isMarker || !hasSql(sql.slice(0, start))) return false;
     const rest = sql.slice(start);
+    const verbs = scanSql(rest).statements.map(({ verb }) => verb);
+    // If the comments themselves have SQL, they document how to undo the statements before them.
     const [next] = tokensOf(rest);
-    return next !== undefined && UNDOES.test(rest.slice(next.start, next.end));
+    const isDocumentation = /;\s*$/m.test(rest.slice(0, next?.start));
+    return (isDocumentation ? verbs.slice(0, 1) : verbs).some(verb => UNDOES.test(verb));
   });
 }
 
