@@ -63,6 +63,25 @@ test('an instance that has lost the lock runs no more statements', async () => {
   assert.equal(isOver, false);
 });
 
+test('a statement that waits, and a transaction that is open, do not take effect after the lock is lost', async () => {
+  await using other = await node.connect('waiting.db');
+  await other.exec('CREATE TABLE item (cents INTEGER); INSERT INTO item VALUES (350)');
+  // Closing the client aborts the signal of its lock at once.
+  const lose = (): void => void clients.at(-1)!.close();
+  const waits = (one: Kysely<unknown>): Promise<void> =>
+    other.transaction(async () => {
+      const waiting = toCents.up(one);
+      await until(() => clients.at(-1)!.pool.busy > 0, 'the statement is sent');
+      lose();
+      await waiting;
+    });
+  const commits = (one: Kysely<unknown>): Promise<void> => one.transaction().execute(tx => toCents.up(tx).then(lose));
+  for (const up of [waits, commits]) {
+    await assert.rejects(migrate(await open('waiting.db'), { '001': { up } }), { code: 'CLOSED' });
+    assert.deepEqual(await other.query('SELECT * FROM item'), [{ cents: 350 }]);
+  }
+});
+
 test('a query beside a transaction returns, and others run at the same time', async () => {
   const db = await open('beside.db');
   await sql`CREATE TABLE t (a)`.execute(db);

@@ -69,7 +69,9 @@ class DqliteDriver implements Driver {
   }
 
   async commitTransaction(connection: DatabaseConnection): Promise<void> {
-    await (connection as KyselyConnection).scopes.commit();
+    const { lock, scopes } = connection as KyselyConnection;
+    lock?.signal.throwIfAborted();
+    await scopes.commit();
   }
 
   async rollbackTransaction(connection: DatabaseConnection): Promise<void> {
@@ -118,14 +120,22 @@ class KyselyConnection implements MigratingConnection {
 
   async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
     const executor = await this.#executorFor(sql);
-    const { rows, rowsAffected, lastInsertId } = await executor.query<R>(sql, parameters as Parameter[]).result();
-    return { rows, numAffectedRows: BigInt(rowsAffected), insertId: lastInsertId };
+    // A statement may wait for a leader or the write lock until another instance runs the same migration.
+    const signal = this.lock?.signal;
+    try {
+      const query = executor.query<R>(sql, parameters as Parameter[], { signal });
+      const { rows, rowsAffected, lastInsertId } = await query.result();
+      return { rows, numAffectedRows: BigInt(rowsAffected), insertId: lastInsertId };
+    } catch (error) {
+      const isStopped = error instanceof DqliteError && error.code === 'ABORTED' && error.committed !== 'unknown';
+      throw isStopped ? (signal?.reason ?? error) : error;
+    }
   }
 
   async *streamQuery<R>({ sql, parameters }: CompiledQuery, chunkSize = 1): AsyncIterableIterator<QueryResult<R>> {
     const executor = await this.#executorFor(sql);
     let rows: R[] = [];
-    for await (const row of executor.query<R>(sql, parameters as Parameter[])) {
+    for await (const row of executor.query<R>(sql, parameters as Parameter[], { signal: this.lock?.signal })) {
       if (rows.push(row) < chunkSize) continue;
       yield { rows };
       rows = [];
