@@ -80,6 +80,14 @@ const CASES: Readonly<Record<string, readonly [script: string, rows: string, cod
     `BEGIN; ${OFF} ${rebuild()} COMMIT;`,
     '1,2 / 1,2',
   ],
+  'a replayed transaction sees the same last_insert_rowid()': [
+    `INSERT INTO parent VALUES (-7); BEGIN; INSERT INTO child VALUES (last_insert_rowid()); ${rebuild()} COMMIT;`,
+    '-7,1,2 / -7,1,2',
+  ],
+  'a column that refers to a parent may be added with a default': [
+    `${OTHER} INSERT INTO other VALUES (1); ALTER TABLE other ADD COLUMN id REFERENCES parent DEFAULT 1; ${DELETE.replace('1', '2')}`,
+    '1 / 1',
+  ],
   'a rebuild that loses parents is rejected': [rebuild('WHERE id = 2'), '1,2 / 1,2', 1, DROP],
   'dropping a parent is rejected': ['DROP TABLE parent;', '1,2 / 1,2', 1, DROP],
   'dropping a parent is rejected with .bail off': ['.bail off\nDROP TABLE [parent];', '1,2 / 1,2', 1, DROP],

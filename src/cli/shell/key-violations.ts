@@ -63,5 +63,5 @@ export function isAboutKeys(error: unknown): error is DqliteError {
   // ON DELETE RESTRICT has the code of a trigger.
   if (sqliteCode === SQLITE_CONSTRAINT_TRIGGER) return message.includes('FOREIGN KEY');
   // SQLite names the schema of a missing parent table. The server mentions the PRAGMA if it was ignored in a transaction.
-  return /no such table: main\.|foreign key mismatch|foreign_keys=OFF/.test(message);
+  return /no such table: main\.|foreign key mismatch|REFERENCES column|foreign_keys=OFF/.test(message);
 }

@@ -5,6 +5,7 @@
 
 import { Plan } from '../../client/internal.ts';
 import { DqliteError } from '../../lib/errors.ts';
+import { texts } from './dump.ts';
 import { EarlierFailure } from './error.ts';
 import { newViolations, violationsIn, type Violations } from './key-violations.ts';
 import type { Rows } from './session.ts';
@@ -33,6 +34,13 @@ const SAVEPOINT = 'dqlite_script';
 const MAX_CHECKS = 100;
 const HINT =
   'nothing of this statement, its transaction, or later statements was saved. --foreign-keys off skips the check';
+
+export const lastRowid = async (query: SqlRunner['query']): Promise<string> =>
+  (await texts(query, 'SELECT CAST(last_insert_rowid() AS TEXT)'))[0]![0]!;
+
+/** SQL can set `last_insert_rowid()` only by an INSERT. */
+const settingRowid = (rowid: string): string =>
+  `CREATE TEMP TABLE dqlite_rowid (id INTEGER PRIMARY KEY); INSERT INTO dqlite_rowid VALUES (${rowid}); DROP TABLE dqlite_rowid`;
 
 export class PostponedCheck {
   readonly #shell: SqlRunner;
@@ -66,12 +74,13 @@ export class PostponedCheck {
     return this.#script.isOpen;
   }
 
-  /** Runs a statement of the script. */
-  async run(sql: string, isSilent: boolean): Promise<void> {
+  /** Runs a statement of the script. `rowid`: what `last_insert_rowid()` was when it first ran. */
+  async run(sql: string, isSilent: boolean, rowid?: string): Promise<void> {
     const plan = new Plan(sql);
     const { kind } = plan.first;
     const shell = this.#shell;
     const script = this.#script;
+    if (rowid !== undefined) await shell.exec(settingRowid(rowid));
     const isBegin = !script.isOpen && (kind === 'begin' || kind === 'savepoint');
     if (isBegin) await shell.exec(`SAVEPOINT ${SAVEPOINT}`);
     if (kind === 'commit' || kind === 'rollback') {

@@ -12,7 +12,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { scanSql } from '../../lib/sql/statements.ts';
 import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { childAtRisk, isAboutKeys, isSet, newViolations, violationsIn, type Violations } from './key-violations.ts';
-import { PostponedCheck, type SqlRunner } from './postponed-check.ts';
+import { lastRowid, PostponedCheck, type SqlRunner } from './postponed-check.ts';
 import { foreignKeysSetting, tableDefinition, type TableDefinition } from './statement.ts';
 import { quoteName } from './values.ts';
 
@@ -132,8 +132,11 @@ export class ScriptKeys {
     else if (first.verb !== 'INSERT' && (await this.#postponed?.tryToEnd()) === true) this.#postponed = undefined;
     const definition = tableDefinition(sql);
     if (definition !== undefined || first.kind === 'change') this.#changes(definition !== undefined);
+    // Neither a rollback nor a failed INSERT restores this value.
+    const needsRowid = this.#isAutomatic && /\blast_insert_rowid\b/i.test(sql);
+    const rowid = needsRowid ? await lastRowid(shell.query) : undefined;
     await this.#step(sql.length, where, async isReplay => {
-      if (this.#postponed !== undefined) return this.#postponed.run(sql, isReplay);
+      if (this.#postponed !== undefined) return this.#postponed.run(sql, isReplay, rowid);
       if (definition !== undefined) await this.#guard(definition);
       return shell.run(sql);
     });
