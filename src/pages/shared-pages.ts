@@ -13,7 +13,7 @@ import { schemaCookie } from './header.ts';
 import { NOTICES, placeOf, settle, SIZE, VERSION, type HeldVersion, type TableNotice } from './shared-table.ts';
 import { PageSlabs } from './slabs.ts';
 import { WriteSet } from './write-set.ts';
-import { takeWritten, type WrittenPages } from './written-pages.ts';
+import { addWritten, takeWritten, type WrittenPages } from './written-pages.ts';
 
 /** A page store as SQLite sees it. */
 export type SqlitePages = Pick<
@@ -70,7 +70,8 @@ export class SharedPages implements SqlitePages {
   #cookie = -1;
   /** Whether a transaction of this thread is open. */
   #isHeld = false;
-  #written: WrittenPages | undefined = undefined;
+  /** What SQLite has committed under the lock. It can commit several times, when user functions write. */
+  #written: WriteSet | undefined = undefined;
   readonly #mark = new Mark(new Nodes(), 0);
   readonly #own = new Int32Array(new SharedArrayBuffer(4));
   /**
@@ -198,7 +199,7 @@ export class SharedPages implements SqlitePages {
 
   /** Ends the transaction. Returns what SQLite has committed; undefined if that is nothing. */
   letGo(): WrittenPages | undefined {
-    const written = this.#written;
+    const written = this.#written && takeWritten(this.#written, this.slabs);
     this.#written = undefined;
     this.#isHeld = false;
     this.slabs.endOwn();
@@ -238,12 +239,12 @@ export class SharedPages implements SqlitePages {
   }
 
   sizeAt(_version: number): number {
-    return this.#size;
+    return this.#written?.size ?? this.#size;
   }
 
   /** Throws if a newer version has replaced the page. */
   imageAt(page: number, _version: number): number {
-    if (this.#isHeld) return this.#heldImageOf(page);
+    if (this.#isHeld) return this.#written?.imageOf(page) ?? this.#heldImageOf(page);
     const cells = this.#cells;
     const place = placeOf(page);
     const image = Atomics.load(cells, place);
@@ -278,8 +279,8 @@ export class SharedPages implements SqlitePages {
     return true;
   }
 
-  begin(_version: number = this.#label): WriteSet {
-    return new WriteSet(this.slabs, this.#size);
+  begin(version: number = this.#label): WriteSet {
+    return new WriteSet(this.slabs, this.sizeAt(version));
   }
 
   /** Keeps the pages for `letGo`. */
@@ -288,11 +289,12 @@ export class SharedPages implements SqlitePages {
     const cookie =
       first === undefined ? undefined : schemaCookie(this.slabs.bytesOf(first), this.slabs.offsetOf(first));
     if (cookie !== undefined && cookie !== this.schemaCookieAt(this.#label)) this.isSchemaDoubtful = true;
-    this.#written = takeWritten(set, this.slabs);
+    addWritten((this.#written ??= this.begin()), set, this.slabs);
     return this.pin(++this.#label);
   }
 
   skipVersion(): void {
-    this.#label++;
+    // A query that is still running keeps its pin, and its functions may write again.
+    this.pin(++this.#label);
   }
 }

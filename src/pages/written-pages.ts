@@ -11,20 +11,30 @@ export interface WrittenPages {
   readonly pages: Uint8Array;
 }
 
-/** Takes the pages out of a write set. */
-export function takeWritten(set: WriteSet, slabs: PageSlabs): WrittenPages {
+/** Moves the pages of a commit into the set that has those of the commits before it. */
+export function addWritten(all: WriteSet, set: WriteSet, slabs: PageSlabs): void {
   const { images, size, baseLimit } = set;
-  const numbers = [...images.keys()].filter(page => page <= size);
+  all.truncate(Math.max(1, baseLimit));
+  for (const [page, image] of images) {
+    all.drop(page);
+    all.adopt(page, image);
+  }
   // SQLite does not write pages that were allocated and freed within the transaction. They are zeros.
-  for (let page = baseLimit + 1; page <= size; page++) if (!images.has(page)) numbers.push(page);
-  const written = numbers.filter(page => page !== LOCK_BYTE_PAGE);
+  for (let page = baseLimit + 1; page <= size; page++) if (!images.has(page)) slabs.view(all.write(page)).fill(0);
+  images.clear();
+  all.truncate(size);
+}
+
+/** Takes the pages out of a set that `addWritten` has filled. */
+export function takeWritten(set: WriteSet, slabs: PageSlabs): WrittenPages {
+  const { images, size } = set;
+  const written = [...images].filter(([page]) => page !== LOCK_BYTE_PAGE);
   const pages = new Uint8Array(written.length * (8 + PAGE_SIZE));
   const view = new DataView(pages.buffer);
-  for (const [i, page] of written.entries()) {
+  for (const [i, [page, image]] of written.entries()) {
     const start = i * (8 + PAGE_SIZE);
     view.setUint32(start, page, true);
-    const image = images.get(page);
-    if (image !== undefined) pages.set(slabs.view(image), start + 8);
+    pages.set(slabs.view(image), start + 8);
   }
   set.discard();
   return { size, pages };

@@ -161,6 +161,55 @@ test('functions of node:sqlite can run statements, and each write takes effect o
   assert.equal(value('PRAGMA integrity_check'), 'ok');
 });
 
+const CALLERS: Readonly<Record<string, readonly [setup: string, query: string]>> = {
+  'a query': ['', 'SELECT act(id) FROM parent'],
+  'a PRAGMA': ['CREATE INDEX i ON parent (act(id))', 'PRAGMA integrity_check'],
+};
+/** What the function runs for the first row and for the second one. */
+const NESTED: Readonly<Record<string, readonly [string, string]>> = {
+  'writes to several tables': ['INSERT INTO log VALUES (zeroblob(9000))', 'INSERT INTO child VALUES (2)'],
+  'reads its writes': ['INSERT INTO log VALUES (zeroblob(9000))', 'INSERT INTO log SELECT length(what) FROM log'],
+  'writes after a write without effect': ['UPDATE child SET parent = parent', 'INSERT INTO log VALUES (1)'],
+  'runs transactions': ['BEGIN; INSERT INTO log VALUES (1); COMMIT', 'BEGIN; INSERT INTO child VALUES (2); COMMIT'],
+  'writes and then fails': ['INSERT INTO log VALUES (1)', 'INSERT INTO child VALUES (9)'],
+};
+
+for (const [caller, [setup, query]] of Object.entries(CALLERS)) {
+  for (const [name, statements] of Object.entries(NESTED)) {
+    test(`a function that ${caller} calls outside of a transaction ${name}`, () => {
+      const outcomeOn = (db: DatabaseSync): unknown[] => {
+        let isActive = false;
+        db.function('act', { deterministic: true }, (id: number) => {
+          if (isActive) db.exec(statements[id - 1]!);
+          return id;
+        });
+        db.exec(`${SCHEMA}; ${setup}`);
+        const ask = (sql: string): unknown => {
+          try {
+            return db.prepare(sql).all();
+          } catch (error) {
+            return String(error);
+          }
+        };
+        isActive = true;
+        const answer = ask(query);
+        isActive = false;
+        return [answer, db.isTransaction, ...[LOG, 'SELECT * FROM child', 'PRAGMA integrity_check'].map(ask)];
+      };
+      const db = new DatabaseSync(`${caller} ${name}.db`, options);
+      assert.deepEqual(outcomeOn(db), outcomeOn(new DatabaseSync(':memory:')));
+      db.close();
+    });
+  }
+}
+
+test('a transaction at the leader ends when a repeated savepoint name is released after ROLLBACK TO', () => {
+  new Database('savepoints.db', options).close();
+  const db = new Database('savepoints.db', { ...options, readonly: true });
+  assert.equal(db.exec('SAVEPOINT a; SAVEPOINT b; SAVEPOINT a; ROLLBACK TO b').inTransaction, true);
+  assert.equal(db.exec('RELEASE a').inTransaction, false);
+});
+
 test('an iterator survives the error that ends its transaction, and a new run frees its table', () => {
   const db = new DatabaseSync('iterator.db', options);
   db.exec(`${SCHEMA}; BEGIN`);

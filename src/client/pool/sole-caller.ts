@@ -13,6 +13,7 @@ interface Connection {
   readonly isBroken: boolean;
   /** The temporary objects that statements on it have created. */
   readonly temporary: ConnectionUse['created'];
+  readonly isResumed: boolean;
 }
 
 const TEMPORARY_HINT = 'use reserve() for a dedicated connection, or transaction()';
@@ -45,10 +46,16 @@ export class SoleCaller {
     if (!(error instanceof DqliteError) || this.#isOverlapping || this.#home?.isBroken === false) return false;
     const missing = /^no such table: (?:temp\.)?(.*)$/i.exec(error.message)?.[1]!.toLowerCase();
     if (!leftover.temporary.some(({ name }) => name === missing)) return false;
-    this.#forget();
-    this.#home = leftover;
-    for (const { name, isTrigger } of leftover.temporary) this.#temporary.set(name, isTrigger);
+    this.#adopt(leftover, leftover.temporary);
     return true;
+  }
+
+  /** Makes a connection the home, if there are objects that it has. */
+  #adopt(connection: Connection, objects: ConnectionUse['created']): void {
+    if (objects.length === 0) return;
+    if (connection !== this.#home) this.#forget();
+    this.#home = connection;
+    for (const { name, isTrigger } of objects) this.#temporary.set(name, isTrigger);
   }
 
   /** Must be called before a statement outside of a transaction runs on a pooled connection. Throws DqliteError USAGE. */
@@ -66,6 +73,7 @@ export class SoleCaller {
   /** Must be called before every statement. Throws DqliteError USAGE if it needs temporary objects that it cannot see. */
   running(connection: Connection, plan: Plan): void {
     if (this.#home !== undefined) this.#checkTemporary(connection, plan);
+    if (connection.isResumed) this.#adopt(connection, plan.connectionUse.created);
     if (plan.changesRows) this.#writer = this.#isOverlapping ? 'unknown' : connection;
   }
 

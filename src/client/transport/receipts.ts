@@ -39,10 +39,15 @@ export interface Receipt extends Progress {
 
 export const hasReceipts = (connection: Reserved): boolean => sessionOf(connection)?.hasReceipts === true;
 
-/** Continues the counters of an earlier connection. Idle transactions keep the write lock until another writer wants it. */
+/**
+ * Makes a connection the successor of an earlier one. A statement that needs temporary objects of that one is rejected. If the
+ * server has receipts, it continues the counters, and idle transactions keep the write lock until another writer wants it.
+ */
 export async function resumeSession(connection: Reserved, { lastInsertId, changes }: Counters): Promise<void> {
-  const options = sessionOption.keepsIdleLock;
-  await sessionOf(connection).connection.call({ kind: 'session', options, lastInsertId, changes });
+  const session = sessionOf(connection);
+  if (session !== undefined) session.isResumed = true;
+  if (!hasReceipts(connection)) return;
+  await session.connection.call({ kind: 'session', options: sessionOption.keepsIdleLock, lastInsertId, changes });
 }
 
 /** Tags the requests that follow on a connection. */

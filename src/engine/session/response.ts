@@ -149,12 +149,15 @@ export class Response implements StreamResponse {
     this.#receipt = undefined;
   }
 
-  /** Notes that the current statement, which ends at `tail`, has made `version`. The client must have its counters. */
-  published(version: number, tail: number): void {
+  /**
+   * Notes that the current statement, which ends at `tail`, has made `version`. The client must have its counters.
+   * `isQuery`: the client takes the statement for a read, so its tag belongs to the next write.
+   */
+  published(version: number, tail: number, isQuery = false): void {
     this.#version = version;
     this.#isOwnVersion = true;
     this.#hasPublished = true;
-    this.#issueReceipt(version, tail);
+    if (!isQuery) this.#issueReceipt(version, tail);
   }
 
   /** Notes that the statement ran in a group that has ended at `version`. `isOwn`: the group has made that version. */

@@ -152,7 +152,7 @@ function noteEffects(
   if (failure === undefined && kind === 'commit' && client.deleteOnCommit) version = database.deleteContent();
   else if (version > 0) database.changes.published();
   if (version > 0) {
-    response.published(version, tail);
+    response.published(version, tail, kind === 'other' && statement.isReadOnly);
     if (failure !== undefined) failure.keptRows = true;
   }
   // SQLite calls ATTACH and DETACH read-only, but they change the schema too.

@@ -215,8 +215,7 @@ export class ClusterConnection implements SyncConnection {
     if (this.#transaction.isOpen) return on('local', local);
     const place = this.#placement.placeOf(sql, text);
     const mayBeAlone = !this.inTransaction && place !== 'leader';
-    const alone = (): T | typeof AT_LEADER =>
-      this.#alone(() => on('local', text.isRead ? () => this.#near.atomically(local) : local));
+    const alone = (): T | typeof AT_LEADER => this.#alone(() => on('local', local));
     // Only SQLite itself counts the rows that disappear with a table, because of their foreign keys.
     const triesLocal = mayBeAlone && (place !== 'any' || text.verb === 'DROP');
     const result = triesLocal ? alone() : AT_LEADER;

@@ -262,18 +262,6 @@ export class LocalConnection {
     return this.run(sql, []);
   }
 
-  /** Runs a query between BEGIN and COMMIT. Otherwise each write of a user function would be a commit of its own. */
-  atomically<T>(query: () => T): T {
-    this.runEnd('BEGIN');
-    try {
-      const result = query();
-      this.runEnd('COMMIT');
-      return result;
-    } finally {
-      if (this.isOpen) this.runEnd('ROLLBACK');
-    }
-  }
-
   /** As `run`, for a statement that returns rows. */
   rowsWithin(sql: string, values: readonly SqlValue[], bigints: boolean, limit: number): Rows {
     return this.#within(connection =>

@@ -112,7 +112,7 @@ export class LocalTransaction {
     } catch (error) {
       if (this.#near.hasLostLock) throw lost();
       // SQLite has ended the transaction by itself, for instance after OR ROLLBACK.
-      if (!this.#isAlone && !this.#near.isOpen) this.#end();
+      if (!this.#near.isOpen) this.#end();
       throw error;
     } finally {
       this.#thread.works(this.#id);
@@ -131,6 +131,8 @@ export class LocalTransaction {
 
   /** SQLite has ended the transaction, or never will. */
   #end(): void {
+    // A user function has ended its own transaction. The statement that called it still needs the lock.
+    if (this.#isAlone) return;
     const { written, counters } = this.#close();
     if (written === undefined) this.#thread.call('rollBack', this.#id, counters);
     else this.#thread.call('commit', this.#id, { ...written, ...counters });

@@ -41,8 +41,9 @@ export class TransactionState {
       this.#phase = 'open';
       this.#savepoints.push(nameIn(text));
     } else if (kind === 'rollback' || this.isEnd(text, statement)) this.ended();
-    else if (kind === 'release') {
-      this.#savepoints = this.#savepoints.slice(0, Math.max(0, this.#savepoints.lastIndexOf(nameIn(text))));
+    else if (kind === 'release' || kind === 'rollbackTo') {
+      const position = this.#savepoints.lastIndexOf(nameIn(text));
+      this.#savepoints = this.#savepoints.slice(0, Math.max(0, kind === 'release' ? position : position + 1));
     }
   }
 

@@ -18,6 +18,7 @@ import {
 } from '../../client/internal.ts';
 import type { ThreadHost } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
+import { isLocked } from './repeats.ts';
 import { unlessSilent } from './silence.ts';
 
 /** The next leader needs the receipts from the tag's index on. An older index might lie before its last snapshot. */
@@ -107,11 +108,13 @@ export class LeaderLink {
   /**
    * As `call`, for work that sends `sql` and may commit. If the response is lost, resolves with what `recover` makes of the
    * receipt, or rejects with `committed: false`. The outcome stays unknown only if no leader can tell it.
+   * `lacksCounters`: the response has rows instead of counters.
    */
   async write<T>(
     sql: string,
     work: (connection: Reserved) => Promise<T>,
     recover: (receipt: Receipt) => T,
+    lacksCounters = false,
   ): Promise<T> {
     const tag = await this.#freshTag();
     if (tag === undefined) return this.call(work);
@@ -119,14 +122,28 @@ export class LeaderLink {
     try {
       result = await this.call(work);
     } catch (error) {
-      if (!isLoss(error)) await this.#advance();
-      else if (error instanceof DqliteError && error.committed === 'unknown') {
-        return recover(await this.#receiptOf(tag, sql, error));
+      if (error instanceof DqliteError && error.committed === 'unknown') {
+        if (isLoss(error)) return recover(await this.#receiptOf(tag, sql, error));
+        if (isLocked(error)) return recover(await this.#receiptOfScript(tag, sql, error));
       }
+      if (!isLoss(error)) await this.#advance();
       throw error;
     }
     await this.#advance();
+    if (lacksCounters && this.#connection === undefined) {
+      // They would have come with the next tag. Without a receipt, the new connection has those from before the write.
+      const lost = new DqliteError('CONNECTION', 'the connection was lost');
+      await this.#receiptOf(tag, sql, lost).catch(() => this.disconnect());
+    }
     return result;
+  }
+
+  /** Finds out how far a script got before a statement did not get the write lock. Rejects if nothing was committed. */
+  async #receiptOfScript(tag: CurrentTag, sql: string, locked: DqliteError): Promise<Receipt> {
+    const outcome = await this.call(connection => askOutcome(connection, tag, sql)).catch(() => 'forgotten' as const);
+    await this.#advance();
+    if (typeof outcome !== 'string') return outcome;
+    throw outcome === 'absent' ? withEffect(locked, { committed: false }) : locked;
   }
 
   async #freshTag(): Promise<CurrentTag | undefined> {

@@ -23,7 +23,7 @@ export function mayRepeat(error: unknown, statements: readonly StatementText[]):
 }
 
 export const hasRun = (error: unknown): boolean =>
-  error instanceof DqliteError && error.code === 'SQLITE' && !isLocked(error);
+  error instanceof DqliteError && error.code === 'SQLITE' && (!isLocked(error) || error.committed === 'unknown');
 
 export const isLocked = (error: unknown): boolean =>
   error instanceof DqliteError &&

@@ -57,6 +57,7 @@ const MAX_RECOVERIES = 3;
 const BEGIN = 'BEGIN IMMEDIATE';
 /** After an error it shows whether the transaction is still open. */
 const PROBE = 'BEGIN';
+const COUNTERS = 'SELECT last_insert_rowid(), changes()';
 
 const SCHEMA = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
   UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
@@ -144,8 +145,8 @@ export class DriverSession {
   async run(sql: string, values: readonly SqlValue[]): Promise<Changes> {
     const [statement] = scanSql(sql).statements;
     if (statement!.givesRows) {
-      await this.rows(sql, values, 0);
-      if (this.#mayHaveCounted) await this.#askCounters();
+      const { rows } = await this.#query(sql, values);
+      if (this.#mayHaveCounted) await this.#askCounters(statement!, rows.length);
       return this.#changes(statement!.returning ? this.#latestChanges : 0);
     }
     if (UNDOES.has(statement!.kind)) {
@@ -164,10 +165,24 @@ export class DriverSession {
     return { columns: [], rows: [], rowsAffected };
   }
 
-  async #askCounters(): Promise<void> {
-    const { rows } = await this.rows('SELECT last_insert_rowid(), changes()', [], 1);
-    const [lastInsertId, changes] = rows[0]! as [bigint, bigint];
-    this.#counted({ lastInsertId, changes: Number(changes) });
+  /** Gets the counters after a statement that returned so many rows. Outside of a transaction it is committed by now. */
+  async #askCounters({ returning, verb }: StatementText, rowCount: number): Promise<void> {
+    const link = this.#link;
+    const ask = (connection: Reserved): Promise<Result> => connection.query(COUNTERS, [], STORED_ROWS).result();
+    let result: Result | void = undefined;
+    if (this.#transaction.isOpen) result = await this.#execute(COUNTERS, ask);
+    // A new connection would not know them.
+    else if (link.connection !== undefined) result = await link.call(ask).catch(() => link.disconnect());
+    if (result !== undefined) {
+      const [lastInsertId, changes] = result.rows[0] as [bigint, bigint];
+      return this.#counted({ lastInsertId, changes: Number(changes) });
+    }
+    if (!returning) return;
+    this.#counted({ lastInsertId: this.#lastInsertRowid, changes: rowCount });
+    if (rowCount === 0 || verb === 'UPDATE' || verb === 'DELETE') return;
+    const message =
+      'the statement was committed, but its lastInsertRowid was lost with the leader. Do not run it again';
+    throw new DqliteError('CONNECTION', message, { committed: 'unknown' });
   }
 
   #changes(changes: number): Changes {
@@ -175,12 +190,17 @@ export class DriverSession {
   }
 
   async rows(sql: string, values: readonly SqlValue[], limit: number): Promise<Found> {
-    const { columns, rows } = await this.#execute(sql, connection =>
+    const { columns, rows } = await this.#query(sql, values);
+    return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit) as SqlValue[][] };
+  }
+
+  async #query(sql: string, values: readonly SqlValue[]): Promise<Result> {
+    const result = await this.#execute(sql, connection =>
       connection.query(sql, values.map(parameterOf), STORED_ROWS).result(),
     );
     // An index comes with the counters.
     this.#mayHaveCounted ||= this.index === undefined && scanSql(sql).statements[0]!.returning;
-    return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit) as SqlValue[][] };
+    return result;
   }
 
   async iterate(sql: string, values: readonly SqlValue[]): Promise<Batch & { readonly cursor: number }> {
@@ -405,7 +425,9 @@ export class DriverSession {
     const commits = (statement: StatementText): boolean =>
       transaction.isOpen ? transaction.isEnd(sql, statement) : !statement.isRead && !WITHOUT_EFFECT.has(statement.kind);
     return this.#attempt(sql, statements =>
-      statements.some(commits) ? this.#link.write(sql, work, resultOf) : this.#link.call(work),
+      statements.some(commits)
+        ? this.#link.write(sql, work, resultOf, statements[0]!.returning)
+        : this.#link.call(work),
     );
   }
 
@@ -468,9 +490,8 @@ export class DriverSession {
     this.#isNew = true;
     this.isLeaderOld = !takesPages(connection);
     for (const pragma of this.#settings) await connection.exec(pragma);
-    if (!hasReceipts(connection)) return;
     await resumeSession(connection, { lastInsertId: this.#lastInsertRowid, changes: this.#latestChanges });
-    this.#isNew = false;
+    this.#isNew = !hasReceipts(connection);
   }
 
   /** Uses another client, which waits for locks for another time, if that is possible now. */

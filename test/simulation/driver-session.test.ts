@@ -1,0 +1,142 @@
+/** The state of a synchronous connection, and its results, when the leader is lost or the database is locked. */
+
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { Client } from '../../src/client/client.ts';
+import { synchronousWasm } from '../../src/simulation/index.ts';
+import { failedOf } from '../../src/sync/thread/failures.ts';
+import { DriverSession } from '../../src/sync/thread/session.ts';
+import { ClusterWorld } from './cluster-world.ts';
+
+const TIMEOUT_MS = 5000;
+const INSERT = "INSERT INTO t (v) VALUES ('x')";
+
+let wasm: Disposable;
+
+before(() => {
+  wasm = synchronousWasm();
+});
+
+after(() => wasm[Symbol.dispose]());
+
+interface Scene {
+  readonly world: ClusterWorld;
+  readonly other: Client;
+  /** Starts all members, resets the table to one row with the id 7, and runs these statements in a new session. */
+  open(...setup: string[]): Promise<DriverSession>;
+  count(): Promise<number>;
+}
+
+async function play(work: (scene: Scene) => Promise<void>): Promise<void> {
+  const options = { seed: 1, nodes: 3, snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20 };
+  const world = new ClusterWorld({ ...options, fileLatencyMs: () => 0.1, latencyMs: () => 1 }, () => {});
+  const connect = (more = {}): Client =>
+    Client.create({ servers: world.servers, database: 'app.db', ...more }, world.clientHost);
+  const other = connect();
+  const restart = async (): Promise<void> => {
+    for (const member of world.members) if (!member.isRunning) await member.start();
+    await world.sleep(1000);
+  };
+  const open: Scene['open'] = async (...setup) => {
+    await restart();
+    await other.exec("DELETE FROM t; INSERT INTO t VALUES (7, 'first')");
+    const client = connect({ acquireTimeoutMs: TIMEOUT_MS, lockTimeoutMs: TIMEOUT_MS, maxConnections: 2 });
+    const session = new DriverSession(client, world.clientHost, TIMEOUT_MS, false);
+    for (const sql of ['SELECT 1', ...setup]) await session.run(sql, []);
+    return session;
+  };
+  const count = async (): Promise<number> => {
+    await restart();
+    return (await other.query('SELECT * FROM t')).length;
+  };
+  const live = async (): Promise<void> => {
+    await world.found();
+    await other.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, v); CREATE INDEX i ON t (v)');
+    await work({ world, other, open, count });
+  };
+  await world.scheduler.run(Promise.race([live(), world.violation]));
+}
+
+/** Returns the result of a call, or its error code for the application. Kills the leader, or all members, meanwhile. */
+async function interrupt(world: ClusterWorld, call: Promise<object>, delayMs: number, all = false): Promise<unknown> {
+  const victims = all ? world.members : [world.leader()!];
+  const killed = world.sleep(delayMs).then(() => victims.forEach(member => member.end('kill')));
+  const outcome = await call.catch((error: unknown) => failedOf(error, undefined).code);
+  await killed;
+  return outcome;
+}
+
+const INSERTED = { changes: 1, latestChanges: 1, lastInsertRowid: 8n };
+
+test('run() of a write with RETURNING returns its counters, whenever the leader is killed', () =>
+  play(async ({ world, open, count }) => {
+    for (let delayMs = 0.5; delayMs < 9; delayMs++) {
+      const session = await open();
+      const outcome = await interrupt(world, session.run(`${INSERT} RETURNING v`, []), delayMs);
+      assert.deepEqual([outcome, session.hasWritten, await count()], [INSERTED, true, 2], `after ${delayMs} ms`);
+    }
+  }));
+
+test('a committed write with RETURNING is never reported as one to repeat', () =>
+  play(async ({ world, open, count }) => {
+    for (let delayMs = 2.5; delayMs < 9; delayMs++) {
+      const session = await open();
+      const outcome = await interrupt(world, session.run(`${INSERT} RETURNING v`, []), delayMs, true);
+      const expected = (await count()) === 2 ? INSERTED : 'SQLITE_BUSY';
+      if (outcome !== 'DQLITE_OUTCOME_UNKNOWN') assert.deepEqual(outcome, expected, `after ${delayMs} ms`);
+    }
+  }));
+
+test('a statement does not use the permanent table after the temporary one was lost with the leader', () =>
+  play(async ({ world, open, count }) => {
+    const session = await open('CREATE TEMP TABLE t (v)');
+    assert.equal(await interrupt(world, session.run('DELETE FROM t', []), 0.5), 'SQLITE_MISUSE');
+    await session.run('CREATE TEMP TABLE t (v)', []);
+    await session.run('DELETE FROM t', []);
+    assert.equal(await count(), 1);
+  }));
+
+test('a query that writes leaves no receipt that the next write could be mistaken for', () =>
+  play(async ({ world, open, count }) => {
+    const session = await open('SELECT * FROM pragma_optimize(0x10002)');
+    assert.deepEqual(await interrupt(world, session.run(INSERT, []), 0.5), INSERTED);
+    assert.equal(await count(), 2);
+  }));
+
+/** Holds the write lock, without being idle. */
+const hold = ({ world, other }: Scene, durationMs: number): Promise<void> =>
+  other.transaction(async tx => {
+    for (let ms = 0; ms < durationMs; ms += 100) await Promise.all([tx.query('SELECT 1'), world.sleep(100)]);
+  });
+
+test('a script waits for the write lock like a single statement', () =>
+  play(async scene => {
+    const session = await scene.open();
+    const held = hold(scene, 4 * TIMEOUT_MS);
+    await scene.world.sleep(100);
+    await assert.rejects(session.script(`${INSERT}; ${INSERT}`), { sqliteName: 'SQLITE_BUSY', committed: false });
+    session.leastMs = 60_000;
+    await Promise.all([held, session.script(`${INSERT}; ${INSERT}`)]);
+    assert.equal(await scene.count(), 3);
+  }));
+
+test('a script continues after the statements that were committed before it lost the write lock', () =>
+  play(async scene => {
+    const session = await scene.open();
+    const later = (delayMs: number, work: () => Promise<void>): Promise<void> => scene.world.sleep(delayMs).then(work);
+    // The second transaction is next in the queue after the first statement of the script.
+    await Promise.all([
+      hold(scene, 300),
+      later(100, () => session.script(`${INSERT}; ${INSERT}`)),
+      later(200, () => hold(scene, 1.5 * TIMEOUT_MS)),
+    ]);
+    assert.equal(await scene.count(), 3);
+  }));
+
+test('run() of a write with RETURNING that changes no page counts its rows, whenever the leader is killed', () =>
+  play(async ({ world, open }) => {
+    for (let delayMs = 2.5; delayMs < 7; delayMs++) {
+      const outcome = await interrupt(world, (await open()).run('UPDATE t SET v = v RETURNING v', []), delayMs);
+      assert.deepEqual(outcome, { ...INSERTED, lastInsertRowid: 0n }, `after ${delayMs} ms`);
+    }
+  }));
