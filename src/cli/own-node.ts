@@ -24,7 +24,7 @@ export interface OwnNodeOptions extends Protection {
 export async function startOwnNode({ servers, ...options }: OwnNodeOptions): Promise<() => Promise<void>> {
   const isAlone = servers.every(server => server === options.address);
   const start = async (): Promise<Node> =>
-    Node.start({ ...options, ...(isAlone ? {} : { join: servers }), thread: false, onFailure: () => {} });
+    Node.start({ ...options, ...(isAlone ? {} : { join: servers }), thread: false, stderrLevel: 'error' });
   const node = await whenFree(options.directory, start);
   if (node === undefined) return async () => {};
   try {

@@ -1,10 +1,19 @@
 /** `dqlite-node serve`: runs one node until it is told to stop. */
 
-import { isLoopback, isServiceName, isWildcard, parseAddress, type Logger, type Protection } from '../host/index.ts';
+import {
+  isLoopback,
+  isServiceName,
+  isWildcard,
+  LOG_LEVELS,
+  parseAddress,
+  stderrLogger,
+  type Logger,
+  type LogLevel,
+  type Protection,
+} from '../host/index.ts';
 import { messageOf } from '../lib/errors.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { Node, type NodeOptions } from '../node/index.ts';
-import { LOG_LEVELS, stderrLogger, type LogLevel } from './logger.ts';
 import { addressOption, openFiles, PROTECTION_OPTIONS, protectionOf, serversOption } from './connection-options.ts';
 import { ARCHIVE_OPTIONS, ARCHIVE_USAGE, archiveOf } from './archive-options.ts';
 import { HTTP_OPTIONS, HTTP_USAGE, httpOf } from './http-options.ts';

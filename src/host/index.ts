@@ -10,6 +10,7 @@ export {
   type ParsedAddress,
 } from './address.ts';
 export { parseRestorePoint, parseTime, timeText } from './time-text.ts';
+export { LOG_LEVELS, stderrLogger, type LogLevel } from './stderr-logger.ts';
 export { systemText } from './system-text.ts';
 export { absolutePath } from './node-files.ts';
 export { nodeHost, sameBytes } from './node.ts';

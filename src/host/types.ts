@@ -237,7 +237,7 @@ export interface Net {
   flush(): void;
 }
 
-/** Receives log records. The methods are those of pino. By default nothing is logged. */
+/** Receives log records. The methods are those of pino. */
 export interface Logger {
   debug(fields: object, message: string): void;
   info(fields: object, message: string): void;

@@ -9,6 +9,7 @@ export type {
   HttpsServer,
   KeyPair,
   Logger,
+  LogLevel,
   PeerKind,
   Protection,
 } from '../host/index.ts';

@@ -6,7 +6,7 @@ import {
   absolutePath,
   checkRuntime,
   HttpsPort,
-  silentLogger,
+  stderrLogger,
   type ByteStream,
   type PeerKind,
   type Protection,
@@ -49,10 +49,11 @@ export class Node {
    */
   static async start(options: NodeOptions): Promise<Node> {
     checkRuntime();
-    const checked = withAbsolutePaths(checkedOptions(options));
+    const { stderrLevel = 'warn', ...given } = withAbsolutePaths(checkedOptions(options));
+    const checked = { ...given, logger: given.logger ?? stderrLogger(stderrLevel, 'dqlite-node') };
     const { server, tls, ...others } = checked;
     if (server === undefined) return Node.#start(checked, undefined);
-    const port = new HttpsPort(server, tls!, checked.logger ?? silentLogger);
+    const port = new HttpsPort(server, tls!, checked.logger);
     const node = await Node.#start({ ...others, dial: port.dial }, port);
     port.serve((stream, head, from) => node.accept(stream, head, from));
     return node;

@@ -4,12 +4,14 @@ import type { ArchiveOptions } from '../archive/index.ts';
 import type { RoleOptions } from '../cluster/index.ts';
 import { defaultEngineOptions, type EngineOptions } from '../engine/options.ts';
 import {
+  LOG_LEVELS,
   parseAddress,
   serverAddresses,
   type Dial,
   type Host,
   type HttpsServer,
   type Logger,
+  type LogLevel,
   type Protection,
 } from '../host/index.ts';
 import type { HttpOptions } from '../http/options.ts';
@@ -44,7 +46,10 @@ export interface NodeOptions extends Protection {
   readonly archive?: string | ArchiveOptions | undefined;
   /** Also answer HTTP, for clients of libSQL, scripts, probes and Prometheus (docs/reference/http-api.md). */
   readonly http?: HttpOptions | undefined;
+  /** Receives all log records. Without it, warnings and errors go to stderr. */
   readonly logger?: Logger | undefined;
+  /** The lowest level that goes to stderr if there is no `logger` (default `warn`). */
+  readonly stderrLevel?: LogLevel | undefined;
   /** Called with the error when the node stops by itself. */
   readonly onFailure?: ((error: unknown) => void) | undefined;
 
@@ -221,6 +226,9 @@ const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
   archive: (_name, value) => checkArchive(value),
   http: (_name, value) => checkHttp(value),
   logger: ofType('object'),
+  stderrLevel: (name, value) => {
+    if (!LOG_LEVELS.includes(value as LogLevel)) refuse(`${name} must be one of ${LOG_LEVELS.join(', ')}`);
+  },
   onFailure: ofType('function'),
   id: unsigned(1n),
   new: ofType('boolean'),

@@ -1,0 +1,52 @@
+/** Writes log lines in logfmt to stderr. */
+
+import { writeSync } from 'node:fs';
+import { isMainThread } from 'node:worker_threads';
+import type { Logger } from './types.ts';
+
+export const LOG_LEVELS = ['debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
+export type LogLevel = (typeof LOG_LEVELS)[number];
+
+/** `name` marks the lines if the process is somebody else's application. */
+export function stderrLogger(level: LogLevel, name?: string): Logger {
+  const least = LOG_LEVELS.indexOf(level);
+  const method = (own: LogLevel): ((fields: object, message: string) => void) => {
+    if (LOG_LEVELS.indexOf(own) < least) return () => {};
+    return (fields, message) => {
+      let line = `time=${new Date().toISOString()} level=${own}${name === undefined ? '' : ` name=${name}`} msg=${quoted(message)}`;
+      for (const [key, value] of Object.entries(fields)) {
+        if (value !== undefined) line += ` ${key}=${quoted(textOf(value))}`;
+      }
+      writeLine(line);
+    };
+  };
+  return {
+    debug: method('debug'),
+    info: method('info'),
+    warn: method('warn'),
+    error: method('error'),
+    fatal: method('fatal'),
+  };
+}
+
+/** Unlike `process.stderr.write`, this does not crash the process if stderr is a closed pipe. */
+function writeLine(line: string): void {
+  let rest = Buffer.from(`${line}\n`);
+  try {
+    // A worker's `console` writes through the main thread, which the synchronous driver blocks.
+    if (!isMainThread) rest = rest.subarray(writeSync(2, rest));
+  } catch {
+    // The pipe is full or closed.
+  }
+  if (rest.length > 0) console.error('%s', rest.toString().slice(0, -1));
+}
+
+function textOf(value: unknown): string {
+  if (value instanceof Error) return value.stack ?? value.message;
+  if (typeof value === 'string') return value;
+  return JSON.stringify(value, (_key, inner: unknown) => (typeof inner === 'bigint' ? String(inner) : inner)) ?? '';
+}
+
+function quoted(text: string): string {
+  return /^[\w.:/@+-]+$/.test(text) ? text : JSON.stringify(text);
+}
