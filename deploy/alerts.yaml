@@ -81,9 +81,24 @@ groups:
           summary: 'The archive differs from the databases of {{ $labels.instance }}.'
           description: 'Run `dqlite-node verify`, which says what differs.'
 
+      # A node has no verification time until its first verification, so the second part covers nodes that never manage one.
       - alert: DqliteArchiveUnproved
-        expr: time() - max by (job) (dqlite_archive_proved_time_seconds) > 3 * 86400
+        expr: >-
+          time() - max by (job) (max_over_time(dqlite_archive_proved_time_seconds[6h])) > 3 * 86400
+          or (
+            count by (job) (dqlite_archive_writable) and count by (job) (dqlite_archive_writable offset 6h)
+            unless count by (job) (count_over_time(dqlite_archive_proved_time_seconds[6h]))
+          )
         labels: { severity: warning }
         annotations:
-          summary: 'The archive of {{ $labels.job }} was last compared with the databases {{ $value | humanizeDuration }} ago.'
-          description: 'A node that does not lead does this once a day. See whether one runs, and reaches the archive.'
+          summary: 'The archive of {{ $labels.job }} has no recent verification.'
+          description: 'A follower verifies it 10 minutes after its start, and then daily. Run `dqlite-node verify`, which says why that fails.'
+
+      # Delete this rule if the cluster runs without an archive on purpose.
+      - alert: DqliteNoArchive
+        expr: count by (job) (dqlite_leader) unless count by (job) (dqlite_archive_writable)
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: 'No node of {{ $labels.job }} has an archive.'
+          description: 'Nothing is backed up, and the other archive alerts cannot fire. Start the nodes with --archive.'

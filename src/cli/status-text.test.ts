@@ -8,7 +8,16 @@ import { statusText } from './status-text.ts';
 function status(members: readonly Partial<MemberStatus>[], forMs = 0): ClusterStatus {
   const usual = { id: 1n, address: 'a:1', role: 'voter', state: 'leader', answer: '', hasAnswered: true } as const;
   const full = members.map(member => ({ ...usual, version: '1', ...member }) as MemberStatus);
-  const facts = { isHealthy: true, problems: [], canWrite: true, mayFail: 0, writes: '', cluster: undefined, term: 3 };
+  const facts = {
+    isHealthy: true,
+    problems: [],
+    restartBlockers: [],
+    canWrite: true,
+    mayFail: 0,
+    writes: '',
+    cluster: undefined,
+    term: 3,
+  };
   const rights = { isOn: false, obstacles: [] };
   return {
     ...facts,

@@ -45,6 +45,14 @@ export function statusText(status: ClusterStatus): string {
   return ended(lines);
 }
 
+export function restartCheckText({ problems, restartBlockers, writes }: ClusterStatus): string {
+  return ended([
+    restartBlockers.length === 0 ? `ready for the next restart (${writes})` : 'not ready for the next restart:',
+    ...restartBlockers.map(problem => `- ${problem}`),
+    ...problems.filter(problem => !restartBlockers.includes(problem)).map(problem => `warning: ${problem}`),
+  ]);
+}
+
 function ended(lines: readonly string[]): string {
   return lines.map(line => `${onOneLine(line)}\n`).join('');
 }

@@ -4,13 +4,15 @@ import { clusterStatus } from '../cluster/index.ts';
 import { toJson } from '../lib/json.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { Output } from './shell/io.ts';
-import { statusText } from './status-text.ts';
+import { restartCheckText, statusText } from './status-text.ts';
 import { readOptions } from './usage.ts';
 
-const USAGE = `dqlite-node status -s <host:port,...> [--json]
+const USAGE = `dqlite-node status -s <host:port,...> [--json] [--restart-check]
 
 ${CONNECTION_USAGE}
   --json                   print JSON; ids are strings
+  --restart-check          for a rolling restart: exit code 0 if the next node may be restarted. Problems of the archive
+                           and of permissions are printed, but do not count
 
 Shows who leads, whether one more node may fail, and how each member is. It asks the servers of the list and all members
 at the same time, each for up to 2 s, and works while some are down or are C nodes.
@@ -22,6 +24,7 @@ what. 2: the command line is wrong.`;
 const OPTIONS = {
   ...CONNECTION_OPTIONS,
   json: { type: 'boolean' },
+  'restart-check': { type: 'boolean' },
   help: { type: 'boolean', short: 'h' },
 } as const;
 
@@ -40,6 +43,8 @@ export async function statusCommand(args: string[]): Promise<number> {
     isChangingOver = true;
     status = await clusterStatus(host, servers);
   }
-  await new Output(process.stdout).write(values.json === true ? `${toJson(status, 2)}\n` : statusText(status));
-  return status.isHealthy ? 0 : 1;
+  const isRestartCheck = values['restart-check'] === true;
+  const text = isRestartCheck ? restartCheckText : statusText;
+  await new Output(process.stdout).write(values.json === true ? `${toJson(status, 2)}\n` : text(status));
+  return (isRestartCheck ? status.restartBlockers : status.problems).length === 0 ? 0 : 1;
 }

@@ -12,6 +12,11 @@ export interface ClusterStatus {
   readonly isHealthy: boolean;
   /** One sentence for each problem. */
   readonly problems: readonly string[];
+  /**
+   * The problems that a rolling restart must wait for. It omits those of the archive and of permissions, which do not
+   * make a restart less safe.
+   */
+  readonly restartBlockers: readonly string[];
   /** Whether a server leads and a majority of the voters follows it. */
   readonly canWrite: boolean;
   /** How many more nodes may fail before writes stop. */
@@ -96,20 +101,26 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
   const writes = writesOf(leading !== undefined, up, voters.length);
   const rights = rightsOf(members, answers);
   const archive = archiveOf(answers, leading);
-  const problems = [
-    ...(leading === undefined
+  const ofMembers =
+    leading === undefined
       ? withoutLeader(answers, members, writes.words)
-      : [...members.flatMap(problemOf), ...dueChange(members, leading)]),
+      : [...members.flatMap(problemOf), ...dueChange(members, leading)];
+  const ofOthers = others.map(
+    ({ address, reason }) => `${address}${source === undefined ? '' : ' is no member'}: ${reason}`,
+  );
+  const problems = [
+    ...ofMembers,
     ...(rights.isOn
       ? rights.obstacles.map(obstacle => `the rights of clients do not protect the databases: ${obstacle}`)
       : []),
     ...archiveProblems(archive),
     ...unarchived(members, answers),
-    ...others.map(({ address, reason }) => `${address}${source === undefined ? '' : ' is no member'}: ${reason}`),
+    ...ofOthers,
   ];
   return {
     isHealthy: problems.length === 0,
     problems,
+    restartBlockers: [...ofMembers, ...ofOthers],
     canWrite: writes.canWrite,
     mayFail: writes.mayFail,
     writes: writes.words,

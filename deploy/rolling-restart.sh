@@ -1,0 +1,41 @@
+#!/bin/sh
+# Restarts the nodes of a cluster one at a time, and waits until the cluster can spare the next one (docs/operations/deployment.md).
+#
+#   rolling-restart.sh STATUS RESTART NODE...
+#
+# STATUS is a "dqlite-node status" command. RESTART is a command that restarts $node, and returns after the old process
+# has ended. The script gives up if the cluster is not ready after WAIT_SECONDS (default 3600).
+set -eu
+
+if [ $# -lt 3 ]; then
+  echo "usage: $0 'dqlite-node status -s LIST' 'ssh \$node systemctl restart dqlite-node' NODE..." >&2
+  exit 2
+fi
+status=$1
+restart=$2
+shift 2
+
+wait_until_ready() {
+  deadline=$(($(date +%s) + ${WAIT_SECONDS:-3600}))
+  shown=
+  while :; do
+    code=0
+    output=$(sh -c "$status --restart-check" 2>&1) || code=$?
+    [ "$output" = "$shown" ] || printf '%s\n' "$output"
+    shown=$output
+    [ "$code" -ne 0 ] || return 0
+    # 2: the command line is wrong. 127: the command does not exist.
+    if [ "$code" -eq 2 ] || [ "$code" -eq 127 ] || [ "$(date +%s)" -ge "$deadline" ]; then
+      echo 'The cluster is not ready: no further node is restarted.' >&2
+      exit 1
+    fi
+    sleep 1
+  done
+}
+
+wait_until_ready
+for node in "$@"; do
+  echo "restarting $node"
+  node=$node sh -c "$restart"
+  wait_until_ready
+done
