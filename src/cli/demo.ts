@@ -62,7 +62,7 @@ class DemoNode {
     this.address = address;
     this.#args = [
       ...['serve', '--id', String(number), '--address', address, '--dir', path.join(directory, `node${number}`)],
-      ...['--log-level', 'error'],
+      ...['--archive', path.join(directory, 'archive'), '--log-level', 'error'],
       ...(join === undefined ? [] : ['--join', join]),
     ];
   }
@@ -236,6 +236,12 @@ or from a program:
   const db = await connect({ servers: ['${first}'], database: '${DATABASE}' });
   console.log(await db.sql\`SELECT * FROM planet WHERE moons > \${1}\`);
   await db.close();
+
+Every commit is archived. Delete some rows, and bring them back here or on the console's Backup page:
+
+  npx dqlite-node sql -s ${list} ${DATABASE} "DELETE FROM visit"
+  npx dqlite-node undo -s ${list} ${DATABASE} --find
+  npx dqlite-node undo -s ${list} ${DATABASE} --table visit --to "30 seconds ago"
 
 Ctrl-C ends it and removes the data.`;
 }
