@@ -173,7 +173,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     may: ['archive', 'lib', 'lib/sql', 'host', 'raft', 'protocol/disk', 'log', 'pages', 'sqlite', 'engine', 'client'],
   },
   'point-in-time': {
-    may: ['archive:types', 'lib', 'host', 'raft:types', 'engine', 'server', 'client', 'cluster', 'node', 'admin'],
+    may: ['archive', 'lib', 'host', 'raft:types', 'engine', 'server', 'client', 'cluster', 'node', 'admin'],
   },
   cli: {
     may: ['lib', 'host', 'raft:types', 'node', 'client', 'cluster', 'point-in-time', 'admin', 'cli/shell'],
@@ -229,7 +229,7 @@ const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'point-in-time/past-program.ts': ['thread.ts'],
   'sync/thread/sync-thread.ts': ['thread.ts'],
   'node/directory/id-file.ts': ['cli'],
-  'node/directory/new-identity.ts': ['point-in-time'],
+  'node/directory/restored-identity.ts': ['point-in-time'],
   'client/internal.ts': ['cli', 'cli/shell', 'cluster', 'drivers/kysely', 'sync', 'admin'],
 };
 

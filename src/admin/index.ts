@@ -2,6 +2,7 @@
 
 export type { Moment } from '../archive/index.ts';
 export { assess, type State } from './directory/assess.ts';
+export { clusterListText, shortId } from './restore/cluster-list.ts';
 export { dumpDatabase, type Dumped, type DumpOptions } from './directory/dump.ts';
 export { exportDatabase, type ExportOptions } from './transfer/export-database.ts';
 export {
@@ -12,17 +13,9 @@ export {
 } from './transfer/import-database.ts';
 export { checkForkTarget, fork } from './restore/fork.ts';
 export { firstRows } from './restore/first-rows.ts';
+export { checkOutput } from './output-file.ts';
 export { inspectRecoverable, recover, type Recoverable } from './directory/recover.ts';
-export {
-  databaseNames,
-  imageOf,
-  openArchive,
-  restore,
-  sourceOf,
-  writeDatabase,
-  writeDirectory,
-  type Databases,
-} from './restore/restore.ts';
+export { databaseNames, imageOf, openArchive, originOf, restore, sourceOf, type Databases } from './restore/restore.ts';
 export { replay } from './directory/replay.ts';
 export { connectServer, type Server } from './transfer/server.ts';
 export { SourceDatabase } from './transfer/source-database.ts';
@@ -40,3 +33,11 @@ export {
   type Survey,
 } from './directory/survey.ts';
 export type { SyncFile } from './transfer/wal-overlay.ts';
+export {
+  checkDirectory,
+  stageSnapshot,
+  writeDatabase,
+  writeDatabases,
+  writeDirectory,
+  type SavedDatabase,
+} from './restore/write-restored.ts';

@@ -8,6 +8,12 @@ import { DqliteError } from '../lib/errors.ts';
 
 /** SQLite would apply such a journal to the new database, and so damage it. */
 const JOURNAL_SUFFIXES = ['-wal', '-journal'];
+/** SQLite overwrites and deletes files whose names are that of a database with one of these suffixes. */
+export const SIDE_FILE: RegExp = /-(?:wal|journal|shm)$/i;
+/** The last part of a path. */
+const BASE_NAME = /[^/\\]*$/;
+/** So much of a file's name is kept in its temporary name, which must not exceed 255 bytes either. */
+const TEMPORARY_CHARACTERS = 60;
 /** Smaller pieces are written together. */
 export const WRITE_BYTES: number = 1024 * 1024;
 
@@ -20,17 +26,31 @@ export interface OutputOptions {
 }
 
 /** Rejects with DqliteError CONFIGURATION if the file must not be written. */
-export async function checkOutput({ files, path, force }: OutputOptions): Promise<void> {
-  if (!force && (await exists(files, path))) {
-    throw new DqliteError('CONFIGURATION', `${path} exists already`, { hint: 'choose another name, or add --force' });
+export async function checkOutput({ files, path, force }: Omit<OutputOptions, 'random'>): Promise<void> {
+  const refusal = (message: string, hint?: string): DqliteError => new DqliteError('CONFIGURATION', message, { hint });
+  const directory = directoryOf(files, path);
+  // The final dot makes the system follow a symbolic link, and reject a file.
+  if ((await kindOf(files, `${directory}/.`).catch(() => 'file')) === undefined) {
+    throw refusal(`${path} cannot be written: ${directory} does not exist`);
   }
+  const kind = await kindOf(files, path);
+  if (kind !== undefined && kind !== 'file') {
+    throw refusal(`${path} is not an ordinary file, and would be replaced by one`, 'choose another name');
+  }
+  if (kind !== undefined && !force) throw refusal(`${path} exists already`, 'choose another name, or add --force');
   for (const suffix of JOURNAL_SUFFIXES) {
-    if (!(await exists(files, path + suffix))) continue;
-    throw new DqliteError('CONFIGURATION', `${path}${suffix} exists: SQLite would take it for part of ${path}`, {
-      hint: 'it belongs to another database of that name: remove it, or choose another name',
-    });
+    // A name that is too long does not exist.
+    if ((await kindOf(files, path + suffix).catch(() => undefined)) === undefined) continue;
+    const hint = 'it belongs to another database of that name: remove it, or choose another name';
+    throw refusal(`${path}${suffix} exists: SQLite would take it for part of ${path}`, hint);
+  }
+  const owner = path.replace(SIDE_FILE, '');
+  if (owner !== path && (await kindOf(files, owner)) === 'file') {
+    throw refusal(`SQLite would take ${path} for part of ${owner}, and overwrite it`, 'choose another name');
   }
 }
+
+const directoryOf = (files: Files, path: string): string => files.join(path, '..');
 
 /** A file that has another name until it is complete. */
 export class OutputFile {
@@ -50,7 +70,7 @@ export class OutputFile {
    */
   static async create(options: OutputOptions, write: (file: OutputFile) => Promise<void>): Promise<void> {
     const { files, random, path } = options;
-    const temporary = `${path}.part-${random.uint32().toString(16)}`;
+    const temporary = `${path.replace(BASE_NAME, name => name.slice(0, TEMPORARY_CHARACTERS))}.part-${random.uint32().toString(16)}`;
     const output = new OutputFile(options, temporary, await files.open(temporary, { mode: 'create' }));
     try {
       await output.#fill(write);
@@ -58,6 +78,8 @@ export class OutputFile {
       await files.remove(temporary);
       throw error;
     }
+    // A directory that may be written but not read cannot be synced.
+    await files.syncDirectory(directoryOf(files, path)).catch(() => {});
   }
 
   /** Writes pieces one after the other. They must not change until it resolves. */
@@ -74,7 +96,10 @@ export class OutputFile {
     }
     // Another program may have created the file meanwhile.
     await checkOutput(this.#options);
-    await this.#options.files.rename(this.#temporary, this.#options.path);
+    const { files, path, force } = this.#options;
+    await (force || files.renameToNew === undefined
+      ? files.rename(this.#temporary, path)
+      : files.renameToNew(this.#temporary, path));
   }
 
   truncate(size: number): Promise<void> {
@@ -108,13 +133,13 @@ export async function writeOutput(
   });
 }
 
-async function exists(files: Files, path: string): Promise<boolean> {
+async function kindOf(files: Files, path: string): Promise<string | undefined> {
+  if (files.kindOf !== undefined) return files.kindOf(path);
   try {
-    const file = await files.open(path, { mode: 'read' });
-    await file.close();
-    return true;
+    await (await files.open(path, { mode: 'read' })).close();
+    return 'file';
   } catch (error) {
-    if (error instanceof FileError && error.code === 'ENOENT') return false;
+    if (error instanceof FileError && error.code === 'ENOENT') return undefined;
     throw error;
   }
 }

@@ -15,6 +15,8 @@ export interface PinnedDatabases {
 export interface RestoredFrom {
   readonly cluster: string;
   readonly entry: Index;
+  /** The timeline of that entry. Undefined after a restore by version 0.3.0, whose clusters number their entries from 1. */
+  readonly timeline?: number | undefined;
 }
 
 /** What a member reports about itself. */

@@ -2,7 +2,7 @@
 
 export type { ArchivedNode, MemberAnswer, RestoredFrom } from './archived-node.ts';
 export { Archiver } from './archiver.ts';
-export type { Origin } from './cluster-record.ts';
+export { updateRecord, type Origin } from './cluster-record.ts';
 export { ARCHIVE_FORMAT } from './format/names.ts';
 export { main as packerMain } from './pack-program.ts';
 export { openPlace, type ArchiveOptions, type PlaceOptions } from './place.ts';

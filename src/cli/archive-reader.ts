@@ -5,12 +5,14 @@ import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { protectionOf, serversOption, type CONNECTION_OPTIONS } from './connection-options.ts';
 import { ProgressLine } from './progress.ts';
 
-export const PAST_OPTIONS: typeof S3_OPTIONS & { readonly from: { readonly type: 'string' } } = {
+export const PAST_OPTIONS: typeof S3_OPTIONS & Readonly<Record<'from' | 'cluster', { readonly type: 'string' }>> = {
   from: { type: 'string' },
+  cluster: { type: 'string' },
   ...S3_OPTIONS,
 };
 
 export const PAST_USAGE: string = `  --from PLACE             the archive, if this machine reaches it by another name than the nodes do
+  --cluster ID             read the archive of this cluster, instead of the running one and those it was restored from
 ${S3_USAGE}`;
 
 type Values = {
@@ -28,7 +30,7 @@ export async function pastOf(values: Values, at: PastOptions['at'], usage: strin
 export function pastOptionsOf(values: Values, at: PastOptions['at'], usage: string): PastOptions {
   return {
     ...protectionOf(values, usage),
-    ...{ servers: serversOption(values.servers, usage), at },
+    ...{ servers: serversOption(values.servers, usage), at, cluster: values.cluster },
     archive: placeOf(values.from, values),
   };
 }
@@ -37,10 +39,17 @@ export function pastOptionsOf(values: Values, at: PastOptions['at'], usage: stri
 export async function withProgress(options: PastOptions): Promise<Past> {
   const progress = new ProgressLine('restoring');
   try {
-    return await openPast({
+    const past = await openPast({
       ...options,
       onProgress: (entry, last, share) => progress.update(share, 1, `entry ${entry} of ${last}`),
     });
+    progress.end();
+    if (past.at !== past.entry) {
+      console.error(
+        `this is entry ${past.entry} of an earlier history, in cluster ${past.cluster}: refer to it by its time`,
+      );
+    }
+    return past;
   } finally {
     progress.end();
   }

@@ -1,8 +1,8 @@
 /** `dqlite-node export`: writes a database of a running server to a plain SQLite file. */
 
-import { checkOutputPath } from './output-path.ts';
 import { exportDatabase } from '../admin/index.ts';
-import { bytesText, ProgressLine } from './progress.ts';
+import { bytesText } from '../lib/bytes-text.ts';
+import { ProgressLine } from './progress.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { namedWords, readArguments } from './usage.ts';
 
@@ -28,7 +28,6 @@ export async function exportCommand(args: string[]): Promise<number> {
   }
   const { servers, host } = connectionOf(values, USAGE);
   const [database, path] = namedWords(positionals, ['database', 'file'], USAGE);
-  checkOutputPath(path!);
   const progress = new ProgressLine('exporting');
   try {
     const pages = await exportDatabase({

@@ -11,7 +11,8 @@ import {
   type Imported,
   type ImportOptions,
 } from '../admin/index.ts';
-import { bytesText, ProgressLine } from './progress.ts';
+import { bytesText } from '../lib/bytes-text.ts';
+import { ProgressLine } from './progress.ts';
 import {
   addressOption,
   CONNECTION_USAGE,

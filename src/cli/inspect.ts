@@ -3,11 +3,11 @@
  * directory.
  */
 
-import { checkOutputPath } from './output-path.ts';
 import { nodeHost, silentLogger } from '../host/index.ts';
 import { assess, dumpDatabase, survey, type EntryReport } from '../admin/index.ts';
 import { entryText, inspectText } from './inspect-text.ts';
-import { bytesText, ProgressLine } from './progress.ts';
+import { bytesText } from '../lib/bytes-text.ts';
+import { ProgressLine } from './progress.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node inspect <dir> [--entries] [--json]
@@ -43,7 +43,6 @@ export async function inspect(args: string[]): Promise<number> {
       if (values[name] === true) throw new UsageError(`--${name} does not go with --dump`, USAGE);
     }
     const [directory, database, file] = namedWords(positionals, ['dir', 'database', 'file'], USAGE);
-    checkOutputPath(file!);
     return dump(directory!, database!, file!, values.force === true, values.salvage === true);
   }
   for (const name of ['force', 'salvage'] as const) {

@@ -1,16 +1,17 @@
 /** `dqlite-node restore`: brings back the databases of a cluster as they were at a moment, from its archive. */
 
-import { mkdirSync, statSync } from 'node:fs';
-import path from 'node:path';
+import { statSync } from 'node:fs';
+import { nodeHost } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
-import { listMoments, type PastOptions, type Span } from '../point-in-time/index.ts';
+import { listClusters, listMoments, type PastOptions, type PlaceOptions, type Span } from '../point-in-time/index.ts';
+import { checkDirectory, checkOutput, clusterListText, shortId } from '../admin/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { withProgress } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText } from './command-text.ts';
 import { addressOption, protectionOf } from './connection-options.ts';
 import { atOption } from './moment.ts';
-import { checkOutputPath } from './output-path.ts';
+import { onOneLine } from './shell/width.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node restore --from <place> --list [--database <name> [--at <moment>]]
@@ -21,7 +22,8 @@ dqlite-node restore --from <place> [--at <moment>] --dir <path> --address <host:
 Reads the archive that nodes with --archive write, and brings back any moment of it. No node has to run.
 
   --from PLACE             the folder or s3://bucket/path of the archive
-  --list                   show which entries and times can be restored; with --database, which ones changed it last
+  --list                   show which entries and times can be restored, or the clusters if there are several; with
+                           --database, which entries changed it last
   --at MOMENT              a time (2026-12-24T09:30, in the time zone of this machine, or with Z), "10 minutes ago", or the
                            number of an entry. Default: the newest entry
   --database NAME          write this database to FILE, which any SQLite opens. Without it, all go to FOLDER
@@ -60,8 +62,9 @@ export async function restoreCommand(args: string[]): Promise<number> {
     return database === undefined ? list(options) : showChanges({ ...options, at }, database, '--at');
   }
   const target = targetOf(dir, address, positionals);
-  if (dir === undefined && database !== undefined) checkOutputPath(target);
-  if (dir === undefined && database === undefined) checkFolder(target);
+  if (dir !== undefined) await checkDirectory(nodeHost(), dir);
+  else if (database !== undefined) await checkOutput({ files: nodeHost().files, path: target, force });
+  else checkFolder(target);
   const past = await withProgress({ ...options, at });
   try {
     const { databases, entry } = past;
@@ -71,10 +74,9 @@ export async function restoreCommand(args: string[]): Promise<number> {
       console.log(startText(dir, address!, values['secret-file']));
       return 0;
     }
-    for (const [name, file] of database === undefined ? filesIn(target, databases) : [[database, target] as const]) {
-      await past.save(name, file, { force });
-      console.log(`${name} as of entry ${entry}: written to ${file}`);
-    }
+    if (database !== undefined) await past.save(database, target, { force });
+    const saved = database === undefined ? await past.saveAll(target, { force }) : [{ database, file: target }];
+    for (const one of saved) console.log(onOneLine(`${one.database} as of entry ${entry}: written to ${one.file}`));
     return 0;
   } finally {
     await past.close();
@@ -109,13 +111,15 @@ function checkFolder(folder: string): void {
   }
 }
 
-/** A name of a database can have any characters. */
-function filesIn(folder: string, names: readonly string[]): (readonly [string, string])[] {
-  mkdirSync(folder, { recursive: true });
-  return names.map(name => [name, path.join(folder, name.replaceAll(/[/\\:\0]/g, '_'))] as const);
-}
-
-async function list(options: PastOptions): Promise<number> {
+async function list(options: PastOptions & { readonly archive: PlaceOptions }): Promise<number> {
+  const clusters = options.cluster === undefined ? await listClusters(options.archive) : [];
+  if (clusters.length > 1) {
+    console.log(clusterListText(clusters));
+    console.log(
+      `For the restore points of one of them, add --cluster ${shortId(clusters[0]!.cluster)} or another identity.`,
+    );
+    return 0;
+  }
   const { cluster, spans, abandoned = [] } = await listMoments(options);
   console.log(`cluster ${cluster}`);
   if (spans.length === 0) console.log('nothing can be restored yet: a base snapshot is still being written');

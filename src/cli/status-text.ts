@@ -1,7 +1,7 @@
 /** Prints the status of a cluster. */
 
 import { REPLACE_AFTER_MS, type ArchiveReport, type ClusterStatus, type MemberStatus } from '../cluster/index.ts';
-import { bytesText } from './progress.ts';
+import { bytesText } from '../lib/bytes-text.ts';
 import { onOneLine, padEnd } from './shell/width.ts';
 
 const STATES: Readonly<Record<MemberStatus['state'], string>> = {

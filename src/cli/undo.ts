@@ -1,6 +1,7 @@
 /** `dqlite-node undo`: restores tables, or a whole database, of a running cluster to a restore point. */
 
 import { DqliteError } from '../lib/errors.ts';
+import { momentText } from '../lib/past-question.ts';
 import type { Past, TableDifference, UndoOptions } from '../point-in-time/index.ts';
 import { pastOf, pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
@@ -62,7 +63,7 @@ export async function undoCommand(args: string[]): Promise<number> {
     if (values.find === true) return await showChanges(pastOptionsOf(values, to, USAGE), database!, '--to');
     const past = await pastOf(values, to, USAGE);
     // A time such as "10 minutes ago" would be another one by then.
-    const command = commandText(['undo', ...withValue(args, '--to', String(past.entry)), '--yes']);
+    const command = commandText(['undo', ...withValue(args, '--to', String(momentText(past.at))), '--yes']);
     const options = { tables, missing, trustKeys, force };
     return await undo(past, database!, options, values.yes === true ? undefined : command).finally(() => past.close());
   } catch (error) {

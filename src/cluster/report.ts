@@ -40,8 +40,10 @@ export interface ArchiveReport {
   readonly place: string;
   /** The identity under which the cluster is archived. It is provisional while the cluster itself has none. */
   readonly cluster?: string | undefined;
-  /** Where the data came from, if this node's directory was written by `restore`. */
-  readonly restoredFrom?: { readonly cluster: string; readonly entry: number } | undefined;
+  /** Where the data came from, if this node has restored it. */
+  readonly restoredFrom?:
+    | { readonly cluster: string; readonly entry: number; readonly timeline?: number | undefined }
+    | undefined;
   /** Whether this node writes the archive because the leader does not. */
   readonly isDeputy?: boolean | undefined;
   /** The last entry that is known to be archived; undefined until the node has looked. */

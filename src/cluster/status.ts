@@ -142,7 +142,8 @@ function archiveOf(answers: readonly Answer[], leading: Answer | undefined): Arc
     .toSorted((a, b) => (b.entry ?? 0) - (a.entry ?? 0));
   const writing = leading?.report?.archive ?? known.find(({ isDeputy }) => isDeputy === true) ?? known[0];
   const [proof] = known.flatMap(archive => archive.proof ?? []).toSorted((a, b) => (a.at < b.at ? 1 : -1));
-  return writing && { ...writing, proof };
+  const { restoredFrom } = known.find(archive => archive.restoredFrom !== undefined) ?? {};
+  return writing && { ...writing, proof, ...(restoredFrom && { restoredFrom }) };
 }
 
 function archiveProblems(archive: ArchiveReport | undefined): string[] {

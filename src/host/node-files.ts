@@ -200,6 +200,27 @@ export class NodeFiles implements Files {
     return run(from, done => fs.rename(from, to, done));
   }
 
+  async renameToNew(from: string, to: string): Promise<void> {
+    try {
+      await run(to, done => fs.link(from, to, done));
+    } catch (error) {
+      if (error instanceof FileError && error.code === 'EEXIST') throw error;
+      // FAT and some network file systems have no hard links.
+      return this.rename(from, to);
+    }
+    await this.remove(from);
+  }
+
+  async kindOf(target: string): Promise<'file' | 'directory' | 'other' | undefined> {
+    try {
+      const stats = await call<fs.Stats>(target, done => fs.lstat(target, done));
+      return stats.isFile() ? 'file' : stats.isDirectory() ? 'directory' : 'other';
+    } catch (error) {
+      if (error instanceof FileError && error.code === 'ENOENT') return undefined;
+      throw error;
+    }
+  }
+
   remove(target: string): Promise<void> {
     return run(target, done => fs.unlink(target, done));
   }

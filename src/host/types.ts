@@ -80,6 +80,10 @@ export interface Files {
   makeDirectory(path: string): Promise<void>;
   /** Renames a file, and replaces the one that has the new name. Durable after `syncDirectory`. */
   rename(from: string, to: string): Promise<void>;
+  /** Like `rename`, but rejects with EEXIST if the new name is taken. */
+  renameToNew?(from: string, to: string): Promise<void>;
+  /** Returns what has this name, without following a symbolic link; undefined if nothing does. */
+  kindOf?(path: string): Promise<'file' | 'directory' | 'other' | undefined>;
   /** Durable after `syncDirectory`. */
   remove(path: string): Promise<void>;
   /** Makes the files that were created, renamed or removed in a folder durable. */

@@ -3,6 +3,9 @@
 /** A time in ISO 8601, or the number of a log entry. */
 export type PastMoment = string | number;
 
+export const momentText = (at: number | { toISOString(): string }): PastMoment =>
+  typeof at === 'number' ? at : at.toISOString();
+
 /** A question about a database. */
 export type PastTask = { readonly database: string } & (
   | { readonly kind: 'read'; readonly sql: string }
@@ -33,6 +36,6 @@ export interface ToPast<Options> {
 
 export type FromPast =
   | PastProgress
-  /** `entry`: the last log entry that the restored databases have. Undefined while there are none. */
-  | { readonly job: number; readonly json: string; readonly entry: number | undefined }
+  /** `at`: another name of the restored moment (`Past.at`). Undefined while there is none. */
+  | { readonly job: number; readonly json: string; readonly at: PastMoment | undefined }
   | { readonly job: number; readonly error: string; readonly hint: string | undefined };

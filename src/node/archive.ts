@@ -1,16 +1,10 @@
 /** Connects the archive of a cluster with this node. */
 
-import {
-  Archiver,
-  openPlace,
-  type ArchivedNode,
-  type ArchiveOptions,
-  type MemberAnswer,
-  type RestoredFrom,
-} from '../archive/index.ts';
+import { Archiver, openPlace, type ArchivedNode, type ArchiveOptions, type MemberAnswer } from '../archive/index.ts';
 import type { NodeReport } from '../cluster/index.ts';
 import type { Replica } from '../replica/index.ts';
 import type { Parts } from './directory/open-directory.ts';
+import { restoredFrom } from './directory/restored-identity.ts';
 
 const DEFAULT_DAYS = 30;
 
@@ -40,7 +34,10 @@ function archivedNode(parts: Parts, replica: Replica, report: () => NodeReport):
   const { raft, log, engine, idFile } = parts;
   const { identity } = replica;
   return {
-    ...{ id: raft.id, log, restoredFrom: restoredFrom(idFile.note('origin')) },
+    ...{ id: raft.id, log },
+    get restoredFrom() {
+      return restoredFrom(idFile);
+    },
     get clusterId() {
       return identity.id;
     },
@@ -86,12 +83,6 @@ function pin({ engine }: Parts, { appliedIndex }: Replica): ReturnType<ArchivedN
       isReleased = true;
     },
   };
-}
-
-/** Parses the note that `restore --dir` leaves in the directory. */
-function restoredFrom(note: string | undefined): RestoredFrom | undefined {
-  const [, cluster, entry] = /^([\da-f]{32}) (\d+)$/.exec(note ?? '') ?? [];
-  return cluster === undefined ? undefined : { cluster, entry: Number(entry) };
 }
 
 async function askMembers({ encryption }: Parts, own: NodeReport): Promise<MemberAnswer[]> {

@@ -56,8 +56,8 @@ export class PastThread implements PastReader {
   #thread: Thread | undefined = undefined;
   /** The moment that the thread has restored. */
   #moment: PastMoment | undefined = undefined;
-  /** The last log entry of that moment. A question that names it needs no other restore. */
-  #entry: number | undefined = undefined;
+  /** Usually the last log entry of that moment. A question that names it needs no other restore. */
+  #alias: PastMoment | undefined = undefined;
   #jobs = new Map<number, Job>();
   #lastJob = 0;
   #idle: Timer | undefined = undefined;
@@ -71,7 +71,7 @@ export class PastThread implements PastReader {
    * run. Rejects with DqliteError.
    */
   ask(at: PastMoment | undefined, task: PastTask, onProgress: Job['onProgress']): Promise<string> {
-    if (at !== undefined && at !== this.#moment && at !== this.#entry) {
+    if (at !== undefined && at !== this.#moment && at !== this.#alias) {
       if (this.#moment !== undefined) this.#stop('somebody looks at another moment: ask again');
       this.#checkMemory();
       this.#moment = at;
@@ -113,7 +113,7 @@ export class PastThread implements PastReader {
       received: message => {
         const answer = message as FromPast | KeysMessage;
         if ('kind' in answer) return void answerKeys(keys!, answer).then(reply => thread.post(reply));
-        if (this.#thread === thread && 'json' in answer) this.#entry = answer.entry;
+        if (this.#thread === thread && 'json' in answer) this.#alias = answer.at;
         received(jobs, answer);
       },
       ended: error => {
@@ -143,7 +143,7 @@ export class PastThread implements PastReader {
     this.#idle?.cancel();
     this.#thread = undefined;
     this.#moment = undefined;
-    this.#entry = undefined;
+    this.#alias = undefined;
     this.#jobs = new Map();
   }
 }

@@ -7,10 +7,11 @@
  */
 
 export type { AwsCredentials, S3Keys, S3KeySource, S3Options } from '../host/index.ts';
-export type { AbandonedHistory, Change, PlaceOptions, Span } from '../archive/index.ts';
-export type { TableDifference, UndoOptions, UndoPreview } from '../admin/index.ts';
+export type { AbandonedHistory, ArchivedCluster, Change, PlaceOptions, Span } from '../archive/index.ts';
+export type { SavedDatabase, TableDifference, UndoOptions, UndoPreview } from '../admin/index.ts';
 export {
   listChanges,
+  listClusters,
   listMoments,
   openPast,
   Past,

@@ -2,7 +2,7 @@
 
 import { RemoteKeys, type KeysMessage, type ThreadMain } from '../host/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
-import type { FromPast, PastTask, ToPast } from '../lib/past-question.ts';
+import { momentText, type FromPast, type PastMoment, type PastTask, type ToPast } from '../lib/past-question.ts';
 import { firstRows } from '../admin/index.ts';
 import { listChanges, openPast, type Past, type PastOptions, type PastPlace } from './past.ts';
 
@@ -21,13 +21,14 @@ export const main: ThreadMain = (port, { clock }) => {
     post({ entry, last });
   };
   let opened: Promise<Past> | undefined;
-  let entry: number | undefined;
+  let restored: PastMoment | undefined;
   const answer = async (task: PastTask, options: PastOptions): Promise<string> => {
     const { database } = task;
     if (task.kind === 'changes') return JSON.stringify(await latestChanges(options, database));
     opened ??= openPast({ ...options, onProgress });
     const past = await opened;
-    ({ entry } = past);
+    restored = momentText(past.at);
+    const point = { entry: past.entry, ...(restored !== past.entry && { at: restored }) };
     switch (task.kind) {
       case 'read': {
         const { host, servers } = past.access(database);
@@ -36,10 +37,10 @@ export const main: ThreadMain = (port, { clock }) => {
       case 'compare': {
         const changes = await past.changesSince(database);
         const { differences, notes, refusal } = await past.preview(database, task);
-        return JSON.stringify({ entry, changes, tables: differences, ...(notes.length > 0 && { notes }), refusal });
+        return JSON.stringify({ ...point, changes, tables: differences, ...(notes.length > 0 && { notes }), refusal });
       }
       case 'undo':
-        return JSON.stringify({ entry, notes: await past.undo(database, task) });
+        return JSON.stringify({ ...point, notes: await past.undo(database, task) });
     }
   };
   const keys = new RemoteKeys(request => port.post(request));
@@ -49,7 +50,7 @@ export const main: ThreadMain = (port, { clock }) => {
     const { job, task, at, options, asksForKeys } = message;
     const archive = asksForKeys ? { ...options.archive, keys: keys.source } : options.archive;
     answer(task, { ...options, archive, at: typeof at === 'string' ? new Date(at) : at }).then(
-      json => post({ job, json, entry }),
+      json => post({ job, json, at: restored }),
       (error: unknown) =>
         post({ job, error: messageOf(error), hint: error instanceof DqliteError ? error.hint : undefined }),
     );

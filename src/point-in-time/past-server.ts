@@ -6,6 +6,7 @@
 import { MEMBER, SqliteError, type Engine, type Replicator } from '../engine/index.ts';
 import { ChannelNet, streamPair, withNet, type Clock, type Connection, type Host } from '../host/index.ts';
 import { Writer } from '../lib/bytes.ts';
+import { momentText } from '../lib/past-question.ts';
 import { SQLITE_READONLY } from '../lib/sqlite-codes.ts';
 import type { Configuration } from '../raft/index.ts';
 import { Acceptor, Gateway, RefusingHandler, type GatewayNode, type Successor } from '../server/index.ts';
@@ -32,6 +33,8 @@ const REPLICATOR: Replicator = {
 export class PastServer {
   /** The last entry that the databases have. */
   readonly index: number;
+  /** See `Past.at`. */
+  readonly at: number | Date;
   /** For clients of this server, together with `servers`. */
   readonly host: Host;
   readonly servers: readonly string[] = [ADDRESS];
@@ -39,13 +42,14 @@ export class PastServer {
   readonly #acceptor: Acceptor;
 
   /** Takes over the engine: `close` closes it, too. */
-  static async start(host: Host, databases: Databases): Promise<PastServer> {
-    const server = new PastServer(host, databases);
+  static async start(host: Host, databases: Databases, at: number | Date): Promise<PastServer> {
+    const server = new PastServer(host, databases, at);
     await server.#acceptor.listen(ADDRESS);
     return server;
   }
 
-  private constructor(host: Host, { engine, index }: Databases) {
+  private constructor(host: Host, { engine, index }: Databases, at: number | Date) {
+    this.at = at;
     this.index = index;
     this.engine = engine;
     // Nothing else keeps a process that waits for a long read here: there is no socket.
@@ -54,7 +58,7 @@ export class PastServer {
     });
     engine.start(REPLICATOR);
     engine.startLeading();
-    const message = `the past (entry ${index}) can only be read: "dqlite-node fork --at ${index}" makes a copy to write to`;
+    const message = `the past (entry ${index}) can only be read: "dqlite-node fork --at ${momentText(at)}" makes a copy to write to`;
     engine.writeFailed(() => new SqliteError(SQLITE_READONLY, message));
     const { clock } = host;
     const net = new ChannelNet(() => {

@@ -1,6 +1,17 @@
 /** All databases of a cluster as they were at one moment, restored from its archive into the memory of this process. */
 
-import type { AbandonedHistory, Archive, Change, Moment, PlaceOptions, RestorePoint, Span } from '../archive/index.ts';
+import {
+  listClusters as clustersOf,
+  openPlace,
+  type AbandonedHistory,
+  type Archive,
+  type ArchivedCluster,
+  type Change,
+  type Moment,
+  type PlaceOptions,
+  type RestorePoint,
+  type Span,
+} from '../archive/index.ts';
 import { Client, type ConnectOptions } from '../client/index.ts';
 import { clusterStatus, type ClusterStatus } from '../cluster/index.ts';
 import {
@@ -15,17 +26,20 @@ import {
   type Protection,
 } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
-import { writeIdentity } from '../node/directory/new-identity.ts';
+import { writeIdentity } from '../node/directory/restored-identity.ts';
 import {
   databaseNames,
   fork,
   openArchive,
+  originOf,
   previewUndo,
   restore,
   sourceOf,
   undo,
   writeDatabase,
+  writeDatabases,
   writeDirectory,
+  type SavedDatabase,
   type SourceDatabase,
   type TableDifference,
   type UndoOptions,
@@ -78,7 +92,14 @@ export async function openPast(options: PastOptions): Promise<Past> {
   const { access, archive } = await archiveOf({ ...options, at });
   const host = nodeHost();
   const restored = await restore(host, archive, at, onProgress);
-  return new Past(await PastServer.start(host, restored), access, archive, restored.point);
+  const { index, point } = restored;
+  const name = at instanceof Date && !(await archive.isNumbered(point)) ? at : index;
+  return new Past(await PastServer.start(host, restored, name), access, archive, point);
+}
+
+/** Returns the clusters that have an archive in a location, the most recently written first. It needs no secret. */
+export async function listClusters(archive: string | PlaceOptions): Promise<ArchivedCluster[]> {
+  return clustersOf(await openPlace(nodeHost(), typeof archive === 'string' ? { to: archive } : archive));
 }
 
 /**
@@ -120,6 +141,7 @@ async function archiveOf(options: PastOptions): Promise<{ access: Access | undef
     host: nodeHost(),
     place: { ...given, to },
     cluster: options.cluster ?? status?.cluster ?? status?.archive?.cluster,
+    restoredFrom: options.cluster === undefined ? status?.archive?.restoredFrom : undefined,
     secrets: text === undefined ? [] : archiveSecrets(text, secretFile ?? 'the secret'),
   });
   return { access, archive: opened };
@@ -166,6 +188,10 @@ async function statusWith(moment: Moment, { host, servers }: Access): Promise<Cl
 export class Past implements AsyncDisposable {
   /** The last log entry that the databases have. */
   readonly entry: number;
+  /** The cluster that committed that entry. It is an earlier one if the running cluster was restored since. */
+  readonly cluster: string;
+  /** The `at` that opens this state again: `entry`, or the time if that number now names another commit. */
+  readonly at: number | Date;
   readonly #server: PastServer;
   readonly #access: Access | undefined;
   readonly #archive: Archive;
@@ -174,6 +200,8 @@ export class Past implements AsyncDisposable {
   /** Use `openPast`. */
   constructor(server: PastServer, access: Access | undefined, archive: Archive, point: RestorePoint) {
     this.entry = server.index;
+    this.cluster = point.timeline.cluster;
+    this.at = server.at;
     this.#server = server;
     this.#access = access;
     this.#archive = archive;
@@ -232,7 +260,7 @@ export class Past implements AsyncDisposable {
   /** Copies a database to a new name in the running cluster. */
   async fork(database: string, name: string): Promise<void> {
     const target = { ...this.#present, database: name };
-    return this.#withSource(database, source => fork(source, `${database} ${this.entry}`, target));
+    return this.#withSource(database, source => fork(source, `${database} ${this.at.valueOf()}`, target));
   }
 
   /** Writes a database to an SQLite file. Replaces one that is there only with `force`. */
@@ -244,13 +272,25 @@ export class Past implements AsyncDisposable {
     return writeDatabase(nodeHost(), this.#server.engine, database, file, force);
   }
 
+  /**
+   * Writes each database to its own SQLite file in a directory. A database whose name is not a usable file name, or
+   * collides with another one, gets a suffix. Without `force`, it writes nothing if one of the files exists.
+   */
+  saveAll(
+    directory: string,
+    { force = false }: { readonly force?: boolean | undefined } = {},
+  ): Promise<readonly SavedDatabase[]> {
+    return writeDatabases(nodeHost(), this.#server.engine, directory, force);
+  }
+
   /** Writes a data directory with all databases. The node that is started there, at this address, founds a new cluster. */
   async saveDirectory(directory: string, address: string): Promise<void> {
     parseAddress(address);
     const host = nodeHost();
     const self = { id: RESTORED_ID, address };
-    await writeDirectory(host, this.#server.engine, directory, { servers: [{ ...self, role: 'voter' }] });
-    await writeIdentity(host, directory, self, `${this.#archive.cluster} ${this.entry}`);
+    await writeDirectory(host, this.#server, { directory, self }, () =>
+      writeIdentity(host, directory, self, originOf(this.#point)),
+    );
   }
 
   /** Frees the memory. Close its clients first. */

@@ -37,19 +37,27 @@ export function replay(
   });
 }
 
-/** The same for an archive. Rejects with DqliteError. */
-export function replayArchive(host: Host, log: ArchivedLog, onProgress: (progress: Progress) => void): Promise<Engine> {
-  return filledEngine(host, engine => {
+/** The same for the logs of an archive, each of which continues the one before. Rejects with DqliteError. */
+export function replayArchive(
+  host: Host,
+  logs: readonly ArchivedLog[],
+  onProgress: (progress: Progress) => void,
+): Promise<Engine> {
+  return filledEngine(host, async engine => {
     // The archive combines entries, so the number of a single one is not known.
-    let before = log.snapshot?.index ?? 0;
-    return log.replay(
-      () => engine.restorer(),
-      entry => apply(engine, before + 1, entry, `an entry after ${before}`),
-      progress => {
-        before = progress.entry;
-        onProgress(progress);
-      },
-    );
+    let before = logs[0]!.snapshot?.index ?? 0;
+    for (const log of logs) {
+      // A large transaction does not continue in another cluster, whose terms may be the same.
+      engine.unfinished.enterTerm(0);
+      await log.replay(
+        () => engine.restorer(),
+        entry => apply(engine, before + 1, entry, `an entry after ${before}`),
+        progress => {
+          before = progress.entry;
+          onProgress(progress);
+        },
+      );
+    }
   });
 }
 

@@ -4,19 +4,19 @@ import {
   Archive,
   ArchivedLog,
   clustersIn,
+  listClusters,
   openPlace,
   type Moment,
   type PlaceOptions,
   type Progress,
+  type RestoredFrom,
   type RestorePoint,
 } from '../../archive/index.ts';
 import { bytesKey, keyBytes, NODE, type DatabaseImage, type Engine } from '../../engine/index.ts';
-import { silentLogger, type Host } from '../../host/index.ts';
+import type { Host } from '../../host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
-import { Log, UNFINISHED } from '../../log/index.ts';
-import type { Configuration } from '../../raft/index.ts';
-import { checkOutput, writeOutput } from '../output-file.ts';
+import { clusterListText, shortId } from './cluster-list.ts';
 import { replayArchive } from '../directory/replay.ts';
 import { SourceDatabase } from '../transfer/source-database.ts';
 import { inMemory } from '../transfer/wal-overlay.ts';
@@ -28,11 +28,16 @@ export interface ArchiveOptions {
   readonly cluster: string | undefined;
   /** See `archiveSecrets`. */
   readonly secrets: readonly Uint8Array[];
+  /** What the running cluster reports. Then `cluster` is its whole identity, and it may have archived nothing yet. */
+  readonly restoredFrom?: RestoredFrom | undefined;
 }
 
 /** Opens the archive of one cluster. Rejects with DqliteError. */
-export async function openArchive({ host, place, cluster, secrets }: ArchiveOptions): Promise<Archive> {
+export async function openArchive({ host, place, cluster, secrets, restoredFrom }: ArchiveOptions): Promise<Archive> {
   const objects = await openPlace(host, place);
+  if (cluster !== undefined && restoredFrom !== undefined) {
+    return Archive.open(objects, cluster, secrets, host.clock, restoredFrom);
+  }
   const found = (await clustersIn(objects)).filter(id => id.startsWith(cluster ?? ''));
   const [id, other] = found;
   if (id === undefined) {
@@ -42,8 +47,10 @@ export async function openArchive({ host, place, cluster, secrets }: ArchiveOpti
     );
   }
   if (other !== undefined) {
-    throw new DqliteError('CONFIGURATION', `${objects.name} has archives of several clusters: ${found.join(', ')}`, {
-      hint: `name one of them: --cluster ${id.slice(0, 8)}`,
+    const clusters = (await listClusters(objects)).filter(one => found.includes(one.cluster));
+    const message = `${objects.name} has archives of several clusters:\n${clusterListText(clusters)}`;
+    throw new DqliteError('CONFIGURATION', message, {
+      hint: `name one of them. For the one that was written last: --cluster ${shortId(clusters[0]!.cluster)}`,
     });
   }
   return Archive.open(objects, id, secrets, host.clock);
@@ -62,19 +69,25 @@ export async function restore(
   moment: Moment,
   onProgress: (entry: number, last: number, share: number) => void,
 ): Promise<Databases & { readonly point: RestorePoint }> {
-  const { reader } = archive;
-  let log = await archive.logAt(moment);
-  const { timeline, lastIndex: index } = log;
+  const logs = await archive.logsAt(moment);
+  const { timeline, lastIndex: index } = logs.at(-1)!;
   const report = ({ entry, share }: Progress): void => onProgress(entry, index, share);
   for (;;) {
     try {
-      return { engine: await replayArchive(host, log, report), index, point: { timeline, lastIndex: index } };
+      return { engine: await replayArchive(host, logs, report), index, point: { timeline, lastIndex: index } };
     } catch (error) {
-      if (log.snapshot === undefined || !reader.unreadable.has(log.snapshot.path)) throw error;
+      const first = logs[0]!;
+      const { snapshot, reader } = first;
+      if (snapshot === undefined || !reader.unreadable.has(snapshot.path)) throw error;
       // An earlier base snapshot and a longer log lead to the same state.
-      log = await ArchivedLog.open(reader, timeline, index).catch(() => Promise.reject(error));
+      logs[0] = await ArchivedLog.open(reader, first.timeline, first.lastIndex).catch(() => Promise.reject(error));
     }
   }
+}
+
+/** Returns what a cluster that is restored to this point records as its origin. */
+export function originOf({ timeline, lastIndex }: RestorePoint): RestoredFrom {
+  return { cluster: timeline.cluster, entry: lastIndex, timeline: timeline.number };
 }
 
 const nameOf = (key: string): string => decodeUtf8(keyBytes(key));
@@ -105,70 +118,4 @@ export async function sourceOf(engine: Engine, database: string): Promise<Source
   }
   image.release();
   return SourceDatabase.open({ main: inMemory(content) });
-}
-
-/** Writes one database to a plain SQLite file. Rejects with DqliteError CONFIGURATION, or with `FileError`. */
-export async function writeDatabase(
-  host: Host,
-  engine: Engine,
-  database: string,
-  path: string,
-  force: boolean,
-): Promise<void> {
-  const output = { files: host.files, random: host.random, path, force };
-  await checkOutput(output);
-  const image = imageOf(engine, database);
-  try {
-    await writeOutput(output, image.plainPages(), () => {});
-  } finally {
-    image.release();
-  }
-}
-
-/**
- * Writes a data directory whose node is the only member of a new cluster. Rejects with DqliteError or `FileError` if the
- * directory is in use or not empty.
- */
-export async function writeDirectory(
-  host: Host,
-  engine: Engine,
-  directory: string,
-  configuration: Configuration,
-): Promise<void> {
-  const { files } = host;
-  const present = new Set(await files.list(directory).catch(() => []));
-  const mark = files.join(directory, UNFINISHED);
-  try {
-    await files.makeDirectory(directory);
-    await (await files.open(mark, { mode: 'create' })).close();
-    await files.syncDirectory(directory);
-    await writeLog(host, engine, directory, configuration);
-    await files.remove(mark);
-    await files.syncDirectory(directory);
-  } catch (error) {
-    // A node would take what is left for an empty cluster.
-    for (const name of await files.list(directory).catch(() => [])) {
-      if (!present.has(name)) await files.remove(files.join(directory, name)).catch(() => {});
-    }
-    throw error;
-  }
-}
-
-async function writeLog(host: Host, engine: Engine, directory: string, configuration: Configuration): Promise<void> {
-  const log = await Log.open({ ...host, directory, logger: silentLogger });
-  try {
-    if (!log.isNew) {
-      throw new DqliteError('CONFIGURATION', `${directory} has data already`, { hint: 'name an empty directory' });
-    }
-    await log.bootstrap(configuration);
-    const content = engine.snapshot();
-    try {
-      const snapshot = { term: 1, index: 1, configuration, configurationIndex: 1 };
-      await log.writeSnapshot(snapshot, content, { entries: 0, bytes: 0, after: 0, from: undefined });
-    } finally {
-      content.release();
-    }
-  } finally {
-    await log.close();
-  }
 }

@@ -1,14 +1,20 @@
-/** The archive of one cluster, opened for reading: resolves restore points across its timelines. */
+/**
+ * The archive of one cluster, opened for reading. It resolves restore points across the cluster's timelines, and across
+ * the clusters that it was restored from (docs/internals/archive-format.md, "Restored clusters").
+ */
 
 import type { Clock, Objects } from '../../host/types.ts';
+import { DqliteError } from '../../lib/errors.ts';
 import type { Index } from '../../raft/index.ts';
+import type { RestoredFrom } from '../archived-node.ts';
+import { readRecord } from '../cluster-record.ts';
 import { localRunner } from '../jobs.ts';
 import { readKeys } from '../keys.ts';
 import { ArchivedLog } from './archived-log.ts';
 import { changesBetween, type Change } from './changes.ts';
 import { entryAt } from './moments.ts';
 import { ArchiveReader } from './reader.ts';
-import { spansOf, type Span } from './spans.ts';
+import { oldestObjects, spansOf, type Span } from './spans.ts';
 import { readTimelines, type Timeline } from './timeline.ts';
 
 /** The number of an entry, or a time. Undefined: the newest entry. */
@@ -29,47 +35,104 @@ export interface RestorePoint {
 /** With 100 ms for each request, this reads the chunks that await merging in about a second. */
 const PARALLEL_REQUESTS = 64;
 
+/** The cluster that this one was restored from. */
+interface Predecessor extends RestoredFrom {
+  /** Earlier times belong to it. */
+  readonly untilMs: number;
+}
+
+interface Opening {
+  readonly secrets: readonly Uint8Array[];
+  readonly clock: Clock;
+  readonly restoredFrom: RestoredFrom | undefined;
+  /** The clusters through which this one was reached. */
+  readonly successors: readonly string[];
+}
+
 /** Methods reject with DqliteError. They decode on the calling thread. */
 export class Archive {
   readonly cluster: string;
   readonly reader: ArchiveReader;
   readonly #timelines: readonly Timeline[];
+  readonly #opening: Opening;
+  #predecessor: Promise<Predecessor | undefined> | undefined = undefined;
+  #earlier: Promise<Archive> | undefined = undefined;
 
-  private constructor(cluster: string, reader: ArchiveReader, timelines: readonly Timeline[]) {
+  private constructor(cluster: string, reader: ArchiveReader, timelines: readonly Timeline[], opening: Opening) {
     this.cluster = cluster;
     this.reader = reader;
     this.#timelines = timelines;
+    this.#opening = opening;
   }
 
-  /** `secrets`: see `archiveSecrets`. */
-  static async open(objects: Objects, cluster: string, secrets: readonly Uint8Array[], clock: Clock): Promise<Archive> {
+  /** `secrets`: see `archiveSecrets`. `restoredFrom`: what a running node reports, in case it is not recorded yet. */
+  static open(
+    objects: Objects,
+    cluster: string,
+    secrets: readonly Uint8Array[],
+    clock: Clock,
+    restoredFrom?: RestoredFrom,
+  ): Promise<Archive> {
+    return Archive.#open(objects, cluster, { secrets, clock, restoredFrom, successors: [] });
+  }
+
+  static async #open(objects: Objects, cluster: string, opening: Opening): Promise<Archive> {
+    const { secrets, clock } = opening;
     const [keys, timelines] = await Promise.all([readKeys(objects, cluster, secrets), readTimelines(objects, cluster)]);
     const options = { objects, clock, keys: [...keys.values()], run: localRunner(), parallel: PARALLEL_REQUESTS };
-    return new Archive(cluster, new ArchiveReader(options), timelines);
+    return new Archive(cluster, new ArchiveReader(options), timelines, opening);
   }
 
+  /** Returns the log up to a restore point of this cluster itself. */
   async logAt(moment: Moment): Promise<ArchivedLog> {
     const timeline = this.#timelineOf(moment);
-    const entry = moment instanceof Date ? await entryAt(this.reader, timeline, moment.getTime()) : moment;
-    return ArchivedLog.open(this.reader, timeline, entry);
+    return ArchivedLog.open(this.reader, timeline, await this.#entryOf(timeline, moment));
+  }
+
+  /**
+   * Returns the logs that lead to a restore point, to be replayed in order. That is one log, unless a restored cluster
+   * has no base snapshot yet: then its entries continue the logs of its predecessor.
+   */
+  async logsAt(moment: Moment): Promise<ArchivedLog[]> {
+    const [archive, timeline] = await this.#locate(moment);
+    return archive.#logsIn(timeline, moment);
+  }
+
+  /** Returns whether the entry number of a restore point leads back to it. Otherwise only its time does. */
+  async isNumbered(point: RestorePoint, lastTimeline: number = Infinity): Promise<boolean> {
+    const { timeline, lastIndex } = point;
+    if (timeline.cluster === this.cluster) return this.#timelineOf(lastIndex, lastTimeline) === timeline;
+    const from = await this.#from();
+    if (from?.timeline === undefined || lastIndex > from.entry) return false;
+    return (await this.#archiveOf(from)).isNumbered(point, from.timeline);
   }
 
   /** Yields the changes of a database up to a restore point, the newest first. */
   async *changesUpTo(moment: Moment, database: string): AsyncGenerator<Change> {
-    const { timeline, lastIndex } = await this.logAt(moment);
-    yield* changesBetween(this.reader, timeline, 0, lastIndex, database);
+    const [archive, timeline] = await this.#locate(moment);
+    const { lastIndex } = (await archive.#logsIn(timeline, moment)).at(-1)!;
+    for await (const [point, change] of archive.#changesUpTo({ timeline, lastIndex }, database)) {
+      yield (await this.isNumbered(point)) ? change : { ...change, isAbandoned: true };
+    }
   }
 
   /** Yields the changes of a database that were committed after a restore point, the newest first. */
   async *changesAfter(point: RestorePoint, database: string): AsyncGenerator<Change> {
-    for (const timeline of this.#timelines.slice(point.timeline.number).toReversed()) {
-      const isLater = timeline !== point.timeline;
+    const isOwn = point.timeline.cluster === this.cluster;
+    const start = isOwn ? point : { timeline: this.#timelines[0]!, lastIndex: 0 };
+    for (const timeline of this.#timelines.slice(start.timeline.number).toReversed()) {
+      const isLater = timeline !== start.timeline;
       const last = (await timeline.head())?.last ?? 0;
-      for await (const change of changesBetween(this.reader, timeline, isLater ? 0 : point.lastIndex, last, database)) {
+      for await (const change of changesBetween(this.reader, timeline, isLater ? 0 : start.lastIndex, last, database)) {
         // A timeline begins with a copy of older entries.
         if (isLater && change.timeMs <= timeline.start.beganMs) break;
         yield change;
       }
+    }
+    const from = isOwn ? undefined : await this.#from();
+    if (from === undefined) return;
+    for await (const change of (await this.#archiveOf(from)).changesAfter(point, database)) {
+      if (change.entry <= from.entry) yield change;
     }
   }
 
@@ -82,10 +145,94 @@ export class Archive {
     return { spans: await spansOf(this.#timelines.at(-1)!), abandoned };
   }
 
+  async #entryOf(timeline: Timeline, moment: Moment): Promise<Index | undefined> {
+    return moment instanceof Date ? entryAt(this.reader, timeline, moment.getTime()) : moment;
+  }
+
+  async #logsIn(timeline: Timeline, moment: Moment): Promise<ArchivedLog[]> {
+    const entry = await this.#entryOf(timeline, moment);
+    try {
+      return [await ArchivedLog.open(this.reader, timeline, entry)];
+    } catch (error) {
+      const from = isConfiguration(error) ? await this.#continued(timeline) : undefined;
+      const end = from && ((await timeline.head())?.last ?? from.entry);
+      if (from === undefined || (entry ?? 0) > end!) throw error;
+      const earlier = await this.#archiveOf(from);
+      const [archive, base] = await earlier.#locate(from.entry, from.timeline);
+      const own = await ArchivedLog.after(this.reader, timeline, from.entry, entry ?? end!);
+      return [...(await archive.#logsIn(base, from.entry)), own];
+    }
+  }
+
+  async *#changesUpTo({ timeline, lastIndex }: RestorePoint, database: string): AsyncGenerator<[RestorePoint, Change]> {
+    for await (const change of changesBetween(this.reader, timeline, 0, lastIndex, database)) {
+      yield [{ timeline, lastIndex: change.entry }, change];
+    }
+    const from = await this.#continued(timeline);
+    if (from === undefined) return;
+    try {
+      const earlier = await this.#archiveOf(from);
+      const point = { timeline: earlier.#timelineOf(from.entry, from.timeline), lastIndex: from.entry };
+      yield* earlier.#changesUpTo(point, database);
+    } catch (error) {
+      // The earlier archive was deleted, or needs another secret.
+      if (!isConfiguration(error)) throw error;
+    }
+  }
+
+  async #locate(moment: Moment, lastTimeline?: number): Promise<[Archive, Timeline]> {
+    const from = moment === undefined ? undefined : await this.#from();
+    if (from !== undefined && moment instanceof Date && moment.getTime() < from.untilMs) {
+      return (await this.#archiveOf(from)).#locate(moment);
+    }
+    if (from?.timeline !== undefined && typeof moment === 'number' && moment < from.entry) {
+      return (await this.#archiveOf(from)).#locate(moment, from.timeline);
+    }
+    return [this, this.#timelineOf(moment, lastTimeline)];
+  }
+
   /** An entry number refers to the current history. A time refers to the history that was current at that time. */
-  #timelineOf(moment: Moment): Timeline {
+  #timelineOf(moment: Moment, lastTimeline = Infinity): Timeline {
     const includes = ({ start }: Timeline): boolean =>
       moment instanceof Date ? start.beganMs <= moment.getTime() : start.firstEntry <= (moment ?? Infinity);
-    return this.#timelines.findLast(includes)!;
+    return this.#timelines.slice(0, lastTimeline + 1).findLast(includes)!;
   }
+
+  /** Returns the predecessor if the timeline's log continues its log without a gap. */
+  async #continued(timeline: Timeline): Promise<Predecessor | undefined> {
+    const from = await this.#from();
+    if (from?.timeline === undefined) return undefined;
+    const [oldest] = await oldestObjects(timeline);
+    const first = oldest?.first ?? ((await timeline.snapshots.page(0, 1)).items[0]?.index ?? from.entry) + 1;
+    return first === from.entry + 1 ? from : undefined;
+  }
+
+  #from(): Promise<Predecessor | undefined> {
+    return (this.#predecessor ??= readPredecessor(this.#timelines[0]!, this.#opening.restoredFrom));
+  }
+
+  #archiveOf({ cluster }: Predecessor): Promise<Archive> {
+    const { objects } = this.reader;
+    const successors = [...this.#opening.successors, this.cluster];
+    return (this.#earlier ??= objects.list(`${cluster}/`, { limit: 1 }).then(({ length }) => {
+      if (length > 0 && !successors.includes(cluster)) {
+        return Archive.#open(objects, cluster, { ...this.#opening, restoredFrom: undefined, successors });
+      }
+      const message = `this restore point needs the archive of cluster ${cluster}, from which ${this.cluster} was restored`;
+      throw new DqliteError('CONFIGURATION', `${message}, but ${objects.name} does not have it`, {
+        hint: `if it is in another location, add --from LOCATION --cluster ${cluster.slice(0, 8)}`,
+      });
+    }));
+  }
+}
+
+const isConfiguration = (error: unknown): boolean => error instanceof DqliteError && error.code === 'CONFIGURATION';
+
+async function readPredecessor(first: Timeline, reported: RestoredFrom | undefined): Promise<Predecessor | undefined> {
+  const record = await readRecord(first.objects, first.cluster);
+  const from = record?.origin?.kind === 'restored' ? record.origin : reported;
+  if (from === undefined) return undefined;
+  const [oldest] = await oldestObjects(first);
+  const isFirstCommit = oldest?.first === (from.timeline === undefined ? 1 : from.entry) + 1;
+  return { ...from, untilMs: isFirstCommit ? oldest.fromMs : (record?.beganMs ?? oldest?.fromMs ?? Infinity) };
 }

@@ -67,14 +67,14 @@ export class ArchivedLog {
   readonly snapshot: BaseSnapshot | undefined;
   /** The log after the snapshot, as it was listed. It has no gaps. */
   readonly chain: readonly Slice[];
-  readonly #reader: ArchiveReader;
+  readonly reader: ArchiveReader;
 
   private constructor(reader: ArchiveReader, timeline: Timeline, { snapshot, chain }: Basis, lastIndex: Index) {
     this.timeline = timeline;
     this.lastIndex = lastIndex;
     this.snapshot = snapshot;
     this.chain = chain;
-    this.#reader = reader;
+    this.reader = reader;
   }
 
   /**
@@ -108,6 +108,12 @@ export class ArchivedLog {
     });
   }
 
+  /** Opens only the entries after `base`, for a caller that has that state from elsewhere. Rejects like `open`. */
+  static async after(reader: ArchiveReader, timeline: Timeline, base: Index, last: Index): Promise<ArchivedLog> {
+    const chain = last > base ? await reader.retrying(() => listedWithoutGaps(reader, timeline, base + 1, last)) : [];
+    return new ArchivedLog(reader, timeline, { snapshot: undefined, chain }, last);
+  }
+
   /** Passes the snapshot to `sink`, if there is one, and then the entries to `apply`. Rejects with DqliteError. */
   async replay(
     sink: () => SnapshotSink,
@@ -120,7 +126,7 @@ export class ArchivedLog {
     const total = this.chain.reduce((sum, slice) => sum + sizeOf(slice), snapshot?.size ?? 0);
     const report = (entry: Index, bytes: number): Promise<void> | void =>
       onProgress({ entry, share: bytes >= total ? 1 : bytes / total });
-    if (snapshot !== undefined) await readSnapshot(this.#reader, snapshot, sink(), bytes => report(base, bytes));
+    if (snapshot !== undefined) await readSnapshot(this.reader, snapshot, sink(), bytes => report(base, bytes));
     let done = snapshot?.size ?? 0;
     for await (const [slice, entries] of this.#entries()) {
       for (const entry of entries) await apply(entry);
@@ -129,8 +135,8 @@ export class ArchivedLog {
   }
 
   async *#entries(): AsyncGenerator<[Slice, readonly Entry[]]> {
-    const reader = this.#reader;
-    let next = (this.snapshot?.index ?? 0) + 1;
+    const reader = this.reader;
+    let next = this.chain[0]?.first ?? this.lastIndex + 1;
     let term: Term | undefined = this.snapshot?.term;
     let chain: readonly Slice[] | undefined = this.chain;
     let retry = reader.retries();

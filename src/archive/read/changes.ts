@@ -17,6 +17,8 @@ export interface Change {
   readonly timeMs: number;
   /** The pages that it wrote, of 4096 bytes each. */
   readonly pages: number;
+  /** Set if `entry` now names another commit, because the cluster went back to an earlier state. Restore by time. */
+  readonly isAbandoned?: true;
 }
 
 /** A large transaction counts at its last part, where it takes effect, with the pages of all its parts. */

@@ -1,5 +1,6 @@
 /** The dot-commands: those of `sqlite3` that are useful here, and those of go-dqlite's shell. */
 
+import { existsSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import path from 'node:path';
 import { systemText } from '../../host/index.ts';
@@ -405,6 +406,8 @@ async function dumpFiles(shell: Shell, address: string, database = shell.databas
     // If the WAL is empty, do not write it.
     const file = path.basename(name);
     if (content.length === 0 && file.endsWith('-wal')) continue;
+    const journal = [`${file}-wal`, `${file}-journal`].find(existsSync);
+    if (journal !== undefined) throw new DqliteError('IO', `cannot write ${file}: SQLite would apply ${journal} to it`);
     try {
       await writeFile(file, content, { flag: 'wx' });
     } catch (error) {

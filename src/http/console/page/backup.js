@@ -135,7 +135,8 @@ async function compare(page) {
   [found, changes] = [undefined, undefined];
   const since = moment;
   const answer = await wonder({ do: 'compare', at: since.at }, page);
-  found = answer && { ...answer, since };
+  // An entry of an abandoned history has no valid number, so the node names it by its time.
+  found = answer && { at: answer.entry, ...answer, since };
   page.redraw();
 }
 
@@ -212,7 +213,6 @@ const WORDS = {
 };
 
 function difference(table, page) {
-  const { entry } = found;
   const wasThere = table.state !== 'new' && table.type !== 'pragma';
   const isTable = table.type === undefined;
   const words = isTable ? WORDS[table.state](table) : OBJECT_WORDS[table.state];
@@ -220,7 +220,7 @@ function difference(table, page) {
     prepare(
       database,
       `SELECT * FROM ${quoted(table.table)} LIMIT 100`,
-      atEntry(entry, found.since.text, found.since.when),
+      atEntry(found.at, found.since.text, found.since.when),
     );
   return [
     h('h3', {}, !isTable && h('span.quiet', {}, `${kindOf(table)} `), table.table, h('span.quiet', {}, ` ${words}`)),

@@ -48,25 +48,25 @@ function effects(tables, missing) {
 }
 
 /** `found`: the node's answer to the comparison, and `since`, the restore point. */
-export function bringAllBack(database, { entry, since, tables }, done) {
+export function bringAllBack(database, { at, since, tables }, done) {
   confirm({
     title: `Bring back all of ${database}?`,
     content: [h('p', {}, `All tables will be as they were ${since.when}:`), effects(tables, false), reversible()],
     action: 'Bring it back',
     isDanger: true,
-    perform: () => undo(database, { at: entry }, database, done),
+    perform: () => undo(database, { at }, database, done),
   });
 }
 
 const checkbox = (name, value, text) => h('label.switch', {}, h('input', { type: 'checkbox', name, value }), text);
 
-export function bringBack(database, { entry, since, tables }, { table, type, state, removed, changed }, done) {
+export function bringBack(database, { at, since, tables }, { table, type, state, removed, changed }, done) {
   const all = ['all', `As it was ${since.when}`, type === undefined ? 'Newer rows are removed' : undefined];
   const missing = ['missing', 'Only what is missing', 'All existing rows stay as they are'];
   const modes = type !== undefined || state === 'other' || removed + changed === 0 ? [all] : [missing, all];
   const others = tables.filter(other => other.table !== table && other.type === undefined && other.state !== 'new');
   const questionOf = values => ({
-    ...{ at: entry, tables: [table, ...values.getAll('also')] },
+    ...{ at, tables: [table, ...values.getAll('also')] },
     ...{ missing: values.get('what') === 'missing', trustKeys: values.has('trust') },
   });
   const preview = h('div.effects', { role: 'status' });

@@ -1,0 +1,32 @@
+/** The lines of `dqlite-node-id` that make a restored directory a new cluster, and record where its data came from. */
+
+import type { RestoredFrom } from '../../archive/index.ts';
+import type { Host } from '../../host/index.ts';
+import { newClusterId } from '../../replica/index.ts';
+import { IdFile, type Identity } from './id-file.ts';
+
+/** The value of the line `state` while a node restores itself. If its log is empty, the restore did not finish. */
+export const RESTORING = 'restoring';
+
+/** Returns the lines for `IdFile.write`. They replace those of a node that has waited in this directory. */
+export function restoredNotes(cluster: string, from: RestoredFrom): Record<string, string | undefined> {
+  const origin = `${from.cluster} ${from.entry} ${from.timeline}`;
+  return { cluster, origin, state: undefined, former: undefined, 'provisional-cluster': undefined };
+}
+
+export function restoredFrom(idFile: IdFile): RestoredFrom | undefined {
+  const [, cluster, entry, timeline] = /^([\da-f]{32}) (\d+)(?: (\d+))?$/.exec(idFile.note('origin') ?? '') ?? [];
+  if (cluster === undefined) return undefined;
+  return { cluster, entry: Number(entry), timeline: timeline === undefined ? undefined : Number(timeline) };
+}
+
+/** Rejects with FileError. */
+export async function writeIdentity(
+  { files, random }: Host,
+  directory: string,
+  self: Identity,
+  from: RestoredFrom,
+): Promise<void> {
+  const idFile = await IdFile.open(files, directory);
+  await idFile.write(self, restoredNotes(newClusterId(random), from));
+}
