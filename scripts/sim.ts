@@ -10,6 +10,7 @@ import { numberOption, UsageError } from '../src/cli/usage.ts';
 import { synchronousWasm } from '../src/simulation/index.ts';
 import { DEFAULT_HAPPENINGS, simulateCluster } from '../test/simulation/cluster-simulation.ts';
 import { DEFAULT_FAULTS, simulateCoordination } from '../test/simulation/coordination/simulation.ts';
+import { DEFAULT_LOSSES, simulateRecovery } from '../test/simulation/recovery-simulation.ts';
 import { DEFAULT_STEPS, simulate } from '../test/simulation/simulation.ts';
 import { freshSeed } from '../test/support/fresh-seed.ts';
 import { orUsage, scriptArguments } from './options.ts';
@@ -21,8 +22,9 @@ Runs whole nodes, and whole clusters, in a simulated world with faults, each run
   --seconds N            as many runs as fit in this time (default 10; with --seed: one)
   --runs N               at least so many seeds, however long they take
   --seed N               the first seed (default: from the clock)
-  --kind KIND            runs of one kind only: node, cluster, or coordination (once and locks)
-  --steps N              starts of the node in a run (default ${DEFAULT_STEPS}), or faults of a cluster (${DEFAULT_HAPPENINGS}; coordination: ${DEFAULT_FAULTS})
+  --kind KIND            runs of one kind only: node, cluster, coordination (once and locks), or recovery (all disks lost)
+  --steps N              starts of the node in a run (default ${DEFAULT_STEPS}), or faults of a cluster (${DEFAULT_HAPPENINGS}; coordination: ${DEFAULT_FAULTS};
+                         recovery: ${DEFAULT_LOSSES} losses)
   --on-runners           all statements of a cluster move to other threads (default: in every fifth seed)
   --bail                 stop after the first run that fails
   --trace                print what happens`;
@@ -31,6 +33,7 @@ const KINDS = {
   node: { run: simulate, steps: DEFAULT_STEPS },
   cluster: { run: simulateCluster, steps: DEFAULT_HAPPENINGS },
   coordination: { run: simulateCoordination, steps: DEFAULT_FAULTS },
+  recovery: { run: simulateRecovery, steps: DEFAULT_LOSSES },
 };
 type Kind = keyof typeof KINDS;
 

@@ -149,6 +149,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
       'client',
       'cluster',
       'http',
+      'admin',
     ],
   },
   sync: {

@@ -11,6 +11,13 @@ export interface PlaceOptions extends S3Options {
 export interface ArchiveOptions extends PlaceOptions {
   /** For how many days every moment can be restored (default 30). */
   readonly days?: number | undefined;
+  /**
+   * If all nodes start with empty directories and the archive has their data, one of them restores it (default false).
+   * Without this option, they refuse to bootstrap a cluster then (docs/operations/disaster-recovery.md).
+   */
+  readonly autoRestore?: boolean | undefined;
+  /** Archived clusters that neither prevent a bootstrap nor are restored: at least 8 digits of each identity. */
+  readonly ignore?: readonly string[] | undefined;
 }
 
 /** Rejects with DqliteError CONFIGURATION. */

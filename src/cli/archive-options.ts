@@ -27,15 +27,22 @@ export const S3_USAGE = `  --s3-endpoint URL        an S3-compatible server (or 
 export const ARCHIVE_OPTIONS: typeof S3_OPTIONS & {
   readonly archive: { readonly type: 'string' };
   readonly 'archive-days': { readonly type: 'string' };
+  readonly 'auto-restore': { readonly type: 'boolean' };
+  readonly 'archive-ignore': { readonly type: 'string' };
 } = {
   archive: { type: 'string' },
   'archive-days': { type: 'string' },
+  'auto-restore': { type: 'boolean' },
+  'archive-ignore': { type: 'string' },
   ...S3_OPTIONS,
 };
 
 export const ARCHIVE_USAGE: string = `  --archive PLACE          write every committed entry to a folder or to s3://bucket/path within a second: "dqlite-node
                            restore" brings any moment back. Give it to all nodes (docs/operations/backup.md)
   --archive-days N         for how many days every moment stays (default 30)
+  --auto-restore           if all nodes are empty and the archive has their data, one of them restores it. Without this
+                           option they refuse to bootstrap a cluster then (docs/operations/disaster-recovery.md)
+  --archive-ignore ID,...  archived clusters that neither prevent a bootstrap nor are restored
 ${S3_USAGE}`;
 
 type S3Values = { readonly [Name in keyof typeof S3_OPTIONS]?: string | undefined };
@@ -59,12 +66,26 @@ export function placeOf<To extends string | undefined>(to: To, values: S3Values)
 
 /** Throws UsageError. */
 export function archiveOf(
-  values: S3Values & { readonly archive?: string | undefined; readonly 'archive-days'?: string | undefined },
+  values: S3Values & { readonly [Name in 'archive' | 'archive-days' | 'archive-ignore']?: string | undefined } & {
+    readonly 'auto-restore'?: boolean | undefined;
+  },
   usage: string,
 ): NodeOptions['archive'] {
   const { archive, 'archive-days': days } = values;
   if (archive !== undefined && archive !== '') {
-    return { ...placeOf(archive, values), days: numberOption('archive-days', days, [1, MAX_DAYS], usage) };
+    const ignore = values['archive-ignore']?.split(',').map(id => id.trim().toLowerCase());
+    if (ignore?.some(id => !/^[\da-f]{8,32}$/.test(id)) === true) {
+      throw new UsageError(
+        '--archive-ignore needs cluster identities of 8 to 32 hexadecimal digits, separated by commas',
+        usage,
+      );
+    }
+    return {
+      ...placeOf(archive, values),
+      days: numberOption('archive-days', days, [1, MAX_DAYS], usage),
+      autoRestore: values['auto-restore'],
+      ignore,
+    };
   }
   const stray = Object.keys(ARCHIVE_OPTIONS).find(name => values[name as keyof S3Values] !== undefined);
   if (stray !== undefined)

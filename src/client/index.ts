@@ -31,6 +31,7 @@ export {
   type ArchiveProof,
   type DatabaseFile,
   type DatabaseSummary,
+  type FoundOptions,
   type ServerDescription,
 } from './admin/cluster.ts';
 export type { ConnectEvent, FailoverEvent, QueryEvent, RetryEvent, TransactionEvent } from './tracing/events.ts';

@@ -1,3 +1,4 @@
+export type { BootstrapArchive } from './bootstrap.ts';
 export { haveLeader, membersAt } from './dial.ts';
 export { runsAt, survey } from './survey.ts';
 export {

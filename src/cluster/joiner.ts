@@ -19,7 +19,8 @@ import {
 } from '../client/internal.ts';
 import type { Cluster, Server } from '../client/index.ts';
 import type { Logger } from '../host/types.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
+import { DqliteError } from '../lib/errors.ts';
+import { Bootstrap, type BootstrapArchive } from './bootstrap.ts';
 import { describe, dial } from './dial.ts';
 import { readReport } from './report.ts';
 import { roleChangeFor, type RoleChange } from './roles.ts';
@@ -52,6 +53,7 @@ export interface JoinerOptions {
   /** Servers that may belong to the cluster. The node itself may be among them. */
   readonly servers: readonly string[];
   readonly node: JoiningNode;
+  readonly archive?: BootstrapArchive | undefined;
 }
 
 /**
@@ -76,6 +78,7 @@ export class Joiner {
   readonly #options: JoinerOptions;
   readonly #leader: LeaderAccess;
   readonly #cluster: Cluster;
+  readonly #bootstrap: Bootstrap;
   /**
    * The random numbers that were sent to find out whether an address leads to this process, and whether this node has
    * received them.
@@ -83,7 +86,6 @@ export class Joiner {
   readonly #sent = new Map<bigint, boolean>();
   /** Whether an ADD may have been committed. */
   #isAdding = false;
-  #isFounding = false;
   /** The member whose removal was logged last. */
   #removing: bigint | undefined = undefined;
   #startMs = 0;
@@ -95,9 +97,20 @@ export class Joiner {
   /** Throws DqliteError USAGE if `servers` is not a list of addresses. */
   constructor(options: JoinerOptions) {
     this.#options = options;
-    const { host, servers, node } = options;
+    const { host, logger, servers, node, archive } = options;
     this.#leader = new LeaderAccess(host, servers, false, node.clusterId);
     this.#cluster = this.#leader.cluster;
+    this.#bootstrap = new Bootstrap({
+      ...{ host, logger, servers, archive, address: node.address },
+      membership: () => {
+        if (!node.isNew) return 'it is a member of a cluster';
+        // A node that moves to another address is new, but has data.
+        if (node.former !== undefined) return 'it has the data of a cluster';
+        return this.#isAdding ? 'it is being added to a cluster' : undefined;
+      },
+      isSelf: connection => this.#isSelf(connection),
+      found: () => node.found(),
+    });
   }
 
   /**
@@ -120,8 +133,13 @@ export class Joiner {
           return;
         }
       } catch (error) {
-        if (!(error instanceof DqliteError) || error === this.#refusal || signal.aborted) throw error;
-        this.#report(error);
+        if (!(error instanceof DqliteError) || error === this.#refusal || signal.aborted) {
+          await this.#bootstrap.stop();
+          throw error;
+        }
+        const isLeaderless = error.code === 'NO_LEADER' && node.isNew;
+        if (isLeaderless) void this.#bootstrap.restoreIfDue();
+        this.#report((isLeaderless ? this.#bootstrap.obstacle : undefined) ?? error);
         pauseMs = PAUSE_MS + (host.random.uint32() % (MAX_PAUSE_MS - PAUSE_MS));
       }
       if (pauseMs > 0) await sleep(host.clock, pauseMs);
@@ -138,43 +156,9 @@ export class Joiner {
     if (this.#sent.has(number)) this.#sent.set(number, true);
   }
 
-  /**
-   * Makes the node the founder of a cluster that the other servers of the list will join. With `isQuestion`, only finds
-   * out whether the node waits for a cluster. Resolves with undefined, or with the reason against it.
-   *
-   * Two nodes of one list may be asked to found at the same time. Each sets `#isFounding` before it asks the other, so
-   * at least one of them is refused.
-   */
-  async found(isQuestion: boolean): Promise<string | undefined> {
-    const { node, servers } = this.#options;
-    if (!node.isNew) return 'it is a member of a cluster';
-    if (this.#isFounding) return 'it is founding a cluster';
-    if (this.#isAdding) return 'it is being added to a cluster';
-    if (isQuestion) return undefined;
-    this.#isFounding = true;
-    try {
-      const all = await allServersAt(this.#options.host, servers);
-      const refusals = await Promise.all(all.map(server => this.#askToWait(server)));
-      const refusal = refusals.find(text => text !== undefined);
-      if (refusal !== undefined) return refusal;
-      await node.found();
-      return undefined;
-    } finally {
-      this.#isFounding = false;
-    }
-  }
-
-  /** Resolves with the reason why a server does not let this node found the cluster; undefined if there is none. */
-  async #askToWait(server: string): Promise<string | undefined> {
-    try {
-      await dial(this.#options.host, server, async connection => {
-        if (await this.#isSelf(connection)) return;
-        await connection.call({ kind: 'found', isQuestion: 1 });
-      });
-      return undefined;
-    } catch (error) {
-      return `${server} does not wait for a cluster to be founded: ${messageOf(error)}`;
-    }
+  /** See `Bootstrap.requested`. */
+  found(question: number): Promise<void> {
+    return this.#bootstrap.requested(question);
   }
 
   /** Brings the node one change further. Resolves with its role when there is nothing left to do. */
@@ -194,7 +178,7 @@ export class Joiner {
       return undefined;
     }
     if (self === undefined) {
-      if (this.#isFounding) throw new DqliteError('CONFIGURATION', 'this node is founding a cluster');
+      if (this.#bootstrap.isActive) throw new DqliteError('SQLITE', 'this node is founding a cluster');
       this.#isAdding = true;
       await this.#cluster.add({ id: node.id, address: node.address }, options);
       if (node.isNew) await node.admitted(this.#leader.clusterId);
@@ -340,13 +324,18 @@ export class Joiner {
     const nowMs = host.clock.monotonicMs();
     this.#obstacle = error.message;
     if (nowMs - this.#reportMs < REPORT_MS) return;
+    const isEarly = nowMs - this.#startMs < REPORT_MS;
     // At first the leader may refuse a change, because another node joins, or because it has just given this node a role
-    // itself. That is no reason for a warning.
-    if (error.code === 'SQLITE' && nowMs - this.#startMs < REPORT_MS) return;
+    // itself.
+    if (error.code === 'SQLITE' && isEarly) return;
     this.#reportMs = nowMs;
     const message = node.isNew
       ? 'this node waits to become a member of its cluster'
       : 'this node does not reach the leader of its cluster';
-    logger.warn({ error: error.message, hint: error.hint }, message);
+    // Nodes that start together have no leader for a few seconds.
+    logger[error.code === 'NO_LEADER' && isEarly ? 'info' : 'warn'](
+      { error: error.message, hint: error.hint },
+      message,
+    );
   }
 }

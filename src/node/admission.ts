@@ -1,10 +1,15 @@
 /** How a node becomes a member: updates `dqlite-node-id`, and lets the replica answer other members. */
 
-import type { JoiningNode } from '../cluster/index.ts';
+import type { BootstrapArchive, JoiningNode } from '../cluster/index.ts';
 import type { Engine } from '../engine/index.ts';
+import { DqliteError } from '../lib/errors.ts';
 import { findServer, type ServerId } from '../raft/index.ts';
+import { checkArchive } from './bootstrap/archive-check.ts';
+import { stageRestore, type StagedRestore } from './bootstrap/auto-restore.ts';
 import type { IdFile, Identity } from './directory/id-file.ts';
 import { formerOf } from './directory/moved-directory.ts';
+import type { Parts } from './directory/open-directory.ts';
+import { archiveOf } from './options.ts';
 import type { Replica } from '../replica/index.ts';
 
 export class Admission implements JoiningNode {
@@ -58,4 +63,49 @@ export class Admission implements JoiningNode {
     await new Promise<void>(resolve => this.#engine.whenReady(resolve));
     await this.#idFile.write(this.#self, { state: undefined });
   }
+}
+
+/** Returns undefined for a node without an archive. */
+export function bootstrapArchive(parts: Parts, replica: Replica): BootstrapArchive | undefined {
+  const { options, host, logger, log, idFile, raft, encryption } = parts;
+  const archive = archiveOf(options);
+  if (archive === undefined) return undefined;
+  const self = { id: raft.id, address: raft.address };
+  const context = { host, logger, archive, log, idFile, self, secrets: () => encryption.archiveSecrets };
+  const commit = async ({ snapshot, cluster, writeIdentity }: StagedRestore): Promise<void> => {
+    await writeIdentity();
+    replica.identity.learn(cluster);
+    replica.foundWith(snapshot);
+    const finish = (): void => {
+      replica.appliedListeners.delete(finish);
+      // The line does no harm next to a log.
+      idFile.write(self, { state: undefined }).catch(() => {});
+    };
+    replica.appliedListeners.add(finish);
+  };
+  return {
+    autoRestore: archive.autoRestore === true,
+    check: async (servers, reachMs) => {
+      const source = await checkArchive(context, [self.address, ...servers], reachMs);
+      if (source !== undefined && replica.identity.id !== undefined) {
+        throw new DqliteError(
+          'CONFIGURATION',
+          `this node cannot restore, because it belongs to cluster ${replica.identity.id}`,
+          {
+            hint: `if that cluster is lost, start the node with an empty directory instead of ${options.directory}`,
+          },
+        );
+      }
+      return (
+        source && {
+          members: source.addresses ?? [],
+          restore: async signal => {
+            const staged = await stageRestore(context, source, signal);
+            // With the identity of the new cluster, this process could join no other one.
+            await commit(staged).catch((error: unknown) => replica.fail(error));
+          },
+        }
+      );
+    },
+  };
 }

@@ -5,8 +5,9 @@ import type { Joiner } from '../cluster/index.ts';
 import type { Engine } from '../engine/index.ts';
 import type { Connection, Host, Logger } from '../host/index.ts';
 import { Writer } from '../lib/bytes.ts';
-import { messageOf } from '../lib/errors.ts';
+import { messageOf, type DqliteError } from '../lib/errors.ts';
 import { toJson } from '../lib/json.ts';
+import { SQLITE_ERROR } from '../lib/sqlite-codes.ts';
 import { findServer, type Raft } from '../raft/index.ts';
 import type { GatewayNode } from '../server/index.ts';
 import { Complaints } from '../peers/index.ts';
@@ -90,9 +91,12 @@ export function gatewayNode(
     },
     greeted: id => joiner?.greeted(id),
     readerCame: () => replica.readerCame(),
-    found: (isQuestion, finished) => {
-      if (joiner === undefined) finished('it was started without --join');
-      else void joiner.found(isQuestion).then(finished, (error: unknown) => finished(messageOf(error)));
+    found: (question, finished) => {
+      if (joiner === undefined) return finished({ code: SQLITE_ERROR, message: 'it was started without --join' });
+      joiner.found(question).then(
+        () => finished(),
+        ({ sqliteCode, message }: DqliteError) => finished({ code: sqliteCode!, message }),
+      );
     },
     prove: finished => {
       if (archiver === undefined) return finished(undefined, 'this node has no archive: start it with --archive');

@@ -322,18 +322,42 @@ export function rolesOf({ roles, join }: NodeOptions): RoleOptions | undefined {
   return roles === false ? undefined : (roles ?? (join && {}));
 }
 
+export function archiveOf({ archive }: NodeOptions): ArchiveOptions | undefined {
+  return typeof archive === 'string' ? { to: archive } : archive;
+}
+
+const isClusterPrefix = (id: unknown): boolean => typeof id === 'string' && /^[\da-f]{8,32}$/.test(id);
+
 function checkArchive(value: unknown): void {
   if (typeof value === 'string' && value !== '') return;
   if (typeof value !== 'object' || value === null)
     refuse('archive is the path of a folder, s3://bucket/path, or options');
-  const { days, keys, ...texts } = value as ArchiveOptions;
+  const { days, keys, autoRestore, ignore, ...texts } = value as ArchiveOptions;
   checkNames(
-    texts,
-    ['to', 'endpoint', 'region', 'addressing', 'keysFile', 'profile', 'tokenFile', 'role', 'stsEndpoint'],
+    value,
+    [
+      'to',
+      'days',
+      'autoRestore',
+      'ignore',
+      'endpoint',
+      'region',
+      'addressing',
+      'keys',
+      'keysFile',
+      'profile',
+      'tokenFile',
+      'role',
+      'stsEndpoint',
+    ],
     'archive.',
   );
   for (const [name, text] of Object.entries(texts)) if (text !== undefined) ofType('string')(`archive.${name}`, text);
   if (texts.to === undefined || texts.to === '') refuse('archive.to is the path of a folder, or s3://bucket/path');
+  if (autoRestore !== undefined) ofType('boolean')('archive.autoRestore', autoRestore);
+  if (ignore !== undefined && !(Array.isArray(ignore) && ignore.every(isClusterPrefix))) {
+    refuse('archive.ignore is a list of cluster identities, each with 8 to 32 hexadecimal digits');
+  }
   if (days !== undefined) range(1, 36_500)('archive.days', days);
   if (
     keys !== undefined &&

@@ -9,12 +9,12 @@ import { toJson } from '../lib/json.ts';
 import { Peers } from '../peers/index.ts';
 import { ClusterIdentity, Followers, Replica, type ReplicaEvent } from '../replica/index.ts';
 import { Acceptor, Gateway, RefusingHandler, type GatewayNode } from '../server/index.ts';
-import { Admission } from './admission.ts';
+import { Admission, bootstrapArchive } from './admission.ts';
 import { startArchiver } from './archive.ts';
 import type { Parts } from './directory/open-directory.ts';
 import { gatewayNode, getsData } from './gateway-node.ts';
 import { HttpAccess } from './http-access.ts';
-import { rolesOf, timingOf } from './options.ts';
+import { archiveOf, rolesOf, timingOf } from './options.ts';
 import { PastThread } from './past-thread.ts';
 import { EventStream } from './report/event-stream.ts';
 import { exposition } from './report/exposition.ts';
@@ -87,7 +87,7 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
   const memory = new MemoryKeeper(engine, host.memory, logger);
   memory.start();
   const joiner = await makeJoiner(parts, replica);
-  const archive = typeof options.archive === 'string' ? { to: options.archive } : options.archive;
+  const archive = archiveOf(options);
   const archiver = archive && (await startArchiver(archive, parts, replica, () => reporter.report()));
   const history = options.http && startHistory(parts, observations);
   const past = archive && pastThread(parts, identity, archive);
@@ -225,15 +225,13 @@ function makeAcceptor({ options, host, encryption }: Parts, node: GatewayNode): 
 }
 
 /** Loads the client only if the node has a cluster to join. */
-async function makeJoiner(
-  { options, host, logger, idFile, raft, engine }: Parts,
-  replica: Replica,
-): Promise<Joiner | undefined> {
+async function makeJoiner(parts: Parts, replica: Replica): Promise<Joiner | undefined> {
+  const { options, host, logger, idFile, raft, engine } = parts;
   const { join: servers } = options;
   if (servers === undefined) return undefined;
   const cluster = await import('../cluster/index.ts');
   const node = new Admission({ id: raft.id, address: raft.address }, idFile, replica, engine);
-  return new cluster.Joiner({ host, logger, servers, node });
+  return new cluster.Joiner({ host, logger, servers, node, archive: bootstrapArchive(parts, replica) });
 }
 
 /** Creates the connections to the other members. `handler` gets their messages. */

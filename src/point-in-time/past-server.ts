@@ -115,7 +115,7 @@ function pastNode(engine: Engine, clock: Clock, index: number, refusal: string):
     rightsObstacles: () => Promise.resolve([refusal]),
     greeted: () => {},
     readerCame: () => () => {},
-    found: (_isQuestion, finished) => finished(refusal),
+    found: (_question, finished) => finished({ code: SQLITE_READONLY, message: refusal }),
     prove: finished => finished(undefined, refusal),
   };
 }

@@ -15,7 +15,7 @@ import { oddityOf } from './oddities.ts';
 import type { LoadedState, RaftOptions } from './options.ts';
 import type { RaftLog } from './raft-log.ts';
 import type { Transitions } from './roles.ts';
-import type { Entry, Index, Input, Output, Peer, RaftRole, Sender, ServerId, Term } from './types.ts';
+import type { Entry, Index, Input, Output, Peer, RaftRole, Sender, ServerId, SnapshotInfo, Term } from './types.ts';
 
 /** Why this node neither follows nor elects a peer whose cluster has none of the members that this node knows. */
 const unknownCluster = (peer: Peer, self: ServerId): string =>
@@ -197,7 +197,7 @@ export class Raft {
         this.#election.start();
         break;
       case 'found':
-        this.#found();
+        this.#found(input.snapshot);
         break;
       case 'tick':
         this.#tick(nowMs);
@@ -311,14 +311,16 @@ export class Raft {
     return core.end();
   }
 
-  #found(): void {
+  #found(snapshot: SnapshotInfo | undefined): void {
     const core = this.#core;
     assert(core.log.lastIndex === 0 && core.term <= 1, 'only a node without a log founds a cluster');
     const configuration: Configuration = { servers: [{ ...core.self, role: 'voter' }] };
     // An earlier attempt, interrupted by a crash, may have stored term 1 already.
     if (core.term === 0) core.setTerm(1, undefined);
-    core.append([{ term: 1, type: 'change', data: encodeConfiguration(configuration) }]);
-    core.useConfiguration(1, configuration);
+    if (snapshot === undefined) {
+      core.append([{ term: 1, type: 'change', data: encodeConfiguration(configuration) }]);
+      core.useConfiguration(1, configuration);
+    } else core.snapshotInstalled(snapshot);
     this.#becomeLeader();
   }
 

@@ -68,8 +68,8 @@ export type RequestId = number;
 export type Input =
   /** Must be the first input: starts the timers. */
   | { readonly kind: 'start' }
-  /** Makes this node the only member of a new cluster. Its log must be empty. */
-  | { readonly kind: 'found' }
+  /** Makes this node the only member of a new cluster. Its log must be empty, but for a snapshot that the host has installed. */
+  | { readonly kind: 'found'; readonly snapshot?: SnapshotInfo }
   /** Comes every heartbeat interval. Beside `hurry` and `announce` the core has no other timer: timeouts take effect at the next tick. */
   | { readonly kind: 'tick' }
   /** A message from a peer, which named itself in CONNECT. InstallSnapshot comes as `snapshotOffered` instead. */

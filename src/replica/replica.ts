@@ -11,7 +11,7 @@
 import type { Clock, Connection, Host, Logger, Random, Timer } from '../host/types.ts';
 import { assert } from '../lib/assert.ts';
 import { leadershipLost, type Command, type Engine, type Replicator } from '../engine/index.ts';
-import type { Log } from '../log/index.ts';
+import type { Log, ReceivedSnapshot } from '../log/index.ts';
 import { Complaints, type PeerInbound, type Peers, type SnapshotReceiver } from '../peers/index.ts';
 import { findServer } from '../raft/index.ts';
 import type {
@@ -147,7 +147,8 @@ export class Replica implements Replicator, CoreLoop {
       {
         stored: (entries, last) => this.guard(() => this.#stored(entries, last)),
         truncated: () => this.guard(() => this.step({ kind: 'truncated' })),
-        installed: received => this.guard(() => this.#snapshots.restore(received)),
+        installed: received =>
+          this.guard(() => this.#snapshots.restore(received, () => this.#snapshotLoaded(received))),
         appendFailed: error => this.guard(() => this.#recovery.appendFailed(error)),
         failed: error => this.fail(error),
       },
@@ -202,6 +203,22 @@ export class Replica implements Replicator, CoreLoop {
   found(): void {
     this.admitted();
     this.step({ kind: 'found' });
+  }
+
+  /** Like `found`, with the data of a snapshot of term 1 whose only member is this node. A failure stops the node. */
+  foundWith(staged: ReceivedSnapshot): void {
+    this.#applier.pause();
+    this.#writer.install(staged);
+  }
+
+  #snapshotLoaded({ snapshot }: ReceivedSnapshot): void {
+    // A new node accepts no snapshot from others, so this one came from `foundWith`.
+    if (this.#isNew) {
+      this.admitted();
+      return this.step({ kind: 'found', snapshot });
+    }
+    this.logger.info({ index: snapshot.index }, 'the snapshot of another node is installed');
+    this.step({ kind: 'snapshotInstalled' });
   }
 
   // --- For the engine -------------------------------------------------------------------------------------------

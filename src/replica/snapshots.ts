@@ -244,8 +244,8 @@ export class Snapshots {
   // --- From another member --------------------------------------------------------------------------------------
 
   /** Replaces the databases by the content of a received snapshot, with which the log now begins. */
-  restore({ snapshot: { index } }: ReceivedSnapshot): void {
-    const { engine, log, logger } = this.#loop;
+  restore({ snapshot: { index } }: ReceivedSnapshot, loaded: () => void): void {
+    const { engine, log } = this.#loop;
     this.#applier.whenPaused(() => {
       const receiver = engine.installer();
       log.readSnapshot(receiver).then(
@@ -255,8 +255,7 @@ export class Snapshots {
             this.#lastIndex = index;
             this.#logBytes = 0;
             this.#applier.resume(index);
-            logger.info({ index }, 'the snapshot of another node is installed');
-            this.#loop.step({ kind: 'snapshotInstalled' });
+            loaded();
             this.#applier.apply();
           }),
         (error: unknown) => this.#loop.fail(error),

@@ -64,11 +64,8 @@ export interface GatewayNode {
    * client has gone.
    */
   readerCame(): () => void;
-  /**
-   * Founds a cluster. With `isQuestion`, only checks whether that is possible. If it is not, `finished` gets the
-   * reason.
-   */
-  found(isQuestion: boolean, finished: (refusal: string | undefined) => void): void;
+  /** Answers FOUND (wire spec section 3.17). */
+  found(question: number, finished: (refusal?: { readonly code: number; readonly message: string }) => void): void;
   /** Returns the state of this node, and what it knows of its cluster, as JSON. */
   report(): string;
   /** Compares the archive with the databases. Calls back with the proof as JSON, or with why there is none. */

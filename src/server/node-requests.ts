@@ -169,8 +169,8 @@ function answer(
       node.weight = request.weight;
       return succeed();
     case 'found':
-      return node.found(request.isQuestion !== 0, refusal => {
-        if (refusal !== undefined) return fail(SQLITE_ERROR, refusal);
+      return node.found(request.isQuestion, refusal => {
+        if (refusal !== undefined) return fail(refusal.code, refusal.message);
         if (request.isQuestion === 0) node.administered(requester, request, false);
         succeed();
       });

@@ -20,7 +20,11 @@ import { SimulatedClient } from './simulated-client.ts';
 import { SHORT_TIMEOUTS, World } from './world.ts';
 
 // Nodes load these when they need them. That takes real time, in which the simulation would go on.
-await Promise.all([import('../../src/cluster/index.ts'), import('../../src/node/local-node.ts')]);
+await Promise.all([
+  import('../../src/cluster/index.ts'),
+  import('../../src/node/local-node.ts'),
+  import('../../src/admin/index.ts'),
+]);
 
 export interface ClusterWorldOptions {
   readonly seed: number;
@@ -43,6 +47,9 @@ export interface ClusterWorldOptions {
   readonly sabotage?: ((files: SimulatedFiles) => void) | undefined;
   /** The archive of the cluster. By default it has none. */
   readonly objects?: SimulatedObjects | undefined;
+  readonly autoRestore?: boolean | undefined;
+  /** With `roles`, the join list has only the first so many nodes (default: all). */
+  readonly listed?: number | undefined;
   readonly fileLatencyMs: (random: SeededRandom) => number;
   readonly latencyMs: (from: string, to: string) => number;
 }
@@ -124,7 +131,7 @@ export class Member {
       logCacheBytes,
       leases,
       roles,
-      archive: this.#options.objects && 'archive',
+      archive: this.#options.objects && { to: 'archive', autoRestore: this.#options.autoRestore },
       logger: this.#logger(),
       engine: { ...defaultEngineOptions, ...SHORT_TIMEOUTS, ...onRunners, divideBytes },
       onFailure: error => {
@@ -150,7 +157,7 @@ export class Member {
 
   async #identity(host: SimulatedHost): Promise<Pick<NodeOptions, 'id' | 'join' | 'new'>> {
     const { addresses: join } = this.#world;
-    if (this.#options.roles !== undefined) return { join };
+    if (this.#options.roles !== undefined) return { join: join.slice(0, this.#options.listed) };
     return { id: this.id, ...(this.#joins ? { join } : { new: this.id !== 1n && !(await isUsed(host)) }) };
   }
 

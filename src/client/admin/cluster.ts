@@ -4,6 +4,7 @@
 
 import { DqliteError } from '../../lib/errors.ts';
 import { withTextIds } from '../../lib/json.ts';
+import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
 import { clientRole, type Request, type Response } from '../../protocol/client/index.ts';
 import { Cancellation, orCancelled } from '../transport/cancellation.ts';
 import { ServerConnection } from '../transport/connection.ts';
@@ -30,8 +31,11 @@ export interface ClusterSettings {
   readonly acquireTimeoutMs: number;
   /** Whether to give up at once if no server answers at all. */
   readonly endsInSilence?: boolean;
-  /** Called with the reason each time that founding a cluster has to wait. */
-  readonly onWait?: (reason: DqliteError) => void;
+}
+
+export interface FoundOptions extends CallOptions {
+  /** Called with the reason before each retry. Its `sqliteName` is SQLITE_BUSY while a node restores the archive. */
+  readonly onWait?: ((reason: DqliteError) => void) | undefined;
 }
 
 /** A server's own description. Both numbers are for role management to use. */
@@ -87,12 +91,15 @@ export class Cluster {
    * instance of a program may call this at each start, with the servers in the same order. Until all nodes of the list
    * answer, it tries again for up to `acquireTimeoutMs`. Then it rejects with DqliteError, which names a node that does
    * not.
+   *
+   * If the nodes' archive has the data of an earlier cluster, it rejects with CONFIGURATION. With `archive.autoRestore` it
+   * waits for the restore instead, however long that takes, and resolves with false.
    */
-  async found(options?: CallOptions): Promise<boolean> {
+  async found(options?: FoundOptions): Promise<boolean> {
     const { clock, random } = this.#host;
     const servers = await allServersAt(this.#host, this.#finder.servers);
     const isFromDns = servers.some(server => !this.#finder.servers.includes(server));
-    const endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
+    let endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
     for (;;) {
       if (await isAnyTrue(servers.map(server => this.#hasMembers(server, options)))) return false;
       // Two nodes that each know only themselves would found two clusters.
@@ -108,9 +115,15 @@ export class Cluster {
         await this.#ask(servers[0], { kind: 'found', isQuestion: 0 }, options);
         return true;
       } catch (error) {
-        const isWorthRetrying = error instanceof DqliteError && ['SQLITE', 'CONNECTION'].includes(error.code);
-        if (!isWorthRetrying || clock.monotonicMs() >= endMs) throw error;
-        this.#settings.onWait?.(error);
+        if (!(error instanceof DqliteError) || !['SQLITE', 'CONNECTION'].includes(error.code)) throw error;
+        if (error.sqliteCode === SQLITE_CANTOPEN) {
+          const [message, hint] = error.message.split('\n');
+          throw new DqliteError('CONFIGURATION', message!, { cause: error, hint });
+        }
+        // A caller that gave up would restart its process, and with it the restore.
+        if (error.sqliteCode === SQLITE_BUSY) endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
+        else if (clock.monotonicMs() >= endMs) throw error;
+        options?.onWait?.(error);
         await sleep(clock, FOUND_PAUSE_MS + (random.uint32() % FOUND_PAUSE_MS));
       }
     }

@@ -13,6 +13,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import type { Configuration, ServerId } from '../../raft/index.ts';
 import type { IdFile, Identity } from './id-file.ts';
 import type { Info } from './info-file.ts';
+import { RESTORING } from './restored-identity.ts';
 import type { NodeOptions } from '../options.ts';
 
 /**
@@ -45,7 +46,7 @@ export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
     });
   }
   // A node that moves to another address has a log, but is not yet a member under its new id.
-  const isWaiting = isEmpty ? state !== undefined : state === 'moving';
+  const isWaiting = isEmpty ? state !== undefined && state !== RESTORING : state === 'moving';
   if (isUsed && !(isWaiting && options.join === undefined)) return 'continue';
   if (options.join !== undefined) return 'join';
   if (options.new === true) return 'wait';

@@ -10,12 +10,14 @@ import { Engine, isPart, warmUp } from '../../engine/index.ts';
 import { Log, type Restore, UNFINISHED } from '../../log/index.ts';
 import { Raft } from '../../raft/index.ts';
 import { newClusterId } from '../../replica/index.ts';
+import { restoreAlone } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
 import { IdFile } from './id-file.ts';
 import { beginningOf, knownSelf, newId, warnOfSecondCluster, type Beginning } from './identity.ts';
 import { readInfo, type Info } from './info-file.ts';
 import { formerOf, MOVING, moveIfNeeded } from './moved-directory.ts';
-import { engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
+import { RESTORING } from './restored-identity.ts';
+import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
 
 /** The line of `dqlite-node-id` that says that no lease depends on the last run of the node. */
 export const LEASES = 'leases';
@@ -35,7 +37,7 @@ export interface Parts {
 }
 
 /** What is known before the consensus core exists. */
-interface Opened extends Pick<Parts, 'options' | 'host' | 'logger' | 'log' | 'idFile'> {
+interface Opened extends Pick<Parts, 'options' | 'host' | 'logger' | 'log' | 'idFile' | 'encryption'> {
   readonly info: Info | undefined;
 }
 
@@ -61,7 +63,7 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
   return closeAfterError(log, directory, async () => {
     const info = await readInfo(files, options);
     const idFile = await IdFile.open(files, directory);
-    const opened = { options, host, logger, log, idFile, info };
+    const opened = { options, host, logger, log, idFile, info, encryption };
     encryption.checkForgotten(options, idFile);
     const beginning = beginningOf(options, log.isNew, idFile, info);
     if (beginning !== 'continue') {
@@ -70,6 +72,7 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
       // node a new member.
       await tryAddress(host, options.bind ?? options.address);
       await begin(beginning, opened);
+      if (log.snapshot !== undefined) await log.readSnapshot(await restore());
     }
     const raft = await loadCore(opened);
     await encryption.remember({ id: raft.id, address: raft.address }, idFile);
@@ -111,24 +114,29 @@ async function newEngine(options: NodeOptions, host: Host, logger: Logger): Prom
 
 /**
  * Writes the id and address of a new node into its directory. If the node founds a cluster, also writes the log's first
- * entry.
+ * entry, or the snapshot that it has restored.
  */
 async function begin(
   beginning: Exclude<Beginning, 'continue'>,
-  { options, host, log, idFile, info }: Opened,
+  { options, host, logger, log, idFile, info, encryption }: Opened,
 ): Promise<void> {
   const { random } = host;
   const { address } = options;
   const noted = idFile.self?.address === address ? idFile.self.id : info?.id;
   const self = { id: newId(options, beginning, noted, random), address };
+  // An interrupted restore has left the identity of a cluster that never existed.
+  const stale = idFile.note('state') === RESTORING && { cluster: undefined, origin: undefined, state: undefined };
   if (beginning === 'found') {
+    const archive = archiveOf(options);
+    const secrets = (): readonly Uint8Array[] => encryption.archiveSecrets;
+    if (archive !== undefined && (await restoreAlone({ host, logger, archive, log, idFile, self, secrets }))) return;
     await log.bootstrap({ servers: [{ ...self, role: 'voter' }] });
-    await idFile.write(self, { cluster: newClusterId(random) });
+    await idFile.write(self, { ...stale, cluster: newClusterId(random) });
   } else {
     // A spare that moves has an empty directory too. It must not forget which member it replaces.
     const former = formerOf(idFile);
     const state = former !== undefined && former.address !== address ? MOVING : 'joining';
-    await idFile.write(self, { state: beginning === 'join' ? state : undefined });
+    await idFile.write(self, { ...stale, state: beginning === 'join' ? state : undefined });
   }
 }
 

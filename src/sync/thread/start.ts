@@ -37,21 +37,28 @@ export interface Surroundings {
 
 /** Resolves when a node leads. Founds the cluster if there is none yet. Rejects with DqliteError. */
 export async function leaderFound({ clock, connect, founder, servers, report }: Surroundings): Promise<void> {
-  const endMs = clock.monotonicMs() + START_MS;
+  let endMs = clock.monotonicMs() + START_MS;
   let reported = '';
-  const waitsFor = (reason: string): void => {
-    const text = `dqlite-node waits up to ${START_MS / 1000} s for the other nodes: ${reason}`;
+  const tell = (text: string): void => {
     if (text !== reported) report(text);
     reported = text;
   };
+  const waitsFor = (reason: string): void =>
+    tell(`dqlite-node waits up to ${START_MS / 1000} s for the other nodes: ${reason}`);
   for (;;) {
     const leftMs = Math.ceil(endMs - clock.monotonicMs());
     let client: Client | undefined;
     // A frozen node accepts connections, so no error names it.
     const silence = clock.setTimer(SILENCE_MS, () => waitsFor(`not all of ${servers.join(', ')} answer`));
+    const onWait = ({ sqliteName }: DqliteError): void => {
+      if (sqliteName !== 'SQLITE_BUSY') return;
+      silence.cancel();
+      endMs = clock.monotonicMs() + START_MS;
+      tell('dqlite-node waits while a node restores the cluster from the archive');
+    };
     try {
       client = await connect(Math.max(1, Math.min(leftMs, REPORT_MS)));
-      if (founder !== undefined) await client.cluster.found({ timeoutMs: Math.max(1, leftMs) });
+      if (founder !== undefined) await client.cluster.found({ timeoutMs: Math.max(1, leftMs), onWait });
       await client.cluster.leader();
       return;
     } catch (error) {

@@ -1,0 +1,177 @@
+/**
+ * Makes a waiting node the first member of a cluster: of an empty one on request, or of one that it restores from the
+ * archive (design rules, "Bootstrap").
+ *
+ * Several nodes may try at the same time. Each one leaves the state `idle` before it asks the others, and answers yes
+ * only in that state. So at most one of them gets a yes from all.
+ */
+
+import { allServersAt, type ClientHost, type ServerConnection } from '../client/internal.ts';
+import type { Logger } from '../host/types.ts';
+import { DqliteError, messageOf } from '../lib/errors.ts';
+import { SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_ERROR } from '../lib/sqlite-codes.ts';
+import { dial } from './dial.ts';
+
+/** The node's archive location, as a bootstrap sees it. */
+export interface BootstrapArchive {
+  readonly autoRestore: boolean;
+  /**
+   * Resolves with what must be restored, or with undefined if an empty cluster may be bootstrapped. Otherwise rejects with
+   * DqliteError. `reachMs` shortens the wait for an unreachable location.
+   */
+  check(servers: readonly string[], reachMs?: number): Promise<Backup | undefined>;
+}
+
+export interface Backup {
+  /** The addresses of the archived cluster; empty if they are unknown. */
+  readonly members: readonly string[];
+  /** If it rejects, the node is still empty. Otherwise it becomes the leader of a new cluster, or stops. */
+  restore(signal: AbortSignal): Promise<void>;
+}
+
+export interface BootstrapOptions {
+  readonly host: ClientHost;
+  readonly logger: Logger;
+  readonly address: string;
+  readonly servers: readonly string[];
+  readonly archive: BootstrapArchive | undefined;
+  /** Returns why the node does not wait for a cluster; undefined if it does. */
+  membership(): string | undefined;
+  isSelf(connection: ServerConnection): Promise<boolean>;
+  found(): Promise<void>;
+}
+
+/** The values of FOUND's field besides 0 (wire spec section 3.17). */
+const QUESTION = 1;
+const QUESTION_WITH_ARCHIVE = 2;
+/** Less than the time that the asking node waits. */
+const QUESTION_REACH_MS = 3000;
+/** The pause between two automatic attempts. It doubles after each one that has read the archive. */
+const MIN_PAUSE_MS = 1000;
+const MAX_PAUSE_MS = 60_000;
+
+const notNow = (reason: string, sqliteCode = SQLITE_ERROR): DqliteError =>
+  new DqliteError('SQLITE', reason, { sqliteCode });
+const restoring = (): DqliteError => notNow('it is restoring the cluster from the archive', SQLITE_BUSY);
+
+export class Bootstrap {
+  /** Why the last attempt has failed, or that a restore is running. */
+  obstacle: DqliteError | undefined = undefined;
+  readonly #options: BootstrapOptions;
+  readonly #stopping = new AbortController();
+  #state: 'idle' | 'asking' | 'restoring' = 'idle';
+  #restored: Promise<void> = Promise.resolve();
+  #pauseMs = MIN_PAUSE_MS;
+  #nextMs = 0;
+
+  constructor(options: BootstrapOptions) {
+    this.#options = options;
+  }
+
+  /** While this is true, the node must not join a cluster. */
+  get isActive(): boolean {
+    return this.#state !== 'idle';
+  }
+
+  /** Answers FOUND. Rejects with a DqliteError whose `sqliteCode` is that of the response. */
+  async requested(question: number): Promise<void> {
+    const { host, servers, archive } = this.#options;
+    try {
+      this.#checkIdle();
+      if (question === 0) return await this.#attempt(true);
+      if (question !== QUESTION || archive === undefined) return;
+      // The asking node has no archive, or runs version 0.3.0, so it cannot know that there is data to restore.
+      if ((await archive.check(await allServersAt(host, servers), QUESTION_REACH_MS)) === undefined) return;
+      throw notNow('it will restore the cluster from the archive');
+    } catch (error) {
+      if (error instanceof DqliteError && error.code === 'SQLITE') throw error;
+      const { code, hint } = error instanceof DqliteError ? error : { code: undefined, hint: undefined };
+      const text = hint === undefined ? messageOf(error) : `${messageOf(error)}\n${hint}`;
+      throw notNow(text, code === 'CONFIGURATION' ? SQLITE_CANTOPEN : SQLITE_ERROR);
+    }
+  }
+
+  /** Must be called regularly while no server leads. Never rejects. */
+  async restoreIfDue(): Promise<void> {
+    const { host, archive, membership } = this.#options;
+    if (archive?.autoRestore !== true || this.isActive || membership() !== undefined) return;
+    if (host.clock.monotonicMs() >= this.#nextMs) await this.#attempt(false).catch(() => {});
+  }
+
+  /** Cancels a running restore, and resolves when it has ended. */
+  stop(): Promise<void> {
+    this.#stopping.abort();
+    return this.#restored;
+  }
+
+  #checkIdle(): void {
+    const reason = this.#options.membership();
+    if (reason !== undefined) throw notNow(reason);
+    if (this.#state === 'restoring') throw restoring();
+    if (this.#state === 'asking') throw notNow('it is founding a cluster');
+  }
+
+  async #attempt(mayBeEmpty: boolean): Promise<void> {
+    const { host, address, archive } = this.#options;
+    const { signal } = this.#stopping;
+    this.#state = 'asking';
+    let backup: Backup | undefined;
+    try {
+      const servers = await allServersAt(host, this.#options.servers);
+      await this.#askAll(servers);
+      this.#pauseMs = Math.min(MAX_PAUSE_MS, 2 * this.#pauseMs);
+      backup = await archive?.check(servers);
+      if (backup !== undefined) {
+        // The other nodes ask only these, so they would not notice a second restore on any other node.
+        const isAsked = [...this.#options.servers, ...backup.members].includes(address);
+        if (!isAsked && !mayBeEmpty) throw notNow('another node will restore the cluster from the archive');
+        await this.#askAll(backup.members.filter(member => !servers.includes(member)));
+      }
+      signal.throwIfAborted();
+      if (backup === undefined && mayBeEmpty) await this.#options.found();
+    } catch (error) {
+      this.#ended(error);
+      throw error;
+    }
+    if (backup === undefined) return this.#ended(undefined);
+    [this.#state, this.obstacle] = ['restoring', restoring()];
+    this.#restored = backup.restore(signal).catch((error: unknown) => this.#ended(error));
+    throw this.obstacle;
+  }
+
+  #ended(error: unknown): void {
+    const { host, logger, archive } = this.#options;
+    const isWait = error instanceof DqliteError && error.code === 'SQLITE';
+    const previous = this.obstacle;
+    this.#state = 'idle';
+    // Random, so that two nodes do not collide again.
+    this.#nextMs = host.clock.monotonicMs() + this.#pauseMs / 2 + (host.random.uint32() % this.#pauseMs);
+    this.obstacle = undefined;
+    if (error === undefined || this.#stopping.signal.aborted || (isWait && archive?.autoRestore !== true)) return;
+    this.obstacle = error instanceof DqliteError ? error : new DqliteError('IO', messageOf(error), { cause: error });
+    const { message, hint } = this.obstacle;
+    if (!isWait && message !== previous?.message)
+      logger.error({ error: message, hint }, 'the cluster was not bootstrapped');
+  }
+
+  /** Rejects unless each server confirms that it is empty and idle. */
+  async #askAll(servers: readonly string[]): Promise<void> {
+    const refusals = (await Promise.all(servers.map(server => this.#ask(server)))).filter(one => one !== undefined);
+    const refusal = refusals.find(({ sqliteCode }) => sqliteCode !== SQLITE_ERROR) ?? refusals[0];
+    if (refusal !== undefined) throw refusal;
+  }
+
+  async #ask(server: string): Promise<DqliteError | undefined> {
+    const { host, archive, isSelf } = this.#options;
+    try {
+      await dial(host, server, async connection => {
+        if (await isSelf(connection)) return;
+        await connection.call({ kind: 'found', isQuestion: archive === undefined ? QUESTION : QUESTION_WITH_ARCHIVE });
+      });
+      return undefined;
+    } catch (error) {
+      const code = [SQLITE_BUSY, SQLITE_CANTOPEN].find(one => error instanceof DqliteError && error.sqliteCode === one);
+      return notNow(`${server} does not wait for a cluster to be founded: ${messageOf(error)}`, code);
+    }
+  }
+}

@@ -1,0 +1,122 @@
+/**
+ * Decides whether a node may bootstrap an empty cluster, given the clusters in its archive location (design rules,
+ * "Bootstrap").
+ */
+
+import { clustersIn, listClusters, openPlace, type ArchivedCluster, type ArchiveOptions } from '../../archive/index.ts';
+import type { Host, Logger, Objects } from '../../host/index.ts';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
+
+/** An archive location that does not answer its first listing within this time counts as unreachable. */
+export const REACH_MS = 10_000;
+
+export interface CheckContext {
+  readonly host: Host;
+  readonly logger: Logger;
+  readonly archive: ArchiveOptions;
+}
+
+/**
+ * Returns the cluster to restore, or undefined if an empty one may be bootstrapped. Otherwise rejects with DqliteError:
+ * CONFIGURATION, or IO if another attempt may succeed. `addresses`: those of this node and of its join list.
+ */
+export async function checkArchive(
+  { host, logger, archive }: CheckContext,
+  addresses: readonly string[],
+  reachMs: number = REACH_MS,
+): Promise<ArchivedCluster | undefined> {
+  const objects = await openPlace(host, archive);
+  const unreadable = (error: unknown): DqliteError =>
+    new DqliteError('IO', `cannot tell whether ${objects.name} has this cluster's data: ${messageOf(error)}`, {
+      cause: error,
+      hint: 'nothing is bootstrapped until the archive can be read',
+    });
+  try {
+    if ((await reach(host, objects, reachMs)).length === 0) return undefined;
+  } catch (error) {
+    if (archive.autoRestore === true) throw unreadable(error);
+    logger.error(
+      { place: objects.name, error: messageOf(error) },
+      'AN EMPTY CLUSTER IS BOOTSTRAPPED although the archive cannot be read: if it has your data, stop the nodes and restore it',
+    );
+    return undefined;
+  }
+  const all = await listClusters(objects).catch((error: unknown) => Promise.reject(unreadable(error)));
+  const isIgnored = ({ cluster }: ArchivedCluster): boolean =>
+    archive.ignore?.some(id => cluster.startsWith(id)) === true;
+  const clusters = all.filter(cluster => cluster.extent !== undefined && !isIgnored(cluster));
+  const source = chooseCluster(clusters, addresses, objects.name, archive.autoRestore === true);
+  if (source === undefined && clusters.length > 0) {
+    logger.warn(
+      { place: objects.name, clusters: clusters.map(describe).join('; ') },
+      'AN EMPTY CLUSTER IS BOOTSTRAPPED although the archive has clusters with other addresses: if one is yours, stop the nodes and restore it',
+    );
+  }
+  return source;
+}
+
+async function reach({ clock }: Host, objects: Objects, limitMs: number): Promise<string[]> {
+  let expire: (error: Error) => void;
+  const expired = new Promise<never>((_resolve, reject) => (expire = reject));
+  const timer = clock.setTimer(
+    limitMs,
+    () => expire(new DqliteError('TIMEOUT', `no answer within ${limitMs} ms`)),
+    true,
+  );
+  return Promise.race([clustersIn(objects), expired]).finally(() => timer.cancel());
+}
+
+/** `clusters`: those with data, the most recently written first. Returns and throws like `checkArchive`. */
+export function chooseCluster(
+  clusters: readonly ArchivedCluster[],
+  addresses: readonly string[],
+  location: string,
+  autoRestore: boolean,
+): ArchivedCluster | undefined {
+  const own = new Set(addresses.map(address => address.toLowerCase()));
+  const candidates = clusters.filter(cluster => cluster.addresses?.some(one => own.has(one.toLowerCase())) ?? true);
+  const [newest] = candidates;
+  const refusal = (reason: string, named: readonly ArchivedCluster[]): DqliteError =>
+    new DqliteError('CONFIGURATION', `an empty cluster is not bootstrapped, because ${location} ${reason}`, {
+      hint: waysOut(location, named[0]!, autoRestore ? clusters : candidates, autoRestore),
+    });
+  if (!autoRestore) {
+    if (newest === undefined) return undefined;
+    throw refusal(`has the data of ${describe(newest)}`, candidates);
+  }
+  if (clusters.length === 0) return undefined;
+  if (newest === undefined) {
+    throw refusal(`has data, but only of other addresses: ${clusters.map(describe).join('; ')}`, clusters);
+  }
+  // Either the cluster has moved to other addresses, or the times contradict the order of the restores.
+  const successor = clusters.find(
+    cluster =>
+      cluster.origin?.kind === 'restored' &&
+      cluster.origin.cluster === newest.cluster &&
+      (candidates.includes(cluster) || cluster.beganMs! > newest.extent!.toMs),
+  );
+  const rival = successor ?? (newest.addresses === undefined ? candidates[1] : undefined);
+  if (rival === undefined) return newest;
+  throw refusal(`has two clusters that could be the one to restore: ${describe(newest)}; ${describe(rival)}`, [newest]);
+}
+
+const shortId = ({ cluster }: ArchivedCluster): string => cluster.slice(0, 8);
+
+function describe(cluster: ArchivedCluster): string {
+  const time = new Date(cluster.extent!.toMs).toISOString();
+  return `cluster ${shortId(cluster)} (members ${cluster.addresses?.join(', ') ?? 'unknown'}, last written ${time})`;
+}
+
+function waysOut(
+  location: string,
+  likely: ArchivedCluster,
+  obstacles: readonly ArchivedCluster[],
+  isAutomatic: boolean,
+): string {
+  const command = `"dqlite-node restore --from ${location} --cluster ${shortId(likely)} --dir DIRECTORY --address ADDRESS"`;
+  const automatic = isAutomatic ? '' : 'start the nodes with --auto-restore (archive.autoRestore), or ';
+  return (
+    `to get the data back, ${automatic}run ${command} for one stopped node. To start empty, use another archive ` +
+    `location, or add --archive-ignore ${obstacles.map(shortId).join(',')} (archive.ignore)`
+  );
+}

@@ -1,0 +1,96 @@
+/** Restores an archived cluster into the empty directory of this node (design rules, "Bootstrap"). */
+
+import { openPlace, updateRecord, type ArchivedCluster } from '../../archive/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import type { Log, ReceivedSnapshot } from '../../log/index.ts';
+import { newClusterId } from '../../replica/index.ts';
+import type { IdFile, Identity } from '../directory/id-file.ts';
+import { restoredNotes, RESTORING } from '../directory/restored-identity.ts';
+import { checkArchive, type CheckContext } from './archive-check.ts';
+
+export interface RestoreContext extends CheckContext {
+  readonly log: Log;
+  readonly idFile: IdFile;
+  readonly self: Identity;
+  readonly secrets: () => readonly Uint8Array[];
+}
+
+export interface StagedRestore {
+  /** The new cluster exists as soon as this is installed. */
+  readonly snapshot: ReceivedSnapshot;
+  readonly cluster: string;
+  /** Must resolve before the snapshot is installed. */
+  writeIdentity(): Promise<void>;
+}
+
+const PROGRESS_MS = 10_000;
+
+/**
+ * Does the part of a restore that can fail without consequences: the directory stays that of an empty node. Rejects with
+ * DqliteError or FileError.
+ */
+export async function stageRestore(
+  context: RestoreContext,
+  source: ArchivedCluster,
+  signal?: AbortSignal,
+): Promise<StagedRestore> {
+  const { host, logger, archive, log, idFile, self } = context;
+  const { clock } = host;
+  const tools = await import('../../admin/index.ts');
+  logger.warn(
+    { cluster: source.cluster, bytes: source.approximateBytes },
+    'all nodes are empty: this node restores the archive',
+  );
+  let loggedMs = clock.monotonicMs();
+  const opened = await tools.openArchive({ host, place: archive, cluster: source.cluster, secrets: context.secrets() });
+  const restored = await tools.restore(host, opened, undefined, (entry, last, share) => {
+    signal?.throwIfAborted();
+    if (clock.monotonicMs() - loggedMs < PROGRESS_MS) return;
+    loggedMs = clock.monotonicMs();
+    logger.info({ entry, last, percent: Math.floor(share * 100) }, 'the archive is being restored');
+  });
+  const snapshot = await tools.stageSnapshot(log, restored, self).finally(() => restored.engine.close());
+  const [cluster, from] = [newClusterId(host.random), tools.originOf(restored.point)];
+  try {
+    // Without this record, a cluster that is lost again before its first base snapshot could not be restored.
+    await updateRecord(await openPlace(host, archive), cluster, async () => ({
+      addresses: [...new Set([self.address, ...(source.addresses ?? [])])].toSorted(),
+      beganMs: Math.floor(clock.wallMs()),
+      origin: { kind: 'restored', ...from },
+    }));
+    signal?.throwIfAborted();
+  } catch (error) {
+    await snapshot.discard().catch(() => {});
+    throw error;
+  }
+  const writeIdentity = async (): Promise<void> => {
+    await idFile.write(self, { ...restoredNotes(cluster, from), state: RESTORING });
+    const lastWrite = new Date(source.extent!.toMs).toISOString();
+    logger.warn(
+      { from: from.cluster, entry: from.entry, lastWrite, cluster },
+      'the archive is restored as a new cluster',
+    );
+  };
+  return { snapshot, cluster, writeIdentity };
+}
+
+/**
+ * For a node without a join list: checks the archive, and restores it if that is due. Resolves with false if an empty
+ * cluster may be bootstrapped. Rejects like `checkArchive` and `stageRestore`.
+ */
+export async function restoreAlone(context: RestoreContext): Promise<boolean> {
+  const { log, idFile, self } = context;
+  const source = await checkArchive(context, [self.address]);
+  if (source === undefined) return false;
+  if ((source.addresses?.length ?? 0) > 1) {
+    const message = `cluster ${source.cluster} is not restored, because its other members may still have their data`;
+    throw new DqliteError('CONFIGURATION', message, {
+      hint: `start all nodes with --join ${source.addresses!.join(',')}, or use "dqlite-node restore --dir"`,
+    });
+  }
+  const staged = await stageRestore(context, source);
+  await staged.writeIdentity();
+  await log.installSnapshot(staged.snapshot);
+  await idFile.write(self, { state: undefined });
+  return true;
+}
