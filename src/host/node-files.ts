@@ -19,7 +19,7 @@ const isWindows = process.platform === 'win32';
 const ALIASES: Readonly<Record<string, FileErrorCode>> = { EDQUOT: 'ENOSPC', ENFILE: 'EMFILE' };
 const KNOWN_CODES: ReadonlySet<string> = new Set(['ENOENT', 'EEXIST', 'ENOSPC', 'EMFILE', 'EIO', 'EACCES']);
 
-export function fileError(error: NodeJS.ErrnoException, target: string): FileError {
+export function fileError(error: Error & { readonly code?: string | undefined }, target: string): FileError {
   const errno = ALIASES[codeOf(error)] ?? codeOf(error);
   const code = KNOWN_CODES.has(errno) ? (errno as FileErrorCode) : 'OTHER';
   return new FileError(code, target, `${target}: ${systemText(error)}`, error);

@@ -18,6 +18,7 @@ const { SEED, SEEDS = '6', ROUTE } = process.env;
 const firstSeed = Number(SEED ?? freshSeed());
 /** A short run need not take every path, and coverage slows a long one down. */
 const checksPaths = process.env['SEEDS'] === undefined;
+const MAX_ROUNDS = 12;
 
 interface Coverage {
   readonly result: { url: string; functions: { functionName: string; ranges: { count: number }[] }[] }[];
@@ -39,15 +40,22 @@ function functionsRun(directory: string): Set<string> {
 
 for (const route of ROUTE === undefined ? Object.keys(ROUTES) : [ROUTE]) {
   test(`route ${route} has the answers of SQLite (SEED=${firstSeed})`, async t => {
-    const coverage = checksPaths ? temporaryDirectory(t) : undefined;
-    const outcome = await runRoute(t, { route, firstSeed, seeds: Number(SEEDS), coverage });
-    if ('difference' in outcome) assert.fail(outcome.difference);
-    t.diagnostic(`${route}: ${JSON.stringify(outcome.counts)}`);
-    if (coverage === undefined) return;
-    const run = functionsRun(coverage);
-    for (const [name, { file, witness }] of Object.entries(PATHS).filter(([, one]) => one.route === route)) {
-      assert.ok(run.has(`${file} ${witness}`), `the route did not take the path "${name}"`);
+    let missing = checksPaths ? Object.entries(PATHS).filter(([, one]) => one.route === route) : [];
+    // A few seeds can miss a rare path. Further ones follow until the route has taken all of its paths.
+    for (let round = 0; round === 0 || (missing.length > 0 && round < MAX_ROUNDS); round++) {
+      const coverage = checksPaths ? temporaryDirectory(t) : undefined;
+      const seeds = Number(SEEDS);
+      const outcome = await runRoute(t, { route, firstSeed: firstSeed + round * seeds, seeds, coverage });
+      if ('difference' in outcome) assert.fail(outcome.difference);
+      t.diagnostic(`${route}: ${JSON.stringify(outcome.counts)}`);
+      const run = coverage === undefined ? undefined : functionsRun(coverage);
+      missing = missing.filter(([, { file, witness }]) => !run!.has(`${file} ${witness}`));
     }
+    assert.deepEqual(
+      missing.map(([name]) => name),
+      [],
+      'the route did not take these paths',
+    );
   });
 }
 

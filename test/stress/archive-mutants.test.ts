@@ -1,12 +1,11 @@
 /** Plants bugs in a copy of the compiled archive, one at a time. The named test must notice each of them. */
 
 import assert from 'node:assert/strict';
-import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
+import { patchedBuild } from '../support/builds/patched-build.ts';
 import { run } from '../support/child.ts';
-import { ROOT } from '../support/paths.ts';
-import { temporaryDirectory } from '../support/temporary.ts';
 
 /** The bug, its file in `src/archive`, the compiled code to replace, and the test that must fail. */
 type Mutant = readonly [what: string, file: string, find: string, replace: string, test: string];
@@ -112,21 +111,7 @@ const MUTANTS: readonly Mutant[] = [
 
 for (const [what, file, find, replace, name] of MUTANTS) {
   test(what, async t => {
-    const folder = temporaryDirectory(t);
-    for (const part of ['src', 'test/simulation', 'test/support']) {
-      cpSync(path.join(ROOT, 'dist', part), path.join(folder, 'dist', part), {
-        recursive: true,
-        filter: name => !/\.(map|ts)$/.test(name),
-      });
-    }
-    for (const link of ['node_modules', 'package.json']) symlinkSync(path.join(ROOT, link), path.join(folder, link));
-    const target = path.join(folder, 'dist/src/archive', `${file}.js`);
-    const source = readFileSync(target, 'utf8');
-    assert.equal(source.split(find).length, 2, `${file} contains "${find}" once`);
-    writeFileSync(
-      target,
-      source.replace(find, () => replace),
-    );
+    const folder = patchedBuild(t, [{ file: `archive/${file}`, find, replace }]);
     const tests = TESTS.map(tested => path.join(folder, `dist/${tested}.test.js`)).filter(tested =>
       readFileSync(tested, 'utf8').includes(name),
     );

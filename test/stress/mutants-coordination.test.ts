@@ -2,12 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
-import { ROOT } from '../support/paths.ts';
-import { temporaryDirectory } from '../support/temporary.ts';
+import { patchedBuild } from '../support/builds/patched-build.ts';
 import { COORDINATION_MUTANTS } from './mutants-coordination.ts';
 
 const SEEDS = 150;
@@ -23,17 +22,9 @@ const SEARCH = `
     break;
   }`;
 
-for (const { what, file, find, replace, violation } of COORDINATION_MUTANTS) {
+for (const { what, violation, ...patch } of COORDINATION_MUTANTS) {
   test(what, async t => {
-    const folder = temporaryDirectory(t);
-    for (const name of ['package.json', 'dist/src', 'dist/test/simulation', 'dist/test/support']) {
-      cpSync(path.join(ROOT, name), path.join(folder, name), { recursive: true });
-    }
-    symlinkSync(path.join(ROOT, 'node_modules'), path.join(folder, 'node_modules'));
-    const target = path.join(folder, 'dist/src', `${file}.js`);
-    const parts = readFileSync(target, 'utf8').split(find);
-    assert.equal(parts.length, 2, `${file} contains "${find}" once`);
-    writeFileSync(target, parts.join(replace));
+    const folder = patchedBuild(t, [patch]);
     writeFileSync(path.join(folder, 'search.js'), SEARCH);
     const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });
     t.diagnostic(stdout.trim());

@@ -3,11 +3,11 @@
  * regression tests. `file` is relative to `dist/src`.
  */
 
-import type { Mutant } from './mutants.ts';
+import type { Patch } from '../support/builds/patched-build.ts';
 
 export interface SimulatedMutant {
   readonly what: string;
-  readonly edits: readonly Omit<Mutant, 'what'>[];
+  readonly edits: readonly Patch[];
   /** A seed at which the search begins. It only saves time: other seeds find the bug too. */
   readonly seed: number;
   /** The others are planted only with ALL_MUTANTS=1, because each search can take a minute. */

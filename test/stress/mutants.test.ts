@@ -5,10 +5,10 @@ import { spawn } from 'node:child_process';
 import { cpSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
+import { patched } from '../support/builds/patched-build.ts';
 import { ROOT } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { MUTANTS, type Mutant } from './mutants.ts';
-import { plant } from './plant.ts';
 
 const SEEDS = 400;
 const COPIED = ['src/lib', 'src/raft', 'src/simulation/event-queue.js', 'test/raft'];
@@ -36,7 +36,8 @@ for (const mutant of [HARMLESS, ...MUTANTS]) {
     const folder = temporaryDirectory(t);
     for (const name of COPIED) cpSync(path.join(ROOT, 'dist', name), path.join(folder, name), { recursive: true });
     writeFileSync(path.join(folder, 'package.json'), '{ "type": "module" }');
-    plant(path.join(folder, 'src/raft'), mutant);
+    const file = `raft/${mutant.file}`;
+    writeFileSync(path.join(folder, `src/${file}.js`), patched({ ...mutant, file }));
     const isMissed = await succeeds(['--test', ...UNIT_TESTS.map(name => `src/raft/${name}.test.js`)], folder);
     const isMissedByChaos =
       (isMissed || process.env['ALL_MUTANTS'] !== undefined) &&
