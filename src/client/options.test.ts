@@ -7,8 +7,8 @@ test('servers: blanks are dropped, and a number alone is refused, unless the pro
   assert.deepEqual(servers, ['a:9001', 'b:9001']);
   assert.throws(() => settingsOf({ servers: ['a:9001', '9001'], database: 'x' }, true), {
     code: 'USAGE',
-    message: 'servers: "9001" is not the address of a server',
-    hint: /^write host:port/,
+    message: 'servers: invalid server address "9001"',
+    hint: /^use host:port/,
   });
   const dial = (): never => assert.fail('nothing is dialled here');
   assert.deepEqual(settingsOf({ servers: ['1'], database: 'x', dial }, true).servers, ['1']);

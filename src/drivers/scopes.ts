@@ -49,7 +49,7 @@ export class Scopes {
               return over;
             };
             const rollBack = (): Promise<void> => {
-              fail(new Error('rolled back by the program'));
+              fail(new Error('rolled back by the application'));
               return over.catch(() => {});
             };
             begun({ name, transaction, commit, rollBack });

@@ -188,7 +188,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       if (elapsedMs > limitMs) return false;
       if (elapsedMs > graceMs) {
         // With this code, a client repeats an autocommit write on the next leader.
-        const cause = new SqliteError(SQLITE_IOERR_NOT_LEADER, 'another node takes over as leader');
+        const cause = new SqliteError(SQLITE_IOERR_NOT_LEADER, 'leadership is being transferred to another node');
         for (const { lock } of all) lock.owner?.abort(cause);
       }
       await new Promise<void>(resolve => this.clock.setTimer(DRAIN_POLL_MS, resolve, true));

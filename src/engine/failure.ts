@@ -25,14 +25,14 @@ export const leadershipLost = (): SqliteError => new SqliteError(SQLITE_IOERR_LE
 
 /** For clients that read this node's own copy. */
 export const needsLeader = (): SqliteError =>
-  new SqliteError(SQLITE_READONLY, 'only the leader can run this statement, because it is no plain read');
+  new SqliteError(SQLITE_READONLY, 'only the leader can run this statement, because it is not a plain read');
 
 /** `cause`: what the client has waited for, if that is known. */
 export const databaseLocked = (cause?: string): SqliteError =>
   new SqliteError(SQLITE_BUSY, cause === undefined ? 'database is locked' : `database is locked: ${cause}`);
 
 export const clientLeft = (): SqliteError =>
-  new SqliteError(SQLITE_INTERRUPT, 'the write was stopped, because its client has closed the connection');
+  new SqliteError(SQLITE_INTERRUPT, 'the write was canceled because the client closed the connection');
 
 export const emptyStatement = (): SqliteError => new SqliteError(SQLITE_OK, 'empty statement');
 
@@ -44,7 +44,7 @@ export const noStatement = (): SqliteError => new SqliteError(SQLITE_NOTFOUND, '
 
 /** Ends a result that nobody will read. */
 export const resultUnwanted = (): SqliteError =>
-  new SqliteError(SQLITE_INTERRUPT, 'the client has gone, or wants no more rows');
+  new SqliteError(SQLITE_INTERRUPT, 'the client disconnected or canceled the query');
 
 export const rowsFromExec = (): SqliteError =>
   new SqliteError(SQLITE_ERROR, 'rows yielded when none expected for EXEC request');
@@ -52,14 +52,16 @@ export const rowsFromExec = (): SqliteError =>
 export const keysStayOn = (): SqliteError =>
   new SqliteError(
     SQLITE_ERROR,
-    'this would change rows of other tables by their foreign keys: PRAGMA foreign_keys=OFF has no effect inside a transaction. Run it before BEGIN, on the same connection (reserve() in the client), and switch them on again after COMMIT',
+    'this statement would change rows in other tables through foreign key actions, because PRAGMA ' +
+      'foreign_keys=OFF has no effect inside a transaction. Run the pragma before BEGIN on the same connection ' +
+      '(reserve() in the client), and turn foreign keys back on after COMMIT',
   );
 
 export const cannotShrink = (): SqliteError => new SqliteError(SQLITE_IOERR_WRITE, CANNOT_SHRINK);
 
 /** The server has ended the transaction. The client must send ROLLBACK (design rules, "Aborted transactions"). */
 export const transactionAborted = (cause: string): SqliteError =>
-  new SqliteError(SQLITE_ABORT_ROLLBACK, `the transaction was rolled back: ${cause}; send ROLLBACK to go on`);
+  new SqliteError(SQLITE_ABORT_ROLLBACK, `the transaction was rolled back: ${cause}; send ROLLBACK to continue`);
 
 /** SQLite's own error for a BEGIN inside a transaction. */
 export const nestedBegin = (): SqliteError =>

@@ -80,7 +80,9 @@ export class Maintenance {
     let retained = 0;
     for (const { store } of databases.values()) retained += store.retainedImages;
     if (retained * PAGE_SIZE <= options.maxOldVersionBytes) return;
-    const cause = `a read older than ${OLD_READ_MS / 1000} s was ended: old versions held more than ${options.maxOldVersionBytes} bytes`;
+    const cause =
+      `a read running for more than ${OLD_READ_MS / 1000} s was canceled: old page versions used more than ` +
+      `${options.maxOldVersionBytes} bytes`;
     const oldest = oldestOf([...streams, ...connections.holders], clock.monotonicMs() - OLD_READ_MS);
     if (oldest === undefined) return;
     this.#logger.warn({ retainedBytes: retained * PAGE_SIZE }, cause);

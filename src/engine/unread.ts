@@ -68,7 +68,7 @@ export class UnreadAnswers {
     if (others + size <= this.#limit) return;
     this.#disconnectIdle(others + size - this.#limit);
     if (size <= SMALL_BYTES || this.#bytes - counted + size <= this.#limit) return;
-    const message = `the answers that clients have not read yet would have more than ${this.#limit} bytes (maxUnreadBytes): ask for less at a time, or try again later`;
+    const message = `unread responses would exceed ${this.#limit} bytes (maxUnreadBytes): request less data at a time, or retry later`;
     throw new SqliteError(SQLITE_NOMEM, message);
   }
 

@@ -10,7 +10,7 @@ test('addresses of servers lose the blanks around them', () => {
 
 test('a number has the form of an address, but is never one to connect to', () => {
   for (const text of ['9001', '1', '0', '0x2329', '9001:9002', 'a b:9001']) {
-    assert.throws(() => serverAddresses([text]), { code: 'CONFIGURATION', hint: /^write host:port, such as/ }, text);
+    assert.throws(() => serverAddresses([text]), { code: 'CONFIGURATION', hint: /^use host:port, such as/ }, text);
     assert.throws(() => parseServer(text), text);
   }
   assert.deepEqual(parseAddress('1'), { kind: 'tcp', host: '1', port: 8080 }, 'the name of an LXD without a cluster');

@@ -15,8 +15,8 @@ export function parseAddress(address: string): ParsedAddress {
   const match = /^(?:\[([0-9a-fA-F:.%]+)\]|([^:[\]]+))(?::(\d{1,5}))?$/.exec(address);
   const port = match?.[3] === undefined ? DEFAULT_PORT : Number(match[3]);
   if (match === null || port > 65535) {
-    throw new DqliteError('CONFIGURATION', `"${address}" is not an address`, {
-      hint: 'write host:port, [ipv6]:port or @name',
+    throw new DqliteError('CONFIGURATION', `invalid address "${address}"`, {
+      hint: 'use host:port, [ipv6]:port or @name',
     });
   }
   return { kind: 'tcp', host: (match[1] ?? match[2])!, port };
@@ -37,8 +37,8 @@ export function isNumber(address: string): boolean {
 export function parseServer(address: string): ParsedAddress {
   const parsed = parseAddress(address);
   if (parsed.kind === 'abstract' || !(isNumber(address) || /\s/.test(address))) return parsed;
-  throw new DqliteError('CONFIGURATION', `"${address}" is not the address of a server`, {
-    hint: 'write host:port, such as 127.0.0.1:9001',
+  throw new DqliteError('CONFIGURATION', `invalid server address "${address}"`, {
+    hint: 'use host:port, such as 127.0.0.1:9001',
   });
 }
 

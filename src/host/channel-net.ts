@@ -100,13 +100,13 @@ export class ChannelNet implements Net {
         reject(new DqliteError('CONNECTION', `cannot connect to ${address}: ${systemText(cause)}`, { cause }));
       const late = (): void => {
         controller.abort();
-        fail(new Error(`no answer within ${timeoutMs} ms`));
+        fail(new Error(`no response within ${timeoutMs} ms`));
       };
       const timer = this.#clock.setTimer(timeoutMs, late, true);
       const dial = async (): Promise<void> => {
         const stream = await this.#dial(address, signal);
         if (signal.aborted) stream.destroy();
-        else if (stream.destroyed) throw new Error('dial() returned a stream that is closed already');
+        else if (stream.destroyed) throw new Error('dial() returned a stream that is already closed');
         else resolve(stream);
       };
       dial()

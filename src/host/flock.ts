@@ -93,7 +93,7 @@ function flock(descriptor: number): FlockResult {
   const { status, stderr, error } = run(descriptor);
   if (error !== undefined) {
     if (WITHOUT_PROGRAM.has(codeOf(error))) return 'unavailable';
-    throw new DqliteError('IO', `the program flock cannot be run: ${systemText(error)}`, { cause: error });
+    throw new DqliteError('IO', `cannot run flock: ${systemText(error)}`, { cause: error });
   }
   if (status === 0) return 'taken';
   // The program returns 1 and prints nothing if another process has the lock. That of busybox also returns 1 after an

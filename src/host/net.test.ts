@@ -386,7 +386,7 @@ function conformance(subjectOf: () => Subject): void {
   });
 
   check('text that is not an address', async ({ server, client, run }) => {
-    const isConfiguration = isError('CONFIGURATION', /is not an address/);
+    const isConfiguration = isError('CONFIGURATION', /invalid address/);
     for (const address of ['', 'a:b:c', '127.0.0.1:99999', '[::1', 'x:1:']) {
       await assert.rejects(run(client.connect(address, 100)), isConfiguration);
       await assert.rejects(run(server.listen(address, () => new End())), isConfiguration);

@@ -168,7 +168,7 @@ test('without the program flock the lock file decides alone', async context => {
   assert.match(owner.line, isLinux ? /^locked .*program flock .* is missing/ : /^locked/);
   const refused = new RegExp(`in use by process ${owner.process.pid} `);
   assert.match((await other(context, directory, [], env)).line, refused);
-  await assert.rejects(files.lock(directory), isLocked(refused, /if it does not exist any more, remove .*node-lock/));
+  await assert.rejects(files.lock(directory), isLocked(refused, /if it no longer exists, remove .*node-lock/));
   await owner.kill();
   const next = await other(context, directory, [], env);
   assert.match(next.line, /^locked/);
@@ -193,7 +193,7 @@ test('two containers on one volume', { skip: noContainers }, async context => {
   const first = await other(context, directory, container);
   assert.match(first.line, /^locked 1 /);
   const second = await other(context, directory, container);
-  assert.match(second.line, /is in use by another process, which may run in another container/);
+  assert.match(second.line, /is in use by another process, possibly in another container/);
   await assert.rejects(files.lock(directory), isLocked(/in use by another process/, /stop that process/));
   assert.equal(ownerIn(directory).pid, 1, 'the lock file is still the first one');
   await first.kill();
@@ -261,10 +261,7 @@ test('a process on another machine counts as alive if the directory can be share
   const owner = await ownOwner(directory);
   const other = { ...owner, pid: 0x3fff_ffff, host: 'elsewhere.example', boot: 'another' };
   writeFileSync(path.join(directory, LOCK_NAME), JSON.stringify(other));
-  const refused = isLocked(
-    /in use by process \d+ on host elsewhere\.example/,
-    /if it does not exist any more, remove .*lock/,
-  );
+  const refused = isLocked(/in use by process \d+ on host elsewhere\.example/, /if it no longer exists, remove .*lock/);
   await assert.rejects(files.lock(directory), refused);
   assert.deepEqual(ownerIn(directory), other, 'a refusal changes nothing');
 });

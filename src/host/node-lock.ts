@@ -122,8 +122,8 @@ class NodeLock implements DirectoryLock {
     if (await this.#isInPlace()) return;
     await setTimeout(ASIDE_MS);
     if (await this.#isInPlace()) return;
-    throw new DqliteError('IO', `${this.#directory} was deleted or replaced while the node used it`, {
-      hint: `stop a node before you move, restore or delete its directory, or remove ${LOCK_NAME}`,
+    throw new DqliteError('IO', `${this.#directory} was deleted or replaced while the node was using it`, {
+      hint: `stop the node before you move, restore or delete its directory or remove ${LOCK_NAME}`,
     });
   }
 
@@ -188,7 +188,7 @@ async function takeLockFile(directory: string, lockPath: string, text: string, s
     const owner = parseOwner(present);
     if (owner !== undefined && (await isAlive(owner, self, lockPath))) {
       throw new DqliteError('LOCKED', `${directory} is in use by process ${owner.pid} on host ${owner.host}`, {
-        hint: `stop that process; if it does not exist any more, remove ${lockPath}`,
+        hint: `stop that process; if it no longer exists, remove ${lockPath}`,
       });
     }
     if (isDiskFull) return overwrite(lockPath, text);
@@ -331,7 +331,7 @@ async function ownerOfFlock(root: string, descriptor: number | undefined, self: 
   const pid = descriptor && (await flockedBy(descriptor));
   // dqlite-node takes the lock with the program `flock`, which has ended since. So a live process is a C node.
   if (pid !== undefined && (await startTicksOf(pid)) !== undefined) return cNode(pid);
-  return 'another process, which may run in another container';
+  return 'another process, possibly in another container';
 }
 
 /**

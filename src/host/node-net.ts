@@ -71,7 +71,7 @@ export class NodeNet implements Net {
         const message = `cannot connect to ${address}: ${systemText(error)}`;
         reject(new DqliteError('CONNECTION', message, { cause: error, hint }));
       };
-      socket.setTimeout(timeoutMs, () => fail(new Error(`no answer within ${timeoutMs} ms`)));
+      socket.setTimeout(timeoutMs, () => fail(new Error(`no response within ${timeoutMs} ms`)));
       socket.once('error', fail);
       socket.once('connect', () => {
         socket.setTimeout(0);

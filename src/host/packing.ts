@@ -37,10 +37,10 @@ export function unpack(packed: Uint8Array, name: string, keys: readonly Uint8Arr
   const bytes = Buffer.from(packed.buffer, packed.byteOffset, packed.length);
   const damaged = (what: string): DqliteError => new DqliteError('DAMAGED', `${name} is damaged: ${what}`);
   if (bytes.length < HEADER_BYTES || !bytes.subarray(0, MAGIC.length).equals(MAGIC)) {
-    throw damaged('it does not begin as an object of an archive');
+    throw damaged('it does not start with an archive object header');
   }
   const stored = bytes.subarray(HEADER_BYTES);
-  if (!sumOf(stored).equals(bytes.subarray(MAGIC.length + 8, HEADER_BYTES))) throw damaged('its checksum is wrong');
+  if (!sumOf(stored).equals(bytes.subarray(MAGIC.length + 8, HEADER_BYTES))) throw damaged('checksum mismatch');
   const compressed = bytes[MAGIC.length] === 0 ? stored : decrypted(stored, name, keys);
   try {
     return brotliDecompressSync(compressed);
@@ -72,7 +72,7 @@ export function decrypted(content: Uint8Array, name: string, keys: readonly Uint
       // Another key has encrypted it.
     }
   }
-  throw new DqliteError('CONFIGURATION', `${name} is encrypted, and no secret that was given opens it`, {
-    hint: 'give the secret of the cluster, of that time or a later one: --secret-file. Its file for clients does not do',
+  throw new DqliteError('CONFIGURATION', `${name} is encrypted, and none of the given secrets decrypts it`, {
+    hint: 'pass the cluster secret from that time, or a later one, with --secret-file. A client secret cannot decrypt the archive',
   });
 }

@@ -15,9 +15,13 @@ import type { ThreadMain } from './types.ts';
 export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): Promise<void> {
   const port = parentPort;
   if (port === null) {
-    throw new DqliteError('USAGE', 'this file is for threads, which dqlite-node starts by itself', {
-      hint: 'import "dqlite-node"',
-    });
+    throw new DqliteError(
+      'USAGE',
+      "this file is the entry point of dqlite-node's worker threads and cannot be run directly",
+      {
+        hint: 'import "dqlite-node"',
+      },
+    );
   }
   const { module, isBackground, number } = workerData as ThreadStart;
   const thread = ownNumber();

@@ -9,7 +9,7 @@ export function checkRuntime(): void {
   for (const [key, name] of Object.entries(OTHERS)) {
     const version = process.versions[key];
     if (version === undefined) continue;
-    throw new DqliteError('UNSUPPORTED', `a node runs on Node.js only, and this is ${name} ${version}`, {
+    throw new DqliteError('UNSUPPORTED', `a node requires Node.js, but this runtime is ${name} ${version}`, {
       hint: 'run "dqlite-node serve" with Node.js, and connect to it with dqlite-node/client, which works here',
     });
   }

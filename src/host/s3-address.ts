@@ -26,13 +26,13 @@ export function parseS3Url(url: string): S3Url {
   if (/^s3:\/\/[^/]*:.*@|^s3:\/\/[^/]*@/.test(url)) {
     throw invalid(
       'the s3:// URL contains credentials',
-      'put them into a file or the environment: the URL appears in logs',
+      'put them in a file or in environment variables, because the URL appears in logs',
     );
   }
   const [, bucket, path = '', query] = /^s3:\/\/([^/?]+)(?:\/(.*?))?(?:\?([\w-]+=.*))?$/s.exec(url) ?? [];
-  if (bucket === undefined) throw invalid(`${url} names no bucket`, 'write s3://bucket/path');
+  if (bucket === undefined) throw invalid(`${url} does not specify a bucket`, 'write s3://bucket/path');
   if (/:\d+$|\.amazonaws\.com$/.test(bucket)) {
-    throw invalid(`${url} begins with a host name`, 'write s3://bucket/path, and pass the host as the endpoint');
+    throw invalid(`${url} begins with a host name`, 'use s3://bucket/path, and pass the host as the endpoint');
   }
   if (bucket.endsWith('--x-s3')) {
     throw invalid(`${bucket} is a directory bucket, whose listings are not sorted`, 'use a general purpose bucket');
@@ -48,7 +48,7 @@ export function parseS3Url(url: string): S3Url {
     else {
       throw invalid(
         `the s3:// URL has the unsupported parameter "${name}"`,
-        'it takes endpoint, region, addressing, forcePathStyle=true or false, and prefix in place of a path',
+        'the supported parameters are endpoint, region, addressing, forcePathStyle (true or false), and prefix (instead of a path)',
       );
     }
   }
@@ -59,10 +59,11 @@ export function parseS3Url(url: string): S3Url {
 /** `service` is `S3` or `STS`. Throws DqliteError CONFIGURATION. */
 export function endpointUrl(endpoint: string, service: string): URL {
   const url = URL.canParse(endpoint) ? new URL(endpoint) : undefined;
-  if (endpoint.includes('@')) throw invalid(`the ${service} endpoint contains credentials`, 'remove them from it');
+  if (endpoint.includes('@'))
+    throw invalid(`the ${service} endpoint contains credentials`, 'remove the credentials from the URL');
   if (url !== undefined && /^https?:$/.test(url.protocol) && url.search === '') return url;
   const example = amazonEndpoint(service.toLowerCase(), 'eu-central-1');
-  throw invalid(`invalid ${service} endpoint "${endpoint}"`, `write it with its protocol, such as ${example}`);
+  throw invalid(`invalid ${service} endpoint "${endpoint}"`, `include the protocol, as in ${example}`);
 }
 
 export const amazonEndpoint = (service: string, region: string): string =>
@@ -75,7 +76,7 @@ export function addressOf(location: Settings & Pick<S3Location, 'url'>): S3Addre
   const { endpoint = parsed.endpoint, region = parsed.region ?? 'us-east-1' } = location;
   // The default endpoint has the region in its host name.
   if (!(endpoint === undefined ? /^[a-z0-9-]+$/i : /^[\w.:-]*$/).test(region)) {
-    throw invalid(`invalid S3 region "${region}"`, 'write its code, such as eu-central-1');
+    throw invalid(`invalid S3 region "${region}"`, 'use a region code, such as eu-central-1');
   }
   const url = endpointUrl(endpoint ?? amazonEndpoint('s3', region), 'S3');
   // Amazon's wildcard certificates do not cover bucket names with dots.
@@ -84,9 +85,10 @@ export function addressOf(location: Settings & Pick<S3Location, 'url'>): S3Addre
   const base = url.pathname.replace(/\/$/, '');
   if (addressing === 'path')
     return { bucket: new URL(`${url.origin}${base}/${encodeSegment(bucket)}`), prefix, region };
-  if (addressing !== 'virtual') throw invalid(`invalid S3 addressing "${String(addressing)}"`, 'write path or virtual');
+  if (addressing !== 'virtual')
+    throw invalid(`invalid S3 addressing "${String(addressing)}"`, 'use "path" or "virtual"');
   if (isIP(url.hostname.replace(/^\[|\]$/g, '')) !== 0 || !/^[a-z0-9][a-z0-9.-]*$/.test(bucket)) {
-    throw invalid(`${bucket}.${url.hostname} is not a host name`, 'use path addressing');
+    throw invalid(`${bucket}.${url.hostname} is not a valid host name`, 'use path addressing');
   }
   const host = url.host.startsWith(`${bucket}.`) && endpoint !== undefined ? url.host : `${bucket}.${url.host}`;
   return { bucket: new URL(`${url.protocol}//${host}${base}/`), prefix, region };

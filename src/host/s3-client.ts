@@ -21,11 +21,12 @@ const EXPIRED = /^(?:ExpiredToken|InvalidToken|TokenRefreshRequired)$/;
 
 const HINTS: Readonly<Record<string, string>> = {
   AccessDenied: 'check the credentials, and allow them to list, read, write and delete objects of the bucket',
-  InvalidAccessKeyId: 'the server does not know this access key: check the credentials and the endpoint',
-  SignatureDoesNotMatch: 'the secret key is wrong, or a proxy changes the request: it must keep the Host header',
+  InvalidAccessKeyId: 'the server does not recognize this access key: check the credentials and the endpoint',
+  SignatureDoesNotMatch:
+    'the secret key is wrong, or a proxy modifies the request: proxies must preserve the Host header',
   ExpiredToken: 'renew the credentials. A credentials file is reloaded, but environment variables are not',
   InvalidToken: 'the session token does not belong to the access key: check the credentials',
-  RequestTimeTooSkewed: 'the clock of this machine is wrong: set it',
+  RequestTimeTooSkewed: "this machine's clock is wrong: synchronize it",
   NoSuchBucket: 'create the bucket, or correct its name',
   AuthorizationHeaderMalformed: 'set the region of the bucket',
   PermanentRedirect: 'the bucket is in another region: set its region or endpoint',
@@ -158,11 +159,11 @@ const rejectsKeys = (response: HttpResponse): boolean =>
 function hintFor(response: HttpResponse, region: string): string | undefined {
   const actual = response.headers['x-amz-bucket-region'] ?? errorField(response, 'Region');
   if (typeof actual === 'string' && /^[\w-]+$/.test(actual) && actual !== region && response.status <= 400) {
-    return `the bucket is in the region ${actual}, not in ${region}: set this region`;
+    return `the bucket is in region ${actual}, not ${region}: correct the region setting`;
   }
   const code = errorField(response, 'Code');
   if (code !== undefined) return Object.hasOwn(HINTS, code) ? HINTS[code] : undefined;
   return response.status < 500
-    ? 'this is not a response of S3: check the endpoint, its protocol, and any proxy before it'
+    ? 'this is not an S3 response: check the endpoint, its protocol, and any proxy in front of it'
     : undefined;
 }

@@ -32,7 +32,7 @@ export function readKeyFile(file: string, profile: string | undefined): S3Keys {
     if (field === undefined || value === '') continue;
     if ((found[field] ??= value) === value) continue;
     throw new DqliteError('CONFIGURATION', `${file} has several values for ${name}`, {
-      hint: 'keep one set of credentials in it, or put each into a [profile]',
+      hint: 'keep one set of credentials in the file, or put each set in its own [profile]',
     });
   }
   if (found.id !== undefined && found.secret !== undefined) return checkedKeys(found, file);
@@ -44,10 +44,10 @@ export function readKeyFile(file: string, profile: string | undefined): S3Keys {
     return checkedKeys({ id, secret }, file);
   }
   const isIndirect = lines.some(line => /^(?:role_arn|credential_process|sso_\w+)\s*=/.test(line));
-  throw new DqliteError('CONFIGURATION', `${file} has no keys for S3`, {
+  throw new DqliteError('CONFIGURATION', `${file} contains no S3 credentials`, {
     hint: isIndirect
-      ? 'roles, SSO and credential_process in a profile are not supported: use web identity, or a file with the keys'
-      : 'its first line is the access key and its second the secret key, or it sets aws_access_key_id and aws_secret_access_key',
+      ? 'roles, SSO and credential_process in a profile are not supported: use web identity, or a file with access keys'
+      : 'put the access key on the first line and the secret key on the second, or set aws_access_key_id and aws_secret_access_key in the file',
   });
 }
 

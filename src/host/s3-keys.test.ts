@@ -159,7 +159,7 @@ test('exchanges a web identity token for credentials, and reads the rotated toke
 
 test('chooses the source of credentials and the STS endpoint without contacting anything', () => {
   const place = { url: 's3://bucket', region: 'eu-west-1' };
-  assert.throws(() => s3LocationOf(place.url, {}, hastyClock()), /the keys for S3 are missing/);
+  assert.throws(() => s3LocationOf(place.url, {}, hastyClock()), /S3 credentials are missing/);
   process.env['AWS_WEB_IDENTITY_TOKEN_FILE'] = 'token';
   assert.throws(() => webIdentityOf(place, {}), /needs a role/);
   assert.equal(webIdentityOf(place, { role: 'arn' })!.endpoint.href, 'https://sts.eu-west-1.amazonaws.com/');
@@ -167,7 +167,7 @@ test('chooses the source of credentials and the STS endpoint without contacting 
     () => webIdentityOf({ ...place, endpoint: 'https://s3.example' }, { role: 'arn' }),
     /needs the STS endpoint/,
   );
-  assert.throws(() => webIdentityOf(place, { tokenFile: 'token', keysFile: 'keys' }), /exclude each other/);
+  assert.throws(() => webIdentityOf(place, { tokenFile: 'token', keysFile: 'keys' }), /cannot be used together/);
   assert.equal(webIdentityOf(place, { keysFile: 'keys' }), undefined);
   Object.assign(process.env, { AWS_ACCESS_KEY_ID: 'ID\n', AWS_SECRET_ACCESS_KEY: '"secret"' });
   assert.deepEqual(s3LocationOf(place.url, {}, hastyClock()).keys, { id: 'ID', secret: 'secret', session: undefined });

@@ -69,7 +69,7 @@ export function webIdentityOf(place: Omit<S3Location, 'keys'>, options: S3Option
   const { keysFile, profile, role = variable('AWS_ROLE_ARN') } = options;
   const isChosen = (options.tokenFile ?? options.role ?? options.stsEndpoint) !== undefined;
   if (isChosen && keysFile !== undefined) {
-    throw new DqliteError('CONFIGURATION', 'a credentials file and web identity for S3 exclude each other');
+    throw new DqliteError('CONFIGURATION', 'an S3 credentials file and web identity cannot be used together');
   }
   const tokenFile = options.tokenFile ?? variable('AWS_WEB_IDENTITY_TOKEN_FILE');
   if (!isChosen && (tokenFile === undefined || (keysFile ?? profile ?? variable('AWS_ACCESS_KEY_ID')) !== undefined)) {
@@ -110,8 +110,8 @@ export function keysFrom(
       if (profile === undefined && id !== undefined && secret !== undefined) {
         return checkedKeys({ id, secret, session }, 'AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY');
       }
-      throw new DqliteError('CONFIGURATION', 'the keys for S3 are missing', {
-        hint: 'name a credentials file or a web identity token, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Instance metadata is not used',
+      throw new DqliteError('CONFIGURATION', 'S3 credentials are missing', {
+        hint: 'specify a credentials file or a web identity token, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Instance metadata is not used',
       });
     },
   };

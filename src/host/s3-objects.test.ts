@@ -58,8 +58,8 @@ test('follows a listing to its end', async t => {
 test('rejects a listing that is incomplete or never ends', async t => {
   for (const [reply, message] of [
     [[200, '<ListBucketResult><Contents><Key>f/a</Key></Contents>'], /the listing ends early/],
-    [listing(['f/a'], TRUNCATED), /truncated, and the server does not continue it/],
-    [listing(['f/a'], TRUNCATED + token('same')), /truncated, and the server does not continue it/],
+    [listing(['f/a'], TRUNCATED), /truncated, and the server did not return the next page/],
+    [listing(['f/a'], TRUNCATED + token('same')), /truncated, and the server did not return the next page/],
     [listing(['other/a']), /the listing of f\/ contains other\/a/],
     [[200, '<html>Sign in</html>'], /could not be listed/],
     [s3Error(200, 'InternalError'), /InternalError/],
@@ -70,7 +70,7 @@ test('rejects a listing that is incomplete or never ends', async t => {
 
 test('does not take the pages of a proxy for a missing object or a stored one', async t => {
   const [absent] = await bucket(t, [404, '404 page not found']);
-  await assert.rejects(absent.read('a'), { hint: /not a response of S3/ });
+  await assert.rejects(absent.read('a'), { hint: /not an S3 response/ });
   await assert.rejects(absent.remove(['a']), /could not be removed/);
   await assert.rejects((await bucket(t, s3Error(404, 'NoSuchBucket')))[0].remove(['a', 'b']), /NoSuchBucket/);
   await assert.rejects(
@@ -98,7 +98,7 @@ test('retries transient errors only, and follows no redirect', async t => {
     [s3Error(403, 'InvalidObjectState'), /lifecycle rule/],
     [
       [307, '', { location: elsewhere.endpoint, 'x-amz-bucket-region': 'eu-west-1' }],
-      /in the region eu-west-1, not in us-east-1/,
+      /in region eu-west-1, not us-east-1/,
     ],
   ] as [Reply, RegExp][]) {
     const [objects, s3] = await bucket(t, reply);
@@ -160,7 +160,7 @@ test('rejects locations that would reach the wrong place, without repeating cred
     [{ url: 's3://bucket?endpoint=s3.example:9000' }, /invalid S3 endpoint/],
     [{ url: 's3://bucket', region: 'EU (Frankfurt)' }, /invalid S3 region/],
     [{ url: 's3://bucket?addressing=dns' }, /invalid S3 addressing/],
-    [{ url: 's3://bucket?addressing=virtual', endpoint: 'http://127.0.0.1' }, /not a host name/],
+    [{ url: 's3://bucket?addressing=virtual', endpoint: 'http://127.0.0.1' }, /not a valid host name/],
   ] as const) {
     assert.throws(() => addressOf(location), { code: 'CONFIGURATION', message });
   }

@@ -62,8 +62,12 @@ export class S3Objects implements Objects {
       ({ token } = page);
       if (token === undefined || idleTokens.has(token) || idleTokens.add(token).size > MAX_IDLE_PAGES) {
         const hint =
-          'the server must support ListObjectsV2. In a versioned bucket, let expired delete markers be removed';
-        throw this.#client.failure('listed', 'the listing is truncated, and the server does not continue it', hint);
+          'the server must support ListObjectsV2. In a versioned bucket, add a lifecycle rule that removes expired delete markers';
+        throw this.#client.failure(
+          'listed',
+          'the listing is truncated, and the server did not return the next page',
+          hint,
+        );
       }
     }
     return [...found.keys()]

@@ -65,6 +65,6 @@ function keysIn({ body }: HttpResponse, endpoint: URL): S3Keys {
   );
   return checkedKeys(
     { id, secret, session, expires: new Date(expires ?? Number.NaN) },
-    `the response of STS at ${endpoint.host}`,
+    `the STS response from ${endpoint.host}`,
   );
 }

@@ -12,5 +12,9 @@ test('an address without a port means port 8080: who cannot connect there is tol
   }
   const unknown = Object.assign(new Error('getaddrinfo'), { code: 'ENOTFOUND' });
   assert.match(connectHint('db.exmaple:9001', unknown)!, /correct the host name/);
-  assert.match(connectHint('_dqlite._tcp.db.exmaple', unknown)!, /^DNS has no such SRV record/, 'it needs no port');
+  assert.match(
+    connectHint('_dqlite._tcp.db.exmaple', unknown)!,
+    /^the SRV record was not found in DNS/,
+    'it needs no port',
+  );
 });

@@ -11,12 +11,12 @@ const ABSTRACT_NAME_SIZE = 107;
 const NODE_MAJOR = Number(process.versions.node.split('.')[0]);
 
 const LISTEN_HINTS: Readonly<Record<string, string>> = {
-  EADDRINUSE: 'choose another address, or stop the process that uses this one',
+  EADDRINUSE: 'choose another address, or stop the process that is using this one',
   EADDRNOTAVAIL:
-    'this machine does not have this address: choose one that it has. If the other nodes need this one, name the ' +
-    'address to listen on with serve --bind',
+    'this address does not belong to this machine: choose a local one. If other nodes must connect to this ' +
+    'address, set the listen address separately with serve --bind',
   ENOTFOUND: 'this host name cannot be resolved: correct it, or use the IP address',
-  EACCES: 'only root may use ports below 1024: choose a higher one',
+  EACCES: 'ports below 1024 require root: choose a higher port',
 };
 
 export function listenError(address: string, error: Error): DqliteError {
@@ -26,7 +26,7 @@ export function listenError(address: string, error: Error): DqliteError {
 
 /** Returns what to do when `address` cannot be connected to; undefined if its server may simply be down. */
 export function connectHint(address: string, error: unknown): string | undefined {
-  if (isServiceName(address)) return 'DNS has no such SRV record: correct its name, or write host:port';
+  if (isServiceName(address)) return 'the SRV record was not found in DNS: correct its name, or use host:port';
   const parsed = parseAddress(address);
   if (parsed.kind === 'tcp' && !address.endsWith(`:${parsed.port}`)) {
     return `${address} has no port, so it means port ${parsed.port}: write host:port`;
@@ -41,15 +41,17 @@ export function socketTarget(
 ): { host: string; port: number } | { path: string } {
   if (parsed.kind === 'tcp') return { host: parsed.host, port: parsed.port };
   if (process.platform !== 'linux') {
-    throw new DqliteError('UNSUPPORTED', `${address}: abstract sockets exist on Linux only`, { hint: 'use host:port' });
+    throw new DqliteError('UNSUPPORTED', `${address}: abstract sockets are supported only on Linux`, {
+      hint: 'use host:port',
+    });
   }
   const name =
     parsed.name === '' ? randomBytes(ABSTRACT_NAME_SIZE).toString('hex').slice(0, ABSTRACT_NAME_SIZE) : parsed.name;
   if (NODE_MAJOR < 22 && Buffer.byteLength(name) !== ABSTRACT_NAME_SIZE) {
     throw new DqliteError(
       'UNSUPPORTED',
-      `${address}: Node ${process.versions.node} pads the names of abstract sockets, so that other programs do not find them`,
-      { hint: 'use Node 22 or later, host:port, or @ alone for a name of full length' },
+      `${address}: Node ${process.versions.node} pads abstract socket names, so other programs cannot connect to them`,
+      { hint: 'use Node 22 or later, host:port, or "@" alone to generate a full-length name' },
     );
   }
   return { path: `\0${name}` };

@@ -14,8 +14,8 @@ export function systemText(error: unknown): string {
   // A host name with several addresses, none of which could be connected to.
   if (error instanceof AggregateError) return [...new Set(error.errors.map(systemText))].join(', ');
   const code = codeOf(error);
-  if (code === 'EAI_AGAIN') return `the host name cannot be resolved at the moment (${code})`;
-  if (code === 'ENOTFOUND') return `there is no host of this name (${code})`;
+  if (code === 'EAI_AGAIN') return `temporary failure in name resolution (${code})`;
+  if (code === 'ENOTFOUND') return `host not found (${code})`;
   const errno = 'errno' in error && typeof error.errno === 'number' ? error.errno : 0;
   const words = getSystemErrorMap().get(errno)?.[1];
   return words === undefined ? error.message : `${words} (${code})`;

@@ -55,9 +55,13 @@ export class NodeThreads implements Threads {
 function newWorker(options: WorkerOptions): Worker {
   const first = new URL(FIRST_MODULE, import.meta.url);
   if (!existsSync(first)) {
-    throw new DqliteError('CONFIGURATION', `${fileURLToPath(first)} is missing: threads of dqlite-node begin with it`, {
-      hint: 'tell the bundler to write it: docs/guides/embedding.md, "Bundlers"',
-    });
+    throw new DqliteError(
+      'CONFIGURATION',
+      `${fileURLToPath(first)} is missing: it is the entry point of dqlite-node's worker threads`,
+      {
+        hint: 'configure your bundler to emit it: see "Bundlers" in docs/guides/embedding.md',
+      },
+    );
   }
   let inherited = threadOptions(process);
   for (;;) {
@@ -73,7 +77,7 @@ function newWorker(options: WorkerOptions): Worker {
 
 function notStarted(error: unknown): unknown {
   if (codeOf(error) !== 'ERR_ACCESS_DENIED') return error;
-  return new DqliteError('CONFIGURATION', `this process may not start threads: ${messageOf(error)}`, {
+  return new DqliteError('CONFIGURATION', `this process is not allowed to start worker threads: ${messageOf(error)}`, {
     cause: error,
     hint: 'start Node.js with --allow-worker',
   });

@@ -48,13 +48,10 @@ export function parseRestorePoint(text: string, option: string, nowMs: number, s
   const ms = relativeMs(word, nowMs) ?? absoluteMs(word, option, nowMs);
   if (ms === undefined || Number.isNaN(new Date(ms).getTime())) {
     const forms = `"10 minutes ago", 09:30, ${TIME_FORMS}`;
-    throw new DqliteError(
-      'USAGE',
-      `${option} must be the number of a log entry or a time, such as ${forms}, not "${text}"`,
-    );
+    throw new DqliteError('USAGE', `${option} must be a log index or a time, such as ${forms}, not "${text}"`);
   }
   if (ms > nowMs + skewMs) {
-    const unit = word.startsWith('@') ? ' (Unix time counts seconds)' : '';
+    const unit = word.startsWith('@') ? ' (Unix time is in seconds)' : '';
     throw new DqliteError('USAGE', `${option}: "${text}" is in the future: ${timeText(new Date(ms))}${unit}`);
   }
   return new Date(ms);
@@ -99,7 +96,7 @@ function take(patterns: readonly RegExp[], text: string): [Record<string, string
 function absoluteMs(word: string, option: string, nowMs: number | undefined): number | undefined {
   if (/^@\d+(?:\.\d+)?$/.test(word)) return Math.round(Number(word.slice(1)) * 1000);
   if (/^\d\d?[-/.]\d\d?[-/.]\d{2,4}\b/.test(word)) {
-    throw new DqliteError('USAGE', `${option}: the order of day and month in "${word}" is ambiguous: write YYYY-MM-DD`);
+    throw new DqliteError('USAGE', `${option}: the order of day and month in "${word}" is ambiguous: use YYYY-MM-DD`);
   }
   const [date, afterDate] = take(DATES, word.replace(WEEKDAY, '').replace(YEAR_LAST, '$1 $3 $2'));
   const [clock, afterClock] = take(CLOCKS, afterDate);
@@ -117,7 +114,10 @@ function absoluteMs(word: string, option: string, nowMs: number | undefined): nu
   if (offsets.length === 1) return wallMs - offsets[0]!;
   const problem = offsets.length === 0 ? 'does not exist' : 'occurs twice';
   const choices = nearby.map(offsetText).join(' or ');
-  throw new DqliteError('USAGE', `${option}: "${word}" ${problem}, because the clocks change then: add ${choices}`);
+  throw new DqliteError(
+    'USAGE',
+    `${option}: "${word}" ${problem} because of a daylight saving time change: add ${choices}`,
+  );
 }
 
 function midnightMs({ year, month, day }: Record<string, string | undefined>): number {
@@ -155,7 +155,7 @@ function zoneOf(text: string, option: string): Zone | undefined {
   if (Object.hasOwn(ZONES, text.toLowerCase())) return () => ZONES[text.toLowerCase()]! * MINUTE_MS;
   const zone = /^\w+\/[\w/+-]+$/.test(text) ? namedZone(text) : undefined;
   if (zone !== undefined || !/^[a-z][\w/]+$/i.test(text)) return zone;
-  const advice = 'write an offset such as +01:00, or a name such as Europe/Berlin';
+  const advice = 'use an offset such as +01:00, or a name such as Europe/Berlin';
   throw new DqliteError('USAGE', `${option}: the time zone "${text}" is unknown or ambiguous: ${advice}`);
 }
 

@@ -128,11 +128,12 @@ export class Access {
       const token = /^Bearer +(\S+) *$/i.exec(authorization ?? '')?.[1];
       const user = token === undefined ? undefined : this.#userOf(token);
       if (user !== undefined) return user;
-      const message = token === undefined ? 'a token is needed: "Authorization: Bearer <token>"' : 'the token is wrong';
+      const message =
+        token === undefined ? 'a token is required: send "Authorization: Bearer <token>"' : 'the token is wrong';
       throw new Failure('UNAUTHORIZED', message, 401);
     }
     if (this.#needsCertificate) {
-      const message = 'a client certificate is needed, and web pages of other origins need a token';
+      const message = 'a client certificate is required; cross-origin browser requests require a token';
       throw new Failure('UNAUTHORIZED', message, 401);
     }
     this.#checkPage(headers);
@@ -146,11 +147,11 @@ export class Access {
   #checkPage(headers: IncomingMessage['headers']): void {
     const sender = senderOf(headers);
     if (sender === 'otherPage') {
-      throw new Failure('FORBIDDEN', 'web pages need a token: start the node with --http-token-file', 403);
+      throw new Failure('FORBIDDEN', 'browser requests require a token: start the node with --http-token-file', 403);
     }
     const mayNameAny = this.#isInsecure && sender === 'program';
     if (!mayNameAny && !LOOPBACK_HOST.test(headers.host ?? '')) {
-      const message = `without a token the URL must name localhost or 127.0.0.1, not ${JSON.stringify(headers.host)}`;
+      const message = `without a token, the host in the URL must be localhost or 127.0.0.1, not ${JSON.stringify(headers.host)}`;
       throw new Failure('FORBIDDEN', message, 403);
     }
   }

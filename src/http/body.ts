@@ -36,7 +36,7 @@ export class HeldRequest implements Sender {
     const nowMs = clock.monotonicMs();
     requests.continues(this, this.#bytes, nowMs);
     if (!requests.isKept(nowMs)) {
-      throw new Failure('LIMIT', 'the requests on this node hold more memory than allowed', 503);
+      throw new Failure('LIMIT', 'pending requests on this node exceed the memory limit', 503);
     }
   }
 
@@ -65,7 +65,11 @@ export async function withBody<T>(
 ): Promise<T> {
   const { 'content-encoding': encoding = 'identity' } = request.headers;
   if (encoding !== 'identity') {
-    throw new Failure('UNSUPPORTED', `send the body as it is, without "Content-Encoding: ${encoding}"`, 415);
+    throw new Failure(
+      'UNSUPPORTED',
+      `"Content-Encoding: ${encoding}" is not supported: send the body uncompressed`,
+      415,
+    );
   }
   const pieces: Buffer[] = [];
   const held = new HeldRequest(memory, () => response.destroy());
@@ -130,14 +134,14 @@ function textOf(body: Buffer): string {
 /** Parses a body, which must be a JSON object. Throws Failure. */
 export function parsed(body: Buffer): { readonly fields: Fields; readonly json: string } {
   if (hasManyObjects(body)) {
-    throw new Failure('LIMIT', `the request has more than ${MAX_OBJECTS} objects and lists`, 413);
+    throw new Failure('LIMIT', `the request contains more than ${MAX_OBJECTS} objects and arrays`, 413);
   }
   const json = textOf(body);
   let value: unknown;
   try {
     value = JSON.parse(json);
   } catch (error) {
-    throw new Failure('REQUEST_INVALID', `the body is no JSON: ${messageOf(error)}`);
+    throw new Failure('REQUEST_INVALID', `the request body is not valid JSON: ${messageOf(error)}`);
   }
   return { fields: object(value, 'body'), json };
 }

@@ -20,7 +20,7 @@ export class MemoryBudget {
    */
   take(size: number, own: number): void {
     if (this.#used + size > this.#limit && own + size > this.#limit / ALWAYS_FREE) {
-      throw new Failure('LIMIT', `${this.#users} on this node hold more memory than allowed`, 503);
+      throw new Failure('LIMIT', `${this.#users} on this node exceed the memory limit`, 503);
     }
     this.#used += size;
   }

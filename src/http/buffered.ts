@@ -36,7 +36,7 @@ export class Buffered implements Output {
   flush(): void {
     const size = this.writer.offset;
     if (size > MAX_BYTES) {
-      const message = `the results are larger than ${MAX_BYTES} bytes: ask for fewer rows, or use a cursor`;
+      const message = `the results are larger than ${MAX_BYTES} bytes: request fewer rows, or use a cursor`;
       throw new SqliteError(SQLITE_TOOBIG, message);
     }
     this.#unread.grow(size);
@@ -45,7 +45,7 @@ export class Buffered implements Output {
   /** Returns a buffer that counts as unread until the response is sent or the client has disconnected. */
   static for({ response }: Exchange, unread: UnreadAnswers): Buffered {
     const buffered = new Buffered(unread, () => response.destroy());
-    if (response.destroyed) throw new Failure('CLOSED', 'the client has gone');
+    if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
     response.once('finish', () => buffered.recycle());
     response.once('close', () => buffered.release());
     return buffered;

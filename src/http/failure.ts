@@ -41,7 +41,7 @@ export interface Report {
 /** This node does not lead, and the request has had no effect. So it can be sent to the leader. */
 export class Misdirected extends Failure {
   constructor() {
-    super('NOT_LEADER', 'this node does not lead: nothing was done', 421);
+    super('NOT_LEADER', 'this node is not the leader: the request was not executed', 421);
   }
 }
 
@@ -52,12 +52,14 @@ export const needsLeader = (error: unknown, isLocal: boolean): boolean =>
 
 /** The write may or may not have taken effect. */
 export const outcomeUnknown = (reason: string): Failure =>
-  new Failure('OUTCOME_UNKNOWN', `${reason}: whether the write took effect is not known`, 502);
+  new Failure('OUTCOME_UNKNOWN', `${reason}: the write may or may not have been committed`, 502);
 
 /** The leader has failed while it worked on a forwarded request. */
 export class LeaderGone extends Failure {
   constructor(address: string) {
-    const { code, message, status } = outcomeUnknown(`the leader ${address} has gone while it worked on the request`);
+    const { code, message, status } = outcomeUnknown(
+      `lost the connection to the leader ${address} while it was processing the request`,
+    );
     super(code, message, status);
   }
 }
@@ -66,14 +68,14 @@ export class LeaderGone extends Failure {
 export class NoHttp extends Failure {
   constructor(address: string) {
     // Short, because the reason for closing a WebSocket has at most 123 bytes.
-    const message = `${address} is C dqlite or a version without HTTP: make another node the leader, or upgrade it`;
+    const message = `${address} runs C dqlite or a version without HTTP support: transfer leadership to another node, or upgrade this one`;
     super('UNSUPPORTED', message, 501);
   }
 }
 
 /** The leader has changed before an upload was complete. */
 export const interrupted = (): Failure => {
-  const message = 'the leader changed during the upload, and the database is still empty: send the file again';
+  const message = 'the leader changed during the upload, and the database is still empty: upload the file again';
   return new Failure('NO_LEADER', message, 503);
 };
 
@@ -82,11 +84,11 @@ export function failureOf(error: unknown): Failure {
   if (error instanceof Failure) return error;
   if (!(error instanceof SqliteError)) throw error;
   const { code, message } = error;
-  if (code === SQLITE_IOERR_LEADERSHIP_LOST) return outcomeUnknown('the leader was replaced');
-  if (code === SQLITE_IOERR_NOT_LEADER) return new Failure('NOT_LEADER', 'this node does not lead any more');
-  if (code === SQLITE_OK) return new Failure('SQL_NO_STATEMENT', 'the text holds no SQL statement');
+  if (code === SQLITE_IOERR_LEADERSHIP_LOST) return outcomeUnknown('the leader changed');
+  if (code === SQLITE_IOERR_NOT_LEADER) return new Failure('NOT_LEADER', 'this node is no longer the leader');
+  if (code === SQLITE_OK) return new Failure('SQL_NO_STATEMENT', 'the SQL string contains no statement');
   if (message === 'nonempty statement tail') {
-    return new Failure('SQL_MANY_STATEMENTS', 'the text holds more than one SQL statement: send them one by one');
+    return new Failure('SQL_MANY_STATEMENTS', 'the SQL string contains more than one statement: send them separately');
   }
   const text = message === TOO_SLOW ? `${message}: ${TOO_SLOW_HINT}` : message;
   const status = code === SQLITE_PERM ? 403 : undefined;

@@ -85,8 +85,8 @@ export class HttpListener {
     const { address } = options;
     const isProtected = (options.tokens ?? []).length > 0 || options.clientCa !== undefined;
     if (!isProtected && !isInsecure && !isLoopback(address)) {
-      throw new DqliteError('CONFIGURATION', `anybody who reaches ${address} could read and write all databases`, {
-        hint: 'write a token of at least 16 characters into a file and start with --http-token-file; or accept the risk with --insecure',
+      throw new DqliteError('CONFIGURATION', `anyone who can reach ${address} could read and write all databases`, {
+        hint: 'put a token of at least 16 characters in a file and pass it with --http-token-file, or accept the risk with --insecure',
       });
     }
     this.#service = service;
@@ -128,7 +128,7 @@ export class HttpListener {
         if (request.method === 'OPTIONS') return void response.writeHead(204, preflight(request)).end();
       }
       if (this.#isStopping && request.url === '/ready')
-        throw new Failure('NOT_READY', 'this node is being stopped', 503);
+        throw new Failure('NOT_READY', 'this node is shutting down', 503);
       // Everybody may send probes, so their connections are not kept open.
       if (PROBES.includes(request.url ?? '')) response.setHeader('connection', 'close');
       else user = this.#access.check(request);
@@ -142,8 +142,7 @@ export class HttpListener {
     socket.on('error', () => {}); // 'close' follows
     useOriginForm(request);
     try {
-      if (!isWebSocket(request))
-        throw new Failure('UNSUPPORTED', 'this is HTTP/1.1 only: ask for no other version', 400);
+      if (!isWebSocket(request)) throw new Failure('UNSUPPORTED', 'only HTTP/1.1 is supported', 400);
       this.#access.check(request, true);
     } catch (error) {
       return refuseUpgrade(socket, failureOf(error));
@@ -154,7 +153,8 @@ export class HttpListener {
   /** Resolves with the address that the endpoint listens on. Rejects with DqliteError. */
   listen(address: string): Promise<string> {
     const parsed = parseAddress(address);
-    if (parsed.kind !== 'tcp') throw new DqliteError('CONFIGURATION', `HTTP needs host:port, not ${address}`);
+    if (parsed.kind !== 'tcp')
+      throw new DqliteError('CONFIGURATION', `the HTTP address must be host:port, not ${address}`);
     const { host, port } = parsed;
     return new Promise((resolve, reject) => {
       this.#server.once('error', error => {

@@ -82,5 +82,5 @@ export class OwnCopy {
 export function wantsCopy({ headers }: IncomingMessage): boolean {
   const { [READS_HEADER]: reads = 'leader' } = headers;
   if (reads === 'local' || reads === 'leader') return reads === 'local';
-  throw new Failure('REQUEST_INVALID', `${READS_HEADER} is ${JSON.stringify(reads)}, not local or leader`);
+  throw new Failure('REQUEST_INVALID', `${READS_HEADER} must be local or leader, not ${JSON.stringify(reads)}`);
 }

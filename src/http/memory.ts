@@ -13,7 +13,7 @@ const MAX_TEXT_LENGTH = 64 * MIB;
 export class HttpMemory {
   readonly clock: Clock;
   readonly requests: RequestMemory = new RequestMemory(MAX_REQUEST_BYTES);
-  readonly texts: MemoryBudget = new MemoryBudget(MAX_TEXT_LENGTH, 'the stored SQL texts');
+  readonly texts: MemoryBudget = new MemoryBudget(MAX_TEXT_LENGTH, 'stored SQL strings');
 
   constructor(clock: Clock) {
     this.clock = clock;

@@ -155,7 +155,7 @@ export class HttpService {
         failure = failureOf(error);
       } catch {
         this.#node.logger.error({ error: messageOf(error), url: request.url }, 'an HTTP request failed');
-        failure = new Failure('INTERNAL', 'internal error: see the log of the node', 500);
+        failure = new Failure('INTERNAL', "internal error: see the node's log", 500);
       }
       if (response.headersSent) response.destroy();
       else sendFailure(exchange, failure);
@@ -249,7 +249,7 @@ export class HttpService {
     const refusal = engine.writeRefusal();
     if (refusal !== undefined) throw new Failure('NOT_READY', refusal.message, 503);
     await new Promise<void>((resolve, reject) => {
-      const late = new Failure('NOT_READY', 'the majority of the voters does not answer', 503);
+      const late = new Failure('NOT_READY', 'a majority of the voters is not responding', 503);
       const timer = clock.setTimer(READY_MS, () => reject(late));
       engine.whenSendable(error => {
         timer.cancel();
@@ -323,7 +323,7 @@ export class HttpService {
       } catch (error) {
         if (!(error instanceof LeaderGone) || !onlyReads(fields)) throw error;
       }
-      return atLeader(lossElsewhere(baton, `the node with the stream, ${address}, cannot be reached`, 502));
+      return atLeader(lossElsewhere(baton, `cannot reach ${address}, the node that holds the stream`, 502));
     });
   }
 
@@ -414,7 +414,7 @@ function segmentsOf(url: string): string[] {
       .filter(part => part !== '')
       .map(decodeURIComponent);
   } catch {
-    throw new Failure('REQUEST_INVALID', `the path ${path} is not encoded as URLs are`);
+    throw new Failure('REQUEST_INVALID', `the path ${path} has invalid percent-encoding`);
   }
 }
 

@@ -8,7 +8,7 @@ const MAX_ITEMS = 1_000_000;
 export type Fields = Readonly<Record<string, unknown>>;
 
 function wrong(name: string, wanted: string): Failure {
-  return new Failure('REQUEST_INVALID', `"${name}" in the request is not ${wanted}`);
+  return new Failure('REQUEST_INVALID', `"${name}" in the request must be ${wanted}`);
 }
 
 export function object(value: unknown, name: string): Fields {
@@ -19,14 +19,14 @@ export function object(value: unknown, name: string): Fields {
 /** Returns a list. A field that is missing or null counts as an empty list. */
 export function list(fields: Fields, name: string): readonly unknown[] {
   const value = fields[name] ?? [];
-  if (!Array.isArray(value)) throw wrong(name, 'a list');
+  if (!Array.isArray(value)) throw wrong(name, 'an array');
   if (value.length > MAX_ITEMS) throw new Failure('LIMIT', `"${name}" has more than ${MAX_ITEMS} items`, 413);
   return value;
 }
 
 export function text(fields: Fields, name: string): string {
   const value = fields[name];
-  if (typeof value !== 'string') throw wrong(name, 'a text');
+  if (typeof value !== 'string') throw wrong(name, 'a string');
   return wellFormed(value);
 }
 
@@ -34,7 +34,7 @@ export function text(fields: Fields, name: string): string {
 export function wellFormed(value: string): string {
   // The types of Node 20 do not have this method yet.
   if ((value as unknown as { isWellFormed(): boolean }).isWellFormed()) return value;
-  throw new Failure('REQUEST_INVALID', 'a text in the request has half a character, such as "\\ud83d" alone');
+  throw new Failure('REQUEST_INVALID', 'a string in the request contains an unpaired surrogate, such as "\\ud83d"');
 }
 
 /** Returns a field that is true unless the client says otherwise. */

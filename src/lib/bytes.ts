@@ -77,7 +77,7 @@ export class Reader {
   skip(size: number, what: string): number {
     const start = this.offset;
     if (size > this.end - start) {
-      throw new DecodeError(`${what}: ${size} bytes wanted, ${this.end - start} left`, start);
+      throw new DecodeError(`${what}: expected ${size} bytes, but only ${this.end - start} remain`, start);
     }
     this.offset = start + size;
     return start;
@@ -126,7 +126,7 @@ export class Reader {
   textBytes(what: string): Uint8Array {
     const start = this.offset;
     const length = textLength(this.bytes, start, this.end);
-    if (length < 0) throw new DecodeError(`${what}: text without end`, start);
+    if (length < 0) throw new DecodeError(`${what}: unterminated string`, start);
     this.skip(pad8(length + 1), what);
     return this.bytes.subarray(start, start + length);
   }

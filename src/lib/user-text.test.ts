@@ -56,12 +56,12 @@ test('a named encoding is used, with the characters that Windows added to ISO 88
 
 test('what is not UTF-8 is refused with its line, wherever the pieces end', () => {
   const bytes = Buffer.concat([Buffer.from('ä\nö\nZo'), Buffer.from([0xeb]), Buffer.from('\nü\n')]);
-  const refusal = { code: 'USAGE', message: 'x.csv, line 3: this is not UTF-8', hint: 'convert it' };
+  const refusal = { code: 'USAGE', message: 'x.csv, line 3: invalid UTF-8', hint: 'convert it' };
   assert.throws(() => decodeText(bytes, { name: 'x.csv', hint: 'convert it' }), refusal);
   for (let size = 1; size <= bytes.length; size++) {
     assert.throws(() => inPieces(bytes, size), { message: refusal.message }, `pieces of ${size}`);
   }
-  assert.throws(() => inPieces(Buffer.from('a\nä').subarray(0, 3), 1), { message: 'x.csv, line 2: this is not UTF-8' });
+  assert.throws(() => inPieces(Buffer.from('a\nä').subarray(0, 3), 1), { message: 'x.csv, line 2: invalid UTF-8' });
 });
 
 test('comments in another encoding do not hide ASCII', () => {
@@ -87,7 +87,7 @@ test('a pair of quotes around a value is no part of it', () => {
 test('files that are no texts are named', () => {
   const files = {
     '\x1f\x8b\x08': /^a is compressed$/,
-    'PK\x03\x04': /workbook/,
+    'PK\x03\x04': /spreadsheet/,
     'SQLite format 3\0\x10': /SQLite database/,
   };
   for (const [start, message] of Object.entries(files)) {

@@ -24,11 +24,11 @@ const WINDOWS_1252 = '€\x81‚ƒ„…†‡ˆ‰Š‹Œ\x8dŽ\x8f\x90‘’�
 
 /** Files that people take for texts, by their first bytes, with what to do. */
 const OTHER_FILES: readonly (readonly [start: string, what: string, hint: string])[] = [
-  ['\x1f\x8b', 'is compressed', 'unpack it: gunzip'],
-  ['(\xb5/\xfd', 'is compressed', 'unpack it: unzstd'],
-  ['\xfd7zXZ', 'is compressed', 'unpack it: unxz'],
-  ['PK\x03\x04', 'is a workbook, or another ZIP file', 'save the sheet as CSV, or unpack the file'],
-  ['SQLite format 3', 'is an SQLite database', 'dqlite-node import loads it'],
+  ['\x1f\x8b', 'is compressed', 'decompress it with gunzip'],
+  ['(\xb5/\xfd', 'is compressed', 'decompress it with unzstd'],
+  ['\xfd7zXZ', 'is compressed', 'decompress it with unxz'],
+  ['PK\x03\x04', 'is a spreadsheet or another ZIP file', 'save the sheet as CSV, or unzip the file'],
+  ['SQLite format 3', 'is an SQLite database', 'load it with dqlite-node import'],
   ['\xff\xfe\0\0', 'is in UTF-32', 'save it as UTF-8'],
 ];
 
@@ -118,8 +118,8 @@ function decoderOf(encoding: string): Decoder {
   try {
     return new TextDecoder(encoding, { fatal: true });
   } catch {
-    throw new DqliteError('USAGE', `"${encoding}" is not an encoding that this program knows`, {
-      hint: 'such as utf-8, utf-16le, windows-1252, iso-8859-2, macintosh, shift_jis or gb18030',
+    throw new DqliteError('USAGE', `unknown encoding "${encoding}"`, {
+      hint: 'use an encoding such as utf-8, utf-16le, windows-1252, iso-8859-2, macintosh, shift_jis or gb18030',
     });
   }
 }
@@ -153,7 +153,7 @@ function invalidLine(bytes: Uint8Array): number {
 
 function notIn(encoding: string, line: number, { name, hint }: TextOptions): DqliteError {
   const names = encoding.toUpperCase();
-  return new DqliteError('USAGE', `${name}, line ${line}: this is not ${names}`, { hint: hint ?? 'save it as UTF-8' });
+  return new DqliteError('USAGE', `${name}, line ${line}: invalid ${names}`, { hint: hint ?? 'save it as UTF-8' });
 }
 
 /** One line with a value, in a file that has one value a line. */

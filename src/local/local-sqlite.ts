@@ -245,7 +245,7 @@ class Copy implements InProcessReplica {
       return sqlite.run(() => sqlite.limited(NO_LIMIT, () => work(connection)));
     } catch (error) {
       const isLost = this.#pages.hasLostLock || error instanceof InstanceBroken;
-      if (isLost) throw new SqliteError(SQLITE_ABORT_ROLLBACK, `the transaction cannot go on: ${messageOf(error)}`);
+      if (isLost) throw new SqliteError(SQLITE_ABORT_ROLLBACK, `the transaction cannot continue: ${messageOf(error)}`);
       throw error;
     } finally {
       sqlite.active = active;

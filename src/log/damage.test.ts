@@ -273,7 +273,7 @@ test('the log does not replace a damaged snapshot if its entry there has another
     await writeFile(files, name.replace('snapshot-1-8', 'snapshot-2-8'), Buffer.alloc(length));
     await files.remove(files.join(DIRECTORY, name));
   }
-  await assertDamaged(openLog(files), /snapshot-2-8.*older snapshots and the log do not have all of it/);
+  await assertDamaged(openLog(files), /snapshot-2-8.*cannot be rebuilt from older snapshots and the log/);
 });
 
 test('a start that fails while it moves a damaged snapshot aside can be repeated', async () => {
@@ -391,7 +391,7 @@ test('only the last batch can be torn: a damaged batch before others is damage',
   await assertDamaged(openLog(await damage(inOne, 'open-2002', 8)), /open-2002 at offset 8: .*follows at offset 640/);
   await assertDamaged(
     openLog(await damage(inTwo, 'open-1', closed.length - 1)),
-    /open-1 at offset 3168: the batch there is damaged, but open-2 holds later ones; entries from 7 on/,
+    /open-1 at offset 3168: the batch at this offset is damaged, but open-2 contains later batches; entries from 7 on/,
   );
 });
 
@@ -403,7 +403,7 @@ test('metadata: damage that can be seen is refused', async () => {
     count++;
     if (outcome.kind === 'refused') {
       refused++;
-      assert.match(outcome.message, /\/data: metadata.*: .*the current term and vote are in doubt/);
+      assert.match(outcome.message, /\/data: metadata.*: .*the current term and vote are unknown/);
       return;
     }
     // There is no checksum. A wrong vote, a higher term or a gap between versions cannot be detected.
@@ -457,7 +457,10 @@ test('the entries of an open segment are not numbered from an old snapshot if th
   await assertDamaged(openLog(withoutData), /open-10003: a snapshot ends at entry 9/);
   const withoutBoth = killed(files);
   for (const name of names) await withoutBoth.remove(withoutBoth.join(DIRECTORY, name));
-  await assertDamaged(openLog(withoutBoth), /open-10003: it begins the log, but not with a configuration/);
+  await assertDamaged(
+    openLog(withoutBoth),
+    /open-10003: it is the first segment but does not start with a configuration/,
+  );
 });
 
 test('the segment before an open one is missing, however many entries it had', async () => {
@@ -477,7 +480,7 @@ test('the segment before an open one is missing, however many entries it had', a
       assert.equal((await openLog(killed(files))).lastIndex, count + 2);
       const without = killed(files);
       await without.remove(without.join(DIRECTORY, lost));
-      await assertDamaged(openLog(without), /open-\d+: the files before it end at entry 1, but .*a segment is missing/);
+      await assertDamaged(openLog(without), /open-\d+: the preceding files end at entry 1, but .*a segment is missing/);
     }
   }
 });
@@ -503,7 +506,7 @@ test('segments that overlap or leave a gap', async () => {
   assert.equal(names.length, 5);
   const gap = killed(files);
   await gap.remove(gap.join(DIRECTORY, names[2]!));
-  await assertDamaged(openLog(gap), /0000000000000004-0000000000000004: entry 3 is in no file/);
+  await assertDamaged(openLog(gap), /0000000000000004-0000000000000004: entry 3 is missing from all segments/);
   const late = killed(files);
   await late.remove(late.join(DIRECTORY, names[0]!));
   await assertDamaged(openLog(late), /the log does not begin at entry 1/);

@@ -18,9 +18,9 @@ export function damaged({ directory, file, offset, what, lost }: Damage, cause?:
   const where = offset === undefined ? file : `${file} at offset ${offset}`;
   return new DqliteError('DAMAGED', `${directory}: ${where}: ${what}; ${lost}`, {
     hint:
-      'in a cluster, start this node with --join and the addresses of the other nodes: it moves the damaged files ' +
-      'aside and gets its data from the cluster. Otherwise restore the directory from a backup, or ' +
-      'save what can be read with "dqlite-node inspect --dump --salvage". No file was changed',
+      'in a cluster, start this node with --join and the addresses of the other nodes: it will move the ' +
+      'damaged files aside and fetch its data from the cluster. Otherwise restore the directory from a backup, ' +
+      'or salvage the readable data with "dqlite-node inspect --dump --salvage". No file was changed',
     cause,
   });
 }

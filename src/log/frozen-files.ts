@@ -31,7 +31,7 @@ export class FrozenFiles implements Files {
       if (opened === undefined && sameNames(names, after)) return frozen;
       await frozen.release();
       if (attempt < ATTEMPTS) continue;
-      throw opened ?? new FileError('OTHER', directory, `${directory} changes faster than it can be read`);
+      throw opened ?? new FileError('OTHER', directory, `${directory} is changing faster than it can be read`);
     }
   }
 

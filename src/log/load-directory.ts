@@ -49,7 +49,7 @@ export async function loadDirectory(options: LoadOptions): Promise<LoadedDirecto
 }
 
 function irreplaceable({ error }: DamagedSnapshot): DqliteError {
-  const message = `${error.message}; older snapshots and the log do not have all of it`;
+  const message = `${error.message}; it cannot be rebuilt from older snapshots and the log`;
   return new DqliteError('DAMAGED', message, { hint: error.hint, cause: error });
 }
 
@@ -66,6 +66,6 @@ function checkTerm(
     directory,
     file: 'metadata1 and metadata2',
     what: `they have term ${term}, but the log has entries of term ${newest}`,
-    lost: 'the current term and vote are in doubt, and voting again could make two leaders',
+    lost: 'the current term and vote are unknown, and voting again could elect two leaders',
   });
 }

@@ -83,7 +83,8 @@ export class SegmentLoader {
     let next = this.firstIndex;
     for (const segment of kept) {
       if (segment.first !== next) {
-        const what = segment.first < next ? 'it overlaps with another segment' : `entry ${next} is in no file`;
+        const what =
+          segment.first < next ? 'it overlaps with another segment' : `entry ${next} is missing from all segments`;
         throw this.#damage(segment.name, undefined, what, next);
       }
       this.segments.push(await this.#loadClosed(segment));
@@ -152,7 +153,7 @@ export class SegmentLoader {
   async settle(names: readonly string[]): Promise<void> {
     if (this.#stale.length > 0) {
       const files = this.#stale.map(({ name }) => name);
-      this.#logger.warn({ files }, 'the removal of uncommitted entries was interrupted: it is finished now');
+      this.#logger.warn({ files }, 'completed an interrupted removal of uncommitted entries');
       await removeFromEnd(this.#files, this.#directory, files);
     }
     for (const { segment, torn } of this.#open) {
@@ -204,12 +205,12 @@ export class SegmentLoader {
     const first = this.segments[0];
     if (snapshotIndex === 0 && first !== undefined && first.locate(1).type !== 'change') {
       // Every log begins with the configuration of its cluster.
-      const what = 'it begins the log, but not with a configuration: segments before it are missing';
+      const what = 'it is the first segment but does not start with a configuration: earlier segments are missing';
       throw this.#damage(first.name, undefined, what, 1);
     }
     if (this.#misplaced !== undefined) {
       const { name, firstIndex } = this.#misplaced;
-      const what = `the files before it end at entry ${firstIndex - 1}, but it does not begin there: a segment is missing`;
+      const what = `the preceding files end at entry ${firstIndex - 1}, but this one does not continue from there: a segment is missing`;
       throw this.#damage(name, undefined, what, firstIndex);
     }
   }
@@ -235,7 +236,7 @@ export class SegmentLoader {
     const verdict = await this.#scan(segment);
     const tornBefore = this.#open.find(({ torn }) => torn)?.segment;
     if (tornBefore !== undefined && !segment.isEmpty) {
-      const what = `the batch there is damaged, but ${name} holds later ones`;
+      const what = `the batch at this offset is damaged, but ${name} contains later batches`;
       throw this.#damage(tornBefore.name, tornBefore.end, what, first);
     }
     segment.end = 'end' in verdict ? verdict.end : 0;
@@ -255,7 +256,7 @@ export class SegmentLoader {
       runScan(file, findLaterBatch(await file.size(), resumeOffset)),
     );
     if (found === undefined) return;
-    const what = `the batch there is damaged, but a valid one follows at offset ${found}`;
+    const what = `the batch at this offset is damaged, but a valid one follows at offset ${found}`;
     throw this.#damage(name, end, what, lastIndex + 1);
   }
 
@@ -364,7 +365,7 @@ export function describe(verdict: SegmentVerdict): string {
     case 'unused':
       return 'the segment is empty or all zero';
     case 'wrongFormat':
-      return `segment format ${verdict.format} is not known`;
+      return `unknown segment format ${verdict.format}`;
     case 'malformed':
       return verdict.reason;
     case 'invalid':

@@ -277,7 +277,7 @@ test('a segment that somebody removes while the log is open is damage', async ()
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await files.remove(files.join(DIRECTORY, closedName(1, 1)));
-  await assertDamaged(log.readEntries(1, 1, 1), /0000000000000001-0000000000000001 at offset 0: the file is gone/);
+  await assertDamaged(log.readEntries(1, 1, 1), /0000000000000001-0000000000000001 at offset 0: the file is missing/);
 });
 
 test('terms and votes that come while another is being written follow it', async () => {

@@ -76,9 +76,9 @@ export interface LogOptions {
 type State = 'idle' | 'appending' | 'failed';
 
 const OPEN_HINTS: Readonly<Partial<Record<FileErrorCode, string>>> = {
-  EACCES: 'the user that runs the node must own the directory, or be allowed to read and write in it',
-  EEXIST: 'name a directory, or one that does not exist yet',
-  ENOSPC: 'the disk is full: make room on it',
+  EACCES: 'the user running the node must own the directory or have read and write access to it',
+  EEXIST: 'specify a directory, or a path that does not exist yet',
+  ENOSPC: 'the disk is full: free some space',
 };
 
 export class Log {

@@ -137,7 +137,7 @@ export class MetadataStore {
 }
 
 function inDoubt(directory: string, file: string, what: string): Error {
-  const lost = 'the current term and vote are in doubt, and voting again could make two leaders';
+  const lost = 'the current term and vote are unknown, and voting again could elect two leaders';
   return damaged({ directory, file, what, lost });
 }
 

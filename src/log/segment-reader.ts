@@ -89,7 +89,7 @@ export class SegmentReader {
       } catch (error) {
         if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
         await segment.renamed;
-        if (segment.name === name) throw this.#damage(segment, 0, segment.firstIndex, 'the file is gone', error);
+        if (segment.name === name) throw this.#damage(segment, 0, segment.firstIndex, 'the file is missing', error);
       }
     }
   }
@@ -98,9 +98,11 @@ export class SegmentReader {
     const { segment } = open;
     const { offset, end } = segment.batchOf(index);
     if (open.checkedOffset === offset) return;
-    if ((await file.size()) < end) throw this.#damage(segment, offset, index, 'the file ends inside the batch there');
+    if ((await file.size()) < end)
+      throw this.#damage(segment, offset, index, 'the file ends inside the batch at this offset');
     const intact = await runScan(file, findLaterBatch(end, offset));
-    if (intact !== offset) throw this.#damage(segment, offset, index, 'the batch there is not what was written');
+    if (intact !== offset)
+      throw this.#damage(segment, offset, index, 'the batch at this offset differs from what was written');
     open.checkedOffset = offset;
   }
 

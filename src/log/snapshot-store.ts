@@ -375,7 +375,7 @@ export class SnapshotStore {
       try {
         await removeIfThere(this.#files, path);
       } catch (error) {
-        this.#logger.warn({ file: path, error: messageOf(error) }, 'a file that is not needed could not be removed');
+        this.#logger.warn({ file: path, error: messageOf(error) }, 'an obsolete file could not be removed');
       }
     }
   }

@@ -16,8 +16,8 @@ const WRONG: readonly (readonly [options: object, message: RegExp])[] = [
   [{ join: ['a:1'], new: true }, /^new and join exclude each other/],
   [{ new: true, id: undefined }, /^new needs the id/],
   [{ address: undefined }, /^address is an address/],
-  [{ address: 'a:b:c' }, /^"a:b:c" is not an address/],
-  [{ bind: 'a:b:c' }, /^"a:b:c" is not an address/],
+  [{ address: 'a:b:c' }, /^invalid address "a:b:c"/],
+  [{ bind: 'a:b:c' }, /^invalid address "a:b:c"/],
   [{ directory: '' }, /^directory is the path/],
   [{ latency: 1 }, /^there is no option "latency"/],
   [{ latencyMs: 0 }, /^latencyMs is 0, not a whole number from 1 to 3600000/],
@@ -50,7 +50,7 @@ test('addresses of other nodes: blanks around them are dropped, a number alone i
   const { address, join } = checkedOptions(given);
   assert.equal(address, '10.0.0.1:9001');
   assert.deepEqual(join, ['10.0.0.1:9001', '10.0.0.2:9001']);
-  assert.throws(() => checkedOptions({ ...RIGHT, join: ['9001'] }), /"9001" is not the address of a server/);
+  assert.throws(() => checkedOptions({ ...RIGHT, join: ['9001'] }), /invalid server address "9001"/);
   // LXD without a cluster calls itself 1.
   assert.equal(checkedOptions({ ...RIGHT, address: '1', bind: '127.0.0.1:9001' }).address, '1');
 });

@@ -140,7 +140,7 @@ export class Peers {
     const { maxBufferedBytes = DEFAULT_MAX_BUFFERED_BYTES } = this.#options;
     if (difference <= 0 || this.#bufferedBytes <= maxBufferedBytes) return;
     const [largest] = [...this.#inbound].sort((a, b) => b.bufferedBytes - a.bufferedBytes);
-    largest!.abort(new DecodeError('incomplete messages hold more memory than allowed', 0));
+    largest!.abort(new DecodeError('incomplete messages exceed the memory limit', 0));
   }
 
   #gone(inbound: PeerInbound, error: DecodeError | undefined): void {

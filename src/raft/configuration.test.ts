@@ -82,7 +82,7 @@ test('refuses what cannot be a configuration', () => {
     ['duplicate id', patched(secondServer, ...valid.subarray(9, 17)), /duplicate server id .* at offset 34/],
     ['duplicate address', patched(secondServer + 22, 0x31), /duplicate address .* at offset 34/],
     ['address that is not UTF-8', patched(17, 0xff), /address is not UTF-8 at offset 17/],
-    ['missing end', valid.subarray(0, 60), /server id: 8 bytes wanted, 1 left at offset 59/],
+    ['missing end', valid.subarray(0, 60), /server id: expected 8 bytes, but only 1 remain at offset 59/],
     ['a word too many', Buffer.concat([valid, new Uint8Array(8)]), /bytes after the configuration/],
   ];
   for (const [name, bytes, message] of cases) {

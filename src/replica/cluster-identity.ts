@@ -89,9 +89,9 @@ export class ClusterIdentity {
   learn(id: string): void {
     if (this.#id !== undefined) return;
     this.#id = id;
-    this.#logger.info({ cluster: id }, 'the cluster has an identity');
+    this.#logger.info({ cluster: id }, 'cluster id assigned');
     this.saved = this.#file.write(this.#self, { [KEY]: id }).catch((error: unknown) => {
-      this.#logger.warn({ error: messageOf(error) }, 'the identity of the cluster could not be written');
+      this.#logger.warn({ error: messageOf(error) }, 'the cluster id could not be written');
     });
     this.changed();
   }
@@ -136,15 +136,16 @@ export class ClusterIdentity {
   /** Returns whether a peer must not connect, and logs why. */
   isRefused({ id, address }: Peer, cluster: string | undefined): boolean {
     if (id === this.#self.id) {
-      const reason = 'it has the id of this node: stop one of them, remove it from the cluster, and let it join again';
+      const reason =
+        'it has the same id as this node: stop one of the two, remove it from the cluster, and let it rejoin';
       this.#complaints.warn(address, reason, 'a peer was refused');
       return true;
     }
     if (cluster === undefined || this.#id === undefined || cluster === this.#id) return false;
     const reason =
-      `it belongs to cluster ${cluster}, this node to ${this.#id}: if one of the two was founded by mistake, ` +
-      'stop its nodes, move their directories away, and start them with --join; else remove the member that has an address of the ' +
-      'other cluster';
+      `it belongs to cluster ${cluster}, but this node belongs to ${this.#id}: if one cluster was bootstrapped ` +
+      'by mistake, stop its nodes, move their directories away, and start them with --join; otherwise remove ' +
+      'the member whose address belongs to the other cluster';
     this.#complaints.warn(address, reason, 'a peer was refused');
     return true;
   }

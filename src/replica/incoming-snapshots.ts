@@ -42,7 +42,7 @@ export class IncomingSnapshots {
     const { engine, raft } = this.#loop;
     const isMember = findServer(raft.configuration, from.id) !== undefined;
     if (size <= EMPTY_SNAPSHOT_BYTES && engine.hasContent && !isMember) {
-      const reason = 'it is no member, and its snapshot has none of the databases of this node';
+      const reason = "it is not a member, and its snapshot contains none of this node's databases";
       this.#complaints.warn(String(from.id), reason);
       return undefined;
     }
@@ -116,7 +116,7 @@ export class IncomingSnapshots {
     try {
       await this.take(key)?.discard();
     } catch (error) {
-      this.#loop.logger.warn({ error: messageOf(error) }, 'a snapshot that is not wanted could not be removed');
+      this.#loop.logger.warn({ error: messageOf(error) }, 'a discarded snapshot could not be removed');
     }
   }
 }

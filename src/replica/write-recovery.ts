@@ -17,10 +17,13 @@ const RETRY_MS = 1000;
 const diskFull = (): SqliteError => new SqliteError(SQLITE_FULL, 'database or disk is full');
 
 const tooManyFiles = (): SqliteError =>
-  new SqliteError(SQLITE_CANTOPEN, 'this node has too many files and connections open to write its log');
+  new SqliteError(SQLITE_CANTOPEN, 'this node cannot write its log: too many open files and connections');
 
 const doubtful = (): SqliteError =>
-  new SqliteError(SQLITE_IOERR, 'disk I/O error: this node cannot write its log; the write may or may not survive');
+  new SqliteError(
+    SQLITE_IOERR,
+    'disk I/O error: this node cannot write its log; the write may or may not be committed',
+  );
 
 export class WriteRecovery {
   readonly #loop: CoreLoop;
@@ -121,7 +124,7 @@ export class WriteRecovery {
 
   #recovered(): void {
     if (this.#loop.isStopped) return;
-    this.#loop.logger.info({}, 'the log can be written again');
+    this.#loop.logger.info({}, 'the log is writable again');
     this.#loop.engine.writeRecovered();
     this.#loop.step({ kind: 'storeRecovered' });
   }

@@ -133,6 +133,9 @@ export class Acceptor {
     if (message !== undefined) return { code: SQLITE_AUTH, message };
     const { maxConnections } = this.#options;
     if (this.#connections.size - this.#refusals - this.#peers < maxConnections) return undefined;
-    return { code: SQLITE_BUSY, message: `this node serves ${maxConnections} connections already (maxConnections)` };
+    return {
+      code: SQLITE_BUSY,
+      message: `too many connections: this node's limit is ${maxConnections} (maxConnections)`,
+    };
   }
 }

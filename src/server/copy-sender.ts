@@ -176,7 +176,7 @@ export class CopySender implements Successor {
     for (const end of this.#ends) end();
     this.#sending?.image.release();
     this.#sending = undefined;
-    this.#session.forget(new SqliteError(SQLITE_IOERR_NOT_LEADER, 'the client has gone'));
+    this.#session.forget(new SqliteError(SQLITE_IOERR_NOT_LEADER, 'the client disconnected'));
     this.#connection.destroy();
   }
 }

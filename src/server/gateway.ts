@@ -185,7 +185,7 @@ export class Gateway implements Answer {
     // A client that has sent a request meanwhile takes this for the answer, and knows that the request had no effect. One
     // that writes in a transaction may finish it.
     else if (this.#isLeaving && this.#session?.ownsWriteLock !== true)
-      this.#finishWith(SQLITE_IOERR_NOT_LEADER, 'this node stops');
+      this.#finishWith(SQLITE_IOERR_NOT_LEADER, 'this node is shutting down');
   }
 
   /** Whether the next request is a query that may run although answers are held. */

@@ -60,11 +60,11 @@ const READ_AHEAD_BYTES = SMALL_REQUEST_BYTES;
 /** The first byte of a TLS connection. */
 const TLS_HANDSHAKE = 0x16n;
 const SPEAKS_TLS =
-  'it speaks TLS, and this node has no secret and no certificate: connect without, or give the node one';
+  'the client uses TLS, but this node has no secret or certificate: connect without TLS, or configure it on the node';
 
 /** The first four characters of HTTP requests. */
 const HTTP_METHODS: readonly string[] = ['GET ', 'HEAD', 'POST', 'PUT ', 'PATC', 'DELE', 'OPTI'];
-const SPEAKS_HTTP = "it speaks HTTP, and this port has dqlite's protocol: use the address of --http";
+const SPEAKS_HTTP = 'the client sent HTTP to the dqlite protocol port: use the --http address';
 const HTTP_ANSWER = encodeUtf8(
   'HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n' +
     "This port has dqlite's protocol. The node answers HTTP at the address of --http, if it was started with that option.\n",
@@ -178,7 +178,7 @@ export class Inbound implements ConnectionHandlers, Sender {
     this.#account();
     // Refuse only large requests, because they fill the memory. Small ones are still served.
     if (!this.busy && this.#parser.bufferedBytes > READ_AHEAD_BYTES && !this.#hasRoom()) {
-      this.#handler?.refused('the requests waiting on this node hold more memory than allowed');
+      this.#handler?.refused('pending requests on this node exceed the memory limit');
       return;
     }
     if (this.#handler === undefined && !this.#shakeHands()) return;
@@ -232,7 +232,7 @@ export class Inbound implements ConnectionHandlers, Sender {
       const isTls = (version & 0xffn) === TLS_HANDSHAKE;
       const first = [0n, 8n, 16n, 24n].map(bits => Number((version >> bits) & 0xffn));
       const isHttp = HTTP_METHODS.includes(String.fromCharCode(...first));
-      const reason = isHttp ? SPEAKS_HTTP : `it speaks another protocol than dqlite's`;
+      const reason = isHttp ? SPEAKS_HTTP : 'the client does not use the dqlite protocol';
       this.#options.unknown(isTls ? SPEAKS_TLS : reason);
       if (isHttp) {
         this.connection.send(HTTP_ANSWER);

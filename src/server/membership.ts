@@ -34,6 +34,9 @@ export function membershipFailure(error: RaftErrorCode): Failure {
     case 'noConnection':
       return { code: SQLITE_ERROR, message: 'no connection to remote server available' };
     case 'lastVoter':
-      return { code: SQLITE_ERROR, message: 'the last voter cannot be removed or demoted: nobody could lead' };
+      return {
+        code: SQLITE_ERROR,
+        message: 'the last voter cannot be removed or demoted: the cluster would have no leader',
+      };
   }
 }

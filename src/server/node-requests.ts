@@ -109,7 +109,7 @@ function answer(
   /** A leader that was deposed may lack entries. So it answers only if it leads after it has looked. */
   const answerReadIndex = (id: bigint): void =>
     node.engine.whenReady(() => {
-      if (!node.getsData(id)) return fail(SQLITE_ERROR, `the cluster sends no data to a node with the id ${id}`);
+      if (!node.getsData(id)) return fail(SQLITE_ERROR, `the cluster does not replicate data to node ${id}`);
       const index = node.commitIndex();
       node.engine.whenSendable(error => {
         if (error === undefined) respond({ kind: 'readIndex', index });

@@ -16,5 +16,5 @@ export function prepareRefusal(
   if (preparedBytes + length <= maxPreparedBytes) return undefined;
   // One client must not keep others from preparing theirs.
   if (session.preparedBytes + length <= maxPreparedBytes / ALWAYS_FREE) return undefined;
-  return `the prepared statements of all clients would have more than ${maxPreparedBytes} bytes of text (maxPreparedBytes): finalize some`;
+  return `the prepared statements of all clients would exceed ${maxPreparedBytes} bytes of SQL (maxPreparedBytes): finalize some`;
 }

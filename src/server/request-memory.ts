@@ -18,7 +18,9 @@ export const ALWAYS_FREE = 1024;
 const PATIENCE_MS = 10_000;
 const MIN_PROGRESS_BYTES = SMALL_REQUEST_BYTES;
 /** Why a client has lost its request. */
-export const ABANDONED: string = `the client has sent less than ${MIN_PROGRESS_BYTES / 1024} KiB in ${PATIENCE_MS / 1000} s in the middle of a request, and others need the memory`;
+export const ABANDONED: string =
+  `the client sent less than ${MIN_PROGRESS_BYTES / 1024} KiB in ${PATIENCE_MS / 1000} s in the middle of ` +
+  'a request, and other clients need the memory';
 
 interface Progress {
   readonly size: number;

@@ -31,7 +31,7 @@ export function answerRights(
   try {
     change = changeOf((JSON.parse(text) ?? {}) as Record<string, unknown>);
   } catch (error) {
-    return finished({ code: SQLITE_ERROR, message: `this is no change of rights: ${messageOf(error)}` });
+    return finished({ code: SQLITE_ERROR, message: `invalid permission change: ${messageOf(error)}` });
   }
   const apply = (): void => {
     const refusal = refusalOf(change, rights.state, user);
@@ -45,7 +45,7 @@ export function answerRights(
   node.rightsObstacles().then(
     ([obstacle]) => {
       if (obstacle === undefined) apply();
-      else finished({ code: SQLITE_ERROR, message: `rights would not protect the databases: ${obstacle}` });
+      else finished({ code: SQLITE_ERROR, message: `permissions would not protect the databases: ${obstacle}` });
     },
     (error: unknown) => finished({ code: SQLITE_ERROR, message: messageOf(error) }),
   );
@@ -55,22 +55,24 @@ export function answerRights(
 function changeOf({ kind, client, name = '', database, right, isOn }: Record<string, unknown>): RightsChange {
   if (kind === 'enforce' && typeof isOn === 'boolean') return { kind, isOn };
   if (typeof client !== 'string' || !CLIENT.test(client)) {
-    throw new Error('a client is "key:" or "token:" with 64 hexadecimal digits, "shared" or "everybody"');
+    throw new Error('the client must be "key:" or "token:" followed by 64 hexadecimal digits, "shared" or "everybody"');
   }
   if (database !== undefined && (typeof database !== 'string' || /\0/.test(database))) {
-    throw new Error('the name of the database is not valid');
+    throw new Error('invalid database name');
   }
   if (kind === 'revoke') return { kind, client, database };
-  if (kind !== 'grant') throw new Error('it must be a grant, a revocation, or whether rights are in force');
+  if (kind !== 'grant') throw new Error('it must grant a permission, revoke one, or turn enforcement on or off');
   const known = RIGHTS.find(each => each === right);
-  if (known === undefined) throw new Error(`a right is one of ${RIGHTS.join(', ')}`);
+  if (known === undefined) throw new Error(`the permission must be one of ${RIGHTS.join(', ')}`);
   if (typeof name !== 'string' || name.length > MAX_NAME_LENGTH || /\p{Cc}/u.test(name)) {
-    throw new Error(`the name of a client has at most ${MAX_NAME_LENGTH} characters`);
+    throw new Error(`a client name can have at most ${MAX_NAME_LENGTH} characters`);
   }
   const defect = database === undefined || database === '' ? undefined : nameDefect(encodeUtf8(database));
   if (defect !== undefined) throw new Error(defect);
-  if (database === RIGHTS_DATABASE) throw new Error('this database has the rights: it is for administrators');
-  if (known === 'admin' && (database ?? '') !== '') throw new Error('the right "admin" is for the whole cluster');
+  if (database === RIGHTS_DATABASE)
+    throw new Error('this database stores the permissions: only administrators can access it');
+  if (known === 'admin' && (database ?? '') !== '')
+    throw new Error('the "admin" permission applies to the whole cluster, not to one database');
   return { kind, client, name, database: database ?? '', right: known };
 }
 
@@ -84,16 +86,17 @@ function withName(change: RightsChange, { grants }: RightsState): RightsChange {
 function refusalOf(change: RightsChange, { isOn, grants }: RightsState, user: string): Failure | undefined {
   const next = grantsAfter(grants, change);
   if (change.kind === 'revoke' && next.length === grants.length) {
-    return { code: SQLITE_ERROR, message: 'this client has no such right: nothing was changed' };
+    return { code: SQLITE_ERROR, message: 'this client does not have that permission: nothing was changed' };
   }
-  if (next.length > MAX_GRANTS) return { code: SQLITE_ERROR, message: `at most ${MAX_GRANTS} rights can be granted` };
+  if (next.length > MAX_GRANTS)
+    return { code: SQLITE_ERROR, message: `at most ${MAX_GRANTS} permissions can be granted` };
   const willBeOn = change.kind === 'enforce' ? change.isOn : isOn;
   const isAdministrator = next.some(
     ({ client, right }) => right === 'admin' && (client === user || client === EVERYBODY),
   );
   if (!willBeOn || user === MEMBER || isAdministrator) return undefined;
   const message =
-    'you could not administer the cluster any more: use the secret of the cluster, or grant yourself the right "admin" first';
+    'you would no longer be able to administer the cluster: use the cluster secret, or grant yourself the "admin" permission first';
   return { code: SQLITE_PERM, message };
 }
 

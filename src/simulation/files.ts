@@ -228,7 +228,7 @@ export class SimulatedFiles implements Files, Performer {
       check: async () => {
         await Promise.resolve();
         if (this.disk.folder(resolved) === folder) return;
-        throw new DqliteError('IO', `${path} was deleted or replaced while the node used it`);
+        throw new DqliteError('IO', `${path} was deleted or replaced while the node was using it`);
       },
       release: async () => {
         await Promise.resolve();

@@ -66,7 +66,7 @@ export class SimulatedNet implements Net, Owner {
     await this.#turn();
     if (!this.#network.listen(key, process)) {
       throw new DqliteError('IO', `cannot listen on ${address}: the address is in use`, {
-        hint: 'choose another address, or stop the process that uses this one',
+        hint: 'choose another address, or stop the process that is using this one',
       });
     }
     this.#listening.set(key, process);
@@ -113,7 +113,7 @@ export class SimulatedNet implements Net, Owner {
         over = true;
       };
       const timer = network.scheduler.schedule(timeoutMs, () =>
-        this.#run('timer', () => fail(`no answer within ${timeoutMs} ms`)),
+        this.#run('timer', () => fail(`no response within ${timeoutMs} ms`)),
       );
       there.send(() => {
         if (!network.isUp(target)) return;
@@ -193,7 +193,7 @@ export class SimulatedNet implements Net, Owner {
   #handshakeDefect(other: SimulatedNet): string | undefined {
     const [mine, theirs] = [this.#encryption, other.#encryption];
     if (mine === undefined) return undefined;
-    if (theirs === undefined) return mine.mayBePlain() ? undefined : 'it does not speak TLS';
+    if (theirs === undefined) return mine.mayBePlain() ? undefined : 'it does not use TLS';
     const isKnown = mine.credentials.kindOf(theirs.credentials) === 'member';
     return isKnown && theirs.credentials.kindOf(mine.credentials) !== undefined ? undefined : 'it has another secret';
   }

@@ -115,7 +115,7 @@ test('connecting through a partition fails at the deadline', async () => {
   const start = scheduler.nowMs;
   await assert.rejects(
     scheduler.run(clientNet.connect(ADDRESS, 700)),
-    (error: unknown) => error instanceof DqliteError && /no answer within 700 ms/.test(error.message),
+    (error: unknown) => error instanceof DqliteError && /no response within 700 ms/.test(error.message),
   );
   assert.equal(scheduler.nowMs - start, 700);
   network.heal();
@@ -153,7 +153,7 @@ test('a machine without power sends nothing until it is back', async () => {
   client.send('anybody there?');
   await scheduler.runFor(60_000);
   assert.deepEqual(client.events, []);
-  await assert.rejects(scheduler.run(clientNet.connect(ADDRESS, 500)), /no answer within 500 ms/);
+  await assert.rejects(scheduler.run(clientNet.connect(ADDRESS, 500)), /no response within 500 ms/);
   network.net('server');
   await scheduler.runUntilIdle();
   assert.deepEqual(client.events, []);

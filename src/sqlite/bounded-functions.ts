@@ -131,7 +131,12 @@ class BoundedFunctions {
     return (context, count, values) => {
       const paths = (count - 1) / argumentsPerPath;
       if (paths > FEW_PATHS && this.#sizeOf(count, values) * paths > MAX_PATH_BYTES) {
-        return refuseCall(this.#exports, this.#heap, context, 'so many paths in so large a JSON take too long');
+        return refuseCall(
+          this.#exports,
+          this.#heap,
+          context,
+          'evaluating this many paths in a JSON value of this size takes too long',
+        );
       }
       return original(context, count, values);
     };
@@ -155,7 +160,7 @@ class BoundedFunctions {
       const { sqlite3_value_bytes: size } = this.#exports;
       const isLarge = size(target) * size(patch) > MAX_MEMBER_PAIRS;
       if (isLarge && this.#members(target) * this.#members(patch) > MAX_MEMBER_PAIRS) {
-        return refuseCall(this.#exports, this.#heap, context, 'merging so many JSON members takes too long');
+        return refuseCall(this.#exports, this.#heap, context, 'merging this many JSON members takes too long');
       }
       return original(context, count, values);
     };

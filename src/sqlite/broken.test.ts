@@ -104,7 +104,7 @@ describe('what SQLite refuses by itself, or manages', () => {
   });
 
   test('a chain of triggers or foreign keys that is too long for the stack', async () => {
-    const refused = /set off each other in a chain of more than 250/;
+    const refused = /are nested more than 250 levels deep/;
     for (const length of [250, 900]) {
       const world = await World.create();
       const connection = world.connect();

@@ -74,7 +74,8 @@ const TEMP_CACHE_KIB = 2000;
 
 /** This build of SQLite treats UTF-16 texts as UTF-8. It would fail, or write a schema that nobody can read. */
 const UTF16 =
-  'the database is encoded in UTF-16, and SQL needs UTF-8 here: export it, convert it (sqlite3 old.db .dump | sqlite3 new.db) and import it under another name';
+  'the database is encoded in UTF-16, but only UTF-8 is supported: export it, convert it (sqlite3 old.db ' +
+  '.dump | sqlite3 new.db) and import it under another name';
 
 /** Settings that allow strings in double quotes: in statements, and in definitions. */
 const DOUBLE_QUOTED_STRINGS = [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL];

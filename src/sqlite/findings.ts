@@ -98,7 +98,7 @@ export class Findings {
     if (++this.#changeCount > limits.maxTriggers) {
       this.#refusal = `the triggers and foreign keys of this statement cause more than ${limits.maxTriggers} changes to tables (maxTriggers)`;
     } else if (stackBytes > MAX_NESTED_BYTES) {
-      this.#refusal = `the triggers and foreign keys of this statement set off each other in a chain of more than ${MAX_CHAIN}`;
+      this.#refusal = `the triggers and foreign key actions of this statement are nested more than ${MAX_CHAIN} levels deep`;
     }
     return this.#refusal !== undefined;
   }

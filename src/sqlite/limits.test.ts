@@ -35,7 +35,7 @@ describe('temporary files', () => {
     for (let round = 0; round < 3; round++) {
       const error = failure(connection, sort(8));
       assert.equal(error.code, SQLITE_FULL);
-      assert.match(error.message, /^the temporary files of this connection, .* as large as they may be$/);
+      assert.match(error.message, /^temporary files have reached the size limit for this connection or for the node$/);
       assert.equal(world.sqlite.tempBudget.used, 0);
       assert.ok(isClean(connection));
       assert.deepEqual(run(connection, sort(2)), [[2000]], 'less goes well');

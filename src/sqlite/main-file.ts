@@ -32,9 +32,15 @@ export const CANNOT_SHRINK: string =
 /** The error for a transaction that makes a database larger than `PageStore.mayHave` allows. */
 export function databasesFull({ slabs: { maxDatabasePages, maxMemoryBytes } }: SqlitePages): string {
   if (maxMemoryBytes !== undefined) {
-    return `the process of this node uses the ${maxMemoryBytes} bytes of memory that it may have (maxMemoryBytes): delete rows and run VACUUM, or give all nodes more memory`;
+    return (
+      `this node's process has reached its memory limit of ${maxMemoryBytes} bytes (maxMemoryBytes): delete ` +
+      'rows and run VACUUM, or give all nodes more memory'
+    );
   }
-  return `the databases of this node would have more than ${maxDatabasePages * PAGE_SIZE} bytes (maxDatabaseBytes): delete rows and run VACUUM, or raise the limit on all nodes`;
+  return (
+    `the databases on this node would exceed ${maxDatabasePages * PAGE_SIZE} bytes (maxDatabaseBytes): ` +
+    'delete rows and run VACUUM, or raise the limit on all nodes'
+  );
 }
 
 /**
@@ -108,15 +114,15 @@ export class MainFile {
     const changes = `the transaction changes more than ${pageCount * PAGE_SIZE} bytes of pages`;
     if (pageCount >= maxPages) return `${changes} (maxTransactionBytes)`;
     if (pageCount >= maxWholePages) {
-      const cause = 'a member of the cluster runs a dqlite version that does not take larger ones in parts';
+      const cause = 'a member of the cluster runs a dqlite version that cannot receive larger transactions in parts';
       return `${changes} (maxEntryBytes), and ${cause}`;
     }
     if (slabs.countUsed() < maxDatabasePages) return undefined;
     if (maxMemoryBytes !== undefined) {
-      return `${changes}, and there is no memory for more (maxMemoryBytes, ${maxMemoryBytes}): change fewer rows at once`;
+      return `${changes}, and the node is out of memory (maxMemoryBytes, ${maxMemoryBytes}): change fewer rows at once`;
     }
     const bytes = maxDatabasePages * PAGE_SIZE;
-    return `${changes}, and this node has already ${bytes} bytes of them in memory (maxDatabaseBytes): change fewer rows at once`;
+    return `${changes}, and this node already holds ${bytes} bytes of pages in memory (maxDatabaseBytes): change fewer rows at once`;
   }
 
   /**

@@ -189,7 +189,7 @@ export class StringFunctions {
             this.#exports,
             this.#heap,
             context,
-            'trimming so many bytes with so many characters takes too long',
+            'trimming a string of this size with this many characters takes too long',
           );
         }
         if (found === undefined) break;

@@ -296,7 +296,7 @@ export class Vfs {
       }
       if (file instanceof TempFile) {
         if (file.write(heap, source, size, offset)) return SQLITE_OK;
-        this.cause = 'the temporary files of this connection, or of all together, are as large as they may be';
+        this.cause = 'temporary files have reached the size limit for this connection or for the node';
         return SQLITE_FULL;
       }
       const { set, store } = file;

@@ -123,7 +123,10 @@ test('restore says what is wrong with what it was given', async t => {
     [['--from', 's3:/bucket', '--list'], /s3:\/bucket is no place for an archive\n {2}hint: .*s3:\/\/bucket\/path/],
     [['--from', 'https://host/bucket', '--list'], /is no place for an archive/],
     [['--from', folder, '--dir', 'x'], /--dir needs the --address/],
-    [['--from', 's3://bucket', '--s3-keys-file', file, '--list'], /has no keys for S3\n {2}hint: its first line/],
+    [
+      ['--from', 's3://bucket', '--s3-keys-file', file, '--list'],
+      /contains no S3 credentials\n {2}hint: put the access key on the first line/,
+    ],
     [['--from', 's3://', '--s3-keys-file', file, '--list'], /s3:\/\/ is no place for an archive/],
   ];
   for (const [words, message] of cases) {

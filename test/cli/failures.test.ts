@@ -54,7 +54,7 @@ test('the address is taken: a new directory is not spoilt by it', async t => {
   const directory = temporaryDirectory(t);
   const message = messageOf(await serveAndFail(t, { directory, address }));
   assert.match(message, new RegExp(`cannot listen on ${address}: .*EADDRINUSE`));
-  assert.match(message, /hint: choose another address, or stop the process that uses this one/);
+  assert.match(message, /hint: choose another address, or stop the process that is using this one/);
   // The advice can be followed.
   const other = await serve(t, { directory, address: `127.0.0.1:${await freePort()}` });
   await other.stop();
@@ -64,7 +64,7 @@ test('the address is taken: a new directory is not spoilt by it', async t => {
 test('an address that is not on this machine', async t => {
   assert.match(
     await refusal({ directory: temporaryDirectory(t), address: '203.0.113.7:1', args: ['--insecure'] }),
-    /cannot listen on 203\.0\.113\.7:1: .*EADDRNOTAVAIL.*\n {2}hint: this machine does not have this address/,
+    /cannot listen on 203\.0\.113\.7:1: .*EADDRNOTAVAIL.*\n {2}hint: this address does not belong to this machine/,
   );
 });
 
@@ -111,7 +111,7 @@ test('a node whose directory is deleted ends', async t => {
   assert.equal((await node.child.end()).code, 1);
   assert.match(
     node.child.stderr,
-    /was deleted or replaced while the node used it\n {2}hint: stop a node before you move/,
+    /was deleted or replaced while the node was using it\n {2}hint: stop the node before you move/,
   );
   assert.ok(!existsSync(directory));
 });
@@ -161,10 +161,10 @@ test('damage: the file and the place, and nothing is changed', async t => {
   assert.ok(closed.length > 0 && snapshot !== undefined, names.join(', '));
   const cases: readonly (readonly [file: string, byte: number, where: RegExp])[] = [
     [closed.at(-1)!, 1000, /at offset \d+: .*; entries \d+ to \d+ are affected/],
-    [closed.at(-1)!, 0, /: segment format \d+ is not known/],
+    [closed.at(-1)!, 0, /: unknown segment format \d+/],
     [`${snapshot}.meta`, 40, /at offset \d+/],
-    [snapshot, 3000, /up to entry \d+ of term 1; older snapshots and the log do not have all of it/],
-    ['metadata1', 0, /; the current term and vote are in doubt/],
+    [snapshot, 3000, /up to entry \d+ of term 1; it cannot be rebuilt from older snapshots and the log/],
+    ['metadata1', 0, /; the current term and vote are unknown/],
   ];
   for (const [file, byte, where] of cases) {
     const directory = temporaryDirectory(t);
@@ -219,7 +219,7 @@ test('an info.yaml that contradicts the command line, or makes no sense', async 
 test('a file where the directory should be', async t => {
   const file = path.join(temporaryDirectory(t), 'file');
   writeFileSync(file, '');
-  const hint = 'hint: name a directory, or one that does not exist yet';
+  const hint = 'hint: specify a directory, or a path that does not exist yet';
   const message = await refusal({ directory: file });
   assert.equal(message, `dqlite-node: ${file} cannot be opened: not a directory\n  ${hint}`);
   assert.match(await refusal({ directory: path.join(file, 'below') }), /below cannot be opened: .*ENOTDIR/);

@@ -69,10 +69,7 @@ test('the address of --http and that of --address are taken for each other', asy
     /^This port has dqlite's protocol\. The node answers HTTP at the address of --http/,
   );
   await node.stop();
-  assert.match(
-    node.child.stderr,
-    /msg="a connection was refused" .*it speaks HTTP, and this port has dqlite's protocol/,
-  );
+  assert.match(node.child.stderr, /msg="a connection was refused" .*the client sent HTTP to the dqlite protocol port/);
 });
 
 test('a setting that belongs to the server is refused with a hint', async t => {

@@ -60,7 +60,7 @@ for (const [name, content, options] of LOADED) {
 }
 
 const REFUSED: readonly (readonly [name: string, content: string | Uint8Array, message: RegExp, schema?: string])[] = [
-  ['windows-1252', windows1252, /people\.csv, line 3: this is not UTF-8\n.*--encoding windows-1252/],
+  ['windows-1252', windows1252, /people\.csv, line 3: invalid UTF-8\n.*--encoding windows-1252/],
   ['semicolons', SEMICOLONS, /line 1 names one column, "id;name;paid"\n.*--separator ";"/],
   ['a title', `Report,,\n${SAMPLE}`, /line 1 has no name for 2 of 3 columns\n.*--skip 1/],
   ['quotes in a value', SAMPLE.replace('Zoë', '"Zoë" Z.'), /line 3: text after the quote .*\n.*--no-quotes/],

@@ -117,8 +117,8 @@ test('@name is an abstract socket of that name', { skip: process.platform !== 'l
     // Node pads the name there, so that nobody who knows it would find the socket.
     const { code, stderr } = await serveAndFail(t, options);
     assert.equal(code, 1);
-    assert.match(stderr, new RegExp(`dqlite-node: @${name}: Node ${process.versions.node} pads the names`));
-    assert.match(stderr, /hint: use Node 22 or later, host:port, or @ alone for a name of full length/);
+    assert.match(stderr, new RegExp(`dqlite-node: @${name}: Node ${process.versions.node} pads abstract socket names`));
+    assert.match(stderr, /hint: use Node 22 or later, host:port, or "@" alone to generate a full-length name/);
     assert.ok(!existsSync(path.join(options.directory, 'metadata1')), 'no cluster was founded');
   } else {
     const node = await serve(t, options);

@@ -385,7 +385,7 @@ test('options with wrong names or values are refused', async () => {
     [{ minConnections: 5, maxConnections: 4 }, /more than/],
     [{ timeoutMs: -1 }, /timeoutMs/],
     [{ servers: [] }, /servers/],
-    [{ servers: ['127.0.0.1:port'] }, /servers: "127\.0\.0\.1:port" is not an address/],
+    [{ servers: ['127.0.0.1:port'] }, /servers: invalid address "127\.0\.0\.1:port"/],
     [{ database: '' }, /database/],
     [{ integers: 'text' }, /integers is text, not number or bigint or string/],
   ];

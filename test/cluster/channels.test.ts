@@ -102,7 +102,7 @@ async function serveThree(t: Scope, thread: boolean): Promise<void> {
   await assert.rejects(connect({ servers, database: 'x.db', acquireTimeoutMs: 500 }), /no server leads/);
   await assert.rejects(
     connect({ servers, database: 'x.db', dial: dialAs('client'), secret: 'x' }),
-    /dial excludes secret/,
+    /dial cannot be combined with secret/,
   );
 }
 
@@ -157,7 +157,7 @@ test('a node shares the port of an HTTPS server, with other nodes only', async t
   assert.equal(again.status, 'HTTP/1.1 403 Forbidden');
   const expired = readFileSync(path.join(ROOT, 'test/fixtures/certificates/expired.pem'), 'utf8');
   assert.equal((await askForDatabase(address, { cert: expired, key: expired })).status, 'HTTP/1.1 403 Forbidden');
-  assert.match(reasons.join('\n'), /shows no certificate\n.*resumes a TLS session.*\n.*expired/);
+  assert.match(reasons.join('\n'), /presented no certificate\n.*resumed a TLS session.*\n.*expired/);
   assert.equal((await askForDatabase(address, {}, '/chat')).status, '', 'no other upgrade is served');
 
   const second = https.createServer({ ...CREDENTIALS, requestCert: true, rejectUnauthorized: false });

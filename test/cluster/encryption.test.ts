@@ -133,7 +133,7 @@ test('a secret admits clients and members, and tells them apart', async t => {
   await db.exec('CREATE TABLE t (x)');
   assert.equal(await refusal(servers, secret), 'accepted', 'the secret of the cluster does for clients too');
   assert.match(await refusal(servers), /speaks TLS only: .*, hint: connect with the secret/);
-  assert.match(await refusal(servers, createSecret()), /belongs to another secret.*, hint: give this side the secret/);
+  assert.match(await refusal(servers, createSecret()), /belongs to a different secret.*, hint: use the secret/);
 });
 
 test('what strangers and clients send as members is refused, logged once, and without effect', async t => {
@@ -194,7 +194,7 @@ test('a cluster gets its first secret, and then another one, while clients write
     'accepted',
     'a file made before the lines were swapped',
   );
-  assert.match(await refusal(servers, forClients(first)), /another secret/);
+  assert.match(await refusal(servers, forClients(first)), /a different secret/);
   assert.equal(await refusal(servers, forClients(second)), 'accepted');
 });
 

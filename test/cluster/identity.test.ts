@@ -135,7 +135,7 @@ test('a peer of another cluster, and one with the id of the node, are told to go
     await (await connect(id, node.clusterId)).closed();
   }
   assert.equal(warnings.filter(warning => /peer-7:1 it belongs to cluster 0+,/.test(warning)).length, 1);
-  assert.equal(warnings.filter(warning => /peer-1:1 it has the id of this node/.test(warning)).length, 1);
+  assert.equal(warnings.filter(warning => /peer-1:1 it has the same id as this node/.test(warning)).length, 1);
   const kin = await connect(8n, node.clusterId);
   const stranger = await connect(9n);
   await write(cluster, 't');

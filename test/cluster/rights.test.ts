@@ -42,7 +42,10 @@ test('on the command line a client gets a key, rights, and loses them; its key s
 
   assert.equal(await sql('shared.secret', 'CREATE TABLE t (a); INSERT INTO t VALUES (7); SELECT a FROM t'), '7\n');
   assert.match(await run('shared.secret', 'cluster', 'rights'), /^Every client may do everything\./);
-  assert.match(await run('reports.secret', 'cluster', 'rights', 'on'), /you could not administer the cluster any more/);
+  assert.match(
+    await run('reports.secret', 'cluster', 'rights', 'on'),
+    /you would no longer be able to administer the cluster/,
+  );
   assert.match(
     await run('shared.secret', 'cluster', 'grant', 'reports.secret', 'read', 'app.db'),
     /reports\|app\.db\|read/,
@@ -117,7 +120,7 @@ test('on the command line a client gets a key, rights, and loses them; its key s
   rmSync(sameName);
   assert.match(await run(secretFile, 'cluster', 'revoke', 'reports'), /^token:/);
   assert.match(await sql('renewed.secret', 'SELECT a FROM t'), /no right to read/);
-  assert.match(await run(secretFile, 'cluster', 'revoke', 'reports.secret'), /has no such right/);
+  assert.match(await run(secretFile, 'cluster', 'revoke', 'reports.secret'), /does not have that permission/);
   assert.match(await run(secretFile, 'cluster', 'grant', secretFile, 'read'), /its owner always has all rights/);
   assert.match(await run(secretFile, 'cluster', 'grant', 'nobody', 'read'), /"nobody" names no client/);
   assert.match(await run(secretFile, 'cluster', 'rights', 'off'), /^Every client may do everything\./m);

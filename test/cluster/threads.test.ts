@@ -169,7 +169,7 @@ test('Bun and Deno are refused', async t => {
     t.after(() => Reflect.deleteProperty(process.versions, key));
     await assert.rejects(start(t), error => {
       assert.ok(error instanceof DqliteError && error.code === 'UNSUPPORTED');
-      assert.equal(error.message, `a node runs on Node.js only, and this is ${name} 9.9`);
+      assert.equal(error.message, `a node requires Node.js, but this runtime is ${name} 9.9`);
       return true;
     });
     Reflect.deleteProperty(process.versions, key);

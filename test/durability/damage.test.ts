@@ -53,7 +53,7 @@ test('a damaged snapshot: the older one and the log have all rows; without them 
   }
   const { code, stderr } = await serveAndFail(t, { directory });
   assert.equal(code, 1);
-  assert.match(stderr, new RegExp(`${older}: .*; older snapshots and the log do not have all of it`));
+  assert.match(stderr, new RegExp(`${older}: .*; it cannot be rebuilt from older snapshots and the log`));
   assert.ok(readdirSync(directory).includes(older!));
 });
 

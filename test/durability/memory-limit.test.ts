@@ -85,7 +85,7 @@ async function fillUp(db: Client, maxBytes: number): Promise<void> {
   }
   assert.ok(error instanceof DqliteError, 'a write is refused');
   assert.equal(error.sqliteCode, 13);
-  assert.match(error.message, /memory that it may have \(maxMemoryBytes\): delete rows/);
+  assert.match(error.message, /memory limit of \d+ bytes \(maxMemoryBytes\): delete rows/);
   assert.deepEqual(await db.query('SELECT count(*) AS n, sum(length(a)) AS bytes FROM t'), [
     { n: rows - 1, bytes: (rows - 1) * ROW_BYTES },
   ]);

@@ -16,7 +16,7 @@ const REBUILD = [
   'ALTER TABLE new_parent RENAME TO parent',
 ];
 const [OFF, ON] = ['PRAGMA foreign_keys=OFF', 'PRAGMA foreign_keys=ON'];
-const REFUSED = /PRAGMA foreign_keys=OFF has no effect inside a transaction. Run it before BEGIN/;
+const REFUSED = /PRAGMA foreign_keys=OFF has no effect inside a transaction. Run the pragma before BEGIN/;
 
 /** A client of this project. */
 function connect(world: EngineWorld): EngineClient {

@@ -45,7 +45,7 @@ test('who has waited too long for the lock is told who has it; clients of C dqli
   const plain = world.connect('x');
   for (const client of [modern, plain]) client.exec('DELETE FROM t');
   world.clock.pass(5100);
-  const since = 'the client at a test has been in a write transaction for 9 s, and silent for 5 s';
+  const since = 'the client at a test has been in a write transaction for 9 s, and idle for 5 s';
   assert.deepEqual(modern.take(), { kind: 'failure', code: 5, message: `database is locked: ${since}` });
   assert.deepEqual(plain.take(), { kind: 'failure', code: 5, message: 'database is locked' });
   world.close();

@@ -186,7 +186,7 @@ test('a thread that does not react is ended, and those who have waited too long 
   world.clock.pass(world.engine.options.maxStatementMs + 5000);
   world.turn();
   const answer = client.take();
-  assert.match(answer.kind === 'failure' ? answer.message : '', /ended with its thread/);
+  assert.match(answer.kind === 'failure' ? answer.message : '', /its worker thread was terminated/);
   assert.equal((await run(world, other, 'DELETE FROM t')).kind, 'result');
   world.close();
 });
@@ -265,7 +265,7 @@ test('long writes at the same time count the memory of each other', async () => 
   assert.equal(first.kind, 'result');
   assert.match(
     second.kind === 'failure' ? second.message : '',
-    /this node has already 119996416 bytes of them in memory/,
+    /this node already holds 119996416 bytes of pages in memory/,
   );
   const { slabs } = world.engine;
   assert.equal(slabs.countUsed(), slabs.used, 'the threads have none any more');

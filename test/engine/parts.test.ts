@@ -168,7 +168,10 @@ test('a part whose predecessors are missing is refused', async () => {
   const isPart = (data: Uint8Array): boolean => data[1] === 0xd7;
   const first = world.log.findIndex(isPart);
   for (const data of world.log.slice(0, first + 1)) follower.apply(data);
-  assert.throws(() => follower.apply(world.log[first + 2]!), /a part after 2 pages of a transaction, of which 1 came/);
+  assert.throws(
+    () => follower.apply(world.log[first + 2]!),
+    /a transaction part starts after 2 pages, but 1 were received/,
+  );
   world.close();
   follower.close();
 });

@@ -216,26 +216,32 @@ test('an administrator cannot take the administration from itself; invalid chang
   const world = await EngineWorld.create();
   const enforce = { kind: 'enforce', isOn: true };
   const messageOf = (answer: Outcome): string => (answer.kind === 'failure' ? answer.message : answer.kind);
-  assert.match(messageOf(await change(world, enforce, ANN)), /you could not administer the cluster any more/);
+  assert.match(messageOf(await change(world, enforce, ANN)), /you would no longer be able to administer the cluster/);
   await grant(world, ANN, 'admin');
   assert.equal((await change(world, enforce, ANN)).kind, 'other');
   for (const loss of [
     { kind: 'revoke', client: ANN },
     { kind: 'grant', client: ANN, right: 'owner' },
   ]) {
-    assert.match(messageOf(await change(world, loss, ANN)), /you could not administer/);
+    assert.match(messageOf(await change(world, loss, ANN)), /you would no longer be able to administer/);
   }
   assert.equal((await change(world, { kind: 'grant', client: ANN, right: 'owner', database: 'x' }, ANN)).kind, 'other');
   const wrong: readonly [object, RegExp][] = [
-    [{ kind: 'grant', client: 'Ann', right: 'read' }, /a client is "key:"/],
-    [{ kind: 'grant', client: 'member', right: 'read' }, /a client is "key:"/],
-    [{ kind: 'grant', client: BOB, right: 'fly' }, /a right is one of read, write, owner, admin/],
-    [{ kind: 'grant', client: BOB, right: 'admin', database: 'x' }, /is for the whole cluster/],
-    [{ kind: 'grant', client: BOB, right: 'read', database: 'dqlite-node-rights' }, /is for administrators/],
-    [{ kind: 'grant', client: BOB, right: 'read', database: 'x\0' }, /not valid/],
-    [{ kind: 'grant', client: BOB, right: 'read', name: "'); DROP TABLE grants; --\n" }, /the name of a client/],
-    [{ kind: 'revoke', client: BOB }, /has no such right/],
-    [{ kind: 'enforce' }, /it must be|a client is/],
+    [{ kind: 'grant', client: 'Ann', right: 'read' }, /the client must be "key:"/],
+    [{ kind: 'grant', client: 'member', right: 'read' }, /the client must be "key:"/],
+    [{ kind: 'grant', client: BOB, right: 'fly' }, /the permission must be one of read, write, owner, admin/],
+    [{ kind: 'grant', client: BOB, right: 'admin', database: 'x' }, /applies to the whole cluster/],
+    [
+      { kind: 'grant', client: BOB, right: 'read', database: 'dqlite-node-rights' },
+      /only administrators can access it/,
+    ],
+    [{ kind: 'grant', client: BOB, right: 'read', database: 'x\0' }, /invalid database name/],
+    [
+      { kind: 'grant', client: BOB, right: 'read', name: "'); DROP TABLE grants; --\n" },
+      /a client name can have at most/,
+    ],
+    [{ kind: 'revoke', client: BOB }, /does not have that permission/],
+    [{ kind: 'enforce' }, /it must grant|the client must be/],
   ];
   for (const [fields, message] of wrong) assert.match(messageOf(await change(world, fields)), message);
   const name = "O'Hara'); DROP TABLE grants; --";

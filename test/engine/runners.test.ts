@@ -135,7 +135,7 @@ test('a runner that does not react is ended; its client is told, and others get 
   const answer = client.take();
   assert.ok(answer.kind === 'failure');
   assert.equal(answer.code, 9);
-  assert.match(answer.message, /ended with its thread/);
+  assert.match(answer.message, /its worker thread was terminated/);
   assert.equal(world.threads.stopped, 1);
   for (const reader of slow) reader.drain();
   await world.until(() => slow.every(({ answers }) => answers.length > 0));

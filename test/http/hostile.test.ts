@@ -84,17 +84,17 @@ test('what is no request of the protocol gets an error that names the field', as
   const address = await httpNode(t);
   const errorOf = async (text: string): Promise<string> =>
     (await ask(address, '/app/v2/pipeline', { body: text })).text;
-  assert.match(await errorOf('{'), /the body is no JSON/);
-  assert.match(await errorOf('[]'), /body.* in the request is not an object/);
-  assert.match(await errorOf('{"requests":7}'), /requests.* in the request is not a list/);
+  assert.match(await errorOf('{'), /the request body is not valid JSON/);
+  assert.match(await errorOf('[]'), /body.* in the request must be an object/);
+  assert.match(await errorOf('{"requests":7}'), /requests.* in the request must be an array/);
   const headers = { 'content-encoding': 'gzip' };
   assert.match((await ask(address, '/app/query', { headers, body: 'x' })).text, /without .*Content-Encoding: gzip/);
   const closing = (request: string): string => `{"requests":[${request},{"type":"close"}]}`;
-  assert.match(await errorOf(closing('{"type":"x"}')), /there is no request of type .*x/);
+  assert.match(await errorOf(closing('{"type":"x"}')), /unknown request type .*x/);
   const twice = '{"name":"a","value":{"type":"null"}}';
   const stmt = `{"sql":"SELECT :a","named_args":[${twice},${twice}]}`;
-  assert.match(await errorOf(closing(`{"type":"execute","stmt":${stmt}}`)), /have the same name/);
-  assert.match(await errorOf(closing('{"type":"execute"}')), /stmt.* in the request is not an object/);
+  assert.match(await errorOf(closing(`{"type":"execute","stmt":${stmt}}`)), /contains a duplicate name/);
+  assert.match(await errorOf(closing('{"type":"execute"}')), /stmt.* in the request must be an object/);
   const deep = '{"type":"not","cond":'.repeat(5000) + '{}' + '}'.repeat(5000);
   const steps = `{"condition":${deep},"stmt":{"sql":"SELECT 1"}}`;
   assert.match(await errorOf(closing(`{"type":"batch","batch":{"steps":[${steps}]}}`)), /nested more than 100 deep/);

@@ -125,23 +125,23 @@ test('parameters by name and by position; one without a value is an error', asyn
     found.slice(2).map(({ error }) => error),
     [
       { message: 'parameter 2 has no value', code: 'SQLITE_RANGE' },
-      { message: 'there are 2 values for 1 parameters', code: 'SQLITE_RANGE' },
+      { message: '2 values were supplied for 1 parameters', code: 'SQLITE_RANGE' },
       { message: 'parameter :a has no value', code: 'SQLITE_RANGE' },
       { message: 'the statement has no parameter b', code: 'SQLITE_RANGE' },
     ],
   );
   const [large] = await results(address, execute('SELECT ?', { type: 'integer', value: 2 ** 60 }));
-  assert.match(large!.error!.message, /must be a text in JSON/);
+  assert.match(large!.error!.message, /must be sent as a JSON string/);
 });
 
 test('what JSON cannot carry, or what is no value, is refused and not stored as something else', async () => {
   const wrong = [
-    [{ type: 'blob', base64: 'AQI!' }, /an argument of type blob is not base64/],
-    [{ type: 'text', value: '\ud83d' }, /half a character/],
-    [{ type: 'text', value: 5 }, /"value" in the request is not a text/],
-    [{ type: 'integer', value: ['5'] }, /is no value of SQL/],
-    [{ type: 'integer', value: 1.5 }, /is no value of SQL/],
-    [{ type: 'float', value: '1.5' }, /is no value of SQL/],
+    [{ type: 'blob', base64: 'AQI!' }, /a blob argument is not valid base64/],
+    [{ type: 'text', value: '\ud83d' }, /unpaired surrogate/],
+    [{ type: 'text', value: 5 }, /"value" in the request must be a string/],
+    [{ type: 'integer', value: ['5'] }, /is not a valid SQL value/],
+    [{ type: 'integer', value: 1.5 }, /is not a valid SQL value/],
+    [{ type: 'float', value: '1.5' }, /is not a valid SQL value/],
   ] as const;
   const found = await results(address, ...wrong.map(([value]) => execute('SELECT ?', value)));
   for (const [index, [, message]] of wrong.entries()) assert.match(found[index]!.error!.message, message);
@@ -149,7 +149,7 @@ test('what JSON cannot carry, or what is no value, is refused and not stored as 
   assert.match((await results(address, { type: 'execute', stmt }))[0]!.error!.message, /want_rows.*true or false/);
   const latin1 = Buffer.from(JSON.stringify({ requests: [execute("SELECT 'ü'")] }), 'latin1');
   const { status, text } = await ask(address, '/app/v2/pipeline', { body: latin1 });
-  assert.deepEqual([status, /the body, line 1: this is not UTF-8/.test(text)], [400, true], text);
+  assert.deepEqual([status, /the body, line 1: invalid UTF-8/.test(text)], [400, true], text);
 });
 
 test('an infinite REAL is NULL from version 3 on, because clients could not read the answer', async () => {

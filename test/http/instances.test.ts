@@ -40,7 +40,7 @@ test('a write with an Idempotency-Key takes effect once, and its repetitions get
   assert.equal((await send('query', insert, 'new')).status, 400);
   assert.equal((await send('query', { sql: 'INSERT INTO t (b) VALUES (3)' }, 'new')).status, 200);
   for (const sql of ['BEGIN; DELETE FROM t', 'DELETE FROM t; COMMIT']) {
-    assert.match((await send('execute', { sql }, 'own')).text, /are one transaction/);
+    assert.match((await send('execute', { sql }, 'own')).text, /runs as one transaction/);
   }
   assert.match((await send('query', insert, 'é')).text, /ASCII/);
   assert.match((await send('rows', { ...insert, changes: true }, 'rows')).text, /send the write to \/query/);
@@ -144,7 +144,7 @@ test('a read on the own copy of a node sees the write whose token it has', async
   await assertLeader(leader, near, 'SELECT last_insert_rowid() AS session', local(''));
   await assertLeader(leader, near, `${sql} WHERE 'forged'`, local(`${tokenOf(created)}000`));
   await assertLeader(leader, near, `${sql} WHERE 'usual'`, {});
-  assert.match((await post(near, '/app/query', { sql }, { 'dqlite-reads': 'near' })).text, /not local or leader/);
+  assert.match((await post(near, '/app/query', { sql }, { 'dqlite-reads': 'near' })).text, /must be local or leader/);
   const headers = local('');
   assert.equal((await post(near, '/app/query', { sql: 'INSERT INTO t VALUES (1)' }, headers)).status, 200);
   const { status, text } = await ask(near, '/app/v3/pipeline', {

@@ -151,7 +151,7 @@ test('a long statement in a transaction fails after maxStepMs, and the error say
   const db = await cluster.client('app');
   const address = cluster.members[0]!.node.httpAddress!;
   const long = `CREATE TABLE long AS ${ENDLESS}`;
-  const advice = /outside of a transaction.*--max-step-ms/;
+  const advice = /outside a transaction.*--max-step-ms/;
   assert.match(await answerOf(address, 'batch', { statements: ['CREATE TABLE t (a)', long] }), advice);
   const failure = { sqliteName: 'SQLITE_INTERRUPT', committed: false };
   await assert.rejects(

@@ -38,7 +38,7 @@ test('a query returns plain values, and takes them', async () => {
   );
   const named = (await post('/app/query', { sql: 'SELECT :a', args: { a: 7 } })) as { rows: unknown };
   assert.deepEqual(named.rows, [[7]]);
-  assert.match(await refusal('/app/query', { sql: 'SELECT ?', args: [{ x: 1 }] }), /is no value/);
+  assert.match(await refusal('/app/query', { sql: 'SELECT ?', args: [{ x: 1 }] }), /is not a valid value/);
   const sent = await ask(address, '/app/query', { body: '{"sql":"SELECT ?","args":[9007199254740993]}' });
   assert.match(sent.text, /beyond 2\^53 in args must be/);
 });
@@ -53,9 +53,9 @@ test('a number with an exponent or a point is a REAL, however large; a BLOB is b
     assert.match(await typeOf(digits), /beyond 2\^53 in args must be/);
   }
   assert.match(await typeOf('{"base64":"AQI"}'), /\["blob",\{"base64":"AQI="\}\]/);
-  assert.match(await typeOf('{"base64":"AQI!"}'), /a BLOB in args is not base64/);
-  assert.match(await typeOf('{"base64":"AQI=","real":1}'), /is no value/);
-  assert.match(await typeOf('"\\ud83d"'), /half a character/);
+  assert.match(await typeOf('{"base64":"AQI!"}'), /a BLOB in args is not valid base64/);
+  assert.match(await typeOf('{"base64":"AQI=","real":1}'), /is not a valid value/);
+  assert.match(await typeOf('"\\ud83d"'), /unpaired surrogate/);
 });
 
 test('execute runs a script, batch a transaction', async () => {
@@ -79,7 +79,7 @@ test('execute refuses values, which it would not store', async () => {
   await post('/values/execute', { sql: 'CREATE TABLE t (a)' });
   for (const name of ['args', 'params']) {
     const answer = await refusal('/values/execute', { sql: 'INSERT INTO t VALUES (?)', [name]: ['x'] });
-    assert.match(answer, /takes only \\"sql\\", not .*\bbatch\b.* take/);
+    assert.match(answer, /accepts only \\"sql\\", not .*\bbatch\b.* to pass/);
   }
   assert.match(JSON.stringify(await post('/values/query', { sql: 'SELECT count(*) FROM t' })), /\[\[0\]\]/);
   for (const args of [[], {}, null]) await post('/values/execute', { sql: 'DELETE FROM t', args });
@@ -91,14 +91,15 @@ test('a request that leaves its transaction open is no success', async () => {
     'BEGIN; INSERT INTO t VALUES (1)',
     'INSERT INTO t VALUES (2); SAVEPOINT s; INSERT INTO t VALUES (3)',
   ];
-  for (const sql of scripts) assert.match(await refusal('/open/execute', { sql }), /within a transaction.*add COMMIT/);
-  assert.match(await refusal('/open/query', { sql: 'BEGIN' }), /within a transaction/);
+  for (const sql of scripts)
+    assert.match(await refusal('/open/execute', { sql }), /left a transaction open.*add COMMIT/);
+  assert.match(await refusal('/open/query', { sql: 'BEGIN' }), /left a transaction open/);
   await post('/open/execute', { sql: 'BEGIN; INSERT INTO t VALUES (4); COMMIT' });
   assert.deepEqual(((await post('/open/query', { sql: 'SELECT a FROM t' })) as { rows: unknown }).rows, [[2], [4]]);
 });
 
 test('a batch without statements is refused', async () => {
-  assert.match(await refusal('/none/batch', { sql: 'CREATE TABLE t (a)' }), /has no \\"statements\\"/);
+  assert.match(await refusal('/none/batch', { sql: 'CREATE TABLE t (a)' }), /is missing \\"statements\\"/);
   assert.deepEqual(await post('/none/batch', { statements: [] }), { results: [] });
 });
 
@@ -136,8 +137,8 @@ test('a database is downloaded as an SQLite file, and uploaded into an empty one
   await post('/to/execute', { sql: 'INSERT INTO t VALUES (3)' });
 
   assert.match((await put('/to/file', file)).text, /the database is not empty/);
-  assert.match((await put('/x/file', file.subarray(0, -4096))).text, /the file is not whole/);
-  assert.match((await put('/x/file', file.subarray(0, 100))).text, /it has no whole page/);
+  assert.match((await put('/x/file', file.subarray(0, -4096))).text, /the file size does not match its header/);
+  assert.match((await put('/x/file', file.subarray(0, 100))).text, /it is shorter than one page/);
   assert.match((await put('/x/file', readFileSync(process.execPath).subarray(0, 8192))).text, /magic string/);
   assert.equal((await ask(address, '/nothing/file')).status, 404);
 });
@@ -181,6 +182,6 @@ async function download(path: string): Promise<Buffer> {
 test('a batch whose statement ends its transaction does not claim that nothing was changed', async () => {
   const statements = ['CREATE TABLE ended (a)', 'COMMIT', 'INSERT INTO nope VALUES (1)'];
   const text = await refusal('/app/batch', { statements });
-  assert.match(text, /statement 2 ended the transaction of the batch, and the rest was not run/);
+  assert.match(text, /statement 2 ended the batch's transaction, so the remaining statements were not executed/);
   assert.doesNotMatch(text, /nothing was changed/);
 });

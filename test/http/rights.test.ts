@@ -107,7 +107,7 @@ test('a baton is of use only to the client that got it, and a revocation ends it
   assert.equal(inserted.results[0]?.type, 'ok');
   await cluster.admin.grant({ client: clientOf(WRITER!), right: 'read', database: 'app' });
   const [, committed] = await run(leader, WRITER!, 'COMMIT', inserted.baton);
-  assert.match(committed.results[0]!.error!.message, /was rolled back: the rights of this client have changed/);
+  assert.match(committed.results[0]!.error!.message, /was rolled back: this client's permissions have changed/);
 });
 
 test('a WebSocket that is open loses its rights with its token', async t => {

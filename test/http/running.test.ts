@@ -59,13 +59,13 @@ test('a follower shows who holds the write lock at the leader, and ends the tran
       assert.deepEqual([waiter.holdsLock, waiter.waitsForLock], [false, true]);
       assert.match(waiter.client!, /^127\.0\.0\.1:\d+$/, 'the client itself, not the follower that forwards for it');
       assert.equal((await end(address, waiter.id)).status, 200);
-      assert.equal((await third)[0]!.error?.message, 'an operator has ended it');
+      assert.equal((await third)[0]!.error?.message, 'an operator canceled it');
       assert.equal((await end(address, id)).status, 200);
       assert.equal((await other)[0]!.type, 'ok');
       assert.equal((await end(address, id)).status, 404);
       await tx.exec('INSERT INTO t VALUES (3)');
     }),
-    /an operator has ended it/,
+    /an operator canceled it/,
   );
   assert.deepEqual(await db.query('SELECT a FROM t'), [{ a: 2 }]);
 });
@@ -82,7 +82,7 @@ for (const [kind, sql] of [
     const { id, holdsLock } = await listed(address, client => client.sql === sql);
     assert.equal(holdsLock, kind === 'write');
     assert.equal((await end(address, id)).status, 200);
-    assert.match((await within(answer, 'it has ended')).text, /an operator has ended it/);
+    assert.match((await within(answer, 'it has ended')).text, /an operator canceled it/);
   });
 }
 

@@ -95,7 +95,7 @@ test('SeaweedFS', async t => {
     });
     await assert.rejects(list(BUCKET, { id: 'no' }), {
       message: /InvalidAccessKeyId/,
-      hint: /does not know this access key/,
+      hint: /does not recognize this access key/,
     });
     await assert.rejects(list('nowhere'), { message: /NoSuchBucket/, hint: /create the bucket/ });
   });

@@ -119,7 +119,7 @@ test('the console shows who keeps others from writing, and ends it by keyboard',
     await other;
     await tx.exec('INSERT INTO "<b>" VALUES (3)');
   });
-  await assert.rejects(slow, /an operator has ended it/);
+  await assert.rejects(slow, /an operator canceled it/);
   await page.shows(/No write waits/);
   const reading = db.query(
     'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s) SELECT sum(n) AS "<b>" FROM s',

@@ -8,7 +8,8 @@ import { needPrograms } from '../support/cluster/peers.ts';
 import { within } from '../support/wait.ts';
 import { HranaClient } from '../support/http/websocket.ts';
 
-const REASON = /is C dqlite or a version without HTTP: make another node the leader, or upgrade it/;
+const REASON =
+  /runs C dqlite or a version without HTTP support: transfer leadership to another node, or upgrade this one/;
 const WRITE = { sql: 'CREATE TABLE t (a)' };
 const BATCH = { batch: { steps: [{ stmt: WRITE }] } };
 const POSTS: Readonly<Record<string, object>> = {

@@ -167,7 +167,7 @@ test('a C node that joins after databases were made smaller is whole, and goes o
   for (let row = 0; row < 1100; row++) await db.exec('UPDATE t SET bytes = randomblob(5000) WHERE id = 1');
   const late = await cluster.join('ours');
   await cluster.sameEverywhere('x.db');
-  assert.match(late.process.child.stderr, /the snapshot of another node is installed/);
+  assert.match(late.process.child.stderr, /installed a snapshot from another node/);
 });
 
 test('a leader that was deposed without knowing it does not answer reads', async t => {
@@ -239,7 +239,7 @@ test('snapshots are installed, C -> ours and ours -> C', async t => {
   const ours = await theirs.join('ours');
   await db.exec("INSERT INTO t (v) VALUES ('later')");
   assert.match(await theirs.sameEverywhere('x.db'), /'row 1099'[^]*'later'/);
-  assert.match(ours.process.child.stderr, /the snapshot of another node is installed/);
+  assert.match(ours.process.child.stderr, /installed a snapshot from another node/);
 
   const cluster = await MixedCluster.start(t, ['ours'], SNAPSHOTS);
   const leader = cluster.members[0]!;

@@ -7,7 +7,7 @@ import { ask } from '../support/http/http.ts';
 import { TestNode } from '../support/cluster/node.ts';
 
 const MIB = 1024 * 1024;
-const FULL = /would have more than 4194304 bytes \(maxDatabaseBytes\)/;
+const FULL = /would exceed 4194304 bytes \(maxDatabaseBytes\)/;
 
 test('writes that need more than maxDatabaseBytes are refused, and deletes make room', async t => {
   const server = await TestNode.start({ engine: { maxDatabaseBytes: 4 * MIB }, http: { address: '127.0.0.1:0' } });

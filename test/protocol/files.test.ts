@@ -73,11 +73,11 @@ for (const send of [put, upload]) {
   test(`a file that cannot take the place of the content changes nothing: ${send.name}`, async () => {
     const cases: readonly (readonly [what: string, body: Buffer, message: RegExp])[] = [
       ['damaged', damaged(1050), /the file is damaged: /],
-      ['truncated', file.subarray(0, -4096), /the file is not whole/],
-      ['cut off', file.subarray(0, 4_200_000), /the file is not whole/],
+      ['truncated', file.subarray(0, -4096), /the file size does not match its header/],
+      ['cut off', file.subarray(0, 4_200_000), /the file size does not match its header/],
       ['encrypted', Buffer.concat([file.subarray(4096, 8192), file]), /magic string/],
       ['foreign', readFileSync(process.execPath).subarray(0, MIB), /magic string/],
-      ['empty', Buffer.alloc(0), /no whole page/],
+      ['empty', Buffer.alloc(0), /shorter than one page/],
       ['too large', Buffer.concat([withSize(9 * MIB), Buffer.alloc(9 * MIB - 4096)]), /load it into a new database/],
     ];
     const { slabs } = node.engine;
@@ -160,6 +160,6 @@ test('the answer for a file in WAL mode says what may be missing', async () => {
   wal.fill(2, 18, 20);
   assert.match(
     await put('wal', wal, false),
-    /^201 \d+ bytes\nnote: .* newest rows are in another file, whose name ends\nin -wal/,
+    /^201 \d+ bytes\nnote: .* latest changes are in the -wal file and were\nnot uploaded/,
   );
 });

@@ -164,7 +164,7 @@ test('requests that are announced and never finished hold memory, up to a limit,
   // One of them is told; the other one keeps what it has.
   await until(() => hogs.some(({ arrived }) => arrived > 0), 'a refusal');
   const refused = hogs.find(({ arrived }) => arrived > 0)!;
-  await fails(refused.response(), 18, /hold more memory than allowed/);
+  await fails(refused.response(), 18, /exceed the memory limit/);
   await refused.ended();
   for (let i = 0; i < 20; i++) await expectUnharmed(own);
   // Whoever needs the memory gets it from a client that has sent next to nothing for ten seconds.
@@ -173,7 +173,7 @@ test('requests that are announced and never finished hold memory, up to a limit,
   const connection = await own.connect('after');
   connection.write(whole);
   assert.equal((await connection.rows()).rows.length, 1);
-  await fails(hogs.find(hog => hog !== refused)!.response(), 18, /has sent less than 64 KiB in 10 s/);
+  await fails(hogs.find(hog => hog !== refused)!.response(), 18, /sent less than 64 KiB in 10 s/);
   await own.close();
 });
 
@@ -187,7 +187,7 @@ test('large requests hold memory until their answers are read, but a client that
   slow!.send(requests.querySql(`${endless} ${padding}`));
   await until(() => own.host.net.pendingBytes > 0, 'a full socket');
   refused!.send(requests.querySql(`SELECT 1 ${padding}`));
-  await fails(refused!.response(), 18, /hold more memory than allowed/);
+  await fails(refused!.response(), 18, /exceed the memory limit/);
   // At first the kernel may still take bytes for the slow client: then its ten seconds begin anew.
   await until(async () => {
     own.host.clock.leap(10_000);
@@ -201,7 +201,7 @@ test('more connections than allowed are told so; who leaves makes room', async (
   const own = await TestNode.start({ maxConnections: 3 });
   const served = await own.connectMany('limit', 3);
   const refused = await own.raw();
-  await fails(refused.call(requests.leader), 5, 'this node serves 3 connections already (maxConnections)');
+  await fails(refused.call(requests.leader), 5, "too many connections: this node's limit is 3 (maxConnections)");
   await refused.ended();
   const silent = await own.raw();
   await own.connectionCount(5);

@@ -240,7 +240,7 @@ test('a node that stops refuses the next request of each client in advance: one 
   await own.node.close();
   const answer = idle.exec('INSERT INTO t VALUES (1)').catch((error: unknown) => error);
   idle.resume();
-  assert.match(String(await answer), /this node stops/);
+  assert.match(String(await answer), /this node is shutting down/);
   assert.ok(idle.received > before);
   t.after(() => own.close());
 });

@@ -70,7 +70,7 @@ test('the pages take effect with the COMMIT, for connections that have read the 
 
 test('pages are refused without the lock, beside other writes, and if they are no database', async () => {
   const client = await open('refused');
-  const isMisuse = /need a transaction that began with BEGIN IMMEDIATE/;
+  const isMisuse = /require a transaction that began with BEGIN IMMEDIATE/;
   await fails(client.call(changes(pagesOf(file))), 21, isMisuse);
   await client.exec('BEGIN');
   await fails(client.call(changes(pagesOf(file))), 21, isMisuse);
@@ -91,7 +91,7 @@ test('pages are refused without the lock, beside other writes, and if they are n
   }
   await client.exec('BEGIN IMMEDIATE');
   await client.call(changes(pagesOf(file)));
-  await fails(client.exec("INSERT INTO t VALUES ('more')"), 21, /can only be ended/);
+  await fails(client.exec("INSERT INTO t VALUES ('more')"), 21, /only COMMIT or ROLLBACK is allowed/);
   await client.exec('ROLLBACK');
   assert.deepEqual(await client.query('SELECT v FROM t'), [['old']]);
 });

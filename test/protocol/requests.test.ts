@@ -92,11 +92,11 @@ test('database names: any bytes, up to 511 of them', async () => {
     );
   }
   const refused: readonly (readonly [string, RegExp])[] = [
-    ['', /must have a name/],
+    ['', /name must not be empty/],
     [':memory:', /replicated/],
     ['x-wal', /"-wal"/],
     ['-journal', /"-journal"/],
-    ['n'.repeat(512), /512 bytes, at most 511/],
+    ['n'.repeat(512), /512 bytes long; the limit is 511/],
     ['n'.repeat(5000), /5000 bytes/],
   ];
   const connection = await server.raw();

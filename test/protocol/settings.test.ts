@@ -203,7 +203,11 @@ test('VACUUM works, and is refused before it starts if it would copy much', asyn
   await fails(connection.exec('BEGIN; VACUUM'), 1, 'cannot VACUUM from within a transaction');
   await connection.exec('ROLLBACK');
   for (let i = 0; i < 5; i++) await connection.exec('INSERT INTO u VALUES (zeroblob(1000000))');
-  await fails(connection.exec('VACUUM'), 18, /VACUUM would copy 5\d+ bytes, and 4194304 are allowed.*import --replace/);
+  await fails(
+    connection.exec('VACUUM'),
+    18,
+    /VACUUM would copy 5\d+ bytes, but the limit is 4194304.*import --replace/,
+  );
   // Free pages are not copied.
   await connection.exec('DELETE FROM u; VACUUM');
   assert.equal(await connection.value('PRAGMA page_count'), fewer);

@@ -435,7 +435,7 @@ test('the texts of all prepared statements have a limit that is named', async ()
   const sql = `SELECT 1 /* ${'x'.repeat(980)} */`;
   const [first, second] = await own.connectMany('limit', 2);
   for (const client of [first!, first!, second!]) await client.prepare(sql);
-  await fails(second!.prepare(sql), 1, /more than 3000 bytes of text \(maxPreparedBytes\)/);
+  await fails(second!.prepare(sql), 1, /would exceed 3000 bytes of SQL \(maxPreparedBytes\)/);
   await first!.call(requests.finalize(1));
   await second!.prepare(sql);
   first!.close();

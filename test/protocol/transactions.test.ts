@@ -128,7 +128,7 @@ async function expectAborted(client: Connection, name: string, cause: RegExp): P
   await fails(client.query('PRAGMA user_version'), 516, cause);
   const { statement } = await client.prepare('INSERT INTO t VALUES (78)');
   await fails(client.call(requests.exec(statement)), 516, cause);
-  await fails(client.call(requests.query(statement)), 516, /rolled back: .*; send ROLLBACK to go on$/);
+  await fails(client.call(requests.query(statement)), 516, /rolled back: .*; send ROLLBACK to continue$/);
   await client.call(requests.finalize(statement));
   await fails(client.exec('BEGIN; INSERT INTO t VALUES (79)'), 516, cause);
   // What says nothing of the transaction works.

@@ -16,7 +16,7 @@ test('a schema that takes too long to read cannot grow', async t => {
   const create = async (): Promise<void> => {
     for (let number = 0; number < 100; number++) await client.exec(`CREATE TABLE t${number} (${columns})`);
   };
-  await fails(create(), 18, /takes more than 100000 bytes of memory \(maxSchemaBytes\)/);
+  await fails(create(), 18, /uses more than 100000 bytes of memory \(maxSchemaBytes\)/);
   await fails(client.exec('ALTER TABLE t0 ADD COLUMN another'), 18, /maxSchemaBytes/);
   // Everything else works, and dropping a few tables makes room.
   await client.exec('INSERT INTO t0 (column_1) VALUES (1)');

@@ -11,7 +11,7 @@ const MIB = 1024 * 1024;
 /** More than the operating system takes for a client that does not read. */
 const ROW = 16 * MIB;
 const LIMIT = 36 * MIB;
-const REFUSAL = /would have more than 37748736 bytes \(maxUnreadBytes\)/;
+const REFUSAL = /would exceed 37748736 bytes \(maxUnreadBytes\)/;
 
 async function greedy(server: TestNode): Promise<Connection> {
   const client = await server.connect('app');

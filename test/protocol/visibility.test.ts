@@ -279,7 +279,7 @@ test('too many open files: writes are refused while it is so, and no longer', as
   const { files, clock } = server.host;
   for (let round = 0; round < 2; round++) {
     files.fault = () => new FileError('EMFILE', 'x', 'too many open files');
-    await fails(client.exec('INSERT INTO t VALUES (1)'), 14, /too many files and connections open/);
+    await fails(client.exec('INSERT INTO t VALUES (1)'), 14, /too many open files and connections/);
     assert.deepEqual(await values(client), round === 0 ? [0] : [0, 2]);
     files.fault = undefined;
     clock.leap(1000);

@@ -280,7 +280,7 @@ test('a new secret opens the whole archive as soon as an entry is written under 
     world.commit();
     await world.sleep(20 * MINUTE_MS);
     world.secrets = [new Uint8Array(32).fill(1)];
-    await assert.rejects(world.restore(undefined), /is encrypted, and no secret that was given opens it/);
+    await assert.rejects(world.restore(undefined), /is encrypted, and none of the given secrets decrypts it/);
     world.commit();
     await world.sleep(1000);
     await world.assertRestores(world.checkpoint(), undefined);

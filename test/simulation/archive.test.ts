@@ -218,7 +218,7 @@ test('a wrong page and a flipped bit are found, a missing object is written agai
     bytes[bytes.length - 1]! ^= 1;
     return bytes;
   });
-  assert.match((await prove()).defect ?? '', /is damaged: its checksum is wrong/);
+  assert.match((await prove()).defect ?? '', /is damaged: checksum mismatch/);
   // A base snapshot follows, and everything after it can be restored.
   const endMs = scheduler.nowMs + ARCHIVED_MS;
   while ((await prove()).defect !== undefined) {

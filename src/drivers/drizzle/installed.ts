@@ -34,6 +34,6 @@ export function exportsOf<Exports extends object>(major: 0 | 1): Exports {
 
 function unsupported(): DqliteError {
   return new DqliteError('UNSUPPORTED', 'dqlite-node/drizzle does not support the installed version of drizzle-orm', {
-    hint: 'install drizzle-orm 0.44 or a later 0.x, or 1.0.0-rc.5 or later',
+    hint: 'install drizzle-orm 0.44 or a later 0.x release, or 1.0.0-rc.5 or later',
   });
 }

@@ -194,7 +194,7 @@ function checkRead({ sql, statements }: Plan): void {
   const other = statements.find(({ isRead }) => !isRead);
   if (other === undefined) return;
   throw new DqliteError('USAGE', `${other.verb} cannot run in a transaction with the access mode "read only"`, {
-    hint: 'leave out setAccessMode, or run the statement in another transaction',
+    hint: 'remove setAccessMode, or run the statement in another transaction',
     sql,
   });
 }

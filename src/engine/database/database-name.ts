@@ -5,11 +5,11 @@ const MAX_NAME_SIZE = 511;
 
 /** Returns why a name is refused, or undefined if it is allowed. */
 export function nameDefect(name: Uint8Array): string | undefined {
-  if (name.length === 0) return 'a database must have a name';
+  if (name.length === 0) return 'the database name must not be empty';
   if (name.length > MAX_NAME_SIZE)
-    return `the database name has ${name.length} bytes, at most ${MAX_NAME_SIZE} are allowed`;
+    return `the database name is ${name.length} bytes long; the limit is ${MAX_NAME_SIZE}`;
   const text = String.fromCharCode(...name);
-  if (text === ':memory:') return 'all databases are replicated: ":memory:" cannot be the name of one';
+  if (text === ':memory:') return '":memory:" is not a valid database name: all databases are replicated';
   for (const suffix of ['-wal', '-journal']) {
     if (text.endsWith(suffix)) return `a database name cannot end in "${suffix}"`;
   }

@@ -317,7 +317,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     const set = this.#parts ?? store.begin();
     if (part !== undefined && set.pageCount !== part.pagesBefore) {
       throw new DecodeError(
-        `a part after ${part.pagesBefore} pages of a transaction, of which ${set.pageCount} came`,
+        `a transaction part starts after ${part.pagesBefore} pages, but ${set.pageCount} were received`,
         0,
       );
     }

@@ -62,7 +62,7 @@ function damageIn(bytes: Uint8Array): SqliteError | undefined {
       if (defect === undefined) continue;
       return new SqliteError(
         SQLITE_CORRUPT,
-        `the file is damaged: ${defect}. sqlite3's ".recover" saves what can be read`,
+        `the file is damaged: ${defect}. Use ".recover" in sqlite3 to salvage the readable data`,
       );
     }
   }

@@ -28,5 +28,5 @@ export function commandDefect(
   const maxGrowth = MAX_UNWRITTEN_PAGES + (pendingBytes + data.length) / PAGE_SIZE;
   if (size <= maxGrowth || size <= maxGrowth + (databases.get(bytesKey(command.name))?.growingSize ?? 0))
     return undefined;
-  return `it makes a database of ${size} pages that were never written`;
+  return `it would grow a database to ${size} pages without writing them`;
 }

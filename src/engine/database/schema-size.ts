@@ -25,7 +25,7 @@ export class SchemaSize {
       this.#unmeasured = (maxBytes - this.#bytes) / BYTES_PER_CHARACTER;
     }
     if (this.#bytes <= maxBytes) return undefined;
-    const message = `the schema of this database takes more than ${maxBytes} bytes of memory (maxSchemaBytes): drop what is not needed, or use several databases`;
+    const message = `the database schema uses more than ${maxBytes} bytes of memory (maxSchemaBytes): drop unused schema objects, or split the database`;
     return new SqliteError(SQLITE_TOOBIG, message);
   }
 }

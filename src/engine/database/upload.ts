@@ -144,12 +144,13 @@ export class Upload implements LockOwner {
   #defectOf(piece: Uint8Array, isLast: boolean): SqliteError | undefined {
     const refused = (reason: string): SqliteError => new SqliteError(SQLITE_NOTADB, reason);
     if (this.#size === 0) {
-      if (piece.length < PAGE_SIZE) return refused('the file is no SQLite database: it has no whole page');
+      if (piece.length < PAGE_SIZE) return refused('the file is not an SQLite database: it is shorter than one page');
       const defect = headerDefect(piece);
       if (defect !== undefined) {
-        return refused(`the file cannot be used: ${defect}. "dqlite-node import" takes other page sizes`);
+        return refused(`the file cannot be used: ${defect}. Use "dqlite-node import" for other page sizes`);
       }
-      if (isUtf16(piece)) return refused('the file holds texts in UTF-16: convert it with "dqlite-node import"');
+      if (isUtf16(piece))
+        return refused('the database file is encoded in UTF-16: convert it with "dqlite-node import"');
       this.isWalMode = isWalMode(piece);
     }
     const size = this.#size + piece.length / PAGE_SIZE;
@@ -157,16 +158,18 @@ export class Upload implements LockOwner {
     const stated = statedSize(first === undefined ? piece : this.#options.slabs.view(first)) ?? size;
     if (isLast ? stated !== size || !Number.isInteger(size) : stated < size) {
       const present = `it has ${size * PAGE_SIZE} bytes${isLast ? '' : ' or more'}`;
-      return refused(`the file is not whole: ${present}, and its header states ${stated} pages of ${PAGE_SIZE}`);
+      return refused(
+        `the file size does not match its header: ${present}, but the header specifies ${stated} pages of ${PAGE_SIZE} bytes`,
+      );
     }
     this.#statedSize = stated;
     const { maxBytes, replaces } = this.#options;
     if (replaces && stated * PAGE_SIZE > maxBytes) {
-      const large = `the file has ${stated * PAGE_SIZE} bytes, and one transaction can replace ${maxBytes}`;
+      const large = `the file is ${stated * PAGE_SIZE} bytes, but one transaction can replace at most ${maxBytes}`;
       return new SqliteError(SQLITE_TOOBIG, `${large}: load it into a new database, which can have any size`);
     }
     if (replaces || !isLast || this.#held.size * PAGE_SIZE + piece.length <= maxBytes) return undefined;
-    const message = `the file is too large: its last transaction would have more than ${maxBytes} bytes. Use "dqlite-node import"`;
+    const message = `the file is too large: its last transaction would exceed ${maxBytes} bytes. Use "dqlite-node import"`;
     return new SqliteError(SQLITE_TOOBIG, message);
   }
 
@@ -182,17 +185,19 @@ export class Upload implements LockOwner {
     if (replaces) {
       if (slabs.countUsed() + this.#statedSize - this.#held.size <= slabs.maxDatabasePages) return undefined;
       const limit = slabs.maxDatabasePages * PAGE_SIZE;
-      const message = `the old and the new content together would have more than ${limit} bytes in memory (maxDatabaseBytes): raise the limit, or load the file into a new database and delete the old one first`;
+      const message =
+        `the old and new contents together would exceed ${limit} bytes of memory (maxDatabaseBytes): raise the ` +
+        'limit, or delete the old database and load the file into a new one';
       return new SqliteError(SQLITE_FULL, message);
     }
     if (this.#left !== undefined) {
       if (this.#left.database === database && this.#left.version === store.newest) return undefined;
-      return new SqliteError(SQLITE_BUSY, 'others have written to the database during the upload');
+      return new SqliteError(SQLITE_BUSY, 'another client wrote to the database during the upload');
     }
     if (isSchemaEmpty(store.slabs.view(store.imageAt(1, store.newest)))) return undefined;
     return new SqliteError(
       SQLITE_CONSTRAINT,
-      'the database is not empty: choose a new name, or replace its content with "import --replace", over HTTP with "?replace"',
+      'the database is not empty: choose a new name, or overwrite it with "import --replace" ("?replace" over HTTP)',
     );
   }
 

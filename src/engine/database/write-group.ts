@@ -125,7 +125,7 @@ export class WriteGroup implements LockOwner {
   abort(): void {}
 
   describe(): string {
-    return 'writes of several clients have been running';
+    return 'writes from several clients have been running';
   }
 
   #open(): boolean {

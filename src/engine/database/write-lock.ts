@@ -78,7 +78,7 @@ export class WriteLock {
     const nowMs = this.#clock.monotonicMs();
     const seconds = (sinceMs: number): string => `for ${Math.round((nowMs - sinceMs) / 1000)} s`;
     const { idleSince } = owner;
-    const silence = idleSince === undefined ? '' : `, and silent ${seconds(idleSince)}`;
+    const silence = idleSince === undefined ? '' : `, and idle ${seconds(idleSince)}`;
     return `${owner.describe()} ${seconds(this.#sinceMs)}${silence}`;
   }
 

@@ -141,7 +141,7 @@ export class RowEncoder implements RowWriter {
       }
       setColumnType(writer, header, column, this.#writeValue(writer, column, words, value, kind));
       if (writer.offset - header > this.#maxRowBytes) {
-        throw new SqliteError(SQLITE_TOOBIG, `a row of the result is larger than ${this.#maxRowBytes} bytes`);
+        throw new SqliteError(SQLITE_TOOBIG, `a result row is larger than ${this.#maxRowBytes} bytes`);
       }
     }
   }

@@ -89,7 +89,7 @@ export class ReadRunner {
   /** Returns the error for the result that the runner was computing when it ended. */
   failure(error: Error | undefined): SqliteError {
     const reason = error === undefined ? 'it was stopped' : error.message;
-    return this.#cause ?? new SqliteError(SQLITE_ERROR, `the thread that ran the statement has ended: ${reason}`);
+    return this.#cause ?? new SqliteError(SQLITE_ERROR, `the worker thread running the statement exited: ${reason}`);
   }
 
   #post(message: ToReadRunner): void {

@@ -72,7 +72,7 @@ export class ReadRunners implements LongReads, ResultScheduler, ReadRunnerOwner 
     this.#runners.delete(runner);
     if (!runner.hasAnswered && error !== undefined) this.#unavailable(error);
     else if (runner.running !== undefined) {
-      this.#logger.warn({}, 'a thread was ended, because its statement did not stop');
+      this.#logger.warn({}, 'terminated a worker thread because its statement did not stop');
     }
     for (const result of runner.results) {
       if (result.isClosed) {
@@ -138,8 +138,8 @@ export class ReadRunners implements LongReads, ResultScheduler, ReadRunnerOwner 
 
   #unavailable(error: unknown): void {
     this.#isUnavailable = true;
-    const reason = `threads for long statements cannot be started: ${messageOf(error)}`;
-    this.#logger.error({}, `${reason}. From now on long statements run on the node's own thread`);
+    const reason = `cannot start worker threads for long-running statements: ${messageOf(error)}`;
+    this.#logger.error({}, `${reason}. Long-running statements will run on the node's main thread`);
     // If the client tries again, the statement runs on the node's own thread.
     for (const result of this.#waiting) result.failed(new SqliteError(SQLITE_ERROR, `${reason}; try again`));
     this.#waiting.clear();

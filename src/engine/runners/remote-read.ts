@@ -13,7 +13,8 @@ const MAX_PIECES = 2;
 /** After a piece larger than this, the next one is produced only when the client has taken it. */
 const LARGE_PIECE = 1024 * 1024;
 
-const UNREAD = 'the client did not read its result, and others needed the memory (maxUnreadBytes)';
+const UNREAD =
+  'the result was discarded because the client did not read it and other clients needed the memory (maxUnreadBytes)';
 
 /** A version of a database that stays readable until `release`. */
 export interface PinnedVersion {

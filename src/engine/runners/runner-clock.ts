@@ -6,7 +6,7 @@ import { SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
 import type { Environment, SqliteError } from '../../sqlite/index.ts';
 import { CONTROL, type Failure } from './read-messages.ts';
 
-const COMPUTED_TOO_LONG = 'the statement computed longer than it may (maxStatementMs)';
+const COMPUTED_TOO_LONG = 'the statement exceeded its time limit (maxStatementMs)';
 
 /**
  * Returns an error of SQLite for the node. The time limit has another name on runners. `advice`: what helps against it.

@@ -7,7 +7,8 @@ import { decodeUtf8 } from '../../lib/bytes.ts';
 import { defaultEngineOptions } from '../options.ts';
 
 /** What the error says to do if a read takes too long. */
-export const MORE_TIME = '. It can ask for more, up to an hour: SELECT /*+ MAX_EXECUTION_TIME(600000) */ ...';
+export const MORE_TIME =
+  '. To raise the limit to at most an hour, add a hint: SELECT /*+ MAX_EXECUTION_TIME(600000) */ ...';
 /** The most that a read can ask for: an hour. */
 const MAX_ASKED_MS = 3_600_000;
 /** Behind the first word of the text, or before it. */

@@ -16,7 +16,7 @@ const BEGIN_MS = 60_000;
 export const didNotStop = (): SqliteError =>
   new SqliteError(
     SQLITE_INTERRUPT,
-    'the statement did not stop after its time (maxStatementMs), and was ended with its thread',
+    'the statement exceeded its time limit (maxStatementMs) and did not stop, so its worker thread was terminated',
   );
 
 /** Returns the memory that a runner shares with its node (`CONTROL`). */

@@ -100,7 +100,7 @@ export class WriteRunner {
     this.#owner.threadEnded(this, error);
     const reason = error === undefined ? 'it was stopped' : messageOf(error);
     write?.failed(
-      this.#cause ?? new SqliteError(SQLITE_ERROR, `the thread that ran the statement has ended: ${reason}`),
+      this.#cause ?? new SqliteError(SQLITE_ERROR, `the worker thread running the statement exited: ${reason}`),
     );
   }
 }

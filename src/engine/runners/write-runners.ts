@@ -112,8 +112,8 @@ export class WriteRunners implements LongWrites, WriteRunnerOwner {
 
   #unavailable(error: unknown): void {
     this.isAvailable = false;
-    const reason = `threads for long statements cannot be started: ${messageOf(error)}`;
-    this.#logger.error({}, `${reason}. From now on long writes run on the node's own thread`);
+    const reason = `cannot start worker threads for long-running statements: ${messageOf(error)}`;
+    this.#logger.error({}, `${reason}. Long-running writes will run on the node's main thread`);
     // If the client tries again, the statement runs on the node's own thread.
     for (const write of this.#waiting.drain()) write.failed(new SqliteError(SQLITE_ERROR, `${reason}; try again`));
   }

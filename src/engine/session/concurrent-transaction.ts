@@ -91,7 +91,7 @@ const RECORD_BYTES = 300;
 const conflict = (): SqliteError =>
   new SqliteError(
     SQLITE_BUSY_SNAPSHOT,
-    'another transaction has changed what this one has read: nothing of it has happened, so run it again from BEGIN',
+    'a concurrent transaction changed data that this transaction read: it was rolled back, so retry it from BEGIN',
   );
 
 export class ConcurrentTransaction {

@@ -52,5 +52,5 @@ export class DedicatedRows {
 
 /** Throws SqliteError. */
 export function refuseClosed({ closed }: Connection): void {
-  if (closed) throw new SqliteError(SQLITE_ERROR, 'the result was ended: the connection that produced it was closed');
+  if (closed) throw new SqliteError(SQLITE_ERROR, 'the result is no longer available: its connection was closed');
 }

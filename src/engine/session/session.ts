@@ -28,7 +28,7 @@ export interface Dialect {
   readonly isReader?: boolean;
 }
 
-const RIGHTS_CHANGED = 'the rights of this client have changed';
+const RIGHTS_CHANGED = "this client's permissions have changed";
 
 export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
   readonly client: ClientState;

@@ -32,8 +32,7 @@ export function shipPages(
   const file = client.openConnection?.file;
   const hasLock = client.ownsWriteLock && client.concurrent === undefined;
   if (!hasLock || file?.set === undefined || client.mayHaveWritten || client.deleteOnCommit) {
-    const message =
-      'changed pages need a transaction that began with BEGIN IMMEDIATE and has not written anything else';
+    const message = 'shipped pages require a transaction that began with BEGIN IMMEDIATE and has made no other writes';
     throw new SqliteError(SQLITE_MISUSE, message);
   }
   if (request.size > 0 || request.pages.length > 0) checkBase(client, request.base ?? client.assumedBase, commitIndex);

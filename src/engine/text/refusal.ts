@@ -23,7 +23,7 @@ export function writeRefusal(
   if (refusal !== undefined) return refusal;
   if (deleteOnCommit) return onlyStatement();
   // SQLite has not read the pages, and would overwrite them with what it knows.
-  if (hasPages) return new SqliteError(SQLITE_MISUSE, 'after changed pages a transaction can only be ended');
+  if (hasPages) return new SqliteError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after shipped pages');
   const { maxVacuumBytes, maxSchemaBytes } = engine.options;
   if ((facts & FACT_DEFINES) !== 0) return database.schemaSize.refusal(connection, length, maxSchemaBytes);
   return kind === 'vacuum' ? vacuumRefusal(database, maxVacuumBytes) : undefined;
@@ -34,10 +34,10 @@ function vacuumRefusal({ store }: ReplicatedDatabase, maxBytes: number): SqliteE
   const free = freePages(store.slabs.view(store.imageAt(1, store.newest)));
   const bytes = (store.size - free) * PAGE_SIZE;
   if (bytes <= maxBytes) return undefined;
-  const reason = `VACUUM would copy ${bytes} bytes, and ${maxBytes} are allowed (maxVacuumBytes), because it needs several times as much memory`;
+  const reason = `VACUUM would copy ${bytes} bytes, but the limit is ${maxBytes} (maxVacuumBytes) because it needs several times that much memory`;
   const way =
-    'stop the programs that write, use "dqlite-node export", run VACUUM on that file with sqlite3, and use "import --replace"';
-  return new SqliteError(SQLITE_TOOBIG, `${reason}. To shrink the database all the same, ${way}`);
+    'stop all writers, run "dqlite-node export", VACUUM the exported file with sqlite3, and load it with "import --replace"';
+  return new SqliteError(SQLITE_TOOBIG, `${reason}. To shrink the database anyway, ${way}`);
 }
 
 const TRANSACTION_CONTROL: readonly StatementKind[] = ['begin', 'savepoint', 'commit', 'release'];

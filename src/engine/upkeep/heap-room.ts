@@ -47,7 +47,7 @@ export class HeapRoom {
       if (sqlite.usedBytes < this.#fullBytes) break;
       const { heapBytes } = reader;
       if (heapBytes === 0) continue;
-      const cause = `others needed the memory: of ${this.#limit} bytes (heapBytes) this client held ${heapBytes}`;
+      const cause = `other clients needed memory, and this client held ${heapBytes} of ${this.#limit} bytes (heapBytes)`;
       this.#logger.warn(
         { heapBytes },
         "a client lost its connection's state, because others needed the memory of SQLite",

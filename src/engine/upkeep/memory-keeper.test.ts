@@ -70,7 +70,7 @@ test('a full memory is told once, with an error that names the limit; garbage do
     pass();
   }
   assert.ok(!mayGrow(PAGE_SIZE));
-  assert.match(databasesFull(store), /uses the 209715200 bytes of memory that it may have \(maxMemoryBytes\)/);
+  assert.match(databasesFull(store), /has reached its memory limit of 209715200 bytes \(maxMemoryBytes\)/);
   assert.deepEqual(
     warnings.map(text => text.slice(0, 18)),
     ['the memory is full'],
@@ -87,6 +87,6 @@ test('a full memory is told once, with an error that names the limit; garbage do
 test('of two limits the lower one holds, and 0 is none', () => {
   const both = world({ maxMemoryBytes: 200 * MIB, maxDatabaseBytes: 50 * MIB });
   assert.deepEqual([both.mayGrow(49 * MIB), both.mayGrow(51 * MIB)], [true, false]);
-  assert.match(databasesFull(both.store), /more than 52428800 bytes \(maxDatabaseBytes\)/);
+  assert.match(databasesFull(both.store), /would exceed 52428800 bytes \(maxDatabaseBytes\)/);
   assert.ok(world({ maxMemoryBytes: 0 }).mayGrow(2 ** 40));
 });

@@ -50,8 +50,8 @@ export class SecretCredentials implements Credentials {
 
   server(): tls.TlsOptions {
     if (this.#isMember) return { ...this.#shown, ...CLIENT_CERTIFICATES };
-    throw new DqliteError('CONFIGURATION', 'this secret is the one for clients', {
-      hint: 'give the node the file that "dqlite-node secret" has made, without --client',
+    throw new DqliteError('CONFIGURATION', 'this is a client secret, not the cluster secret', {
+      hint: 'give the node the file created by "dqlite-node secret" without --client',
     });
   }
 
@@ -66,13 +66,13 @@ export class SecretCredentials implements Credentials {
 
   identify(socket: tls.TLSSocket): Pick<Connection, 'kind' | 'client'> {
     const certificate = socket.getPeerX509Certificate();
-    if (certificate === undefined) throw new Error('it shows no certificate');
+    if (certificate === undefined) throw new Error('it presented no certificate');
     const publicKey = publicKeyBytes(certificate.publicKey);
     this.#identified.set(socket, publicKey);
     const kind = this.kindOf({ publicKey });
     if (kind !== undefined) return kind === 'client' ? { kind, client: SHARED_KEY } : { kind };
     if (!this.#authorityKeys.some(key => certificate.verify(key))) {
-      throw new Error('its certificate belongs to another secret');
+      throw new Error('its certificate belongs to a different secret');
     }
     return { kind: 'client', client: clientOfKey(certificate.publicKey) };
   }
@@ -103,11 +103,11 @@ export class CertificateCredentials implements Credentials {
     const shown = { cert: pemText(cert), key: pemText(key) };
     const own = certificatesIn(cert, 'the certificate')[0]!;
     this.#own = own;
-    const authorities = certificatesIn(ca, 'the authorities (ca)');
+    const authorities = certificatesIn(ca, 'the CA certificates (ca)');
     this.#memberAuthorities = memberCa === undefined ? undefined : certificatesIn(memberCa, "members' authorities");
     const all = [...authorities, ...(this.#memberAuthorities ?? [])].map(String);
     try {
-      if (!own.checkPrivateKey(createPrivateKey(shown.key))) throw new Error('it belongs to another certificate');
+      if (!own.checkPrivateKey(createPrivateKey(shown.key))) throw new Error('it does not match the certificate');
     } catch (error) {
       throw new DqliteError('CONFIGURATION', `the private key cannot be used: ${messageOf(error)}`);
     }
@@ -122,7 +122,7 @@ export class CertificateCredentials implements Credentials {
       nodeTls().createSecureContext(this.#shown);
     } catch (error) {
       const reason = messageOf(error).replace(/^error:.*::/, '');
-      throw new DqliteError('CONFIGURATION', `OpenSSL refuses the certificates: ${reason}`, { cause: error });
+      throw new DqliteError('CONFIGURATION', `OpenSSL rejected the certificates: ${reason}`, { cause: error });
     }
     this.expiresMs = Date.parse(own.validTo);
     this.publicKey = publicKeyBytes(own.publicKey);
@@ -164,11 +164,11 @@ export class CertificateCredentials implements Credentials {
 
   identify(socket: tls.TLSSocket): Pick<Connection, 'kind' | 'client'> {
     let certificate: X509Certificate | undefined = socket.getPeerX509Certificate();
-    if (certificate === undefined) throw new Error('it shows no certificate');
+    if (certificate === undefined) throw new Error('it presented no certificate');
     const client = clientOfKey(certificate.publicKey);
     if (!socket.authorized) {
       const code = String(socket.authorizationError);
-      throw new Error(defectText(code) ?? `its certificate is refused: ${code}`);
+      throw new Error(defectText(code) ?? `its certificate was rejected: ${code}`);
     }
     if (this.#memberAuthorities === undefined) return { kind: 'member' };
     // Follow the signatures from each certificate to its issuer. Names prove nothing here.
@@ -199,11 +199,11 @@ function publicKeyOf(certificate: string): Buffer {
 function certificatesIn(text: string, what: string): X509Certificate[] {
   try {
     const blocks = pemBlocks(text).filter(({ kind }) => kind === 'CERTIFICATE');
-    if (blocks.length === 0) throw new Error('there is no certificate in it');
+    if (blocks.length === 0) throw new Error('it contains no certificate');
     return blocks.map(block => new X509Certificate(block.text));
   } catch (error) {
     throw new DqliteError('CONFIGURATION', `${what} cannot be read: ${messageOf(error)}`, {
-      hint: 'give certificates as PEM: -----BEGIN CERTIFICATE-----. This converts others: openssl x509 -inform der -in FILE',
+      hint: 'certificates must be in PEM format (-----BEGIN CERTIFICATE-----). To convert from DER: openssl x509 -inform der -in FILE',
     });
   }
 }

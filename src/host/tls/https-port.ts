@@ -45,7 +45,7 @@ export class HttpsPort {
 
   readonly dial: Dial = (address, signal) => {
     const target = parseAddress(address);
-    if (target.kind !== 'tcp') return Promise.reject(new Error('an HTTPS server has an address like host:port'));
+    if (target.kind !== 'tcp') return Promise.reject(new Error('the address of an HTTPS server must be host:port'));
     const { host, port } = target;
     // Without an agent no TLS session is resumed. The other side must see the certificate.
     const options = {
@@ -65,7 +65,7 @@ export class HttpsPort {
       });
       request.once('response', response => {
         response.destroy();
-        reject(new Error(`its HTTPS server answers ${response.statusCode} to ${PATH}`));
+        reject(new Error(`its HTTPS server returned status ${response.statusCode} for ${PATH}`));
       });
       request.once('error', reject);
       request.end();
@@ -106,8 +106,8 @@ export class HttpsPort {
    * the certificate must belong to this very connection.
    */
   #identify(stream: tls.TLSSocket): PeerKind {
-    if (!stream.encrypted) throw new Error('the server of the application speaks HTTP, not HTTPS');
-    if (stream.isSessionReused()) throw new Error('it resumes a TLS session, and shows no certificate');
+    if (!stream.encrypted) throw new Error("the application's server uses HTTP, not HTTPS");
+    if (stream.isSessionReused()) throw new Error('it resumed a TLS session and presented no certificate');
     return this.#credentials.identify(stream).kind ?? 'client';
   }
 }

@@ -34,6 +34,6 @@ test('certificates that OpenSSL refuses are errors of the configuration', () => 
   const weak = readFileSync(new URL('../../../../test/fixtures/certificates/weak.pem', import.meta.url), 'utf8');
   assert.throws(() => credentialsOf({ tls: { cert: weak, key: weak, ca: weak } }), {
     code: 'CONFIGURATION',
-    message: 'OpenSSL refuses the certificates: ee key too small',
+    message: 'OpenSSL rejected the certificates: ee key too small',
   });
 });

@@ -22,7 +22,7 @@ export function credentialsOf(
 ): Credentials | undefined {
   const { secret, secretFile, tls } = protection;
   if ([secret, secretFile, tls].filter(given => given !== undefined).length > 1) {
-    throw new DqliteError('USAGE', 'secret, secretFile and tls exclude each other');
+    throw new DqliteError('USAGE', 'secret, secretFile and tls are mutually exclusive');
   }
   if (secret !== undefined) return new SecretCredentials(readSecret(secret, 'the secret'));
   if (file !== undefined) return file.readChanged();
@@ -54,7 +54,10 @@ export function hostOfClient(
   if (dial !== undefined) {
     const { secret, secretFile, tls } = protection;
     if ((secret ?? secretFile ?? tls) === undefined) return withNet(host, new ChannelNet(dial, host.clock));
-    throw new DqliteError('USAGE', 'dial excludes secret and tls: it returns streams that are encrypted already');
+    throw new DqliteError(
+      'USAGE',
+      'dial cannot be combined with secret or tls: it must return streams that are already encrypted',
+    );
   }
   const file = secretFileOf(protection);
   const credentials = credentialsOf(protection, file);

@@ -71,9 +71,9 @@ test('invalid text is refused with the name of the file and the command to use, 
   }
   const whole = clientFile(readSecret(createSecret(), ''));
   const withoutMembers = whole.slice(0, whole.lastIndexOf('-----BEGIN'));
-  assert.throws(() => readSecret(withoutMembers, 'x'), /x is not a file for clients: it has no certificate of the/);
+  assert.throws(() => readSecret(withoutMembers, 'x'), /x is not a client secret file: it has no member certificate/);
   const withoutKey = whole.slice(whole.indexOf('-----BEGIN CERT'));
-  assert.throws(() => readSecret(withoutKey, 'x'), /x is not a file for clients: it has no private key/);
+  assert.throws(() => readSecret(withoutKey, 'x'), /x is not a client secret file: it has no private key/);
 });
 
 test('a client gets a key of its own, which another secret certifies again', () => {
@@ -92,6 +92,6 @@ test('a client gets a key of its own, which another secret certifies again', () 
     [own.client, own.client],
   );
   const shared = readSecret(clientFile(readSecret(first, 'first')), 'shared');
-  assert.throws(() => ownClientFile(readSecret(first, 'first'), 'x', shared), /the one that all clients share/);
-  assert.throws(() => ownClientFile(shared, 'x'), /made from the secret of the cluster/);
+  assert.throws(() => ownClientFile(readSecret(first, 'first'), 'x', shared), /the key shared by all clients/);
+  assert.throws(() => ownClientFile(shared, 'x'), /requires the cluster secret/);
 });

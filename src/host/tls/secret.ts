@@ -89,12 +89,12 @@ function secretsIn(ascii: string, source: string): Buffer[] {
   const secrets = lines.map(line => SECRET_LINE.exec(withoutQuotes(line.text))?.[1]);
   if (secrets.length === 0 || secrets.includes(undefined)) {
     const wrong = lines[secrets.indexOf(undefined)];
-    const what = wrong === undefined ? 'holds no secret' : `line ${wrong.line} is not a secret`;
+    const what = wrong === undefined ? 'contains no secret' : `line ${wrong.line} is not a valid secret`;
     const isPath = /^(?:[A-Za-z]:|\.{0,2})[\\/]|\.secret$/.test(wrong?.text ?? '');
     throw new DqliteError('CONFIGURATION', `${source}: ${what}`, {
       hint: isPath
-        ? 'the text of the file is needed here. Its path belongs to --secret-file, or secretFile'
-        : 'make one with: dqlite-node secret > cluster.secret',
+        ? 'this option takes the contents of the secret file. To pass a path, use --secret-file or secretFile'
+        : 'create one with: dqlite-node secret > cluster.secret',
     });
   }
   return secrets.map(secret => Buffer.from(secret!, 'base64url'));
@@ -117,13 +117,16 @@ export function ownClientFile(
   former?: SecretKeys,
 ): { readonly text: string; readonly client: string } {
   if (authority.length === 0) {
-    throw new DqliteError('CONFIGURATION', 'a key for one client is made from the secret of the cluster', {
-      hint: 'give the file that "dqlite-node secret" has made, without --client',
+    throw new DqliteError('CONFIGURATION', 'creating a client key requires the cluster secret', {
+      hint: 'pass the file created by "dqlite-node secret" without --client',
     });
   }
   const [pair] = former?.client ?? [];
   if (pair !== undefined && new X509Certificate(pair.cert).issuer !== `CN=${AUTHORITY}`) {
-    throw new DqliteError('CONFIGURATION', 'the key in the earlier file is the one that all clients share');
+    throw new DqliteError(
+      'CONFIGURATION',
+      'the previous file contains the key shared by all clients, not a per-client key',
+    );
   }
   const key = pair === undefined ? generateKeyPairSync('ed25519').privateKey : createPrivateKey(pair.key);
   const certificates = authority.map(
@@ -163,11 +166,11 @@ function readClientFile(text: string, source: string): SecretKeys {
     const memberCertificates = certificates.filter(cert => keyOf(cert) === undefined);
     if (keys.some(key => client.every(pair => pair.key !== key))) throw new Error('a private key has no certificate');
     if (client.length === 0) throw new Error('it has no private key');
-    if (memberCertificates.length === 0) throw new Error('it has no certificate of the members');
+    if (memberCertificates.length === 0) throw new Error('it has no member certificate');
     return { member: [], client, memberCertificates, authority: [] };
   } catch (error) {
-    throw new DqliteError('CONFIGURATION', `${source} is not a file for clients: ${messageOf(error)}`, {
-      hint: 'make it with: dqlite-node secret --client cluster.secret > client.secret',
+    throw new DqliteError('CONFIGURATION', `${source} is not a client secret file: ${messageOf(error)}`, {
+      hint: 'create one with: dqlite-node secret --client cluster.secret > client.secret',
     });
   }
 }

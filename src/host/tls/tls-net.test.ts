@@ -116,10 +116,10 @@ test("certificates of one's own: chains, names, and who is a member", async () =
   );
   assert.match(
     await server.meets(certified('client', 'clients')),
-    /the server: its certificate comes from an authority/,
+    /the server: its certificate was issued by an untrusted CA/,
   );
-  assert.match(server.hint!, /add the authority of this server to --tls-ca/);
-  assert.match(await server.meets(certified('client', 'root', 'clients')), /it shows the certificate of a client/);
+  assert.match(server.hint!, /add the server's CA certificate to --tls-ca/);
+  assert.match(await server.meets(certified('client', 'root', 'clients')), /it presented a client certificate/);
   assert.equal(
     await (await Server.start(certified('node'))).meets(certified('client')),
     'member',
@@ -128,14 +128,14 @@ test("certificates of one's own: chains, names, and who is a member", async () =
 
   const elsewhere = await Server.start(certified('elsewhere'));
   assert.match(await elsewhere.meets(certified('client')), /does not match certificate's altnames/);
-  assert.match(elsewhere.hint!, /use an address that is in the certificate of this server/);
+  assert.match(elsewhere.hint!, /connect to an address listed in the server's certificate/);
   assert.equal(await elsewhere.meets(certified('elsewhere')), 'member', 'the first name of its own certificate');
 });
 
 test('one certificate for all members, as Go programs have it', async () => {
   const server = await Server.start(oneForAll(1));
   assert.equal(await server.meets(oneForAll(1)), 'member');
-  assert.match(await server.meets(oneForAll(2)), /the server: its certificate comes from an authority/);
+  assert.match(await server.meets(oneForAll(2)), /the server: its certificate was issued by an untrusted CA/);
 });
 
 test('expired and foreign certificates are refused in words, on both sides', async () => {
@@ -143,7 +143,7 @@ test('expired and foreign certificates are refused in words, on both sides', asy
   assert.equal(await server.meets(certified('expired')), 'its certificate has expired');
   const foreign = selfSigned(new Uint8Array(32), 'node.example');
   const stranger = { tls: { ...foreign, ca: pem('root') } };
-  assert.match(await server.meets(stranger), /^its certificate comes from an authority that is not accepted/);
+  assert.match(await server.meets(stranger), /^its certificate was issued by an untrusted CA/);
   const expired = await Server.start(certified('expired'));
   assert.match(await expired.meets(certified('client')), /the server: its certificate has expired/);
 });
@@ -167,7 +167,7 @@ test('a client without a certificate is a stranger, also with a session from bef
     return kind ?? defect;
   };
   assert.equal(await connect({ ...pair }), 'client');
-  assert.equal(await connect({ session }), 'it shows no certificate');
+  assert.equal(await connect({ session }), 'it presented no certificate');
 });
 
 test('silent strangers do not keep others out, and secure connections stay', async t => {
@@ -199,25 +199,28 @@ test('silent strangers do not keep others out, and secure connections stay', asy
   assert.equal(await server.meets({ secret: forClients }), 'client');
   while (dropped < 300 - 256) await new Promise(setImmediate);
   assert.equal(lost, 0);
-  assert.match(server.refused[0]!, /^127\.0\.0\.1:\d+ it ended the connection during the TLS handshake$/);
+  assert.match(server.refused[0]!, /^127\.0\.0\.1:\d+ it closed the connection during the TLS handshake$/);
 });
 
 test('other secrets are shown and demanded while a server listens; one for clients only is refused', async () => {
   const [first, second] = [createSecret(), createSecret()];
   const server = await Server.start({ secret: first });
   const forClients = clientFile(readSecret(second, 'the test'));
-  assert.throws(() => server.net.renew(credentialsOf({ secret: forClients })!), /this secret is the one for clients/);
+  assert.throws(
+    () => server.net.renew(credentialsOf({ secret: forClients })!),
+    /this is a client secret, not the cluster secret/,
+  );
   assert.equal(await server.meets({ secret: first }), 'member');
   server.net.renew(credentialsOf({ secret: second })!);
   assert.equal(await server.meets({ secret: forClients }), 'client');
-  assert.match(await server.meets({ secret: first }), /belongs to another secret/);
+  assert.match(await server.meets({ secret: first }), /belongs to a different secret/);
 });
 
 test('a server learns that a client has another secret, although the client refuses the server first', async () => {
   const server = await Server.start({ secret: createSecret() });
-  assert.match(await server.meets({ secret: createSecret() }), /belongs to another secret/);
+  assert.match(await server.meets({ secret: createSecret() }), /belongs to a different secret/);
   await server.until(() => server.accepted.length + server.refused.length > 0);
-  assert.deepEqual([server.accepted[0]?.defect, server.refused], ['its certificate belongs to another secret', []]);
+  assert.deepEqual([server.accepted[0]?.defect, server.refused], ['its certificate belongs to a different secret', []]);
 });
 
 test('a server that speaks plain text, or nothing, is no TLS server', async t => {
@@ -234,7 +237,7 @@ test('a server that speaks plain text, or nothing, is no TLS server', async t =>
   for (const address of [`127.0.0.1:${port}`, silent.address]) {
     assert.match(
       await server.meets({ secret: createSecret() }, address),
-      /the server: it does not speak TLS, or ended/,
+      /the server: it does not use TLS, or it closed/,
     );
   }
 });

@@ -143,14 +143,14 @@ export class TlsNet implements EncryptedNet {
         socket.destroy();
         const isPlain = isConnected && NOT_TLS.includes(codeOf(error));
         const cause = isPlain
-          ? new NotSecure('it does not speak TLS, or ended the connection', { cause: error })
+          ? new NotSecure('it does not use TLS, or it closed the connection', { cause: error })
           : error;
         const hint = isPlain
           ? 'if that server has no secret and no certificate, connect without them'
           : (handshakeHint(error) ?? connectHint(address, error));
         reject(cannotConnect('CONNECTION', address, isPlain ? cause.message : handshakeText(error), { cause, hint }));
       };
-      socket.setTimeout(timeoutMs, () => fail(new Error(`no answer within ${timeoutMs} ms`)));
+      socket.setTimeout(timeoutMs, () => fail(new Error(`no response within ${timeoutMs} ms`)));
       socket.once('error', fail);
       socket.once('connect', () => {
         isConnected = true;
@@ -159,7 +159,7 @@ export class TlsNet implements EncryptedNet {
       });
       socket.once('secureConnect', () => {
         try {
-          if (credentials.identify(socket).kind !== 'member') throw new Error('it shows the certificate of a client');
+          if (credentials.identify(socket).kind !== 'member') throw new Error('it presented a client certificate');
         } catch (error) {
           // Send this side's certificate first, so that the server can log the reason too.
           socket.end(() => socket.destroy());
@@ -198,7 +198,7 @@ function cannotConnect(
 /** Error codes from servers that do not speak TLS: they end the connection, or answer in plain text. */
 const NOT_TLS: readonly string[] = ['ECONNRESET', 'ERR_SSL_WRONG_VERSION_NUMBER'];
 
-const WRONG_CREDENTIALS = 'give this side the secret, or a certificate, of the cluster that this server belongs to';
+const WRONG_CREDENTIALS = 'use the secret or a certificate of the cluster that this server belongs to';
 
 /** The server probably does not speak TLS. */
 class NotSecure extends Error {}

@@ -19,7 +19,7 @@ export async function sendFile({ request, response, user }: Exchange, engine: En
     engine.whenSendable(error => (error === undefined ? resolve() : reject(error)));
   });
   const image = engine.image(database, user);
-  if (image === undefined) throw new Failure('NOT_FOUND', 'there is no such database', 404);
+  if (image === undefined) throw new Failure('NOT_FOUND', 'no such database', 404);
   try {
     response.writeHead(200, { 'content-type': 'application/vnd.sqlite3', 'content-length': image.size });
     if (request.method === 'HEAD') return void response.end();
@@ -37,10 +37,11 @@ export async function sendFile({ request, response, user }: Exchange, engine: En
 }
 
 /** What the client must know after it has sent a file in WAL mode. */
-const WAL_NOTE = `note: the file is in WAL mode. If a program has it open, or was killed, its newest rows are in another file, whose name ends
-in -wal, and are missing here. "dqlite-node import" reads both. Or end the program, run "PRAGMA wal_checkpoint(TRUNCATE)" with sqlite3, and
-send the file again with ?replace at the end of the URL.
-`;
+const WAL_NOTE =
+  'note: the file is in WAL mode. If an application has it open or was killed, its latest changes are in ' +
+  'the -wal file and were\nnot uploaded. "dqlite-node import" reads both files. Alternatively, stop the ' +
+  'application, run "PRAGMA wal_checkpoint(TRUNCATE)"\nwith sqlite3, and upload the file again with ' +
+  '?replace appended to the URL.\n';
 
 /** Writes a file into an empty database while it arrives; with \`?replace\`, in place of all that the database has. */
 export async function receiveFile(

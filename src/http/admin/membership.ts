@@ -41,16 +41,16 @@ export async function changeMembers(exchange: Exchange, node: AdministeredNode, 
 function changeOf(fields: Fields): MemberChange {
   const kind = (['assign', 'remove', 'transfer'] as const).find(name => fields[name] !== undefined);
   if (kind === undefined)
-    throw new Failure('REQUEST_INVALID', 'the request needs "transfer", "assign" or "remove" with the id of a member');
+    throw new Failure('REQUEST_INVALID', 'the request must contain "transfer", "assign" or "remove" with a member id');
   const id = text(fields, kind);
   if (!/^\d{1,20}$/.test(id))
-    throw new Failure('REQUEST_INVALID', `"${kind}" is the id of a member, as a text of digits`);
+    throw new Failure('REQUEST_INVALID', `"${kind}" must be a member id, as a string of digits`);
   if (kind !== 'assign') return { kind, id: BigInt(id) };
   const role = text(fields, 'role');
   if (!Object.hasOwn(clientRole, role))
     throw new Failure(
       'REQUEST_INVALID',
-      `"role" is ${Object.keys(clientRole).join(', ')}, not ${JSON.stringify(role)}`,
+      `"role" must be one of ${Object.keys(clientRole).join(', ')}, not ${JSON.stringify(role)}`,
     );
   return { kind, id: BigInt(id), role: clientRole[role as keyof typeof clientRole] };
 }

@@ -77,7 +77,7 @@ export class Operators {
       const address = /^\d{1,20}$/.test(member) ? this.#node.addressOf(BigInt(member)) : undefined;
       if (address === undefined) throw new Failure('NOT_FOUND', `no member has the id ${member}`, 404);
       if (await this.#leadership.forward(exchange, address, NO_BODY.body)) return;
-      throw new Failure('NO_ANSWER', `${address} does not answer`, 502);
+      throw new Failure('NO_ANSWER', `${address} is not responding`, 502);
     }
     sendText(exchange, 200, answer(Number(parameters.get('after') ?? 0)), 'application/json');
   }

@@ -53,7 +53,8 @@ function taskOf(database: string, fields: Fields): PastTask {
   if (fields['sql'] !== undefined) return { database, kind: 'read', sql: text(fields, 'sql') };
   const kind = text(fields, 'do');
   if (kind === 'changes') return { database, kind };
-  if (kind !== 'compare' && kind !== 'undo') throw new Failure('REQUEST_INVALID', '"do" is compare, changes or undo');
+  if (kind !== 'compare' && kind !== 'undo')
+    throw new Failure('REQUEST_INVALID', '"do" must be compare, changes or undo');
   const tables = fields['tables'] === undefined ? undefined : list(fields, 'tables').map(String);
   const flag = (name: string): boolean => fields[name] !== undefined && isWanted(fields, name);
   if (flag('missing') && tables === undefined) throw new Failure('REQUEST_INVALID', '"missing" needs "tables"');
@@ -64,7 +65,7 @@ function taskOf(database: string, fields: Fields): PastTask {
 function momentOf(at: unknown): PastMoment {
   if (typeof at === 'number' && Number.isSafeInteger(at) && at >= 0) return at;
   if (typeof at !== 'string') {
-    throw new Failure('REQUEST_INVALID', '"at" is a time such as "2026-12-24T09:30:00Z", or the number of an entry');
+    throw new Failure('REQUEST_INVALID', '"at" must be a time such as "2026-12-24T09:30:00Z", or a log index');
   }
   try {
     const moment = parseRestorePoint(at, '"at"', Date.now(), CLOCK_SKEW_MS);

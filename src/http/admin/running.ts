@@ -5,7 +5,7 @@ import { sendText, type Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { text, type Fields } from '../shape.ts';
 
-const CAUSE = 'an operator has ended it';
+const CAUSE = 'an operator canceled it';
 
 export function answerRunning(exchange: Exchange, { rights }: Engine, activities: Activities): void {
   rights.check(exchange.user, '', 'admin');
@@ -15,6 +15,6 @@ export function answerRunning(exchange: Exchange, { rights }: Engine, activities
 export function endRunning(exchange: Exchange, { rights }: Engine, activities: Activities, fields: Fields): void {
   rights.check(exchange.user, '', 'admin');
   const isEnded = activities.end(text(fields, 'end'), CAUSE);
-  if (!isEnded) throw new Failure('NOT_FOUND', 'it is over already', 404);
+  if (!isEnded) throw new Failure('NOT_FOUND', 'the statement or transaction has already finished', 404);
   sendText(exchange, 200, '{"ended":true}', 'application/json');
 }

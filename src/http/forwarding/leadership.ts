@@ -45,7 +45,7 @@ const RETRY_MS = 50;
 const REPLACED_MS = 1000;
 
 const noLeader = (): Failure =>
-  new Failure('NO_LEADER', 'the cluster has no leader: the majority of its voters must run', 503);
+  new Failure('NO_LEADER', 'the cluster has no leader: a majority of the voters must be running', 503);
 
 export class Leadership {
   readonly #node: LeadershipNode;

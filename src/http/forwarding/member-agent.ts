@@ -70,7 +70,7 @@ export class MemberAgent extends http.Agent {
     }
     connection.destroy();
     if (answer === 'foreign') throw new NoHttp(address);
-    if (answer !== 'refused') throw new Error(`${address} does not answer`);
+    if (answer !== 'refused') throw new Error(`${address} is not responding`);
     // A member that is stopping rejects clients, but accepts HTTP as the first request of a connection.
     begin(stream, (await net.connect(address, CONNECT_MS))(stream.handlers), encoded(HTTP, true));
   }

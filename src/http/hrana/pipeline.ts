@@ -27,7 +27,8 @@ export interface StreamKeeper {
 }
 
 const CLOSED_WITHIN =
-  'the client closed the stream before the end of its write transaction, which was rolled back. With the package libsql, prepare statements after BEGIN. MikroORM needs a dialect: docs/guides/orms.md';
+  'the client closed the stream during a write transaction, which was rolled back. With the libsql ' +
+  'package, prepare statements after BEGIN. MikroORM needs a dialect: see docs/guides/orms.md';
 
 /** The entries of a cursor are sent in pieces of about this many bytes. */
 const PIECE_SIZE = 16 * 1024;
@@ -52,7 +53,7 @@ export async function pipeline(
     const start = writer.offset;
     try {
       const request = object(value, 'requests');
-      if (isClosed) throw new Failure('STREAM_EXPIRED', 'the stream was closed by the request before');
+      if (isClosed) throw new Failure('STREAM_EXPIRED', 'the stream was closed by an earlier request');
       ascii(writer, '{"type":"ok","response":');
       if (isClose(request)) {
         isClosed = true;
@@ -108,7 +109,7 @@ export async function cursor(
   const gone = (): void => stream.endResult();
   const begin = (): void => {
     // Nobody would use the baton.
-    if (response.destroyed) throw new Failure('CLOSED', 'the client has gone');
+    if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
     hasBegun = true;
     // The next request may come before the client has read all entries, and on another connection.
     const state = isComplete || list(batch, 'steps').length <= 1 ? stream.state : 'settings';
@@ -133,7 +134,7 @@ export async function cursor(
     }
   };
   const flush = async (): Promise<void> => {
-    if (hasBegun && response.destroyed) throw new Failure('CLOSED', 'the client has gone');
+    if (hasBegun && response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
     if (writer.offset >= PIECE_SIZE) await send();
   };
   try {

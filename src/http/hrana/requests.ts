@@ -178,7 +178,7 @@ export class HranaStream {
       case 'get_autocommit':
         return json(writer, { type, is_autocommit: this.#isAutocommit });
       default:
-        throw new Failure('REQUEST_INVALID', `there is no request of type ${named(type)}`);
+        throw new Failure('REQUEST_INVALID', `unknown request type ${named(type)}`);
     }
     return json(writer, { type });
   }
@@ -292,7 +292,7 @@ export class HranaStream {
       case 'error': {
         const step = integer(condition, 'step');
         if (step < 0 || step >= succeeded.length) {
-          throw new Failure('REQUEST_INVALID', `a condition refers to step ${step}, which is not before its own`);
+          throw new Failure('REQUEST_INVALID', `a condition refers to step ${step}, which is not an earlier step`);
         }
         return succeeded[step] === (condition['type'] === 'ok');
       }
@@ -305,7 +305,7 @@ export class HranaStream {
       case 'is_autocommit':
         return this.#isAutocommit;
       default:
-        throw new Failure('REQUEST_INVALID', `there is no condition of type ${named(condition['type'])}`);
+        throw new Failure('REQUEST_INVALID', `unknown condition type ${named(condition['type'])}`);
     }
   }
 
@@ -392,13 +392,12 @@ export class HranaStream {
 }
 
 const replaced = (): Failure => {
-  const reason =
-    'the stream has ended because another node leads now: a transaction that was not committed was rolled back';
+  const reason = 'the stream was closed because the leader changed: any open transaction was rolled back';
   return new Failure('STREAM_EXPIRED', reason);
 };
 
 function lost({ failure: { code, message, status }, state }: Loss): StreamLost {
-  const settings = '. Connect again: temporary tables, settings or stored texts may be gone';
+  const settings = '. Reconnect: temporary tables, settings and stored SQL may have been lost';
   return new StreamLost(code, state === 'settings' ? message + settings : message, status);
 }
 
@@ -418,7 +417,7 @@ function parametersOf(statement: Fields): Parameters {
     return [text(fields, 'name'), valueOf(object(fields['value'], 'value'))] as const;
   });
   const values = new Map(named);
-  if (values.size < named.length) throw new Failure('REQUEST_INVALID', 'two of the "named_args" have the same name');
+  if (values.size < named.length) throw new Failure('REQUEST_INVALID', '"named_args" contains a duplicate name');
   const positional = list(statement, 'args').map(argument => valueOf(object(argument, 'args')));
   return { positional, named: values };
 }
@@ -430,7 +429,7 @@ function valueOf(value: Fields): SqlValue {
     case 'integer': {
       if (typeof value['value'] === 'number' && Math.abs(value['value']) > Number.MAX_SAFE_INTEGER) {
         // The parser may have changed the last digits.
-        throw new Failure('REQUEST_INVALID', 'an integer beyond 2^53 must be a text in JSON, not a number');
+        throw new Failure('REQUEST_INVALID', 'an integer beyond 2^53 must be sent as a JSON string, not a number');
       }
       const digits = value['value'];
       if (Number.isInteger(digits)) return BigInt(digits as number);
@@ -445,11 +444,11 @@ function valueOf(value: Fields): SqlValue {
     case 'blob': {
       const bytes = decodeBase64(text(value, 'base64'));
       if (bytes !== undefined) return bytes;
-      throw new Failure('REQUEST_INVALID', 'an argument of type blob is not base64');
+      throw new Failure('REQUEST_INVALID', 'a blob argument is not valid base64');
     }
     default:
   }
-  throw new Failure('REQUEST_INVALID', `an argument of type ${named(value['type'])} is no value of SQL`);
+  throw new Failure('REQUEST_INVALID', `an argument of type ${named(value['type'])} is not a valid SQL value`);
 }
 
 /** Returns the byte string by which the engine knows a database. */

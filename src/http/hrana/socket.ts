@@ -152,13 +152,13 @@ export class HranaSocket {
         failure = failureOf(error);
       } catch {
         this.#host.defect(error);
-        return this.#socket.close(INTERNAL_ERROR, 'internal error: see the log of the node');
+        return this.#socket.close(INTERNAL_ERROR, "internal error: see the node's log");
       }
       json(writer, { type: 'response_error', request_id: id, error: failure.report });
       if (error instanceof Misdirected) {
         // The client connects again and then reaches the new leader.
         this.#socket.send(writer.written(), { binary: false });
-        return this.#socket.close(RESTART, 'another node leads');
+        return this.#socket.close(RESTART, 'the leader changed');
       }
     }
     return new Promise(resolve =>
@@ -195,7 +195,7 @@ export class HranaSocket {
         return json(writer, { type });
       case 'fetch_cursor': {
         const cursor = this.#cursors.get(integer(request, 'cursor_id'));
-        if (cursor === undefined) throw new Failure('REQUEST_INVALID', 'there is no cursor with this id');
+        if (cursor === undefined) throw new Failure('REQUEST_INVALID', 'no such cursor');
         const { entries, isDone } = await cursor.entries.fetch(integer(request, 'max_count'));
         return writer.raw(Buffer.from(`{"type":"fetch_cursor","entries":[${entries.join(',')}],"done":${isDone}}`));
       }
@@ -218,8 +218,9 @@ export class HranaSocket {
   }
 
   #open(id: number): void {
-    if (this.#streams.has(id)) throw new Failure('REQUEST_INVALID', `stream ${id} is open already`);
-    if (this.#streams.size >= MAX_STREAMS) throw new Failure('LIMIT', `${MAX_STREAMS} streams are open already`);
+    if (this.#streams.has(id)) throw new Failure('REQUEST_INVALID', `stream ${id} is already open`);
+    if (this.#streams.size >= MAX_STREAMS)
+      throw new Failure('LIMIT', `too many open streams: the limit is ${MAX_STREAMS}`);
     const hrana = new HranaStream(this.#host, this.#texts);
     const stream = { hrana, last: Promise.resolve() };
     this.#streams.set(id, stream);
@@ -235,8 +236,9 @@ export class HranaSocket {
 
   #openCursor(request: Fields): void {
     const id = integer(request, 'cursor_id');
-    if (this.#cursors.has(id)) throw new Failure('REQUEST_INVALID', `cursor ${id} is open already`);
-    if (this.#cursors.size >= MAX_CURSORS) throw new Failure('LIMIT', `${MAX_CURSORS} cursors are open already`);
+    if (this.#cursors.has(id)) throw new Failure('REQUEST_INVALID', `cursor ${id} is already open`);
+    if (this.#cursors.size >= MAX_CURSORS)
+      throw new Failure('LIMIT', `too many open cursors: the limit is ${MAX_CURSORS}`);
     const stream = this.#streamOf(request);
     const batch = object(request['batch'], 'batch');
     const unread = new UnreadAnswer(this.#host.engine.unread, () => this.#socket.terminate());
@@ -270,7 +272,7 @@ export class HranaSocket {
   #streamOf(request: Fields): Stream {
     const id = integer(request, 'stream_id');
     const stream = this.#streams.get(id);
-    if (stream === undefined) throw new Failure('REQUEST_INVALID', `there is no stream ${id}`);
+    if (stream === undefined) throw new Failure('REQUEST_INVALID', `no such stream: ${id}`);
     return stream;
   }
 

@@ -38,7 +38,7 @@ const POLICY_VIOLATION = 1008;
 const PROTOCOL_ERROR = 1002;
 const RESTART = 1012;
 const TRY_AGAIN = 1013;
-const STOPPING = 'this node is being stopped';
+const STOPPING = 'this node is shutting down';
 
 interface Link {
   readonly inbox: Inbox;
@@ -113,7 +113,7 @@ export class Sockets {
   /** Closes the connections whose token is not accepted any more. */
   closeRefused(access: Access): void {
     for (const { inbox, user } of this.#open.values()) {
-      if (user !== undefined && !access.isAccepted(user)) inbox.close(POLICY_VIOLATION, 'the token was removed');
+      if (user !== undefined && !access.isAccepted(user)) inbox.close(POLICY_VIOLATION, 'the token was revoked');
     }
   }
 
@@ -158,7 +158,7 @@ export class Sockets {
       if (message?.['type'] === 'request') socket.received(message, data.length);
       // Clients may send a new token at any time. It changes nothing.
       else if (message?.['type'] === 'hello') client.send('{"type":"hello_ok"}', { binary: false });
-      else inbox.close(PROTOCOL_ERROR, 'this is no message of Hrana');
+      else inbox.close(PROTOCOL_ERROR, 'invalid Hrana message');
     });
   }
 
@@ -204,7 +204,7 @@ export class Sockets {
       if (leader.readyState === leader.OPEN) leader.pong(data);
     });
     leader.on('error', error => {
-      inbox.close(TRY_AGAIN, error instanceof NoHttp ? error.message : `the connection to ${address} broke`);
+      inbox.close(TRY_AGAIN, error instanceof NoHttp ? error.message : `the connection to ${address} was lost`);
     });
     leader.on('close', (code, reason) => {
       agent.destroy();

@@ -29,9 +29,12 @@ export class StoredTexts {
   store(request: Fields): void {
     const id = integer(request, 'sql_id');
     const sql = text(request, 'sql');
-    if (this.#texts.has(id)) throw new Failure('REQUEST_INVALID', `there is a stored SQL text ${id} already`);
+    if (this.#texts.has(id)) throw new Failure('REQUEST_INVALID', `SQL id ${id} is already in use`);
     if (this.#texts.size >= MAX_TEXTS || this.#length + sql.length > MAX_TEXT_LENGTH) {
-      throw new Failure('LIMIT', `more than ${MAX_TEXTS} SQL texts, or ${MAX_TEXT_LENGTH} characters, are stored`);
+      throw new Failure(
+        'LIMIT',
+        `too much stored SQL: the limit is ${MAX_TEXTS} strings or ${MAX_TEXT_LENGTH} characters`,
+      );
     }
     this.#budget.take(sql.length, this.#length);
     this.#texts.set(id, sql);
@@ -62,7 +65,7 @@ export class StoredTexts {
     if ((request['sql'] ?? undefined) !== undefined) return standard(text(request, 'sql'));
     const id = integer(request, 'sql_id');
     const sql = this.#texts.get(id);
-    if (sql === undefined) throw new Failure('REQUEST_INVALID', `there is no stored SQL text ${id}`);
+    if (sql === undefined) throw new Failure('REQUEST_INVALID', `no stored SQL with id ${id}`);
     return sql;
   }
 }

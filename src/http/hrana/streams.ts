@@ -52,7 +52,7 @@ export class Streams {
   /** Throws Failure if a new stream would be one too many. */
   admit({ hasRun }: HranaStream): void {
     if (!hasRun && this.#kept.size >= MAX_STREAMS) {
-      throw new Failure('LIMIT', `${MAX_STREAMS} streams are open on this node`, 503);
+      throw new Failure('LIMIT', `too many open streams on this node: the limit is ${MAX_STREAMS}`, 503);
     }
   }
 
@@ -134,18 +134,21 @@ export class Streams {
   }
 }
 
-const GONE = 'this node has no stream for the baton: a transaction that was not committed was rolled back';
+const GONE = 'this node has no stream for the baton: any open transaction was rolled back';
 
 const idle = (): Failure => {
   const limits = `${WRITER_IDLE_MS / 1000} s with a write transaction, or ${IDLE_MS / 1000} s without`;
-  return new Failure('STREAM_EXPIRED', `the stream was idle for ${limits}: an open transaction was rolled back`);
+  return new Failure(
+    'STREAM_EXPIRED',
+    `the stream expired after being idle (${limits}): any open transaction was rolled back`,
+  );
 };
 
 /** The message says nothing about the stream, which may go on, or may have been closed after a COMMIT. */
 const reused = (): Failure =>
   new Failure(
     'BATON_REUSED',
-    'the baton was already used, and this request did nothing: the answer to the earlier request has the outcome',
+    'the baton was already used, so this request was not executed: see the response to the earlier request for its outcome',
   );
 
 /** Describes a stream of a node that does not know it any more, or cannot be reached. */

@@ -6,7 +6,7 @@
 import { SqliteError } from '../../engine/index.ts';
 import { Failure, failureOf, outcomeUnknown } from '../failure.ts';
 
-const UNKNOWN = outcomeUnknown('the leader was replaced');
+const UNKNOWN = outcomeUnknown('the leader changed');
 /** The key was found or stored, for this request (200) or for a different one (422). */
 const SETTLED = [200, 422];
 
@@ -31,7 +31,7 @@ export class Doubt {
   final(error: unknown): unknown {
     if (!isExpected(error)) return error;
     const { status, message } = failureOf(error);
-    return this.#hides(status) ? outcomeUnknown(`the leader was replaced, and the retry failed (${message})`) : error;
+    return this.#hides(status) ? outcomeUnknown(`the leader changed, and the retry failed (${message})`) : error;
   }
 
   #hides(status: number): boolean {

@@ -19,10 +19,10 @@ export function keyOf({ headers }: IncomingMessage, fields: Fields): string | un
   const { 'idempotency-key': key } = headers;
   if (key === undefined || onlyReads(fields)) return undefined;
   if (typeof key !== 'string' || !/^[\x20-\x7e]+$/.test(key)) {
-    throw new Failure('REQUEST_INVALID', 'an Idempotency-Key is a text of ASCII characters');
+    throw new Failure('REQUEST_INVALID', 'the Idempotency-Key must be an ASCII string');
   }
   if (!endsTransaction(fields)) return key;
-  const message = 'with an Idempotency-Key the statements are one transaction: leave out BEGIN, COMMIT and ROLLBACK';
+  const message = 'a request with an Idempotency-Key runs as one transaction: remove BEGIN, COMMIT and ROLLBACK';
   throw new Failure('REQUEST_INVALID', message);
 }
 
@@ -58,7 +58,8 @@ async function answer(sql: PlainSql, { key, fingerprint, run }: KeyedRequest, { 
     const [stored, request] = (await rowsOf(sql, ONCE.readRequest, key))[0]!;
     // The client's `once`, and nodes of version 0.3.0, store no fingerprint.
     if (request !== null && request !== (await fingerprint())) {
-      const message = 'this Idempotency-Key was used with a different request, so nothing was run: send a new key';
+      const message =
+        'this Idempotency-Key was already used with a different request, so nothing was executed: use a new key';
       throw new Failure('IDEMPOTENCY_KEY_REUSED', message, 422);
     }
     writer.raw(encodeUtf8(String(stored)));

@@ -63,7 +63,7 @@ export class PlainSql {
   async execute(fields: Fields, output: Output): Promise<void> {
     const other = Object.keys(fields).find(name => name !== 'sql' && !(name === 'args' && isEmpty(fields[name])));
     if (other !== undefined) {
-      const message = `"execute" takes only "sql", not ${JSON.stringify(other)}: "query" and "batch" take "args"`;
+      const message = `"execute" accepts only "sql", not ${JSON.stringify(other)}: use "query" or "batch" to pass "args"`;
       throw new Failure('REQUEST_INVALID', message);
     }
     await this.#whole(() => this.#run(text(fields, 'sql'), 'script', { positional: [], named: new Map() }, output));
@@ -72,7 +72,7 @@ export class PlainSql {
   /** Runs statements in one transaction and writes the results of all. */
   async batch(fields: Fields, output: Output): Promise<void> {
     // `list` takes a missing field for an empty list: a misspelt name would do nothing, without an error.
-    if (fields['statements'] === undefined) throw new Failure('REQUEST_INVALID', 'the request has no "statements"');
+    if (fields['statements'] === undefined) throw new Failure('REQUEST_INVALID', 'the request is missing "statements"');
     if (this.#session.inTransaction) return this.#statements(fields, output);
     const { writer } = output;
     const ignored = writer.offset;
@@ -98,7 +98,7 @@ export class PlainSql {
         throw new Failure(code, `statement ${position + 1}: ${message}; nothing was changed`, status, extendedCode);
       }
       if (!this.#session.inTransaction) {
-        const message = `statement ${position + 1} ended the transaction of the batch, and the rest was not run`;
+        const message = `statement ${position + 1} ended the batch's transaction, so the remaining statements were not executed`;
         throw new Failure('REQUEST_INVALID', message);
       }
     }
@@ -110,7 +110,8 @@ export class PlainSql {
     const { inTransaction } = this.#session;
     await work();
     if (inTransaction || !this.#session.inTransaction) return;
-    const message = 'the SQL ends within a transaction, so nothing of that was saved: add COMMIT, or send it to /batch';
+    const message =
+      'the SQL left a transaction open, so it was rolled back: add COMMIT, or send the statements to /batch';
     throw new Failure('REQUEST_INVALID', message);
   }
 
@@ -154,7 +155,7 @@ function valueOf(value: unknown, json: string): SqlValue {
     if (Number.isSafeInteger(value)) return BigInt(value);
     if (!Number.isInteger(value) || !hasDigits(json, value)) return value;
     // The parser may have changed the last digits.
-    const message = `a whole number beyond 2^53 in args must be {"integer":"<digits>"} or {"real":${value}}`;
+    const message = `an integer beyond 2^53 in args must be sent as {"integer":"<digits>"} or {"real":${value}}`;
     throw new Failure('REQUEST_INVALID', message);
   }
   const fields = object(value, 'args');
@@ -165,11 +166,11 @@ function valueOf(value: unknown, json: string): SqlValue {
     if (typeof base64 === 'string') {
       const bytes = decodeBase64(base64);
       if (bytes !== undefined) return bytes;
-      throw new Failure('REQUEST_INVALID', 'a BLOB in args is not base64');
+      throw new Failure('REQUEST_INVALID', 'a BLOB in args is not valid base64');
     }
   }
   const known = '{"integer":"9007199254740993"}, {"real":1} and {"base64":"..."}';
-  throw new Failure('REQUEST_INVALID', `an object in args is no value: it must be one of ${known}`);
+  throw new Failure('REQUEST_INVALID', `an object in args is not a valid value: it must be one of ${known}`);
 }
 
 /** Returns whether JSON has a number with all its digits, and not as `1e300` or `1.0`, which is a REAL. */

@@ -38,7 +38,8 @@ export async function streamRows(
 ): Promise<void> {
   const { response, user } = exchange;
   if (allowsChanges(fields) && keyOf(exchange.request, fields) !== undefined) {
-    const message = 'answers of /rows are not kept, so it takes no Idempotency-Key: send the write to /query';
+    const message =
+      '/rows does not support Idempotency-Key, because its responses are not stored: send the write to /query';
     throw new Failure('REQUEST_INVALID', message);
   }
   const dialect = { storedValues: true, strictNames: true, isReader: !allowsChanges(fields) };
@@ -50,7 +51,7 @@ export async function streamRows(
   const writer = new Writer(1024);
   const unread = new UnreadAnswer(engine.unread, () => response.destroy());
   const flush = async (): Promise<void> => {
-    if (response.destroyed) throw new Failure('CLOSED', 'the client has gone');
+    if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
     if (!response.headersSent) response.writeHead(200, { 'content-type': 'application/x-ndjson' });
     if (writer.offset > 0) await sendPiece(response, writer, unread);
   };

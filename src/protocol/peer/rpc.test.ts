@@ -189,7 +189,7 @@ test('what cannot be a message is refused', () => {
     ['no header', raw(6n), /empty header/],
     ['a header too long', tooLong, /header of 4194305 bytes, the limit is 4194304/],
     ['an absurd header', absurd, /header size: number too large/],
-    ['an incomplete header', raw(6n, 1n, 2n), /last term: 8 bytes wanted, 0 left at offset 16/],
+    ['an incomplete header', raw(6n, 1n, 2n), /last term: expected 8 bytes, but only 0 remain at offset 16/],
     ['an absurd term', raw(6n, 2n ** 63n, 1n, 1n), /term: number too large/],
     ['an absurd index', raw(1n, 1n, 2n ** 63n, 1n, 0n, 0n), /previous index: number too large/],
     ['more entries than there is room', raw(1n, 1n, 0n, 0n, 0n, 3n, 1n, 1n), /3 entries in 16 bytes/],
@@ -200,7 +200,7 @@ test('what cannot be a message is refused', () => {
     ['candidate 0', raw(3n, 1n, 0n, 1n, 1n, 0n), /candidate 0/],
     ['a snapshot of nothing', raw(5n, 1n, 0n, 0n, 0n, 0n, 0n), /snapshot of nothing/],
     ['a configuration that is none', raw(5n, 1n, 9n, 1n, 1n, 8n, 0n, 0n), /configuration format 0/],
-    ['a configuration that is too long', raw(5n, 1n, 9n, 1n, 1n, 99n, 0n, 0n), /configuration: 99 bytes wanted/],
+    ['a configuration that is too long', raw(5n, 1n, 9n, 1n, 1n, 99n, 0n, 0n), /configuration: expected 99 bytes/],
   ];
   for (const [name, bytes, message] of cases) {
     assert.throws(() => parse([bytes]), { name: 'DecodeError', message }, name);

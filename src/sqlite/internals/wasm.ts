@@ -147,7 +147,7 @@ export async function instantiate(): Promise<SqliteModule> {
   const module = (await init()) as unknown as SqliteModule;
   const version = module.capi.sqlite3_libversion();
   if (version !== EXPECTED_VERSION) {
-    throw new DqliteError('UNSUPPORTED', `SQLite ${version} was found, ${EXPECTED_VERSION} is needed`, {
+    throw new DqliteError('UNSUPPORTED', `found SQLite ${version}, but ${EXPECTED_VERSION} is required`, {
       hint: 'install exactly @sqlite.org/sqlite-wasm 3.54.1-build1',
     });
   }

@@ -30,7 +30,7 @@ export function bindAll(statement: Statement, { positional, named }: Parameters)
     if (code !== SQLITE_OK) throw statement.connection.error(code);
   }
   if (positional.length > parameterCount) {
-    throw invalid(`there are ${positional.length} values for ${parameterCount} parameters`);
+    throw invalid(`${positional.length} values were supplied for ${parameterCount} parameters`);
   }
   for (const name of unused) throw invalid(`the statement has no parameter ${name}`);
 }
@@ -45,7 +45,7 @@ function bind(statement: Statement, index: number, value: SqlValue): number {
   if (typeof value === 'bigint') {
     if (value >= -MAX_INT32 && value < MAX_INT32) return exports.sqlite3_bind_int(pointer, index, Number(value));
     if (value >= -MAX_INT64 && value < MAX_INT64) return exports.sqlite3_bind_int64(pointer, index, value);
-    throw invalid(`${value} does not fit into 64 bits`);
+    throw invalid(`${value} does not fit in 64 bits`);
   }
   const isText = typeof value === 'string';
   const bytes = isText ? encodeUtf8(value) : value;

@@ -114,7 +114,7 @@ export class JsonRows implements RowWriter {
       if (column > 0) short(writer, COMMA);
       this.#writeValue(writer, column);
       if (writer.offset - start > this.#maxRowBytes) {
-        throw new SqliteError(SQLITE_TOOBIG, `a row of the result is larger than ${this.#maxRowBytes} bytes`);
+        throw new SqliteError(SQLITE_TOOBIG, `a result row is larger than ${this.#maxRowBytes} bytes`);
       }
     }
     short(writer, afterRow);
