@@ -1,5 +1,5 @@
-# Builds the image from the packed program: npm ci && npm pack && docker build -t dqlite-node:0.3.0 -f deploy/Dockerfile .
-# Debian's image has the program flock, which keeps a second container off a volume in use.
+# Builds the image from the npm package: npm ci && npm pack && docker build -t dqlite-node:0.3.0 -f deploy/Dockerfile .
+# The Debian image includes flock, which stops a second container from using the same volume.
 FROM node:24-slim
 
 COPY dqlite-node-*.tgz /tmp/
@@ -7,11 +7,11 @@ RUN npm install --global /tmp/dqlite-node-*.tgz \
   && rm -rf /tmp/dqlite-node-*.tgz /root/.npm \
   && install -d -o node -g node -m 0700 /var/lib/dqlite-node
 
-# The user "node" as a number, because Kubernetes checks that it is not root.
+# The "node" user. The ID is numeric so that Kubernetes can verify that it is not root.
 USER 1000:1000
 
-# `docker run --memory` limits a node: 2.2 times the size of its databases, and 400 MiB (docs/operations/running-a-cluster.md, "Memory and
-# disk").
-# Without a shell or npx between, so that SIGTERM reaches the program.
+# Set `docker run --memory` to 2.2 times the size of the databases, plus 400 MiB
+# (docs/operations/running-a-cluster.md, "Memory and disk").
+# Run node directly, because a shell or npx would not forward SIGTERM.
 ENTRYPOINT ["node", "--heap-growing-percent=300", "/usr/local/bin/dqlite-node"]
 CMD ["--help"]

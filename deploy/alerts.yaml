@@ -1,5 +1,5 @@
-# Alerts for Prometheus (rule_files in prometheus.yml). The job of the nodes is called `dqlite`, as in docs/operations/monitoring.md, which says more about
-# each alert. With several clusters, give each a job of its own, and change the first expression.
+# Prometheus alerting rules. Add this file to rule_files in prometheus.yml. docs/operations/monitoring.md describes each alert.
+# The rules assume a scrape job named `dqlite`. For several clusters, use one job per cluster and adjust the first expression.
 groups:
   - name: dqlite
     rules:
@@ -8,32 +8,32 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: 'The node at {{ $labels.instance }} does not answer.'
-          description: 'See whether its process runs. With three voters, writes stop when another node fails.'
+          summary: 'The node at {{ $labels.instance }} is not responding.'
+          description: 'Check that its process is running. With three voters, one more failure stops all writes.'
 
       - alert: DqliteNoLeader
         expr: max by (job) (dqlite_leader) == 0
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: 'No node of {{ $labels.job }} leads: all writes fail.'
-          description: 'A majority of the voters must run and reach each other. `dqlite-node status` shows what each node answers.'
+          summary: '{{ $labels.job }} has no leader. All writes are failing.'
+          description: 'A majority of the voters must be running and able to reach each other. Run `dqlite-node status` to see the state of each node.'
 
       - alert: DqliteCutOff
         expr: dqlite_leader_known == 0 and on (job) max by (job) (dqlite_leader) == 1
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: 'The node at {{ $labels.instance }} does not reach the leader.'
-          description: 'Look at the network between this node and the others.'
+          summary: 'The node at {{ $labels.instance }} cannot reach the leader.'
+          description: 'Check the network between this node and the others.'
 
       - alert: DqliteMemberGone
         expr: dqlite_member_up == 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: 'The leader does not hear from {{ $labels.member }}.'
-          description: 'See whether this node runs, and whether the leader at {{ $labels.instance }} reaches it.'
+          summary: 'The leader has lost contact with {{ $labels.member }}.'
+          description: 'Check that the member is running and that the leader at {{ $labels.instance }} can reach it.'
 
       - alert: DqliteMemberBehind
         expr: dqlite_member_lag_seconds > 60
@@ -41,47 +41,47 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.member }} is {{ $value | humanizeDuration }} behind the leader.'
-          description: 'Its disk or its network is too slow, unless it has just joined. If the leader fails, this node may not take over.'
+          description: 'Unless it has just joined, its disk or network is too slow. It may be unable to take over if the leader fails.'
 
       - alert: DqliteManyElections
         expr: max by (job) (changes(dqlite_term[15m])) > 5
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.job }} has elected a leader {{ $value }} times in 15 minutes.'
-          description: 'The network or a disk is slower than `--latency-ms` says, or a node gets too little processor time.'
+          summary: '{{ $labels.job }} has had {{ $value }} leader elections in 15 minutes.'
+          description: 'The network or a disk is slower than `--latency-ms` allows, or a node is short of CPU.'
 
       - alert: DqliteSlowDisk
         expr: histogram_quantile(0.99, rate(dqlite_log_write_duration_seconds_bucket[5m])) > 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write.'
-          description: 'Every write of a client waits for the disks of a majority.'
+          summary: 'The p99 disk write latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}.'
+          description: 'Every client write waits for the disks of a quorum.'
 
       - alert: DqliteWritesWait
         expr: rate(dqlite_lock_wait_duration_seconds_sum[5m]) > 0.5
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'Writes on {{ $labels.instance }} wait for transactions of other clients.'
-          description: 'The console shows under Running who holds the write lock. Make these transactions shorter.'
+          summary: 'Writes on {{ $labels.instance }} are waiting for the write lock.'
+          description: 'The Running page of the web console shows which client holds the lock. Shorten its transactions.'
 
       - alert: DqliteArchiveBehind
         expr: dqlite_archive_writable == 0 or dqlite_archive_lag_seconds > 60
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: '{{ $labels.instance }} cannot write to the archive, or not quickly enough.'
-          description: 'What is written now could not be restored. The log of the node says why.'
+          summary: '{{ $labels.instance }} cannot write to the archive, or is falling behind.'
+          description: 'Recent writes are not being backed up. Check the log on that node for the cause.'
 
       - alert: DqliteArchiveWrong
         expr: dqlite_archive_proved == 0
         labels: { severity: critical }
         annotations:
-          summary: 'The archive differs from the databases of {{ $labels.instance }}.'
-          description: 'Run `dqlite-node verify`, which says what differs.'
+          summary: 'The archive does not match the databases on {{ $labels.instance }}.'
+          description: 'Run `dqlite-node verify` to see the differences.'
 
-      # A node has no verification time until its first verification, so the second part covers nodes that never manage one.
+      # A node has no verification time until its first verification, so the second clause covers nodes that never complete one.
       - alert: DqliteArchiveUnproved
         expr: >-
           time() - max by (job) (max_over_time(dqlite_archive_proved_time_seconds[6h])) > 3 * 86400
@@ -92,7 +92,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'The archive of {{ $labels.job }} has no recent verification.'
-          description: 'A follower verifies it 10 minutes after its start, and then daily. Run `dqlite-node verify`, which says why that fails.'
+          description: 'A follower verifies it 10 minutes after startup, and then daily. Run `dqlite-node verify` to see why verification fails.'
 
       # Delete this rule if the cluster runs without an archive on purpose.
       - alert: DqliteNoArchive

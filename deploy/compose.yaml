@@ -1,18 +1,18 @@
-# Three nodes on one machine, to develop and to try things out: if the machine fails, all of them do (docs/operations/deployment.md).
+# Three nodes on one machine, for development and evaluation. If the machine fails, all nodes fail (docs/operations/deployment.md).
 name: dqlite
 
 x-node: &node
   image: dqlite-node:0.3.0
   environment:
-    DQLITE_SECRET: ${DQLITE_SECRET:?write it into the file .env, as docs/operations/deployment.md says}
+    DQLITE_SECRET: ${DQLITE_SECRET:?set it in the .env file, see docs/operations/deployment.md}
   restart: unless-stopped
-  # Docker's default of 10 s can be too short for a node that hands over its lead while clients are busy.
+  # Docker's default of 10 s can be too short for a leadership transfer under load.
   stop_grace_period: 30s
   healthcheck:
     test: [CMD, node, -e, "fetch('http://127.0.0.1:8081/ready').then(({ ok }) => process.exit(ok ? 0 : 1))"]
     interval: 10s
     timeout: 10s
-    # A node answers when it has loaded its databases.
+    # A node does not respond until it has loaded its databases.
     start_period: 1h
 
 services:

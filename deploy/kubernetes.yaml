@@ -1,4 +1,4 @@
-# Three nodes, spread over the machines. First create the Secret "dqlite" (docs/operations/deployment.md).
+# A three-node cluster, spread across hosts. Create the Secret "dqlite" first (docs/operations/deployment.md).
 apiVersion: v1
 kind: Service
 metadata:
@@ -6,7 +6,7 @@ metadata:
   labels: { app: dqlite }
 spec:
   clusterIP: None
-  # Members must find each other before they are ready: without a majority, none of them is.
+  # No pod is ready without a quorum, so members must be able to find each other before they are ready.
   publishNotReadyAddresses: true
   selector: { app: dqlite }
   ports:
@@ -29,9 +29,9 @@ metadata:
 spec:
   serviceName: dqlite
   replicas: 3
-  # The first node is not ready before the others run.
+  # Start all pods at once, because the first cannot become ready without the others.
   podManagementPolicy: Parallel
-  # In a rolling update, a restarted member has this time to catch up before the next one stops.
+  # During a rolling update, this is how long a restarted member has to catch up before the next one stops.
   minReadySeconds: 15
   selector:
     matchLabels: { app: dqlite }
@@ -55,7 +55,7 @@ spec:
             - --address=$(POD).dqlite.$(NAMESPACE).svc:9001
             - --bind=0.0.0.0:9001
             - --join=dqlite-0.dqlite.$(NAMESPACE).svc:9001,dqlite-1.dqlite.$(NAMESPACE).svc:9001,dqlite-2.dqlite.$(NAMESPACE).svc:9001
-            # Not the volume itself, which can hold "lost+found".
+            # Use a subdirectory, because the root of the volume can contain "lost+found".
             - --dir=/data/dqlite
             - --secret-file=/secret/cluster.secret
             - --http=0.0.0.0:8081
@@ -68,7 +68,7 @@ spec:
           ports:
             - { name: dqlite, containerPort: 9001 }
             - { name: http, containerPort: 8081 }
-          # A node answers when it has loaded its databases. Until then the other probes wait, for up to an hour.
+          # A node does not respond until it has loaded its databases. The other probes wait up to an hour for that.
           startupProbe:
             httpGet: { path: /health, port: http }
             periodSeconds: 5
@@ -83,8 +83,8 @@ spec:
             httpGet: { path: /ready, port: http }
             periodSeconds: 5
             timeoutSeconds: 5
-          # Enough for 700 MiB of databases: 2.2 times their size, and 400 MiB (docs/operations/running-a-cluster.md, "Memory and disk"). When
-          # the process has 80 % of the limit, writes that need more are refused.
+          # Enough for 700 MiB of databases: 2.2 times their size, plus 400 MiB (docs/operations/running-a-cluster.md, "Memory and disk").
+          # At 80% of the limit, the node rejects writes that need more space.
           resources:
             requests: { cpu: 500m, memory: 2Gi }
             limits: { memory: 2Gi }

@@ -1,10 +1,11 @@
 #!/bin/sh
-# Restarts the nodes of a cluster one at a time, and waits until the cluster can spare the next one (docs/operations/deployment.md).
+# Restarts the nodes of a cluster one at a time, waiting after each until it is safe to continue
+# (docs/operations/running-a-cluster.md, "Rolling restart and upgrade").
 #
 #   rolling-restart.sh STATUS RESTART NODE...
 #
 # STATUS is a "dqlite-node status" command. RESTART is a command that restarts $node, and returns after the old process
-# has ended. The script gives up if the cluster is not ready after WAIT_SECONDS (default 3600).
+# has exited. The script gives up if the cluster is not ready after WAIT_SECONDS (default 3600).
 set -eu
 
 if [ $# -lt 3 ]; then
@@ -24,7 +25,7 @@ wait_until_ready() {
     [ "$output" = "$shown" ] || printf '%s\n' "$output"
     shown=$output
     [ "$code" -ne 0 ] || return 0
-    # 2: the command line is wrong. 127: the command does not exist.
+    # 2: the command line is invalid. 127: the command does not exist.
     if [ "$code" -eq 2 ] || [ "$code" -eq 127 ] || [ "$(date +%s)" -ge "$deadline" ]; then
       echo 'The cluster is not ready: no further node is restarted.' >&2
       exit 1

@@ -39,7 +39,7 @@ test('a node has an hour to load its databases before it counts as hung', () => 
 });
 
 test('all files name the same memory for a node, which is enough under load', () => {
-  const rule = /([\d.]+) times [^,]+, and (\d+) MiB/;
+  const rule = /([\d.]+) times [^,]+, plus (\d+) MiB/;
   const numbersOf = (file: string): number[] => {
     const text = readFileSync(path.join(ROOT, file), 'utf8').replaceAll(/\s*\n# */g, ' ');
     const [, times, mib] = rule.exec(text) ?? [];

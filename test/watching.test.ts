@@ -21,7 +21,7 @@ const sources = readdirSync(path.join(ROOT, 'src'), { recursive: true, encoding:
   .join('\n');
 
 test('messages are those of the code', () => {
-  const messages = [...quotedIn('message | level'), ...quotedIn('message | what it means, what to do')];
+  const messages = [...quotedIn('message | level'), ...quotedIn('message | cause and solution')];
   assert.ok(messages.length > 15, `${messages.length} messages were found`);
   for (const message of messages) assert.ok(sources.includes(message), message);
 });
