@@ -1,8 +1,8 @@
 openapi: 3.1.0
 info:
-  title: dqlite-node, plain JSON
+  title: dqlite-node JSON API
   version: '1'
-  description: SQL over HTTP for scripts. docs/reference/http-api.md says who may use it, and what else the endpoint answers.
+  description: SQL over HTTP for scripts. See docs/reference/http-api.md for authentication and the other endpoints.
   license: { name: Apache-2.0, identifier: Apache-2.0 }
 servers:
   - url: http://127.0.0.1:8081
@@ -23,7 +23,7 @@ paths:
         { required: true, content: { application/json: { schema: { $ref: '#/components/schemas/Statement' } } } }
       responses:
         '200':
-          description: Done
+          description: OK
           headers: { dqlite-seen: { $ref: '#/components/headers/seen' } }
           content: { application/json: { schema: { $ref: '#/components/schemas/Result' } } }
         default: { $ref: '#/components/responses/Error' }
@@ -34,12 +34,12 @@ paths:
       - $ref: '#/components/parameters/seen'
     post:
       operationId: read
-      summary: Runs one statement that changes nothing, and returns its rows
+      summary: Runs one read-only statement and returns its rows
       requestBody:
         { required: true, content: { application/json: { schema: { $ref: '#/components/schemas/Statement' } } } }
       responses:
         '200':
-          description: Done
+          description: OK
           headers: { dqlite-seen: { $ref: '#/components/headers/seen' } }
           content: { application/json: { schema: { $ref: '#/components/schemas/Result' } } }
         default: { $ref: '#/components/responses/Error' }
@@ -47,10 +47,10 @@ paths:
     parameters: [{ $ref: '#/components/parameters/database' }]
     post:
       operationId: rows
-      summary: Runs one statement and streams its rows, one in each line
+      summary: Runs one statement and streams its rows, one per line
       description: >-
-        The first line has the columns, and the last one what the statement has changed, or the error. The statement may
-        change something only with "changes".
+        The first line lists the columns. The last line reports the changes or the error. Writes are rejected unless
+        "changes" is true.
       requestBody:
         required: true
         content:
@@ -60,13 +60,13 @@ paths:
                 - { $ref: '#/components/schemas/Statement' }
                 - { type: object, properties: { changes: { type: boolean, default: false } } }
       responses:
-        '200': { description: Done, content: { application/x-ndjson: { schema: { type: string } } } }
+        '200': { description: OK, content: { application/x-ndjson: { schema: { type: string } } } }
         default: { $ref: '#/components/responses/Error' }
   /{database}/execute:
     parameters: [{ $ref: '#/components/parameters/database' }, { $ref: '#/components/parameters/key' }]
     post:
       operationId: execute
-      summary: Runs all statements of a text, each for itself
+      summary: Runs a SQL script, committing each statement separately
       requestBody:
         required: true
         content:
@@ -75,7 +75,7 @@ paths:
               { type: object, required: [sql], properties: { sql: { type: string } }, additionalProperties: false }
       responses:
         '200':
-          description: Done
+          description: OK
           headers: { dqlite-seen: { $ref: '#/components/headers/seen' } }
           content: { application/json: { schema: { $ref: '#/components/schemas/Effect' } } }
         default: { $ref: '#/components/responses/Error' }
@@ -97,7 +97,7 @@ paths:
                   items: { oneOf: [{ type: string }, { $ref: '#/components/schemas/Statement' }] }
       responses:
         '200':
-          description: The transaction is committed
+          description: The transaction was committed
           headers: { dqlite-seen: { $ref: '#/components/headers/seen' } }
           content:
             application/json:
@@ -110,23 +110,23 @@ paths:
     parameters: [{ $ref: '#/components/parameters/database' }]
     get:
       operationId: download
-      summary: Returns the database as an SQLite file
+      summary: Downloads the database as a SQLite file
       responses:
         '200': { description: The file, content: { application/vnd.sqlite3: {} } }
         default: { $ref: '#/components/responses/Error' }
     put:
       operationId: upload
-      summary: Makes an SQLite file the content of a database, once all of it has arrived and was checked
+      summary: Uploads a SQLite file, which becomes visible after it passes an integrity check
       parameters:
         - name: replace
           in: query
           allowEmptyValue: true
-          description: The file takes the place of all that the database has. Without it the database must be empty
+          description: Replaces the contents of the database. Without this parameter, the database must be empty
           schema: { type: boolean }
       requestBody: { required: true, content: { application/vnd.sqlite3: {} } }
       responses:
         '201':
-          description: The content is committed. The text says if rows may be missing
+          description: The upload was committed. The body contains a warning if rows may be missing
           headers: { dqlite-seen: { $ref: '#/components/headers/seen' } }
           content: { text/plain: {} }
         default: { $ref: '#/components/responses/Error' }
@@ -135,29 +135,29 @@ components:
     token: { type: http, scheme: bearer }
   parameters:
     database:
-      { name: database, in: path, required: true, description: Created at its first use, schema: { type: string } }
+      { name: database, in: path, required: true, description: Created by the first write, schema: { type: string } }
     key:
       name: Idempotency-Key
       in: header
       description: >-
-        The first request with this key writes. A retry runs nothing and gets the first response. A request with a different
-        endpoint, SQL or arguments gets status 422 with the code IDEMPOTENCY_KEY_REUSED
+        Makes a write safe to retry. A retry returns the stored response without running anything. Reusing the key with a
+        different endpoint, SQL or arguments fails with status 422 and the code IDEMPOTENCY_KEY_REUSED
       schema: { type: string }
     reads:
       name: dqlite-reads
       in: header
-      description: With `local` the node answers a SELECT from its own copy, which can be a little behind
+      description: With `local`, the node answers a SELECT from its own replica, which can be stale
       schema: { type: string, enum: [leader, local], default: leader }
     seen:
       name: dqlite-seen
       in: header
-      description: A read token. The copy must have everything that was written before this token was issued
+      description: A read token. The read sees every write made before the token was issued
       schema: { type: string }
   headers:
-    seen: { description: A read token for everything that was written before the answer, schema: { type: string } }
+    seen: { description: A read token that covers all earlier writes, schema: { type: string } }
   responses:
     Error:
-      description: What went wrong. 421 to 504 say that nothing was done, except for the code OUTCOME_UNKNOWN
+      description: An error. With status 421 to 504 the request had no effect, unless the code is OUTCOME_UNKNOWN
       content:
         application/json:
           schema:
@@ -173,7 +173,7 @@ components:
       properties:
         sql: { type: string }
         args:
-          description: By position, or by name
+          description: Positional or named parameters
           oneOf:
             - { type: array, items: { $ref: '#/components/schemas/Argument' } }
             - { type: object, additionalProperties: { $ref: '#/components/schemas/Argument' } }
@@ -202,12 +202,12 @@ components:
       required: [rowsAffected, lastInsertId]
       properties:
         rowsAffected: { type: integer }
-        lastInsertId: { type: string, description: The rowid of the last row that was inserted }
+        lastInsertId: { type: string, description: The rowid of the last inserted row }
     Result:
       allOf:
         - { $ref: '#/components/schemas/Effect' }
         - type: object
-          description: A statement without columns has none of these
+          description: These properties are omitted if the statement returns no columns
           properties:
             columns: { type: array, items: { type: string } }
             types: { type: array, description: Declared types, items: { type: [string, 'null'] } }

@@ -40,11 +40,12 @@ async function cloned(t: TestContext): Promise<string> {
   return folder;
 }
 
-/** The commands and the program of the README up to the first cluster's answer to a program. */
+/** Runs the README's commands and examples, up to and including the client of the first cluster. */
 async function playFirstCluster(t: TestContext, cwd: string): Promise<void> {
   const ports = new Map<string, number>();
   const readme = blocksOf('README.md');
-  const blocks = readme.slice(0, readme.findIndex(({ language }) => language === 'ts') + 1);
+  const blocks = readme.slice(0, readme.findIndex(({ text }) => text.includes("from 'dqlite-node/client'")) + 1);
+  assert.ok(blocks.length > 0, 'the README has no client example');
   for (const [address] of blocks
     .map(({ text }) => text)
     .join('')
