@@ -18,7 +18,8 @@ export async function dial<Result>(
 ): Promise<Result> {
   const endMs = clock.monotonicMs() + timeoutMs;
   const connection = await ServerConnection.open(net, address, Math.min(CONNECT_MS, timeoutMs));
-  const late = (): void => connection.close(new DqliteError('TIMEOUT', `${address}: no answer within ${timeoutMs} ms`));
+  const late = (): void =>
+    connection.close(new DqliteError('TIMEOUT', `${address}: no response within ${timeoutMs} ms`));
   const timer = clock.setTimer(Math.max(0, endMs - clock.monotonicMs()), late);
   try {
     return await work(connection);

@@ -57,7 +57,7 @@ test('reads dates and times of day in the local zone, and bare numbers as log en
 test('rejects ambiguous, impossible and future times, and says why', () => {
   for (const [texts, message] of [
     [['05.12.2025 09:30', '12/05/2025', '5-12-25'], /the order of day and month in ".*" is ambiguous/],
-    [['2026-10-25 02:30', '2026-11-01 01:30 America/New_York'], /occurs twice, .* add [+-]0\d:00 or [+-]0\d:00/],
+    [['2026-10-25 02:30', '2026-11-01 01:30 America/New_York'], /occurs twice because .* add [+-]0\d:00 or [+-]0\d:00/],
     [['2026-03-29 02:30'], /does not exist/],
     [
       ['2026-12-24 09:30 CST', '2026-12-24 09:30 IST', '09:30 Mars/Olympus'],

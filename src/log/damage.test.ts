@@ -243,7 +243,11 @@ test('the newest snapshot is damaged, and the log does not reach back to the one
     if (unchanged) return;
     assert.equal(outcome.kind, 'refused', what);
     const { message } = outcome as { message: string };
-    assert.ok(message.includes(`/data: ${name}`) && /the state up to entry 8 of term 1; older/.test(message), message);
+    assert.ok(
+      message.includes(`/data: ${name}`) &&
+        /the state up to entry 8 of term 1; it cannot be rebuilt from older/.test(message),
+      message,
+    );
   };
   await forEachChange(/^snapshot-1-8/, 50, check, withoutHistory);
 });

@@ -217,7 +217,7 @@ export class Replica implements Replicator, CoreLoop {
       this.admitted();
       return this.step({ kind: 'found', snapshot });
     }
-    this.logger.info({ index: snapshot.index }, 'the snapshot of another node is installed');
+    this.logger.info({ index: snapshot.index }, 'installed a snapshot from another node');
     this.step({ kind: 'snapshotInstalled' });
   }
 

@@ -165,7 +165,10 @@ test('a statement that was prepared before a revocation is refused after it, and
   assert.equal(other.take().kind, 'result', 'the lock is free');
   assert.ok(isRefused(ask(world, prepared, requests.exec(insert.statement, 6))));
   const commit = world.exec(inTransaction, 'COMMIT');
-  assert.ok(commit.kind === 'failure' && /was rolled back: the rights/.test(commit.message), JSON.stringify(commit));
+  assert.ok(
+    commit.kind === 'failure' && /was rolled back: this client's permissions/.test(commit.message),
+    JSON.stringify(commit),
+  );
   assert.equal(world.exec(inTransaction, 'ROLLBACK').kind, 'result');
   assert.deepEqual(world.query(inTransaction, 'SELECT a FROM t'), [[1], [2], [5]]);
   world.close();

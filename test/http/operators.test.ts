@@ -54,7 +54,7 @@ test('a change of the cluster must be whole, and is refused with the reason', as
   const { members } = JSON.parse((await ask(address, '/status')).text) as { members: { id: string }[] };
   for (const [change, reason] of [
     [{}, 'the request must contain "transfer", "assign" or "remove"'],
-    [{ remove: 1 }, '"remove" in the request must be a text'],
+    [{ remove: 1 }, '"remove" in the request must be a string'],
     [{ remove: 'x' }, '"remove" must be a member id'],
     [{ assign: '1', role: 'boss' }, '"role" must be one of voter, standby, spare, not "boss"'],
     [{ assign: members[0]!.id, role: 'spare' }, 'the last voter cannot be removed or demoted'],

@@ -28,7 +28,7 @@ const SURVIVED_MS = 10_000;
 const DANGERS: readonly (readonly [message: string, delayMs: number])[] = [
   ['this node restores the archive', 800],
   ['the archive is restored as a new cluster', 8],
-  ['the cluster has an identity', 8],
+  ['cluster id assigned', 8],
 ];
 
 export async function simulateRecovery(options: SimulationOptions): Promise<SimulationReport> {

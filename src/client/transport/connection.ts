@@ -103,9 +103,9 @@ export class ServerConnection implements ConnectionHandlers {
     });
   }
 
-  /** Like `call`, but closes the connection if there is no answer within `limitMs`. */
+  /** Like `call`, but closes the connection if there is no response within `limitMs`. */
   async callWithin(clock: Clock, limitMs: number, request: Request): ReturnType<ServerConnection['call']> {
-    const late = (): void => this.close(new DqliteError('CONNECTION', `no answer within ${limitMs} ms`));
+    const late = (): void => this.close(new DqliteError('CONNECTION', `no response within ${limitMs} ms`));
     const timer = clock.setTimer(limitMs, late);
     try {
       return await this.call(request);

@@ -203,7 +203,7 @@ export class LeaderFinder {
     const { clock } = this.#host;
     const connection = await this.#dial(address);
     const timer = clock.setTimer(this.#timeoutMs, () =>
-      connection.close(new DqliteError('CONNECTION', `no answer within ${this.#timeoutMs} ms`)),
+      connection.close(new DqliteError('CONNECTION', `no response within ${this.#timeoutMs} ms`)),
     );
     try {
       const [named, clusterId] = await Promise.all([leaderNamedBy(connection), clusterOf(connection)]);

@@ -60,7 +60,7 @@ async function reach({ clock }: Host, objects: Objects, limitMs: number): Promis
   const expired = new Promise<never>((_resolve, reject) => (expire = reject));
   const timer = clock.setTimer(
     limitMs,
-    () => expire(new DqliteError('TIMEOUT', `no answer within ${limitMs} ms`)),
+    () => expire(new DqliteError('TIMEOUT', `no response within ${limitMs} ms`)),
     true,
   );
   return Promise.race([clustersIn(objects), expired]).finally(() => timer.cancel());
