@@ -88,6 +88,7 @@ export async function sql(args: string[]): Promise<number> {
     foreignKeys: onOrOff('foreign-keys', values['foreign-keys']),
     encoding: values.encoding,
     isInteractive,
+    reportsChanges: isInteractive || (text !== undefined && output.isTerminal),
     command: runCommand,
   });
   try {

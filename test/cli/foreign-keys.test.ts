@@ -73,7 +73,12 @@ const CASES: Readonly<Record<string, readonly [script: string, rows: string, cod
     BEGIN; INSERT INTO parent VALUES (5); ROLLBACK; SAVEPOINT s; ${ADOPT} RELEASE s;`,
     '1,2,3,4,9 / 1,2,9',
   ],
-  'a transaction without its end is not saved': [`BEGIN; ${OTHER} ${ORPHAN} ${ADOPT}`, '1,2 / 1,2', 1, /nothing of/],
+  'a transaction without its end is not saved': [
+    `BEGIN; ${OTHER} ${ORPHAN} ${ADOPT}`,
+    '1,2 / 1,2',
+    1,
+    /all later statements were rolled back/,
+  ],
   'a rebuild keeps child rows': [rebuild(), '1,2 / 1,2'],
   'a rebuild keeps child rows after other changes': [`BEGIN; ${ADOPT} ${rebuild()} COMMIT;`, '1,2,9 / 1,2'],
   'a rebuild keeps child rows if its PRAGMA is inside the transaction': [
@@ -102,9 +107,14 @@ const CASES: Readonly<Record<string, readonly [script: string, rows: string, cod
     `${OFF} BEGIN; ${OTHER} ${ORPHAN} COMMIT;`,
     '1,2 / 1,2,9',
     1,
-    /violated now/,
+    /left foreign key violations/,
   ],
-  'orphans that a script stores on request are reported': [`${OFF} ${DELETE}`, '2 / 1,2', 0, /violated now: child/],
+  'orphans that a script stores on request are reported': [
+    `${OFF} ${DELETE}`,
+    '2 / 1,2',
+    0,
+    /left foreign key violations: child/,
+  ],
   'empty lines at the end of a CSV file are no rows': [
     `CREATE TABLE line (a);\n.import blanks.csv line\nINSERT INTO parent SELECT 10 * rowid + a FROM line;`,
     '1,2,11,20,32 / 1,2',

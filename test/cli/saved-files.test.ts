@@ -61,16 +61,20 @@ for (const [name, content, options] of LOADED) {
 
 const REFUSED: readonly (readonly [name: string, content: string | Uint8Array, message: RegExp, schema?: string])[] = [
   ['windows-1252', windows1252, /people\.csv, line 3: invalid UTF-8\n.*--encoding windows-1252/],
-  ['semicolons', SEMICOLONS, /line 1 names one column, "id;name;paid"\n.*--separator ";"/],
+  ['semicolons', SEMICOLONS, /line 1 has only one column name, "id;name;paid"\n.*--separator ";"/],
   ['a title', `Report,,\n${SAMPLE}`, /line 1 has no name for 2 of 3 columns\n.*--skip 1/],
-  ['quotes in a value', SAMPLE.replace('Zoë', '"Zoë" Z.'), /line 3: text after the quote .*\n.*--no-quotes/],
+  [
+    'quotes in a value',
+    SAMPLE.replace('Zoë', '"Zoë" Z.'),
+    /line 3: unexpected text after a closing quote.*\n.*--no-quotes/,
+  ],
   [
     'another order',
     SAMPLE,
-    /line 1 names the columns in another order .*\n.*--header/,
+    /line 1 lists the columns in a different order .*\n.*--header/,
     'CREATE TABLE t (paid, name, id);',
   ],
-  ['nothing', '', /there is no table t, and no record that names its columns/],
+  ['nothing', '', /cannot create table t: the file has no header record/],
 ];
 
 for (const [name, content, message, schema] of REFUSED) {
@@ -80,11 +84,11 @@ for (const [name, content, message, schema] of REFUSED) {
 test('decimal commas in columns for numbers', async () => {
   assert.match(
     (await load(SEMICOLONS, '--separator ;')).stderr,
-    /^\(line 2: "2,50" is a text in a new table\. .*\)\n$/,
+    /^\(line 2: "2,50" is stored as text in the new table\. .*\)\n$/,
   );
   const schema = 'CREATE TABLE t (id INTEGER, name TEXT, paid REAL);';
   const { stderr } = await load(SEMICOLONS, '--header --separator ;', schema);
-  assert.match(stderr, /line 2: SQLite would store "2,50" as a text, .*\n.*--decimal , reads it as 2\.50/);
+  assert.match(stderr, /line 2: SQLite would store "2,50" as text .*\n.*--decimal , reads it as 2\.50/);
   const { rows } = await load(SEMICOLONS, '--header --separator ; --decimal ,', schema);
   assert.deepEqual(rows, [
     { id: 1, name: 'Lovelace, Ada', paid: 2.5 },
@@ -99,7 +103,7 @@ test('an empty line is a value in a table of one column', async () => {
 test('texts in columns for numbers are no secret', async () => {
   const schema = 'CREATE TABLE t (id INTEGER, paid REAL, on_day DATE);';
   const { stderr, rows } = await load('id,paid,on_day\n1,€ 3.50,May\n2, 4e1 ,5/5\n3,(12),\n4,,\n', '--header', schema);
-  assert.equal(stderr, '(2 values are texts in a column for numbers; the first is "€ 3.50" in line 2)\n');
+  assert.equal(stderr, '(2 values were stored as text in a numeric column; the first is "€ 3.50" on line 2)\n');
   assert.deepEqual(
     (rows as { paid: unknown }[]).map(({ paid }) => paid),
     ['€ 3.50', 40, '(12)', ''],

@@ -41,6 +41,7 @@ test('statements typed at a terminal', async t => {
     foreignKeys: undefined,
     encoding: undefined,
     isInteractive: true,
+    reportsChanges: true,
     command: runCommand,
   });
   t.after(() => shell.close());

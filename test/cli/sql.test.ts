@@ -62,10 +62,10 @@ test('a server that does not answer is left at the second Ctrl-C', async t => {
   await shell.line(/^1000$/);
   child.signal('SIGSTOP');
   shell.signal('SIGINT');
-  await shell.line(/^\(.* Ctrl-C again gives up the connection\)$/);
+  await shell.line(/^\(.* Ctrl-C again to close the connection\)$/);
   shell.signal('SIGINT');
   assert.deepEqual(await shell.end(), { code: 130, signal: null });
-  assert.match(shell.stderr, /\nInterrupted: the connection was given up/);
+  assert.match(shell.stderr, /\nInterrupted: closed the connection/);
   child.signal('SIGCONT');
 });
 
@@ -81,7 +81,7 @@ test('a script ends when the server does, and says so', async t => {
   assert.deepEqual(await shell.end(5000), { code: 1, signal: null });
   assert.match(
     shell.stderr,
-    /^Error in the input, line 2: .*(lost|closed).*\n {2}The transaction that was open is gone\.\n$/,
+    /^Error in the input, line 2: .*(lost|closed).*\n {2}The open transaction was rolled back\.\n$/,
   );
 });
 
@@ -97,7 +97,7 @@ test('a server that was started again is found again', async t => {
   shell.process.stdin.end('INSERT INTO t VALUES (2); SELECT a FROM t;\n');
   assert.deepEqual(await shell.end(), { code: 0, signal: null });
   assert.equal(shell.stdout, '1\n2\n');
-  assert.equal(shell.stderr, `(connected again, to ${address})\n`);
+  assert.equal(shell.stderr, `(reconnected to ${address})\n`);
   await second.stop();
 });
 

@@ -60,41 +60,41 @@ test('the console moves the lead, and shows a failover and why nobody leads', op
   const page = await Page.open(t);
   const watched = await cluster.follower();
   await page.visit(`http://${watched.node.httpAddress}/`);
-  await page.shows(/Writes work\s+One more node may fail, and writes go on/);
+  await page.shows(/Accepting writes\s+The cluster can tolerate 1 node failure/);
   const leader = (): Promise<string> => page.evaluate('document.querySelector(".leader h2")?.textContent');
   const before = await cluster.leader();
   assert.equal(await leader(), before.address);
   await fits(page, 'healthy');
 
   const next = cluster.members.find(member => member !== watched && member !== before)!;
-  await choose(page, 'Move the lead');
+  await choose(page, 'Transfer leadership');
   await page.shows(/Open transactions are rolled back/);
   await page.evaluate(`document.querySelector('[value="${next.id}"]').click()`);
   await fits(page, 'question');
   await page.evaluate('document.querySelector("#confirm").focus()');
   await page.press('Enter');
-  await page.shows(/The lead has moved/);
-  await page.shows(new RegExp(`${next.address}\\s+leads`));
+  await page.shows(/Leadership transferred/);
+  await page.shows(new RegExp(`${next.address}\\s+leader`));
   assert.equal((await cluster.leader()).address, next.address);
 
   await next.stop();
-  await page.shows(new RegExp(`If one more node fails, writes stop[^]*${next.address}\\s+gone`));
+  await page.shows(new RegExp(`If one more node fails, writes stop[^]*${next.address}\\s+down`));
   const second = await cluster.leader();
   assert.equal(await leader(), second.address);
-  await page.shows(new RegExp(`What has happened[^]*${second.address} leads now`));
+  await page.shows(new RegExp(`Events[^]*${second.address} became the leader`));
   await fits(page, 'one-gone');
   await page.evaluate('location.hash = "#rates"');
-  await page.shows(/Statements a second[^]*leads now/);
+  await page.shows(/Statements per second[^]*became the leader/);
   await fits(page, 'rates');
   await page.evaluate('location.hash = "#members"');
 
   const third = cluster.running.find(member => member !== watched)!;
   await third.stop();
-  await page.shows(/Writes have stopped\s+No server can lead until 1 more voter is up[^]*No leader/);
+  await page.shows(/Not accepting writes\s+No leader can be elected until 1 more voter is up[^]*No leader/);
   await fits(page, 'no-leader');
   assert.deepEqual(page.complaints, []);
   await watched.stop();
-  await page.shows(/This node does not answer/);
+  await page.shows(/This node is not responding/);
 });
 
 test('the console shows who keeps others from writing, and ends it by keyboard', options, async t => {
@@ -103,16 +103,16 @@ test('the console shows who keeps others from writing, and ends it by keyboard',
   const db = await cluster.client('shop');
   await db.exec('CREATE TABLE "<b>" (a)');
   await page.visit(`http://${cluster.members[0]!.node.httpAddress}/`);
-  await page.shows(/Writes work/);
+  await page.shows(/Accepting writes/);
   const slow = db.transaction(async tx => {
     await tx.exec('INSERT INTO "<b>" VALUES (1)');
     const other = db.exec('INSERT INTO "<b>" VALUES (2)');
-    await page.shows(/1 write waits for another client\s+shop: The client at/);
-    await choose(page, 'See and end it');
-    await page.shows(/1 write waits[^]*shop: The client at [^]*holds the write lock/);
+    await page.shows(/1 write is blocked by another client\s+shop: The client at/);
+    await choose(page, 'Show the blocking client');
+    await page.shows(/1 blocked write[^]*shop: The client at [^]*holds the write lock/);
     await fits(page, 'lock');
-    await choose(page, 'End it …');
-    await page.shows(/its transaction is rolled back/);
+    await choose(page, 'Terminate …');
+    await page.shows(/its transaction will be rolled back/);
     await fits(page, 'lock-question');
     await page.press('Tab');
     await page.press('Enter');
@@ -120,7 +120,7 @@ test('the console shows who keeps others from writing, and ends it by keyboard',
     await tx.exec('INSERT INTO "<b>" VALUES (3)');
   });
   await assert.rejects(slow, /an operator canceled it/);
-  await page.shows(/No write waits/);
+  await page.shows(/No blocked writes/);
   const reading = db.query(
     'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s) SELECT sum(n) AS "<b>" FROM s',
   );
@@ -143,7 +143,7 @@ test(
     );
     await db.query("INSERT INTO item (name, cents, picture) VALUES (?, 350, x'0102'), ('tea', NULL, NULL)", [markup]);
     await page.visit(`http://${cluster.members[0]!.node.httpAddress}/#sql`);
-    await page.shows(/item[^]*Only reads run/);
+    await page.shows(/item[^]*Read-only mode/);
     await choose(page, 'item');
     await page.shows(/name text[^]*cents int/);
     await page.press('Tab');
@@ -157,9 +157,9 @@ test(
       await page.press('Enter', CONTROL);
     };
     await run('DELETE FROM item');
-    await page.shows(/This would change the database/);
+    await page.shows(/This statement would modify the database/);
     await choose(page, 'Plan');
-    await page.shows(/SCAN item|SQLite needs no plan/);
+    await page.shows(/SCAN item|has no query plan/);
     await page.evaluate('document.querySelector("#changes").click()');
     await run('DELETE FROM item');
     await page.shows(/2 rows changed in/);
@@ -169,7 +169,7 @@ test(
     await run(`${endless} sum(n) FROM s`);
     await page.shows(/Running …/);
     await choose(page, 'Cancel');
-    await page.shows(/Cancelled/);
+    await page.shows(/Canceled/);
     assert.equal(await page.evaluate('document.querySelectorAll("main img").length'), 0);
     assert.deepEqual(page.complaints, []);
   },
@@ -185,13 +185,13 @@ test(
     await db.exec("BEGIN; CREATE TABLE tea (name TEXT); INSERT INTO tea VALUES ('Assam'), ('Sencha'); COMMIT");
     await db.exec('DELETE FROM tea');
     await page.visit(`http://${cluster.members[0]!.node.httpAddress}/#backup`);
-    await page.shows(/The archive reaches up to now[^]*Save a copy/);
-    await choose(page, 'Latest changes');
+    await page.shows(/The archive is up to date[^]*Download a database/);
+    await choose(page, 'Recent changes');
     await page.shows(/Entry \d+ changed/);
-    await choose(page, 'Compare with before');
-    await page.shows(/tea 2 rows gone/);
+    await choose(page, 'Compare with previous state');
+    await page.shows(/tea 2 rows deleted/);
     await fits(page, 'backup');
-    await choose(page, 'Read it as it was');
+    await choose(page, 'Query old version');
     await page.shows(/Statements read shop as it was just before/);
     await page.evaluate('document.querySelector("#run").click()');
     await page.shows(/2 rows in [^]*Assam\s+Sencha/);
@@ -202,13 +202,13 @@ test(
     await page.evaluate('document.querySelector("#run").click()');
     await page.shows(/is before the archive: it begins at/);
     await page.evaluate('location.hash = "#backup"');
-    await choose(page, 'Bring back');
-    await page.shows(/2 rows will come back/);
+    await choose(page, 'Restore …');
+    await page.shows(/2 deleted rows will be restored/);
     await page.evaluate('document.querySelector("#confirm").focus()');
     await page.press('Enter');
-    await page.shows(/tea is back/);
+    await page.shows(/Restored tea\./);
     assert.deepEqual(await db.query('SELECT count(*) AS count FROM tea'), [{ count: 2 }]);
-    await page.shows(/Nothing differs from just before/);
+    await page.shows(/No changes since just before/);
 
     await db.exec("UPDATE tea SET name = 'Mate' WHERE name = 'Assam'");
     const updated = Number((await db.token()).split('-')[1]);
@@ -217,17 +217,17 @@ test(
       'the update is archived',
       60_000,
     );
-    await choose(page, 'Latest changes');
-    await choose(page, 'Compare with before');
-    await choose(page, 'Bring back all of shop');
-    await page.shows(/All tables will be as they were just before [^]*tea 1 row will get its earlier values/);
+    await choose(page, 'Recent changes');
+    await choose(page, 'Compare with previous state');
+    await choose(page, 'Restore all of shop');
+    await page.shows(/All tables will be restored to their state just before [^]*tea 1 changed row will be reverted/);
     await page.press('Escape');
     // The field has the focus, and begins with the present.
     await page.evaluate(
       `const then = document.querySelector('#then'); then.value = 'other'; then.dispatchEvent(new Event('change'))`,
     );
     await page.press('Enter');
-    await page.shows(/Nothing differs from \d/);
+    await page.shows(/No changes since \d/);
     assert.deepEqual(page.complaints, []);
   },
 );
@@ -241,16 +241,16 @@ test('the console previews an undo with its notes, and restores related tables t
     INSERT INTO customer VALUES (1); INSERT INTO invoice VALUES (7, 1); COMMIT`);
   await db.exec('BEGIN; DELETE FROM customer; DROP VIEW ids; COMMIT');
   await page.visit(`http://${cluster.members[0]!.node.httpAddress}/#backup`);
-  await choose(page, 'Latest changes');
-  await choose(page, 'Compare with before');
-  await page.shows(/customer 1 row gone[^]*view ids is gone/);
-  await choose(page, 'Bring back');
-  await page.shows(/view ids comes back[^]*Invoice has lost 1 row that referred to customer/);
+  await choose(page, 'Recent changes');
+  await choose(page, 'Compare with previous state');
+  await page.shows(/customer 1 row deleted[^]*view ids was dropped/);
+  await choose(page, 'Restore …');
+  await page.shows(/view ids will be recreated[^]*Invoice has lost 1 row that referred to customer/);
   await fits(page, 'undo');
   await page.evaluate('document.querySelector("[name=also]").click()');
-  await page.shows(/invoice 1 row will come back/);
+  await page.shows(/invoice 1 deleted row will be restored/);
   await page.evaluate('document.querySelector("#confirm").click()');
-  await page.shows(/customer, invoice is back/);
+  await page.shows(/Restored customer, invoice/);
   assert.deepEqual(await db.query('SELECT invoice.id FROM invoice JOIN ids'), [{ id: 7 }]);
   assert.deepEqual(page.complaints, []);
 });
@@ -258,13 +258,13 @@ test('the console previews an undo with its notes, and restores related tables t
 test('the console asks for a token, and goes on by keyboard alone', options, async t => {
   const page = await Page.open(t);
   await page.visit(`http://${await httpNode(t, ['a-token-of-this-test'])}/`);
-  await page.shows(/Who are you/);
+  await page.shows(/Sign in/);
   await page.type('wrong');
   await page.press('Enter');
-  await page.shows(/does not know this token/);
+  await page.shows(/Invalid token/);
   await fits(page, 'token');
   await page.evaluate('document.querySelector("#token").select()');
   await page.type('a-token-of-this-test');
   await page.press('Enter');
-  await page.shows(/Writes work/);
+  await page.shows(/Accepting writes/);
 });

@@ -109,10 +109,10 @@ test('at a terminal: prompts, a statement of two lines, Ctrl-C, history, Ctrl-D'
   await node.kill();
   await serve(t, { directory, id: FOUNDER_ID, address });
   first.type("SELECT 'lost';\r");
-  await first.sees('The transaction that was open is gone.');
+  await first.sees('The open transaction was rolled back.');
   await first.sees('dqlite> ');
   first.type("SELECT count(*) || ' rows' FROM t;\r");
-  await first.sees(`(connected again, to ${address})`);
+  await first.sees(`(reconnected to ${address})`);
   await first.sees('2 rows');
   await first.sees('dqlite> ');
   first.type('\x04');

@@ -9,29 +9,29 @@ const WITHOUT_EFFECT: ReadonlySet<string> = new Set(
   ),
 );
 
-const EXPORT = 'dqlite-node export -s SERVER DATABASE FILE writes a database file';
-const IMPORT = 'dqlite-node import -s SERVER DATABASE FILE loads a database file';
-const OWN_SHELL = 'use the shell that starts this program';
+const EXPORT = 'use "dqlite-node export -s SERVER DATABASE FILE" to save a database to a file';
+const IMPORT = 'use "dqlite-node import -s SERVER DATABASE FILE" to load a database file';
+const OWN_SHELL = 'use your system shell instead';
 
 const OTHER_WAYS: Readonly<Record<string, string>> = {
   backup: EXPORT,
   clone: EXPORT,
   save: EXPORT,
   restore: IMPORT,
-  connection: '.open goes on with another database',
+  connection: 'use .open to switch to another database',
   cd: OWN_SHELL,
   shell: OWN_SHELL,
   system: OWN_SHELL,
-  fullschema: '.schema prints the tables, and .dump what ANALYZE has found',
-  show: 'SELECT and PRAGMA show the settings of the database',
-  load: 'the servers load no extensions',
-  parameter: 'write the values into the SQL',
+  fullschema: 'use .schema for the schema, and .dump for the ANALYZE statistics',
+  show: 'use PRAGMA statements to show the database settings',
+  load: 'loadable extensions are not supported',
+  parameter: 'put the values directly in the SQL',
 };
 
 /** Returns whether a word is a command of sqlite3 that has no effect here. Throws DqliteError if there is another way. */
 export function isWithoutEffect(command: string): boolean {
   if (Object.hasOwn(OTHER_WAYS, command)) {
-    throw new DqliteError('USAGE', `there is no command ".${command}"`, { hint: OTHER_WAYS[command] });
+    throw new DqliteError('USAGE', `.${command} is not supported`, { hint: OTHER_WAYS[command] });
   }
   return WITHOUT_EFFECT.has(command);
 }

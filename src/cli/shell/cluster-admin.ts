@@ -13,7 +13,8 @@ const ROLES: readonly string[] = ['voter', 'standby', 'spare'] satisfies ServerR
 /** Throws DqliteError USAGE. */
 export function serverRole(name: string): ServerRole {
   const role = name === 'stand-by' ? 'standby' : name;
-  if (!ROLES.includes(role)) throw new DqliteError('USAGE', `"${name}" is no role: ${ROLES.join(', ')}`);
+  if (!ROLES.includes(role))
+    throw new DqliteError('USAGE', `invalid role "${name}": expected one of ${ROLES.join(', ')}`);
   return role as ServerRole;
 }
 
@@ -21,7 +22,7 @@ export function serverRole(name: string): ServerRole {
 export function serverId(text: string): bigint {
   const id = /^(\d+|0x[0-9a-fA-F]+)$/.test(text) ? BigInt(text) : 0n;
   if (id === 0n || id >= 1n << 64n)
-    throw new DqliteError('USAGE', `"${text}" is not an id: a number from 1 to 2^64 - 1`);
+    throw new DqliteError('USAGE', `invalid id "${text}": expected a number from 1 to 2^64 - 1`);
   return id;
 }
 
@@ -37,7 +38,7 @@ export async function serverNamed(cluster: Cluster, name: string, signal?: Abort
   const found = servers.find(({ id, address }) => address === name || (isId && id === BigInt(name)));
   if (found !== undefined) return found;
   throw new DqliteError('USAGE', `no server has the address or id "${name}"`, {
-    hint: `the cluster is ${servers.map(({ id, address }) => `${id} ${address}`).join(', ')}`,
+    hint: `the members are ${servers.map(({ id, address }) => `${id} ${address}`).join(', ')}`,
   });
 }
 
@@ -50,13 +51,13 @@ export async function transferLeadership(
   if (name !== undefined) {
     const { id, address, role } = await serverNamed(cluster, name, signal);
     if (role === 'voter') return cluster.transfer(id, { signal });
-    throw new DqliteError('USAGE', `${address} is a ${role}, and only a voter can lead`, {
-      hint: `make it one first: cluster assign ${address} voter`,
+    throw new DqliteError('USAGE', `${address} is a ${role}, and only a voter can become the leader`, {
+      hint: `promote it first: cluster assign ${address} voter`,
     });
   }
   if ((await cluster.servers({ signal })).filter(({ role }) => role === 'voter').length < 2) {
-    throw new DqliteError('USAGE', 'there is no other voter that could lead', {
-      hint: 'give another server the role of a voter first: cluster assign SERVER voter',
+    throw new DqliteError('USAGE', 'there is no other voter to transfer leadership to', {
+      hint: 'promote another server first: cluster assign SERVER voter',
     });
   }
   await cluster.transfer(undefined, { signal });

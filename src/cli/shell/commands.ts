@@ -45,14 +45,14 @@ const HELP_COLUMN = 21;
 const COMMANDS: Readonly<Record<string, Command>> = {
   add: {
     usage: 'ID ADDRESS',
-    help: 'add a server to the cluster, as a spare',
+    help: 'add a server to the cluster as a spare',
     count: [2, 2],
     run: (shell, [id, address]) =>
       shell.cluster.add({ id: serverId(id!), address: serverAddress(address!) }, { signal: shell.signal }),
   },
   assign: {
     usage: 'SERVER ROLE',
-    help: 'give a server (address or id) a role: voter, standby, spare',
+    help: 'set the role of a server (address or id): voter, standby or spare',
     count: [2, 2],
     run: async ({ cluster, signal }, [server, role]) => {
       const wanted = serverRole(role!);
@@ -61,7 +61,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   bail: {
     usage: 'on|off',
-    help: 'end scripts at the first error (on, the default) or go on after errors',
+    help: 'stop a script at the first error (default: on)',
     count: [1, 1],
     run: async (shell, [value]) => {
       if (!isOn(value!)) await shell.scriptKeys.settle();
@@ -70,7 +70,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   cluster: {
     usage: '',
-    help: 'list the servers of the cluster',
+    help: 'list the cluster members',
     count: [0, 0],
     run: async shell => {
       const servers = await shell.cluster.servers({ signal: shell.signal });
@@ -83,7 +83,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   databases: {
     usage: '',
-    help: 'list the databases of the cluster with their sizes',
+    help: 'list the databases and their sizes',
     count: [0, 0],
     run: async shell => {
       const { columns, rows } = await listDatabases(shell.cluster, shell.signal);
@@ -103,9 +103,9 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     usage: '[PATTERN...]',
     help: 'print the database, or tables LIKE a pattern, as SQL',
     more: [
-      '--data-only: only the INSERTs; --nosys: without sqlite_sequence and statistics',
-      '--newlines: line ends in texts as they are; --preserve-rowids: with rowids',
-      'or ADDRESS [DATABASE]: save the database file of that server here',
+      '--data-only: only INSERT statements; --nosys: omit sqlite_sequence and statistics',
+      '--newlines: do not escape newlines; --preserve-rowids: include rowids',
+      'or ADDRESS [DATABASE]: download the database file from that server',
     ],
     options: ['data-only', 'newlines', 'nosys', 'preserve-rowids'],
     count: [0, Infinity],
@@ -122,7 +122,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   headers: {
     usage: 'on|off',
-    help: 'print the names of columns in modes csv and list',
+    help: 'print column names in csv and list modes',
     count: [1, 1],
     run: (shell, [value]) => {
       shell.format = { ...shell.format, headers: isOn(value!) };
@@ -130,13 +130,13 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   help: {
     usage: '',
-    help: 'show this text',
+    help: 'show this help',
     count: [0, 1],
     run: shell => shell.print(helpText()),
   },
   import: {
     usage: IMPORT_USAGE,
-    help: 'insert the records of a file into a table: all or none, or N rows at a time',
+    help: 'import a CSV file into a table, in one transaction by default',
     more: IMPORT_HELP,
     count: [2, Infinity],
     run: importFile,
@@ -162,7 +162,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     count: [1, 2],
     run: (shell, [mode, table]) => {
       if (!(MODES as readonly string[]).includes(mode!)) {
-        throw new DqliteError('USAGE', `there is no mode "${mode}": ${MODES.join(', ')}`);
+        throw new DqliteError('USAGE', `invalid mode "${mode}": expected one of ${MODES.join(', ')}`);
       }
       shell.format = { ...shell.format, mode: mode as Mode, table, separator: undefined };
     },
@@ -177,56 +177,57 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   once: {
     usage: 'FILE',
-    help: 'write what the next statement or command prints to a file',
+    help: 'write the output of the next statement or command to a file',
     options: [],
     count: [1, 1],
     run: (shell, [file]) => shell.writeTo(file, true),
   },
   open: {
     usage: 'DATABASE',
-    help: 'go on with another database of the cluster',
+    help: 'switch to another database',
     options: [],
     count: [1, 1],
     run: (shell, [database]) => shell.open(database!),
   },
   output: {
     usage: '[FILE]',
-    help: 'write results to a file; without FILE, print them again',
+    help: 'write results to a file; without FILE, to standard output',
     options: [],
     count: [0, 1],
     run: (shell, [file]) => shell.writeTo(file === 'stdout' ? undefined : file),
   },
   print: {
     usage: 'TEXT...',
-    help: 'print a text',
+    help: 'print a string',
     count: [0, Infinity],
     run: (shell, args) => shell.print(`${args.join(' ')}\n`),
   },
   quit: {
     usage: '[CODE]',
-    help: 'leave the shell; so does Ctrl-D',
+    help: 'exit the shell (or press Ctrl-D)',
     count: [0, 1],
     run: (shell, [code = '0']) => {
-      if (!/^\d{1,3}$/.test(code) || Number(code) > 255) throw new DqliteError('USAGE', `"${code}" is no exit code`);
+      if (!/^\d{1,3}$/.test(code) || Number(code) > 255)
+        throw new DqliteError('USAGE', `invalid exit code "${code}": expected 0 to 255`);
       shell.isOver = true;
       shell.exitCode = Number(code);
     },
   },
   read: {
     usage: 'FILE',
-    help: 'run the SQL and commands in a file, up to the first error',
+    help: 'run the SQL and commands in a file, stopping at the first error',
     options: [],
     count: [1, 1],
     run: async (shell, [file]) => {
       if (shell.depth === MAX_READ_DEPTH)
-        throw new DqliteError('USAGE', `files that read files, ${MAX_READ_DEPTH} deep`);
+        throw new DqliteError('USAGE', `.read is nested more than ${MAX_READ_DEPTH} levels deep`);
       const wasInTransaction = shell.inTransaction;
       shell.depth++;
       try {
         const isGood = await new Script(shell, file).file(fileText(file!, shell.options.encoding));
         if (!isGood) throw new AlreadyReported();
         if (shell.depth === 1 && shell.options.isInteractive && !wasInTransaction && shell.inTransaction) {
-          shell.say('(the file ends within a transaction: COMMIT keeps its changes, ROLLBACK drops them)\n');
+          shell.say('(the file left a transaction open: run COMMIT to save its changes or ROLLBACK to discard them)\n');
         }
       } finally {
         shell.depth--;
@@ -256,7 +257,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   separator: {
     usage: 'TEXT',
-    help: 'what separates columns in modes csv and list, such as "\\t"',
+    help: 'set the column separator for csv and list modes, such as "\\t"',
     count: [1, 1],
     run: (shell, [separator]) => {
       shell.format = { ...shell.format, separator: separator!.replaceAll(String.raw`\t`, '\t') };
@@ -271,7 +272,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   timer: {
     usage: 'on|off',
-    help: 'say how long each statement takes',
+    help: 'show how long each statement takes',
     count: [1, 1],
     run: (shell, [value]) => {
       shell.isTimed = isOn(value!);
@@ -279,7 +280,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   transfer: {
     usage: '[SERVER]',
-    help: 'hand the leadership to a voter (address or id), or to one that the leader chooses',
+    help: 'transfer leadership to a voter (address or id; default: any voter)',
     count: [0, 1],
     run: ({ cluster, signal }, [server]) => transferLeadership(cluster, server, signal),
   },
@@ -288,7 +289,8 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     help: 'set the weight of a server',
     count: [2, 2],
     run: ({ cluster, signal }, [address, weight]) => {
-      if (!/^\d{1,19}$/.test(weight!)) throw new DqliteError('USAGE', `"${weight}" is no weight: a whole number`);
+      if (!/^\d{1,19}$/.test(weight!))
+        throw new DqliteError('USAGE', `invalid weight "${weight}": expected an integer`);
       return cluster.weight(BigInt(weight!), address, { signal, timeoutMs: ANSWER_MS });
     },
   },
@@ -317,8 +319,8 @@ export async function runCommand(shell: Shell, line: string): Promise<void> {
   }
   const names = isHere(alias) ? [alias] : COMMAND_NAMES.filter(name => word !== '' && name.startsWith(word));
   if (names.length !== 1) {
-    const meant = names.length === 0 ? 'see .help' : `it could be ${names.map(name => `.${name}`).join(', ')}`;
-    throw new DqliteError('USAGE', `there is no command ".${word}": ${meant}`);
+    const meant = names.length === 0 ? 'see .help' : `it matches ${names.map(name => `.${name}`).join(', ')}`;
+    throw new DqliteError('USAGE', `unknown command ".${word}": ${meant}`);
   }
   const name = names[0]!;
   const { usage, count, options, run } = COMMANDS[name]!;
@@ -336,8 +338,8 @@ function isOption(arg: string, command: string, options: readonly string[], give
   const option = /^--?(.+)$/.exec(arg)?.[1];
   if (option === undefined) return false;
   if (!options.includes(option)) {
-    throw new DqliteError('USAGE', `.${command} has no option ${arg}`, {
-      hint: options.length === 0 ? undefined : `its options are ${options.map(name => `--${name}`).join(', ')}`,
+    throw new DqliteError('USAGE', `unknown option ${arg} for .${command}`, {
+      hint: options.length === 0 ? undefined : `valid options are ${options.map(name => `--${name}`).join(', ')}`,
     });
   }
   given.add(option);
@@ -352,14 +354,14 @@ function helpText(): string {
   });
   return `${lines.join('\n')}
 
-SQL ends with a semicolon and may take several lines. Ctrl-C interrupts a statement that runs, Ctrl-D leaves.
+SQL statements end with a semicolon and can span lines. Ctrl-C interrupts a running statement. Ctrl-D exits.
 `;
 }
 
 function isOn(value: string): boolean {
   if (/^(on|yes|true|1)$/i.test(value)) return true;
   if (/^(off|no|false|0)$/i.test(value)) return false;
-  throw new DqliteError('USAGE', `"${value}" is neither on nor off`);
+  throw new DqliteError('USAGE', `expected on or off, not "${value}"`);
 }
 
 async function showTable(shell: Shell, columns: readonly string[], rows: SqlValue[][]): Promise<void> {

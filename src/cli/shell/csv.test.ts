@@ -44,8 +44,8 @@ test('each CSV record has the number of its line', async () => {
 test('what is no CSV is refused with its line', async () => {
   const refusal = (line: number, what: string) => (error: DqliteError) =>
     error.code === 'USAGE' && error.message === `line ${line}: ${what}`;
-  await assert.rejects(read(['a\n"b" c\n']), refusal(2, 'text after the quote that ends a field'));
-  await assert.rejects(read(['a\n\n"b\nc\n']), refusal(3, 'a quote that does not end'));
+  await assert.rejects(read(['a\n"b" c\n']), refusal(2, 'unexpected text after a closing quote'));
+  await assert.rejects(read(['a\n\n"b\nc\n']), refusal(3, 'unterminated quoted field'));
 });
 
 test('a first line for Excel names the separator, unless the caller does', async () => {
@@ -66,7 +66,7 @@ test('quotes may be ordinary characters', async () => {
     ['"Big" Bob', ' "x"'],
     ['5" nail', '"'],
   ]);
-  await assert.rejects(read([text], { separator: '\t' }), { hint: /--no-quotes$/ });
+  await assert.rejects(read([text], { separator: '\t' }), { hint: /^use --no-quotes / });
 });
 
 test('blanks around fields are dropped on request, and never decide alone what a quote means', async () => {
@@ -76,7 +76,7 @@ test('blanks around fields are dropped on request, and never decide alone what a
       ['id', 'name'],
       ['1', ' Ada, B'],
     ]);
-    await assert.rejects(read(texts), { message: 'line 2: a blank before a quote', hint: /--trim/ });
+    await assert.rejects(read(texts), { message: 'line 2: unexpected space before an opening quote', hint: /--trim/ });
   }
 });
 

@@ -23,7 +23,7 @@ const SEPARATOR_LINE = /^"?sep=([^"\r\n])"?(?:\r\n|\n|\r)/i;
 /** No line that names the separator is longer. */
 const SEPARATOR_LINE_LENGTH = '"sep=;"\r\n'.length;
 
-const NO_QUOTES = 'if the quotes belong to the values: --no-quotes';
+const NO_QUOTES = 'use --no-quotes if the quotes are part of the values';
 
 /**
  * Returns the records of a text. A quoted field may contain separators, line ends and doubled quotes. Throws DqliteError
@@ -101,13 +101,17 @@ export async function* csvRecords(
       } else if (trim && (field === '' || isAfterQuote) && character.trim() === '') {
         position++;
       } else {
-        if (isAfterQuote) throw wrong(line, 'text after the quote that ends a field', NO_QUOTES);
+        if (isAfterQuote) throw wrong(line, 'unexpected text after a closing quote', NO_QUOTES);
         let end = position + 1;
         while (end < text.length && text[end] !== separator && text[end] !== '\n' && text[end] !== '\r') end++;
         field += text.slice(position, end);
         position = end;
         if (!noQuotes && field[0]! <= ' ' && /^\s+"/.test(field)) {
-          throw wrong(line, 'a blank before a quote', `if the blank belongs to no value: --trim; ${NO_QUOTES}`);
+          throw wrong(
+            line,
+            'unexpected space before an opening quote',
+            `use --trim to ignore spaces around fields, or ${NO_QUOTES}`,
+          );
         }
       }
     }
@@ -121,7 +125,7 @@ export async function* csvRecords(
   }
   if (!hasBegun) begin();
   yield* records(true);
-  if (isQuoted) throw wrong(startLine, 'a quote that does not end', NO_QUOTES);
+  if (isQuoted) throw wrong(startLine, 'unterminated quoted field', NO_QUOTES);
   if (fields.length > 0 || field !== '' || isAfterQuote) yield endRecord();
 }
 

@@ -50,6 +50,6 @@ test('a long line is shown around the place', async () => {
 test('SQL that was copied from a page has a hint', () => {
   assert.match(hintFor('no such column: ‘Ada’')!, /straight quotes/);
   assert.match(hintFor('near "“SELECT": syntax error')!, /straight quotes/);
-  assert.match(hintFor('near "SELECT\u00a01": syntax error')!, /no-break space/);
+  assert.match(hintFor('near "SELECT\u00a01": syntax error')!, /non-breaking space/);
   assert.equal(hintFor('near "\'a\'": syntax error'), undefined);
 });

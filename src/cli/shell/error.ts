@@ -84,18 +84,18 @@ export async function placeOf(
 const HINTS: readonly (readonly [message: RegExp, hint: string])[] = [
   [
     /^table sqlite_(?:master|schema) may not be modified$/,
-    'this dump has a full-text or R-Tree table, in a form that only sqlite3 loads. Make a database file of it, and import that: ' +
+    'this dump contains a full-text or R-Tree table that only sqlite3 can load. Convert it to a database file and import that: ' +
       'sqlite3 new.db < dump.sql, then dqlite-node import -s SERVER DATABASE new.db',
   ],
   [
     /should this be a string literal in single-quotes\?$/,
-    'write strings in single quotes; with --double-quoted-strings, such names are strings, as old dumps need it',
+    'use single quotes for strings, or pass --double-quoted-strings for an old dump',
   ],
   // As web pages and word processors have them.
-  [/[\u2018-\u201f]/, `write straight quotes: 'text' and "name"`],
+  [/[\u2018-\u201f]/, `use straight quotes: 'text' and "name"`],
   [
     /[\u00a0\u2007\u202f]/,
-    'the SQL has a no-break space, as in text that was copied from a web page: write a plain one',
+    'the SQL contains a non-breaking space, perhaps copied from a web page: replace it with a normal space',
   ],
 ];
 

@@ -22,14 +22,20 @@ test('names of columns that are not unique get their position, as in sqlite3', (
 });
 
 test('other separators and titles are not taken for names of columns', () => {
-  assert.throws(() => named('id;name'), { message: 'line 1 names one column, "id;name"', hint: /--separator ";"$/ });
+  assert.throws(() => named('id;name'), {
+    message: 'line 1 has only one column name, "id;name"',
+    hint: /--separator ";"$/,
+  });
   assert.throws(() => named('id\tname'), { hint: /--tsv$/ });
   assert.deepEqual(named('id;name', { ...OPTIONS, separator: ',' }), ['id;name']);
   for (const title of ['Report,,', 'Report,', ',,', ',Q1,,Q2']) {
     assert.throws(() => named(title), { message: /^line 1 has no name for/, hint: /--skip 1;/ });
   }
   const columns = newColumns('t', record('Report'), 1, OPTIONS);
-  assert.throws(() => values(columns, 'id,name'), { message: 'line 2 has 2 fields, t takes 1', hint: /--skip 2$/ });
+  assert.throws(() => values(columns, 'id,name'), {
+    message: 'line 2 has 2 fields, but t expects 1',
+    hint: /--skip 2$/,
+  });
 });
 
 test('separators at the end of lines begin no column', () => {
@@ -37,8 +43,8 @@ test('separators at the end of lines begin no column', () => {
   assert.deepEqual(columns.names, ['id', 'name']);
   assert.deepEqual(values(columns, '1,Ada,'), ['1', 'Ada']);
   assert.deepEqual(values(columns, '1,'), ['1', '']);
-  assert.throws(() => values(columns, '1,Ada,x'), /line 2 has 3 fields, t takes 2/);
-  assert.throws(() => values(columns, '1'), /line 2 has 1 field, t takes 2/);
+  assert.throws(() => values(columns, '1,Ada,x'), /line 2 has 3 fields, but t expects 2/);
+  assert.throws(() => values(columns, '1'), /line 2 has 1 field, but t expects 2/);
 });
 
 const TABLE = [
@@ -54,8 +60,8 @@ test('a first record with the names of columns', () => {
   existingColumns('t', TABLE, record('1,Ada,2.5'), first, OPTIONS);
   assert.deepEqual(said, []);
   existingColumns('t', TABLE, first, undefined, OPTIONS);
-  assert.match(said.pop()!, /line 1 is a row now/);
-  const refusal = { message: 'line 1 names the columns in another order than t', hint: /^--header/ };
+  assert.match(said.pop()!, /line 1 was imported as a row/);
+  const refusal = { message: 'line 1 lists the columns in a different order than t', hint: /^use --header/ };
   assert.throws(() => existingColumns('t', TABLE, other, undefined, OPTIONS), refusal);
   assert.throws(() => existingColumns('t', TABLE, record('2.5,Ada,1', 2), other, OPTIONS), refusal);
 
@@ -68,7 +74,7 @@ test('a first record with the names of columns', () => {
 test('numbers are read with the decimal sign that is named, in columns for numbers', () => {
   const fields = { fields: ['1', '2,50', '2,50'], line: 2, isBlank: false };
   assert.throws(() => existingColumns('t', TABLE, fields, undefined, OPTIONS).valuesOf(fields), {
-    message: 'line 2: SQLite would store "2,50" as a text, in a column for numbers',
+    message: 'line 2: SQLite would store "2,50" as text in a numeric column',
     hint: '--decimal , reads it as 2.50',
   });
   const columns = existingColumns('t', TABLE, fields, undefined, { ...OPTIONS, decimal: ',' });
@@ -86,7 +92,8 @@ test('numbers are read with the decimal sign that is named, in columns for numbe
     ['', '', ''],
   ] as const) {
     for (const [sign, right] of [[',', comma] as const, ['.', point] as const]) {
-      if (right === undefined) assert.throws(() => numberText(text, sign), /is no number with --decimal/, text);
+      if (right === undefined)
+        assert.throws(() => numberText(text, sign), /is not a valid number with --decimal/, text);
       else assert.equal(numberText(text, sign), right);
     }
   }

@@ -21,9 +21,9 @@ export interface Column {
 
 /** What often separates fields, with the option for it. */
 const SEPARATORS: ReadonlyMap<string, string> = new Map([
-  [';', 'fields are separated by semicolons: --separator ";"'],
-  ['\t', 'fields are separated by tabs: --tsv'],
-  ['|', 'fields are separated by bars: --separator "|"'],
+  [';', 'the fields seem to be separated by semicolons: use --separator ";"'],
+  ['\t', 'the fields seem to be separated by tabs: use --tsv'],
+  ['|', 'the fields seem to be separated by pipes: use --separator "|"'],
 ]);
 
 export class ImportColumns {
@@ -58,15 +58,19 @@ export class ImportColumns {
     // Spreadsheets and scripts often end lines with separators.
     const isLonger = fields.length > length && fields.slice(length).every(field => field === '');
     if (fields.length !== length && !isLonger) {
-      throw new DqliteError('USAGE', `line ${line} has ${fieldCount(fields.length)}, ${this.#table} takes ${length}`, {
-        hint: separatorHint(fields, this.#options) ?? this.#hint,
-      });
+      throw new DqliteError(
+        'USAGE',
+        `line ${line} has ${fieldCount(fields.length)}, but ${this.#table} expects ${length}`,
+        {
+          hint: separatorHint(fields, this.#options) ?? this.#hint,
+        },
+      );
     }
     const foreign = this.#isWatching ? fields.find(isForeignNumber) : undefined;
     if (foreign !== undefined) {
       this.#isWatching = false;
       this.#options.say(
-        `(line ${line}: "${foreign}" is a text in a new table. For numbers, create the table first, and see --decimal)\n`,
+        `(line ${line}: "${foreign}" is stored as text in the new table. To store numbers, create the table first and use --decimal)\n`,
       );
     }
     return this.names.map((_name, i) =>
@@ -77,15 +81,15 @@ export class ImportColumns {
   /** Remarks on what a sum would leave out, such as `€ 3.50`, `(12)` or `n/a`. To be called after the last record. */
   end(): void {
     if (this.#texts === 0) return;
-    const values = this.#texts === 1 ? '1 value is a text' : `${this.#texts} values are texts`;
-    this.#options.say(`(${values} in a column for numbers; ${this.#firstText})\n`);
+    const values = this.#texts === 1 ? '1 value was' : `${this.#texts} values were`;
+    this.#options.say(`(${values} stored as text in a numeric column; ${this.#firstText})\n`);
   }
 
   #number(field: string, line: number, column: number): string {
     try {
       const text = numberText(field, this.#options.decimal);
       if (this.#areForNumbers[column] === true && text !== '' && !isSqliteNumber(text) && this.#texts++ === 0) {
-        this.#firstText = `the first is ${JSON.stringify(text)} in line ${line}`;
+        this.#firstText = `the first is ${JSON.stringify(text)} on line ${line}`;
       }
       return text;
     } catch (error) {
@@ -106,13 +110,14 @@ export function newColumns(
   options: HeaderOptions,
 ): ImportColumns {
   if (options.decimal !== undefined) {
-    throw new DqliteError('USAGE', `--decimal is for columns of numbers, and there is no table ${table}`, {
-      hint: 'create it first',
+    throw new DqliteError('USAGE', `--decimal applies to numeric columns, but table ${table} does not exist`, {
+      hint: 'create the table first',
     });
   }
-  const skip = `if it is a title above the names: --skip ${skipped + 1}`;
+  const skip = `if this line is a title above the header, use --skip ${skipped + 1}`;
   const hint = separatorHint(fields, options);
-  if (hint !== undefined) throw new DqliteError('USAGE', `line ${line} names one column, "${fields[0]}"`, { hint });
+  if (hint !== undefined)
+    throw new DqliteError('USAGE', `line ${line} has only one column name, "${fields[0]}"`, { hint });
   const missing = fields.filter(name => name.trim() === '').length;
   if (missing > 1 || (missing > 0 && fields.length === 2 && fields[0] !== '')) {
     throw new DqliteError('USAGE', `line ${line} has no name for ${missing} of ${fields.length} columns`, {
@@ -121,7 +126,8 @@ export function newColumns(
   }
   // A separator at the end of each line begins no column.
   const names = missing === 1 && fields.at(-1)!.trim() === '' ? fields.slice(0, -1) : fields;
-  if (names.some(name => name !== name.trim())) options.say('(names of columns have blanks around them: see --trim)\n');
+  if (names.some(name => name !== name.trim()))
+    options.say('(some column names have leading or trailing spaces: see --trim)\n');
   const columns = uniqueNames(names, options.say).map(name => ({ name, type: 'TEXT' }));
   return new ImportColumns(table, columns, options, true, names.length === 1 ? skip : undefined);
 }
@@ -143,14 +149,14 @@ export function existingColumns(
     const given = record?.fields.map(plain) ?? [];
     if (given.length !== names.length || new Set([...given, ...names]).size !== names.length) continue;
     if (given.some((name, i) => name !== names[i])) {
-      throw new DqliteError('USAGE', `line ${record!.line} names the columns in another order than ${table}`, {
-        hint: `--header puts each value into the column of its name${record === skipped ? '; leave out --skip then' : ''}`,
+      throw new DqliteError('USAGE', `line ${record!.line} lists the columns in a different order than ${table}`, {
+        hint: `use --header to match columns by name${record === skipped ? ', and omit --skip' : ''}`,
       });
     }
     if (record === first)
-      options.say(`(line ${first.line} is a row now, but has the names of columns: see --header)\n`);
+      options.say(`(line ${first.line} was imported as a row but looks like a header: see --header)\n`);
   }
-  return new ImportColumns(table, columns, options, false, 'if the first line has the names of columns: --header');
+  return new ImportColumns(table, columns, options, false, 'use --header if the first line contains column names');
 }
 
 function columnsNamed(table: string, columns: readonly Column[], { fields, line }: CsvRecord): Column[] {
@@ -180,7 +186,7 @@ function uniqueNames(names: readonly string[], say: (text: string) => void): rea
     renamed = names.map((name, i) => (isTwice[i] === true ? `${name}_${String(i + 1).padStart(digits, '0')}` : name));
   }
   const changes = names.flatMap((name, i) => (isTwice[i] === true ? [`"${name}" to "${renamed[i]}"`] : []));
-  say(`(columns renamed, because their names were not unique: ${changes.join(', ')})\n`);
+  say(`(duplicate column names were renamed: ${changes.join(', ')})\n`);
   return renamed;
 }
 

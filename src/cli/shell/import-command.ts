@@ -11,15 +11,15 @@ import type { Shell } from './shell.ts';
 export const IMPORT_USAGE = '[OPTION...] FILE TABLE';
 
 export const IMPORT_HELP: readonly string[] = [
-  'a table that does not exist is made, with the first record for names',
-  '--csv, --tsv, --separator C   what separates fields (default: commas)',
-  '--header                      the first record names columns of the table',
-  '--skip N                      leave out N records at the beginning',
-  '--batch N                     insert N rows in each transaction',
-  '--encoding NAME               of a file that is not UTF-8 or UTF-16',
-  '--decimal C                   the decimal sign, for columns of numbers',
-  '--trim                        drop blanks around fields',
-  '--no-quotes                   quotes are ordinary characters',
+  'a missing table is created, with column names from the first record',
+  '--csv, --tsv, --separator C   field separator (default: comma)',
+  '--header                      the first record contains column names',
+  '--skip N                      skip the first N records',
+  '--batch N                     commit every N rows',
+  '--encoding NAME               file encoding, if not UTF-8 or UTF-16',
+  '--decimal C                   decimal separator for numeric columns',
+  '--trim                        remove spaces around fields',
+  '--no-quotes                   treat quotes as ordinary characters',
 ];
 
 /** Runs `.import`. Rejects with DqliteError. */
@@ -69,10 +69,10 @@ function readOptions(args: readonly string[]): Arguments {
   const names: string[] = [];
   const value = (name: string, what: string, pattern: RegExp): string => {
     const text = rest.shift() ?? '';
-    if (!pattern.test(text)) throw new DqliteError('USAGE', `${name} takes ${what}`);
+    if (!pattern.test(text)) throw new DqliteError('USAGE', `${name} requires ${what}`);
     return text;
   };
-  const count = (name: string): number => Number(value(name, 'a whole number', /^\d{1,9}$/));
+  const count = (name: string): number => Number(value(name, 'an integer', /^\d{1,9}$/));
   for (let word = rest.shift(); word !== undefined; word = rest.shift()) {
     // sqlite3 takes one minus or two.
     const option = /^--?(.+)$/.exec(word)?.[1];
@@ -81,18 +81,18 @@ function readOptions(args: readonly string[]): Arguments {
     else if (option === 'tsv') separator = '\t';
     else if (option === 'separator') separator = separatorOf(rest.shift() ?? '');
     else if (option === 'encoding') encoding = value(word, 'the name of an encoding, such as windows-1252', /./);
-    else if (option === 'decimal') decimal = value(word, 'a comma or a point', /^[.,]$/) as DecimalSign;
+    else if (option === 'decimal') decimal = value(word, 'a comma or a period', /^[.,]$/) as DecimalSign;
     else if (option === 'header') header = true;
     else if (option === 'no-quotes') noQuotes = true;
     else if (option === 'trim') trim = true;
     else if (option === 'skip') skip = count(word);
     else if (option === 'batch') batch = count(word);
-    else throw new DqliteError('USAGE', `.import has no option ${word}`);
+    else throw new DqliteError('USAGE', `unknown option ${word} for .import`);
   }
   const [file, table, ...more] = names;
   if (file === undefined || table === undefined || more.length > 0) {
     throw new DqliteError('USAGE', `usage: .import ${IMPORT_USAGE}`, {
-      hint: more.length > 0 ? 'a path with blanks needs quotes' : undefined,
+      hint: more.length > 0 ? 'quote a path that contains spaces' : undefined,
     });
   }
   return { file, table, encoding, separator, decimal, skip, batch, header, noQuotes, trim };
@@ -102,5 +102,5 @@ function readOptions(args: readonly string[]): Arguments {
 function separatorOf(text: string): string {
   const separator = text === String.raw`\t` ? '\t' : text;
   if (separator.length === 1 && !/["\r\n]/.test(separator)) return separator;
-  throw new DqliteError('USAGE', 'a separator is one character, and neither a quote nor a line end');
+  throw new DqliteError('USAGE', 'the separator must be a single character other than a quote or a newline');
 }

@@ -37,9 +37,10 @@ export function numberText(value: string, decimal: DecimalSign | undefined): str
     return text.replaceAll(decimal === ',' ? /[^-+\d,]/g : /[^-+\d.]/g, '').replace(',', '.');
   }
   if (possible.length === 0) return value;
-  if (decimal !== undefined) throw new DqliteError('USAGE', `"${text}" is no number with --decimal ${decimal}`);
+  if (decimal !== undefined)
+    throw new DqliteError('USAGE', `"${text}" is not a valid number with --decimal ${decimal}`);
   const options = possible.map(sign => `--decimal ${sign} reads it as ${numberText(text, sign)}`);
-  throw new DqliteError('USAGE', `SQLite would store "${text}" as a text, in a column for numbers`, {
+  throw new DqliteError('USAGE', `SQLite would store "${text}" as text in a numeric column`, {
     hint: options.join(', '),
   });
 }

@@ -50,7 +50,7 @@ export async function importRecords(
   } catch (error) {
     if (session.isLostBy(error)) throw error;
     if (isOwn) await session.rollback();
-    const kept = importer.committed > 0 ? `; the first ${importer.committed} rows are in the table` : '';
+    const kept = importer.committed > 0 ? `; the first ${importer.committed} rows were imported` : '';
     const undone = isOwn && kept === '' && importer.hasBegun ? '; nothing was imported' : kept;
     throw error instanceof DqliteError
       ? new DqliteError(error.code, `${error.message}${undone}`, {
@@ -123,13 +123,13 @@ class Importer {
 
   async end(): Promise<void> {
     if (this.#columns === undefined && (await this.#existing()).length === 0) {
-      throw new DqliteError('USAGE', `there is no table ${this.#table}, and no record that names its columns`);
+      throw new DqliteError('USAGE', `cannot create table ${this.#table}: the file has no header record`);
     }
     await this.flush();
     this.#columns?.end();
     if (this.#empty > 0) {
       const rows = this.#empty === 1 ? '1 row has' : `${this.#empty} rows have`;
-      this.#options.say(`(${rows} only empty texts, from line ${this.#firstEmptyLine} on)\n`);
+      this.#options.say(`(${rows} only empty fields, starting on line ${this.#firstEmptyLine})\n`);
     }
   }
 

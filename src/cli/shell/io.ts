@@ -71,8 +71,7 @@ export async function* textOf(
   name: string,
   encoding?: string,
 ): AsyncGenerator<string> {
-  const hint =
-    'save it as UTF-8, or name its encoding: --encoding windows-1252, if an older program on Windows wrote it';
+  const hint = 'save it as UTF-8, or specify its encoding (older Windows programs need --encoding windows-1252)';
   const stream = new TextStream({ name, encoding, hint });
   for await (const piece of bytes) yield stream.push(piece);
   yield stream.end();

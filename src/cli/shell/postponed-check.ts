@@ -33,7 +33,7 @@ const SAVEPOINT = 'dqlite_script';
 /** A check reads all child tables. After so many have found violations, the next one is the final one. */
 const MAX_CHECKS = 100;
 const HINT =
-  'nothing of this statement, its transaction, or later statements was saved. --foreign-keys off skips the check';
+  'this statement, its transaction and all later statements were rolled back. --foreign-keys off skips the check';
 
 export const lastRowid = async (query: SqlRunner['query']): Promise<string> =>
   (await texts(query, 'SELECT CAST(last_insert_rowid() AS TEXT)'))[0]![0]!;

@@ -37,7 +37,7 @@ type Step = (isReplay: boolean) => Promise<unknown>;
 
 /** A transaction with more SQL than this many characters is not kept for a replay. */
 const MAX_REPLAY_LENGTH = 64 * 1024 * 1024;
-const DROP_HINT = '--foreign-keys off leaves them as they are, as sqlite3 does. --foreign-keys on changes them';
+const DROP_HINT = 'use --foreign-keys off to keep those rows, as sqlite3 does, or --foreign-keys on to change them';
 
 export class ScriptKeys {
   readonly #shell: Runner;
@@ -109,7 +109,7 @@ export class ScriptKeys {
     if (unchecked?.isDump === undefined) return;
     const found = await newViolations(this.#shell.query, unchecked.before);
     if (found === undefined) return;
-    const message = `the script ran to its end, but foreign keys are violated now: ${found}`;
+    const message = `the script completed but left foreign key violations: ${found}`;
     if (!unchecked.isDump) return this.#shell.say(`(${message})\n`);
     const hint = 'PRAGMA foreign_key_check lists the rows. --foreign-keys off skips this check';
     throw new DqliteError('SQLITE', message, { hint });
@@ -237,6 +237,10 @@ export class ScriptKeys {
     const child = await childAtRisk(query, table);
     if (child === undefined) return;
     if (this.#wanted === true) return this.#shell.say(`(DROP TABLE ${table} deletes or changes rows of ${child})\n`);
-    throw new DqliteError('SQLITE', 'DROP TABLE would delete or change rows of tables that refer to this one', details);
+    throw new DqliteError(
+      'SQLITE',
+      'DROP TABLE would delete or change rows in tables that reference this one',
+      details,
+    );
   }
 }

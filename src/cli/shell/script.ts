@@ -147,8 +147,8 @@ export class Script {
 
   #mayWait(sql: string): boolean {
     const { isTimed, scriptKeys, options } = this.#shell;
-    const isTyped = this.#name === undefined && options.isInteractive;
-    if (isTyped || isTimed || sql.length > MAX_TOGETHER) return false;
+    const isReported = this.#name === undefined && options.reportsChanges;
+    if (isReported || isTimed || sql.length > MAX_TOGETHER) return false;
     if (!(scriptKeys.inTransaction ? CHANGE : INSERT).test(sql) || COUNTERS.test(sql)) return false;
     return !/\bRETURNING\b/i.test(sql) || scanSql(sql).statements[0]?.returning === false;
   }

@@ -35,8 +35,10 @@ export interface ShellOptions {
   readonly foreignKeys: boolean | undefined;
   /** The encoding of scripts without a byte-order mark. Undefined: UTF-8. */
   readonly encoding: string | undefined;
-  /** Whether a person types. Then the shell continues after errors, and prints how many rows were changed. */
+  /** Whether a person types. Then the shell continues after errors. */
   readonly isInteractive: boolean;
+  /** Whether to print how many rows each statement changed. Statements from files never do. */
+  readonly reportsChanges: boolean;
   /** Runs a line that begins with a dot. Rejects with DqliteError. */
   readonly command: (shell: Shell, line: string) => Promise<void>;
 }
@@ -50,8 +52,8 @@ const PATIENCE_MS = 1000;
 /** Hints for the user, by the code of the error. */
 const HINTS: ReadonlyMap<number, string> = new Map([
   [SQLITE_BUSY, 'another client is writing'],
-  [SQLITE_BUSY_SNAPSHOT, 'another client has written since this transaction first read: ROLLBACK, and begin again'],
-  [SQLITE_ABORT_ROLLBACK, 'ROLLBACK ends the transaction that was aborted'],
+  [SQLITE_BUSY_SNAPSHOT, 'another client wrote after this transaction started reading: run ROLLBACK and retry'],
+  [SQLITE_ABORT_ROLLBACK, 'run ROLLBACK to end the aborted transaction'],
 ]);
 
 const NO_TABLE = /^no such table: /;
@@ -130,7 +132,7 @@ export class Shell {
     if (this.#session?.isBroken === true && !this.inTransaction) this.close();
     if (this.#session === undefined) {
       this.#session = await this.openSession(() => this.signal);
-      if (this.#lastAddress !== undefined) this.say(`(connected again, to ${this.#session.address})\n`);
+      if (this.#lastAddress !== undefined) this.say(`(reconnected to ${this.#session.address})\n`);
       this.#lastAddress = this.#session.address;
       if (this.#foreignKeys !== undefined) await this.#session.setForeignKeys(this.#foreignKeys);
     }
@@ -147,7 +149,7 @@ export class Shell {
     await this.scriptKeys.finish();
     if (this.inTransaction) {
       throw new DqliteError('USAGE', 'a transaction is open', {
-        hint: 'COMMIT keeps its changes, ROLLBACK drops them',
+        hint: 'run COMMIT to save its changes or ROLLBACK to discard them',
       });
     }
     const before = this.database;
@@ -196,7 +198,7 @@ export class Shell {
     } else {
       this.#stop.abort();
       this.#patience = setTimeout(
-        () => this.say('(the server has not stopped it yet; Ctrl-C again gives up the connection)\n'),
+        () => this.say('(the statement is still running; press Ctrl-C again to close the connection)\n'),
         PATIENCE_MS,
       );
     }
@@ -297,7 +299,7 @@ export class Shell {
     const { rows, changed } = await this.#run(sql);
     await this.scriptKeys.restore();
     if (rows !== undefined) await this.show(rows);
-    if (changed !== undefined && this.options.isInteractive && this.depth === 0)
+    if (changed !== undefined && this.options.reportsChanges && this.depth === 0)
       this.say(`(${changed} row${changed === 1 ? '' : 's'} changed)\n`);
   }
 
@@ -331,7 +333,7 @@ export class Shell {
       return;
     }
     if (this.#interrupts > 1) {
-      this.say('Interrupted: the connection was given up, because the server did not stop the statement\n');
+      this.say('Interrupted: closed the connection because the server did not stop the statement\n');
     } else if (isInterrupted(error)) {
       this.say('Interrupted\n');
     } else {
@@ -349,10 +351,10 @@ export class Shell {
       if (hint !== undefined) this.say(`  hint: ${hint}\n`);
     }
     if (this.#session?.isLostBy(error) === true) {
-      if (this.inTransaction && error.committed !== 'unknown') this.say('  The transaction that was open is gone.\n');
+      if (this.inTransaction && error.committed !== 'unknown') this.say('  The open transaction was rolled back.\n');
       this.close();
     } else if (this.options.isInteractive && (await this.#session?.noticeEnd(error)) === true) {
-      this.say('  The transaction that was open is gone.\n');
+      this.say('  The open transaction was rolled back.\n');
     }
   }
 

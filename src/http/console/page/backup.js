@@ -46,26 +46,26 @@ function view({ archive, databases }, page) {
 
 function headline(archive) {
   if (archive === undefined) {
-    return banner('warn', 'No way back', [
-      'This cluster keeps no archive. Start the nodes with ',
+    return banner('warn', 'Backups are off', [
+      'This cluster has no archive. Start the nodes with ',
       h('code', {}, '--archive'),
-      ', and each moment of the last 30 days can be restored.',
+      ' to enable point-in-time recovery for the last 30 days.',
     ]);
   }
   const { problem: failure, proof, lagMs, entry } = archive;
   const defect = failure === undefined ? proof?.defect : `the archive cannot be written: ${failure}`;
-  if (defect !== undefined) return banner('bad', 'Restoring is in danger', `${sentence(defect)}.`);
-  if (entry === undefined) return banner('warn', 'Not known yet', 'The node looks at its archive now.');
-  const end = lagMs < BEHIND_MS ? 'reaches up to now' : `ends ${duration(lagMs)} ago`;
+  if (defect !== undefined) return banner('bad', 'Backups are at risk', `${sentence(defect)}.`);
+  if (entry === undefined) return banner('warn', 'Checking the archive', 'The node is reading its archive.');
+  const end = lagMs < BEHIND_MS ? 'is up to date' : `is ${duration(lagMs)} behind`;
   const trust =
     proof === undefined
-      ? 'It was not compared with the databases yet: a node does so once a day.'
-      : `It equalled the databases ${duration(Date.now() - Date.parse(proof.at))} ago.`;
+      ? 'It has not been verified yet. Verification runs once a day.'
+      : `It was verified against the databases ${duration(Date.now() - Date.parse(proof.at))} ago.`;
   return banner(lagMs < BEHIND_MS ? 'good' : 'warn', `The archive ${end}`, trust);
 }
 
 const banner = (level, title, text) =>
-  h(`section.headline.${level}`, { 'aria-label': 'Restoring' }, h('h1', {}, title), h('p.lead', {}, text));
+  h(`section.headline.${level}`, { 'aria-label': 'Archive status' }, h('h1', {}, title), h('p.lead', {}, text));
 
 // --- Then and now -----------------------------------------------------------------------------------------------------
 
@@ -82,12 +82,12 @@ function lookBack(databases, page) {
   const isBusy = progress !== undefined;
   return h(
     'section.panel',
-    { 'aria-label': 'Then and now' },
-    h('h2', {}, 'Bring back what was lost'),
+    { 'aria-label': 'Point-in-time recovery' },
+    h('h2', {}, 'Point-in-time recovery'),
     h(
       'p.quiet',
       {},
-      'Choose a moment before the accident to see what differs from now. Nothing changes until you confirm it.',
+      'Choose a restore point to see what has changed since then. Nothing is restored until you confirm.',
     ),
     h(
       'div.actions',
@@ -106,7 +106,7 @@ function lookBack(databases, page) {
         { id: 'then', label: 'Compare with', chosen: moment, hasPresent: false, action: 'Compare', choose: go },
         page,
       ),
-      h('button.plain', { type: 'button', disabled: isBusy, onclick: () => void listChanges(page) }, 'Latest changes'),
+      h('button.plain', { type: 'button', disabled: isBusy, onclick: () => void listChanges(page) }, 'Recent changes'),
     ),
     h('p.quiet', { role: 'status' }, progress),
     problem !== undefined && h('p.problem', { role: 'alert' }, problem),
@@ -152,7 +152,7 @@ async function listChanges(page) {
 }
 
 function changeList(go) {
-  if (changes.length === 0) return h('p.quiet', {}, 'The archive has no changes of this database.');
+  if (changes.length === 0) return h('p.quiet', {}, 'The archive has no changes to this database.');
   return h(
     'ol.log',
     {},
@@ -167,9 +167,9 @@ function changeList(go) {
           {
             type: 'button',
             onclick: () => go(atEntry(entry - 1, `just before ${zonedClock(at)}`)),
-            'aria-label': `Compare with before entry ${entry}`,
+            'aria-label': `Compare with previous state, before entry ${entry}`,
           },
-          'Compare with before',
+          'Compare with previous state',
         ),
       ),
     ),
@@ -178,11 +178,11 @@ function changeList(go) {
 
 function differences(page) {
   const { tables, since, changes: count } = found;
-  if (tables.length === 0) return h('p', {}, `Nothing differs from ${since.text}.`);
+  if (tables.length === 0) return h('p', {}, `No changes since ${since.text}.`);
   return h(
     'div.work',
     {},
-    h('p', {}, `Since ${since.text}, ${counted(count, 'entry', 'entries')} of the log changed ${database}:`),
+    h('p', {}, `Since ${since.text}, ${counted(count, 'log entry', 'log entries')} changed ${database}:`),
     h('ul', {}, ...tables.map(table => h('li.member', {}, difference(table, page)))),
     h(
       'p',
@@ -190,23 +190,23 @@ function differences(page) {
       h(
         'button.small',
         { type: 'button', onclick: () => bringAllBack(database, found, afterUndo(page)) },
-        `Bring back all of ${database} …`,
+        `Restore all of ${database} …`,
       ),
     ),
   );
 }
 
-const OBJECT_WORDS = { new: 'did not exist then', gone: 'is gone', other: 'differs' };
+const OBJECT_WORDS = { new: 'was created', gone: 'was dropped', other: 'was changed' };
 
 const WORDS = {
-  new: ({ added }) => `did not exist then, and has ${counted(added, 'row')}`,
-  gone: ({ removed }) => `is gone, with ${counted(removed, 'row')}`,
-  other: ({ removed }) => `has another definition now, and had ${counted(removed, 'row')}`,
+  new: ({ added }) => `was created and has ${counted(added, 'row')}`,
+  gone: ({ removed }) => `was dropped and had ${counted(removed, 'row')}`,
+  other: ({ removed }) => `was altered and had ${counted(removed, 'row')}`,
   same: ({ added, removed, changed }) =>
     [
-      removed > 0 && `${counted(removed, 'row')} gone`,
+      removed > 0 && `${counted(removed, 'row')} deleted`,
       changed > 0 && `${number(changed)} changed`,
-      added > 0 && `${number(added)} new`,
+      added > 0 && `${number(added)} added`,
     ]
       .filter(Boolean)
       .join(', '),
@@ -231,17 +231,17 @@ function difference(table, page) {
         isTable &&
           h(
             'button.small',
-            { type: 'button', onclick: read, 'aria-label': `Read it as it was: ${table.table}` },
-            'Read it as it was',
+            { type: 'button', onclick: read, 'aria-label': `Query old version: ${table.table}` },
+            'Query old version',
           ),
         h(
           'button.small',
           {
             type: 'button',
             onclick: () => bringBack(database, found, table, afterUndo(page)),
-            'aria-label': `Bring back ${table.table}`,
+            'aria-label': `Restore ${table.table}`,
           },
-          'Bring back …',
+          'Restore …',
         ),
       ),
   ];
@@ -256,16 +256,16 @@ function copies(databases, page) {
     try {
       await download(`${encodeURIComponent(name)}/file`, /\.(?:db|sqlite3?)$/.test(name) ? name : `${name}.db`);
     } catch (error) {
-      note(`${name} could not be saved: ${error.message}.`);
+      note(`${name} could not be downloaded: ${error.message}.`);
     }
     saving.delete(name);
     page.redraw();
   };
   return h(
     'section.panel',
-    { 'aria-label': 'Copies' },
-    h('h2', {}, 'Save a copy'),
-    h('p.quiet', {}, 'An ordinary SQLite file with the state of this moment. Clients can go on writing.'),
+    { 'aria-label': 'Downloads' },
+    h('h2', {}, 'Download a database'),
+    h('p.quiet', {}, 'A consistent snapshot as a standard SQLite file. Writes continue during the download.'),
     h(
       'ul.files',
       {},
@@ -280,9 +280,9 @@ function copies(databases, page) {
               type: 'button',
               disabled: saving.has(name),
               onclick: () => void keep(name),
-              'aria-label': `Save a copy of ${name}`,
+              'aria-label': `Download ${name}`,
             },
-            saving.has(name) ? 'Saving …' : 'Save',
+            saving.has(name) ? 'Downloading …' : 'Download',
           ),
         ),
       ),
@@ -293,8 +293,8 @@ function copies(databases, page) {
 function facts({ place, entry, gap, proof }) {
   const rows = [
     ['Archive', place],
-    ['Last entry in it', entry === undefined ? 'not known yet' : number(entry)],
-    ['Proved', proof === undefined ? 'not yet' : `${clock(proof.at)}, up to entry ${number(proof.entry)}`],
+    ['Last archived entry', entry === undefined ? 'not known yet' : number(entry)],
+    ['Verified', proof === undefined ? 'not yet' : `${clock(proof.at)}, up to entry ${number(proof.entry)}`],
     ...(gap === undefined ? [] : [['Missing', `entries ${number(gap.first)} to ${number(gap.last)}`]]),
   ];
   return h('dl.facts', {}, ...rows.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))));

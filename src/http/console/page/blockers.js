@@ -23,14 +23,14 @@ export function waiting({ leader }, page) {
   const count = held.reduce((sum, lock) => sum + lock.waiting, 0);
   return h(
     'section.headline.warn',
-    { 'aria-label': 'Writes that wait' },
-    h('h2', {}, `${counted(count, 'write')} ${count === 1 ? 'waits' : 'wait'} for another client`),
+    { 'aria-label': 'Blocked writes' },
+    h('h2', {}, `${counted(count, 'write')} ${count === 1 ? 'is' : 'are'} blocked by another client`),
     h(
       'ul.lead',
       {},
       ...held.map(({ database, holder }) => h('li', {}, h('strong', {}, database), `: ${sentence(holder)}.`)),
     ),
-    h('p.actions', {}, h('a.button', { href: '#running' }, 'See and end it')),
+    h('p.actions', {}, h('a.button', { href: '#running' }, 'Show the blocking client')),
   );
 }
 
@@ -45,6 +45,6 @@ export function slowDisks(status, page) {
   return recent(status, page).histories.flatMap(history => {
     const last = ofMember(history, 'logWriteMs99').slice(-SLOW_STEPS);
     const isSlow = last.length === SLOW_STEPS && last.every(([, ms]) => ms > SLOW_MS);
-    return isSlow ? `Writes wait for the disk of ${history.address}: it takes up to ${duration(last.at(-1)[1])}` : [];
+    return isSlow ? `The disk of ${history.address} is slow: writes take up to ${duration(last.at(-1)[1])}` : [];
   });
 }

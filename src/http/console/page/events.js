@@ -16,26 +16,26 @@ const ROLES = ['voter', 'standby', 'spare'];
 function changeOf({ kind, id, role = 0, address }, nameOf) {
   switch (kind) {
     case 'found':
-      return 'has founded the cluster';
+      return 'bootstrapped the cluster';
     case 'add':
-      return `has asked to add ${address}`;
+      return `asked to add ${address}`;
     case 'assign':
-      return `has asked to make ${nameOf(id)} a ${ROLES[role]}`;
+      return `asked to make ${nameOf(id)} a ${ROLES[role]}`;
     case 'remove':
-      return `has asked to remove ${nameOf(id)}`;
+      return `asked to remove ${nameOf(id)}`;
     case 'transfer':
-      return id === '0' ? 'has asked to move the lead' : `has asked ${nameOf(id)} to lead`;
+      return id === '0' ? 'requested a leadership transfer' : `requested a leadership transfer to ${nameOf(id)}`;
     case 'rights':
-      return 'has asked to change the rights of clients';
+      return 'asked to change client permissions';
     default:
-      return `has sent ${kind.toUpperCase()}`;
+      return `sent ${kind.toUpperCase()}`;
   }
 }
 
 /** Texts for messages whose fields say more than their words. Undefined: no operator needs to see it. */
 const TEXTS = {
   'role changed': ({ role, term }, address) =>
-    role === 'leader' ? `${address} leads now, in term ${term}` : undefined,
+    role === 'leader' ? `${address} became the leader in term ${term}` : undefined,
   'snapshot taken': ({ bytes: size, ms }) => `A snapshot of ${bytes(size)} was taken in ${duration(ms)}`,
   'a slow statement': ({ ms, sql }) => [`A statement took ${duration(ms)}: `, h('code', {}, sql)],
   'a client changes the cluster': (fields, _, nameOf) => `A client at ${fields.peer} ${changeOf(fields, nameOf)}`,
@@ -91,7 +91,7 @@ export function eventList(events, most = MOST) {
     .map(event => ({ ...event, text: textOf(event, nameOf) }))
     .filter(({ text }) => text !== undefined);
   const items = gathered(shown).slice(0, most);
-  if (items.length === 0) return h('p.quiet', {}, 'Nothing yet since the nodes have started.');
+  if (items.length === 0) return h('p.quiet', {}, 'No events since the nodes started.');
   return h(
     'ol.log',
     {},
@@ -100,7 +100,7 @@ export function eventList(events, most = MOST) {
         `li.${level}`,
         {},
         h('time', { datetime: new Date(at).toISOString() }, clock(at)),
-        h('p', {}, text, more > 0 && h('small', {}, `and ${more} more before`)),
+        h('p', {}, text, more > 0 && h('small', {}, `and ${more} earlier`)),
         h('span.quiet', {}, address),
       ),
     ),
@@ -114,8 +114,8 @@ export function latestEvents(status, page) {
   return h(
     'section.events',
     { 'aria-label': 'Latest events' },
-    h('h2', {}, 'What has happened'),
+    h('h2', {}, 'Events'),
     eventList(events, LATEST),
-    h('p', {}, h('a', { href: '#rates' }, 'All events and the figures of the last hour')),
+    h('p', {}, h('a', { href: '#rates' }, 'All events and metrics for the last hour')),
   );
 }

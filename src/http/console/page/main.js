@@ -70,23 +70,16 @@ function connected(isLive, problem = '') {
 }
 
 function silent() {
-  connected(false, 'This node does not answer. The page tries again.');
+  connected(false, 'This node is not responding. Retrying …');
   if (answer !== undefined) return;
-  show(
-    view,
-    banner(
-      'bad',
-      'No answer',
-      'This node is down, or cannot be reached from here. The page tries again every 2 seconds.',
-    ),
-  );
+  show(view, banner('bad', 'No response', 'This node is down or unreachable. The page retries every 2 seconds.'));
 }
 
 const banner = (level, title, text) => h(`section.headline.${level}`, {}, h('h1', {}, title), h('p.lead', {}, text));
 
 function refused({ status, message }) {
   answer = undefined;
-  const title = status === 403 ? 'You may not see this' : 'This cannot be shown now';
+  const title = status === 403 ? 'Access denied' : 'This page is unavailable';
   show(view, banner('warn', title, `${sentence(message)}.`));
   connected(true);
 }
@@ -103,12 +96,12 @@ function askForToken(problem) {
     h(
       'form.token',
       { onsubmit: use },
-      h('h1', {}, 'Who are you?'),
-      h('p', {}, 'This node wants a token: a line of its --http-token-file.'),
+      h('h1', {}, 'Sign in'),
+      h('p', {}, 'This node requires a token. Enter one from its --http-token-file.'),
       h('label', { for: 'token' }, 'Token'),
       h('input', { id: 'token', name: 'token', type: 'password', required: true, autocomplete: 'current-password' }),
-      h('button', {}, 'Go on'),
-      /wrong/.test(problem) && h('p.bad', { role: 'alert' }, 'The node does not know this token.'),
+      h('button', {}, 'Continue'),
+      /wrong/.test(problem) && h('p.bad', { role: 'alert' }, 'Invalid token.'),
     ),
   );
   document.querySelector('#token').focus();

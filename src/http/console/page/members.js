@@ -9,11 +9,11 @@ import { figures } from './rates.js';
 import { bytes, counted, duration, sentence } from './words.js';
 
 const STATES = {
-  leader: ['leads', 'good'],
+  leader: ['leader', 'good'],
   upToDate: ['up to date', 'good'],
   reachable: ['reachable', 'plain'],
   behind: ['behind', 'warn'],
-  gone: ['gone', 'bad'],
+  gone: ['down', 'bad'],
 };
 
 /** A shorter lag is that of entries on their way. */
@@ -52,7 +52,7 @@ function headline(status, brakes, isBlocked) {
   return h(
     `section.headline.${level}`,
     { 'aria-label': 'State of the cluster' },
-    h('h1', {}, canWrite ? (isBlocked ? 'The nodes work' : 'Writes work') : 'Writes have stopped'),
+    h('h1', {}, canWrite ? (isBlocked ? 'The cluster is up' : 'Accepting writes') : 'Not accepting writes'),
     h('p.lead', {}, consequence(status)),
     voters(status.members),
     others.length > 0 && h('ul.problems', {}, ...others.map(problem => h('li', {}, sentence(problem)))),
@@ -61,11 +61,11 @@ function headline(status, brakes, isBlocked) {
 
 function consequence({ canWrite, mayFail, members: all }) {
   if (canWrite && mayFail === 0) return 'If one more node fails, writes stop.';
-  if (canWrite) return `${mayFail === 1 ? 'One more node' : `${mayFail} more nodes`} may fail, and writes go on.`;
+  if (canWrite) return `The cluster can tolerate ${counted(mayFail, 'node failure')}.`;
   const { up, needed } = majority(all);
-  if (needed === 0) return 'No server answers that belongs to a cluster.';
-  if (up >= needed) return 'No server leads. The voters elect one now.';
-  return `No server can lead until ${counted(needed - up, 'more voter')} ${needed - up === 1 ? 'is' : 'are'} up.`;
+  if (needed === 0) return 'No cluster member is responding.';
+  if (up >= needed) return 'There is no leader. An election is in progress.';
+  return `No leader can be elected until ${counted(needed - up, 'more voter')} ${needed - up === 1 ? 'is' : 'are'} up.`;
 }
 
 function majority(all) {
@@ -90,7 +90,7 @@ function voters(all) {
 }
 
 const vacancy = () =>
-  h('article.member.vacant', {}, h('h2', {}, 'No leader'), h('p', {}, 'Reads and writes wait for one.'));
+  h('article.member.vacant', {}, h('h2', {}, 'No leader'), h('p', {}, 'Reads and writes wait until one is elected.'));
 
 function card(member, status, page) {
   const { address, role, state, version, hasAnswered, answer } = member;
@@ -118,17 +118,17 @@ function actions(member, status, page) {
       { type: 'button', onclick: () => ask(member, status, page), 'aria-label': `${text} ${address}` },
       text,
     );
-  if (state === 'leader') return [button('Move the lead …', lead)];
+  if (state === 'leader') return [button('Transfer leadership …', lead)];
   const mayLead = role === 'voter' && state !== 'gone';
-  return [mayLead && button('Make leader …', lead), button('Role …', changeRole), button('Remove …', remove)];
+  return [mayLead && button('Make leader …', lead), button('Change role …', changeRole), button('Remove …', remove)];
 }
 
 function lag({ state, lag: missing, silentMs }) {
-  const silence = state === 'gone' && silentMs !== undefined ? `silent for ${duration(silentMs)}` : '';
+  const silence = state === 'gone' && silentMs !== undefined ? `no response for ${duration(silentMs)}` : '';
   if (missing === undefined) return silence;
-  if (missing.entries === 0 || (state === 'upToDate' && missing.ms < USUAL_LAG_MS)) return silence || 'lacks nothing';
-  const lacks = `lacks ${counted(missing.entries, 'entry', 'entries')}, ${bytes(missing.bytes)}, ${duration(missing.ms)}`;
-  return silence === '' ? lacks : `${silence}, ${lacks}`;
+  if (missing.entries === 0 || (state === 'upToDate' && missing.ms < USUAL_LAG_MS)) return silence || 'no lag';
+  const behind = `${counted(missing.entries, 'entry', 'entries')} behind (${bytes(missing.bytes)}, ${duration(missing.ms)})`;
+  return silence === '' ? behind : `${silence}, ${behind}`;
 }
 
 function facts({ cluster, rights, members: all, others }) {
@@ -137,8 +137,8 @@ function facts({ cluster, rights, members: all, others }) {
   const rows = [
     ...(versions.size === 1 ? [['Version', ...versions]] : []),
     ['Encryption', isEncrypted ? 'on' : 'off'],
-    ['Rights', rights.isOn ? 'clients may do what is granted to them' : 'every client may do everything'],
-    ['Cluster', cluster ?? 'without identity'],
+    ['Permissions', rights.isOn ? 'enforced' : 'not enforced: all clients have full access'],
+    ['Cluster', cluster ?? 'no ID'],
     ...others.map(({ address, reason }) => [address, reason]),
   ];
   return h('dl.facts', {}, ...rows.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))));

@@ -9,9 +9,9 @@ import { counted } from './words.js';
 const CHANGE_MS = 60_000;
 
 const ROLES = [
-  ['voter', 'Voter', 'has all data, votes, and can lead'],
-  ['standby', 'Standby', 'has all data, and can replace a voter'],
-  ['spare', 'Spare', 'has no data'],
+  ['voter', 'Voter', 'replicates data, votes, and can become the leader'],
+  ['standby', 'Standby', 'replicates data and can replace a voter'],
+  ['spare', 'Spare', 'does not replicate data'],
 ];
 
 async function change(request, outcome, page) {
@@ -27,17 +27,17 @@ export function lead({ id, address, state }, { members }, page) {
     other => other.role === 'voter' && other.state !== 'leader' && other.state !== 'gone',
   );
   confirm({
-    title: isAway ? `Move the lead away from ${address}?` : `Make ${address} the leader?`,
+    title: isAway ? `Transfer leadership away from ${address}?` : `Make ${address} the leader?`,
     content: [
-      h('p', {}, 'Writes wait for a moment. Open transactions are rolled back, and their clients get an error.'),
+      h('p', {}, 'Writes pause briefly. Open transactions are rolled back, and their clients get an error.'),
       isAway &&
         choices('to', 'New leader', [
-          ['0', 'The one that has most of the log'],
+          ['0', 'The most up-to-date voter'],
           ...successors.map(other => [other.id, other.address]),
         ]),
     ].filter(Boolean),
-    action: 'Move the lead',
-    perform: values => change({ transfer: values.get('to') ?? id }, 'The lead has moved.', page),
+    action: 'Transfer leadership',
+    perform: values => change({ transfer: values.get('to') ?? id }, 'Leadership transferred.', page),
   });
 }
 
@@ -47,16 +47,16 @@ export function changeRole({ id, address, role }, { roles }, page) {
     content: [
       choices(
         'role',
-        `It is a ${role}`,
+        `New role (currently ${role})`,
         ROLES.filter(([name]) => name !== role),
       ),
       roles !== undefined &&
-        h('p.quiet', {}, 'The leader manages the roles. It may change this one back within 10 seconds.'),
+        h('p.quiet', {}, 'Roles are managed automatically. The leader may revert this change within 10 seconds.'),
     ].filter(Boolean),
-    action: 'Change the role',
+    action: 'Change role',
     perform: values => {
       const next = /** @type {string} */ (values.get('role'));
-      return change({ assign: id, role: next }, `${address} is a ${next}.`, page);
+      return change({ assign: id, role: next }, `${address} is now a ${next}.`, page);
     },
   });
 }
@@ -67,17 +67,17 @@ export function remove({ id, address, role }, { members }, page) {
   confirm({
     title: `Remove ${address} from the cluster?`,
     content: [
-      h('p', {}, 'It gets no more data and serves no clients. Its directory stays as it is.'),
+      h('p', {}, 'The node will stop replicating data and serving clients. Its data directory is not deleted.'),
       role === 'voter' &&
         h(
           'p',
           {},
-          `${counted(left, 'voter')} will be left: ${mayFail > 0 ? `${mayFail} of them may fail` : 'if one of them fails, writes stop'}.`,
+          `${counted(left, 'voter')} will remain: ${mayFail > 0 ? `the cluster can tolerate ${counted(mayFail, 'failure')}` : 'if one of them fails, writes stop'}.`,
         ),
-      h('p', {}, 'Stop its process afterwards: with --join it becomes a member again at its next start.'),
+      h('p', {}, 'Stop its process afterwards: if it restarts with --join, it rejoins the cluster.'),
     ].filter(Boolean),
-    action: 'Remove it',
+    action: 'Remove',
     isDanger: true,
-    perform: () => change({ remove: id }, `${address} is no member any more. Stop its process.`, page),
+    perform: () => change({ remove: id }, `${address} was removed from the cluster. Stop its process.`, page),
   });
 }

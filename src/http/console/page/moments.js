@@ -63,10 +63,10 @@ export function momentField({ id, label, chosen, hasPresent, action, choose }, p
     h(
       'select',
       { id, onchange: pick },
-      h('option', { value: '' }, chosen?.text ?? (hasPresent ? 'Now' : 'Choose a moment')),
+      h('option', { value: '' }, chosen?.text ?? (hasPresent ? 'Now' : 'Choose a restore point')),
       hasPresent && chosen !== undefined && h('option', { value: 'now' }, 'Now'),
       ...Object.keys(AGO_MS).map(name => h('option', { value: name }, name)),
-      h('option', { value: 'other' }, 'Another time …'),
+      h('option', { value: 'other' }, 'Custom time …'),
     ),
     isTyped &&
       h('input', {
@@ -74,7 +74,7 @@ export function momentField({ id, label, chosen, hasPresent, action, choose }, p
         type: 'datetime-local',
         step: 1,
         value: typed.get(id),
-        'aria-label': 'Another time',
+        'aria-label': 'Custom time',
         ...(action === undefined ? { onchange: type } : { onkeydown: enter }),
       }),
     isTyped && action !== undefined && h('button', { type: 'button', onclick: type }, action),

@@ -4,7 +4,7 @@ import { h } from './dom.js';
 
 /** `rows`: what EXPLAIN QUERY PLAN returns. */
 export function planTree(rows) {
-  if (rows.length === 0) return h('p.quiet', {}, 'SQLite needs no plan for this statement.');
+  if (rows.length === 0) return h('p.quiet', {}, 'This statement has no query plan.');
   return h(
     'div.plan',
     {},
@@ -24,7 +24,7 @@ function branch(rows, parent) {
         'li',
         {},
         h('code', {}, detail),
-        isWholeTable(detail) && h('span.badge.warn', {}, 'all rows'),
+        isWholeTable(detail) && h('span.badge.warn', {}, 'full scan'),
         branch(rows, id),
       ),
     ),

@@ -8,7 +8,7 @@ import { ofBusiest, ofMember, total } from './series.js';
 import { recent } from './watch.js';
 import { bytes, duration, number } from './words.js';
 
-export const rates = { name: 'Rates', load: () => ask('status'), everyMs: 4000, view };
+export const rates = { name: 'Metrics', load: () => ask('status'), everyMs: 4000, view };
 
 const rate = value => (value < 10 ? String(Math.round(value * 10) / 10) : number(Math.round(value)));
 
@@ -24,36 +24,36 @@ function view(status, page) {
     }));
   const charts = [
     {
-      title: 'Statements a second',
+      title: 'Statements per second',
       format: rate,
       lines: lines(['writes', total(histories, 'writes')], ['reads', total(histories, 'reads')]),
     },
     {
-      title: 'How long writes take',
+      title: 'Write latency',
       format: duration,
       lines: lines(
-        ['half under', ofBusiest(histories, 'writeMs50', 'writes')],
-        ['99 % under', ofBusiest(histories, 'writeMs99', 'writes')],
+        ['p50', ofBusiest(histories, 'writeMs50', 'writes')],
+        ['p99', ofBusiest(histories, 'writeMs99', 'writes')],
       ),
     },
     {
-      title: 'How long reads take',
+      title: 'Read latency',
       format: duration,
       lines: lines(
-        ['half under', ofBusiest(histories, 'readMs50', 'reads')],
-        ['99 % under', ofBusiest(histories, 'readMs99', 'reads')],
+        ['p50', ofBusiest(histories, 'readMs50', 'reads')],
+        ['p99', ofBusiest(histories, 'readMs99', 'reads')],
       ),
     },
-    { title: 'How long the disks take, 99 % under', format: duration, lines: each('logWriteMs99') },
+    { title: 'Disk write latency (p99)', format: duration, lines: each('logWriteMs99') },
     { title: 'Memory', format: bytes, lines: each('memoryBytes') },
     { title: 'Disk', format: bytes, lines: each('diskBytes', freeSpace) },
   ];
   const isEmpty = histories.every(({ rows }) => rows.length === 0);
   return [
     h('h1', {}, 'The last hour'),
-    isEmpty && h('p.quiet', {}, 'The first figures come 10 seconds after a node has started.'),
-    h('section.charts', { 'aria-label': 'Figures' }, ...charts.map(item => chart(item, marks, page))),
-    h('section.events', { 'aria-label': 'Events' }, h('h2', {}, 'What has happened'), eventList(events)),
+    isEmpty && h('p.quiet', {}, 'Metrics appear 10 seconds after a node starts.'),
+    h('section.charts', { 'aria-label': 'Metrics' }, ...charts.map(item => chart(item, marks, page))),
+    h('section.events', { 'aria-label': 'Events' }, h('h2', {}, 'Events'), eventList(events)),
   ];
 }
 
@@ -67,9 +67,9 @@ export function figures(status, page) {
   const { histories } = recent(status, page);
   const last = points => points.at(-1)?.[1];
   const items = [
-    ['Writes a second', last(total(histories, 'writes')), rate],
-    ['Reads a second', last(total(histories, 'reads')), rate],
-    ['99 % of writes take under', last(ofBusiest(histories, 'writeMs99', 'writes')), duration],
+    ['Writes per second', last(total(histories, 'writes')), rate],
+    ['Reads per second', last(total(histories, 'reads')), rate],
+    ['Write latency (p99)', last(ofBusiest(histories, 'writeMs99', 'writes')), duration],
     [
       'Databases',
       Math.max(...histories.map(history => last(ofMember(history, 'databaseBytes')) ?? 0), 0) || undefined,

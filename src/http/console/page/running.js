@@ -5,7 +5,7 @@ import { h } from './dom.js';
 import { ask } from './node.js';
 import { counted, duration, sentence } from './words.js';
 
-export const running = { name: 'Running', load: () => ask('running'), everyMs: 1000, view };
+export const running = { name: 'Activity', load: () => ask('running'), everyMs: 1000, view };
 
 function view({ locks, clients }, page) {
   const waiting = locks.reduce((sum, lock) => sum + lock.waiting, 0);
@@ -13,16 +13,20 @@ function view({ locks, clients }, page) {
   return [
     h(
       `section.headline.${waiting > 0 ? 'warn' : 'good'}`,
-      { 'aria-label': 'Writes that wait' },
-      h('h1', {}, waiting > 0 ? `${counted(waiting, 'write')} ${waiting === 1 ? 'waits' : 'wait'}` : 'No write waits'),
-      h('p.lead', {}, waiting > 0 ? 'Each database has one writer at a time.' : 'Nobody is kept from writing.'),
+      { 'aria-label': 'Blocked writes' },
+      h('h1', {}, waiting > 0 ? counted(waiting, 'blocked write') : 'No blocked writes'),
+      h(
+        'p.lead',
+        {},
+        waiting > 0 ? 'Each database has one writer at a time.' : 'No client is waiting for a write lock.',
+      ),
       held.length > 0 &&
         h('ul.problems', {}, ...held.map(lock => h('li', {}, h('strong', {}, lock.database), `: ${reason(lock)}`))),
     ),
     h(
       'section.work',
-      { 'aria-label': 'Transactions and long statements' },
-      h('h2', {}, 'Open transactions and long statements'),
+      { 'aria-label': 'Transactions and long-running statements' },
+      h('h2', {}, 'Open transactions and long-running statements'),
       clients.length === 0
         ? h('p.quiet', {}, 'None. Statements that take less than 0.1 s are not listed.')
         : h('ul', {}, ...inOrder(clients).map(client => h('li', {}, card(client, page)))),
@@ -34,9 +38,9 @@ function view({ locks, clients }, page) {
 const inOrder = clients => clients.toSorted((a, b) => Number(b.holdsLock) - Number(a.holdsLock));
 
 const reason = ({ holder, waiting }) =>
-  `${sentence(holder)}${waiting > 0 ? `, and ${counted(waiting, 'write')} ${waiting === 1 ? 'waits' : 'wait'} for it` : ''}.`;
+  `${sentence(holder)}${waiting > 0 ? `, and ${counted(waiting, 'write')} ${waiting === 1 ? 'is' : 'are'} waiting for it` : ''}.`;
 
-const nameOf = ({ client }) => (client === undefined ? 'A client over HTTP' : `The client at ${client}`);
+const nameOf = ({ client }) => (client === undefined ? 'An HTTP client' : `The client at ${client}`);
 
 function card(work, page) {
   const { database, sql, runsForMs, transactionForMs, holdsLock, waitsForLock } = work;
@@ -49,20 +53,24 @@ function card(work, page) {
     {},
     h('h3', {}, nameOf(work), h('span.quiet', {}, ` in ${database}`)),
     h('p.state', {}, holdsLock && h('span.badge.warn', {}, 'holds the write lock'), sentence(times.join(', '))),
-    sql === undefined ? h('p.quiet', {}, 'Sends nothing now: the client is idle.') : h('pre', { tabindex: '0' }, sql),
-    h('p.actions', {}, h('button.small', { type: 'button', onclick: () => end(work, page) }, 'End it …')),
+    sql === undefined ? h('p.quiet', {}, 'The client is idle.') : h('pre', { tabindex: '0' }, sql),
+    h('p.actions', {}, h('button.small', { type: 'button', onclick: () => end(work, page) }, 'Terminate …')),
   );
 }
 
 function end(work, page) {
   const isTransaction = work.transactionForMs !== undefined;
   confirm({
-    title: isTransaction ? 'End this transaction?' : 'End this statement?',
+    title: isTransaction ? 'Terminate this transaction?' : 'Terminate this statement?',
     content: [
-      h('p', {}, `${nameOf(work)} gets an error${isTransaction ? ', and its transaction is rolled back' : ''}.`),
+      h(
+        'p',
+        {},
+        `${nameOf(work)} will get an error${isTransaction ? ', and its transaction will be rolled back' : ''}.`,
+      ),
       work.sql !== undefined && h('pre', { tabindex: '0' }, work.sql),
     ].filter(Boolean),
-    action: 'End it',
+    action: 'Terminate',
     isDanger: true,
     perform: async () => {
       // It may have ended by itself meanwhile.
@@ -74,7 +82,7 @@ function end(work, page) {
         },
       );
       page.refresh();
-      return isEnded ? 'It has ended.' : 'It was over already.';
+      return isEnded ? 'Terminated.' : 'It had already finished.';
     },
   });
 }

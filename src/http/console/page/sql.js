@@ -39,7 +39,9 @@ export function prepare(name, text, at) {
 
 function view(databases, page) {
   if (databases.length === 0) {
-    return [h('section.headline', {}, h('h1', {}, 'No database yet'), h('p.lead', {}, 'The first write creates one.'))];
+    return [
+      h('section.headline', {}, h('h1', {}, 'No databases yet'), h('p.lead', {}, 'The first write creates one.')),
+    ];
   }
   if (!databases.some(({ name }) => name === database)) choose(databases[0].name);
   if (schema === undefined) void learnSchema(page);
@@ -109,7 +111,7 @@ function form(page) {
   return h(
     'form',
     { onsubmit: submit },
-    h('label', { for: 'sql' }, 'One statement'),
+    h('label', { for: 'sql' }, 'SQL statement'),
     h(
       'textarea',
       {
@@ -123,7 +125,7 @@ function form(page) {
       },
       draft,
     ),
-    h('p.quiet.keys', { id: 'keys' }, 'Ctrl+Enter runs it, Ctrl+↑ brings back earlier ones.'),
+    h('p.quiet.keys', { id: 'keys' }, 'Ctrl+Enter runs the statement. Ctrl+↑ recalls earlier ones.'),
     h(
       'div.actions',
       {},
@@ -150,7 +152,7 @@ function form(page) {
       { role: 'status' },
       h('span', {}, state()),
       outcome !== undefined && saveButton(),
-      moment !== undefined && h('a', { href: '#backup' }, 'Bring rows back'),
+      moment !== undefined && h('a', { href: '#backup' }, 'Restore rows'),
     ),
   );
 }
@@ -158,7 +160,7 @@ function form(page) {
 function state() {
   if (status !== '') return status;
   if (moment !== undefined) return `Statements read ${database} as it was ${moment.when}.`;
-  return mayChange ? 'Statements may change the database.' : 'Only reads run.';
+  return mayChange ? 'Statements can modify the database.' : 'Read-only mode.';
 }
 
 const saveButton = () =>
@@ -213,7 +215,7 @@ async function run(page, isPlan = false) {
     status = `${effect} in ${duration(performance.now() - startMs)}${moment === undefined ? '' : `, as it was ${moment.when}`}.`;
   } catch (error) {
     status = '';
-    const words = own.signal.aborted ? 'Cancelled.' : explained(error, isChange);
+    const words = own.signal.aborted ? 'Canceled.' : explained(error, isChange);
     result.prepend(h('p.problem', { role: 'alert' }, words));
   }
   running = undefined;
@@ -268,5 +270,7 @@ function plan(rows) {
 
 function explained({ code, message }, isChange) {
   const isRefused = !isChange && code === 'SQLITE_PERM' && !message.includes('right to read');
-  return isRefused ? 'This would change the database. Tick "Allow changes" to run it.' : `${sentence(message)}.`;
+  return isRefused
+    ? 'This statement would modify the database. Select "Allow changes" to run it.'
+    : `${sentence(message)}.`;
 }

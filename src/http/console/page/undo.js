@@ -15,7 +15,7 @@ const reversible = () =>
 async function undo(database, question, name, done) {
   const { notes } = await askPast(database, { do: 'undo', ...question });
   done(notes);
-  return notes.length === 0 ? `${name} is back.` : `${name} is back, except as noted on this page.`;
+  return notes.length === 0 ? `Restored ${name}.` : `Restored ${name}, except as noted on this page.`;
 }
 
 const OBJECTS = { fts5: 'search index', sequence: 'AUTOINCREMENT counter of', pragma: 'setting' };
@@ -23,18 +23,18 @@ const OBJECTS = { fts5: 'search index', sequence: 'AUTOINCREMENT counter of', pr
 /** Returns what a difference is about, if that is not a table: "index", "view" and so on. */
 export const kindOf = ({ type }) => OBJECTS[type] ?? type;
 
-const earlierValues = changed =>
-  `${counted(changed, 'row')} will get ${changed === 1 ? 'its' : 'their'} earlier values`;
+const earlierValues = changed => `${counted(changed, 'changed row')} will be reverted`;
 
 function effect({ type, state, added, removed, changed }, missing) {
-  if (type !== undefined) return { new: 'will be removed', gone: 'comes back', other: 'will be restored' }[state];
-  if (state === 'new') return `will be removed, with ${counted(added, 'row')}`;
-  if (state === 'other') return `gets its earlier definition and ${counted(removed, 'row')}`;
+  if (type !== undefined)
+    return { new: 'will be dropped', gone: 'will be recreated', other: 'will be restored' }[state];
+  if (state === 'new') return `will be dropped with its ${counted(added, 'row')}`;
+  if (state === 'other') return `will be recreated with its earlier definition and ${counted(removed, 'row')}`;
   return [
-    state === 'gone' && `comes back, with ${counted(removed, 'row')}`,
-    state === 'same' && removed > 0 && `${counted(removed, 'row')} will come back`,
-    changed > 0 && (missing ? `${counted(changed, 'row')} will be left out` : earlierValues(changed)),
-    added > 0 && `${counted(added, 'newer row')} will be removed`,
+    state === 'gone' && `will be recreated with ${counted(removed, 'row')}`,
+    state === 'same' && removed > 0 && `${counted(removed, 'deleted row')} will be restored`,
+    changed > 0 && (missing ? `${counted(changed, 'row')} will be skipped` : earlierValues(changed)),
+    added > 0 && `${counted(added, 'newer row')} will be deleted`,
   ]
     .filter(Boolean)
     .join(', ');
@@ -50,9 +50,13 @@ function effects(tables, missing) {
 /** `found`: the node's answer to the comparison, and `since`, the restore point. */
 export function bringAllBack(database, { at, since, tables }, done) {
   confirm({
-    title: `Bring back all of ${database}?`,
-    content: [h('p', {}, `All tables will be as they were ${since.when}:`), effects(tables, false), reversible()],
-    action: 'Bring it back',
+    title: `Restore all of ${database}?`,
+    content: [
+      h('p', {}, `All tables will be restored to their state ${since.when}:`),
+      effects(tables, false),
+      reversible(),
+    ],
+    action: 'Restore',
     isDanger: true,
     perform: () => undo(database, { at }, database, done),
   });
@@ -61,8 +65,12 @@ export function bringAllBack(database, { at, since, tables }, done) {
 const checkbox = (name, value, text) => h('label.switch', {}, h('input', { type: 'checkbox', name, value }), text);
 
 export function bringBack(database, { at, since, tables }, { table, type, state, removed, changed }, done) {
-  const all = ['all', `As it was ${since.when}`, type === undefined ? 'Newer rows are removed' : undefined];
-  const missing = ['missing', 'Only what is missing', 'All existing rows stay as they are'];
+  const all = [
+    'all',
+    `Everything, as it was ${since.when}`,
+    type === undefined ? 'Newer rows will be deleted' : undefined,
+  ];
+  const missing = ['missing', 'Missing rows only', 'Existing rows are not changed'];
   const modes = type !== undefined || state === 'other' || removed + changed === 0 ? [all] : [missing, all];
   const others = tables.filter(other => other.table !== table && other.type === undefined && other.state !== 'new');
   const questionOf = values => ({
@@ -86,19 +94,19 @@ export function bringBack(database, { at, since, tables }, { table, type, state,
   };
   const also = others.map(other => checkbox('also', other.table, other.table));
   confirm({
-    title: `Bring back ${table}?`,
+    title: `Restore ${table}?`,
     content: [
       h(
         'div.effects',
         { onchange: update },
-        choices('what', 'What comes back', removed > 0 ? modes : modes.toReversed()),
-        also.length > 0 && h('fieldset', {}, h('legend', {}, 'Together with'), ...also),
+        choices('what', 'What to restore', removed > 0 ? modes : modes.toReversed()),
+        also.length > 0 && h('fieldset', {}, h('legend', {}, 'Also restore'), ...also),
         trust,
       ),
       preview,
       reversible(),
     ],
-    action: 'Bring it back',
+    action: 'Restore',
     isDanger: true,
     perform: values => undo(database, questionOf(values), questionOf(values).tables.join(', '), done),
   });
@@ -111,7 +119,7 @@ export const inConsoleWords = text =>
     text
       .replaceAll(/\. The option force [^.]*/g, '')
       .replaceAll('use the option trustKeys', 'trust their keys')
-      .replaceAll('the option missing', '"Only what is missing"'),
+      .replaceAll('the option missing', '"Missing rows only"'),
   );
 
 function previewOf({ tables = [], notes = [], refusal }, missing) {
