@@ -23,25 +23,75 @@ interface Exported {
   readonly file: string;
 }
 
-/** The modules that users import, with their files below `dist/src`. */
-const MODULES = [
-  ['dqlite-node/client', 'client/index.d.ts'],
-  ['dqlite-node', 'node/index.d.ts'],
-  ['dqlite-node/past', 'point-in-time/index.d.ts'],
-  ['dqlite-node/kysely', 'drivers/kysely/index.d.ts'],
-  ['dqlite-node/drizzle', 'drivers/drizzle/index.d.ts'],
-  ['dqlite-node/prisma', 'drivers/prisma/index.d.ts'],
-] as const;
+interface Module {
+  readonly name: string;
+  readonly summary: string;
+  /** The file whose exports are listed, below `dist/src`. */
+  readonly index?: string;
+  /** Declarations that users see but `index` does not export by name, by file. `A as B` lists A under the name B. */
+  readonly others?: Readonly<Record<string, readonly string[]>>;
+}
 
-/** What users see of types that they cannot import. */
-const SHOWN: Readonly<Record<string, readonly (readonly [name: string, file: string])[]>> = {
-  'dqlite-node/client': [['Executor', 'client/query/executor.d.ts']],
-  'dqlite-node': [['SqliteLimits', 'sqlite/sqlite.d.ts']],
-};
+const MODULES: readonly Module[] = [
+  {
+    name: 'dqlite-node/client',
+    summary: 'The async client. See the [client guide](../guides/client.md).',
+    index: 'client/index.d.ts',
+    others: { 'client/query/executor.d.ts': ['Executor'] },
+  },
+  {
+    name: 'dqlite-node',
+    summary: 'Runs a node in your application. See [Embedding a node](../guides/embedding.md).',
+    index: 'node/index.d.ts',
+    others: { 'admin/restore/restore.d.ts': ['ArchiveOptions'], 'sqlite/sqlite.d.ts': ['SqliteLimits'] },
+  },
+  {
+    // Its index exports wrappers and aliases, to match the shape of better-sqlite3. These are the declarations behind them.
+    name: 'dqlite-node/sync',
+    summary:
+      'The [synchronous driver](../guides/synchronous-driver.md). The default export, `Database`, implements the API of ' +
+      'better-sqlite3, and `DatabaseSync` that of `node:sqlite`. Members without a description behave as in those libraries. ' +
+      'The type names of `@types/better-sqlite3`, such as `Database.Options` and `Database.Transaction`, are also available.',
+    others: {
+      'sync/better-sqlite3/database.d.ts': ['Database', 'DatabaseOptions', 'PragmaOptions'],
+      'sync/better-sqlite3/statement.d.ts': ['Statement as Database.Statement', 'RunResult'],
+      'sync/better-sqlite3/transaction.d.ts': ['TransactionFunction'],
+      'sync/better-sqlite3/backup.d.ts': ['BackupOptions', 'BackupProgress'],
+      'sync/better-sqlite3/error.d.ts': ['SqliteError'],
+      'sync/node-sqlite/database-sync.d.ts': ['backup', 'DatabaseSync', 'DatabaseSyncOptions'],
+      'sync/node-sqlite/statement-sync.d.ts': ['StatementSync', 'StatementOptions', 'StatementResult'],
+      'sync/node-sqlite/tag-store.d.ts': ['TagStore'],
+      'sync/cluster/options.d.ts': ['ClusterOptions'],
+      'sync/lock-signal.d.ts': ['LockSignal'],
+    },
+  },
+  {
+    name: 'dqlite-node/past',
+    summary: 'Point-in-time recovery and historical queries. See [Undo](../operations/undo.md).',
+    index: 'point-in-time/index.d.ts',
+  },
+  {
+    name: 'dqlite-node/kysely',
+    summary: 'The [Kysely dialect](../guides/orms.md#kysely).',
+    index: 'drivers/kysely/index.d.ts',
+  },
+  {
+    name: 'dqlite-node/drizzle',
+    summary: 'The [Drizzle driver](../guides/orms.md#drizzle).',
+    index: 'drivers/drizzle/index.d.ts',
+    others: { 'drivers/drizzle/database-0.d.ts': ['Database0'], 'drivers/drizzle/types-1.d.ts': ['Database1'] },
+  },
+  {
+    name: 'dqlite-node/prisma',
+    summary: 'The [Prisma adapter](../guides/orms.md#prisma).',
+    index: 'drivers/prisma/index.d.ts',
+  },
+];
 
 /** Members that only other parts of the package use: by name, and those whose types are internal. */
 const HIDDEN: readonly string[] = ['Executor.iterate', 'Statement.plan'].concat(
   ['settled', 'close', 'abandon', 'idle', 'isBusy', 'endedBy'].map(name => `Transaction.${name}`),
+  ['Database.Statement', 'StatementSync', 'TagStore'].map(name => `${name}.constructor`),
   // Kysely calls them.
   ['Adapter', 'Driver', 'Introspector', 'QueryCompiler'].map(name => `DqliteDialect.create${name}`),
   // Prisma uses them.
@@ -136,6 +186,17 @@ function exportsOf(dist: string, file: string): Exported[] {
   return exported;
 }
 
+function listedIn(dist: string, { index, others = {} }: Module): Exported[] {
+  const listed = index === undefined ? [] : exportsOf(dist, index);
+  for (const [file, entries] of Object.entries(others)) {
+    for (const entry of entries) {
+      const [ownName, name = ownName] = entry.split(' as ') as [string, string?];
+      listed.push({ name, ownName, file });
+    }
+  }
+  return listed;
+}
+
 /** Functions first, then values, classes, types; each in the order of the file. */
 function inOrder(declarations: readonly Declaration[]): Declaration[] {
   const rank = ({ code }: Declaration): number =>
@@ -146,15 +207,15 @@ function inOrder(declarations: readonly Declaration[]): Declaration[] {
 /** The whole reference, in Markdown. */
 export function apiReference(dist: string): string {
   const parts = [
-    '# API',
-    'Written from the docstrings; `npm run rewrite` writes it anew. The [README](../README.md) shows how it is used.',
+    '# API reference',
+    'This page is generated from the doc comments by `npm run rewrite`. For an overview, see [Choosing an API](../guides/choosing-an-api.md).',
+    MODULES.map(({ name }) => `- [${name}](#${name.replace('/', '')})`).join('\n'),
   ];
   const seen = new Set<string>();
-  for (const [module, file] of MODULES) {
-    parts.push(`## ${module}`);
-    const internals = (SHOWN[module] ?? []).map(([name, source]) => ({ name, ownName: name, file: source }));
+  for (const module of MODULES) {
+    parts.push(`## ${module.name}`, module.summary);
     // A type and a value may share a name.
-    const names = [...exportsOf(dist, file), ...internals].filter(({ name }) => !seen.has(name) && seen.add(name));
+    const names = listedIn(dist, module).filter(({ name }) => !seen.has(name) && seen.add(name));
     for (const { name, doc, code } of inOrder(names.map(exported => declarationOf(dist, exported)))) {
       parts.push(`### ${name}`);
       if (doc !== '') parts.push(doc);

@@ -7,6 +7,7 @@ import { test } from 'node:test';
 import * as client from '../src/client/index.ts';
 import * as node from '../src/node/index.ts';
 import * as past from '../src/point-in-time/index.ts';
+import * as sync from '../src/sync/index.ts';
 import { apiReference } from '../scripts/api.ts';
 import { ROOT } from './support/paths.ts';
 
@@ -14,7 +15,8 @@ const FILE = path.join(ROOT, 'docs/reference/api.md');
 
 test('the API reference is up to date', () => {
   const reference = apiReference(path.join(ROOT, 'dist/src'));
-  for (const name of [...Object.keys(client), ...Object.keys(node), ...Object.keys(past)]) {
+  const names = [client, node, past, sync].flatMap(module => Object.keys(module));
+  for (const name of names.map(key => (key === 'default' || key === 'module.exports' ? 'Database' : key))) {
     assert.ok(reference.includes(`\n### ${name}\n`), `${name} is in it`);
   }
   if (process.env['REWRITE'] !== undefined) writeFileSync(FILE, reference);

@@ -26,9 +26,10 @@ function declarations(root: string): ReadonlyMap<string, Declared> {
   const found = new Map<string, Declared>();
   for (const [, code] of text.matchAll(/^```ts\n([^]*?)^```$/gm)) {
     const [head = '', ...lines] = code!.split('\n');
-    const name = /^(?:class|const|function|interface|type) (\w+)/.exec(head)?.[1];
+    const name = /^(?:class|const|function|interface|type) ([\w.]+)/.exec(head)?.[1];
     if (name === undefined) continue;
-    const [, inherited = ''] = / extends (.*) \{$/.exec(head) ?? [];
+    // An alias has the members of the types that it stands for.
+    const [, inherited = ''] = / extends (.*) \{$/.exec(head) ?? /^type .* = (.*);$/.exec(head) ?? [];
     const members = lines.map(line => /^ {2}(?:(?:readonly|static|get) )*(\w+)[?(<:]/.exec(line)?.[1]);
     found.set(name, {
       parents: inherited.match(/\w+/g) ?? [],
