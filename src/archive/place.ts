@@ -9,14 +9,14 @@ export interface PlaceOptions extends S3Options {
 }
 
 export interface ArchiveOptions extends PlaceOptions {
-  /** For how many days every moment can be restored (default 30). */
+  /** The retention period for point-in-time recovery, in days. Default 30. */
   readonly days?: number | undefined;
   /**
-   * If all nodes start with empty directories and the archive has their data, one of them restores it (default false).
-   * Without this option, they refuse to bootstrap a cluster then (docs/operations/disaster-recovery.md).
+   * If all nodes start with empty directories and the archive has their data, one of them restores it. Default false,
+   * in which case they refuse to bootstrap (docs/operations/disaster-recovery.md).
    */
   readonly autoRestore?: boolean | undefined;
-  /** Archived clusters that neither prevent a bootstrap nor are restored: at least 8 digits of each identity. */
+  /** Ids (at least 8 digits each) of archived clusters to ignore when bootstrapping or restoring automatically. */
   readonly ignore?: readonly string[] | undefined;
 }
 

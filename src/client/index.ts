@@ -68,17 +68,17 @@ export type {
 } from './types.ts';
 
 /**
- * Finds the leader and opens a database there. The first write creates it. Close the client when it is not needed any
- * more: its connections keep the process running.
+ * Connects to the leader and opens a database, which the first write creates. Close the client when you are done,
+ * because its connections keep the process alive.
  *
- * Rejects with DqliteError USAGE for wrong options, NO_LEADER (the message lists every server's answer) if no leader is
- * found within `acquireTimeoutMs`, SQLITE if the server does not open the database.
+ * Rejects with DqliteError: USAGE for invalid options, SQLITE if the server cannot open the database, or NO_LEADER if
+ * no leader is found within `acquireTimeoutMs`. A NO_LEADER message lists each server's response.
  */
 export async function connect(options: ConnectOptions): Promise<Client> {
   return Client.connect(options, hostOfClient(nodeHost(), options));
 }
 
-/** Shows and changes the members of a cluster, without opening a database. Keeps no connection open. */
+/** Returns the cluster administration API without opening a database. It keeps no connection open. */
 export function administer({
   servers,
   connectTimeoutMs = 5000,
@@ -86,9 +86,9 @@ export function administer({
   ...protection
 }: Protection & {
   readonly servers: readonly string[];
-  /** As for `connect`. */
+  /** Same as `dial` in `connect`. */
   readonly dial?: Dial | undefined;
-  /** Time limit for connecting to one server. */
+  /** Timeout for connecting to one server. */
   readonly connectTimeoutMs?: number;
   /** How long to look for a leader. */
   readonly acquireTimeoutMs?: number;

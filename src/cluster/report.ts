@@ -74,21 +74,21 @@ export interface MemberReport {
 
 export interface Following {
   /**
-   * `gone`: the leader has received nothing from the member for an election timeout, but at least 3 s. `behind`: the
-   * member lacks entries that are older than that.
+   * `gone`: the leader has not heard from the member for an election timeout (at least 3 s). `behind`: the member is
+   * missing entries older than that.
    */
   readonly state: 'upToDate' | 'behind' | 'gone';
-  /** Time since the leader has received something from the member. */
+  /** The time since the leader last heard from the member. */
   readonly silentMs: number;
   /** Undefined if the member has not answered since this leader was elected. */
   readonly lag?: Lag | undefined;
 }
 
-/** The part of the leader's log that a member lacks. */
+/** A member's replication lag. */
 export interface Lag {
   readonly entries: number;
   readonly bytes: number;
-  /** The age of the oldest entry that the member lacks, exact to one heartbeat. */
+  /** The age of the oldest missing entry, accurate to one heartbeat. */
   readonly ms: number;
 }
 
@@ -96,9 +96,9 @@ export interface EncryptionReport {
   readonly isOn: boolean;
   /** When the node's certificate expires; undefined if it does not. */
   readonly expires?: string | undefined;
-  /** Whether every accepted certificate counts as a member's, because there is no `memberCa`. */
+  /** Whether every trusted certificate is accepted as a member, because `memberCa` is not set. */
   readonly isOpenToMembers?: boolean | undefined;
-  /** Until when the node also accepts plain text. */
+  /** The time until which the node also accepts unencrypted connections. */
   readonly plainTextUntil?: string | undefined;
 }
 

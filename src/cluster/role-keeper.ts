@@ -11,20 +11,23 @@ import { DqliteError } from '../lib/errors.ts';
 import { describe } from './dial.ts';
 import { nextRoleChange, successorOf, type RoleMember } from './roles.ts';
 
-/** How the leader manages the roles of members. The leader's own options count, so give all nodes the same. */
+/** Settings for automatic role management. Only the leader's settings apply, so use the same on all nodes. */
 export interface RoleOptions {
   /**
-   * How many members vote: 1, 3, 5 and so on. Default 3. Without this option, a cluster that already has two voters, or
+   * The number of voters: 1, 3, 5 and so on. Default 3. If this is not set, a cluster that already has two voters, or
    * more than three, keeps them.
    */
   readonly voters?: number | undefined;
-  /** How many members have all data, but no vote (default 3). Without this option a cluster keeps more if it has them. */
+  /**
+   * The number of standbys, which store all data but do not vote. Default 3. If this is not set, a cluster that already
+   * has more keeps them.
+   */
   readonly standbys?: number | undefined;
-  /** A voter or standby that is silent for this long is replaced, if there is another member (default 60,000). */
+  /** A voter or standby that is unreachable for this long is replaced, if another member is available. Default 60 s. */
   readonly replaceAfterMs?: number | undefined;
   /**
-   * A member that is silent for this long, and does not vote, is removed from the cluster. By default none is. Each new
-   * leader begins to count anew.
+   * A non-voting member that is unreachable for this long is removed from the cluster. Off by default. The timer
+   * restarts with each new leader.
    */
   readonly removeAfterMs?: number | undefined;
 }

@@ -13,38 +13,37 @@ export interface ClusterStatus {
   /** One sentence for each problem. */
   readonly problems: readonly string[];
   /**
-   * The problems that a rolling restart must wait for. It omits those of the archive and of permissions, which do not
+   * The problems that a rolling restart must wait for. Archive and permission problems are omitted, because they do not
    * make a restart less safe.
    */
   readonly restartBlockers: readonly string[];
-  /** Whether a server leads and a majority of the voters follows it. */
+  /** Whether there is a leader that a majority of the voters follows. */
   readonly canWrite: boolean;
   /** How many more nodes may fail before writes stop. */
   readonly mayFail: number;
   /** `canWrite` and `mayFail` as a sentence. */
   readonly writes: string;
-  /** The identity of the cluster. Undefined if it has none yet, or if only C dqlite answers. */
+  /** The cluster id. Undefined if the cluster has none yet, or if only C nodes respond. */
   readonly cluster: string | undefined;
   readonly term: number | undefined;
-  /** `forMs`: for how long the leader has led. If it does not say that, for how long other nodes have known it. */
+  /** `forMs` is how long this node has been the leader. If it does not report that, the other nodes' view is used. */
   readonly leader: { readonly address: string; readonly forMs: number | undefined } | undefined;
-  /** How the leader manages the roles of members; undefined: it does not, or cannot say. */
+  /** The leader's role management settings. Undefined if it does not manage roles or does not report them. */
   readonly roles: RoleOptions | undefined;
-  /** The archive, as the leader sees it, or the member that knows most of it. Undefined if no member has one. */
+  /** The archive status from the leader, or else from the best-informed member. Undefined if there is no archive. */
   readonly archive: ArchiveReport | undefined;
-  /** What the rights of clients are worth. */
+  /** Whether permissions are enforced and effective. */
   readonly rights: RightsStatus;
   readonly members: readonly MemberStatus[];
-  /** Servers that were asked but are no members. */
+  /** Servers that were queried but are not members. */
   readonly others: readonly ServerStatus[];
 }
 
 export interface RightsStatus {
-  /** Whether clients may only do what is granted. Otherwise every client may do everything. */
+  /** Whether permissions are enforced. If not, every client has full access. */
   readonly isOn: boolean;
   /**
-   * Why rights would not protect the databases, one sentence for each reason. Members that do not answer are not
-   * considered.
+   * Reasons why permissions would not protect the databases, one sentence each. Unreachable members are not checked.
    */
   readonly obstacles: readonly string[];
 }
@@ -54,17 +53,17 @@ export interface MemberStatus {
   readonly address: string;
   readonly role: ServerRole;
   /**
-   * `gone` if the member's address refuses connections, or if another node answers there. Otherwise what the leader
-   * reports (see `Following`). If it reports nothing: `reachable` if the member has answered, otherwise `gone`.
+   * `gone` if the member's address refuses connections or belongs to another node. Otherwise the state that the leader
+   * reports (see `Following`). Without such a report, it is `reachable` if the member responded and `gone` if not.
    */
   readonly state: 'leader' | 'reachable' | Following['state'];
   readonly lag: Lag | undefined;
-  /** Time since the leader has received something from the member. */
+  /** The time since the leader last heard from the member. */
   readonly silentMs: number | undefined;
-  /** The member's answer, or why there is none. */
+  /** The member's response, or the reason it did not respond. */
   readonly answer: string;
   readonly hasAnswered: boolean;
-  /** Whether the member has named the same leader as the leader itself. Spares may know none. */
+  /** Whether the member recognizes the current leader. Spares may not know of any leader. */
   readonly isFollowing: boolean;
   /** The version of dqlite-node; undefined for C dqlite. */
   readonly version: string | undefined;
@@ -73,7 +72,7 @@ export interface MemberStatus {
 
 export interface ServerStatus {
   readonly address: string;
-  /** Why the server is no member. */
+  /** Why the server is not a member. */
   readonly reason: string;
 }
 

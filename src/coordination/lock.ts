@@ -9,9 +9,9 @@ import { LockRow, ownerId, TIMING, type LockConnections, type LockState } from '
 import { LockWatch } from './lock-watch.ts';
 
 export interface LockOptions {
-  /** Ends the wait for the lock, and aborts the signal that `work` has. */
+  /** Cancels the wait for the lock, and aborts the signal passed to `work`. */
   readonly signal?: AbortSignal | undefined;
-  /** How long this call keeps the lock if its instance dies or is cut off: 100 ms to one day. Default 15 s. */
+  /** How long the lock outlives a crashed or partitioned owner, from 100 ms to one day. Default 15 s. */
   readonly leaseMs?: number | undefined;
 }
 

@@ -8,42 +8,44 @@ export interface EngineOptions {
   /** How long a client may leave a write transaction idle before it is rolled back; 0: no limit. */
   readonly transactionIdleTimeoutMs: number;
   /**
-   * Longest time that one step of a statement may take, while all other clients wait; 0: no limit. For statements that
-   * cannot run on a runner.
+   * The longest that one step of a statement may block other clients; 0: no limit. Applies to statements that cannot
+   * move to another thread.
    */
   readonly maxStepMs: number;
-  /** A read that computes for longer than this starts again on a runner; 0: all reads run there. */
+  /** A read that runs longer than this restarts on another thread; 0: all reads run there. */
   readonly maxFastMs: number;
-  /** A write that computes for longer than this starts again on another thread; 0: all writes run there. */
+  /** A write that runs longer than this restarts on another thread; 0: all writes run there. */
   readonly maxFastWriteMs: number;
   /**
-   * How long a statement, or a transaction that is one text, may compute on another thread; 0: no limit. If only
-   * `maxStepMs` is given, and is 0 or above the default, it is the limit here too.
+   * How long a statement or single-request transaction may run on another thread; 0: no limit. If only `maxStepMs` is
+   * set, and it is 0 or exceeds this option's default, it applies here too.
    */
   readonly maxStatementMs: number;
-  /** Most bytes of rows that one write may return. They stay in memory until the write is committed. */
+  /** The maximum size of the rows that one write returns, in bytes. They are buffered until the write commits. */
   readonly maxSpoolBytes: number;
-  /** Largest row that is sent, in bytes. */
+  /** The maximum size of a result row, in bytes. */
   readonly maxRowBytes: number;
-  /** Size of all databases together, in bytes, above which no write may make one larger; 0: no limit. */
+  /** Above this total size of all databases, in bytes, writes that grow a database are rejected; 0: no limit. */
   readonly maxDatabaseBytes: number;
-  /** Memory of the process, in bytes, above which no write may make a database larger; 0: no limit. */
+  /** Above this process memory usage, in bytes, writes that grow a database are rejected; 0: no limit. */
   readonly maxMemoryBytes: number;
-  /** Memory that SQLite needs for the parsed schema of a database, above which nothing more can be created in it. */
+  /** Once a database's parsed schema uses this much memory, no more schema objects can be created in it. */
   readonly maxSchemaBytes: number;
-  /** Answers that clients have not read yet, of all connections together, in bytes. */
+  /** The maximum size of unread responses across all connections, in bytes. */
   readonly maxUnreadBytes: number;
-  /** Prepared statements of one client connection. */
+  /** The maximum number of prepared statements per connection. */
   readonly maxStatements: number;
-  /** Texts of the prepared statements of all clients together, in bytes. */
+  /** The maximum size of the SQL of all prepared statements, in bytes. */
   readonly maxPreparedBytes: number;
-  /** Bytes of old page versions, above which the oldest reads are ended. */
+  /** When old page versions exceed this many bytes, the oldest reads are canceled. */
   readonly maxOldVersionBytes: number;
-  /** VACUUM of a larger database is refused: it needs twice the size of the database in memory. */
+  /** VACUUM is rejected for databases larger than this, because it copies the database in memory. */
   readonly maxVacuumBytes: number;
-  /** A transaction that changes more bytes of pages travels as several log entries, if all members accept that. */
+  /** A larger transaction is split into several log entries, if all members support that. */
   readonly divideBytes: number;
-  /** Largest transaction that travels as one log entry. While a member accepts no others, larger ones are refused. */
+  /**
+   * The maximum size of a single-entry transaction. Larger ones are rejected if any member cannot accept split ones.
+   */
   readonly maxEntryBytes: number;
   readonly sqlite: SqliteLimits;
 }

@@ -13,20 +13,20 @@ import { readKeyFile, readToken } from './s3-key-file.ts';
 import type { WebIdentity } from './s3-web-identity.ts';
 import type { Clock, S3Keys, S3KeySource, S3Location } from './types.ts';
 
-/** How to reach a bucket (docs/operations/s3.md). */
+/** S3 connection options (docs/operations/s3.md). */
 export interface S3Options {
-  /** The URL of an S3-compatible server (also AWS_ENDPOINT_URL). Default: Amazon's. */
+  /** The URL of an S3-compatible server (or AWS_ENDPOINT_URL). Default: Amazon S3. */
   readonly endpoint?: string | undefined;
   /** The region of the bucket (also AWS_REGION). Default: us-east-1. */
   readonly region?: string | undefined;
-  /** Whether the bucket is part of the `path` or of the host name. Default: `virtual` at Amazon, `path` with an endpoint. */
+  /** Path-style or virtual-hosted-style URLs. Default: `virtual` for Amazon S3, `path` with a custom endpoint. */
   readonly addressing?: 'path' | 'virtual' | undefined;
   /**
-   * Credentials, or a callback that returns them, such as a credential provider of the AWS SDK. Default: those of `keysFile`,
-   * `tokenFile`, or the environment.
+   * Credentials, or a callback that returns them, such as an AWS SDK credential provider. By default they come from
+   * `keysFile`, `tokenFile` or the environment.
    */
   readonly keys?: S3Keys | S3KeySource | undefined;
-  /** A credentials file: two lines, or as Amazon's tools write it. It is reloaded when it changes. */
+  /** A credentials file, either two lines or in the AWS CLI's format. It is reloaded when it changes. */
   readonly keysFile?: string | undefined;
   /** The profile in that file (also AWS_PROFILE). Default: `default`. */
   readonly profile?: string | undefined;
@@ -34,7 +34,7 @@ export interface S3Options {
   readonly tokenFile?: string | undefined;
   /** The ARN of the role for that token (also AWS_ROLE_ARN). */
   readonly role?: string | undefined;
-  /** The URL of STS (also AWS_ENDPOINT_URL_STS). Default: Amazon's, if the bucket is there. */
+  /** The URL of STS (or AWS_ENDPOINT_URL_STS). Default: AWS STS, if the bucket is on Amazon S3. */
   readonly stsEndpoint?: string | undefined;
 }
 

@@ -3,7 +3,7 @@
  * so that the simulator can run whole nodes with its own time, disks and networks. `host/node.ts` has the real ones.
  */
 
-/** What the other end of an encrypted connection has proved to be. */
+/** The authenticated role of a connection's peer. */
 export type PeerKind = 'member' | 'client';
 
 export interface Timer {
@@ -126,7 +126,7 @@ export interface S3Keys {
   readonly expires?: Date | undefined;
 }
 
-/** Credentials as the providers of the AWS SDK return them. */
+/** Credentials in the format returned by the AWS SDK's providers. */
 export interface AwsCredentials {
   readonly accessKeyId: string;
   readonly secretAccessKey: string;
@@ -241,7 +241,7 @@ export interface Net {
   flush(): void;
 }
 
-/** Receives log records. The methods are those of pino. */
+/** A pino-compatible logger. */
 export interface Logger {
   debug(fields: object, message: string): void;
   info(fields: object, message: string): void;
@@ -255,24 +255,21 @@ export const silentLogger: Logger = { debug() {}, info() {}, warn() {}, error() 
 /** Returns whether `size` bytes are equal. Native code does this much faster than a loop. */
 export type SameBytes = (a: Uint8Array, aOffset: number, b: Uint8Array, bOffset: number, size: number) => boolean;
 
-/** A private key with its certificate, both as PEM. */
+/** A private key and its certificate, in PEM format. */
 export interface KeyPair {
   readonly key: string;
   readonly cert: string;
 }
 
-/** Your own certificates, as PEM. `cert` may be a chain that begins with your own certificate. */
+/** Your own TLS certificates, in PEM format. `cert` can be a chain that starts with the leaf certificate. */
 export interface CertificateFiles extends KeyPair {
-  /** The authorities that sign the accepted certificates, or these certificates themselves. */
+  /** The trusted CA certificates, or the trusted peer certificates themselves. */
   readonly ca: string;
-  /**
-   * The authorities that sign the certificates of members, or these certificates themselves. Without `memberCa`, every
-   * accepted certificate counts as a member's.
-   */
+  /** Like `ca`, but for cluster members. Without it, every trusted certificate is accepted as a member. */
   readonly memberCa?: string | undefined;
 }
 
-/** A stream of bytes in both directions: a socket, or another `Duplex` of Node.js. */
+/** A bidirectional byte stream, such as a socket or any other Node.js `Duplex`. */
 export interface ByteStream {
   readonly destroyed: boolean;
   readonly writableLength: number;
@@ -285,16 +282,16 @@ export interface ByteStream {
 }
 
 /**
- * Connects to a server of the cluster. Resolves with a stream that is ready for dqlite's protocol. The signal aborts
- * when the time limit of the connection has passed.
+ * Opens a connection to a server and resolves with a stream that is ready for the dqlite protocol. The signal is
+ * aborted when the connect timeout expires.
  */
 export type Dial = (address: string, signal: AbortSignal) => Promise<ByteStream>;
 
-/** How a program protects its connections. Give at most one of these options. Without any, nothing is encrypted. */
+/** Encryption and authentication options. Set at most one. With none, connections are not encrypted. */
 export interface Protection {
-  /** The text of a secret file: that of the cluster, or that for clients (`dqlite-node secret`). */
+  /** The contents of a cluster or client secret file, as created by `dqlite-node secret`. */
   readonly secret?: string | undefined;
-  /** The path of that file, instead of its text. */
+  /** The path to a secret file. */
   readonly secretFile?: string | undefined;
   /** Your own certificates, instead of a secret. */
   readonly tls?: CertificateFiles | undefined;

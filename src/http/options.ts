@@ -1,18 +1,18 @@
-/** The option `http` of a node. This file imports nothing, because it belongs to the public types of the package. */
+/** The `http` option of a node. */
 
 export interface HttpOptions {
-  /** `host:port`. With port 0 the system chooses a free port. */
+  /** `host:port`. Port 0 picks a free port. */
   readonly address: string;
-  /** The endpoint's certificate, as PEM. With it the endpoint speaks HTTPS. `key`: its private key. */
+  /** The TLS certificate, in PEM format. Setting it enables HTTPS. `key` is its private key. */
   readonly cert?: string | undefined;
   readonly key?: string | undefined;
-  /** Authorities, as PEM. Clients with a certificate that they have signed need no token. */
+  /** CA certificates, in PEM format. Clients with a certificate signed by one of them need no token. */
   readonly clientCa?: string | undefined;
-  /** Each client must send one of these texts, as `Authorization: Bearer <token>`. */
+  /** Each client must send one of these tokens as `Authorization: Bearer <token>`. */
   readonly tokens?: readonly string[] | undefined;
   /**
-   * The URL at which clients reach this node itself, such as `http://host:port/`. Needed behind a load balancer, so
-   * that all requests of a transaction reach the same node.
+   * The URL at which clients can reach this node directly, such as `http://host:port/`. Behind a load balancer, it lets
+   * clients send the rest of a transaction straight to this node.
    */
   readonly url?: string | undefined;
 }

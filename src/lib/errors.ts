@@ -5,24 +5,43 @@
 
 import * as codes from './sqlite-codes.ts';
 
-/** The reasons that a caller can distinguish. */
+/**
+ * The kind of failure:
+ *
+ * - `SQLITE`: a statement failed; see `sqliteCode`
+ * - `NOT_LEADER`: the node is not the leader, and the request had no effect
+ * - `NO_LEADER`: no leader was found
+ * - `LEADERSHIP_LOST`: the leader was deposed while the write was in flight
+ * - `PROTOCOL`: the peer violated the protocol
+ * - `CONNECTION`: the connection could not be opened, or was lost
+ * - `CLOSED`: the object was closed
+ * - `TIMEOUT`: a timeout in this process expired
+ * - `ABORTED`: an AbortSignal canceled the call; `cause` is its reason
+ * - `DAMAGED`: files on disk are corrupt
+ * - `IO`: a read or write failed in the operating system
+ * - `LOCKED`: another process is using the data directory
+ * - `CONFIGURATION`: options conflict with each other, the data directory or the cluster
+ * - `LIMIT`: a documented limit was reached
+ * - `USAGE`: the API was called incorrectly
+ * - `UNSUPPORTED`: this platform, version or format does not support the operation
+ */
 export type ErrorCode =
-  | 'SQLITE' // a statement failed; `sqliteCode` says how
-  | 'NOT_LEADER' // this node does not lead; nothing was done
-  | 'NO_LEADER' // no server that was asked leads or knows a leader
-  | 'LEADERSHIP_LOST' // leadership ended while the write was in flight
-  | 'PROTOCOL' // the peer sent what the protocol does not allow
-  | 'CONNECTION' // the connection could not be made or broke
-  | 'CLOSED' // the object was closed by its owner
-  | 'TIMEOUT' // a time limit of this process passed
-  | 'ABORTED' // an AbortSignal cancelled it; `cause` is its reason
-  | 'DAMAGED' // files on disk are damaged
-  | 'IO' // the operating system refused a read or write
-  | 'LOCKED' // the data directory is used by another process
-  | 'CONFIGURATION' // options contradict each other, the directory or the cluster
-  | 'LIMIT' // a stated limit was reached
-  | 'USAGE' // the API was called wrongly
-  | 'UNSUPPORTED'; // this platform, version or format cannot do it
+  | 'SQLITE'
+  | 'NOT_LEADER'
+  | 'NO_LEADER'
+  | 'LEADERSHIP_LOST'
+  | 'PROTOCOL'
+  | 'CONNECTION'
+  | 'CLOSED'
+  | 'TIMEOUT'
+  | 'ABORTED'
+  | 'DAMAGED'
+  | 'IO'
+  | 'LOCKED'
+  | 'CONFIGURATION'
+  | 'LIMIT'
+  | 'USAGE'
+  | 'UNSUPPORTED';
 
 export interface DqliteErrorOptions {
   readonly cause?: unknown;
@@ -52,12 +71,11 @@ export class DqliteError extends Error {
   /** The name of `sqliteCode`, such as SQLITE_CONSTRAINT_UNIQUE. */
   readonly sqliteName: string | undefined;
   /**
-   * Whether a write took effect. `'unknown'` also if a FAIL clause has kept the rows that were changed before the
-   * error. C dqlite does not report this: with it, `committed` is `false` after RAISE(FAIL) and ON CONFLICT
-   * FAIL.
+   * Whether a write took effect. It is also `'unknown'` if a FAIL conflict clause kept some changed rows. C dqlite does
+   * not report that case, so with it `committed` is `false` after RAISE(FAIL) and ON CONFLICT FAIL.
    */
   readonly committed: boolean | 'unknown' | undefined;
-  /** Not enumerable, so that loggers do not print it: a statement can contain personal data. */
+  /** The failed statement. It can contain personal data, so it is not enumerable and loggers omit it. */
   declare readonly sql: string | undefined;
 
   constructor(code: ErrorCode, message: string, options: DqliteErrorOptions = {}) {

@@ -35,7 +35,7 @@ export class Node {
   readonly address: string;
   /** The address that the node listens on. */
   readonly boundAddress: string;
-  /** The address of the HTTP endpoint; undefined without the option `http`. */
+  /** The address of the HTTP endpoint. Undefined unless `http` is set. */
   readonly httpAddress: string | undefined;
   readonly #node: RunningNode;
   readonly #listens: boolean;
@@ -44,8 +44,8 @@ export class Node {
   readonly #port: HttpsPort | undefined;
 
   /**
-   * Starts a node. Resolves when it accepts connections; the only voter of a cluster leads by then. Rejects with
-   * DqliteError: USAGE for wrong options, DAMAGED, LOCKED, CONFIGURATION, IO, UNSUPPORTED.
+   * Starts a node, and resolves when it accepts connections. If it is the only voter, it is the leader by then. Rejects
+   * with DqliteError USAGE (invalid options), DAMAGED, LOCKED, CONFIGURATION, IO or UNSUPPORTED.
    */
   static async start(options: NodeOptions): Promise<Node> {
     checkRuntime();
@@ -81,10 +81,9 @@ export class Node {
   }
 
   /**
-   * Returns a client of the cluster's databases, for this program. It needs no addresses and no secret: the node knows
-   * them. It works on every node, whichever leads. Resolves at once; calls wait for a leader for up to
-   * `acquireTimeoutMs`, also while the cluster is not founded yet. `close` of the node closes it. Rejects with
-   * DqliteError USAGE or CLOSED.
+   * Returns a client that uses this node's addresses and secret. It works whichever node is the leader, and
+   * `node.close()` closes it. This method resolves immediately; queries wait up to `acquireTimeoutMs` for a leader,
+   * including before the cluster is bootstrapped. Rejects with DqliteError USAGE or CLOSED.
    *
    *     const db = await node.connect('app.db');
    */
@@ -92,7 +91,7 @@ export class Node {
     return this.#clients.connect(database, options);
   }
 
-  /** Whether this node leads and serves SQL. */
+  /** Whether this node is the leader and is serving SQL. */
   get isLeader(): boolean {
     return this.#node.state.isLeader;
   }
@@ -108,21 +107,21 @@ export class Node {
   }
 
   /**
-   * The identity of the cluster, 32 hexadecimal digits that no other cluster has. Undefined: this node has joined none
-   * yet, or the cluster was founded by C dqlite and has none yet.
+   * The unique cluster id, as 32 hexadecimal digits. Undefined if this node has not joined a cluster, or if C dqlite
+   * bootstrapped the cluster and it has no id yet.
    */
   get clusterId(): string | undefined {
     return this.#node.state.clusterId;
   }
 
-  /** Changes of role, leader and configuration from this call on. */
+  /** Streams future changes of role, leader and membership. */
   events(): AsyncIterableIterator<NodeEvent> {
     return this.#node.events();
   }
 
   /**
-   * Hands leadership to another voter, if this node leads and there is one; `close` does the same. Open transactions have
-   * 0.5 s to end. Resolves with whether another node leads now.
+   * Transfers leadership to another voter, if this node is the leader and there is one. `close` does this too. Open
+   * transactions get 0.5 s to finish. Resolves with true if another node is now the leader.
    */
   handover(): Promise<boolean> {
     return this.#node.handover();
@@ -133,8 +132,8 @@ export class Node {
   }
 
   /**
-   * Replaces the secret or the certificates for new connections. Open connections stay. Throws DqliteError USAGE if the
-   * node was started without encryption, CONFIGURATION if the new ones cannot be used.
+   * Replaces the secret or certificates for new connections, without closing existing ones. Throws DqliteError USAGE if
+   * the node was started without encryption, or CONFIGURATION if the new credentials are invalid.
    */
   renew(protection: Protection): void {
     if (this.#port !== undefined && protection.tls !== undefined) return this.#port.renew(protection.tls);
@@ -143,8 +142,7 @@ export class Node {
   }
 
   /**
-   * Replaces the tokens and the certificate of the HTTP server. Its address stays. Throws DqliteError USAGE or
-   * CONFIGURATION.
+   * Replaces the HTTP server's tokens and certificate, but not its address. Throws DqliteError USAGE or CONFIGURATION.
    */
   renewHttp(http: HttpOptions): void {
     checkHttp(http);
@@ -152,10 +150,9 @@ export class Node {
   }
 
   /**
-   * Serves a connection that the application has accepted, when the node was started with `dial`. `head`: bytes that
-   * the application has already read from the stream. `from`: whether the other end is a member or a client, which the
-   * application must have checked. A client has the rights of everybody (docs/operations/security.md). Only a member can
-   * replicate.
+   * Serves a connection that the application accepted, on a node started with `dial`. `head` holds any bytes already
+   * read from the stream. `from` states whether the peer is a member or a client, which the application must have
+   * verified. Only members can replicate. Clients get the permissions of `everybody` (docs/operations/security.md).
    */
   accept(stream: ByteStream, head: Uint8Array, from: PeerKind): void {
     if (this.#listens) {
@@ -170,14 +167,14 @@ export class Node {
     this.#node.accept(stream, head, from);
   }
 
-  /** Returns the node's metrics. With a thread of its own they are up to 0.25 s old. */
+  /** Returns the node's metrics. If the node runs in a worker thread, they can be up to 250 ms old. */
   metrics(): NodeMetrics {
     return this.#node.metrics();
   }
 
   /**
-   * Asks all members at the same time for their state, each for up to 2 s. Resolves even if members are down:
-   * `problems` lists what is wrong. `JSON.stringify` writes ids as strings.
+   * Queries all members in parallel, with a timeout of 2 s. Resolves even if some are down; see `problems`.
+   * `JSON.stringify` writes ids as strings.
    */
   async status(): Promise<ClusterStatus> {
     const status = await this.#node.status();
@@ -186,10 +183,10 @@ export class Node {
   }
 
   /**
-   * Stops the node. First the clients from `connect` get up to 5 s for the calls under way, and refuse new ones. Then
-   * the node hands leadership to another voter, and its vote to a standby if there is one. So other clients wait for a
-   * moment but get no error. When it resolves, all acknowledged writes are on the disk, and the directory and the
-   * address are free.
+   * Stops the node gracefully. Clients from `connect` reject new calls and get up to 5 s to finish running ones. The
+   * node then transfers leadership to another voter, and its vote to a standby if there is one. Other clients see a
+   * short pause but no error. When this resolves, all acknowledged writes are on disk, and the directory and address
+   * are released.
    */
   async close(): Promise<void> {
     await this.#clients.close();

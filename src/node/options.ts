@@ -17,14 +17,14 @@ import {
 import type { HttpOptions } from '../http/options.ts';
 import { DqliteError } from '../lib/errors.ts';
 
-/** Limits of the engine. Missing ones have their defaults. */
+/** Engine limits. Omitted ones keep their defaults (docs/operations/running-a-cluster.md). */
 export type PartialEngineOptions = Limits<Omit<EngineOptions, 'sqlite'>> & {
   readonly sqlite?: Limits<EngineOptions['sqlite']> | undefined;
 };
 
 type Limits<Of> = { readonly [Name in keyof Of]?: Of[Name] | undefined };
 
-/** Only `address` and `directory` are needed. */
+/** Only `address` and `directory` are required. */
 export interface NodeOptions extends Protection {
   // --- Most programs set some of these, and `secretFile` or `tls` ----------------------------------------------------
 
@@ -33,130 +33,125 @@ export interface NodeOptions extends Protection {
   /** The data directory. It is created if it does not exist. */
   readonly directory: string;
   /**
-   * Addresses of servers in the node's cluster. The node itself may be among them. A host name can have several IP
-   * addresses, and the name of an SRV record (`_dqlite._tcp.db.example.com`) stands for its servers. With an empty
-   * directory, the node joins that cluster as a new member, even if it was a member before. Without this option, it
-   * founds a cluster of its own.
+   * The addresses of the cluster's nodes, which may include this one. A host name can resolve to several IP addresses,
+   * and an SRV name (`_dqlite._tcp.db.example.com`) expands to its targets. A node with an empty directory joins as a
+   * new member, even if it was a member before. Without this option, it bootstraps a new cluster.
    */
   readonly join?: readonly string[] | undefined;
   /**
-   * Writes every committed entry to an archive, from which all moments can be restored: a folder, `s3://bucket/path`, or
-   * options for it (docs/operations/backup.md). Give it to all nodes.
+   * Archives every commit for point-in-time recovery. Pass a directory, `s3://bucket/path` or an options object
+   * (docs/operations/backup.md). Set it on all nodes.
    */
   readonly archive?: string | ArchiveOptions | undefined;
-  /** Also answer HTTP, for clients of libSQL, scripts, probes and Prometheus (docs/reference/http-api.md). */
+  /** Enables the HTTP API, health checks and Prometheus metrics (docs/reference/http-api.md). */
   readonly http?: HttpOptions | undefined;
   /** Receives all log records. Without it, warnings and errors go to stderr. */
   readonly logger?: Logger | undefined;
   /** The lowest level that goes to stderr if there is no `logger` (default `warn`). */
   readonly stderrLevel?: LogLevel | undefined;
-  /** Called with the error when the node stops by itself. */
+  /** Called if the node stops because of an error. */
   readonly onFailure?: ((error: unknown) => void) | undefined;
 
   // --- The member in its cluster -------------------------------------------------------------------------------------
 
   /**
-   * The node's id in its cluster. Default: the id in the directory. In an empty directory, a node with `join` takes a
-   * random id, and one that founds a cluster takes 1.
+   * The node id. The default is the id stored in the directory. With an empty directory, a joining node picks a random
+   * id, and a bootstrapping node uses 1.
    */
   readonly id?: bigint | undefined;
   /**
-   * For the first start of a node that you will add to its cluster by hand. Set it only if no member ever had this id.
-   * Careful: a voter that has lost its data must not be started with it, because the cluster could lose data.
+   * Set this on the first start of a node that you will add to the cluster manually, and only if no member has ever had
+   * its id. Never set it on a voter that has lost its data, because the cluster could then lose acknowledged writes.
    */
   readonly new?: boolean | undefined;
   /**
-   * How this node gives the members their roles while it leads (docs/operations/membership.md). By default a node with
-   * `join` does so. `false`: roles are changed by hand only.
+   * How this node assigns roles while it is the leader (docs/operations/membership.md). Enabled by default if `join` is
+   * set. With `false`, roles change only manually.
    */
   readonly roles?: RoleOptions | false | undefined;
-  /** A number for the place of this node. Voters are spread over as many failure domains as possible. */
+  /** A number that identifies this node's rack or zone. Voters are spread over as many failure domains as possible. */
   readonly failureDomain?: bigint | undefined;
-  /** Of two members that could become a voter, the lighter one does (default 0). */
+  /** Members with a lower weight are preferred as voters. Default 0. */
   readonly weight?: bigint | undefined;
 
   // --- Connections ---------------------------------------------------------------------------------------------------
 
-  /**
-   * The address to listen on, if it is not `address`: `host:port` or `@name`. With port 0 or `@`, the system chooses
-   * one.
-   */
+  /** The address to listen on, if it differs from `address`: `host:port` or `@name`. Port 0 or `@` picks a free one. */
   readonly bind?: string | undefined;
   /**
-   * Until this time the node also accepts plain text, and uses it with members that do not support TLS. Then it closes
-   * all connections in plain text. This allows an existing cluster to be changed to TLS member by member.
+   * Until this time, the node also accepts unencrypted connections, and uses them with members that do not support TLS.
+   * It then closes them. This lets you enable TLS in a running cluster one node at a time.
    */
   readonly plainTextUntil?: Date | undefined;
   /**
-   * Allows a new node without secret and certificates to listen beyond this machine, and a node that was encrypted to
-   * start without encryption. Careful: everybody who reaches it can read and write all databases.
+   * Allows a new node without a secret or certificates to listen on a non-loopback address, and a previously encrypted
+   * node to start without encryption. Anyone who can reach the node can then read and write all databases.
    */
   readonly insecure?: boolean | undefined;
   /**
-   * The HTTPS server of the application, which shares its port with the node (docs/guides/lxd.md). It must ask clients for
-   * certificates (`requestCert: true, rejectUnauthorized: false`). The node needs the option `tls` too, and does not
-   * listen itself. `address` is the address of the server.
+   * An HTTPS server whose port the node shares instead of listening itself (docs/guides/lxd.md). The server must
+   * request client certificates (`requestCert: true, rejectUnauthorized: false`). Also set `tls`, and set `address` to
+   * the server's address.
    */
   readonly server?: HttpsServer | undefined;
   /**
-   * Connects to other nodes. With this option the node does not listen. The application accepts connections on its own
-   * port, and passes them to `node.accept`.
+   * Opens connections to other nodes. With this option the node does not listen. The application accepts connections
+   * and passes them to `node.accept`.
    */
   readonly dial?: Dial | undefined;
 
   // --- Speed ---------------------------------------------------------------------------------------------------------
 
   /**
-   * One-way latency of the cluster's network. Sets the heartbeat interval (1.5 times) and the election timeout (15
-   * times). Without this option they are 250 ms and 3 s.
+   * The one-way network latency between nodes. The heartbeat interval is 1.5 times this value, and the election timeout
+   * is 15 times. By default they are 250 ms and 3 s.
    */
   readonly latencyMs?: number | undefined;
   /**
-   * Whether this node, while it leads, answers reads during a lease without asking the other voters (default false).
-   * Faster, but a virtual machine that is suspended and resumed then returns stale reads for up to 0.8 election
-   * timeouts. Needs the same `latencyMs` on all voters, and clocks whose speeds differ by less than a fifth. Set it on
-   * all nodes: voters without this option do not count for a lease. A crashed leader is then replaced after 3 to 6 s.
+   * Whether the leader serves reads under a lease, without a quorum check. Default false. Reads are faster, but a
+   * suspended and resumed virtual machine can return stale reads for up to 0.8 election timeouts, and failover takes 3
+   * to 6 s. Set it on all nodes. All voters need the same `latencyMs`, and clock rates that differ by less than 20%.
    */
   readonly leases?: boolean | undefined;
   /**
-   * Whether the node runs in a thread of its own (default true). Then it goes on while the program computes, and the
-   * program goes on while the node does. Without it, a computation that takes longer than an election timeout costs the
-   * node the lead.
+   * Whether the node runs in a worker thread. Default true. If false, blocking the event loop for longer than an
+   * election timeout makes the node lose leadership.
    */
   readonly thread?: boolean | undefined;
   /**
-   * Whether nothing but this node runs on its thread (default: the same as `thread`; `dqlite-node serve` sets it). If
-   * all clients and members wait for the same write, the thread then waits for the disk itself, which is faster.
+   * Whether the node has its thread to itself. The default is the value of `thread`, and `dqlite-node serve` sets it.
+   * If all clients and members are waiting for the same write, the node then syncs with a blocking call, which is
+   * faster.
    */
   readonly dedicatedThread?: boolean | undefined;
 
   // --- SQL -----------------------------------------------------------------------------------------------------------
 
-  /** Log statements that take at least this long, without their parameters. By default none are. */
+  /** Logs statements that take at least this long, without their parameters. Off by default. */
   readonly slowStatementMs?: number | undefined;
   /**
-   * Whether a name in double quotes that is no column is a string, as in C dqlite (default true). Clients of this
-   * project choose with their own option of the same name. This option is for all other clients.
+   * Whether a double-quoted name that matches no column is a string literal, as in C dqlite. Default true. This applies
+   * to third-party clients; this package's client has its own option.
    */
   readonly doubleQuotedStrings?: boolean | undefined;
 
   // --- Limits for memory and disk ------------------------------------------------------------------------------------
 
-  /** Limit for the connections of clients (default 10,000). Those of members do not count. */
+  /** The maximum number of client connections. Default 10,000. Connections between members do not count. */
   readonly maxConnections?: number | undefined;
-  /** Largest request in bytes (default 256 MiB). */
+  /** The maximum request size in bytes. Default 256 MiB. */
   readonly maxRequestBytes?: number | undefined;
-  /** Bytes of requests that all connections together may hold (default 512 MiB). */
+  /** The maximum size of buffered requests across all connections, in bytes. Default 512 MiB. */
   readonly maxBufferedBytes?: number | undefined;
   readonly engine?: PartialEngineOptions | undefined;
-  /** Bytes of the newest log entries kept in memory for followers that lag (default 32 MiB). */
+  /** Bytes of recent log entries cached in memory for lagging followers. Default 32 MiB. */
   readonly logCacheBytes?: number | undefined;
   /**
-   * Take a snapshot after this many entries, as C dqlite does; by default when the log since the last one is as large
-   * as the databases, and at least 64 MiB.
+   * Takes a snapshot after this many entries, as C dqlite does. By default, a snapshot is taken when the log has grown
+   * by the size of the databases, and by at least 64 MiB.
    */
   readonly snapshotThreshold?: number | undefined;
-  /** Entries kept on disk before a snapshot (default 20,000). */
+  /** The number of log entries kept on disk from before the latest snapshot. Default 20,000. */
   readonly snapshotTrailing?: number | undefined;
 
   // --- Tests ---------------------------------------------------------------------------------------------------------

@@ -22,18 +22,18 @@ import type { LocalSqlite } from '../local/index.ts';
 import type { NodeOptions } from './options.ts';
 import type { RunningNode } from './running-node.ts';
 
-/** The options of `connect`, without those that the node knows itself, and with others. */
+/** The options of `node.connect`: those of `connect` that the node does not supply itself, plus read consistency. */
 export interface OwnClientOptions extends Omit<ConnectOptions, 'servers' | 'database' | 'dial' | keyof Protection> {
   /**
-   * `leader` (default): reads see everything that was committed before. `local`: single SELECTs run on this node's own
-   * copy, also while another node leads or none does. The copy is a little behind, usually by some milliseconds.
-   * But a client sees its own writes: until this node has them, the leader runs the reads, if one is found within
-   * `acquireTimeoutMs`. Transactions, and statements that depend on the connection, always run on the leader.
+   * `leader` (default): reads are linearizable. `local`: single SELECT statements run on this node's replica, even if
+   * there is no leader, and can be stale. A client still sees its own writes: until the replica has them, its reads go
+   * to the leader and wait up to `acquireTimeoutMs` for one. Transactions and statements that depend on connection
+   * state always run on the leader.
    */
   readonly reads?: 'leader' | 'local' | undefined;
   /**
-   * With `reads: 'local'`: if the copy may be older than this when a read begins, the leader runs the read. Then the
-   * result is never older. Default: any age, once this node has caught up with a leader since its start.
+   * With `reads: 'local'`, a read goes to the leader if the replica may be older than this. By default there is no
+   * bound once the node has caught up after starting.
    */
   readonly maxStalenessMs?: number | undefined;
 }

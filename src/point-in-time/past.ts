@@ -47,28 +47,28 @@ import {
 } from '../admin/index.ts';
 import { PastServer } from './past-server.ts';
 
-/** The place of an archive, and the keys for it. */
+/** An archive location and its credentials. */
 export interface PastPlace extends Omit<PlaceOptions, 'to'> {
-  /** Needed if no server runs, or if this program reaches the archive by another name than they do. */
+  /** Required if no server is running, or if this process reaches the archive under a different path or URL. */
   readonly to?: string | undefined;
 }
 
 export interface PastOptions extends Protection {
   /**
-   * Servers of the cluster, as for `connect`. Without them, `archive` is needed, and nothing can be undone or forked.
+   * The cluster's servers, as in `connect`. Without them, `archive` is required, and `undo` and `fork` are unavailable.
    */
   readonly servers?: readonly string[] | undefined;
-  /** A time, the number of a log entry, or a string as `--at` takes it. Default: the newest entry in the archive. */
+  /** The restore point: a time, a log index, or any string that `--at` accepts. Default: the newest archived entry. */
   readonly at?: Date | number | string | undefined;
-  /** Default: the place that the servers name, with keys for S3 from the environment. */
+  /** The archive location. Default: the one that the servers report, with S3 credentials from the environment. */
   readonly archive?: string | PastPlace | undefined;
-  /** The beginning of the cluster's identity, if the place has archives of several clusters. */
+  /** A prefix of the cluster id. Required if the location holds archives of several clusters. */
   readonly cluster?: string | undefined;
-  /** Gets the last entry restored so far, the one that was asked for, and the share of the bytes read, from 0 to 1. */
+  /** Called with the last entry restored, the target entry, and the fraction of bytes read (0 to 1). */
   readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
 }
 
-/** The options of `connect`, without those that `Past` knows itself. */
+/** The options of `connect` that `Past` does not supply itself. */
 export type PastClientOptions = Omit<ConnectOptions, 'servers' | 'database' | 'dial' | keyof Protection>;
 
 /** An entry is archived within a second. After this time the archive is behind, and the error says so. */
@@ -82,8 +82,8 @@ interface Access {
 }
 
 /**
- * Restores all databases of a cluster as they were at a moment, into the memory of this process. The cluster goes on
- * meanwhile. Rejects with DqliteError CONFIGURATION if the archive does not have this moment.
+ * Loads all databases as of a restore point into this process's memory, without affecting the cluster. Rejects with
+ * DqliteError CONFIGURATION if the archive does not cover that point.
  */
 export async function openPast(options: PastOptions): Promise<Past> {
   await checkArchived(options);
@@ -97,14 +97,14 @@ export async function openPast(options: PastOptions): Promise<Past> {
   return new Past(await PastServer.start(host, restored, name), access, archive, point);
 }
 
-/** Returns the clusters that have an archive in a location, the most recently written first. It needs no secret. */
+/** Lists the clusters archived in a location, most recently written first. No secret is required. */
 export async function listClusters(archive: string | PlaceOptions): Promise<ArchivedCluster[]> {
   return clustersOf(await openPlace(nodeHost(), typeof archive === 'string' ? { to: archive } : archive));
 }
 
 /**
- * Returns what can be restored: the identity of the cluster, and its log entries without gaps, with their times.
- * `abandoned` exists if the cluster has gone back to an older copy of its data.
+ * Returns the available restore points: the cluster id, and the contiguous ranges of log entries with their times.
+ * `abandoned` is set if the cluster was ever reverted to an older copy of its data.
  */
 export async function listMoments(
   options: PastOptions,
@@ -115,8 +115,8 @@ export async function listMoments(
 }
 
 /**
- * Returns the log entries that changed a database, the newest first, up to `at`: one of them was the accident. The state before
- * it has the number of the entry before it.
+ * Yields the log entries that changed a database, newest first, starting from `at`. To restore the state before a
+ * change, use its `entry` minus 1.
  */
 export async function* listChanges(options: PastOptions, database: string): AsyncGenerator<Change> {
   const at = momentOf(options);
@@ -184,13 +184,13 @@ async function statusWith(moment: Moment, { host, servers }: Access): Promise<Cl
   }
 }
 
-/** All databases of a cluster at one moment. It takes as much memory as they have, until it is closed. */
+/** All databases of a cluster as of a restore point. They stay in memory until you call `close`. */
 export class Past implements AsyncDisposable {
-  /** The last log entry that the databases have. */
+  /** The index of the last log entry included. */
   readonly entry: number;
-  /** The cluster that committed that entry. It is an earlier one if the running cluster was restored since. */
+  /** The id of the cluster that committed that entry. It is an earlier cluster if there has been a restore since. */
   readonly cluster: string;
-  /** The `at` that opens this state again: `entry`, or the time if that number now names another commit. */
+  /** The `at` value that reopens this state: `entry`, or the time if that index has since been reused. */
   readonly at: number | Date;
   readonly #server: PastServer;
   readonly #access: Access | undefined;
@@ -208,12 +208,12 @@ export class Past implements AsyncDisposable {
     this.#point = point;
   }
 
-  /** The names of the databases that there were. */
+  /** The names of the databases that existed at the restore point. */
   get databases(): readonly string[] {
     return databaseNames(this.#server.engine);
   }
 
-  /** Returns a client that reads a database as it was. Writes fail with SQLITE_READONLY. Throws DqliteError CONFIGURATION. */
+  /** Returns a client for historical queries. Writes fail with SQLITE_READONLY. Throws DqliteError CONFIGURATION. */
   connect(database: string, options: PastClientOptions = {}): Client {
     const { host, servers } = this.access(database);
     return Client.create({ ...options, servers, database }, host);
@@ -226,7 +226,7 @@ export class Past implements AsyncDisposable {
     return { host, servers };
   }
 
-  /** Returns what `undo` would change, what it would leave different, and whether it would refuse. It takes no write lock. */
+  /** Reports what `undo` would change, what would still differ, and whether it would fail. Takes no write lock. */
   async preview(database: string, options: UndoOptions = {}): Promise<UndoPreview> {
     const target = { ...this.#present, database };
     return this.#withSource(database, source => previewUndo(source, target, options));
@@ -238,8 +238,8 @@ export class Past implements AsyncDisposable {
   }
 
   /**
-   * Returns how many log entries have changed a database since: what `undo` without tables takes back. Writes of many
-   * clients can share an entry.
+   * Returns the number of log entries that have changed a database since the restore point. Undoing the whole database
+   * reverts all of them. Writes from several clients can share an entry.
    */
   async changesSince(database: string): Promise<number> {
     let count = 0;
@@ -248,9 +248,9 @@ export class Past implements AsyncDisposable {
   }
 
   /**
-   * Restores tables of the running cluster, or a whole database, in one transaction (docs/operations/undo.md). Rows that were written
-   * since are removed, except with `missing`. Resolves with notes on what still differs. Rejects with DqliteError
-   * CONFIGURATION, and changes nothing, if the result would be inconsistent.
+   * Restores tables or a whole database in the running cluster, in one transaction (docs/operations/undo.md). Newer
+   * rows are deleted unless `missing` is set. Resolves with notes on what still differs. If the result would be
+   * inconsistent, it changes nothing and rejects with DqliteError CONFIGURATION.
    */
   async undo(database: string, options: UndoOptions = {}): Promise<readonly string[]> {
     const target = { ...this.#present, database };
@@ -263,7 +263,7 @@ export class Past implements AsyncDisposable {
     return this.#withSource(database, source => fork(source, `${database} ${this.at.valueOf()}`, target));
   }
 
-  /** Writes a database to an SQLite file. Replaces one that is there only with `force`. */
+  /** Writes a database to a SQLite file. Overwrites an existing file only with `force`. */
   save(
     database: string,
     file: string,
@@ -273,8 +273,8 @@ export class Past implements AsyncDisposable {
   }
 
   /**
-   * Writes each database to its own SQLite file in a directory. A database whose name is not a usable file name, or
-   * collides with another one, gets a suffix. Without `force`, it writes nothing if one of the files exists.
+   * Writes each database to its own SQLite file in a directory. A suffix is added if a name is not a valid file name or
+   * collides with another. Without `force`, nothing is written if any of the files exists.
    */
   saveAll(
     directory: string,
@@ -283,7 +283,7 @@ export class Past implements AsyncDisposable {
     return writeDatabases(nodeHost(), this.#server.engine, directory, force);
   }
 
-  /** Writes a data directory with all databases. The node that is started there, at this address, founds a new cluster. */
+  /** Writes a data directory with all databases. A node started on it at `address` bootstraps a new cluster. */
   async saveDirectory(directory: string, address: string): Promise<void> {
     parseAddress(address);
     const host = nodeHost();

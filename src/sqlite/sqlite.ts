@@ -50,8 +50,8 @@ export interface SqliteLimits {
   readonly tempBytesPerConnection: number;
   readonly tempBytes: number;
   /**
-   * Limit for the number of changes to tables in one compiled statement. It includes the changes by all triggers and
-   * foreign keys that the statement can set off.
+   * The maximum number of table changes in one compiled statement, including those of every trigger and foreign key
+   * action that it can fire.
    */
   readonly maxTriggers: number;
   /** The size of each connection's page cache, in KiB. */

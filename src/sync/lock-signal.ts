@@ -8,7 +8,7 @@ import { DqliteError } from '../lib/errors.ts';
 
 /** The part of an AbortSignal that works without an event loop. */
 export interface LockSignal {
-  /** Becomes true, and stays so, before another instance can acquire the lock. */
+  /** Becomes true before another instance can acquire the lock, and stays true. */
   readonly aborted: boolean;
   /** Throws an error with the code `ABORTED` if the lock is lost. */
   throwIfAborted(): void;

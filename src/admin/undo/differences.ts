@@ -7,21 +7,21 @@ import { countOf } from './reader.ts';
 import { hasRows, type SchemaObject, type Table } from './schema.ts';
 
 export interface TableDifference {
-  /** The name of the table, or of what `type` says. */
+  /** The name of the table, or of the object that `type` describes. */
   readonly table: string;
   /**
-   * Set for everything but the rows and definition of a table. `fts5` is the index of an FTS5 table without text of its own,
-   * `sequence` the AUTOINCREMENT counter of a table, and `pragma` is `user_version` or `application_id`.
+   * Undefined for a table's rows and definition. `fts5` is the index of an FTS5 table that stores no content,
+   * `sequence` is a table's AUTOINCREMENT counter, and `pragma` is `user_version` or `application_id`.
    */
   readonly type?: 'view' | 'index' | 'trigger' | 'fts5' | 'sequence' | 'pragma';
   /**
-   * Whether it has the `same` definition now or an `other` one, is `gone`, or is `new`: it did not exist at the restore
-   * point. A table that is gone or has another definition is written completely.
+   * How the definition compares with the restore point: unchanged (`same`), changed (`other`), dropped (`gone`), or
+   * created since (`new`). A dropped or changed table is rewritten completely.
    */
   readonly state: 'same' | 'other' | 'gone' | 'new';
   /**
-   * Rows that only the present table has, that only the earlier one had, and that have changed. With `missing`: 0, the rows
-   * that are restored, and the rows that are left out.
+   * The numbers of rows added, removed and changed since the restore point. With `missing`, `added` is 0, `removed`
+   * counts the rows to restore, and `changed` counts the rows to skip.
    */
   readonly added: number;
   readonly removed: number;

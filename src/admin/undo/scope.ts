@@ -10,14 +10,14 @@ export interface UndoOptions {
    * an index or a trigger works too. Default: the whole database.
    */
   readonly tables?: readonly string[] | undefined;
-  /** Restore only what is missing, and leave all existing rows and definitions alone. It needs `tables`. */
+  /** Restore only what is missing, leaving existing rows and definitions unchanged. Requires `tables`. */
   readonly missing?: boolean | undefined;
   /**
    * Assume that a parent row with the same key is the same row, even if its other values have changed. By default, undo
    * does not attach rows to a parent whose key may have been reused.
    */
   readonly trustKeys?: boolean | undefined;
-  /** Commit even if foreign keys, views or triggers of other tables break. The notes say what broke. */
+  /** Commit even if this breaks foreign keys, views or triggers of other tables. The notes list what broke. */
   readonly force?: boolean | undefined;
 }
 

@@ -20,9 +20,9 @@ import { readTimelines, type Timeline } from './timeline.ts';
 /** The number of an entry, or a time. Undefined: the newest entry. */
 export type Moment = number | Date | undefined;
 
-/** A history that the cluster left when it went back to an older copy of its data. Restore from it by time. */
+/** History that was abandoned when the cluster reverted to an older copy of its data. Restore from it by time. */
 export interface AbandonedHistory {
-  /** When the next history began, as of Date.now(). */
+  /** When the next history began, in milliseconds since the Unix epoch. */
   readonly untilMs: number;
   readonly spans: readonly Span[];
 }

@@ -11,13 +11,13 @@ import type { ArchiveReader } from './reader.ts';
 import type { Timeline } from './timeline.ts';
 
 export interface Change {
-  /** The number of the log entry. Writes of several clients can share one. */
+  /** The log index. Writes from several clients can share an entry. */
   readonly entry: number;
-  /** When it was committed, as of Date.now(). */
+  /** The commit time, in milliseconds since the Unix epoch. */
   readonly timeMs: number;
-  /** The pages that it wrote, of 4096 bytes each. */
+  /** The number of 4096-byte pages written. */
   readonly pages: number;
-  /** Set if `entry` now names another commit, because the cluster went back to an earlier state. Restore by time. */
+  /** Set if the cluster was reverted and has reused this log index. Restore by time instead. */
   readonly isAbandoned?: true;
 }
 

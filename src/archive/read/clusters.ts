@@ -11,13 +11,15 @@ import { readTimelines, type Timeline } from './timeline.ts';
 export interface ArchivedCluster {
   readonly cluster: string;
   /**
-   * The oldest and the newest entry and their times, without a check for gaps. Undefined if the archive has no entries.
-   * Entries are those of the current timeline; `fromMs` includes abandoned ones.
+   * The oldest and newest entries and their times, not checked for gaps. Undefined if the archive has no entries. The
+   * entries belong to the current timeline, but `fromMs` includes abandoned ones.
    */
   readonly extent: Extent | undefined;
-  /** Exact for the log up to a thousand objects, and extrapolated beyond. Snapshots count with the newest one's size. */
+  /**
+   * The log's size is exact up to 1,000 objects and extrapolated beyond. Each snapshot counts as the newest one's size.
+   */
   readonly approximateBytes: number;
-  /** These three are undefined for an archive that only version 0.3.0 has written. See `ClusterRecord`. */
+  /** This and the next two fields are undefined if only version 0.3.0 has written to the archive. */
   readonly addresses: readonly string[] | undefined;
   readonly beganMs: number | undefined;
   readonly origin: Origin | undefined;

@@ -6,15 +6,15 @@ import { chainOf, type LogObject } from './chain.ts';
 import type { Stored } from './sorted-folder.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
 
-/** Entries that can all be restored. */
+/** A contiguous range of log entries that can be restored. */
 export interface Span {
-  /** Numbers of log entries. */
+  /** The first and last log index. */
   readonly first: number;
   readonly last: number;
-  /** Times as of Date.now(). Undefined: the beginning. */
+  /** Milliseconds since the Unix epoch. Undefined means the beginning of the history. */
   readonly fromMs: number | undefined;
   readonly toMs: number | undefined;
-  /** Some times are guesses. */
+  /** Whether some of the times are estimates. */
   readonly isLate: boolean;
 }
 

@@ -15,13 +15,13 @@ import { answersReport } from './report.ts';
 import { readRights, type ClusterRights, type Grant } from './rights.ts';
 import type { CallOptions, Server, ServerRole } from '../types.ts';
 
-/** What a server has found when it compared the archive of its cluster with its databases. */
+/** The result of verifying the archive against a server's databases. */
 export interface ArchiveProof {
-  /** The entry whose state was compared. */
+  /** The log index at which the states were compared. */
   readonly entry: number;
-  /** When, as ISO 8601. */
+  /** The time of the verification, in ISO 8601 format. */
   readonly at: string;
-  /** What differs, or why the archive cannot be read; undefined if it equals the databases. */
+  /** The mismatch or read error. Undefined if the archive matches the databases. */
   readonly defect?: string | undefined;
 }
 
@@ -38,20 +38,20 @@ export interface FoundOptions extends CallOptions {
   readonly onWait?: ((reason: DqliteError) => void) | undefined;
 }
 
-/** A server's own description. Both numbers are for role management to use. */
+/** A server's failure domain and weight, which are used to assign roles. */
 export interface ServerDescription {
   readonly failureDomain: bigint;
   readonly weight: bigint;
 }
 
-/** A database of the cluster. */
+/** The name and size of a database. */
 export interface DatabaseSummary {
   readonly name: string;
-  /** Its size. It includes free pages, which VACUUM removes. */
+  /** The size, including free pages that VACUUM would remove. */
   readonly bytes: number;
 }
 
-/** A file of a database: the main file, and its write-ahead log, which may be empty. */
+/** One of a database's files: the main file, or the write-ahead log, which may be empty. */
 export interface DatabaseFile {
   readonly name: string;
   readonly content: Uint8Array;
@@ -86,14 +86,13 @@ export class Cluster {
   }
 
   /**
-   * Founds the cluster of nodes that were started with the same `join` list, and wait for each other. The first server
-   * becomes the first member, and the others join it. Resolves with false if the cluster exists already, so every
-   * instance of a program may call this at each start, with the servers in the same order. Until all nodes of the list
-   * answer, it tries again for up to `acquireTimeoutMs`. Then it rejects with DqliteError, which names a node that does
-   * not.
+   * Bootstraps a cluster from nodes that were started with the same `join` list. The first server becomes the first
+   * member, and the others join it. Resolves with false if the cluster already exists, so every instance can call this
+   * at startup, as long as all list the servers in the same order. Retries for up to `acquireTimeoutMs` until all nodes
+   * respond, then rejects with a DqliteError that names an unreachable node.
    *
-   * If the nodes' archive has the data of an earlier cluster, it rejects with CONFIGURATION. With `archive.autoRestore` it
-   * waits for the restore instead, however long that takes, and resolves with false.
+   * Rejects with CONFIGURATION if the archive holds data from an earlier cluster. With `archive.autoRestore`, it
+   * instead waits for the restore without a timeout and resolves with false.
    */
   async found(options?: FoundOptions): Promise<boolean> {
     const { clock, random } = this.#host;
@@ -142,14 +141,14 @@ export class Cluster {
     }
   }
 
-  /** All servers with their roles, as the leader knows them. `JSON.stringify` writes their ids as strings. */
+  /** Returns all members and their roles, as reported by the leader. `JSON.stringify` writes the ids as strings. */
   async servers(options?: CallOptions): Promise<Server[]> {
     const answer = await this.#askLeader({ kind: 'cluster', format: 1 }, options);
     if (answer.kind !== 'servers') throw unexpected(answer);
     return answer.servers.map(({ id, address, role }) => withTextIds({ id, address, role: ROLES[role] ?? 'spare' }));
   }
 
-  /** Adds a server, as a spare unless a role is given. If it cannot get that role, it stays a spare. */
+  /** Adds a member, as a spare by default. If the requested role cannot be assigned, it remains a spare. */
   async add(
     { id, address, role = 'spare' }: { readonly id: bigint; readonly address: string; readonly role?: ServerRole },
     options?: CallOptions,
@@ -169,7 +168,7 @@ export class Cluster {
     }
   }
 
-  /** Gives a server another role. To become a voter it must catch up first, which may take long. */
+  /** Changes a member's role. A new voter must catch up first, which can take a long time. */
   async assign(id: bigint, role: ServerRole, options?: CallOptions): Promise<void> {
     if (!ROLES.includes(role)) throw new DqliteError('USAGE', `role is ${role as string}, not ${ROLES.join(', ')}`);
     await this.#change({ kind: 'assign', id, role: clientRole[role] }, options);
@@ -185,14 +184,14 @@ export class Cluster {
     this.#finder.forgetLeader();
   }
 
-  /** Returns a server's failure domain and weight; the leader's if no address is given. */
+  /** Returns a server's failure domain and weight. The default server is the leader. */
   async describe(address?: string, options?: CallOptions): Promise<ServerDescription> {
     const answer = await this.#ask(address, { kind: 'describe', format: 0 }, options);
     if (answer.kind !== 'metadata') throw unexpected(answer);
     return withTextIds({ failureDomain: answer.failureDomain, weight: answer.weight });
   }
 
-  /** Sets a server's weight, until it restarts. */
+  /** Sets a server's weight until its next restart. */
   async weight(weight: bigint, address?: string, options?: CallOptions): Promise<void> {
     await this.#ask(address, { kind: 'weight', weight }, options);
   }
@@ -207,14 +206,14 @@ export class Cluster {
     }
   }
 
-  /** Returns the files of a database on a server (the leader if no address is given). SQLite can open them. */
+  /** Returns the SQLite files of a database. The default server is the leader. */
   async dump(database: string, address?: string, options?: CallOptions): Promise<DatabaseFile[]> {
     return this.#at(address, connection => dumpedFiles(connection, database), options);
   }
 
   /**
-   * Makes a server compare the archive of its cluster with its databases, which can take minutes. Without an address it is
-   * one that does not lead, so that the leader has no work with it.
+   * Verifies the archive against a server's databases, which can take minutes. By default a follower does this, to keep
+   * the load off the leader.
    */
   async proveArchive(address?: string, options?: CallOptions): Promise<ArchiveProof> {
     const proving = address ?? (await this.#followerOrLeader(options));
@@ -229,19 +228,19 @@ export class Cluster {
     return follower?.address ?? leader.address;
   }
 
-  /** Returns what each client may do. This and the next three methods need the right `admin`. */
+  /** Returns the permissions of all clients. This method, `grant`, `revoke` and `enforceRights` require `admin`. */
   rights(options?: CallOptions): Promise<ClusterRights> {
     return this.#rights(undefined, options);
   }
 
-  /** Gives a client a right. It replaces the one that the client had on this database, or on all of them. */
+  /** Grants a permission, replacing the client's previous one for the same scope (one database, or all). */
   async grant({ client, name, database, right }: Grant, options?: CallOptions): Promise<ClusterRights> {
     return this.#rights({ kind: 'grant', client, name, database, right }, options);
   }
 
   /**
-   * Takes back what a client was granted on a database, or everything if none is given. The client's open transactions
-   * are rolled back if they need the right.
+   * Revokes a client's permission for a database, or all its permissions if no database is given. Open transactions
+   * that need the permission are rolled back.
    */
   async revoke(
     { client, database }: { readonly client: string; readonly database?: string | undefined },
@@ -250,10 +249,7 @@ export class Cluster {
     return this.#rights({ kind: 'revoke', client, database }, options);
   }
 
-  /**
-   * With true, clients may only do what is granted from now on, with false everything. Nodes and whoever has the secret of
-   * the cluster may always do everything.
-   */
+  /** Turns permission checks on or off. Nodes and holders of the cluster secret always have full access. */
   enforceRights(isOn: boolean, options?: CallOptions): Promise<ClusterRights> {
     return this.#rights({ kind: 'enforce', isOn }, options);
   }

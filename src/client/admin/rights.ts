@@ -3,26 +3,30 @@
 import { DqliteError } from '../../lib/errors.ts';
 
 /**
- * `read`: read a database. `write`: also change its rows. `owner`: also change its schema, create and delete it. `admin`:
- * everything with all databases, and change the cluster and the rights.
+ * A permission level. `read` allows reading a database. `write` also allows changing rows. `owner` also allows changing
+ * the schema, and creating and deleting the database. `admin` gives full access to all databases, membership and
+ * permissions.
  */
 export type Right = 'read' | 'write' | 'owner' | 'admin';
 
 export interface Grant {
   /**
-   * `key:` and the SHA-256 of the client's public key (the file that `dqlite-node secret --client --name` makes states
-   * it), `token:` and the SHA-256 of a token for HTTP, `shared` for all clients with the shared key, or `everybody`.
+   * The client's identity, which is one of:
+   * - `key:` plus the SHA-256 of its public key, as shown in the file from `dqlite-node secret --client --name`
+   * - `token:` plus the SHA-256 of an HTTP token
+   * - `shared`, for all clients that use the shared key
+   * - `everybody`
    */
   readonly client: string;
-  /** What you call the client. A grant without it keeps the name that the client has. */
+  /** A display name for the client. If omitted, the existing name is kept. */
   readonly name?: string | undefined;
-  /** Undefined: all databases. The right `admin` always is for all. */
+  /** Undefined means all databases. `admin` always applies to all databases. */
   readonly database?: string | undefined;
   readonly right: Right;
 }
 
 export interface ClusterRights {
-  /** Whether clients may only do what is granted. Otherwise every client may do everything. */
+  /** Whether permissions are enforced. If not, every client has full access. */
   readonly isOn: boolean;
   readonly grants: readonly Grant[];
 }

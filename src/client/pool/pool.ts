@@ -57,14 +57,14 @@ export interface PoolSettings {
   readonly readsLocally?: boolean;
 }
 
-/** Numbers of a pool at one moment. */
+/** A snapshot of the connection pool's counters. */
 export interface PoolState {
   /** Connections in use. */
   readonly busy: number;
   readonly idle: number;
   /** Connections being opened. */
   readonly opening: number;
-  /** Calls that wait for a connection. */
+  /** Calls waiting for a connection. */
   readonly waiting: number;
 }
 

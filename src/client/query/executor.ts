@@ -25,7 +25,7 @@ import type {
   Value,
 } from '../types.ts';
 
-/** `` db.sql`...` ``: a query, with the helpers that `sql` has. */
+/** The type of `` db.sql`...` ``. It creates a query, and has the same helpers as `sql`. */
 export interface QueryTag extends SqlHelpers {
   <R = Row>(strings: TemplateStringsArray, ...values: readonly TemplateValue[]): Query<R>;
 }
@@ -43,8 +43,8 @@ export abstract class Executor implements Runner {
   protected readonly defaults: Defaults;
 
   /**
-   * Runs the SQL of a template; each `${value}` is sent as a parameter and can never become SQL. Nothing is sent until
-   * the query is awaited or iterated. A query can also stand in another template.
+   * Creates a query from a template. Each `${value}` is sent as a bound parameter. The query runs when it is awaited or
+   * iterated, and it can also be embedded in another template.
    *
    *     const users = await db.sql<User>`SELECT * FROM user WHERE id = ${id}`;
    *     for await (const row of db.sql`SELECT * FROM log`) console.log(row);
@@ -71,8 +71,8 @@ export abstract class Executor implements Runner {
   }
 
   /**
-   * Returns a query with the values of its parameters: an array for `?`, or an object for `:a`, `@a` and `$a`. It is
-   * sent when it is awaited or iterated, as with `sql`.
+   * Creates a query from a SQL string. Pass an array for `?` parameters, or an object for `:a`, `@a` and `$a`. The
+   * query runs when it is awaited or iterated.
    */
   query(
     sql: string,
@@ -111,8 +111,8 @@ export abstract class Executor implements Runner {
   }
 
   /**
-   * Runs one or several statements that return no rows. Several are not a transaction: if one fails, those before it
-   * stay in effect (see `batch`). Rejects with DqliteError; its code is USAGE if a statement would return rows.
+   * Runs one or more statements that return no rows. They do not form a transaction: if one fails, the earlier ones
+   * remain committed (see `batch`). Rejects with DqliteError USAGE if a statement would return rows.
    */
   async exec(
     sql: string,
@@ -135,7 +135,7 @@ export abstract class Executor implements Runner {
   }
 
   /**
-   * A statement to be run often: each connection compiles it once. Close it when it is not needed any more.
+   * Creates a prepared statement, which each connection compiles once. Close it when you are done.
    *
    *     const byId = db.prepare<User>('SELECT * FROM user WHERE id = ?');
    *     const [user] = await byId.query([id]);
@@ -151,8 +151,8 @@ export abstract class Executor implements Runner {
   }
 
   /**
-   * Runs statements as one transaction: all of them take effect, or none. Sends them as one request if the server
-   * supports that. Returns the result of the last statement.
+   * Runs statements as one transaction, in a single request if the server supports that. Returns the result of the last
+   * statement.
    */
   abstract batch(
     statements: readonly (string | BatchStatement | Fragment)[],

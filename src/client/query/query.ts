@@ -29,7 +29,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
     this.#options = options;
   }
 
-  /** Returns the same query with other options: a signal, a time limit, or the form of the rows. */
+  /** Returns a copy of the query with different options, such as a signal, a timeout or a row format. */
   with(options: QueryOptions & { readonly rows: 'array' }): Query<Value[]>;
   with(options: QueryOptions & { readonly rows: 'object' }): Query<R extends readonly Value[] ? Row : R>;
   with(options: QueryOptions & { readonly rows?: undefined }): Query<R>;
@@ -64,21 +64,18 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
     return rows as R[];
   }
 
-  /** The first row, or undefined. The others are received and dropped: write LIMIT 1 if there are many. */
+  /** Resolves with the first row, or undefined. Other rows are still transferred, so add LIMIT 1 if there are many. */
   async first(): Promise<R | undefined> {
     return (await this)[0];
   }
 
-  /** Sends the query. Returns its rows, its columns, and what the statement changed. */
+  /** Runs the query and returns its rows, columns and change counts. */
   async result(): Promise<QueryResult<R>> {
     const { rows, columns, result } = await this.#runner.collect(this.#bound, this.#options);
     return Object.assign(result, { columns, rows: rows as R[] });
   }
 
-  /**
-   * Runs a statement without rows, and returns what it changed. Rejects with DqliteError USAGE if the statement would
-   * return rows.
-   */
+  /** Runs a statement and returns its change counts. Rejects with DqliteError USAGE if it would return rows. */
   async run(): Promise<ExecResult> {
     if (this.#bound.plan.givesRows) {
       throw new DqliteError('USAGE', 'run() is for statements without rows', {
@@ -89,7 +86,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
     return (await this.#runner.collect(this.#bound, this.#options)).result;
   }
 
-  /** Rows as they arrive. A slow loop slows the server down. Leaving the loop ends the query on the server. */
+  /** Streams the rows, with backpressure. Breaking out of the loop cancels the query on the server. */
   [Symbol.asyncIterator](): AsyncIterableIterator<R> {
     return this.#runner.iterate(this.#bound, this.#options) as AsyncIterableIterator<R>;
   }

@@ -5,7 +5,7 @@
 
 import { diagnosticsChannel, type DiagnosticsChannel } from '../../host/index.ts';
 
-/** `dqlite-node:client:connect`: a connection was opened, or could not be. */
+/** `dqlite-node:client:connect`: a connection attempt succeeded or failed. */
 export interface ConnectEvent {
   readonly database: string;
   /** Undefined if no leader was found. */
@@ -26,8 +26,8 @@ export interface QueryEvent {
 }
 
 /**
- * `dqlite-node:client:transaction`: a transaction that `transaction()` began has ended. Each retry has an event of its
- * own. A `batch` that is sent as one request publishes a query event instead.
+ * `dqlite-node:client:transaction`: a transaction started by `transaction()` ended. Each retry publishes its own event.
+ * A `batch` that is sent as one request publishes a query event instead.
  */
 export interface TransactionEvent {
   readonly database: string;
@@ -36,7 +36,7 @@ export interface TransactionEvent {
   readonly error?: unknown;
 }
 
-/** `dqlite-node:client:retry`: a call that had no effect is tried again. */
+/** `dqlite-node:client:retry`: a call that had no effect is being retried. */
 export interface RetryEvent {
   readonly database: string;
   readonly attempt: number;
@@ -44,7 +44,7 @@ export interface RetryEvent {
   readonly error: unknown;
 }
 
-/** `dqlite-node:client:failover`: another server leads than before. */
+/** `dqlite-node:client:failover`: the leader changed. */
 export interface FailoverEvent {
   readonly from: string;
   readonly to: string;

@@ -6,8 +6,8 @@ import { isTransactionControl, type StatementText } from '../../lib/sql/statemen
 import { summaryOf, withoutLiterals } from '../../lib/sql/summary.ts';
 
 /**
- * What subscribers of the tracing channels `dqlite-node:query`, `dqlite-node:transaction` and `dqlite-node:connect` get.
- * All messages about one call have the same object.
+ * The message published on the tracing channels `dqlite-node:query`, `dqlite-node:transaction` and
+ * `dqlite-node:connect`. All events for one call share the same object.
  */
 export interface Trace {
   /** A name for the span: `SELECT user`, `TRANSACTION app.db` or `CONNECT app.db`. */
@@ -15,15 +15,15 @@ export interface Trace {
   readonly database: string;
   /** The SQL text, without the values of its parameters. Undefined for a transaction and a connection. */
   readonly query: string | undefined;
-  /** The host of the server that the call has used last. Before that, the leader's, if it is known. */
+  /** The host of the server that the call used last. Initially the leader's host, if known. */
   readonly serverAddress: string | undefined;
   readonly serverPort: number | undefined;
-  /** What the call has failed with. */
+  /** The error, if the call failed. */
   readonly error?: unknown;
   /**
-   * What is known at this moment, as OpenTelemetry names it: `db.system.name`, `db.namespace`, `db.query.text`,
-   * `db.query.summary`, `db.operation.name`, `db.operation.batch.size`, `db.response.status_code`, `server.address`,
-   * `server.port` and `error.type`. A text without parameters has `?` in place of its strings and numbers.
+   * The OpenTelemetry attributes known so far: `db.system.name`, `db.namespace`, `db.query.text`, `db.query.summary`,
+   * `db.operation.name`, `db.operation.batch.size`, `db.response.status_code`, `server.address`, `server.port` and
+   * `error.type`. In SQL without parameters, string and number literals are replaced with `?`.
    */
   readonly attributes: Readonly<Record<string, string | number>>;
 }

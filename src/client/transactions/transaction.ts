@@ -119,7 +119,7 @@ export class Transaction extends Executor {
     this.#depth = outer === undefined ? 0 : outer.#depth + 1;
   }
 
-  /** The address of the server it runs on. */
+  /** The address of the server that runs the transaction. */
   get server(): string {
     return this.#pinned.session.address;
   }
@@ -264,7 +264,7 @@ export class Transaction extends Executor {
     });
   }
 
-  /** Runs statements so that all take effect in this transaction, or none. */
+  /** Runs statements atomically within this transaction. */
   override async batch(
     statements: readonly (string | BatchStatement | Fragment)[],
     options: CallOptions = {},
@@ -278,9 +278,8 @@ export class Transaction extends Executor {
   }
 
   /**
-   * Runs a function in a savepoint. If it throws, its changes are undone, and the transaction around it continues.
-   * Several calls at the same time run one after the other. Until they have ended, run statements only on the argument
-   * of the function.
+   * Runs a function in a savepoint. If it throws, its changes are rolled back and the outer transaction continues.
+   * Concurrent calls run one at a time. Until they finish, run statements only on the function's argument.
    */
   async transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
     while (this.#inner !== undefined) await this.#inner.catch(() => {});
@@ -355,10 +354,7 @@ export class Transaction extends Executor {
     }
   }
 
-  /**
-   * Refuses statements from now on, and waits for those that run. Closes the connection if the server does not soon
-   * stop a stream: nothing on it is needed any more.
-   */
+  /** Rejects new statements and waits for running ones. Closes the connection if a stream does not stop promptly. */
   async leave(cause: unknown): Promise<void> {
     this.close(cause);
     const timer = this.#line.abandon() ? this.#pinned.session.closeLater() : undefined;

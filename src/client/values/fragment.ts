@@ -6,10 +6,10 @@
 import { DqliteError } from '../../lib/errors.ts';
 import type { Parameter } from '../types.ts';
 
-/** What may stand in `${}`: a value, or a piece of SQL. */
+/** A value or a SQL fragment that can appear in `${}`. */
 export type TemplateValue = Parameter | Fragment;
 
-/** A piece of SQL with its parameters. Immutable; may be used in many templates. */
+/** An immutable SQL fragment with its parameters. It can be reused in any number of templates. */
 export class Fragment {
   readonly sql: string;
   readonly parameters: readonly Parameter[];
@@ -21,19 +21,20 @@ export class Fragment {
 }
 
 export interface SqlHelpers {
-  /** A quoted name of a table or column; with several parts, a path: `identifier('main', 'user')`. */
+  /** Quotes a table or column name. Several parts form a qualified name: `identifier('main', 'user')`. */
   identifier(...parts: readonly string[]): Fragment;
   /**
-   * Values with commas between them, for `IN (${list(ids)})`. Lists inside get parentheses, for `VALUES ${list(rows)}`.
+   * Builds a comma-separated list, as in `IN (${list(ids)})`. Nested arrays get parentheses, as in `VALUES
+   * ${list(rows)}`.
    */
   list(values: readonly (TemplateValue | readonly TemplateValue[])[]): Fragment;
-  /** Fragments with a separator between them, `, ` by default: `join(conditions, ' AND ')`. */
+  /** Joins fragments with a separator (default `, `): `join(conditions, ' AND ')`. */
   join(fragments: readonly Fragment[], separator?: string): Fragment;
-  /** Text that becomes SQL as it is. Never pass text that comes from outside the program. */
+  /** Inserts a string as SQL without escaping. Never pass untrusted input. */
   raw(sql: string): Fragment;
 }
 
-/** Builds fragments: `` sql`age > ${18}` ``. Runs nothing. */
+/** Builds a fragment without running it: `` sql`age > ${18}` ``. */
 export interface SqlBuilder extends SqlHelpers {
   (strings: TemplateStringsArray, ...values: readonly TemplateValue[]): Fragment;
 }

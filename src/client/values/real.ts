@@ -1,6 +1,6 @@
 /** Whole numbers that are sent as REAL. */
 
-/** A number that is sent as REAL, even if it is whole. Made by `real`. */
+/** A number that is bound as REAL even if it is an integer. Create one with `real`. */
 export class Real {
   readonly value: number;
 
@@ -9,7 +9,7 @@ export class Real {
   }
 }
 
-/** Returns a parameter that SQLite receives as REAL, although the number may be whole: `real(1)` is 1.0. */
+/** Marks a number to be bound as REAL even if it is an integer: `real(1)` is 1.0. */
 export function real(value: number): Real {
   return new Real(value);
 }

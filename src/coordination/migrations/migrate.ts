@@ -11,7 +11,7 @@ import { isProblem, planOf, type MigrationStatus, type Step } from './plan.ts';
 import { DEFINITION, Recorder } from './records.ts';
 
 export interface MigrationStatusOptions extends CallOptions {
-  /** History tables of other tools, or `user_version`, that have nothing to do with this directory. */
+  /** Other tools' history tables, or `user_version`, to ignore because they are unrelated to this directory. */
   readonly ignoreHistory?: readonly string[] | undefined;
 }
 
@@ -22,7 +22,7 @@ export interface MigrateOptions extends MigrationStatusOptions {
   readonly warning?: ((message: string) => void) | undefined;
   /** Marks migrations as applied without running them: all, or those up to and including this name or version. */
   readonly baseline?: boolean | string | undefined;
-  /** Changes nothing, and returns the names that the call would return. It does not run the SQL. */
+  /** Returns the names that the call would return, without running any SQL from the files. */
   readonly dryRun?: boolean | undefined;
 }
 

@@ -8,14 +8,14 @@ import { FAILED_HINT, isFlywayBaseline, relate, type Findings } from './tool-his
 
 /**
  * - `applied`, `pending`
- * - `newer`: applied by a later version of the application, whose file this one does not have yet
- * - `skipped`: it does not run, although it could be meant to
+ * - `newer`: applied by a later version of the application; the file is not in this directory yet
+ * - `skipped`: will not run, although it may have been meant to
  * - `ignored`: not a migration, such as a down file or a README
- * - `changed`, `missing`: the file of an applied migration
- * - `failed`: another tool has left it unfinished
- * - `blocked`: it cannot run as it is
+ * - `changed`, `missing`: the file of an applied migration was edited or deleted
+ * - `failed`: another tool left it unfinished
+ * - `blocked`: cannot run as written
  *
- * With any of the last four, `migrate` applies nothing.
+ * `migrate` applies nothing while any file is in one of the last four states.
  */
 export type MigrationState =
   | 'applied'
@@ -31,7 +31,7 @@ export type MigrationState =
 export interface MigrationStatus {
   readonly name: string;
   readonly state: MigrationState;
-  /** Continues a sentence that begins with the name. */
+  /** The reason for the state, worded to follow the name in a sentence. */
   readonly reason?: string | undefined;
   /** What to do about it. */
   readonly hint?: string | undefined;

@@ -13,6 +13,7 @@ const BaseSQLiteDatabase: Drizzle0['BaseSQLiteDatabase'] = drizzle.BaseSQLiteDat
 
 type Schema = Record<string, unknown>;
 
+/** `DqliteDatabase` with Drizzle 0.x. */
 export class Database0<S extends Schema, C extends Executor> extends BaseSQLiteDatabase<'async', ExecResult, S> {
   readonly $client: C;
   readonly #session: Drizzle0Session<S, ExtractTablesWithRelations<S>>;
@@ -37,7 +38,7 @@ export class Database0<S extends Schema, C extends Executor> extends BaseSQLiteD
     return this.#session.batch(queries) as Promise<BatchResponse<T>>;
   }
 
-  /** Takes the write lock when it begins, unless `behavior` or `retries` is given. */
+  /** Takes the write lock at the start, unless `behavior` or `retries` is set. */
   override transaction<T>(
     work: (transaction: SQLiteTransaction<'async', ExecResult, S, ExtractTablesWithRelations<S>>) => Promise<T>,
     config?: TransactionConfig,

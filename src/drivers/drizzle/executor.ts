@@ -10,7 +10,7 @@ export interface Executor {
 
 export type RowForm = 'object' | 'array';
 
-/** How a transaction begins, and how often its function may run again, both as for the client's own transactions. */
+/** Drizzle's transaction options, plus the client's `retries`. */
 export type TransactionConfig = SQLiteTransactionConfig & Pick<TransactionOptions, 'retries'>;
 
 const STORED = { integers: 'number', dates: 'stored', blobs: 'bytes' } as const;

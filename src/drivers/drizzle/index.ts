@@ -20,8 +20,8 @@ type NoSchema = ByVersion<Record<string, never>, v1.NoRelations>;
 type Config<S extends Schema> = ByVersion<DrizzleConfig<S>, v1.Config1<S>>;
 
 /**
- * Like the databases of Drizzle's own drivers, with `batch` and `$client`. `transaction` takes a `TransactionConfig`. `S`
- * is the type of `schema` in Drizzle 0.x, and of `relations` in 1.0.
+ * A Drizzle database with `batch` and `$client`. Its members are listed under `Database0` for Drizzle 0.x and
+ * `Database1` for 1.0. `S` is the type of `schema` in 0.x, and of `relations` in 1.0.
  */
 export type DqliteDatabase<S extends Schema = NoSchema, C extends Client | Transaction = Client> = ByVersion<
   Database0<S, C>,
@@ -34,8 +34,8 @@ export const DqliteDatabase: new <S extends Schema = NoSchema, C extends Client 
 ) => DqliteDatabase<S, C> = MAJOR === 1 ? (Database1 as never) : Database0;
 
 /**
- * Returns a Drizzle database on a client of `connect` or `node.connect`; close the client when you are done. Given a
- * transaction, such as the argument of `once`, it runs all queries in that transaction. Throws DqliteError UNSUPPORTED if
+ * Returns a Drizzle database that uses a client from `connect` or `node.connect`. Close the client when you are done.
+ * If you pass a transaction, such as the argument of `once`, all queries run in it. Throws DqliteError UNSUPPORTED if
  * the installed version of Drizzle is too old.
  */
 export const drizzle: {

@@ -15,11 +15,12 @@ export type Relations = AnyRelations;
 export type NoRelations = EmptyRelations;
 export type Config1<R extends Relations> = DrizzleSQLiteConfig<R>;
 
+/** `DqliteDatabase` with Drizzle 1.0. It has the same constructor as `Database0`. */
 export interface Database1<R extends Relations, C> extends SQLiteAsyncDatabase<'async', ExecResult, R> {
   readonly $client: C;
   /** Runs queries as one transaction, and returns their results. */
   batch<U extends BatchItem<'sqlite'>, T extends Readonly<[U, ...U[]]>>(queries: T): Promise<BatchResponse<T>>;
-  /** Takes the write lock when it begins, unless `behavior` or `retries` is given. */
+  /** Takes the write lock at the start, unless `behavior` or `retries` is set. */
   transaction<T>(
     work: (transaction: SQLiteAsyncTransaction<'async', ExecResult, R>) => Promise<T>,
     config?: TransactionConfig,

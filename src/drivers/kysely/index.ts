@@ -23,7 +23,7 @@ import { isTransactionControl } from '../../lib/sql/statements.ts';
 import { Scopes } from '../scopes.ts';
 import { DqliteAdapter, type MigratingConnection } from './adapter.ts';
 
-/** A dialect of Kysely on a client of `connect` or `node.connect`. `destroy()` of Kysely closes the client. */
+/** A Kysely dialect that uses a client from `connect` or `node.connect`. Kysely's `destroy()` closes the client. */
 export class DqliteDialect implements Dialect {
   readonly #client: Client;
 

@@ -21,15 +21,15 @@ const NAME = 'dqlite-node';
 
 export interface PrismaDqliteOptions {
   /**
-   * How DateTime values are stored. `iso8601` (default): as text. `unixepoch-ms`: as the number that Prisma's own engine
-   * wrote before version 7. Both are read.
+   * How DateTime values are written: as text (`iso8601`, the default), or as numbers, as Prisma did before version 7
+   * (`unixepoch-ms`). Both formats can be read.
    */
   readonly timestampFormat?: TimestampFormat | undefined;
 }
 
 /**
- * An adapter for `new PrismaClient({ adapter })`. `open` returns the client: Prisma calls it when it connects, and closes
- * the client when it disconnects.
+ * An adapter for `new PrismaClient({ adapter })`. Prisma calls `open` to get a client when it connects, and closes that
+ * client when it disconnects.
  *
  *     const adapter = new PrismaDqlite(() => connect({ servers: ['127.0.0.1:9001'], database: 'app.db' }));
  */

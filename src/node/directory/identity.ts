@@ -17,8 +17,8 @@ import { RESTORING } from './restored-identity.ts';
 import type { NodeOptions } from '../options.ts';
 
 /**
- * A node with one of these ids and an empty directory founds a cluster, unless it has the option `join` or `new`. C
- * dqlite has the same ids (raft and disk spec section 5.5).
+ * A node with one of these ids and an empty directory bootstraps a cluster, unless `join` or `new` is set. C dqlite
+ * uses the same ids (raft and disk spec section 5.5).
  */
 export const FOUNDER_IDS: readonly ServerId[] = [1n, 0x2dc171858c3155ben];
 

@@ -19,14 +19,14 @@ const MAX_TIMEOUT_MS = 2 ** 31 - 1;
 
 export interface DatabaseOptions extends ClusterOptions {
   readonly readonly?: boolean;
-  /** Throws if the cluster has no such database yet. */
+  /** Throws if the database does not exist in the cluster. */
   readonly fileMustExist?: boolean;
   /**
-   * How long a statement waits for the lock of other writers, in milliseconds. 0: not at all. Default 5,000. For a leader, it
-   * waits at least 5,000.
+   * How long a statement waits for the write lock, in milliseconds. 0 means no wait. Default 5,000. If there is no
+   * leader, it waits at least 5,000.
    */
   readonly timeout?: number;
-  /** Gets each statement before it runs. */
+  /** Called with each statement before it runs. */
   readonly verbose?: ((sql: string) => void) | null;
 }
 
@@ -64,7 +64,7 @@ export class Database {
   declare readonly inTransaction: boolean;
   readonly #state: State;
 
-  /** `name`: of the file before, whose last part is the database's name in the cluster; `:memory:`; or a file's content. */
+  /** `name` is a path whose base name is the database name in the cluster, `:memory:`, or a SQLite file's contents. */
   constructor(name?: string | Uint8Array | null, options?: DatabaseOptions | null) {
     const content = name instanceof Uint8Array ? name : undefined;
     const given = content === undefined ? (name ?? '') : ':memory:';
@@ -103,11 +103,11 @@ export class Database {
     });
   }
 
-  /** With the types of the parameters and of a row: `prepare<[number], User>(sql)`. */
+  /** Prepares a statement. The type arguments describe its parameters and rows: `prepare<[number], User>(sql)`. */
   prepare<Parameters extends unknown[] | {} = unknown[], Result = unknown>(
     source: string,
   ): StatementOf<Parameters, Result>;
-  /** For `ReturnType<Database['prepare']>`, which takes the last one. */
+  /** This overload exists for `ReturnType<Database['prepare']>`, which uses the last signature. */
   prepare(source: string): StatementOf<unknown[], unknown>;
   prepare(source: string): StatementOf<unknown[], unknown> {
     return this.#prepare(source, 'run');
@@ -118,7 +118,7 @@ export class Database {
     return new Statement(INTERNAL, this.#state, this, source, use);
   }
 
-  /** Runs all statements of a text. */
+  /** Runs all statements in a SQL string. */
   exec(source: string): this {
     if (typeof source !== 'string') throw new TypeError('the SQL is a string');
     const state = this.#state;
@@ -135,9 +135,9 @@ export class Database {
   }
 
   /**
-   * Runs `work` while no other instance of the program runs anything under the same lock, and returns its result. Waits for
-   * as long as that takes. If `work` returns a promise, keeps the lock until that is settled. If it declares a
-   * parameter, it gets a signal that it can poll to learn that the lock is lost.
+   * Runs `work` under a distributed lock and returns its result. Waits for the lock without a timeout. If `work`
+   * returns a promise, the lock is held until it settles. If `work` declares a parameter, it receives a signal that it
+   * can poll to detect the loss of the lock.
    */
   lock<T>(name: string, work: (signal: LockSignal) => T): T;
   lock<T>(name: string, work: () => T): T;
@@ -158,7 +158,7 @@ export class Database {
     return isSimple ? statement.pluck().get() : statement.all();
   }
 
-  /** Returns the steps in which SQLite runs a statement. Its parameters need no values. */
+  /** Returns the EXPLAIN output for a statement. Its parameters do not need values. */
   explain(source: string): Record<string, unknown>[] {
     if (typeof source !== 'string') throw new TypeError('the SQL is a string');
     return this.#prepare(`EXPLAIN ${source}`, 'explain').all() as Record<string, unknown>[];
@@ -191,7 +191,7 @@ export class Database {
     return this;
   }
 
-  /** Returns the content of a file with this database, as a Buffer. */
+  /** Returns the database as the contents of a SQLite file, in a Buffer. */
   serialize(options?: { readonly attached?: string }): OwnBuffer {
     const attached = attachedName(options);
     const state = this.#state;
@@ -203,8 +203,8 @@ export class Database {
   }
 
   /**
-   * Writes the database to a file, while others go on writing. `progress` is called before each step, and returns how many
-   * pages the step copies.
+   * Writes the database to a file without blocking writers. `progress` is called before each step, and returns the
+   * number of pages to copy in that step.
    */
   async backup(file: string, options?: BackupOptions): Promise<BackupProgress> {
     return backUp(this.#state, file, options);
@@ -220,7 +220,7 @@ export class Database {
     return this;
   }
 
-  /** Allows to write while rows are iterated, and to change SQLite's own tables of databases in memory. */
+  /** Allows writes during iteration. For in-memory databases, it also allows writes to SQLite's internal tables. */
   unsafeMode(on: boolean = true): this {
     if (typeof on !== 'boolean') throw new TypeError('the argument is a boolean');
     this.#state.isUnsafe = on;

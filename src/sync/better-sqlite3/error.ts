@@ -1,11 +1,11 @@
-/** The error of better-sqlite3's interface. */
+/** The error class of the better-sqlite3 API. */
 
 import { SqlFailure } from '../connection.ts';
 
 export class SqliteError extends Error {
   /** SQLite's extended code, such as `SQLITE_CONSTRAINT_UNIQUE`, or `DQLITE_OUTCOME_UNKNOWN`. */
   readonly code: string;
-  /** Whether a write took effect. Only errors of the cluster have it. */
+  /** Whether a write took effect. Set only on errors that come from the cluster. */
   declare readonly committed?: boolean | 'unknown';
 
   constructor(message: string, code: string) {

@@ -30,13 +30,13 @@ const fixed = (target: object, values: Readonly<Record<string, unknown>>): void 
   for (const [name, value] of Object.entries(values)) Object.defineProperty(target, name, { value, enumerable: true });
 };
 
-/** With the types of its parameters, of a row, and of its database. */
+/** A prepared statement with the API of better-sqlite3. */
 export class Statement<Parameters extends unknown[] = unknown[], Result = unknown, Owner extends object = object> {
   declare readonly database: Owner;
   declare readonly source: string;
-  /** Whether it returns rows. */
+  /** Whether the statement returns rows. */
   declare readonly reader: boolean;
-  /** Whether it changes nothing. */
+  /** Whether the statement is read-only. */
   declare readonly readonly: boolean;
   readonly #state: State;
   readonly #compiled: Compiled;
@@ -60,7 +60,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     fixed(this, { reader: returnsRows || isPragma, readonly: isReadOnly, source, database });
   }
 
-  /** Whether an iterator of it is open. */
+  /** Whether the statement has an open iterator. */
   get busy(): boolean {
     return this.#state.isOpen && this.#isIterated;
   }
@@ -210,7 +210,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     return translated(() => [...this.#compiled.columns()]);
   }
 
-  /** Returns the SQL, with the values that `bind` was given. */
+  /** Returns the SQL, expanded with the values passed to `bind`. */
   toString(): string {
     if (!this.#state.isOpen || this.#bound === undefined) return this.source;
     return shownSql(this.source, this.#compiled.parameters, this.#bound);

@@ -12,7 +12,10 @@ type Work = (...values: never[]) => unknown;
 /** Not `Parameters`, which TypeScript does not take for the type that `@types/better-sqlite3` has here. */
 type ValuesOf<F extends Work> = F extends (...values: infer Values) => unknown ? Values : never;
 
-/** Calls `work` in a transaction: committed when it returns, rolled back when it throws. Inside another one, a savepoint. */
+/**
+ * Calls the wrapped function in a transaction, which commits when it returns and rolls back when it throws. A nested
+ * call uses a savepoint.
+ */
 export interface TransactionFunction<F extends Work, Database = unknown> {
   (...values: ValuesOf<F>): ReturnType<F>;
   readonly default: TransactionFunction<F, Database>;

@@ -6,16 +6,16 @@ import { dataDirectoryOf, decisive, joinOf, optional, type Environment } from '.
 /** The options of the node that another thread can get. */
 export type ThreadNodeOptions = Omit<NodeOptions, 'server' | 'dial' | 'host' | 'logger' | 'onFailure' | 'thread'>;
 
-/** The options of `Node.start`, but for functions. Those that are missing come from the environment. */
+/** The options of `Node.start`, except callbacks. Omitted options are read from the environment. */
 export interface ClusterOptions extends Partial<ThreadNodeOptions> {
   /**
-   * The name of the database in the cluster. Default: the last part of the file's path. Another file with the same last part
-   * is refused.
+   * The database name in the cluster. The default is the file's base name, and then a second path with the same base
+   * name is rejected.
    */
   readonly database?: string;
   /**
-   * `local` (default): reads outside of transactions see all that this thread has written, and what others wrote some
-   * milliseconds ago. `leader`: also what others wrote just before.
+   * `local` (default): reads outside transactions see this thread's writes, but can miss recent writes by others.
+   * `leader`: reads are linearizable.
    */
   readonly reads?: 'local' | 'leader';
 }

@@ -20,17 +20,17 @@ export interface DatabaseSyncOptions extends ClusterOptions, StatementOptions {
   readonly open?: boolean;
   readonly readOnly?: boolean;
   /**
-   * How long a statement waits for the lock of other writers, in milliseconds. 0: not at all. Default 5,000. For a leader, it
-   * waits at least 5,000.
+   * How long a statement waits for the write lock, in milliseconds. 0 means no wait. Default 5,000. If there is no
+   * leader, it waits at least 5,000.
    */
   readonly timeout?: number;
   /** Default true. */
   readonly enableForeignKeyConstraints?: boolean;
-  /** Only for databases in memory. */
+  /** Applies only to in-memory databases. */
   readonly enableDoubleQuotedStringLiterals?: boolean;
-  /** Whether statements may not change SQLite's own tables. Default true. */
+  /** Whether writes to SQLite's internal tables are blocked. Default true. */
   readonly defensive?: boolean;
-  /** SQLite's run-time limits, such as `length`. Only for databases in memory. */
+  /** SQLite's run-time limits, such as `length`. Supported only for in-memory databases. */
   readonly limits?: Readonly<Record<string, number | undefined>>;
 }
 
@@ -53,7 +53,7 @@ export class DatabaseSync {
   readonly #options: DatabaseSyncOptions;
   #connection: SyncConnection | undefined = undefined;
 
-  /** `location`: `:memory:`, or the name of the file before, whose last part is the database's name in the cluster. */
+  /** `location` is `:memory:`, or a path whose base name is the database name in the cluster. */
   constructor(location: string | Uint8Array | URL, options: DatabaseSyncOptions = {}) {
     // A URL can have parameters, such as `mode=ro`.
     this.#location = location instanceof URL && location.search !== '' ? location.href : nameOf(location);
@@ -112,7 +112,7 @@ export class DatabaseSync {
     translated(() => connection.exec(sql));
   }
 
-  /** Of several statements, the first one counts. */
+  /** If `sql` contains several statements, only the first is prepared. */
   prepare(sql: string, options: StatementOptions = {}): StatementSync {
     const connection = this.#opened();
     if (typeof sql !== 'string') throw wrongType('the SQL is a string');
@@ -126,7 +126,7 @@ export class DatabaseSync {
     return new StatementSync(INTERNAL, isCurrent, compiled, { ...this.#options, ...options });
   }
 
-  /** A cache of statements for templates: `` store.get`SELECT * FROM user WHERE id = ${id}` ``. */
+  /** Creates a statement cache for tagged templates: `` store.get`SELECT * FROM user WHERE id = ${id}` ``. */
   createTagStore(capacity: number = 1000): TagStore {
     this.#opened();
     return new TagStore(this, capacity);
@@ -147,7 +147,7 @@ export class DatabaseSync {
     translated(() => connection.defineAggregate(checked, steps));
   }
 
-  /** Always null: databases are in memory, or in the cluster. */
+  /** Always returns null, because databases have no file. */
   location(_schema?: string): null {
     this.#opened();
     return null;
@@ -192,7 +192,7 @@ const missing = (name: string, reason: string): Error =>
 
 const noExtensions = (): Error => missing('extensions', 'SQLite runs as WebAssembly');
 
-/** Writes a database to a file, while others go on writing. Resolves with its number of pages. */
+/** Writes a database to a file without blocking writers. Resolves with the number of pages. */
 export async function backup(
   source: DatabaseSync,
   file: string | Uint8Array | URL,

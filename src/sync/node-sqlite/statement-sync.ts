@@ -9,9 +9,9 @@ export interface StatementOptions {
   readonly readBigInts?: boolean;
   /** Whether rows are arrays. */
   readonly returnArrays?: boolean;
-  /** Whether `{ a: 1 }` stands for `:a`, `@a` and `$a`. Default true. */
+  /** Whether `{ a: 1 }` binds `:a`, `@a` and `$a`. Default true. */
   readonly allowBareNamedParameters?: boolean;
-  /** Whether names that the statement does not have are ignored. */
+  /** Whether unknown named parameters are ignored. */
   readonly allowUnknownNamedParameters?: boolean;
 }
 
@@ -58,7 +58,7 @@ export class StatementSync {
     return this.#compiled.sql;
   }
 
-  /** The text with the values of its last run. */
+  /** The SQL, expanded with the values from its last run. */
   get expandedSQL(): string {
     this.#open();
     return this.#compiled.expanded(this.#last);
