@@ -7,7 +7,6 @@
 
 import { appendFileSync } from 'node:fs';
 import { numberOption, UsageError } from '../src/cli/usage.ts';
-import { synchronousWasm } from '../src/simulation/index.ts';
 import { DEFAULT_HAPPENINGS, simulateCluster } from '../test/simulation/cluster-simulation.ts';
 import { DEFAULT_FAULTS, simulateCoordination } from '../test/simulation/coordination/simulation.ts';
 import { DEFAULT_LOSSES, simulateRecovery } from '../test/simulation/recovery-simulation.ts';
@@ -88,7 +87,6 @@ function summarize(line: string): void {
 }
 
 const { seconds, runs, firstSeed, kinds, steps, onRunners, bail, trace } = orUsage(settings);
-synchronousWasm();
 const endMs = performance.now() + seconds * 1000;
 const total: Record<string, Record<string, number>> = {};
 let passed = 0;

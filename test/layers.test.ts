@@ -36,7 +36,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   log: { may: ['lib', 'host', 'protocol/disk', 'raft'] },
   pages: { may: ['lib'], pure: true },
   sqlite: { may: ['lib', 'pages', 'sqlite/internals'] },
-  'sqlite/internals': { may: ['lib'], packages: ['@sqlite.org/sqlite-wasm'], open: true },
+  'sqlite/internals': { may: ['lib'], node: true, open: true },
   local: { may: ['lib', 'host', 'pages', 'sqlite'] },
   archive: {
     may: ['lib', 'host', 'pages', 'raft:types', 'protocol/disk', 'log:types', 'client:types', 'cluster:types'],

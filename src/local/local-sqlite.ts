@@ -9,7 +9,7 @@
  * the leader.
  */
 
-import { nodeHost, type ThreadHost } from '../host/index.ts';
+import type { ThreadHost } from '../host/index.ts';
 import { openMailbox, type Mailbox, type MessagePort } from '../host/mailbox.ts';
 import { messageOf } from '../lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../lib/sqlite-codes.ts';
@@ -20,7 +20,6 @@ import {
   Sqlite,
   SqliteError,
   type ClientCounters,
-  type Environment,
   type SqliteLimits,
 } from '../sqlite/index.ts';
 
@@ -69,29 +68,21 @@ const LIMITS: SqliteLimits = {
   cacheKib: 4096,
 };
 
-type Create = (environment: Environment, limits: SqliteLimits) => Sqlite | Promise<Sqlite>;
-
 /** SQLite in this thread. */
 export class LocalSqlite {
   readonly #host: ThreadHost;
-  readonly #create: Create;
   readonly #limits: SqliteLimits;
   /** Memory for the pages of transactions. */
   readonly spare: SharedArrayBuffer[] = [];
-  #sqlite: Sqlite | undefined = undefined;
-  /** Resolves when databases can be read. Rejects if SQLite does not start. */
-  readonly ready: Promise<void>;
+  #sqlite: Sqlite;
 
-  /** With a `create` that returns an instance at once, databases can be read as soon as they are opened. */
-  constructor(host: ThreadHost = nodeHost(), create: Create = Sqlite.create, limits: Partial<SqliteLimits> = {}) {
+  constructor(host: ThreadHost, limits: Partial<SqliteLimits> = {}) {
     this.#host = host;
-    this.#create = create;
     this.#limits = { ...LIMITS, ...limits };
-    this.ready = this.#start();
-    this.ready.catch(() => {});
+    this.#sqlite = this.#start();
   }
 
-  async #start(): Promise<void> {
+  #start(): Sqlite {
     const { clock, random, sameBytes } = this.#host;
     const environment = {
       computedMs: () => this.#host.computedMs(),
@@ -100,16 +91,16 @@ export class LocalSqlite {
       fillRandom: (bytes: Uint8Array) => random.fill(bytes),
       sameBytes,
     };
-    const sqlite = this.#create(environment, this.#limits);
-    this.#sqlite = sqlite instanceof Sqlite ? sqlite : await sqlite;
+    return new Sqlite(environment, this.#limits);
   }
 
-  /** Undefined: it has not started, or is being started again. */
+  /** A broken instance is replaced. Undefined if that fails, for example without memory: then the node runs the statements. */
   get sqlite(): Sqlite | undefined {
-    if (this.#sqlite?.broken === undefined) return this.#sqlite;
-    this.#sqlite = undefined;
-    this.#start().catch(() => {});
-    return undefined;
+    try {
+      return this.#sqlite.broken === undefined ? this.#sqlite : (this.#sqlite = this.#start());
+    } catch {
+      return undefined;
+    }
   }
 
   /** Opens a database. Each call of `send` must bring the port to the thread of the node, and there to `LocalNode.share`. */

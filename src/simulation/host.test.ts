@@ -1,26 +1,16 @@
 /** Whole nodes with clients on simulated hosts. Nothing waits for real events, and runs can be repeated. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { test } from 'node:test';
 import { Client } from '../client/index.ts';
 import { messageOf } from '../lib/errors.ts';
 import { Node } from '../node/index.ts';
-import { Scheduler, SimulatedNetwork, simulatedHost, streamOf, synchronousWasm, type SimulatedHost } from './index.ts';
+import { Scheduler, SimulatedNetwork, simulatedHost, streamOf, type SimulatedHost } from './index.ts';
 
 // `Node.start` loads this when it is needed. A simulation cannot wait for that.
 await import('../node/local-node.ts');
 
 const ADDRESS = 'n1.example:9001';
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => {
-  wasm[Symbol.dispose]();
-});
 
 interface World {
   readonly scheduler: Scheduler;

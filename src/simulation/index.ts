@@ -10,5 +10,4 @@ export { SimulatedNetwork, type NetworkOptions } from './network.ts';
 export type { SimulatedNet } from './net.ts';
 export { streamOf } from './random.ts';
 export { Scheduler } from './scheduler.ts';
-export { synchronousWasm } from './synchronous-wasm.ts';
 export { SimulatedThreads } from './threads.ts';

@@ -4,7 +4,6 @@
  * promise callbacks is emptied. So a run depends only on the order of events, and the same seed gives the same run.
  *
  * This works only if nothing in the simulation waits for something real, such as a timer of Node, a file or a thread.
- * Compiling WebAssembly would (`synchronous-wasm.ts`).
  */
 
 import { assert } from '../lib/assert.ts';

@@ -12,7 +12,8 @@ import type { Heap } from './internals/heap.ts';
 import { matches, Stopped, type PatternRules } from './pattern.ts';
 import { refuseCall } from './refuse-call.ts';
 import { characterEnd, codePoint } from './string-search.ts';
-import type { Exports, Pointer, SqliteModule } from './internals/wasm.ts';
+import type { Instance } from './internals/instance.ts';
+import type { Exports, Pointer } from './internals/wasm.ts';
 
 /**
  * Limit for calls of SQLite's own LIKE: the size of the pattern times the size of the text, in bytes. Such a call takes
@@ -39,8 +40,8 @@ export interface BoundedFunctionsOptions {
 }
 
 /** Replaces the functions for all connections of an instance. */
-export function boundFunctions(module: SqliteModule, heap: Heap, options: BoundedFunctionsOptions): void {
-  new BoundedFunctions(module.wasm.exports, heap, options).install(module);
+export function boundFunctions(instance: Instance, heap: Heap, options: BoundedFunctionsOptions): void {
+  new BoundedFunctions(instance.exports, heap, options).install(instance);
 }
 
 class BoundedFunctions {
@@ -54,10 +55,10 @@ class BoundedFunctions {
     this.#options = options;
   }
 
-  install(module: SqliteModule): void {
+  install(instance: Instance): void {
     const replace = (names: readonly string[], call: (original: SqlFunction) => SqlFunction): void =>
-      replaceBuiltIn(module, this.#heap, names, call);
-    limitFullText(module, this.#heap, SQLITE_INTERRUPT, this.#options.mayGoOn);
+      replaceBuiltIn(instance, this.#heap, names, call);
+    limitFullText(instance, this.#heap, SQLITE_INTERRUPT, this.#options.mayGoOn);
     replace(['like', 'glob'], original => this.#like(original));
     replace(['json_patch', 'jsonb_patch'], original => this.#patch(original));
     replace(['json_extract', 'jsonb_extract', '->', '->>'], original => this.#paths(original, 1));

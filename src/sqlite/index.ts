@@ -29,4 +29,5 @@ export {
 } from './internals/value-layout.ts';
 export { SharedBudget } from './temp-file.ts';
 export type { CallbackName, Environment, Moment } from './vfs.ts';
-export { instantiate, type Exports, type Pointer, type SqliteModule } from './internals/wasm.ts';
+export { Instance } from './internals/instance.ts';
+export type { Exports, Pointer } from './internals/wasm.ts';

@@ -15,12 +15,13 @@ import { STATUS_MEMORY_USED } from './constants.ts';
 import type { CounterOffsets } from './internals/counters.ts';
 import type { QuoteFlags } from './internals/double-quotes.ts';
 import { InstanceBroken, SqliteError } from './error.ts';
-import { Heap } from './internals/heap.ts';
+import type { Heap } from './internals/heap.ts';
 import { StringFunctions } from './string-functions.ts';
 import { Budget } from './temp-file.ts';
 import type { ValueLayout } from './internals/value-layout.ts';
 import { Vfs, type Environment, type Moment } from './vfs.ts';
-import { instantiate, type Exports, type Pointer, type SqliteModule } from './internals/wasm.ts';
+import { Instance } from './internals/instance.ts';
+import type { Exports, Pointer } from './internals/wasm.ts';
 
 /** Limit for LIKE and GLOB patterns, in bytes. SQLite processes them recursively, and 24 kB overflow its stack. */
 export const MAX_PATTERN_LENGTH = 1000;
@@ -94,6 +95,7 @@ const SEED_BYTES = 44;
 const SEEDS_BYTES = 100 * SEED_BYTES;
 
 export class Sqlite {
+  readonly instance: Instance = new Instance();
   readonly exports: Exports;
   readonly heap: Heap;
   readonly vfs: Vfs;
@@ -110,7 +112,6 @@ export class Sqlite {
   quoteFlags: QuoteFlags | undefined = undefined;
   /** The position of values in a result row, found with the first connection. */
   valueLayout: ValueLayout | undefined = undefined;
-  /** The position of instructions in a statement, found at first need. */
   readonly stringFunctions: StringFunctions;
   readonly #stackTop: Pointer;
   /** Scratch memory. Its content is valid until the next call that uses it. */
@@ -147,48 +148,44 @@ export class Sqlite {
   #text: Uint8Array | undefined = undefined;
   #textPointer: Pointer = 0;
 
+  /** For callers that replace an instance later, outside of the failed call. */
   static async create(environment: Environment, limits: SqliteLimits): Promise<Sqlite> {
-    return Sqlite.of(await instantiate(), environment, limits);
+    return new Sqlite(environment, limits);
   }
 
-  /** `module`: a new instance, which nothing else uses. */
-  static of(module: SqliteModule, environment: Environment, limits: SqliteLimits): Sqlite {
-    return new Sqlite(module, environment, limits);
-  }
-
-  private constructor(module: SqliteModule, environment: Environment, limits: SqliteLimits) {
-    const { wasm } = module;
-    this.exports = wasm.exports;
+  constructor(environment: Environment, limits: SqliteLimits) {
+    const { instance } = this;
+    this.exports = instance.exports;
     this.environment = environment;
     this.limits = limits;
     this.tempBudget = new Budget(limits.tempBytes);
-    this.heap = new Heap(wasm.memory);
-    watchAllocations(module, this.heap, () => this.#mayAllocate());
-    this.vfs = new Vfs(module, this.heap, environment);
+    this.heap = instance.heap;
+    watchAllocations(instance, this.heap, () => this.#mayAllocate());
+    this.vfs = new Vfs(instance, this.heap, environment);
     this.vfs.isLate = () => this.#progress() !== 0;
     this.vfs.maxTransactionPages = Math.floor(limits.maxTransactionBytes / 4096);
     enlargeStack(this.exports);
     this.#stackTop = this.exports.emscripten_stack_get_current();
     this.#scratch = this.exports.sqlite3_malloc(SCRATCH_SIZE);
-    this.out = this.exports.sqlite3_malloc(16);
-    this.mainSchema = wasm.allocCString('main');
-    this.unwantedModules = UNWANTED_MODULES.map(name => wasm.allocCString(name));
-    this.progressCallback = wasm.installFunction((_context: Pointer) => this.#progress(), 'i(p)');
+    this.out = instance.out;
+    this.mainSchema = instance.text('main');
+    this.unwantedModules = UNWANTED_MODULES.map(name => instance.text(name));
+    this.progressCallback = instance.install((_context: Pointer) => this.#progress(), 'i(p)');
     // SQLite may have gone on without something that was refused because it was late. Such a change must not stay.
-    this.commitCallback = wasm.installFunction((_context: Pointer) => (this.wasLate ? 1 : 0), 'i(p)');
+    this.commitCallback = instance.install((_context: Pointer) => (this.wasLate ? 1 : 0), 'i(p)');
     const failed = (error: unknown): void => {
       this.vfs.defect = error;
     };
     this.stringFunctions = new StringFunctions(
-      ...([module, this.heap, limits.maxValueBytes, environment, failed] as const),
+      ...([instance, this.heap, limits.maxValueBytes, environment, failed] as const),
       () => this.#progress() === 0,
     );
-    boundFunctions(module, this.heap, {
+    boundFunctions(instance, this.heap, {
       maxPatternLength: MAX_PATTERN_LENGTH,
       mayGoOn: () => this.#progress() === 0,
       failed,
     });
-    this.authorizerCallback = wasm.installFunction(
+    this.authorizerCallback = instance.install(
       (_context: Pointer, action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer) =>
         this.#authorize(action, first, second, schema, trigger),
       'i(pipppp)',

@@ -11,7 +11,8 @@ import { refuseCall } from './refuse-call.ts';
 import { characterEnd, codePoint, continues, indexOf, replaceAll } from './string-search.ts';
 import { FUNCTION_FLAGS, TRANSIENT, TYPE_BLOB, TYPE_NULL } from './constants.ts';
 import type { Environment } from './vfs.ts';
-import type { Exports, Pointer, SqliteModule } from './internals/wasm.ts';
+import type { Instance } from './internals/instance.ts';
+import type { Exports, Pointer } from './internals/wasm.ts';
 
 const DETERMINISTIC = 0x800;
 /** Limit for the comparisons of one trim. They take about half a second. */
@@ -31,19 +32,19 @@ export class StringFunctions {
 
   /** `failed` receives errors that should be impossible. */
   constructor(
-    { wasm }: SqliteModule,
+    instance: Instance,
     heap: Heap,
     maxValueBytes: number,
     environment: Environment,
     failed: (error: unknown) => void,
     mayGoOn: () => boolean,
   ) {
-    this.#exports = wasm.exports;
+    this.#exports = instance.exports;
     this.#heap = heap;
     this.#maxValueBytes = maxValueBytes;
     this.#mayGoOn = mayGoOn;
     const define = (name: string, argumentCount: number, call: Call): readonly [Pointer, number, Pointer, number] => {
-      const callback = wasm.installFunction((context: Pointer, count: number, values: Pointer) => {
+      const callback = instance.install((context: Pointer, count: number, values: Pointer) => {
         try {
           call(
             context,
@@ -55,7 +56,7 @@ export class StringFunctions {
         }
       }, 'v(pip)');
       const flags = name === 'randomblob' ? FUNCTION_FLAGS : FUNCTION_FLAGS | DETERMINISTIC;
-      return [wasm.allocCString(name), argumentCount, callback, flags];
+      return [instance.text(name), argumentCount, callback, flags];
     };
     this.#functions = [
       define('instr', 2, (context, values) => this.#instr(context, values)),

@@ -42,7 +42,8 @@ import {
 import { databasesFull, type MainFile } from './main-file.ts';
 import { Budget, TempFile } from './temp-file.ts';
 import type { Heap } from './internals/heap.ts';
-import type { Pointer, SqliteModule } from './internals/wasm.ts';
+import type { Instance } from './internals/instance.ts';
+import type { Pointer } from './internals/wasm.ts';
 
 /** What SQLite needs from outside, apart from files. */
 export interface Environment {
@@ -120,13 +121,11 @@ export class Vfs {
   /** Only for tests. */
   fault: Fault | undefined = undefined;
 
-  constructor(module: SqliteModule, heap: Heap, environment: Environment) {
+  constructor(instance: Instance, heap: Heap, environment: Environment) {
     this.#heap = heap;
     this.#environment = environment;
-    const { capi, wasm } = module;
-    const methods = new capi.sqlite3_io_methods();
-    methods['$iVersion'] = 1;
-    methods.installMethods({
+    this.#methods = instance.struct('sqlite3_io_methods', {
+      iVersion: 1,
       xClose: (file: Pointer) => this.#close(file),
       xRead: (file: Pointer, target: Pointer, size: number, offset: bigint) => this.#read(file, target, size, offset),
       xWrite: (file: Pointer, source: Pointer, size: number, offset: bigint) => this.#write(file, source, size, offset),
@@ -140,13 +139,8 @@ export class Vfs {
       xSectorSize: (_file: Pointer) => PAGE_SIZE,
       xDeviceCharacteristics: (_file: Pointer) => DEVICE_CHARACTERISTICS,
     });
-    this.#methods = methods.pointer;
-    const vfs = new capi.sqlite3_vfs();
-    vfs['$iVersion'] = 2;
-    vfs['$szOsFile'] = capi.sqlite3_file.structInfo.sizeof;
-    vfs['$mxPathname'] = 512;
-    vfs['$zName'] = wasm.allocCString(VFS_NAME);
-    vfs.installMethods({
+    this.pointer = instance.registerVfs(VFS_NAME, {
+      iVersion: 2,
       xOpen: (_vfs: Pointer, name: Pointer, file: Pointer, flags: number, out: Pointer) =>
         this.#open(name, file, flags, out),
       xDelete: (_vfs: Pointer, _name: Pointer, _sync: number) => SQLITE_OK,
@@ -157,9 +151,6 @@ export class Vfs {
       xCurrentTimeInt64: (_vfs: Pointer, out: Pointer) => this.#currentTime(out),
       xGetLastError: (_vfs: Pointer, _size: number, _out: Pointer) => 0,
     });
-    // As the default VFS: so SQLite never uses the built-in one, not even to seed its random numbers.
-    vfs.registerVfs(true);
-    this.pointer = vfs.pointer;
   }
 
   /** Returns whether the running statement must end, and notes why. */

@@ -59,7 +59,7 @@ test('esbuild finds the program of the thread and the WebAssembly', async t => {
 
   rmSync(path.join(project, 'dist/dqlite-node-thread.js'));
   const refused = await run(t, process.execPath, program, { cwd: project, deadlineMs: DEADLINE_MS });
-  assert.match(refused.stderr, /dqlite-node-thread\.js is missing.*\n[\s\S]*docs\/EMBEDDING\.md/);
+  assert.match(refused.stderr, /dqlite-node-thread\.js is missing.*\n[\s\S]*docs\/guides\/embedding\.md/);
 });
 
 test('a bundled program has the synchronous driver', async t => {

@@ -4,7 +4,7 @@
  */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { test } from 'node:test';
 import { decodeChunk, encodeChunk } from '../../src/archive/format/chunk.ts';
 import { parseChunk } from '../../src/archive/format/names.ts';
 import { Client } from '../../src/client/client.ts';
@@ -12,7 +12,7 @@ import type { ArchiveProof } from '../../src/client/index.ts';
 import { pack, unpack } from '../../src/host/index.ts';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
-import { simulatedHost, SimulatedObjects, streamOf, synchronousWasm } from '../../src/simulation/index.ts';
+import { simulatedHost, SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
 import { openArchive, restore, SourceDatabase } from '../../src/admin/index.ts';
 import { bytesKey, NODE, type Engine } from '../../src/engine/index.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
@@ -26,14 +26,6 @@ const LIST_LAG_MS = 3000;
 const ARCHIVED_MS = 180_000;
 /** A leader that got its data as a snapshot may leave a gap. By this time a base snapshot follows it. */
 const SETTLED_MS = 30_000;
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 interface Written {
   readonly world: ClusterWorld;

@@ -1,23 +1,14 @@
 /** A few runs of `cluster-simulation.ts`, that they repeat, and that they find what is broken on purpose. `npm run sim` is longer. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { test } from 'node:test';
 import { ReplicatedDatabase, type Obstacle } from '../../src/engine/index.ts';
 import type { OpenOptions } from '../../src/host/types.ts';
 import type { FramesCommand } from '../../src/protocol/disk/index.ts';
-import { synchronousWasm } from '../../src/simulation/index.ts';
 import { simulateCluster } from './cluster-simulation.ts';
 
 const SEEDS = [3];
 const MAX_RUNS = 15;
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 test('whatever happens to nodes, network and disks, what was acknowledged is there, and all nodes agree', async () => {
   for (const seed of SEEDS) {

@@ -1,22 +1,13 @@
 /** A node whose directory is deleted or replaced while it runs. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { test } from 'node:test';
 import { messageOf } from '../../src/lib/errors.ts';
-import { synchronousWasm } from '../../src/simulation/index.ts';
 import { DIRECTORY, NodeWorld } from './node-world.ts';
 
 /** What docs/operations/running-a-cluster.md promises. */
 const PROMISED_MS = 100;
 const HEARTBEAT_MS = 500;
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 async function inWorld(work: (world: NodeWorld) => Promise<void>): Promise<void> {
   const world = new NodeWorld({ seed: 1 });

@@ -1,23 +1,14 @@
 /** The state of a synchronous connection, and its results, when the leader is lost or the database is locked. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
-import { synchronousWasm } from '../../src/simulation/index.ts';
 import { failedOf } from '../../src/sync/thread/failures.ts';
 import { DriverSession } from '../../src/sync/thread/session.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
 const TIMEOUT_MS = 5000;
 const INSERT = "INSERT INTO t (v) VALUES ('x')";
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 interface Scene {
   readonly world: ClusterWorld;

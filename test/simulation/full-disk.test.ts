@@ -1,17 +1,8 @@
 /** Nodes of a cluster whose disks take no write at all, as a file system that copies on write may when it is full. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
-import { synchronousWasm } from '../../src/simulation/index.ts';
+import { test } from 'node:test';
 import { ClusterWorld } from './cluster-world.ts';
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 test('nodes that cannot store a new term wait, and elect a leader once there is space', async () => {
   const records: string[] = [];

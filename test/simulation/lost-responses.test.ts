@@ -1,23 +1,14 @@
 /** The leader is lost at every point of a synchronous write. The application gets the result, and the write happens once. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
-import { synchronousWasm } from '../../src/simulation/index.ts';
 import type { SyncAnswer, SyncOrder } from '../support/sync/client.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { SimulatedApplication } from './simulated-application.ts';
 
 const LATENCY_MS = 1;
 const INSERT = "INSERT INTO t (v) VALUES ('x')";
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 interface Scene {
   readonly world: ClusterWorld;

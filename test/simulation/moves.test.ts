@@ -1,21 +1,12 @@
 /** Nodes that are started with other addresses, more of them at once than the cluster can do without. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
-import { synchronousWasm } from '../../src/simulation/index.ts';
+import { test } from 'node:test';
 import { recover } from '../../src/admin/index.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { DIRECTORY } from './node-world.ts';
 
 const FORMER = ['n1.example:9001', 'n2.example:9001', 'n3.example:9001'];
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 test('a spare, which has no log, moves to another address, and is restarted before it is a member', async () => {
   const world = new ClusterWorld(

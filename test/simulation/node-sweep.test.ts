@@ -1,17 +1,8 @@
 /** Part of the sweeps of `node-sweep.ts`; test/stress tries every operation. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
-import { synchronousWasm } from '../../src/simulation/index.ts';
+import { test } from 'node:test';
 import { closeWhileFull, startWhileFull, sweepCrashes, sweepFaults } from './node-sweep.ts';
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 test('a node that is killed or loses its power at any operation has all that was acknowledged', async () => {
   const operations = await sweepCrashes({ stride: 29 });

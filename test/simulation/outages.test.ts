@@ -1,21 +1,12 @@
 /** What happens to machines and networks, and a cluster has to get over by itself. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { test } from 'node:test';
 import { DqliteError } from '../../src/lib/errors.ts';
-import { synchronousWasm } from '../../src/simulation/index.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { SimulatedClient } from './simulated-client.ts';
 
 const DATABASE = 'x.db';
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 /** Runs `work` with three voters and a table of one row, 0. */
 async function withCluster(

@@ -1,23 +1,14 @@
 /** A rolling restart as clients see it, in simulated time, so that the machine that runs the test does not matter. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
-import { synchronousWasm } from '../../src/simulation/index.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
 const CLIENTS = 4;
 const ROUNDS = 2;
 /** A client does nothing for so long between two calls. */
 const THINK_MS = 3;
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 test('the leader is stopped again and again under load: no client gets an error, or waits for long', async t => {
   const world = new ClusterWorld(

@@ -1,24 +1,15 @@
 /** Several requests in flight on one connection to the leader of three nodes. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { test } from 'node:test';
 import { Client } from '../../src/client/index.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
-import { synchronousWasm } from '../../src/simulation/index.ts';
 import { ClusterWorld } from './cluster-world.ts';
 import { SimulatedClient } from './simulated-client.ts';
 
 const DATABASE = 'x.db';
 const LATENCY_MS = 5;
 const ROWS = 64;
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 /** Three voters, and a table `t` with the rows 0 to 63, whose `n` are 0. */
 async function withCluster(work: (world: ClusterWorld) => Promise<void>): Promise<void> {

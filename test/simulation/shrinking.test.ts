@@ -1,8 +1,8 @@
 /** After a database has become smaller, the log loses that entry (design rules, "Shrinking databases"). */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
-import { SimulatedObjects, streamOf, synchronousWasm } from '../../src/simulation/index.ts';
+import { test } from 'node:test';
+import { SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
 /** Each is an entry of its own. */
@@ -11,14 +11,6 @@ const WRITES = 300;
 const PAUSE_MS = 300;
 /** The first one comes at once. Its last file of the log may have later entries too, so that another one must follow. */
 const MAX_SNAPSHOTS = 3;
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 test('a database that becomes smaller costs few snapshots, and the log soon lacks that entry', async () => {
   const snapshots: string[] = [];

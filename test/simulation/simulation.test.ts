@@ -1,9 +1,9 @@
 /** A few runs of `simulation.ts`, that they repeat, and that they find what is broken on purpose. `npm run sim` is longer. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { test } from 'node:test';
 import type { OpenOptions } from '../../src/host/types.ts';
-import { synchronousWasm, type SimulatedFiles } from '../../src/simulation/index.ts';
+import { type SimulatedFiles } from '../../src/simulation/index.ts';
 import { History, Violation } from './history.ts';
 import { simulate } from './simulation.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
@@ -14,14 +14,6 @@ const MAX_SEEDS = 8;
 const KINDS = ['crash', 'kill', 'close', 'acknowledged', 'found', 'reads', 'full', 'ENOSPC', 'EIO', 'resets'];
 /** What is broken on purpose is found within so many runs. */
 const MAX_RUNS = 12;
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 test('whatever happens to node, disk and clients, all that was acknowledged is there, whole and in order', async () => {
   const total: Record<string, number> = {};

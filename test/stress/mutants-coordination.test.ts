@@ -12,9 +12,7 @@ import { COORDINATION_MUTANTS } from './mutants-coordination.ts';
 const SEEDS = 150;
 /** Prints the first seed that fails, and its violation. */
 const SEARCH = `
-  import { synchronousWasm } from './dist/src/simulation/index.js';
   import { simulateCoordination } from './dist/test/simulation/coordination/simulation.js';
-  synchronousWasm();
   for (let seed = 1; seed <= ${SEEDS}; seed++) {
     const { failure } = await simulateCoordination({ seed });
     if (failure === undefined) continue;

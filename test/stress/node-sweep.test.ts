@@ -1,17 +1,8 @@
 /** The sweeps of test/simulation/node-sweep.ts at every operation, with more outcomes of each crash. */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
-import { synchronousWasm } from '../../src/simulation/index.ts';
+import { test } from 'node:test';
 import { sweepCrashes, sweepFaults } from '../simulation/node-sweep.ts';
-
-let wasm: Disposable;
-
-before(() => {
-  wasm = synchronousWasm();
-});
-
-after(() => wasm[Symbol.dispose]());
 
 test('a crash at every operation of a node', async t => {
   const operations = await sweepCrashes({ stride: 1, outcomes: 6 });

@@ -6,7 +6,7 @@ import { mailTo, type MessagePort } from '../../src/host/mailbox.ts';
 import { LocalConnection, OVERTAKEN } from '../../src/sync/cluster/local-connection.ts';
 import type { NodeThread } from '../../src/sync/cluster/node-thread.ts';
 import { functionsOf } from '../../src/sync/plain/functions.ts';
-import type { Instance } from '../../src/sync/plain/instance.ts';
+import type { Instance } from '../../src/sqlite/index.ts';
 import { EngineWorld } from '../support/engine/engine-world.ts';
 
 const TOUCH = {

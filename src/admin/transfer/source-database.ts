@@ -4,9 +4,9 @@
  * the file were in rollback mode. So no other files are created, and the file can have any size.
  */
 
-import { Heap, instantiate } from '../../sqlite/index.ts';
+import { Instance } from '../../sqlite/index.ts';
 import { DBCONFIG_DQS_DDL, DBCONFIG_DQS_DML, OPEN_MAIN_DB } from '../../sqlite/index.ts';
-import type { Exports, Pointer, SqliteModule } from '../../sqlite/index.ts';
+import type { Exports, Heap, Pointer } from '../../sqlite/index.ts';
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import {
@@ -58,15 +58,16 @@ export class SourceDatabase {
   readonly #pointer: Pointer;
   readonly #out: Pointer;
 
-  private constructor(module: SqliteModule, file: VirtualFile) {
-    const { exports } = module.wasm;
+  private constructor(file: VirtualFile) {
+    const instance = new Instance();
+    const { exports } = instance;
     this.size = file.size;
     this.#file = file;
     this.#exports = exports;
-    this.#heap = new Heap(module.wasm.memory);
-    this.#out = exports.sqlite3_malloc(16);
-    installVfs(module, this.#heap, file);
-    const name = module.wasm.allocCString('source');
+    this.#heap = instance.heap;
+    this.#out = instance.out;
+    installVfs(instance, file);
+    const name = instance.text('source');
     const code = exports.sqlite3_open_v2(name, this.#out, OPEN_READONLY, 0);
     this.#pointer = this.#heap.uint32(this.#out);
     if (code !== SQLITE_OK) throw this.#error('the database');
@@ -82,7 +83,7 @@ export class SourceDatabase {
   static async open({ main, wal, onRead = () => {} }: SourceOptions): Promise<SourceDatabase> {
     const overlay = wal === undefined ? undefined : readWal(wal);
     const file = new VirtualFile(main, wal, overlay, onRead);
-    const source = new SourceDatabase(await instantiate(), file);
+    const source = new SourceDatabase(file);
     try {
       for (const _row of source.query('SELECT count(*) FROM sqlite_schema')) break;
     } catch (error) {
@@ -253,10 +254,10 @@ class VirtualFile {
 }
 
 /** Returns the pointer to the methods of the one file. */
-function fileMethods({ capi }: SqliteModule, heap: Heap, file: VirtualFile): Pointer {
-  const methods = new capi.sqlite3_io_methods();
-  methods['$iVersion'] = 1;
-  methods.installMethods({
+function fileMethods(instance: Instance, file: VirtualFile): Pointer {
+  const { heap } = instance;
+  return instance.struct('sqlite3_io_methods', {
+    iVersion: 1,
     xClose: (_file: Pointer) => SQLITE_OK,
     xRead: (_file: Pointer, target: Pointer, size: number, offset: bigint) => {
       try {
@@ -281,19 +282,14 @@ function fileMethods({ capi }: SqliteModule, heap: Heap, file: VirtualFile): Poi
     xSectorSize: (_file: Pointer) => SECTOR_SIZE,
     xDeviceCharacteristics: (_file: Pointer) => IMMUTABLE,
   });
-  return methods.pointer;
 }
 
 /** Registers the callbacks as the default VFS of this database's own SQLite instance. */
-function installVfs(module: SqliteModule, heap: Heap, file: VirtualFile): void {
-  const { capi, wasm } = module;
-  const methods = fileMethods(module, heap, file);
-  const vfs = new capi.sqlite3_vfs();
-  vfs['$iVersion'] = 1;
-  vfs['$szOsFile'] = capi.sqlite3_file.structInfo.sizeof;
-  vfs['$mxPathname'] = 512;
-  vfs['$zName'] = wasm.allocCString('dqlite-source');
-  vfs.installMethods({
+function installVfs(instance: Instance, file: VirtualFile): void {
+  const { heap } = instance;
+  const methods = fileMethods(instance, file);
+  instance.registerVfs('dqlite-source', {
+    iVersion: 1,
     xOpen: (_vfs: Pointer, _name: Pointer, pointer: Pointer, flags: number, out: Pointer) => {
       if ((flags & OPEN_MAIN_DB) === 0) return SQLITE_CANTOPEN;
       heap.setUint32(pointer, methods);
@@ -319,5 +315,4 @@ function installVfs(module: SqliteModule, heap: Heap, file: VirtualFile): void {
     },
     xGetLastError: (_vfs: Pointer, _size: number, _out: Pointer) => 0,
   });
-  vfs.registerVfs(true);
 }

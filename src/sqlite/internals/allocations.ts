@@ -7,7 +7,8 @@
 import { assert } from '../../lib/assert.ts';
 import { SQLITE_OK } from '../../lib/sqlite-codes.ts';
 import type { Heap } from './heap.ts';
-import type { Pointer, SqliteModule } from './wasm.ts';
+import type { Instance } from './instance.ts';
+import type { Pointer } from './wasm.ts';
 
 const CONFIG_MALLOC = 4;
 const CONFIG_GETMALLOC = 5;
@@ -24,8 +25,8 @@ const SMALL_COUNT = 1000;
  * Calls `mayAllocate` for some allocations, and makes an allocation fail if it returns false. Must be called before
  * SQLite is used.
  */
-export function watchAllocations({ wasm }: SqliteModule, heap: Heap, mayAllocate: () => boolean): void {
-  const { exports } = wasm;
+export function watchAllocations(instance: Instance, heap: Heap, mayAllocate: () => boolean): void {
+  const { exports } = instance;
   const table = exports.__indirect_function_table;
   assert(exports.sqlite3_shutdown() === SQLITE_OK, 'SQLite could not be shut down');
   const methods = exports.malloc(METHODS_SIZE);
@@ -38,8 +39,8 @@ export function watchAllocations({ wasm }: SqliteModule, heap: Heap, mayAllocate
     count = 0;
     return !mayAllocate();
   };
-  const watchedMalloc = wasm.installFunction((size: number) => (isRefused(size) ? 0 : allocate(size)), 'i(i)');
-  const watchedRealloc = wasm.installFunction(
+  const watchedMalloc = instance.install((size: number) => (isRefused(size) ? 0 : allocate(size)), 'i(i)');
+  const watchedRealloc = instance.install(
     (pointer: Pointer, size: number) => (isRefused(size) ? 0 : reallocate(pointer, size)),
     'i(pi)',
   );

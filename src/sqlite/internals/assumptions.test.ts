@@ -3,12 +3,10 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import init from '@sqlite.org/sqlite-wasm';
 import { SQLITE_DONE, SQLITE_INTERRUPT, SQLITE_NOMEM, SQLITE_OK, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
 import { watchAllocations } from './allocations.ts';
 import { limitFullText, replaceBuiltIn, wildcards } from './built-ins.ts';
 import { findCounters, readCounter, writeCounter } from './counters.ts';
-import { Heap } from './heap.ts';
 import {
   findValueLayout,
   VALUE_BLOB,
@@ -18,7 +16,8 @@ import {
   VALUE_NULL,
   VALUE_TEXT,
 } from './value-layout.ts';
-import { instantiate, type Exports, type Pointer, type SqliteModule } from './wasm.ts';
+import { Instance } from './instance.ts';
+import type { Pointer } from './wasm.ts';
 
 const OPEN_READWRITE_CREATE = 6;
 const PAGE_BYTES = 64 * 1024;
@@ -30,34 +29,20 @@ interface Prepared {
 }
 
 /** The module as it comes, with a database in its memory. */
-class Build {
-  readonly module: SqliteModule;
-  readonly exports: Exports;
-  readonly heap: Heap;
-  readonly #out: Pointer;
+class Build extends Instance {
+  readonly #out: Pointer = this.out;
   #db: Pointer = 0;
-
-  private constructor(module: SqliteModule) {
-    this.module = module;
-    this.exports = module.wasm.exports;
-    this.heap = new Heap(module.wasm.memory);
-    this.#out = this.exports.malloc(8);
-  }
-
-  static async create(): Promise<Build> {
-    return new Build((await init()) as unknown as SqliteModule);
-  }
 
   get db(): Pointer {
     if (this.#db !== 0) return this.#db;
-    const name = this.module.wasm.allocCString(':memory:');
+    const name = this.text(':memory:');
     assert.equal(this.exports.sqlite3_open_v2(name, this.#out, OPEN_READWRITE_CREATE, 0), SQLITE_OK);
     return (this.#db = this.heap.uint32(this.#out));
   }
 
   readonly prepare = (sql: string): Prepared => {
     const { db, exports } = this;
-    const code = exports.sqlite3_prepare_v3(db, this.module.wasm.allocCString(sql), -1, 0, this.#out, 0);
+    const code = exports.sqlite3_prepare_v3(db, this.text(sql), -1, 0, this.#out, 0);
     assert.equal(code, SQLITE_OK, sql);
     const pointer = this.heap.uint32(this.#out);
     return {
@@ -92,7 +77,7 @@ function assumption(number: number, sentence: string, check: (build: Build) => v
   test(`${number}. ${sentence}`, async () => {
     assert.ok(README.includes(`\n${number}. **${sentence}.**`), 'README.md does not list it');
     try {
-      check(await Build.create());
+      check(new Build());
     } catch (cause) {
       const what = `This build of SQLite breaks assumption ${number} of src/sqlite/internals/README.md`;
       throw new Error(`${what}: ${sentence}`, { cause });
@@ -100,8 +85,8 @@ function assumption(number: number, sentence: string, check: (build: Build) => v
   });
 }
 
-test('the build is the one that everything was tried with', async () => {
-  await instantiate();
+test('the build is the one that everything was tried with', () => {
+  assert.doesNotThrow(() => new Instance());
 });
 
 assumption(1, 'pointers are numbers of 32 bits, and 64-bit integers are bigints', ({ exports }) => {
@@ -113,11 +98,11 @@ assumption(1, 'pointers are numbers of 32 bits, and 64-bit integers are bigints'
   assert.equal(typeof exports.sqlite3_msize(pointer), 'bigint', 'sqlite3_msize returns no bigint');
 });
 
-assumption(2, 'the module exports its table of functions, and entries can be replaced', ({ module }) => {
-  const table = module.wasm.exports.__indirect_function_table;
+assumption(2, 'the module exports its table of functions, and entries can be replaced', instance => {
+  const table = instance.exports.__indirect_function_table;
   assert.ok(table.length > 0, 'the module does not export its table of functions');
-  const place = module.wasm.installFunction(() => 1, 'i(i)');
-  const other = module.wasm.installFunction(() => 2, 'i(i)');
+  const place = instance.install(() => 1, 'i(i)');
+  const other = instance.install(() => 2, 'i(i)');
   table.set(place, table.get(other));
   assert.equal((table.get(place) as (argument: number) => number)(0), 2, 'an entry of the table cannot be replaced');
 });
@@ -125,7 +110,7 @@ assumption(2, 'the module exports its table of functions, and entries can be rep
 assumption(3, 'the allocator can be replaced after the module has set up SQLite', build => {
   let isAsked = false;
   let isAllowed = true;
-  watchAllocations(build.module, build.heap, () => {
+  watchAllocations(build, build.heap, () => {
     isAsked = true;
     return isAllowed;
   });
@@ -213,7 +198,7 @@ assumption(6, 'the values of a row lie side by side, with the flags that they ha
 assumption(7, 'functions that are built in are described in the static data', build => {
   const calls: string[] = [];
   const replace = (...names: string[]): void =>
-    replaceBuiltIn(build.module, build.heap, names, original => (context, count, values) => {
+    replaceBuiltIn(build, build.heap, names, original => (context, count, values) => {
       calls.push(names[0]!);
       original(context, count, values);
     });
@@ -225,7 +210,7 @@ assumption(7, 'functions that are built in are described in the static data', bu
 
 assumption(8, 'LIKE and GLOB are registered with their wildcards', build => {
   const found: unknown[] = [];
-  replaceBuiltIn(build.module, build.heap, ['like', 'glob'], original => (context, count, values) => {
+  replaceBuiltIn(build, build.heap, ['like', 'glob'], original => (context, count, values) => {
     found.push(Object.values(wildcards(build.heap, build.exports.sqlite3_user_data(context))));
     original(context, count, values);
   });
@@ -242,7 +227,7 @@ assumption(8, 'LIKE and GLOB are registered with their wildcards', build => {
 
 assumption(9, 'full-text search offers its functions version 4 of their interface', build => {
   let isAsked = false;
-  limitFullText(build.module, build.heap, SQLITE_INTERRUPT, () => {
+  limitFullText(build, build.heap, SQLITE_INTERRUPT, () => {
     isAsked = true;
     return false;
   });

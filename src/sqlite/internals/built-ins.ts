@@ -9,7 +9,8 @@
 
 import { assert } from '../../lib/assert.ts';
 import type { Heap } from './heap.ts';
-import type { Pointer, SqliteModule } from './wasm.ts';
+import type { Instance } from './instance.ts';
+import type { Pointer } from './wasm.ts';
 
 /** A SQL function as SQLite calls it: with a context, the number of arguments, and an array of pointers to them. */
 export type SqlFunction = (context: Pointer, count: number, values: Pointer) => void;
@@ -29,16 +30,16 @@ const encoder = new TextEncoder();
 
 /** Replaces the implementations of these SQL functions by `replace(original)`. */
 export function replaceBuiltIn(
-  { wasm }: SqliteModule,
+  instance: Instance,
   heap: Heap,
   names: readonly string[],
   replace: (original: SqlFunction) => SqlFunction,
 ): void {
   const [place, ...others] = new Set(names.flatMap(name => implementations(heap, name)));
   assert(place !== undefined && others.length === 0, `${names.join()}: one implementation expected`);
-  const table = wasm.exports.__indirect_function_table;
+  const table = instance.exports.__indirect_function_table;
   const replacement = replace(table.get(place) as SqlFunction);
-  table.set(place, table.get(wasm.installFunction(replacement, 'v(pip)')));
+  table.set(place, table.get(instance.install(replacement, 'v(pip)')));
 }
 
 export interface Wildcards {
@@ -66,9 +67,9 @@ const FTS5_INST = 9;
  * Makes the auxiliary functions of full-text search fail as soon as `mayGoOn` returns false. `snippet` compares all
  * places of a phrase with each other, and calls `xInst` for each.
  */
-export function limitFullText({ wasm }: SqliteModule, heap: Heap, refusal: number, mayGoOn: () => boolean): void {
+export function limitFullText(instance: Instance, heap: Heap, refusal: number, mayGoOn: () => boolean): void {
   const words = heap.words.subarray(0, STATIC_END / 4);
-  const table = wasm.exports.__indirect_function_table;
+  const table = instance.exports.__indirect_function_table;
   const isMethod = (word: number): boolean => word > 0 && word < table.length;
   const places: number[] = [];
   for (let i = words.indexOf(FTS5_VERSION); i >= 0; i = words.indexOf(FTS5_VERSION, i + 1)) {
@@ -81,7 +82,7 @@ export function limitFullText({ wasm }: SqliteModule, heap: Heap, refusal: numbe
   let calls = 0;
   const limited = (context: Pointer, index: number, phrase: Pointer, column: Pointer, offset: Pointer): number =>
     ++calls % CALLS === 0 && !mayGoOn() ? refusal : original(context, index, phrase, column, offset);
-  table.set(place, table.get(wasm.installFunction(limited, 'i(pippp)')));
+  table.set(place, table.get(instance.install(limited, 'i(pippp)')));
 }
 
 /** Returns the implementations of a SQL function, as indexes in the table of functions. */

@@ -1,16 +1,4 @@
-/**
- * The types for the used parts of SQLite's WebAssembly module. Most calls use the raw exports, which take and return
- * numbers. The module's own JavaScript interface is used only for set-up.
- */
-
-import init from '@sqlite.org/sqlite-wasm';
-import { DqliteError } from '../../lib/errors.ts';
-
-/**
- * The version that this project was tested with. It depends on private behaviour, such as the order of callbacks and
- * the layout of the heap.
- */
-const EXPECTED_VERSION = '3.54.1';
+/** The types of the parts of WebAssembly, and of SQLite's module, that this project uses. */
 
 /** An address in the WASM heap. */
 export type Pointer = number;
@@ -20,12 +8,26 @@ export interface Memory {
   readonly buffer: ArrayBuffer;
 }
 
+interface Wasm {
+  readonly Memory: new (size: { readonly initial: number; readonly maximum: number }) => Memory;
+  readonly Module: {
+    new (bytes: Uint8Array): object;
+    imports(module: object): { readonly module: string; readonly name: string }[];
+  };
+  readonly Instance: new (module: object, imports: object) => { readonly exports: unknown };
+}
+
+/** Node's type definitions do not declare `WebAssembly`. */
+export const wasm: Wasm = (globalThis as unknown as { readonly WebAssembly: Wasm }).WebAssembly;
+
 export interface Exports {
   /** The functions that SQLite calls through pointers. */
   readonly __indirect_function_table: {
     readonly length: number;
     get(index: Pointer): unknown;
     set(index: Pointer, callee: unknown): void;
+    /** Returns the previous length. */
+    grow(count: number): number;
   };
   sqlite3_initialize(): number;
   sqlite3_shutdown(): number;
@@ -85,7 +87,7 @@ export interface Exports {
     call: Pointer,
     step: 0,
     final: 0,
-    destroy: 0,
+    destroy: Pointer,
   ): number;
   /** With a null pointer for the module, removes the virtual table with this name. */
   sqlite3_create_module(db: Pointer, name: Pointer, module: 0, context: 0): number;
@@ -116,40 +118,37 @@ export interface Exports {
   sqlite3_commit_hook(db: Pointer, callback: Pointer, context: Pointer): Pointer;
   sqlite3_set_authorizer(db: Pointer, callback: Pointer, context: Pointer): number;
   sqlite3__wasm_db_config_ip(db: Pointer, option: number, value: number, out: Pointer): number;
-}
-
-/** The used parts of the module's JavaScript interface. */
-interface Struct {
-  pointer: Pointer;
-  installMethods(methods: object): void;
-  registerVfs(asDefault: boolean): void;
-  dispose(): void;
-  [field: `$${string}`]: unknown;
-}
-
-export interface SqliteModule {
-  readonly capi: {
-    readonly sqlite3_io_methods: new () => Struct;
-    readonly sqlite3_vfs: new () => Struct;
-    readonly sqlite3_file: { new (pointer: Pointer): Struct; structInfo: { sizeof: number } };
-    sqlite3_libversion(): string;
-  };
-  readonly wasm: {
-    readonly exports: Exports;
-    readonly memory: Memory;
-    installFunction(callback: (...args: never[]) => unknown, signature: string): Pointer;
-    allocCString(text: string): Pointer;
-  };
-}
-
-/** Creates a new instance. That takes 35 ms for the first one in a process, and 10 to 15 ms for each other one. */
-export async function instantiate(): Promise<SqliteModule> {
-  const module = (await init()) as unknown as SqliteModule;
-  const version = module.capi.sqlite3_libversion();
-  if (version !== EXPECTED_VERSION) {
-    throw new DqliteError('UNSUPPORTED', `found SQLite ${version}, but ${EXPECTED_VERSION} is required`, {
-      hint: 'install exactly @sqlite.org/sqlite-wasm 3.54.1-build1',
-    });
-  }
-  return module;
+  __wasm_call_ctors(): void;
+  sqlite3_libversion(): Pointer;
+  sqlite3__wasm_enum_json(): Pointer;
+  sqlite3_vfs_register(vfs: Pointer, asDefault: number): number;
+  sqlite3_errstr(code: number): Pointer;
+  sqlite3_expanded_sql(statement: Pointer): Pointer;
+  sqlite3_sql(statement: Pointer): Pointer;
+  sqlite3_column_origin_name(statement: Pointer, column: number): Pointer;
+  sqlite3_column_table_name(statement: Pointer, column: number): Pointer;
+  sqlite3_column_database_name(statement: Pointer, column: number): Pointer;
+  sqlite3_serialize(db: Pointer, schema: Pointer, size: Pointer, flags: number): Pointer;
+  sqlite3_deserialize(db: Pointer, schema: Pointer, data: Pointer, size: bigint, room: bigint, flags: number): number;
+  sqlite3_create_window_function(
+    db: Pointer,
+    name: Pointer,
+    argumentCount: number,
+    flags: number,
+    context: Pointer,
+    step: Pointer,
+    final: Pointer,
+    value: Pointer,
+    inverse: Pointer,
+    destroy: Pointer,
+  ): number;
+  sqlite3_aggregate_context(context: Pointer, size: number): Pointer;
+  sqlite3_result_null(context: Pointer): void;
+  sqlite3_result_double(context: Pointer, value: number): void;
+  sqlite3_result_int64(context: Pointer, value: bigint): void;
+  sqlite3_value_double(value: Pointer): number;
+  sqlite3_value_blob(value: Pointer): Pointer;
+  sqlite3_create_module_v2(db: Pointer, name: Pointer, module: Pointer, context: Pointer, destroy: Pointer): number;
+  sqlite3__wasm_vtab_config(db: Pointer, option: number): number;
+  sqlite3_declare_vtab(db: Pointer, sql: Pointer): number;
 }

@@ -9,7 +9,7 @@ import { LocalSqlite, type HeldVersion, type InProcessReplica, type WrittenPages
 import { scanSql } from '../../lib/sql/statements.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import {
-  Sqlite,
+  type Instance,
   SqliteError,
   type ClientCounters,
   type Connection,
@@ -18,8 +18,6 @@ import {
 } from '../../sqlite/index.ts';
 import { sqliteFailure, type Changes, type Cursor, type Rows, type SqlValue } from '../connection.ts';
 import type { Thrown as Catch } from '../plain/functions.ts';
-import { Instance } from '../plain/instance.ts';
-import { synchronousModule } from '../plain/module.ts';
 import { withLatest } from './settings.ts';
 import { finalize, LocalCursor, readRows, runToEnd, type Found, type LocalStatement } from './local-statements.ts';
 import type { NodeThread } from './node-thread.ts';
@@ -41,15 +39,6 @@ export type Definition = (sqlite: Instance, db: Pointer, thrown: Catch) => numbe
 /** What a function of the program has thrown. */
 export interface Thrown {
   readonly error: unknown;
-}
-
-/** As functions of the program need it. */
-const instances = new WeakMap<Sqlite, Instance>();
-
-function instanceOf(own: Sqlite): Instance {
-  const known = instances.get(own) ?? new Instance(own.exports, own.heap, own.out);
-  instances.set(own, known);
-  return known;
 }
 
 export class LocalConnection {
@@ -83,11 +72,7 @@ export class LocalConnection {
   defersKeys = false;
 
   constructor(thread: NodeThread, database: string) {
-    const near = (sqlite ??= new LocalSqlite(
-      nodeHost(),
-      (environment, limits) => Sqlite.of(synchronousModule(), environment, limits),
-      LIMITS,
-    ));
+    const near = (sqlite ??= new LocalSqlite(nodeHost(), LIMITS));
     // The program has chosen to wait for its reads, however long they take.
     this.#copy = near.open(port => thread.share(database, port), { maxMs: Infinity, ownsConnection: true });
   }
@@ -177,7 +162,7 @@ export class LocalConnection {
   serialize(): Uint8Array | typeof OVERTAKEN | undefined {
     try {
       const bytes = this.#copy.read(connection => {
-        const { exports: c, heap, out } = instanceOf(connection.sqlite);
+        const { exports: c, heap, out } = connection.sqlite.instance;
         const data = c.sqlite3_serialize(connection.pointer, connection.sqlite.mainSchema, out, 0);
         if (data === 0) return null;
         const bytes = heap.bytes.slice(data, data + Number(heap.view.getBigInt64(out, true)));
@@ -196,7 +181,7 @@ export class LocalConnection {
 
   define(definition: Definition): void {
     this.#additions.push(({ sqlite, pointer }) =>
-      definition(instanceOf(sqlite), pointer, error => (this.#thrown ??= { error })),
+      definition(sqlite.instance, pointer, error => (this.#thrown ??= { error })),
     );
     this.#complete = undefined;
     // Statements may have been compiled with an earlier function of the same name.

@@ -21,7 +21,8 @@ import {
 } from '../connection.ts';
 import { NEVER_LOST, type LockSignal } from '../lock-signal.ts';
 import { functionsOf, type Thrown } from './functions.ts';
-import { plainSqlite, type Instance } from './instance.ts';
+import type { Instance } from '../../sqlite/index.ts';
+import { plainSqlite } from './instance.ts';
 import { tablesOf } from './tables.ts';
 import { bindValue, columnValue } from './values.ts';
 

@@ -2,7 +2,7 @@
 
 import type { Pointer } from '../../sqlite/internals/wasm.ts';
 import type { AggregateSteps, FunctionOptions, SqlValue } from '../connection.ts';
-import type { Instance } from './instance.ts';
+import type { Instance } from '../../sqlite/index.ts';
 import { argumentValue, giveResult } from './values.ts';
 
 const UTF8 = 1;
@@ -54,12 +54,12 @@ export class Functions {
           const next = definition.steps![name]!(state.value, ...this.#arguments(definition, count, values));
           if (next !== undefined) state.value = next;
         });
-    this.#call = sqlite.install(call, 'iii');
-    this.#step = sqlite.install(step('step'), 'iii');
-    this.#inverse = sqlite.install(step('inverse'), 'iii');
-    this.#value = sqlite.install((context: Pointer) => this.#result(context, false), 'i');
-    this.#final = sqlite.install((context: Pointer) => this.#result(context, true), 'i');
-    this.#destroy = sqlite.install((id: number) => void this.#definitions.delete(id), 'i');
+    this.#call = sqlite.install(call, 'v(iii)');
+    this.#step = sqlite.install(step('step'), 'v(iii)');
+    this.#inverse = sqlite.install(step('inverse'), 'v(iii)');
+    this.#value = sqlite.install((context: Pointer) => this.#result(context, false), 'v(i)');
+    this.#final = sqlite.install((context: Pointer) => this.#result(context, true), 'v(i)');
+    this.#destroy = sqlite.install((id: number) => void this.#definitions.delete(id), 'v(i)');
   }
 
   /** Returns SQLite's code. */

@@ -7,7 +7,7 @@ import { SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_OK } from '../../lib/sqlite-cod
 import type { Pointer } from '../../sqlite/internals/wasm.ts';
 import type { SqlValue, TableDefinition } from '../connection.ts';
 import type { Thrown } from './functions.ts';
-import type { Instance } from './instance.ts';
+import type { Instance } from '../../sqlite/index.ts';
 import { argumentValue, giveResult } from './values.ts';
 
 type Make = (...names: string[]) => TableDefinition;
@@ -58,40 +58,37 @@ export class Tables {
 
   constructor(sqlite: Instance) {
     this.#sqlite = sqlite;
-    this.#destroy = sqlite.install((id: number) => void this.#modules.delete(id), 'i');
+    this.#destroy = sqlite.install((id: number) => void this.#modules.delete(id), 'v(i)');
     const connect = (...values: readonly number[]): number => this.#connect(...(values as [0, 0, 0, 0, 0, 0]));
     const on =
       (work: (scan: Scan, ...values: never[]) => void) =>
       (cursor: Pointer, ...values: never[]): number =>
         this.#guard(this.#scans.get(cursor)!.table.module, () => work(this.#scans.get(cursor)!, ...values));
-    const disconnect = sqlite.install((table: Pointer) => this.#free(this.#tables, table), 'i', 'i');
+    const disconnect = sqlite.install((table: Pointer) => this.#free(this.#tables, table), 'i(i)');
     const rest = [
-      sqlite.install((table: Pointer, index: Pointer) => this.#plan(table, index), 'ii', 'i'),
+      sqlite.install((table: Pointer, index: Pointer) => this.#plan(table, index), 'i(ii)'),
       disconnect,
       disconnect,
-      sqlite.install((table: Pointer, out: Pointer) => this.#open(table, out), 'ii', 'i'),
-      sqlite.install((cursor: Pointer) => this.#free(this.#scans, cursor), 'i', 'i'),
+      sqlite.install((table: Pointer, out: Pointer) => this.#open(table, out), 'i(ii)'),
+      sqlite.install((cursor: Pointer) => this.#free(this.#scans, cursor), 'i(i)'),
       sqlite.install(
         on((scan, given: number, _text: Pointer, _count: number, values: Pointer) => this.#filter(scan, given, values)),
-        'iiiii',
-        'i',
+        'i(iiiii)',
       ),
-      sqlite.install(on(advance), 'i', 'i'),
-      sqlite.install((cursor: Pointer) => Number(this.#scans.get(cursor)!.row === undefined), 'i', 'i'),
+      sqlite.install(on(advance), 'i(i)'),
+      sqlite.install((cursor: Pointer) => Number(this.#scans.get(cursor)!.row === undefined), 'i(i)'),
       sqlite.install(
         on((scan, context: Pointer, column: number) => this.#column(scan, context, column)),
-        'iii',
-        'i',
+        'i(iii)',
       ),
       sqlite.install(
         on(({ count }, out: Pointer) => sqlite.heap.view.setBigInt64(out, BigInt(count), true)),
-        'ii',
-        'i',
+        'i(ii)',
       ),
     ];
     // SQLite makes a table without CREATE VIRTUAL TABLE if it has no function for that, or the same as for connecting.
-    const connecting = sqlite.install(connect, 'iiiiii', 'i');
-    this.#ordinary = this.#structure([0, sqlite.install(connect, 'iiiiii', 'i'), connecting, ...rest]);
+    const connecting = sqlite.install(connect, 'i(iiiiii)');
+    this.#ordinary = this.#structure([0, sqlite.install(connect, 'i(iiiiii)'), connecting, ...rest]);
     this.#eponymous = this.#structure([0, 0, connecting, ...rest]);
   }
 

@@ -4,7 +4,7 @@ import type { Heap } from '../../sqlite/internals/heap.ts';
 import type { Exports, Pointer } from '../../sqlite/internals/wasm.ts';
 import { SQLITE_NOMEM } from '../../lib/sqlite-codes.ts';
 import type { SqlValue } from '../connection.ts';
-import type { Instance } from './instance.ts';
+import type { Instance } from '../../sqlite/index.ts';
 
 const INTEGER = 1;
 const FLOAT = 2;

@@ -1,15 +1,12 @@
 /** `once` and locks under particular faults, on simulated time. */
 
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
+import { test } from 'node:test';
 import type { Transaction } from '../../../src/client/index.ts';
-import { streamOf, synchronousWasm } from '../../../src/simulation/index.ts';
+import { streamOf } from '../../../src/simulation/index.ts';
 import { ClusterWorld } from '../cluster-world.ts';
 import { Instance } from './instance.ts';
 import { beforeCommit } from './once-caller.ts';
-
-const wasm = synchronousWasm();
-after(() => wasm[Symbol.dispose]());
 
 const NODES = ['n1', 'n2', 'n3'];
 const LEASE_MS = 15_000;

@@ -1,12 +1,8 @@
 /** A few runs of the simulation of `once` and locks. `npm run sim -- --kind coordination` runs more. */
 
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
-import { synchronousWasm } from '../../../src/simulation/index.ts';
+import { test } from 'node:test';
 import { simulateCoordination } from './simulation.ts';
-
-const wasm = synchronousWasm();
-after(() => wasm[Symbol.dispose]());
 
 test('keys take effect once and locks have one owner, under random faults', async () => {
   const { failure, counts } = await simulateCoordination({ seed: 1 });

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { Compaction } from '../../src/engine/upkeep/compaction.ts';
+import { nodeHost } from '../../src/host/index.ts';
 import { mailTo } from '../../src/host/mailbox.ts';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { SQLITE_ROW } from '../../src/lib/sqlite-codes.ts';
@@ -13,8 +14,7 @@ import { SqliteError, type Connection } from '../../src/sqlite/index.ts';
 import { copySnapshot, EngineWorld } from '../support/engine/engine-world.ts';
 import { until } from '../support/wait.ts';
 
-const sqlite = new LocalSqlite(undefined, undefined, { maxTransactionBytes: 2 ** 20 });
-await sqlite.ready;
+const sqlite = new LocalSqlite(nodeHost(), { maxTransactionBytes: 2 ** 20 });
 
 /** Without a time limit: a busy machine may need more than 10 ms for anything. */
 function open(
