@@ -1,5 +1,6 @@
 /** Locks that one instance of an application holds at a time (design rules, "Locks"). */
 
+import { delayOf } from '../lib/backoff.ts';
 import { encodeHex } from '../lib/bytes.ts';
 import { abortError, DqliteError } from '../lib/errors.ts';
 import type { Timer, World } from './database.ts';
@@ -19,8 +20,7 @@ const LEASE_MS = 15_000;
 /** An owner must be able to renew its lease a few times on a busy machine. */
 const MIN_LEASE_MS = 100;
 const MAX_LEASE_MS = 86_400_000;
-const FIRST_PAUSE_MS = 20;
-const MAX_PAUSE_MS = 250;
+const BACKOFF = { firstMs: 20, maxMs: 250 };
 /** How long a call that gives up waits for its last writes, in case the process exits next. */
 const LEAVE_MS = 200;
 /** The client remembers this many locks. What it forgets is measured again, starting from the stored silence. */
@@ -118,10 +118,10 @@ class Acquisition {
     const signal = this.#signal;
     const watch = this.#watch;
     try {
-      for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS)) {
+      for (let attempt = 0; ; attempt++) {
         const lease = await this.#tryOnce();
         if (lease !== undefined) return lease;
-        await pause(this.#world, pauseMs, signal);
+        await pause(this.#world, delayOf(BACKOFF, attempt), signal);
       }
     } catch (error) {
       const released = this.#owner === undefined ? undefined : watch.row.release(this.#owner);

@@ -5,6 +5,7 @@
 
 import type { IncomingMessage } from 'node:http';
 import type { Clock, Timer } from '../host/types.ts';
+import type { AppliedIndex } from '../lib/applied-index.ts';
 import { formatToken, isForeign, parseToken } from '../lib/read-token.ts';
 import { SEEN_HEADER } from './exchange.ts';
 import { Failure } from './failure.ts';
@@ -13,7 +14,7 @@ import { Failure } from './failure.ts';
 export interface CopyState {
   readonly clusterId: string | undefined;
   readonly commitIndex: number;
-  readonly appliedIndex: number;
+  readonly applied: AppliedIndex;
   /**
    * The last entry that the leader had committed by its last message; 0 before there was one. Undefined if this node leads,
    * knows no leader, or gets no data.
@@ -26,8 +27,6 @@ export interface CopyState {
 const READS_HEADER = 'dqlite-reads';
 /** A read waits this long for the copy. Then the leader runs it. */
 const WAIT_MS = 1000;
-const FIRST_PAUSE_MS = 1;
-const LONGEST_PAUSE_MS = 16;
 /** The leader tells this node of each commit at once until there was no read for this long. */
 const IDLE_MS = 10_000;
 
@@ -53,16 +52,10 @@ export class OwnCopy {
     const { [SEEN_HEADER]: seen } = headers;
     const token = typeof seen === 'string' ? parseToken(seen) : undefined;
     const written = token === undefined || isForeign(token, this.#state.clusterId) ? 0 : token.index;
-    const endMs = this.#clock.monotonicMs() + WAIT_MS;
-    let known = 0;
-    for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
-      const { leaderCommit, appliedIndex } = this.#state;
-      if (leaderCommit === undefined) return false;
-      if (known === 0) known = leaderCommit;
-      if (known > 0 && appliedIndex >= Math.max(known, written)) return true;
-      if (this.#clock.monotonicMs() >= endMs) return false;
-      await new Promise<void>(resolve => this.#clock.setTimer(pauseMs, resolve));
-    }
+    const { leaderCommit = 0, applied } = this.#state;
+    if (leaderCommit === 0) return false;
+    const isApplied = await new Promise<boolean>(done => applied.wait(Math.max(leaderCommit, written), WAIT_MS, done));
+    return isApplied && this.#state.leaderCommit !== undefined;
   }
 
   #noteReader(): void {

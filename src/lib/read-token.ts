@@ -22,3 +22,10 @@ export const formatToken = (clusterId: string | undefined, index: number): strin
 /** Whether a token is of another cluster than the one with this identity. Then it stands for no write. */
 export const isForeign = (token: ReadToken, clusterId: string | undefined): boolean =>
   token.clusterId !== '' && clusterId !== undefined && token.clusterId !== clusterId;
+
+/** How far a node has applied the log. */
+export interface ReplicaPosition {
+  /** Undefined if the node does not know its cluster yet. */
+  readonly clusterId: string | undefined;
+  readonly index: number;
+}

@@ -14,6 +14,7 @@ import {
 } from '../host/index.ts';
 import { bytesKey, nameDefect } from '../engine/index.ts';
 import { mailTo, type MessagePort } from '../host/mailbox.ts';
+import type { ReplicaPosition } from '../lib/read-token.ts';
 import { encodeUtf8 } from '../lib/bytes.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { ClusterStatus, Joiner, NodeMetrics, RoleKeeper } from '../cluster/index.ts';
@@ -175,19 +176,15 @@ export class LocalNode implements RunningNode {
     readers.add(end);
   }
 
-  reach(index: number, timeoutMs: number): Promise<boolean> {
-    const { replica } = this.#services;
-    if (replica.appliedIndex >= index) return Promise.resolve(true);
-    return new Promise(resolve => {
-      const end = (isReached: boolean): void => {
-        timer.cancel();
-        replica.appliedListeners.delete(applied);
-        resolve(isReached);
-      };
-      const applied = (last: number): void => void (last >= index && end(true));
-      const timer = replica.clock.setTimer(timeoutMs, () => end(false));
-      replica.appliedListeners.add(applied);
-    });
+  reach(index: number, timeoutMs: number): Promise<ReplicaPosition> {
+    const { replica, identity } = this.#services;
+    return new Promise(resolve =>
+      replica.applied.wait(index, timeoutMs, () => resolve({ clusterId: identity.id, index: replica.appliedIndex })),
+    );
+  }
+
+  addReader(): () => void {
+    return this.#services.replica.readerCame();
   }
 
   hold(database: string): ReturnType<RunningNode['hold']> {

@@ -100,7 +100,13 @@ export class OwnClients {
       this.#host,
       () => this.#clients.delete(client),
       reads === 'local'
-        ? { id: self.id, address: self.address, ...limit, localReader: await this.#near(database) }
+        ? {
+            id: self.id,
+            address: self.address,
+            ...limit,
+            replica: this.#node,
+            localReader: await this.#localReader(database),
+          }
         : undefined,
     );
     this.#clients.add(client);
@@ -108,7 +114,7 @@ export class OwnClients {
   }
 
   /** Lets this thread read a database by itself. The simulator has one thread, and no shared memory. */
-  async #near(database: string): Promise<LocalReader | undefined> {
+  async #localReader(database: string): Promise<LocalReader | undefined> {
     if (!(this.#host.threads instanceof NodeThreads)) return undefined;
     const [{ LocalSqlite }, { LocalReader }] = await Promise.all([
       import('../local/index.ts'),

@@ -1,5 +1,6 @@
 /** The node behind the API (`Node`). It runs in the same thread or in its own. */
 
+import type { ReplicaPosition } from '../lib/read-token.ts';
 import type { ClusterStatus, NodeMetrics } from '../cluster/index.ts';
 import type { ByteStream, PeerKind, Protection } from '../host/index.ts';
 import type { MessagePort } from '../host/mailbox.ts';
@@ -37,8 +38,10 @@ export interface RunningNode {
   accept(stream: ByteStream, head: Uint8Array, from: PeerKind): void;
   /** Lets another thread of this process read a database by itself. `port`: that of `LocalSqlite.open`. */
   share(database: string, port: MessagePort): void;
-  /** Resolves when this node has applied an entry of the log, or after some time. Returns whether it has. */
-  reach(index: number, timeoutMs: number): Promise<boolean>;
+  /** Resolves when this node has applied a log entry, or after `timeoutMs`. */
+  reach(index: number, timeoutMs: number): Promise<ReplicaPosition>;
+  /** Asks the leader to announce each commit immediately, until the returned function is called. */
+  addReader(): () => void;
   /**
    * Holds the newest committed version of a database for a transaction of such a thread, until `release`. Undefined: that
    * is not possible here. `index`: the last log entry that this node has applied.

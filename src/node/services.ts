@@ -126,9 +126,7 @@ function copyState(raft: Raft, replica: Replica, identity: ClusterIdentity): Cop
     get commitIndex() {
       return raft.commitIndex;
     },
-    get appliedIndex() {
-      return replica.appliedIndex;
-    },
+    applied: replica.applied,
     get leaderCommit() {
       const isFollower = raft.leader !== undefined && raft.leader.id !== raft.id;
       return isFollower && getsData(raft, raft.id) ? raft.leaderCommit : undefined;

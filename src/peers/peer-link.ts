@@ -11,6 +11,7 @@
  */
 
 import type { Clock, Connection, Net } from '../host/types.ts';
+import { delayOf } from '../lib/backoff.ts';
 import { Writer } from '../lib/bytes.ts';
 import type { Peer } from '../raft/index.ts';
 import { encodeRequest, protocolVersion } from '../protocol/client/index.ts';
@@ -32,8 +33,7 @@ export interface PeerLinkOptions {
 const MAX_PENDING_BYTES = 64 * 1024 * 1024;
 /** Limit of messages that wait while a connection is being opened. */
 const MAX_QUEUED = 64;
-const FIRST_PAUSE_MS = 20;
-const LONGEST_PAUSE_MS = 1000;
+const BACKOFF = { firstMs: 20, maxMs: 1000 };
 /** The allowed silence grows by the time that the unanswered bytes take at this speed, 1 MB/s. */
 const SLOWEST_BYTES_PER_MS = 1000;
 /** For a peer that never answers, the allowed silence doubles with each new connection, up to this many `silenceMs`. */
@@ -63,7 +63,7 @@ export class PeerLink {
   #queue: (readonly Uint8Array[])[] = [];
   /** When the newest message was queued. */
   #queuedMs = 0;
-  #pauseMs = 0;
+  #failures = 0;
   #notBeforeMs = 0;
   #closed = false;
 
@@ -159,7 +159,7 @@ export class PeerLink {
         this.#connectedMs = clock.monotonicMs();
         this.#unansweredMs = undefined;
         this.#unansweredBytes = 0;
-        this.#pauseMs = 0;
+        this.#failures = 0;
         connection.send(encodeConnect(self, cluster()));
         const queue = this.#queue;
         this.#queue = [];
@@ -188,8 +188,7 @@ export class PeerLink {
 
   #lost(): void {
     this.#queue = [];
-    this.#pauseMs = Math.min(Math.max(this.#pauseMs * 2, FIRST_PAUSE_MS), LONGEST_PAUSE_MS);
-    this.#notBeforeMs = Math.max(this.#dialledMs, this.#connectedMs) + this.#pauseMs;
+    this.#notBeforeMs = Math.max(this.#dialledMs, this.#connectedMs) + delayOf(BACKOFF, this.#failures++);
     if (!this.#closed) this.#unreachable();
   }
 }

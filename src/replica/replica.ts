@@ -9,6 +9,7 @@
  */
 
 import type { Clock, Connection, Host, Logger, Random, Timer } from '../host/types.ts';
+import { AppliedIndex } from '../lib/applied-index.ts';
 import { assert } from '../lib/assert.ts';
 import { leadershipLost, type Command, type Engine, type Replicator } from '../engine/index.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
@@ -115,6 +116,7 @@ export class Replica implements Replicator, CoreLoop {
   archiveNeeds: () => Index | undefined = () => undefined;
   /** Called when all entries up to an index are committed and applied. */
   readonly appliedListeners: Set<(index: Index) => void> = new Set();
+  readonly applied: AppliedIndex;
 
   constructor(raft: Raft, log: Log, engine: Engine, options: ReplicaOptions) {
     this.raft = raft;
@@ -130,6 +132,7 @@ export class Replica implements Replicator, CoreLoop {
     this.#leaderWatch = new LeaderWatch(this, options);
     this.#peers = options.peers(this);
     options.identity.changed = () => this.#peers.clusterChanged();
+    this.applied = new AppliedIndex(this.clock, () => this.appliedIndex);
     this.#applier = new Applier(this, options.identity, log.snapshot?.index ?? 0, {
       obstacleApplied: (index, obstacle) => {
         this.#snapshots.obstacleApplied(index);
@@ -139,6 +142,7 @@ export class Replica implements Replicator, CoreLoop {
       caughtUp: () => {
         this.#snapshots.consider();
         for (const listener of this.appliedListeners) listener(this.#applier.lastIndex);
+        this.applied.advanced();
       },
     });
     this.#recovery = new WriteRecovery(this, this.#applier);

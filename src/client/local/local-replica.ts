@@ -10,7 +10,7 @@
 
 import type { Timer } from '../../host/types.ts';
 import { DqliteError } from '../../lib/errors.ts';
-import { isForeign, parseToken, type ReadToken } from '../../lib/read-token.ts';
+import { isForeign, parseToken, type ReadToken, type ReplicaPosition } from '../../lib/read-token.ts';
 import { SQLITE_READONLY } from '../../lib/sqlite-codes.ts';
 import { EXTENSION_ID, feature } from '../../protocol/client/index.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
@@ -21,7 +21,6 @@ import type { LeaderFinder } from '../transport/leader.ts';
 import type { Settings } from '../options.ts';
 import type { Plan } from '../query/plan.ts';
 import { LocalCalls, type LocalReader } from './local-calls.ts';
-import { ANSWER_MS, OwnProgress } from './applied-index.ts';
 import { Pool, type Finder } from '../pool/pool.ts';
 import type { LeaderSession } from '../transport/session.ts';
 
@@ -31,6 +30,12 @@ export interface OwnNode {
   readonly address: string;
   /** An older copy is not read. */
   readonly maxStalenessMs: number;
+  readonly replica: {
+    /** Resolves when the node has applied a log entry, or after `timeoutMs`. */
+    reach(index: number, timeoutMs: number): Promise<ReplicaPosition>;
+    /** Asks the leader to announce each commit immediately, until the returned function is called. */
+    addReader(): () => void;
+  };
   /** Undefined: all reads run on the node. */
   readonly localReader?: LocalReader | undefined;
 }
@@ -44,6 +49,10 @@ const MAX_MARKS = 100;
 const ACQUIRE_MS = 1000;
 /** A read waits this long for the entry of its token. Then the leader runs it. */
 const TOKEN_MS = 1000;
+/** How often a read that waits for its token checks whether it was canceled, or the token is forged. */
+const CHECK_MS = 25;
+/** Time limit of one request to a node. */
+const ANSWER_MS = 2000;
 
 /** Connects to the own node, whichever leads. */
 class OwnNodeFinder implements Finder {
@@ -87,8 +96,10 @@ export class LocalCopy {
   readonly #own: OwnNode;
   readonly #ownFinder: OwnNodeFinder;
   readonly #finder: LeaderFinder;
-  readonly #progress: OwnProgress;
+  readonly #removeReader: () => void;
   readonly #near: LocalCalls | undefined;
+  /** The node has applied at least this much. */
+  #position: ReplicaPosition = { clusterId: undefined, index: 0 };
   /** The copy has everything that was committed before this time. */
   #completeMs = -Infinity;
   /** When the last write of this client ended. */
@@ -109,7 +120,7 @@ export class LocalCopy {
     this.#own = own;
     this.#finder = finder;
     this.#ownFinder = new OwnNodeFinder(host, own.address);
-    this.#progress = new OwnProgress(host.clock, () => this.#ownFinder.connect());
+    this.#removeReader = own.replica.addReader();
     this.#near = own.localReader && new LocalCalls(own.localReader, host.clock, settings);
     const isLocal = { minConnections: 0, acquireTimeoutMs: ACQUIRE_MS, readsLocally: true, near: this.#near };
     this.pool = new Pool({ ...settings, ...isLocal, host }, this.#ownFinder, channels);
@@ -139,15 +150,22 @@ export class LocalCopy {
     const isForged = (): boolean => this.#newest.ms >= startMs && this.#newest.index < token.index;
     const isLate = (): boolean => this.#host.clock.monotonicMs() - startMs >= TOKEN_MS;
     const isOver = (): boolean => isForged() || isLate() || this.#isClosed || cancellation?.error !== undefined;
-    await this.#progress.reach(token.index, isOver);
-    if (this.#isClosed) this.#disconnect();
+    let isRunning = await this.#reach(0, 0);
+    while (isRunning && !this.#has(token) && !isOver()) isRunning = await this.#reach(token.index, CHECK_MS);
     return this.isFresh && (this.#has(token) || isForged());
   }
 
   /** Whether the copy has the write of a token. */
   #has(token: ReadToken): boolean {
-    const { appliedIndex, clusterId } = this.#progress;
-    return isForeign(token, clusterId) || token.index <= appliedIndex;
+    const { index, clusterId } = this.#position;
+    return isForeign(token, clusterId) || token.index <= index;
+  }
+
+  /** Waits for a log entry and updates the position. Resolves with false if the node has stopped. */
+  async #reach(index: number, timeoutMs: number): Promise<boolean> {
+    const position = await this.#own.replica.reach(index, timeoutMs).catch(() => undefined);
+    this.#position = position ?? this.#position;
+    return position !== undefined;
   }
 
   /** Must be called when a statement of this client may have changed something. `isDone`: it has not failed. */
@@ -193,6 +211,7 @@ export class LocalCopy {
   }
 
   close(): void {
+    if (!this.#isClosed) this.#removeReader();
     this.#isClosed = true;
     this.#timer?.cancel();
     this.#disconnect();
@@ -201,7 +220,6 @@ export class LocalCopy {
   }
 
   #disconnect(): void {
-    this.#progress.close();
     this.#leader?.close();
     this.#leader = undefined;
   }
@@ -255,8 +273,8 @@ export class LocalCopy {
   }
 
   async #askNode(): Promise<void> {
-    await this.#progress.ask();
-    const { appliedIndex } = this.#progress;
+    await this.#reach(0, 0);
+    const appliedIndex = this.#position.index;
     for (const { ms, index } of this.#marks) if (index <= appliedIndex) this.#completeMs = ms;
     this.#marks = this.#marks.filter(({ index }) => index > appliedIndex);
   }

@@ -4,6 +4,7 @@
  */
 
 import type { Timer } from '../../host/types.ts';
+import { delayOf } from '../../lib/backoff.ts';
 import { assert } from '../../lib/assert.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { Queue } from '../../lib/queue.ts';
@@ -79,9 +80,7 @@ interface Waiter {
  * Pauses between searches for a leader. A planned handover takes some milliseconds. By default a crashed leader is
  * replaced within a second, one that hangs after 3 to 6 seconds.
  */
-const FIRST_PAUSE_MS = 5;
-const MAX_PAUSE_MS = 250;
-const PAUSE_GROWTH = 1.5;
+const BACKOFF = { firstMs: 5, maxMs: 250, growth: 1.5 };
 /** Connections that are opened together ask only once for the members. */
 const FRESH_MS = 100;
 
@@ -320,8 +319,7 @@ export class Pool {
   async #open(): Promise<void> {
     const { host } = this.#settings;
     this.#opening++;
-    let pauseMs = FIRST_PAUSE_MS;
-    for (;;) {
+    for (let attempt = 0; ; attempt++) {
       try {
         const session = await this.traces.connect(trace => this.#openOnce(trace));
         this.#opening--;
@@ -339,9 +337,8 @@ export class Pool {
       }
       if (this.#waiters.length < this.#opening) break;
       // Random, so that clients do not all ask at the same time.
-      await sleep(host.clock, pauseMs * (0.75 + host.random.uint32() / 2 ** 33));
+      await sleep(host.clock, delayOf(BACKOFF, attempt) * (0.75 + host.random.uint32() / 2 ** 33));
       if (this.#waiters.length < this.#opening) break;
-      pauseMs = Math.min(pauseMs * PAUSE_GROWTH, MAX_PAUSE_MS);
     }
     this.#opening--;
     this.#startChecking();

@@ -1,6 +1,7 @@
 /** Repeats what had no effect: the server did not lead, its connection broke, or the database was locked. */
 
 import type { Clock } from '../../host/types.ts';
+import { delayOf } from '../../lib/backoff.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { Channels } from '../tracing/events.ts';
@@ -13,8 +14,7 @@ import type { Pool } from './pool.ts';
 import type { LeaderSession } from '../transport/session.ts';
 
 /** Pauses before a statement that had no effect is repeated. They grow, and are a little random. */
-const FIRST_PAUSE_MS = 2;
-const MAX_PAUSE_MS = 200;
+const BACKOFF = { firstMs: 2, maxMs: 200 };
 /**
  * If a server answers "not leader" only after this time, the statement may have kept it too busy to stay leader. A
  * server that did not lead in the first place answers at once.
@@ -165,8 +165,7 @@ export class Retries {
 
   /** Waits before the next attempt. */
   async pause(attempt: number, error: unknown): Promise<void> {
-    const longest = Math.min(FIRST_PAUSE_MS * 2 ** attempt, MAX_PAUSE_MS);
-    const delayMs = longest * (0.5 + this.#host.random.uint32() / 2 ** 33);
+    const delayMs = delayOf(BACKOFF, attempt) * (0.5 + this.#host.random.uint32() / 2 ** 33);
     const { retry } = this.#channels;
     if (retry.hasSubscribers) retry.publish({ database: this.#settings.database, attempt, delayMs, error });
     await sleep(this.#host.clock, delayMs);

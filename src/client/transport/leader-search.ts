@@ -1,6 +1,7 @@
 /** One search for the leader among servers of which some may be down, hang, or be in the middle of an election. */
 
 import type { Clock } from '../../host/types.ts';
+import { delayOf } from '../../lib/backoff.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import type { ServerConnection } from './connection.ts';
 import { sleep, type ClientHost } from '../host.ts';
@@ -19,9 +20,7 @@ export interface LeaderAnswer {
 /** The last answer of each server that was asked, by its address. Undefined: none yet. */
 type Answers = ReadonlyMap<string, LeaderAnswer | Error | undefined>;
 
-const FIRST_PAUSE_MS = 10;
-const MAX_PAUSE_MS = 250;
-const PAUSE_GROWTH = 1.5;
+const BACKOFF = { firstMs: 10, maxMs: 250, growth: 1.5 };
 /**
  * Limit of servers that are asked only because others named them. After an election that is one server. The limit ends
  * the search if a server keeps naming new ones.
@@ -48,7 +47,7 @@ export function searchLeader(
     const poll = async (address: string): Promise<void> => {
       answers.set(address, undefined);
       silent.add(address);
-      for (let pauseMs = FIRST_PAUSE_MS; !isOver; pauseMs = Math.min(pauseMs * PAUSE_GROWTH, MAX_PAUSE_MS)) {
+      for (let attempt = 0; !isOver; attempt++) {
         const answer = await ask(address).catch((error: unknown) =>
           error instanceof Error ? error : new Error(String(error)),
         );
@@ -67,7 +66,7 @@ export function searchLeader(
           isOver = true;
           reject(noLeader(answers));
         }
-        if (!isOver) await sleep(clock, pauseMs);
+        if (!isOver) await sleep(clock, delayOf(BACKOFF, attempt));
       }
     };
 

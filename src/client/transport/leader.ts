@@ -5,6 +5,7 @@
  */
 
 import type { Clock } from '../../host/types.ts';
+import { delayOf } from '../../lib/backoff.ts';
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
@@ -309,8 +310,7 @@ function abandon(asked: Promise<LeaderAnswer> | undefined): void {
 }
 
 /** Between two attempts. A planned handover takes some 10 ms, so the first pauses are short. */
-const FIRST_PAUSE_MS = 5;
-const LONGEST_PAUSE_MS = 100;
+const BACKOFF = { firstMs: 5, maxMs: 100 };
 
 export interface Patience {
   readonly waitMs: number;
@@ -327,7 +327,7 @@ export async function whileNobodyLeads<T>(
   attempt: () => Promise<T>,
 ): Promise<T> {
   const endMs = clock.monotonicMs() + waitMs;
-  for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
+  for (let retries = 0; ; retries++) {
     try {
       return await attempt();
     } catch (error) {
@@ -335,7 +335,7 @@ export async function whileNobodyLeads<T>(
       const isWorthRetrying =
         error.code === 'NOT_LEADER' || (error.code === 'NO_LEADER' && (finder.isAnswered || !endsInSilence));
       if (!isWorthRetrying || clock.monotonicMs() > endMs || isCancelled()) throw error;
-      await sleep(clock, pauseMs);
+      await sleep(clock, delayOf(BACKOFF, retries));
     }
   }
 }

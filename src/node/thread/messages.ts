@@ -4,6 +4,7 @@ import type { ClusterStatus, NodeMetrics } from '../../cluster/index.ts';
 import type { KeysMessage, Logger, PeerKind, Protection, StreamMessage } from '../../host/index.ts';
 import type { MessagePort } from '../../host/mailbox.ts';
 import type { HttpOptions } from '../../http/options.ts';
+import type { ReplicaPosition } from '../../lib/read-token.ts';
 import type { PackedError } from '../../lib/packed-error.ts';
 import type { NodeOptions } from '../options.ts';
 import type { ReplicaEvent } from '../../replica/index.ts';
@@ -33,11 +34,14 @@ export interface SharedFigures {
 export interface Calls {
   readonly handover: boolean;
   readonly status: ClusterStatus;
+  readonly reach: ReplicaPosition;
 }
 
 export type ToNode =
   | Start
-  | { readonly kind: 'call'; readonly call: number; readonly method: keyof Calls }
+  | { readonly kind: 'call'; readonly call: number; readonly method: keyof Calls; readonly values: readonly number[] }
+  /** Whether the application has clients that read the local replica. */
+  | { readonly kind: 'readers'; readonly exist: boolean }
   | { readonly kind: 'close' }
   | { readonly kind: 'renew'; readonly protection: Protection; readonly answer: SharedArrayBuffer }
   | { readonly kind: 'renewHttp'; readonly http: HttpOptions; readonly answer: SharedArrayBuffer }

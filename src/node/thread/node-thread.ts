@@ -45,6 +45,7 @@ class HostedNode {
   /** The numbers of streams that this thread has asked for are negative. */
   #lastStream = 0;
   #node: LocalNode | undefined = undefined;
+  #removeReader: (() => void) | undefined = undefined;
   #state: NodeState | undefined = undefined;
 
   constructor(port: ThreadPort, clock: Clock) {
@@ -58,7 +59,11 @@ class HostedNode {
         void this.#start(message);
         return;
       case 'call':
-        void this.#call(message.call, message.method);
+        void this.#call(message);
+        return;
+      case 'readers':
+        this.#removeReader?.();
+        this.#removeReader = message.exist ? this.#node!.addReader() : undefined;
         return;
       case 'renew':
         answer(message.answer, () => this.#node!.renew(message.protection));
@@ -115,10 +120,10 @@ class HostedNode {
     }
   }
 
-  async #call(call: number, method: 'handover' | 'status'): Promise<void> {
+  async #call({ call, method, values }: Extract<ToNode, { kind: 'call' }>): Promise<void> {
     try {
-      const value = await this.#node![method]();
-      this.#tellState();
+      const value = await this.#node![method](...(values as [number, number]));
+      if (method !== 'reach') this.#tellState();
       this.#post({ kind: 'returned', call, value });
     } catch (error) {
       this.#post({ kind: 'threw', call, error: packError(error) });

@@ -48,6 +48,7 @@ export class RemoteNode implements RunningNode {
   readonly #dialling = new Map<number, AbortController>();
   readonly #calls = new Map<number, Call>();
   #lastCall = 0;
+  #readers = 0;
   #lastStream = 0;
   #self: NodeSelf | undefined = undefined;
   #state: NodeState | undefined = undefined;
@@ -145,11 +146,20 @@ export class RemoteNode implements RunningNode {
     else this.#thread.post({ kind: 'share', database, port } satisfies ToNode, [port]);
   }
 
-  /** Only programs that have their node in this thread ask for it. */
-  reach(): Promise<boolean> {
-    return Promise.resolve(false);
+  reach(index: number, timeoutMs: number): Promise<Calls['reach']> {
+    return this.#call('reach', index, timeoutMs);
   }
 
+  addReader(): () => void {
+    const count = (change: number): void => {
+      this.#readers += change;
+      if (!this.#hasEnded) this.#post({ kind: 'readers', exist: this.#readers > 0 });
+    };
+    count(1);
+    return () => count(-1);
+  }
+
+  /** Only the synchronous driver holds versions, and it runs the node in its own thread. */
   hold(): undefined {}
 
   close(): Promise<void> {
@@ -157,10 +167,10 @@ export class RemoteNode implements RunningNode {
     return this.#ended;
   }
 
-  #call<Method extends keyof Calls>(method: Method): Promise<Calls[Method]> {
+  #call<Method extends keyof Calls>(method: Method, ...values: number[]): Promise<Calls[Method]> {
     if (this.#hasEnded) return Promise.reject(hasStopped());
     const call = ++this.#lastCall;
-    this.#post({ kind: 'call', call, method });
+    this.#post({ kind: 'call', call, method, values });
     return new Promise((resolve, reject) => this.#calls.set(call, { resolve, reject }));
   }
 

@@ -9,6 +9,7 @@ import { Changes } from '../../engine/database/changes.ts';
 import { SharedReaders } from '../../engine/database/shared-readers.ts';
 import type { ThreadHost } from '../../host/index.ts';
 import { mailTo, type MessagePort } from '../../host/mailbox.ts';
+import { AppliedIndex } from '../../lib/applied-index.ts';
 import { uint32At } from '../../lib/bytes.ts';
 import { parseToken } from '../../lib/read-token.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, PageSlabs, PageStore, type WriteSet } from '../../pages/index.ts';
@@ -30,11 +31,6 @@ export interface CopySource {
   client(): Promise<Client>;
 }
 
-interface Waiter {
-  readonly index: number;
-  readonly wake: () => void;
-}
-
 export class Mirror implements OwnCopy {
   isBehind = true;
   member: bigint | undefined = undefined;
@@ -48,7 +44,7 @@ export class Mirror implements OwnCopy {
   #arriving: WriteSet | undefined = undefined;
   /** The copy has the state after this entry of the log; 0: it is not complete yet. */
   #index = 0;
-  readonly #waiters = new Set<Waiter>();
+  readonly #applied: AppliedIndex;
   /** Counts the messages of the node. */
   #messages = 0;
   /** Counts calls of `catchUp`. Only the last one knows whether the copy has everything. */
@@ -63,6 +59,7 @@ export class Mirror implements OwnCopy {
   constructor(source: CopySource, ended: () => void) {
     this.#clock = source.clock;
     this.#source = source;
+    this.#applied = new AppliedIndex(source.clock, () => (this.#isClosed ? 0 : this.#index));
     this.#ended = ended;
   }
 
@@ -80,7 +77,8 @@ export class Mirror implements OwnCopy {
     }
     if (this.#isClosed) return this.#stream.close();
     // Calls may wait already.
-    if (this.#waiters.size > 0) this.#stream.want(Math.max(...[...this.#waiters].map(({ index }) => index)));
+    const { wanted: index } = this.#applied;
+    if (index > 0) this.#stream.want(index);
   }
 
   #take({ member, index, size, isLast, hasNewSchema, pages }: CopiedPages): void {
@@ -100,7 +98,7 @@ export class Mirror implements OwnCopy {
     if (set.pageCount > 0) this.#changes.apply(set);
     this.member = member;
     this.#index = index;
-    for (const waiter of this.#waiters) if (waiter.index <= index) waiter.wake();
+    this.#applied.advanced();
   }
 
   /** Resolves when the whole database is here, if it does not come, or if the node has stopped sending after `endMs`. */
@@ -134,20 +132,9 @@ export class Mirror implements OwnCopy {
 
   /** Resolves with whether the copy has an entry. */
   #reach(index: number, timeoutMs: number): Promise<boolean> {
-    if (this.#isClosed || (this.#index > 0 && this.#index >= index)) return Promise.resolve(!this.#isClosed);
-    return new Promise(resolve => {
-      const waiter: Waiter = {
-        index,
-        wake: () => {
-          timer.cancel();
-          this.#waiters.delete(waiter);
-          resolve(!this.#isClosed && this.#index >= index);
-        },
-      };
-      const timer = this.#clock.setTimer(timeoutMs, waiter.wake);
-      this.#waiters.add(waiter);
-      this.#stream?.want(index);
-    });
+    const needed = Math.max(1, index);
+    if (needed > this.#index && !this.#isClosed) this.#stream?.want(needed);
+    return new Promise(resolve => this.#applied.wait(needed, this.#isClosed ? 0 : timeoutMs, resolve));
   }
 
   share(_database: string, port: MessagePort): void {
@@ -168,7 +155,7 @@ export class Mirror implements OwnCopy {
     this.#isClosed = true;
     this.isBehind = true;
     this.#readers.close();
-    for (const { wake } of this.#waiters) wake();
+    this.#applied.close();
     this.#stream?.close();
     this.#ended();
   }

@@ -45,7 +45,7 @@ export class NodeCopy implements OwnCopy {
     const needed = index ?? (await this.#committedIndex(endMs));
     if (needed === undefined) return;
     const leftMs = Math.max(0, Math.ceil(endMs - this.#clock.monotonicMs()));
-    this.isBehind = !(await runningNodeOf(this.#node).reach(needed, leftMs));
+    this.isBehind = (await runningNodeOf(this.#node).reach(needed, leftMs)).index < needed;
   }
 
   async #committedIndex(endMs: number): Promise<number | undefined> {

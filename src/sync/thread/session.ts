@@ -24,6 +24,7 @@ import {
   type Receipt,
   type Reserved,
 } from '../../client/internal.ts';
+import { delayOf } from '../../lib/backoff.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { scanSql, type StatementText } from '../../lib/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
@@ -47,8 +48,7 @@ interface Result {
   readonly rest?: string;
 }
 
-const FIRST_PAUSE_MS = 2;
-const LONGEST_PAUSE_MS = 200;
+const BACKOFF = { firstMs: 2, maxMs: 200 };
 const BATCH_ROWS = 1000;
 /** A program that stands still for longer says why. */
 const REPORT_MS = 3000;
@@ -444,7 +444,7 @@ export class DriverSession {
     this.hasWritten = false;
     this.#checkNotLost(sql, statements);
     const isWrite = !statements.every(({ isRead }) => isRead);
-    for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
+    for (let attempt = 0; ; attempt++) {
       const { recoveries } = link;
       try {
         if (isWrite) await this.#bufferCursors();
@@ -475,7 +475,7 @@ export class DriverSession {
           isReported = true;
         }
       }
-      await sleep(this.#clock, pauseMs);
+      await sleep(this.#clock, delayOf(BACKOFF, attempt));
     }
   }
 

@@ -3,13 +3,13 @@
  * leader, and nobody else would start the node.
  */
 
+import { delayOf } from '../../lib/backoff.ts';
 import { hostOfClient, nodeHost, type ThreadHost } from '../../host/index.ts';
 import { LeaderAccess } from '../../client/internal.ts';
 import type { ThreadNodeOptions } from '../cluster/options.ts';
 
 /** Calls that take longer may wait for a leader. */
-const FIRST_PAUSE_MS = 30;
-const LONGEST_PAUSE_MS = 500;
+const BACKOFF = { firstMs: 30, maxMs: 500 };
 
 /**
  * Calls `takePlace` while no server answers, until it resolves with true. `takePlace` must not reject. Returns a function
@@ -21,7 +21,7 @@ export function succeedTo(
   takePlace: () => Promise<boolean>,
 ): () => void {
   let isOver = false;
-  let pauseMs = FIRST_PAUSE_MS;
+  let attempt = 0;
   const isLedNow = async (): Promise<boolean> => {
     try {
       const host = hostOfClient(nodeHost(), { secret, secretFile, tls });
@@ -34,10 +34,9 @@ export function succeedTo(
   const look = async (): Promise<void> => {
     const isLed = await isLedNow();
     if (isOver || (!isLed && (await takePlace()))) return;
-    pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS);
-    timer = clock.setTimer(pauseMs, look);
+    timer = clock.setTimer(delayOf(BACKOFF, ++attempt), look);
   };
-  let timer = clock.setTimer(pauseMs, look);
+  let timer = clock.setTimer(BACKOFF.firstMs, look);
   return () => {
     isOver = true;
     timer.cancel();

@@ -1,0 +1,54 @@
+/** Lets callers wait until a replica has applied a log entry. */
+
+interface Timers {
+  setTimer(delayMs: number, callback: () => void): { cancel(): void };
+}
+
+interface Waiter {
+  readonly index: number;
+  readonly wake: () => void;
+}
+
+export class AppliedIndex {
+  readonly #clock: Timers;
+  readonly #current: () => number;
+  readonly #waiters = new Set<Waiter>();
+
+  /** `current` returns the last applied index. */
+  constructor(clock: Timers, current: () => number) {
+    this.#clock = clock;
+    this.#current = current;
+  }
+
+  /** The highest index that a caller waits for; 0 if there is none. */
+  get wanted(): number {
+    let highest = 0;
+    for (const { index } of this.#waiters) highest = Math.max(highest, index);
+    return highest;
+  }
+
+  /** Calls `done` once, perhaps immediately, with whether the entry was applied in time. */
+  wait(index: number, timeoutMs: number, done: (isApplied: boolean) => void): void {
+    if (this.#current() >= index || timeoutMs <= 0) return done(this.#current() >= index);
+    const waiter: Waiter = {
+      index,
+      wake: () => {
+        timer.cancel();
+        this.#waiters.delete(waiter);
+        done(this.#current() >= index);
+      },
+    };
+    const timer = this.#clock.setTimer(timeoutMs, waiter.wake);
+    this.#waiters.add(waiter);
+  }
+
+  /** Must be called when the applied index has risen. */
+  advanced(): void {
+    for (const { index, wake } of this.#waiters) if (index <= this.#current()) wake();
+  }
+
+  /** Ends all waits, because no more entries will be applied. */
+  close(): void {
+    for (const { wake } of this.#waiters) wake();
+  }
+}
