@@ -16,7 +16,7 @@ import {
   type Net,
   type Protection,
 } from '../host/index.ts';
-import type { LocalReader } from '../engine/runners/local-reader.ts';
+import type { LocalReader } from '../engine/local.ts';
 import { DqliteError } from '../lib/errors.ts';
 import type { LocalSqlite } from '../local/index.ts';
 import type { NodeOptions } from './options.ts';
@@ -118,7 +118,7 @@ export class OwnClients {
     if (!(this.#host.threads instanceof NodeThreads)) return undefined;
     const [{ LocalSqlite }, { LocalReader }] = await Promise.all([
       import('../local/index.ts'),
-      import('../engine/runners/local-reader.ts'),
+      import('../engine/local.ts'),
     ]);
     this.#sqlite ??= new LocalSqlite(this.#host);
     const copy = this.#sqlite.open(port => this.#node.share(database, port));

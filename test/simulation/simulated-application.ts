@@ -11,7 +11,7 @@ import { scanSql } from '../../src/lib/sql/statements.ts';
 import type { Node } from '../../src/node/index.ts';
 import type { SimulatedHost } from '../../src/simulation/index.ts';
 import type { Answer, Calls } from '../../src/sync/cluster/messages.ts';
-import { LocalConnection, OVERTAKEN } from '../../src/sync/cluster/local-connection.ts';
+import { LocalConnection, INVALIDATED } from '../../src/sync/cluster/local-connection.ts';
 import type { NodeThread } from '../../src/sync/cluster/node-thread.ts';
 import { SqlFailure } from '../../src/sync/connection.ts';
 import { Databases } from '../../src/sync/thread/databases.ts';
@@ -109,7 +109,7 @@ class Process {
 
   #readHere(sql: string): unknown {
     const found = this.#state.isBehind ? undefined : this.#near.rows(sql, [], true, Infinity);
-    if (found === undefined || found === OVERTAKEN) return undefined;
+    if (found === undefined || found === INVALIDATED) return undefined;
     this.#count('sync reads on a local replica');
     return found.rows;
   }

@@ -63,7 +63,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string }>> = {
     file: 'sync/cluster/local-transaction',
     find: 'return work();\n        }\n        finally {\n            this.#isAlone = false;',
     replace:
-      "this.#near.runEnd('BEGIN'); const result = work(); this.#near.runEnd('COMMIT'); return result; } finally { this.#isAlone = false;",
+      "this.#local.runEnd('BEGIN'); const result = work(); this.#local.runEnd('COMMIT'); return result; } finally { this.#isAlone = false;",
   },
 };
 

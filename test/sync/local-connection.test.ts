@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { mailTo, type MessagePort } from '../../src/host/mailbox.ts';
-import { LocalConnection, OVERTAKEN } from '../../src/sync/cluster/local-connection.ts';
+import { LocalConnection, INVALIDATED } from '../../src/sync/cluster/local-connection.ts';
 import type { NodeThread } from '../../src/sync/cluster/node-thread.ts';
 import { functionsOf } from '../../src/sync/plain/functions.ts';
 import type { Instance } from '../../src/sqlite/index.ts';
@@ -44,7 +44,7 @@ test('a read that commits overtake leaves no statement in memory', async t => {
     return functionsOf(sqlite).define(db, TOUCH, touch, thrown);
   });
   for (let i = 0; i < 5; i++) {
-    assert.equal(reads.rows('SELECT touch(a) FROM t', [], false, Infinity), OVERTAKEN);
+    assert.equal(reads.rows('SELECT touch(a) FROM t', [], false, Infinity), INVALIDATED);
   }
   assert.deepEqual(counts, Array(10).fill(counts[0]));
 });

@@ -1,5 +1,5 @@
 /**
- * Runs the reads of a client in the client's own thread, on the pages of a node in this process (`near`). The rows leave
+ * Runs the reads of a client in the client's own thread, on the pages of a node in this process (`src/local`). The rows leave
  * as the same messages that the node would send, so that the client cannot tell the difference.
  */
 
@@ -12,7 +12,7 @@ import { maxValueOf, readAtOnce } from '../rows/quick-read.ts';
 import { RowEncoder } from '../rows/row-encoder.ts';
 import { compile } from '../text/compile.ts';
 import { hasStatement, sqlText, type SqlText } from '../text/sql-text.ts';
-import { StatementCache } from '../text/statement-cache.ts';
+import { LocalStatementCache, type ReadableReplica } from './local-statement-cache.ts';
 
 /** Longer reads run on the node. */
 const MAX_MS = 10;
@@ -23,25 +23,25 @@ const KEPT_BYTES = 1024 * 1024;
 /** The node runs statements with larger rows. */
 const MAX_ROW_BYTES = 1024 * 1024;
 
-/** A database that this thread reads by itself (`InProcessReplica`). */
-interface Copy {
-  read<T>(work: (connection: Connection) => T): T | undefined;
+interface Replica extends ReadableReplica {
   close(): void;
 }
 
-/** Undefined in place of a statement: only the node can run the text, because it is no quick read, or has an error. */
 interface Known {
-  readonly read?: { readonly statement: Statement; readonly encoder: RowEncoder; readonly maxValueBytes: number };
+  readonly connection: Connection;
+  readonly statement: Statement | undefined;
+  /** Undefined if only the node can run the SQL, because it is not a short read or does not compile. */
+  readonly read?: { readonly encoder: RowEncoder; readonly maxValueBytes: number };
 }
 
 export class LocalReader {
-  readonly #copy: Copy;
+  readonly #replica: Replica;
   readonly #writer = new Writer();
-  #connection: Connection | undefined = undefined;
-  #texts = new StatementCache<Known>(finalize);
+  readonly #statements: LocalStatementCache<Known>;
 
-  constructor(copy: Copy) {
-    this.#copy = copy;
+  constructor(replica: Replica) {
+    this.#replica = replica;
+    this.#statements = new LocalStatementCache(replica);
   }
 
   /**
@@ -50,15 +50,13 @@ export class LocalReader {
    */
   query(sql: Uint8Array, strictNames: boolean, parameters: ParameterTuple): Uint8Array | undefined {
     const text = sqlText(sql, strictNames);
-    if (!this.#texts.accepts(text.key)) return undefined;
+    if (!this.#statements.accepts(text.key)) return undefined;
     const run = (): 'done' | 'new' | 'elsewhere' | undefined =>
-      this.#copy.read(connection => this.#run(connection, text.key, parameters));
+      this.#replica.read(connection => this.#run(connection, text.key, parameters));
     try {
       let outcome = run();
       if (outcome === 'new') {
-        const known = this.#compile(text);
-        if (known === undefined) return undefined;
-        this.#texts.set(text.key, known);
+        if (this.#statements.compile(text.key, connection => examine(connection, text)) === undefined) return undefined;
         outcome = run();
       }
       return outcome === 'done' ? this.#writer.written() : undefined;
@@ -71,15 +69,11 @@ export class LocalReader {
 
   /** Writes the rows of a text, if its statement is known. Throws SqliteError. */
   #run(connection: Connection, key: string, parameters: ParameterTuple): 'done' | 'new' | 'elsewhere' {
-    if (connection !== this.#connection) {
-      this.#connection = connection;
-      this.#texts = new StatementCache<Known>(finalize);
-    }
-    const known = this.#texts.get(key, connection.file.schemaCookie);
+    const known = this.#statements.get(key, connection.file.schemaCookie);
     if (known === undefined) return 'new';
-    const { read } = known;
-    if (read === undefined) return 'elsewhere';
-    const { statement, encoder, maxValueBytes } = read;
+    const { statement, read } = known;
+    if (statement === undefined || read === undefined) return 'elsewhere';
+    const { encoder, maxValueBytes } = read;
     const writer = this.#writer;
     if (writer.bytes.length > KEPT_BYTES) writer.renew();
     writer.clear();
@@ -95,36 +89,27 @@ export class LocalReader {
     }
   }
 
-  /**
-   * Compiles a text in a read of its own. What a read finds out about a statement is right only if commits have not
-   * replaced the schema meanwhile. Then returns undefined.
-   */
-  #compile(text: SqlText): Known | undefined {
-    let statement: Statement | undefined;
-    try {
-      const known = this.#copy.read((connection): Known => {
-        statement?.finalize();
-        const compiled = compile(connection, text, 0, true);
-        ({ statement } = compiled);
-        if (statement === undefined || hasStatement(text.sql, compiled.tail)) return {};
-        const isLong = (statement.facts & (FACT_LONG | FACT_CHECK)) !== 0;
-        if (!statement.isReadOnly || isLong || statement.columnCount === 0) return {};
-        const encoder = new RowEncoder(statement, MAX_ROW_BYTES);
-        return { read: { statement, encoder, maxValueBytes: maxValueOf(statement) } };
-      });
-      if (known?.read === undefined) statement?.finalize();
-      return known;
-    } catch (error) {
-      if (error instanceof SqliteError) return {};
-      throw error;
-    }
-  }
-
   close(): void {
-    this.#copy.close();
+    this.#replica.close();
   }
 }
 
-function finalize({ read }: Known): void {
-  read?.statement.finalize();
+function examine(connection: Connection, text: SqlText): Known {
+  let statement: Statement | undefined;
+  try {
+    const compiled = compile(connection, text, 0, true);
+    ({ statement } = compiled);
+    const isSingle = statement !== undefined && !hasStatement(text.sql, compiled.tail);
+    if (isSingle && isShortRead(statement!)) {
+      const read = { encoder: new RowEncoder(statement!, MAX_ROW_BYTES), maxValueBytes: maxValueOf(statement!) };
+      return { connection, statement, read };
+    }
+  } catch (error) {
+    if (!(error instanceof SqliteError)) throw error;
+  }
+  statement?.finalize();
+  return { connection, statement: undefined };
 }
+
+const isShortRead = ({ isReadOnly, facts, columnCount }: Statement): boolean =>
+  isReadOnly && (facts & (FACT_LONG | FACT_CHECK)) === 0 && columnCount > 0;

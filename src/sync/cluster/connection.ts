@@ -1,6 +1,6 @@
 /**
- * A database of the cluster, as a synchronous connection. Reads and transactions run in this thread, if its node is in this
- * process. Single writes, and everything else, are messages to the leader.
+ * A database of the cluster, as a synchronous connection. It consists of a SQLite connection in this thread and one at the
+ * leader. `route.ts` decides which of them runs a statement.
  */
 
 import { writeFile } from 'node:fs/promises';
@@ -26,7 +26,7 @@ import type { PlainConnection } from '../plain/connection.ts';
 import { functionsOf } from '../plain/functions.ts';
 import { tablesOf } from '../plain/tables.ts';
 import { nodeThread } from './node.ts';
-import type { NodeThread } from './node-thread.ts';
+import { Handle } from './handle.ts';
 import { nodeOptionsOf, readsOf, type ClusterOptions } from './options.ts';
 import { SchemaCopy } from './schema-copy.ts';
 import type { SchemaObject } from './messages.ts';
@@ -38,6 +38,7 @@ import { AT_LEADER, LocalTransaction } from './local-transaction.ts';
 import { createsTemporary, Placement } from './placement.ts';
 import { CREATE, NO_ROWS, Pragmas, type Execution } from './pragmas.ts';
 import { afterCommit, behind, busy, explained, onlyLocal, readOnly, tooManyRows } from './refusals.ts';
+import { route, type Step } from './route.ts';
 import { joined, statementsOf, type Piece } from './script.ts';
 import { isOn, Settings } from './settings.ts';
 
@@ -51,17 +52,16 @@ export interface ClusterOpening extends ClusterOptions {
 type Found = (Rows & { readonly thrown?: Thrown }) | undefined;
 
 export class ClusterConnection implements SyncConnection {
-  readonly #thread: NodeThread;
-  readonly #id: number;
+  readonly #handle: Handle;
   readonly #database: string;
   readonly #schema: SchemaCopy;
   readonly #settings: Settings;
-  readonly #near: LocalConnection;
+  readonly #local: LocalConnection;
   readonly #reads: LocalReads;
   readonly #transaction: LocalTransaction;
   readonly #pragmas: Pragmas;
-  /** The leader runs all reads outside of transactions. */
-  readonly #readsAtLeader: boolean;
+  /** The option `reads`. */
+  readonly #readMode: 'local' | 'leader';
   readonly #placement = new Placement(() => this.#schema.definitions);
   /** The latest transaction began at the leader, because the copy here was behind. */
   #beganBehind = false;
@@ -69,50 +69,49 @@ export class ClusterConnection implements SyncConnection {
   #hasUncommittedSchema = false;
   /** What the last statement has reported. */
   #latest: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
-  #isClosed = false;
 
   constructor(file: string, options: ClusterOpening) {
     const { database = path.basename(file), isReadOnly, timeoutMs } = options;
-    this.#readsAtLeader = readsOf(options, process.env) === 'leader';
-    this.#thread = nodeThread(nodeOptionsOf(options));
+    this.#readMode = readsOf(options, process.env);
+    const thread = nodeThread(nodeOptionsOf(options));
     this.#database = database;
     this.#settings = new Settings(timeoutMs, isReadOnly);
-    this.#id = this.#thread.open({ database, timeoutMs, isReadOnly });
-    this.#near = new LocalConnection(this.#thread, database);
-    this.#reads = new LocalReads(this.#thread, this.#id, this.#near);
-    this.#transaction = new LocalTransaction(this.#thread, this.#id, this.#near);
-    const load = (): SchemaObject[] => this.#thread.call('schema', this.#id);
-    this.#schema = new SchemaCopy(isNewest => this.#schemaHere(!isNewest) ?? load(), !this.#readsAtLeader);
-    const parts = { thread: this.#thread, id: this.#id, settings: this.#settings, schema: this.#schema };
-    this.#pragmas = new Pragmas({ ...parts, near: this.#near, transaction: this.#transaction });
+    this.#handle = new Handle(thread, { database, timeoutMs, isReadOnly });
+    this.#local = new LocalConnection(thread, database);
+    this.#reads = new LocalReads(this.#handle, this.#local);
+    this.#transaction = new LocalTransaction(this.#handle, this.#local);
+    const load = (): SchemaObject[] => this.#handle.call('schema');
+    this.#schema = new SchemaCopy(isNewest => this.#schemaHere(!isNewest) ?? load(), this.#readMode === 'local');
+    const parts = { handle: this.#handle, settings: this.#settings, schema: this.#schema };
+    this.#pragmas = new Pragmas({ ...parts, local: this.#local, transaction: this.#transaction });
   }
 
   get inTransaction(): boolean {
-    return this.#thread.isInTransaction(this.#id);
+    return this.#handle.transaction !== 'none';
   }
 
   /** Whether anybody has written to the database. */
   get isThere(): boolean {
-    const { rows } = this.#thread.call('rows', this.#id, 'PRAGMA schema_version', [], 1);
+    const { rows } = this.#handle.call('rows', 'PRAGMA schema_version', [], 1);
     return Number(rows[0]?.[0] ?? 0) > 0;
   }
 
   /** Whether the database has any table, as of now. */
   get hasTables(): boolean {
-    return this.#thread.call('schema', this.#id).length > 0;
+    return this.#handle.call('schema').length > 0;
   }
 
   create(): void {
-    this.#thread.call('script', this.#id, CREATE);
+    this.#handle.call('script', CREATE);
   }
 
-  /** The tables that statements in this thread find. It has them without a leader too. */
+  /** Returns the schema that statements in this thread see. This works without a leader. */
   #schemaHere(mayBeOld: boolean): SchemaObject[] | undefined {
     const { home } = this.#placement;
-    const read = (): ReturnType<LocalConnection['rows']> => this.#near.rows(SCHEMA, [], false, Infinity);
+    const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(SCHEMA, [], false, Infinity);
     let found: Rows | undefined;
-    if (this.#transaction.isOpen) found = this.#transaction.rows(SCHEMA, [], false, Infinity);
-    else if (home === 'local' && !mayBeOld && this.#readsAtLeader) found = this.#reads.withoutWriters(read);
+    if (this.#handle.transaction === 'local') found = this.#transaction.rows(SCHEMA, [], false, Infinity);
+    else if (home === 'local' && !mayBeOld && this.#readMode === 'leader') found = this.#reads.withoutWriters(read);
     else if (home === 'local' || (mayBeOld && home === undefined)) found = this.#reads.read(read, home === 'local');
     return found?.rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: isTemporary === 1 }));
   }
@@ -122,7 +121,7 @@ export class ClusterConnection implements SyncConnection {
       return new ClusterStatement(sql, this.#schema);
     } catch (error) {
       // The schema of a transaction at the leader lacks the temporary objects.
-      const isAtLeader = error instanceof SqlFailure && this.inTransaction && !this.#transaction.isOpen;
+      const isAtLeader = error instanceof SqlFailure && this.#handle.transaction === 'leader';
       if (isAtLeader && this.#placement.placeOf(sql, scanSql(sql).statements[0]!) === 'local') throw this.#notLocal();
       throw error;
     }
@@ -133,8 +132,8 @@ export class ClusterConnection implements SyncConnection {
     const { sql, text, pragma } = statement;
     if (pragma === undefined) return this.#run(sql, text, values);
     const result = this.#pragmas.run(statement, this.#forChanges(sql, values), () => this.#run(sql, text, values));
-    if (pragma.name === 'foreign_keys' && pragma.value !== undefined && this.#transaction.isOpen) {
-      this.#near.wantsKeysOff = !isOn(pragma.value);
+    if (pragma.name === 'foreign_keys' && pragma.value !== undefined && this.#handle.transaction === 'local') {
+      this.#local.wantsKeysOff = !isOn(pragma.value);
     }
     return result;
   }
@@ -142,7 +141,7 @@ export class ClusterConnection implements SyncConnection {
   #forChanges(sql: string, values: readonly SqlValue[]): Execution<Changes> {
     return {
       local: () => this.#transaction.run(sql, values),
-      atLeader: () => this.#thread.call('run', this.#id, sql, values),
+      atLeader: () => this.#handle.call('run', sql, values),
       answer: () => this.#unchanged,
     };
   }
@@ -152,7 +151,7 @@ export class ClusterConnection implements SyncConnection {
     return {
       local: () => this.#transaction.rows(sql, values, bigints, limit),
       atLeader: () => {
-        const { names, rows } = this.#thread.call('rows', this.#id, sql, values, limit);
+        const { names, rows } = this.#handle.call('rows', sql, values, limit);
         return { names, rows: bigints ? rows : rows.map(withNumbers) };
       },
       answer: ({ names, rows }) => ({ names, rows: rows.map(row => row.map(own)) }),
@@ -166,13 +165,15 @@ export class ClusterConnection implements SyncConnection {
 
   #run(sql: string, text: StatementText, values: readonly SqlValue[]): Changes {
     this.#latest = this.#checked(sql, text, this.#unchanged, () =>
-      isTransactionControl(text) ? this.#control(sql, text) : this.#route(sql, text, this.#forChanges(sql, values)),
+      isTransactionControl(text)
+        ? this.#control(sql, text)
+        : this.#runOn(this.#route(sql, text), sql, text, this.#forChanges(sql, values)),
     );
     return this.#latest;
   }
 
   #rows({ sql, text }: ClusterStatement, execution: Execution<Rows>): Rows {
-    return this.#checked(sql, text, NO_ROWS, () => this.#route(sql, text, execution));
+    return this.#checked(sql, text, NO_ROWS, () => this.#runOn(this.#route(sql, text), sql, text, execution));
   }
 
   /** Runs any statement but a lock-free local read. `nothing`: the result if it has nothing to do. */
@@ -195,56 +196,65 @@ export class ClusterConnection implements SyncConnection {
     if (begins) this.#beganBehind = false;
     if (begins && !this.#settings.isReadOnly && !/\bCONCURRENT\b/i.test(sql)) {
       if (this.#placement.home !== 'leader' && !this.#transaction.begin()) {
-        this.#beganBehind = this.#near.isHere;
+        this.#beganBehind = this.#local.isHere;
         // The leader has begun a transaction. A savepoint that begins one can also end it.
         if (kind === 'begin') return this.#unchanged;
-        this.#thread.call('run', this.#id, 'ROLLBACK', []);
+        this.#handle.call('run', 'ROLLBACK', []);
       }
     }
-    if (this.#transaction.isOpen) return this.#transaction.control(sql, text);
-    return this.#thread.call('run', this.#id, sql, []);
+    if (this.#handle.transaction === 'local') return this.#transaction.control(sql, text);
+    return this.#handle.call('run', sql, []);
   }
 
-  /** Runs a statement in the open transaction, or as a transaction of its own, on the connection that has what it needs. */
-  #route<T>(sql: string, text: StatementText, { local, atLeader }: Execution<T>): T {
+  #route(sql: string, text: StatementText, isQuery = false): Step[] {
+    const { transaction } = this.#handle;
+    const place = transaction === 'local' ? 'local' : this.#placement.placeOf(sql, text);
+    return route({ isQuery, isDrop: text.verb === 'DROP', place }, transaction, this.#readMode);
+  }
+
+  /** Tries the steps of a route until one can run the statement. */
+  #runOn<T>(steps: readonly Step[], sql: string, text: StatementText, { local, atLeader }: Execution<T>): T {
     const on = (where: 'local' | 'leader', work: () => T): T => {
       const result = work();
       if (mayChangeSchema(text)) this.#placement.ran(sql, where);
       return result;
     };
-    if (this.#transaction.isOpen) return on('local', local);
-    const place = this.#placement.placeOf(sql, text);
-    const mayBeAlone = !this.inTransaction && place !== 'leader';
-    const alone = (): T | typeof AT_LEADER => this.#alone(() => on('local', local));
-    // Only SQLite itself counts the rows that disappear with a table, because of their foreign keys.
-    const triesLocal = mayBeAlone && (place !== 'any' || text.verb === 'DROP');
-    const result = triesLocal ? alone() : AT_LEADER;
-    if (result !== AT_LEADER) return result;
-    if (place === 'local') throw this.#notLocal();
-    // The first temporary object would tie all later transactions to the leader, which lacks the functions.
-    const isBehindForNow = this.#beganBehind && !this.#thread.isLeaderOld && this.#placement.hasDefinitions;
-    if (isBehindForNow && place === 'rather local' && createsTemporary(sql)) throw behind(false);
-    try {
-      return on('leader', atLeader);
-    } catch (error) {
-      // A trigger, view or index may use a function of the application.
-      if (!this.#placement.lacksDefinition(error)) throw error;
-      const retried = mayBeAlone && !triesLocal ? alone() : AT_LEADER;
-      if (retried !== AT_LEADER) return retried;
-      throw this.#beganBehind ? behind(this.#thread.isLeaderOld) : explained(error, this.#near.isHere);
+    let rejection: SqlFailure | undefined;
+    for (const step of steps) {
+      if (step === 'transaction') return on('local', local);
+      if (step === 'autocommit') {
+        const result = this.#alone(() => on('local', local));
+        if (result !== AT_LEADER) return result;
+        continue;
+      }
+      this.#checkFirstTemporary(sql, text);
+      try {
+        return on('leader', atLeader);
+      } catch (error) {
+        if (!this.#placement.lacksDefinition(error)) throw error;
+        rejection = error;
+      }
     }
+    throw rejection === undefined || this.#beganBehind ? this.#notLocal() : explained(rejection, this.#local.isHere);
+  }
+
+  /** The first temporary object at the leader would tie all later transactions to it, but it lacks the user functions. */
+  #checkFirstTemporary(sql: string, text: StatementText): void {
+    const isBehindForNow = this.#beganBehind && !this.#handle.isLeaderOld && this.#placement.hasDefinitions;
+    if (isBehindForNow && createsTemporary(sql) && this.#placement.placeOf(sql, text) === 'rather local')
+      throw behind(false);
   }
 
   /** Runs a statement in this thread, under the write lock. Leaves no transaction open if that is not possible. */
   #alone<T>(work: () => T): T | typeof AT_LEADER {
     const result = this.#transaction.alone(work);
-    this.#beganBehind = result === AT_LEADER && this.#near.isHere;
-    if (result === AT_LEADER) this.#thread.call('run', this.#id, 'ROLLBACK', []);
+    this.#beganBehind = result === AT_LEADER && this.#local.isHere;
+    if (result === AT_LEADER) this.#handle.call('run', 'ROLLBACK', []);
     return result;
   }
 
   #notLocal(): SqlFailure {
-    return this.#beganBehind ? behind(this.#thread.isLeaderOld) : onlyLocal(this.#near.isHere);
+    return this.#beganBehind ? behind(this.#handle.isLeaderOld) : onlyLocal(this.#local.isHere);
   }
 
   /**
@@ -252,8 +262,8 @@ export class ClusterConnection implements SyncConnection {
    * now.
    */
   #mustRun(sql: string, text: StatementText): boolean {
-    if (this.#near.isReading) {
-      this.#near.abandonRead();
+    if (this.#local.isReading) {
+      this.#local.abandonRead();
       throw busy('a function cannot write during a read: the query starts again in a transaction');
     }
     const { mayWrite, isQueryOnly } = this.#settings;
@@ -285,21 +295,20 @@ export class ClusterConnection implements SyncConnection {
 
   /** Undefined: the statement needs the leader, or a transaction. */
   #rowsHere({ sql, text }: ClusterStatement, values: readonly SqlValue[], bigints: boolean, limit: number): Found {
-    if (!text.isRead || this.inTransaction || COUNTERS.test(sql)) return undefined;
-    const place = this.#placement.placeOf(sql, text);
-    if (place === 'leader') return undefined;
-    const read = (): ReturnType<LocalConnection['rows']> => this.#near.rows(sql, values, bigints, limit);
-    if (!this.#readsAtLeader) return this.#reads.read(read, place !== 'any');
-    return place === 'any' ? undefined : this.#reads.withoutWriters(read);
+    if (!text.isRead) return undefined;
+    const [step] = this.#route(sql, text, !COUNTERS.test(sql));
+    const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(sql, values, bigints, limit);
+    if (step === 'replica' || step === 'replica only') return this.#reads.read(read, step === 'replica only');
+    return step === 'locked replica' ? this.#reads.withoutWriters(read) : undefined;
   }
 
   cursor(compiled: Compiled, values: readonly SqlValue[], bigints: boolean): Cursor {
     const statement = compiled as ClusterStatement;
     if (!statement.text.isRead) return cursorOf(this.rows(compiled, values, bigints, Infinity));
     const { sql, text } = statement;
-    if (this.#transaction.isOpen) return this.#transaction.cursor(sql, values, bigints);
-    const few = this.#rowsHere(statement, values, bigints, NEAR_ROWS);
-    if (few !== undefined && few.rows.length < NEAR_ROWS) return cursorOf(few);
+    if (this.#handle.transaction === 'local') return this.#transaction.cursor(sql, values, bigints);
+    const few = this.#rowsHere(statement, values, bigints, LOCAL_ROWS);
+    if (few !== undefined && few.rows.length < LOCAL_ROWS) return cursorOf(few);
     const place = this.#placement.placeOf(sql, text);
     if (place === 'any' || place === 'leader') {
       try {
@@ -319,10 +328,7 @@ export class ClusterConnection implements SyncConnection {
   #cursorOfLeader(statement: ClusterStatement, values: readonly SqlValue[], bigints: boolean): Cursor {
     this.#pragmas.flush();
     const names = statement.columns().map(({ name }) => name);
-    return leaderCursor({ thread: this.#thread, id: this.#id, isClosed: () => this.#isClosed }, names, bigints, [
-      statement.sql,
-      values,
-    ]);
+    return leaderCursor(this.#handle, names, bigints, [statement.sql, values]);
   }
 
   exec(sql: string, log?: (sql: string) => void): void {
@@ -349,9 +355,14 @@ export class ClusterConnection implements SyncConnection {
     const { text, statements } = piece;
     const first = statements[0]!;
     const { mayWrite } = this.#settings;
-    if (statements.length > 1 && mayWrite && !this.#transaction.isOpen && this.#placement.allowsBatch(text)) {
+    if (
+      statements.length > 1 &&
+      mayWrite &&
+      this.#handle.transaction !== 'local' &&
+      this.#placement.allowsBatch(text)
+    ) {
       const definition = statements.find(mayChangeSchema) ?? first;
-      this.#checked(text, definition, undefined, () => this.#thread.call('script', this.#id, text));
+      this.#checked(text, definition, undefined, () => this.#handle.call('script', text));
     } else if (statements.length > 1) for (const single of statementsOf(text)) this.#execute(single, ran);
     // Reads may use functions of the application.
     else if (first.isRead) this.rows(this.compile(text), [], false, Infinity);
@@ -371,7 +382,7 @@ export class ClusterConnection implements SyncConnection {
 
   /** Must be called after each statement that is no local read, also if it has failed. */
   #follow(text: StatementText): void {
-    if (text.kind !== 'pragma') this.#near.defersKeys = false;
+    if (text.kind !== 'pragma') this.#local.defersKeys = false;
     // Not only ROLLBACK undoes a change: an error can end the transaction too.
     const mayBeUndone = this.#hasUncommittedSchema && (text.kind === 'rollbackTo' || !this.inTransaction);
     if (!mayChangeSchema(text) && !mayBeUndone) return;
@@ -403,13 +414,13 @@ export class ClusterConnection implements SyncConnection {
     );
   }
 
-  /** What the program defines is only in its own thread. */
-  #define(name: string, onSchema: (connection: PlainConnection) => void, near: Definition): void {
+  /** User functions and virtual tables exist only in this thread. */
+  #define(name: string, onSchema: (connection: PlainConnection) => void, local: Definition): void {
     this.#schema.define(onSchema);
-    this.#near.define(near);
+    this.#local.define(local);
     const isFirst = !this.#placement.hasDefinitions;
     this.#placement.define(name, this.#schema.isBuiltIn(name));
-    if (isFirst) this.#thread.call('copy', this.#id);
+    if (isFirst) this.#handle.call('copy');
   }
 
   locked<T>(name: string, work: (signal: LockSignal) => T): T {
@@ -417,12 +428,12 @@ export class ClusterConnection implements SyncConnection {
       throw new TypeError('lock() must not be called in a transaction: the instance that has the lock may wait for it');
     }
     const expiry = newExpiry();
-    this.#thread.lock(this.#id, name, expiry);
+    this.#handle.lock(name, expiry);
     // The previous owner may have changed the schema.
     this.#schema.forget();
     const free = (): void => {
       // `close` has freed it otherwise.
-      if (!this.#isClosed) this.#thread.call('unlock', this.#id, name);
+      if (!this.#handle.isClosed) this.#handle.call('unlock', name);
     };
     let result: T | undefined;
     try {
@@ -434,13 +445,13 @@ export class ClusterConnection implements SyncConnection {
   }
 
   serialize(schema: string): Uint8Array {
-    const bytes = schema === 'main' ? this.#reads.read(() => this.#near.serialize(), true) : undefined;
+    const bytes = schema === 'main' ? this.#reads.read(() => this.#local.serialize(), true) : undefined;
     if (bytes !== undefined) return bytes;
     if (schema !== 'main') throw new SqlFailure(`only main can be copied, not ${schema}`, 'SQLITE_ERROR', SQLITE_ERROR);
     if (this.inTransaction) {
       throw busy('the database is copied as it is committed: end the transaction first');
     }
-    return this.#thread.call('file', this.#id, this.#database);
+    return this.#handle.call('file', this.#database);
   }
 
   async backup(schema: string, file: string): Promise<number> {
@@ -449,21 +460,20 @@ export class ClusterConnection implements SyncConnection {
     return bytes.length / PAGE_SIZE;
   }
 
-  /** SQLite's own tables of the cluster are never open to programs. */
+  /** Only records the setting: applications can never write to SQLite's internal tables in a cluster. */
   setDefensive(on: boolean): void {
     this.#settings.isDefensive = on;
   }
 
   close(): void {
-    this.#isClosed = true;
-    this.#near.close();
+    this.#local.close();
     this.#schema.close();
-    this.#thread.close(this.#id);
+    this.#handle.close();
   }
 }
 
 /** An iterator gets up to so many rows at once. If there are more, they come from the leader in batches. */
-const NEAR_ROWS = 10_000;
+const LOCAL_ROWS = 10_000;
 /** So many rows are read at once where the leader cannot run the statement. */
 const MANY_ROWS = 1_000_000;
 

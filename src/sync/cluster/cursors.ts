@@ -2,7 +2,7 @@
 
 import type { Cursor, Rows, SqlValue } from '../connection.ts';
 import type { Thrown } from './local-connection.ts';
-import type { NodeThread } from './node-thread.ts';
+import type { Handle } from './handle.ts';
 
 /** Integers that fit a number become one, in place. */
 export const withNumbers = (row: SqlValue[]): SqlValue[] => {
@@ -22,21 +22,14 @@ export function cursorOf({ names, rows, thrown }: Rows & { readonly thrown?: Thr
   return { names, next, close: () => {} };
 }
 
-interface Asking {
-  readonly thread: NodeThread;
-  /** Of the opened database. */
-  readonly id: number;
-  readonly isClosed: () => boolean;
-}
-
 /** The leader sends the rows in batches. */
 export function leaderCursor(
-  { thread, id, isClosed }: Asking,
+  handle: Handle,
   names: readonly string[],
   bigints: boolean,
   statement: readonly [sql: string, values: readonly SqlValue[]],
 ): Cursor {
-  const first = thread.call('iterate', id, ...statement);
+  const first = handle.call('iterate', ...statement);
   const { cursor } = first;
   let { rows, isLast } = first;
   let position = 0;
@@ -44,14 +37,14 @@ export function leaderCursor(
     names,
     next: () => {
       if (position === rows.length && !isLast) {
-        ({ rows, isLast } = thread.call('more', id, cursor));
+        ({ rows, isLast } = handle.call('more', cursor));
         position = 0;
       }
       const row = rows[position++];
       return row === undefined || bigints ? row : withNumbers(row);
     },
     close: () => {
-      if (!isLast && !isClosed()) thread.call('stop', id, cursor);
+      if (!isLast && !handle.isClosed) handle.call('stop', cursor);
       isLast = true;
     },
   };

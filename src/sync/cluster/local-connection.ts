@@ -1,10 +1,10 @@
 /**
- * The program's own connection to a database, in its thread, on the pages of its node: a message to the node and its answer
- * take fifty times as long. Reads run here at any time, and whole transactions while the program has the write lock.
+ * The SQLite connection in the application's thread, which reads the pages of the local replica directly. A round trip to the
+ * node's thread takes fifty times as long. Reads run here at any time, transactions while the application holds the write lock.
  */
 
 import { nodeHost } from '../../host/index.ts';
-import { compile } from '../../engine/text/compile.ts';
+import { compile, LocalStatementCache } from '../../engine/local.ts';
 import { LocalSqlite, type HeldVersion, type InProcessReplica, type WrittenPages } from '../../local/index.ts';
 import { scanSql } from '../../lib/sql/statements.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
@@ -19,31 +19,29 @@ import {
 import { sqliteFailure, type Changes, type Cursor, type Rows, type SqlValue } from '../connection.ts';
 import type { Thrown as Catch } from '../plain/functions.ts';
 import { withLatest } from './settings.ts';
-import { finalize, LocalCursor, readRows, runToEnd, type Found, type LocalStatement } from './local-statements.ts';
+import { LocalCursor, readRows, runToEnd, type Found, type LocalStatement } from './local-statements.ts';
 import type { NodeThread } from './node-thread.ts';
 
-/** Commits have replaced what was read. While others write less, the read can succeed. */
-export const OVERTAKEN: unique symbol = Symbol('overtaken');
+/** Commits have invalidated the read. It can succeed when others write less. */
+export const INVALIDATED: unique symbol = Symbol('invalidated');
 
-/** Compiled statements that each database keeps. */
-const MAX_STATEMENTS = 200;
 const GIB = 2 ** 30;
 /** The node that commits a transaction has limits of its own. */
 const LIMITS = { maxTransactionBytes: GIB, tempBytes: 4 * GIB, tempBytesPerConnection: 4 * GIB };
 
 let sqlite: LocalSqlite | undefined;
 
-/** Gives a connection a function or a table of the program. Returns SQLite's code. */
+/** Gives a connection a function or a table of the application. Returns SQLite's code. */
 export type Definition = (sqlite: Instance, db: Pointer, thrown: Catch) => number;
 
-/** What a function of the program has thrown. */
+/** What a function of the application has thrown. */
 export interface Thrown {
   readonly error: unknown;
 }
 
 export class LocalConnection {
   readonly #copy: InProcessReplica;
-  /** Functions and tables of the program. Each SQLite connection needs all of them. */
+  /** Functions and tables of the application. Each SQLite connection needs all of them. */
   readonly #additions: ((connection: Connection) => void)[] = [];
   /** How many of them a connection has. */
   readonly #added = new WeakMap<Connection, number>();
@@ -57,7 +55,7 @@ export class LocalConnection {
   #complete: Connection | undefined = undefined;
   /** Of the last call. */
   #thrown: Thrown | undefined = undefined;
-  readonly #compiled = new Map<string, LocalStatement>();
+  readonly #compiled: LocalStatementCache<LocalStatement>;
   readonly #cursors = new Set<LocalCursor>();
   /** Whether the connection must take over `#counters` before its next statement. */
   #hasNewCounters = false;
@@ -72,9 +70,10 @@ export class LocalConnection {
   defersKeys = false;
 
   constructor(thread: NodeThread, database: string) {
-    const near = (sqlite ??= new LocalSqlite(nodeHost(), LIMITS));
+    sqlite ??= new LocalSqlite(nodeHost(), LIMITS);
     // The program has chosen to wait for its reads, however long they take.
-    this.#copy = near.open(port => thread.share(database, port), { maxMs: Infinity, ownsConnection: true });
+    this.#copy = sqlite.open(port => thread.share(database, port), { maxMs: Infinity, ownsConnection: true });
+    this.#compiled = new LocalStatementCache(this.#copy);
   }
 
   /** Whether there is a copy in this process. */
@@ -93,14 +92,14 @@ export class LocalConnection {
 
   /**
    * Returns undefined if the leader must run the read: the node is not here, or the read has failed. Then the error that
-   * counts is that of the leader. If a function of the program throws, returns the rows before that with the error.
+   * counts is that of the leader. If a function of the application throws, returns the rows before that with the error.
    */
   rows(
     sql: string,
     values: readonly SqlValue[],
     bigints: boolean,
     limit: number,
-  ): (Rows & { readonly thrown?: Thrown }) | typeof OVERTAKEN | undefined {
+  ): (Rows & { readonly thrown?: Thrown }) | typeof INVALIDATED | undefined {
     this.#thrown = undefined;
     const read = (compiled: LocalStatement): Found =>
       readRows(compiled, values, bigints, limit, () => this.#thrown !== undefined);
@@ -154,12 +153,12 @@ export class LocalConnection {
     this.#isReadAbandoned = true;
   }
 
-  get #notRead(): typeof OVERTAKEN | undefined {
-    return this.#copy.isOpen ? OVERTAKEN : undefined;
+  get #notRead(): typeof INVALIDATED | undefined {
+    return this.#copy.isOpen ? INVALIDATED : undefined;
   }
 
   /** Returns the database as a file; undefined if it is too large for the memory of SQLite here, or the node is not here. */
-  serialize(): Uint8Array | typeof OVERTAKEN | undefined {
+  serialize(): Uint8Array | typeof INVALIDATED | undefined {
     try {
       const bytes = this.#copy.read(connection => {
         const { exports: c, heap, out } = connection.sqlite.instance;
@@ -185,7 +184,7 @@ export class LocalConnection {
     );
     this.#complete = undefined;
     // Statements may have been compiled with an earlier function of the same name.
-    for (const sql of [...this.#compiled.keys()]) this.#forget(sql);
+    this.#compiled.clear();
   }
 
   /** Applies a setting that the connection at the leader has accepted. */
@@ -234,7 +233,7 @@ export class LocalConnection {
     }
   }
 
-  /** Runs a statement in the transaction. Throws SqlFailure, or what a function of the program has thrown. */
+  /** Runs a statement in the transaction. Throws SqlFailure, or what a function of the application has thrown. */
   run(sql: string, values: readonly SqlValue[]): Changes {
     return this.#within(connection =>
       this.#with(connection, sql, compiled => runToEnd(compiled, values, this.wantsKeysOff)),
@@ -304,47 +303,25 @@ export class LocalConnection {
   // --- Compiled statements --------------------------------------------------------------------------------------
 
   #compile(sql: string): LocalStatement | undefined {
-    const known = this.#compiled.get(sql);
-    // When SQLite has started again, there is another connection, without the statements.
-    if (known !== undefined && known.connection.sqlite.broken === undefined) return known;
-    // The first attempt may be overtaken. Its statement would stay in the memory of SQLite.
-    let compiled: LocalStatement | undefined;
-    const connection = this.#copy.read(current => {
-      if (current !== this.#complete) this.#prepare(current);
-      if (compiled !== undefined) finalize(compiled.statement);
-      compiled = undefined;
-      compiled = newStatement(current, sql);
-      return current;
-    });
-    if (connection === undefined) {
-      if (compiled !== undefined) finalize(compiled.statement);
-      return undefined;
-    }
-    return this.#keep(sql, compiled!);
+    return (
+      this.#compiled.get(sql) ??
+      this.#compiled.compile(sql, connection => {
+        if (connection !== this.#complete) this.#prepare(connection);
+        return newStatement(connection, sql);
+      })
+    );
   }
 
   #with<T>(connection: Connection, sql: string, work: (compiled: LocalStatement) => T): T {
     // The cached statement may be the one that is running.
     if (this.#depth > 1) return once(newStatement(connection, sql), work);
     const known = this.#compiled.get(sql);
-    if (known?.connection === connection) return work(known);
+    if (known !== undefined) return work(known);
     const compiled = newStatement(connection, sql);
     // If the schema changes, SQLite compiles a statement again while it runs. Then it may not make settings.
-    return scanSql(sql).statements[0]?.kind === 'pragma' ? once(compiled, work) : work(this.#keep(sql, compiled));
-  }
-
-  #keep(sql: string, compiled: LocalStatement): LocalStatement {
+    if (scanSql(sql).statements[0]?.kind === 'pragma') return once(compiled, work);
     this.#compiled.set(sql, compiled);
-    if (this.#compiled.size > MAX_STATEMENTS) {
-      const [oldest] = this.#compiled.keys();
-      this.#forget(oldest!);
-    }
-    return compiled;
-  }
-
-  #forget(sql: string): void {
-    finalize(this.#compiled.get(sql)!.statement);
-    this.#compiled.delete(sql);
+    return work(compiled);
   }
 
   close(): void {

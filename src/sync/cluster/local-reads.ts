@@ -1,70 +1,65 @@
 /** Reads outside of transactions, on the replica in this process. It can be missing or behind, and commits can invalidate a read. */
 
-import { OVERTAKEN, type LocalConnection } from './local-connection.ts';
-import type { NodeThread } from './node-thread.ts';
+import { INVALIDATED, type LocalConnection } from './local-connection.ts';
+import type { Handle } from './handle.ts';
 import { behind, busy } from './refusals.ts';
 
 const MAX_ATTEMPTS = 10;
 
-const unlessOvertaken = <T>(found: T | typeof OVERTAKEN): T | undefined => (found === OVERTAKEN ? undefined : found);
+const unlessInvalidated = <T>(found: T | typeof INVALIDATED): T | undefined =>
+  found === INVALIDATED ? undefined : found;
 
 export class LocalReads {
-  readonly #thread: NodeThread;
-  readonly #id: number;
-  readonly #near: LocalConnection;
+  readonly #handle: Handle;
+  readonly #local: LocalConnection;
 
-  /** `id`: of the opened database. */
-  constructor(thread: NodeThread, id: number, near: LocalConnection) {
-    this.#thread = thread;
-    this.#id = id;
-    this.#near = near;
-  }
-
-  /** Whether the replica may lack something that the application has written. */
-  get #isBehind(): boolean {
-    return this.#thread.isBehind(this.#id);
+  constructor(handle: Handle, local: LocalConnection) {
+    this.#handle = handle;
+    this.#local = local;
   }
 
   /** Reads in this thread. Returns undefined if the leader must run the read. `mustBeHere`: it cannot. */
-  read<T>(read: () => T | typeof OVERTAKEN | undefined, mustBeHere: boolean): T | undefined {
-    if (this.#thread.isInTransaction(this.#id)) return undefined;
-    if (this.#near.isReading) return unlessOvertaken(read());
-    if (mustBeHere && (this.#isBehind || !this.#near.isHere)) this.#getCopy();
-    if (this.#isBehind && !mustBeHere) return undefined;
+  read<T>(read: () => T | typeof INVALIDATED | undefined, mustBeHere: boolean): T | undefined {
+    if (this.#handle.transaction !== 'none') return undefined;
+    if (this.#local.isReading) return unlessInvalidated(read());
+    if (mustBeHere && (this.#handle.isBehind || !this.#local.isHere)) this.#getCopy();
+    if (this.#handle.isBehind && !mustBeHere) return undefined;
     let found = read();
     // The copy may have come since the last read.
-    if (found === undefined && !this.#isBehind && !this.#near.isHere) {
+    if (found === undefined && !this.#handle.isBehind && !this.#local.isHere) {
       this.#getCopy();
       found = read();
     }
     if (found === undefined) return undefined;
-    if (found !== OVERTAKEN && !this.#isBehind) return found;
+    if (found !== INVALIDATED && !this.#handle.isBehind) return found;
     return mustBeHere ? this.withoutWriters(read) : undefined;
   }
 
   /** Makes sure that this thread can read, if there can be a copy in this process. */
   #getCopy(): void {
-    this.#thread.call('copy', this.#id);
-    if (this.#near.isHere) return;
-    this.#near.reopen();
+    this.#handle.call('copy');
+    if (this.#local.isHere) return;
+    this.#local.reopen();
     // An answer of the thread shows that it has got the new channel.
-    this.#thread.call('copy', this.#id);
+    this.#handle.call('copy');
   }
 
   /** The leader cannot run each read, and commits overtake long ones here. So other writers wait for this one. */
-  withoutWriters<T>(read: () => T | typeof OVERTAKEN | undefined): T | undefined {
-    if (this.#thread.isInTransaction(this.#id)) return undefined;
-    if (this.#near.isReading) return unlessOvertaken(read());
-    this.#thread.call('hold', this.#id);
+  withoutWriters<T>(read: () => T | typeof INVALIDATED | undefined): T | undefined {
+    if (this.#handle.transaction !== 'none') return undefined;
+    if (this.#local.isReading) return unlessInvalidated(read());
+    this.#handle.call('hold');
     try {
       // Commits that were on their way may still come.
       for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
-        const found = this.#isBehind ? OVERTAKEN : read();
-        if (found !== OVERTAKEN) return found;
+        const found = this.#handle.isBehind ? INVALIDATED : read();
+        if (found !== INVALIDATED) return found;
       }
-      throw this.#isBehind ? behind(this.#thread.isLeaderOld) : busy('others write too much for this read: try again');
+      throw this.#handle.isBehind
+        ? behind(this.#handle.isLeaderOld)
+        : busy('others write too much for this read: try again');
     } finally {
-      this.#thread.call('resume', this.#id);
+      this.#handle.call('resume');
     }
   }
 }

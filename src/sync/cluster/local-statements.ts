@@ -1,6 +1,6 @@
 /** Statements that SQLite has compiled in the thread of the program, and what comes of their runs. */
 
-import { countersOf, runStatement } from '../../engine/rows/run-statement.ts';
+import { countersOf, finalize, runStatement } from '../../engine/local.ts';
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
 import { SqliteError, type Connection, type Statement } from '../../sqlite/index.ts';
 import type { Changes, Cursor, Rows, SqlValue } from '../connection.ts';
@@ -94,11 +94,6 @@ export function changesOf(connection: Connection, before: number): Changes {
   return { changes, latestChanges, lastInsertRowid: connection.lastInsertId };
 }
 
-export function finalize(statement: Statement): void {
-  const { sqlite } = statement.connection;
-  if (sqlite.broken === undefined && !statement.connection.closed) sqlite.run(() => statement.finalize());
-}
-
 /** Rows of an open transaction that are taken one by one. The statement is its own. */
 export class LocalCursor implements Cursor {
   names: readonly string[] = [];
@@ -167,7 +162,7 @@ export class LocalCursor implements Cursor {
   close(): void {
     if (this.#isOver) return;
     this.#isOver = true;
-    finalize(this.#compiled.statement);
+    finalize(this.#compiled);
     this.#closed(this);
   }
 }

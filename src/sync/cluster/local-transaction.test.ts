@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { scanSql } from '../../lib/sql/statements.ts';
 import type { LocalConnection } from './local-connection.ts';
 import { LocalTransaction } from './local-transaction.ts';
-import type { NodeThread } from './node-thread.ts';
+import type { Handle } from './handle.ts';
 
 test('a BEGIN that fails leaves no transaction at the leader', () => {
   const calls: unknown[][] = [];
@@ -12,13 +12,10 @@ test('a BEGIN that fails leaves no transaction at the leader', () => {
     if (values[0] === 'begin') throw new Error('the copy was lost');
   };
   // The leader has begun it before the error.
-  const thread = { call, isInTransaction: () => true } as unknown as NodeThread;
-  const transaction = new LocalTransaction(thread, 1, { isHere: true } as unknown as LocalConnection);
+  const handle = { call, transaction: 'leader' } as unknown as Handle;
+  const transaction = new LocalTransaction(handle, { isHere: true } as unknown as LocalConnection);
   assert.throws(() => transaction.begin(), /the copy was lost/);
-  assert.deepEqual(calls, [
-    ['begin', 1],
-    ['run', 1, 'ROLLBACK', []],
-  ]);
+  assert.deepEqual(calls, [['begin'], ['run', 'ROLLBACK', []]]);
 });
 
 test('a COMMIT that notices the loss of the lock ends the transaction', () => {
@@ -27,8 +24,8 @@ test('a COMMIT that notices the loss of the lock ends the transaction', () => {
     calls.push(method);
     return {};
   };
-  const thread = { call, isInTransaction: () => true, works: () => {} } as unknown as NodeThread;
-  const near = {
+  const handle = { call, transaction: 'leader', works: () => {} } as unknown as Handle;
+  const local = {
     isHere: true,
     hasLostLock: false,
     isOpen: true,
@@ -39,11 +36,11 @@ test('a COMMIT that notices the loss of the lock ends the transaction', () => {
       if (this.hasLostLock) throw new Error('a page is gone');
     },
   };
-  const transaction = new LocalTransaction(thread, 1, near as unknown as LocalConnection);
+  const transaction = new LocalTransaction(handle, local as unknown as LocalConnection);
   transaction.begin();
   const run = (sql: string): unknown => transaction.control(sql, scanSql(sql).statements[0]!);
   run('BEGIN');
   assert.throws(() => run('COMMIT'), { code: 'SQLITE_ABORT_ROLLBACK', committed: false });
-  assert.equal(transaction.isOpen, false);
+  assert.notEqual(handle.transaction, 'local');
   assert.deepEqual(calls, ['begin', 'rollBack']);
 });

@@ -1,10 +1,9 @@
-/** The thread of the node, as the program sees it. The program asks one question at a time, and waits for the answer. */
+/** The node's thread, as the application sees it. The application sends one request at a time and blocks until the response. */
 
 import { MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
 import { NodeThreads, type Thread } from '../../host/index.ts';
 import { SqlFailure } from '../connection.ts';
-import type { Expiry } from '../lock-signal.ts';
-import { ANSWERS, ENDED, PULSE, WORK, WORKER, type Answer, type Calls, type Notice, type Opening } from './messages.ts';
+import { ANSWERS, ENDED, PULSE, WORK, WORKER, type Answer, type Calls, type Notice } from './messages.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
 const STEP_MS = 1000;
@@ -13,18 +12,18 @@ const SILENCE_MS = 60_000;
 /** The process ends then, and the other members go on without its node. */
 const END_MS = 10_000;
 
+/** Throws SqlFailure if the call has failed. */
+export function valueOf({ value, failed }: Answer): unknown {
+  if (failed === undefined) return value;
+  throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, { committed: failed.committed });
+}
+
 export class NodeThread {
   readonly #signs = new Int32Array(new SharedArrayBuffer(20));
   readonly #answers: MessagePort;
   readonly #thread: Thread;
-  /** The databases, by their ids, that are in a transaction at the leader. */
-  readonly #inTransaction = new Set<unknown>();
-  /** The names of the databases, by their ids. */
-  readonly #names = new Map<unknown, string>();
-  /** The names of those whose copy here may lack something that the program has written, through whichever object. */
-  readonly #behind = new Set<unknown>();
-  /** Whether the leader of the last call runs C dqlite or a version before 0.3.0. */
-  isLeaderOld = false;
+  /** For each database that was opened: see `Handle.isBehind`. */
+  readonly behind: Map<string, boolean> = new Map();
 
   /** Starts the node, and waits until it serves. Throws SqlFailure. */
   constructor(options: ThreadNodeOptions) {
@@ -35,41 +34,12 @@ export class NodeThread {
       { received: () => {}, ended: () => {} },
     );
     this.#thread.post({ kind: 'start', options, answers: port2, signs: this.#signs }, [port2]);
-    this.#answer();
+    valueOf(this.#wait());
   }
 
-  call<Method extends keyof Calls>(method: Method, ...values: Parameters<Calls[Method]>): ReturnType<Calls[Method]> {
+  exchange(method: keyof Calls, values: readonly unknown[]): Answer {
     this.#thread.post({ kind: 'call', method, values });
-    return this.#answer(values[0]) as ReturnType<Calls[Method]>;
-  }
-
-  /** Returns an id for the calls about the database. */
-  open(opening: Opening): number {
-    const id = this.call('open', opening);
-    this.#names.set(id, opening.database);
-    this.#behind.add(opening.database);
-    return id;
-  }
-
-  close(id: number): void {
-    this.call('close', id);
-    this.#names.delete(id);
-  }
-
-  /** Waits for a lock. Its previous owner may have written to any database, so all of them count as behind. */
-  lock(id: number, name: string, expiry: Expiry): void {
-    this.call('lock', id, name, expiry);
-    for (const database of this.#names.values()) if (database !== this.#names.get(id)) this.#behind.add(database);
-  }
-
-  /** Whether a database is in a transaction at the leader. */
-  isInTransaction(id: number): boolean {
-    return this.#inTransaction.has(id);
-  }
-
-  /** Whether the copy of a database here may lack something that the program has written. */
-  isBehind(id: number): boolean {
-    return this.#behind.has(this.#names.get(id));
+    return this.#wait();
   }
 
   /** Lets this thread read a database by itself, through this port. */
@@ -96,19 +66,6 @@ export class NodeThread {
     while (receiveMessageOnPort(this.#answers) === undefined && performance.now() < endMs) {
       Atomics.wait(this.#signs, ANSWERS, Atomics.load(this.#signs, ANSWERS), STEP_MS / 10);
     }
-  }
-
-  /** `id`: of the database that the call was for. */
-  #answer(id?: unknown): unknown {
-    const { value, failed, inTransaction, isBehind, isLeaderOld } = this.#wait();
-    this.isLeaderOld = isLeaderOld;
-    if (inTransaction) this.#inTransaction.add(id);
-    else this.#inTransaction.delete(id);
-    const name = this.#names.get(id);
-    if (isBehind) this.#behind.add(name);
-    else this.#behind.delete(name);
-    if (failed === undefined) return value;
-    throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, { committed: failed.committed });
   }
 
   /** This thread's event loop stands still meanwhile, so it would not hear of the end of the other thread. */

@@ -5,7 +5,7 @@ import { SqlFailure, type Rows } from '../connection.ts';
 import type { ClusterStatement } from './cluster-statement.ts';
 import type { LocalConnection } from './local-connection.ts';
 import type { LocalTransaction } from './local-transaction.ts';
-import type { NodeThread } from './node-thread.ts';
+import type { Handle } from './handle.ts';
 import { readOnly } from './refusals.ts';
 import type { SchemaCopy } from './schema-copy.ts';
 import { changesConnection, isOn, withLatest, type Settings } from './settings.ts';
@@ -27,11 +27,9 @@ const IS_NEW = 'SELECT schema_version = 2 AND NOT EXISTS (SELECT 1 FROM main.sql
 const SIZES: ReadonlySet<string> = new Set(['schema_version', 'page_count', 'freelist_count']);
 
 interface Parts {
-  readonly thread: NodeThread;
-  /** Of the opened database. */
-  readonly id: number;
+  readonly handle: Handle;
   readonly settings: Settings;
-  readonly near: LocalConnection;
+  readonly local: LocalConnection;
   readonly transaction: LocalTransaction;
   readonly schema: SchemaCopy;
 }
@@ -48,21 +46,21 @@ export class Pragmas {
 
   /** `asUsual` runs the PRAGMA like any other statement. */
   run<T>(statement: ClusterStatement, execution: Execution<T>, asUsual: () => T): T {
-    const { thread, id, settings, near, transaction, schema } = this.#parts;
+    const { handle, settings, local, transaction, schema } = this.#parts;
     const { sql, pragma, answered } = statement;
     if (pragma === undefined) return asUsual();
     if (answered !== undefined) {
       const before = settings.timeoutMs;
       const row = settings.run(pragma);
-      if (settings.timeoutMs !== before) thread.call('wait', id, settings.timeoutMs);
+      if (settings.timeoutMs !== before) handle.call('wait', settings.timeoutMs);
       return execution.answer({ names: answered, rows: answered.length > 0 ? [row] : [] });
     }
     this.flush();
-    const inTransaction = thread.isInTransaction(id);
+    const inTransaction = handle.transaction !== 'none';
     if (changesConnection(pragma, inTransaction)) {
-      const result = transaction.isOpen ? execution.local() : execution.atLeader();
-      if (transaction.isOpen) this.#unsent = withLatest(this.#unsent, sql);
-      near.set(sql);
+      const result = handle.transaction === 'local' ? execution.local() : execution.atLeader();
+      if (handle.transaction === 'local') this.#unsent = withLatest(this.#unsent, sql);
+      local.set(sql);
       schema.set(sql);
       return result;
     }
@@ -73,11 +71,11 @@ export class Pragmas {
       if (name === 'optimize' || setsAutoVacuum) return execution.answer(NO_ROWS);
       if (!statement.isReadOnly || name === 'delete_database') throw readOnly();
     }
-    if (name === 'delete_database' && transaction.isOpen) transaction.leave();
+    if (name === 'delete_database' && handle.transaction === 'local') transaction.leave();
     if (SIZES.has(name) && value === undefined && this.#isNew) return execution.answer({ names: [name], rows: [[0]] });
     if (name === 'defer_foreign_keys' && value !== undefined && !inTransaction) {
       const result = execution.atLeader();
-      near.defersKeys = isOn(value);
+      local.defersKeys = isOn(value);
       return result;
     }
     if (!setsAutoVacuum || inTransaction || ['0', 'none'].includes(value) || !this.#isNew) return asUsual();
@@ -88,9 +86,9 @@ export class Pragmas {
 
   /** Must be called before the leader runs a statement. */
   flush(): void {
-    const { thread, id } = this.#parts;
-    while (this.#unsent.length > 0 && !thread.isInTransaction(id)) {
-      thread.call('run', id, this.#unsent[0]!, []);
+    const { handle } = this.#parts;
+    while (this.#unsent.length > 0 && handle.transaction === 'none') {
+      handle.call('run', this.#unsent[0]!, []);
       this.#unsent.shift();
     }
   }
@@ -98,19 +96,18 @@ export class Pragmas {
   /** Whether the database is as `CREATE` has left it. */
   get #isNew(): boolean {
     if (this.#isUsed) return false;
-    const { thread, id, transaction } = this.#parts;
-    const { rows } = transaction.isOpen
-      ? transaction.rows(IS_NEW, [], true, 1)
-      : thread.call('rows', id, IS_NEW, [], 1);
+    const { handle, transaction } = this.#parts;
+    const { rows } =
+      handle.transaction === 'local' ? transaction.rows(IS_NEW, [], true, 1) : handle.call('rows', IS_NEW, [], 1);
     this.#isUsed = rows[0]![0] !== 1n;
     return !this.#isUsed;
   }
 
   /** After the first table, which `CREATE` has made, only VACUUM can switch `auto_vacuum` on. */
   #vacuum(): void {
-    const { thread, id } = this.#parts;
+    const { handle } = this.#parts;
     try {
-      thread.call('run', id, 'VACUUM', []);
+      handle.call('run', 'VACUUM', []);
     } catch (error) {
       // Members that run C dqlite cannot shrink a database. Then the setting stays off, and reads as 0.
       if (!(error instanceof SqlFailure) || error.sqliteCode !== SQLITE_IOERR_WRITE) throw error;

@@ -5,8 +5,7 @@
 
 import type { Client } from '../../client/index.ts';
 import type { CopiedPages, CopyReceiver, CopyStream } from '../../client/internal.ts';
-import { Changes } from '../../engine/database/changes.ts';
-import { SharedReaders } from '../../engine/database/shared-readers.ts';
+import { Changes, SharedReaders } from '../../engine/local.ts';
 import type { ThreadHost } from '../../host/index.ts';
 import { mailTo, type MessagePort } from '../../host/mailbox.ts';
 import { AppliedIndex } from '../../lib/applied-index.ts';

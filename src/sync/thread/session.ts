@@ -37,7 +37,7 @@ import { createsTemporary } from '../cluster/placement.ts';
 import { pragmaOf } from '../cluster/words.ts';
 import { isLoss, LeaderLink, type LinkHost } from './leader-link.ts';
 import { hasRun, isLocked, mayRepeat, withoutEffect } from './repeats.ts';
-import { TransactionState } from '../cluster/transaction-state.ts';
+import { TransactionState } from './transaction-state.ts';
 
 /** What a statement has returned. */
 interface Result {

@@ -1,0 +1,52 @@
+/** Compiled statements of a connection in the application's thread. */
+
+import type { Connection, Statement } from '../../sqlite/index.ts';
+import { StatementCache } from '../text/statement-cache.ts';
+
+/** A database that this thread reads in shared memory (`InProcessReplica`). */
+export interface ReadableReplica {
+  /** May run `work` several times. Returns undefined if commits have invalidated every run. */
+  read<T>(work: (connection: Connection) => T): T | undefined;
+}
+
+interface Entry {
+  readonly connection: Connection;
+  readonly statement: Statement | undefined;
+}
+
+/** Finalizes a statement, unless it is gone with its connection or its SQLite instance. */
+export function finalize({ connection, statement }: Entry): void {
+  const { sqlite, closed } = connection;
+  if (sqlite.broken === undefined && !closed) sqlite.run(() => statement?.finalize());
+}
+
+export class LocalStatementCache<T extends Entry> extends StatementCache<T> {
+  readonly #replica: ReadableReplica;
+
+  constructor(replica: ReadableReplica) {
+    super(finalize);
+    this.#replica = replica;
+  }
+
+  /** Without a `cookie`, entries survive schema changes: SQLite recompiles their statements. */
+  override get(key: string, cookie = 0): T | undefined {
+    const entry = super.get(key, cookie);
+    return entry?.connection.sqlite.broken === undefined ? entry : undefined;
+  }
+
+  /**
+   * Compiles and caches a statement in a separate read. An invalidated read may have seen a torn schema, so its statement
+   * is discarded and the result is undefined.
+   */
+  compile(key: string, compile: (connection: Connection) => T): T | undefined {
+    const attempts: T[] = [];
+    let entry: T | undefined;
+    try {
+      entry = this.#replica.read(connection => attempts[attempts.push(compile(connection)) - 1]);
+    } finally {
+      for (const attempt of attempts) if (attempt !== entry) finalize(attempt);
+    }
+    if (entry !== undefined) this.set(key, entry);
+    return entry;
+  }
+}

@@ -1,0 +1,59 @@
+/** A database that the application has opened in the node's thread, and the state of its transaction. */
+
+import type { Calls, Opening } from './messages.ts';
+import { valueOf, type NodeThread } from './node-thread.ts';
+import type { TransactionPlace } from './route.ts';
+
+type Method = Exclude<keyof Calls, 'start' | 'open' | 'end'>;
+type Arguments<M extends Method> = Calls[M] extends (id: number, ...values: infer Values) => unknown ? Values : never;
+
+export class Handle {
+  /** Responses switch between `none` and `leader`. `LocalTransaction` takes a transaction over, and gives it back. */
+  transaction: TransactionPlace = 'none';
+  /** Whether the leader of the last call runs C dqlite or a version before 0.3.0. */
+  isLeaderOld = false;
+  isClosed = false;
+  readonly #thread: NodeThread;
+  readonly #id: number;
+  readonly #database: string;
+
+  constructor(thread: NodeThread, opening: Opening) {
+    this.#thread = thread;
+    this.#database = opening.database;
+    this.#id = valueOf(thread.exchange('open', [opening])) as number;
+    thread.behind.set(opening.database, true);
+  }
+
+  /** Whether the local replica may lack something that the application has written, through any handle. */
+  get isBehind(): boolean {
+    return this.#thread.behind.get(this.#database)!;
+  }
+
+  /** Blocks until the node's thread responds. Throws SqlFailure. */
+  call<M extends Method>(method: M, ...values: Arguments<M>): ReturnType<Calls[M]> {
+    const answer = this.#thread.exchange(method, [this.#id, ...values]);
+    const { inTransaction, isBehind, isLeaderOld } = answer;
+    this.isLeaderOld = isLeaderOld;
+    if (this.transaction !== 'local') this.transaction = inTransaction ? 'leader' : 'none';
+    this.#thread.behind.set(this.#database, isBehind);
+    return valueOf(answer) as ReturnType<Calls[M]>;
+  }
+
+  /** Waits for a lock. Its previous owner may have written to any database, so all others count as behind. */
+  lock(...values: Arguments<'lock'>): void {
+    this.call('lock', ...values);
+    const { behind } = this.#thread;
+    for (const database of behind.keys()) if (database !== this.#database) behind.set(database, true);
+  }
+
+  /** Must be called before and after each statement that runs in this thread under the write lock. */
+  works(): void {
+    this.#thread.works(this.#id);
+  }
+
+  close(): void {
+    this.isClosed = true;
+    this.transaction = 'none';
+    this.call('close');
+  }
+}

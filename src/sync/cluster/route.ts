@@ -1,0 +1,42 @@
+/** Decides where a statement of the synchronous driver runs (design rules, "Two connections, one state"). */
+
+import type { Place } from './placement.ts';
+
+/** Where the connection's transaction is open. */
+export type TransactionPlace = 'none' | 'local' | 'leader';
+
+/**
+ * - `replica`: a lock-free read in this thread, if the replica is up to date.
+ * - `replica only`: the same, but it waits for the replica, because the leader could not run the read.
+ * - `locked replica`: a linearizable read in this thread, while other writers wait.
+ * - `transaction`: in the transaction that is open in this thread.
+ * - `autocommit`: in this thread, under the write lock.
+ * - `leader`: on the connection at the leader.
+ */
+export type Step = 'replica' | 'replica only' | 'locked replica' | 'transaction' | 'autocommit' | 'leader';
+
+export interface Routed {
+  /** It only reads, the caller wants its rows, and it does not use `changes()` or `last_insert_rowid()`. */
+  readonly isQuery: boolean;
+  readonly isDrop: boolean;
+  readonly place: Place;
+}
+
+/**
+ * Returns the ways to run a statement, in the order in which they are tried. A step after `leader` is tried only if the
+ * leader lacks a user function, which a trigger, view or index may call.
+ */
+export function route(
+  { isQuery, isDrop, place }: Routed,
+  transaction: TransactionPlace,
+  reads: 'local' | 'leader',
+): Step[] {
+  if (transaction === 'local') return ['transaction'];
+  if (transaction === 'leader' || place === 'leader') return place === 'local' ? [] : ['leader'];
+  // Only the connection that drops a table counts the rows that its foreign keys delete.
+  const steps: Step[] = place === 'any' && !isDrop ? ['leader', 'autocommit'] : ['autocommit', 'leader'];
+  if (place === 'local') steps.pop();
+  if (!isQuery) return steps;
+  if (reads === 'local') return [place === 'any' ? 'replica' : 'replica only', ...steps];
+  return place === 'any' ? steps : ['locked replica', ...steps];
+}

@@ -1,0 +1,60 @@
+/** The state of the transaction on the connection at the leader. */
+
+import type { StatementText } from '../../lib/sql/statements.ts';
+import { Savepoints } from '../cluster/savepoints.ts';
+
+/**
+ * `lost`: the cluster has rolled the transaction back, and the application has not ended it yet. Its other statements must
+ * fail: each of them would be committed alone. `failed`: COMMIT has failed, and nothing is open any more. Applications send
+ * ROLLBACK then.
+ */
+type Phase = 'none' | 'open' | 'lost' | 'failed';
+
+export class TransactionState {
+  #phase: Phase = 'none';
+  readonly #savepoints = new Savepoints();
+  /** Why it was lost. */
+  cause = '';
+
+  /** Whether the program is in a transaction. */
+  get isOpen(): boolean {
+    return this.#phase === 'open' || this.#phase === 'lost';
+  }
+
+  get isLost(): boolean {
+    return this.#phase === 'lost';
+  }
+
+  /** Whether ROLLBACK has nothing to do. */
+  get isRolledBack(): boolean {
+    return this.#phase === 'lost' || this.#phase === 'failed';
+  }
+
+  /** Must be called after each statement that has succeeded. */
+  ran(text: string, statement: StatementText): void {
+    const { kind } = statement;
+    if (kind === 'rollback' || this.isEnd(text, statement)) return this.ended();
+    if (kind === 'begin' || kind === 'savepoint') this.#phase = 'open';
+    this.#savepoints.ran(text, statement);
+  }
+
+  isEnd(text: string, statement: StatementText): boolean {
+    return this.#savepoints.isEnd(text, statement);
+  }
+
+  ended(): void {
+    this.#phase = 'none';
+    this.#savepoints.clear();
+  }
+
+  lost(cause: string): void {
+    this.#phase = 'lost';
+    this.cause = cause;
+  }
+
+  /** COMMIT has failed and ended the transaction. */
+  failed(): void {
+    this.ended();
+    this.#phase = 'failed';
+  }
+}
