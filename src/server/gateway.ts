@@ -1,6 +1,6 @@
 /**
- * Serves one client connection: answers its requests in order, one at a time (wire spec section 1.6 and sections 3 to
- * 5). Where versions of dqlite differ, it does what 1.18.6 does.
+ * Flow control of one client connection: runs its requests in order, one at a time, and streams the responses (wire spec
+ * section 1.6). `dispatcher.ts` implements the requests.
  *
  * Further requests wait in the connection, with two exceptions:
  * - An INTERRUPT directly behind the running request stops rows that are being sent, or a write that waits for the lock.
@@ -9,49 +9,22 @@
  */
 
 import { DecodeError } from '../lib/bytes.ts';
-import {
-  DQLITE_PARSE,
-  SQLITE_BUSY,
-  SQLITE_CANTOPEN,
-  SQLITE_ERROR,
-  SQLITE_IOERR_NOT_LEADER,
-  SQLITE_TOOBIG,
-} from '../lib/sqlite-codes.ts';
-import {
-  bytesKey,
-  nameDefect,
-  executionRequest,
-  noDatabase,
-  noStatement,
-  SqliteError,
-  type Answer,
-  type RowSource,
-  type Session,
-} from '../engine/index.ts';
+import { DQLITE_PARSE, SQLITE_IOERR_NOT_LEADER, SQLITE_TOOBIG } from '../lib/sqlite-codes.ts';
+import { SqliteError, type RowSource } from '../engine/index.ts';
 import {
   decodeRequest,
-  encodeResponse,
   requestType,
   UnsupportedRequestError,
-  writeEmpty,
   writeFailure,
-  writeResult,
   type Frame,
   type Request,
 } from '../protocol/client/index.ts';
-import { CopySender } from './copy-sender.ts';
-import { answerDriverRequest } from './driver-requests.ts';
-import { DumpStream, type PieceSource } from './dump.ts';
-import { agree, type Agreement } from './features.ts';
+import { Dispatcher, type Responder } from './dispatcher.ts';
+import type { PieceSource } from './dump.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
-import { answerNodeRequest } from './node-requests.ts';
 import { Outlet, type HeldAnswer } from './outlet.ts';
-import { prepareRefusal } from './prepare-refusal.ts';
-import { FileReceiver } from './receiver.ts';
 import type { ClientStream } from './stream.ts';
 
-/** Sent in the answer to CLIENT, as C dqlite does. Nothing enforces it. */
-const HEARTBEAT_TIMEOUT_MS = 15_000;
 /**
  * About how many bytes of rows or of a dump are produced at a time. Other connections have their turn before the next
  * piece.
@@ -66,50 +39,30 @@ const MAX_SMALL_PIECE = 2 * PIECE_SIZE;
 const HALF_CLOSED_MS = 5000;
 /** Limit of requests served for one client before other connections have their turn. */
 const REQUESTS_PER_TURN = 100;
-/** The longest time of a timer. */
-const MAX_TIME_MS = 2 ** 31 - 1;
 
-export class Gateway implements Answer {
+export class Gateway implements Responder {
   readonly #inbound: ClientStream;
   readonly #node: GatewayNode;
-  readonly #legacy: boolean;
-  readonly #requester: Requester;
-  /** What was agreed upon with the client. The dialect applies to databases that it opens from now on. */
-  #agreement: Omit<Agreement, 'granted'>;
-  /** Must be called when a client that may read this node's copy has gone. */
-  #readerGone: (() => void) | undefined = undefined;
-  #session: Session | undefined = undefined;
-  /** The name of the database that the client opened last, as a byte string. */
-  #key: string | undefined = undefined;
-  /** Takes the SQLite file that the client sends. */
-  readonly #receiver: FileReceiver;
+  readonly #dispatcher: Dispatcher;
   /** The answer that is being sent piece by piece. */
   #source: PieceSource | undefined = undefined;
   readonly #outlet: Outlet;
   /** While the complete answer to a read waits for its confirmation: lets the outlet hold it, and ends the request. */
   #setAside: (() => void) | undefined = undefined;
-  /** The running request, for answers that depend on it. */
-  #request: Request | undefined = undefined;
   #busy = false;
   #processing = false;
   #clientEnded = false;
-  #gone = false;
+  isGone = false;
   #isLeaving = false;
-  /** The last answer to LEADER named this node, so the client expects the leader's data. */
-  #hasClaimedToLead = false;
 
   constructor(inbound: ClientStream, node: GatewayNode, legacy: boolean, requester: Requester) {
-    this.#requester = requester;
     this.#inbound = inbound;
     this.#node = node;
-    this.#legacy = legacy;
+    this.#dispatcher = new Dispatcher(this, inbound, node, legacy, requester);
     this.#outlet = new Outlet(inbound, node.engine, node.writer, () => {
       if (this.#outlet.isCongested) this.drained();
       else if (!this.#busy) this.#process();
     });
-    this.#receiver = new FileReceiver(node.engine, requester.user);
-    const dialect = { storedValues: false, strictNames: !node.doubleQuotedStrings };
-    this.#agreement = { dialect, statesKeptRows: false, hasLockTimeout: false };
   }
 
   // --- Events of the connection ---------------------------------------------------------------------------------
@@ -129,20 +82,19 @@ export class Gateway implements Answer {
 
   ended(): void {
     this.#clientEnded = true;
-    this.#session?.withdraw();
+    this.#dispatcher.session?.withdraw();
     this.#process();
-    if (this.#busy && !this.#gone) this.#node.clock.setTimer(HALF_CLOSED_MS, () => this.#session?.endResult());
+    if (this.#busy && !this.isGone)
+      this.#node.clock.setTimer(HALF_CLOSED_MS, () => this.#dispatcher.session?.endResult());
   }
 
   closed(): void {
-    this.#gone = true;
+    this.isGone = true;
     this.#outlet.close();
     const source = this.#source;
     this.#source = undefined;
     source?.close();
-    this.#receiver.close();
-    this.#readerGone?.();
-    this.#session?.forget(noDatabase());
+    this.#dispatcher.close();
   }
 
   leave(): void {
@@ -167,7 +119,7 @@ export class Gateway implements Answer {
   #process(): void {
     if (this.#processing) return;
     this.#processing = true;
-    for (let served = 0; !this.#busy && !this.#gone && (!this.#outlet.holdsAnswers || this.#mayRunAhead()); served++) {
+    for (let served = 0; !this.#busy && !this.isGone && (!this.#outlet.holdsAnswers || this.#mayRunAhead()); served++) {
       if (served === REQUESTS_PER_TURN) {
         this.#processing = false;
         this.#node.clock.defer(() => this.#process());
@@ -180,11 +132,11 @@ export class Gateway implements Answer {
     }
     this.#processing = false;
     if (this.#busy) this.#lookForInterrupt();
-    else if (this.#gone || this.#outlet.holdsAnswers) return;
+    else if (this.isGone || this.#outlet.holdsAnswers) return;
     else if (this.#clientEnded) this.#inbound.finish();
     // A client that has sent a request meanwhile takes this for the answer, and knows that the request had no effect. One
     // that writes in a transaction may finish it.
-    else if (this.#isLeaving && this.#session?.ownsWriteLock !== true)
+    else if (this.#isLeaving && this.#dispatcher.session?.ownsWriteLock !== true)
       this.#finishWith(SQLITE_IOERR_NOT_LEADER, 'this node is shutting down');
   }
 
@@ -210,243 +162,30 @@ export class Gateway implements Answer {
 
   #serve(frame: Frame): void {
     if (frame.body.length === 0) {
-      this.#answerFailure(DQLITE_PARSE, 'a request must have a body');
+      this.#dispatcher.fail(DQLITE_PARSE, 'a request must have a body');
       return;
     }
     let request: Request;
     try {
       request = decodeRequest(frame.type, frame.schema, frame.body);
     } catch (error) {
-      if (error instanceof UnsupportedRequestError) this.#answerFailure(error.failure.code, error.failure.message);
+      if (error instanceof UnsupportedRequestError) this.#dispatcher.fail(error.failure.code, error.failure.message);
       else if (error instanceof DecodeError) this.#inbound.drop();
       else throw error;
       return;
     }
-    this.#request = request;
-    this.#dispatch(request);
-  }
-
-  #dispatch(request: Request): void {
-    const node = this.#node;
-    switch (request.kind) {
-      case 'client': {
-        node.greeted(request.id);
-        const agreement = agree(request.id, request.features, node.clusterId());
-        if (agreement !== undefined) this.#agreement = agreement;
-        if (agreement?.dialect.isLocal === true) this.#readerGone ??= node.readerCame();
-        const { features, cluster } = agreement?.granted ?? {};
-        encodeResponse(node.writer, { kind: 'welcome', heartbeatTimeoutMs: HEARTBEAT_TIMEOUT_MS, features, cluster });
-        return this.#sendAnswer();
-      }
-      case 'open':
-        return this.#whenServing(() => this.#attempt(() => this.#open(request)));
-      case 'prepare':
-      case 'execSql':
-      case 'querySql':
-      case 'exec':
-      case 'query':
-        return this.#whenServing(() => this.#execute(request));
-      case 'finalize':
-        return this.#attempt(() => this.#finalize(request.database, request.statement));
-      case 'interrupt':
-        return this.#answerEmpty();
-      case 'connect':
-        return this.#inbound.takeOver(connection =>
-          node.peerConnected(connection, { id: request.id, address: request.address }, request.cluster),
-        );
-      case 'http':
-        return this.#inbound.takeOver(connection => node.httpConnected(connection));
-      case 'dump':
-        return this.#dump(request.name);
-      case 'upload':
-        return this.#whenServing(() => this.#attempt(() => this.#receive(request)));
-      case 'changes':
-        return this.#whenServing(() => this.#attempt(() => this.#shipPages(request)));
-      case 'session':
-      case 'tag':
-      case 'outcome':
-        return this.#whenServing(() => this.#answerDriver(request));
-      case 'follow':
-        return this.#attempt(() => this.#inbound.takeOver(CopySender.prepare(node, this.#requester, request)));
-      case 'heartbeat':
-        // Never reached: `decodeRequest` refuses this request.
-        return this.#answerFailure(DQLITE_PARSE, 'unrecognized request type');
-      case 'readIndex':
-        if (this.#answerIndexUnderLock(request.id)) return;
-        break;
-      case 'leader':
-        this.#hasClaimedToLead = node.leader()?.id === node.id;
-        break;
-      default:
-    }
-    return answerNodeRequest(request, node, this.#requester, this.#legacy, () => this.#sendAnswer());
-  }
-
-  /**
-   * Answers READINDEX for a transaction that holds the write lock on a committed version. This needs no confirmation of
-   * leadership: the transaction's reads and its COMMIT have their own. Returns false for any other READINDEX.
-   */
-  #answerIndexUnderLock(member: bigint): boolean {
-    const node = this.#node;
-    const session = this.#openSession();
-    if (session?.ownsWriteLock !== true || session.client.database.hasUncommitted) return false;
-    if (!node.getsData(member)) return false;
-    const index = node.commitIndex();
-    // Version 0.3.0 does not wait for the index while its own node believes that it leads.
-    if (node.knowsThisLeader(member)) session.client.assumedBase = index;
-    encodeResponse(node.writer, { kind: 'readIndex', index });
-    this.#sendAnswer();
-    return true;
-  }
-
-  /** Any member sends its own copy. But a client that came for the leader must not get the data of a deposed one. */
-  #dump(name: Uint8Array): void {
-    const { engine } = this.#node;
-    const send = (refusal?: SqliteError): void => {
-      if (this.#gone) return;
-      if (refusal !== undefined) return this.failed(refusal);
-      this.#attempt(() => {
-        this.#source = DumpStream.of(engine, name, this.#requester.user);
-        this.#sendPiece(this.#source);
-      });
-    };
-    if (this.#hasClaimedToLead) engine.whenReady(() => engine.whenSendable(send));
-    else send();
-  }
-
-  /** Runs `work`. If it throws SqliteError, that is the answer. */
-  #attempt(work: () => void): void {
-    try {
-      work();
-    } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
-      this.failed(error);
-    }
-  }
-
-  /**
-   * Runs `work` if this node leads, otherwise refuses the request. A new leader first waits until it is ready. For a
-   * client with local reads, it is enough that this node has data.
-   */
-  #whenServing(work: () => void): void {
-    const { engine } = this.#node;
-    if (this.#agreement.dialect.isLocal === true) {
-      if (this.#node.getsData(this.#node.id)) return engine.whenReadable(() => this.#gone || work());
-      return this.#answerFailure(SQLITE_IOERR_NOT_LEADER, 'this node holds no data');
-    }
-    if (engine.isReady) return work();
-    engine.whenReady(() => {
-      if (this.#gone) return;
-      const refusal = engine.refusal();
-      if (refusal === undefined) work();
-      else this.failed(refusal);
-    });
-  }
-
-  #open({ name, flags }: Extract<Request, { kind: 'open' }>): void {
-    if (this.#openSession() !== undefined) {
-      return this.#answerFailure(SQLITE_BUSY, 'a database for this connection is already open');
-    }
-    const defect = nameDefect(name);
-    if (defect !== undefined) return this.#answerFailure(SQLITE_CANTOPEN, defect);
-    this.#key = bytesKey(name);
-    const { user, peer } = this.#requester;
-    this.#session = this.#node.engine.open(this.#key, this.#agreement.dialect, user, peer);
-    if (this.#agreement.hasLockTimeout) this.#session.client.lockTimeoutMs = Math.min(Number(flags), MAX_TIME_MS);
-    encodeResponse(this.#node.writer, { kind: 'db', database: 0 });
-    return this.#sendAnswer();
-  }
-
-  /**
-   * Returns the session. Returns undefined if there is none, or if the server has closed it, for instance when it lost
-   * leadership. Then the client must send OPEN again.
-   */
-  #openSession(): Session | undefined {
-    if (this.#session?.isClosed === true) this.#session = undefined;
-    return this.#session;
-  }
-
-  #execute(request: Extract<Request, { kind: 'prepare' | 'exec' | 'query' | 'execSql' | 'querySql' }>): void {
-    const session = request.database === 0 ? this.#openSession() : undefined;
-    if (session === undefined) return this.failed(this.#node.engine.rights.whyClosed(this.#requester.user, this.#key));
-    switch (request.kind) {
-      case 'exec':
-      case 'query': {
-        const prepared = session.prepared(request.statement);
-        if (prepared === undefined) return this.failed(noStatement());
-        return session.execute(executionRequest(prepared, request.kind, request.parameters), this);
-      }
-      case 'execSql':
-      case 'querySql': {
-        const { sql, parameters } = request;
-        const mode = request.kind === 'execSql' ? 'script' : 'query';
-        return session.execute(executionRequest(session.text(sql), mode, parameters), this);
-      }
-      case 'prepare': {
-        const refusal = prepareRefusal(this.#node.engine, session, request.sql.length);
-        if (refusal !== undefined) return this.#answerFailure(SQLITE_ERROR, refusal);
-        const text = session.text(request.sql);
-        const mayHaveTail = request.schema === 1;
-        return session.execute(executionRequest(text, 'prepare', undefined, { mayHaveTail }), this);
-      }
-    }
-  }
-
-  #finalize(database: number, statement: number): void {
-    const session = database === 0 ? this.#openSession() : undefined;
-    if (session === undefined) return this.failed(noDatabase());
-    session.finalize(statement);
-    return this.#answerEmpty();
-  }
-
-  #shipPages(request: Extract<Request, { kind: 'changes' }>): void {
-    const session = request.database === 0 ? this.#openSession() : undefined;
-    if (session === undefined) throw noDatabase();
-    session.shipPages(request, this.#node.commitIndex());
-    this.#answerEmpty();
-  }
-
-  #answerDriver(request: Parameters<typeof answerDriverRequest>[0]): void {
-    const session = this.#openSession();
-    if (session === undefined || session.isLocal) return this.failed(noDatabase());
-    answerDriverRequest(request, session, this.#node, response => {
-      if (response instanceof SqliteError) return this.failed(response);
-      encodeResponse(this.#node.writer, response);
-      this.#sendAnswer();
-    });
-  }
-
-  #receive(piece: Extract<Request, { kind: 'upload' }>): void {
-    this.#receiver.add(piece, error => (error === undefined ? this.#answerEmpty() : this.failed(error)));
+    this.#dispatcher.dispatch(request);
   }
 
   // --- Answers --------------------------------------------------------------------------------------------------
 
-  prepared(parameterCount: number, tail: number): void {
-    const request = this.#request;
-    const session = this.#openSession();
-    if (request?.kind !== 'prepare') return;
-    if (session === undefined) return this.failed(noDatabase());
-    // Copy the text: a view would keep all bytes that arrived with it in memory.
-    const sql = new Uint8Array(request.sql.subarray(0, tail));
-    const statement = session.addPrepared(session.text(sql));
-    const tailOffset = request.schema === 1 ? tail : undefined;
-    encodeResponse(this.#node.writer, { kind: 'stmt', database: 0, statement, parameterCount, tailOffset });
-    this.#sendAnswer();
-  }
-
-  result(lastInsertId: bigint, changes: number, newRowids?: readonly bigint[]): void {
-    writeResult(this.#node.writer, lastInsertId, changes, newRowids);
-    this.#sendAnswer();
-  }
-
-  failed(error: SqliteError): void {
-    writeFailure(this.#node.writer, error.code, error.message, error.keptRows && this.#agreement.statesKeptRows);
-    this.#sendAnswer();
+  stream(source: PieceSource): void {
+    this.#source = source;
+    this.#sendPiece(source);
   }
 
   rows(source: RowSource): void {
-    if (this.#gone) return source.close();
+    if (this.isGone) return source.close();
     const { writer } = this.#node;
     this.#source = source;
     const done = this.#fill(source);
@@ -456,7 +195,7 @@ export class Gateway implements Answer {
     let isSendable = false;
     source.whenSendable(error => {
       isSendable = true;
-      if (held !== undefined) return this.#gone || this.#outlet.release(held, error);
+      if (held !== undefined) return this.isGone || this.#outlet.release(held, error);
       this.#outlet.countUnread(0);
       if (this.#source !== source) return; // interrupted, or the client has gone
       this.#setAside = undefined;
@@ -464,7 +203,7 @@ export class Gateway implements Answer {
         writer.clear();
         this.#source = undefined;
         source.close();
-        this.failed(error);
+        this.#dispatcher.failed(error);
         return;
       }
       if (first !== undefined) writer.raw(first);
@@ -515,7 +254,7 @@ export class Gateway implements Answer {
     if (done) {
       this.#source = undefined;
       source.close();
-      return this.#sendAnswer();
+      return this.sendAnswer();
     }
     // Rows that wait behind held answers would fill the memory.
     if (this.#outlet.holdsAnswers) this.#outlet.isCongested = true;
@@ -524,25 +263,15 @@ export class Gateway implements Answer {
     else source.whenMore(() => this.#sendPiece(source));
   }
 
-  #answerEmpty(): void {
-    writeEmpty(this.#node.writer);
-    this.#sendAnswer();
-  }
-
-  #answerFailure(code: number, message: string): void {
-    writeFailure(this.#node.writer, code, message);
-    this.#sendAnswer();
-  }
-
   /** Sends what is still in the writer, which ends the answer. Then serves the next request. */
-  #sendAnswer(): void {
+  sendAnswer(): void {
     const { writer } = this.#node;
-    if (this.#gone) {
+    if (this.isGone) {
       writer.clear();
       return;
     }
     this.#outlet.send();
-    this.#request = undefined;
+    this.#dispatcher.request = undefined;
     // Serve no more requests of a client that does not read. Its answers would fill the memory.
     if (!this.#outlet.mustWait()) this.#next();
   }
@@ -563,7 +292,7 @@ export class Gateway implements Answer {
       this.#source = undefined;
       this.#outlet.isCongested = false;
       source.close();
-    } else if (this.#session?.interrupt() !== 'stopped') {
+    } else if (this.#dispatcher.session?.interrupt() !== 'stopped') {
       return;
     }
     // `#process` answers the INTERRUPT with EMPTY. The stopped request gets no other answer.

@@ -1,0 +1,314 @@
+/**
+ * Implements the requests of one client connection (wire spec sections 3 to 5). Where versions of dqlite differ, it follows
+ * 1.18.6.
+ */
+
+import {
+  DQLITE_PARSE,
+  SQLITE_BUSY,
+  SQLITE_CANTOPEN,
+  SQLITE_ERROR,
+  SQLITE_IOERR_NOT_LEADER,
+} from '../lib/sqlite-codes.ts';
+import {
+  bytesKey,
+  nameDefect,
+  executionRequest,
+  noDatabase,
+  noStatement,
+  SqliteError,
+  type Answer,
+  type RowSource,
+  type Session,
+} from '../engine/index.ts';
+import { encodeResponse, writeEmpty, writeFailure, writeResult, type Request } from '../protocol/client/index.ts';
+import { CopySender } from './copy-sender.ts';
+import { answerDriverRequest } from './driver-requests.ts';
+import { DumpStream, type PieceSource } from './dump.ts';
+import { agree, type Agreement } from './features.ts';
+import type { GatewayNode, Requester } from './gateway-node.ts';
+import { answerNodeRequest } from './node-requests.ts';
+import { prepareRefusal } from './prepare-refusal.ts';
+import { FileReceiver } from './receiver.ts';
+import type { ClientStream } from './stream.ts';
+
+/** Sent in the answer to CLIENT, as C dqlite does. Nothing enforces it. */
+const HEARTBEAT_TIMEOUT_MS = 15_000;
+/** The longest delay of a timer. */
+const MAX_TIME_MS = 2 ** 31 - 1;
+
+/** Sends the response to the running request. Each method ends the request. */
+export interface Responder {
+  readonly isGone: boolean;
+  /** Sends the content of the node's writer. */
+  sendAnswer(): void;
+  stream(source: PieceSource): void;
+  rows(source: RowSource): void;
+}
+
+export class Dispatcher implements Answer {
+  session: Session | undefined = undefined;
+  /** The running request. */
+  request: Request | undefined = undefined;
+  readonly #responder: Responder;
+  readonly #inbound: ClientStream;
+  readonly #node: GatewayNode;
+  readonly #legacy: boolean;
+  readonly #requester: Requester;
+  /** The negotiated features. The dialect applies to databases that it opens from now on. */
+  #agreement: Omit<Agreement, 'granted'>;
+  /** Must be called when a client that may read the local replica has disconnected. */
+  #readerGone: (() => void) | undefined = undefined;
+  /** The name of the database that the client opened last, as a byte string. */
+  #key: string | undefined = undefined;
+  /** Receives uploaded SQLite files. */
+  readonly #receiver: FileReceiver;
+  /** The last answer to LEADER named this node, so the client expects the leader's data. */
+  #hasClaimedToLead = false;
+
+  constructor(responder: Responder, inbound: ClientStream, node: GatewayNode, legacy: boolean, requester: Requester) {
+    this.#responder = responder;
+    this.#inbound = inbound;
+    this.#node = node;
+    this.#legacy = legacy;
+    this.#requester = requester;
+    this.#receiver = new FileReceiver(node.engine, requester.user);
+    const dialect = { storedValues: false, strictNames: !node.doubleQuotedStrings };
+    this.#agreement = { dialect, statesKeptRows: false, hasLockTimeout: false };
+  }
+
+  close(): void {
+    this.#receiver.close();
+    this.#readerGone?.();
+    this.session?.forget(noDatabase());
+  }
+
+  dispatch(request: Request): void {
+    this.request = request;
+    const node = this.#node;
+    switch (request.kind) {
+      case 'client': {
+        node.greeted(request.id);
+        const agreement = agree(request.id, request.features, node.clusterId());
+        if (agreement !== undefined) this.#agreement = agreement;
+        if (agreement?.dialect.isLocal === true) this.#readerGone ??= node.readerCame();
+        const { features, cluster } = agreement?.granted ?? {};
+        encodeResponse(node.writer, { kind: 'welcome', heartbeatTimeoutMs: HEARTBEAT_TIMEOUT_MS, features, cluster });
+        return this.#responder.sendAnswer();
+      }
+      case 'open':
+        return this.#whenServing(() => this.#attempt(() => this.#open(request)));
+      case 'prepare':
+      case 'execSql':
+      case 'querySql':
+      case 'exec':
+      case 'query':
+        return this.#whenServing(() => this.#execute(request));
+      case 'finalize':
+        return this.#attempt(() => this.#finalize(request.database, request.statement));
+      case 'interrupt':
+        return this.#answerEmpty();
+      case 'connect':
+        return this.#inbound.takeOver(connection =>
+          node.peerConnected(connection, { id: request.id, address: request.address }, request.cluster),
+        );
+      case 'http':
+        return this.#inbound.takeOver(connection => node.httpConnected(connection));
+      case 'dump':
+        return this.#dump(request.name);
+      case 'upload':
+        return this.#whenServing(() => this.#attempt(() => this.#receive(request)));
+      case 'changes':
+        return this.#whenServing(() => this.#attempt(() => this.#shipPages(request)));
+      case 'session':
+      case 'tag':
+      case 'outcome':
+        return this.#whenServing(() => this.#answerDriver(request));
+      case 'follow':
+        return this.#attempt(() => this.#inbound.takeOver(CopySender.prepare(node, this.#requester, request)));
+      case 'heartbeat':
+        // Never reached: `decodeRequest` refuses this request.
+        return this.fail(DQLITE_PARSE, 'unrecognized request type');
+      case 'readIndex':
+        if (this.#answerIndexUnderLock(request.id)) return;
+        break;
+      case 'leader':
+        this.#hasClaimedToLead = node.leader()?.id === node.id;
+        break;
+      default:
+    }
+    return answerNodeRequest(request, node, this.#requester, this.#legacy, () => this.#responder.sendAnswer());
+  }
+
+  /**
+   * Answers READINDEX for a transaction that holds the write lock on a committed version. This needs no confirmation of
+   * leadership: the transaction's reads and its COMMIT have their own. Returns false for any other READINDEX.
+   */
+  #answerIndexUnderLock(member: bigint): boolean {
+    const node = this.#node;
+    const session = this.#openSession();
+    if (session?.ownsWriteLock !== true || session.client.database.hasUncommitted) return false;
+    if (!node.getsData(member)) return false;
+    const index = node.commitIndex();
+    // Version 0.3.0 does not wait for the index while its own node believes that it leads.
+    if (node.knowsThisLeader(member)) session.client.assumedBase = index;
+    encodeResponse(node.writer, { kind: 'readIndex', index });
+    this.#responder.sendAnswer();
+    return true;
+  }
+
+  /** Any member dumps its replica, but a client that expects the leader must not get a deposed leader's data. */
+  #dump(name: Uint8Array): void {
+    const { engine } = this.#node;
+    const send = (refusal?: SqliteError): void => {
+      if (this.#responder.isGone) return;
+      if (refusal !== undefined) return this.failed(refusal);
+      this.#attempt(() => this.#responder.stream(DumpStream.of(engine, name, this.#requester.user)));
+    };
+    if (this.#hasClaimedToLead) engine.whenReady(() => engine.whenSendable(send));
+    else send();
+  }
+
+  /** Runs `work`. If it throws SqliteError, that is the answer. */
+  #attempt(work: () => void): void {
+    try {
+      work();
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      this.failed(error);
+    }
+  }
+
+  /**
+   * Runs `work` if this node is the leader, and rejects the request otherwise. A new leader first waits until it is ready. For a
+   * client with local reads, it is enough that this node has data.
+   */
+  #whenServing(work: () => void): void {
+    const { engine } = this.#node;
+    if (this.#agreement.dialect.isLocal === true) {
+      if (this.#node.getsData(this.#node.id)) return engine.whenReadable(() => this.#responder.isGone || work());
+      return this.fail(SQLITE_IOERR_NOT_LEADER, 'this node holds no data');
+    }
+    if (engine.isReady) return work();
+    engine.whenReady(() => {
+      if (this.#responder.isGone) return;
+      const refusal = engine.refusal();
+      if (refusal === undefined) work();
+      else this.failed(refusal);
+    });
+  }
+
+  #open({ name, flags }: Extract<Request, { kind: 'open' }>): void {
+    if (this.#openSession() !== undefined) {
+      return this.fail(SQLITE_BUSY, 'a database for this connection is already open');
+    }
+    const defect = nameDefect(name);
+    if (defect !== undefined) return this.fail(SQLITE_CANTOPEN, defect);
+    this.#key = bytesKey(name);
+    const { user, peer } = this.#requester;
+    this.session = this.#node.engine.open(this.#key, this.#agreement.dialect, user, peer);
+    if (this.#agreement.hasLockTimeout) this.session.client.lockTimeoutMs = Math.min(Number(flags), MAX_TIME_MS);
+    encodeResponse(this.#node.writer, { kind: 'db', database: 0 });
+    return this.#responder.sendAnswer();
+  }
+
+  /**
+   * Returns the session. Returns undefined if there is none, or if the server has closed it, for instance when it lost
+   * leadership. Then the client must send OPEN again.
+   */
+  #openSession(): Session | undefined {
+    if (this.session?.isClosed === true) this.session = undefined;
+    return this.session;
+  }
+
+  #execute(request: Extract<Request, { kind: 'prepare' | 'exec' | 'query' | 'execSql' | 'querySql' }>): void {
+    const session = request.database === 0 ? this.#openSession() : undefined;
+    if (session === undefined) return this.failed(this.#node.engine.rights.whyClosed(this.#requester.user, this.#key));
+    switch (request.kind) {
+      case 'exec':
+      case 'query': {
+        const prepared = session.prepared(request.statement);
+        if (prepared === undefined) return this.failed(noStatement());
+        return session.execute(executionRequest(prepared, request.kind, request.parameters), this);
+      }
+      case 'execSql':
+      case 'querySql': {
+        const { sql, parameters } = request;
+        const mode = request.kind === 'execSql' ? 'script' : 'query';
+        return session.execute(executionRequest(session.text(sql), mode, parameters), this);
+      }
+      case 'prepare': {
+        const refusal = prepareRefusal(this.#node.engine, session, request.sql.length);
+        if (refusal !== undefined) return this.fail(SQLITE_ERROR, refusal);
+        const text = session.text(request.sql);
+        const mayHaveTail = request.schema === 1;
+        return session.execute(executionRequest(text, 'prepare', undefined, { mayHaveTail }), this);
+      }
+    }
+  }
+
+  #finalize(database: number, statement: number): void {
+    const session = database === 0 ? this.#openSession() : undefined;
+    if (session === undefined) return this.failed(noDatabase());
+    session.finalize(statement);
+    return this.#answerEmpty();
+  }
+
+  #shipPages(request: Extract<Request, { kind: 'changes' }>): void {
+    const session = request.database === 0 ? this.#openSession() : undefined;
+    if (session === undefined) throw noDatabase();
+    session.shipPages(request, this.#node.commitIndex());
+    this.#answerEmpty();
+  }
+
+  #answerDriver(request: Parameters<typeof answerDriverRequest>[0]): void {
+    const session = this.#openSession();
+    if (session === undefined || session.isLocal) return this.failed(noDatabase());
+    answerDriverRequest(request, session, this.#node, response => {
+      if (response instanceof SqliteError) return this.failed(response);
+      encodeResponse(this.#node.writer, response);
+      this.#responder.sendAnswer();
+    });
+  }
+
+  #receive(piece: Extract<Request, { kind: 'upload' }>): void {
+    this.#receiver.add(piece, error => (error === undefined ? this.#answerEmpty() : this.failed(error)));
+  }
+
+  prepared(parameterCount: number, tail: number): void {
+    const request = this.request;
+    const session = this.#openSession();
+    if (request?.kind !== 'prepare') return;
+    if (session === undefined) return this.failed(noDatabase());
+    // Copy the text: a view would keep all bytes that arrived with it in memory.
+    const sql = new Uint8Array(request.sql.subarray(0, tail));
+    const statement = session.addPrepared(session.text(sql));
+    const tailOffset = request.schema === 1 ? tail : undefined;
+    encodeResponse(this.#node.writer, { kind: 'stmt', database: 0, statement, parameterCount, tailOffset });
+    this.#responder.sendAnswer();
+  }
+
+  result(lastInsertId: bigint, changes: number, newRowids?: readonly bigint[]): void {
+    writeResult(this.#node.writer, lastInsertId, changes, newRowids);
+    this.#responder.sendAnswer();
+  }
+
+  failed(error: SqliteError): void {
+    writeFailure(this.#node.writer, error.code, error.message, error.keptRows && this.#agreement.statesKeptRows);
+    this.#responder.sendAnswer();
+  }
+
+  rows(source: RowSource): void {
+    this.#responder.rows(source);
+  }
+
+  #answerEmpty(): void {
+    writeEmpty(this.#node.writer);
+    this.#responder.sendAnswer();
+  }
+
+  fail(code: number, message: string): void {
+    writeFailure(this.#node.writer, code, message);
+    this.#responder.sendAnswer();
+  }
+}
