@@ -1,6 +1,6 @@
 /**
- * A client of one database: runs statements, streams and transactions on connections of a pool, and repeats calls that
- * had no effect.
+ * The public API of a client for one database. `query/statement-runner.ts` runs its statements, and
+ * `transactions/transaction-runner.ts` its transactions.
  */
 
 import {
@@ -22,7 +22,6 @@ import { Cancellation } from './transport/cancellation.ts';
 import { Cluster } from './admin/cluster.ts';
 import { clientChannels, type Channels } from './tracing/events.ts';
 import { Executor } from './query/executor.ts';
-import { Overtaken, withEffect } from './transport/failure.ts';
 import type { Fragment } from './values/fragment.ts';
 import type { ClientHost } from './host.ts';
 import { LeaderFinder } from './transport/leader.ts';
@@ -34,12 +33,13 @@ import { askToken } from './local/read-token.ts';
 import { Reserved } from './pool/reserved.ts';
 import { Retries } from './pool/retries.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
-import { BEGIN, type LeaderSession } from './transport/session.ts';
+import { StatementRunner } from './query/statement-runner.ts';
+import type { LeaderSession } from './transport/session.ts';
 import { rejection, SoleCaller } from './pool/sole-caller.ts';
 import { isTransactionControl } from '../lib/sql/statements.ts';
 import { resultOf, withJson } from './values/result.ts';
 import { runTransaction, type TransactionOwner } from './transactions/transaction-runner.ts';
-import type { Observer, Pinned, Transaction } from './transactions/transaction.ts';
+import type { Pinned, Transaction } from './transactions/transaction.ts';
 import type {
   BatchStatement,
   CallOptions,
@@ -53,9 +53,6 @@ import type {
 const DEFAULT_CLOSE_MS = 10_000;
 /** For the connections of locks. A renewal must keep its place in the queue for the write lock. */
 const KEEPER = { minConnections: 0, maxConnections: 8, lockTimeoutMs: undefined };
-/** A read that takes less time and returns fewer rows may share a connection with others, which wait for it. */
-const QUICK_MS = 50;
-const QUICK_ROWS = 100;
 
 export class Client extends Executor implements AsyncDisposable {
   /** Shows and changes the members of the cluster. */
@@ -68,7 +65,7 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #soleCaller: SoleCaller | undefined;
   /** The copy of the program's own node, if reads may use it. */
   readonly #copy: LocalCopy | undefined;
-  readonly #retries: Retries;
+  readonly #statements: StatementRunner;
   readonly #owner: TransactionOwner;
   readonly #plans: Plans;
   readonly #closed: () => void;
@@ -99,10 +96,20 @@ export class Client extends Executor implements AsyncDisposable {
     this.#soleCaller = settings.maxConnections > 1 ? new SoleCaller() : undefined;
     this.#pool = new Pool({ ...settings, host, soleCaller: this.#soleCaller }, finder, channels);
     this.#copy = own && new LocalCopy(settings, own, host, finder, channels);
-    this.#retries = new Retries(settings, host, channels, this.#pool, this.#copy);
+    const retries = new Retries(settings, host, channels, this.#pool, this.#copy);
+    this.#statements = new StatementRunner({
+      settings,
+      clock: host.clock,
+      channels,
+      retries,
+      pool: this.#pool,
+      soleCaller: this.#soleCaller,
+      replica: this.#copy,
+      format: options => this.format(options),
+    });
     this.#owner = {
       host,
-      retries: this.#retries,
+      retries,
       timeoutMs: settings.timeoutMs,
       pinned: session => this.#pinned(session),
       ended: (session, startMs, failure) => {
@@ -152,125 +159,19 @@ export class Client extends Executor implements AsyncDisposable {
    *     const notes = await near.sql`SELECT * FROM note`.with({ after: token });
    */
   token(options: CallOptions = {}): Promise<string> {
-    return this.#pool.run(() => this.#askLeader(askToken, options));
+    return this.#pool.run(() => this.#statements.askLeader(askToken, options));
   }
 
   // --- Statements -----------------------------------------------------------------------------------------------
 
   override collect(bound: Bound, options: QueryOptions): Promise<Collected> {
-    return this.#pool.traces.query(bound, traced => this.#pool.run(() => this.#collect(traced, options)));
+    return this.#pool.traces.query(bound, traced => this.#pool.run(() => this.#statements.collect(traced, options)));
   }
-
-  async #collect(bound: Bound, options: QueryOptions): Promise<Collected> {
-    const { clock } = this.#host;
-    const cancellation = Cancellation.of(clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
-    const run = async (session: LeaderSession, pool: Pool): Promise<Collected> => {
-      const { plan } = bound;
-      const isAlone = session.sharers === 0;
-      const startMs = isAlone && plan.isRead ? clock.monotonicMs() : 0;
-      const collected = await this.#execute(session, bound, options, cancellation);
-      if (startMs > 0) plan.isQuick = collected.rowCount <= QUICK_ROWS && clock.monotonicMs() - startMs < QUICK_MS;
-      pool.release(session);
-      return collected;
-    };
-    try {
-      return await this.#retries.run(bound.plan, cancellation, run, undefined, options.after ?? undefined);
-    } finally {
-      cancellation?.end();
-    }
-  }
-
-  async #execute(
-    session: LeaderSession,
-    bound: Bound,
-    options: QueryOptions,
-    cancellation: Cancellation | undefined,
-  ): Promise<Collected> {
-    const { plan } = bound;
-    const startMs = this.#channels.query.hasSubscribers ? this.#host.clock.monotonicMs() : 0;
-    this.#soleCaller?.admit(session, plan);
-    try {
-      const collected = await session.execute(bound, this.format(options), cancellation);
-      this.#observe(session, plan, startMs, collected.rowCount, undefined);
-      if (!plan.isRead) this.#copy?.written(session, true);
-      return collected;
-    } catch (error) {
-      if (!plan.isRead) this.#copy?.written(session, false);
-      if (plan.statements.length === 1) this.#checkLeftover(error);
-      if (!(error instanceof Overtaken)) this.#observe(session, plan, startMs, 0, error);
-      if (plan.statements.length > 1 && plan.statements.some(isTransactionControl)) await session.rollback();
-      throw error;
-    }
-  }
-
-  /** Has the statement retried if it needs a temporary table that an earlier script or transaction has left. */
-  #checkLeftover(error: unknown): void {
-    if (this.#copy === undefined && this.#pool.restores(error)) throw new Overtaken();
-  }
-
-  readonly #observe: Observer = (session, { sql }, startMs, rowCount, error) => {
-    const { query } = this.#channels;
-    if (!query.hasSubscribers) return;
-    const durationMs = this.#host.clock.monotonicMs() - startMs;
-    const { database } = this.#settings;
-    const { address: server } = session;
-    query.publish({ database, server, sql, durationMs, rowCount, ...(error === undefined ? {} : { error }) });
-  };
-
-  // --- Streams --------------------------------------------------------------------------------------------------
 
   protected override openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
-    return this.#pool.traces.stream(bound, traced => this.#pool.run(() => this.#openStream(traced, options)));
-  }
-
-  async #openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
-    const { clock } = this.#host;
-    const cancellation = Cancellation.of(clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
-    try {
-      const open = (session: LeaderSession, pool: Pool): Promise<OpenedStream> =>
-        this.#openOn(session, pool, bound, options, cancellation);
-      return await this.#retries.run(bound.plan, cancellation, open, undefined, options.after ?? undefined);
-    } catch (error) {
-      cancellation?.end();
-      throw error;
-    }
-  }
-
-  async #openOn(
-    session: LeaderSession,
-    pool: Pool,
-    bound: Bound,
-    options: QueryOptions,
-    cancellation: Cancellation | undefined,
-  ): Promise<OpenedStream> {
-    const { plan } = bound;
-    const { clock } = this.#host;
-    const startMs = clock.monotonicMs();
-    this.#soleCaller?.admit(session, plan);
-    const stream = await session.stream(bound, this.format(options), cancellation);
-    const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
-    // Throw a failure before the first row here, so that `Retries` can repeat the query.
-    await stream.begun();
-    if (stream.end?.kind === 'failed' || stream.end?.kind === 'broken') {
-      unwatch?.();
-      const error = session.errorOf(plan, stream.end, cancellation);
-      this.#checkLeftover(error);
-      throw error;
-    }
-    const finish = async (): Promise<void> => {
-      // If the loop was left early, close the connection unless the server soon stops the statement.
-      const timer = stream.isStopped ? session.closeLater() : undefined;
-      const end = await stream.ended;
-      timer?.cancel();
-      unwatch?.();
-      cancellation?.end();
-      const isDone = end.kind === 'done' || (stream.isStopped && cancellation?.error === undefined);
-      const error = isDone ? undefined : session.errorOf(plan, end, cancellation);
-      this.#observe(session, plan, startMs, stream.rowCount, error);
-      pool.release(session, error);
-      if (error !== undefined) throw error;
-    };
-    return { stream, end: finish };
+    return this.#pool.traces.stream(bound, traced =>
+      this.#pool.run(() => this.#statements.openStream(traced, options)),
+    );
   }
 
   // --- Transactions ---------------------------------------------------------------------------------------------
@@ -290,8 +191,8 @@ export class Client extends Executor implements AsyncDisposable {
     const parameters: Parameter[] = all.flatMap(bound => bound.parameters);
     const bound: Bound = { plan: new Plan(sql, { isAtomic: true }), parameters };
     this.#checkSharing(bound.plan);
-    if (parameters.length === 0 || (await this.#askLeader(session => session.isModern(), options))) {
-      const run = (traced: Bound): Promise<Collected> => this.#collect(traced, options);
+    if (parameters.length === 0 || (await this.#statements.askLeader(session => session.isModern(), options))) {
+      const run = (traced: Bound): Promise<Collected> => this.#statements.collect(traced, options);
       const { rowsAffected, lastInsertId } = (await this.#pool.traces.query(bound, run)).result;
       const isChange = all.at(-1)!.plan.changesRows;
       return withJson({ rowsAffected: isChange ? rowsAffected : 0, lastInsertId }, integers);
@@ -303,23 +204,6 @@ export class Client extends Executor implements AsyncDisposable {
       return resultOf(results, integers);
     };
     return this.#pool.traces.transaction(trace => runTransaction(this.#owner, inTurn, options, trace));
-  }
-
-  /** Asks the leader something that changes nothing. */
-  async #askLeader<T>(question: (session: LeaderSession) => Promise<T>, options: CallOptions): Promise<T> {
-    const { clock } = this.#host;
-    const cancellation = Cancellation.of(clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
-    try {
-      return await this.#retries.run(BEGIN.plan, cancellation, async session => {
-        const stop = (error: DqliteError): void => session.connection.close(withEffect(error, { committed: false }));
-        if (cancellation !== undefined) cancellation.handler = stop;
-        const answer = await question(session);
-        this.#pool.release(session);
-        return answer;
-      });
-    } finally {
-      cancellation?.end();
-    }
   }
 
   /**
@@ -347,7 +231,15 @@ export class Client extends Executor implements AsyncDisposable {
     const finalize = (plan: Plan): void => this.finalize(plan);
     const { defaults } = this;
     const { traces } = this.#pool;
-    return { session, plans: this.#plans, defaults, host: this.#host, observe: this.#observe, traces, finalize };
+    return {
+      session,
+      plans: this.#plans,
+      defaults,
+      host: this.#host,
+      observe: this.#statements.observe,
+      traces,
+      finalize,
+    };
   }
 
   /**

@@ -1,0 +1,168 @@
+/** Runs statements outside of transactions on pooled connections, and retries those that had no effect. */
+
+import type { Clock } from '../../host/types.ts';
+import type { DqliteError } from '../../lib/errors.ts';
+import { isTransactionControl } from '../../lib/sql/statements.ts';
+import type { LocalCopy } from '../local/local-replica.ts';
+import type { Settings } from '../options.ts';
+import type { Pool } from '../pool/pool.ts';
+import type { Retries } from '../pool/retries.ts';
+import type { SoleCaller } from '../pool/sole-caller.ts';
+import type { Channels } from '../tracing/events.ts';
+import type { Observer } from '../transactions/transaction.ts';
+import type { Collected } from '../transport/call.ts';
+import { Cancellation } from '../transport/cancellation.ts';
+import { Overtaken, withEffect } from '../transport/failure.ts';
+import { BEGIN, type LeaderSession } from '../transport/session.ts';
+import type { CallOptions, QueryOptions } from '../types.ts';
+import type { RowFormat } from '../values/row-decoder.ts';
+import type { Bound } from './plan.ts';
+import type { OpenedStream } from './row-iterator.ts';
+
+/** A read that takes less time and returns fewer rows may share a connection with others, which wait for it. */
+const QUICK_MS = 50;
+const QUICK_ROWS = 100;
+
+interface Parts {
+  readonly settings: Settings;
+  readonly clock: Clock;
+  readonly channels: Channels;
+  readonly pool: Pool;
+  readonly retries: Retries;
+  readonly soleCaller: SoleCaller | undefined;
+  readonly replica: LocalCopy | undefined;
+  readonly format: (options: QueryOptions) => RowFormat;
+}
+
+export class StatementRunner {
+  readonly #parts: Parts;
+
+  constructor(parts: Parts) {
+    this.#parts = parts;
+  }
+
+  #cancellationOf({ signal, timeoutMs }: CallOptions): Cancellation | undefined {
+    return Cancellation.of(this.#parts.clock, signal, timeoutMs ?? this.#parts.settings.timeoutMs);
+  }
+
+  async collect(bound: Bound, options: QueryOptions): Promise<Collected> {
+    const cancellation = this.#cancellationOf(options);
+    const { clock } = this.#parts;
+    const run = async (session: LeaderSession, pool: Pool): Promise<Collected> => {
+      const { plan } = bound;
+      const isAlone = session.sharers === 0;
+      const startMs = isAlone && plan.isRead ? clock.monotonicMs() : 0;
+      const collected = await this.#execute(session, bound, options, cancellation);
+      if (startMs > 0) plan.isQuick = collected.rowCount <= QUICK_ROWS && clock.monotonicMs() - startMs < QUICK_MS;
+      pool.release(session);
+      return collected;
+    };
+    try {
+      return await this.#parts.retries.run(bound.plan, cancellation, run, undefined, options.after ?? undefined);
+    } finally {
+      cancellation?.end();
+    }
+  }
+
+  async #execute(
+    session: LeaderSession,
+    bound: Bound,
+    options: QueryOptions,
+    cancellation: Cancellation | undefined,
+  ): Promise<Collected> {
+    const { plan } = bound;
+    const startMs = this.#parts.channels.query.hasSubscribers ? this.#parts.clock.monotonicMs() : 0;
+    this.#parts.soleCaller?.admit(session, plan);
+    try {
+      const collected = await session.execute(bound, this.#parts.format(options), cancellation);
+      this.observe(session, plan, startMs, collected.rowCount, undefined);
+      if (!plan.isRead) this.#parts.replica?.written(session, true);
+      return collected;
+    } catch (error) {
+      if (!plan.isRead) this.#parts.replica?.written(session, false);
+      if (plan.statements.length === 1) this.#checkLeftover(error);
+      if (!(error instanceof Overtaken)) this.observe(session, plan, startMs, 0, error);
+      if (plan.statements.length > 1 && plan.statements.some(isTransactionControl)) await session.rollback();
+      throw error;
+    }
+  }
+
+  /** Has the statement retried if it needs a temporary table that an earlier script or transaction has left. */
+  #checkLeftover(error: unknown): void {
+    if (this.#parts.replica === undefined && this.#parts.pool.restores(error)) throw new Overtaken();
+  }
+
+  readonly observe: Observer = (session, { sql }, startMs, rowCount, error) => {
+    const { query } = this.#parts.channels;
+    if (!query.hasSubscribers) return;
+    const durationMs = this.#parts.clock.monotonicMs() - startMs;
+    const { database } = this.#parts.settings;
+    const { address: server } = session;
+    query.publish({ database, server, sql, durationMs, rowCount, ...(error === undefined ? {} : { error }) });
+  };
+
+  async openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
+    const cancellation = this.#cancellationOf(options);
+    try {
+      const open = (session: LeaderSession, pool: Pool): Promise<OpenedStream> =>
+        this.#openOn(session, pool, bound, options, cancellation);
+      return await this.#parts.retries.run(bound.plan, cancellation, open, undefined, options.after ?? undefined);
+    } catch (error) {
+      cancellation?.end();
+      throw error;
+    }
+  }
+
+  async #openOn(
+    session: LeaderSession,
+    pool: Pool,
+    bound: Bound,
+    options: QueryOptions,
+    cancellation: Cancellation | undefined,
+  ): Promise<OpenedStream> {
+    const { plan } = bound;
+    const { clock } = this.#parts;
+    const startMs = clock.monotonicMs();
+    this.#parts.soleCaller?.admit(session, plan);
+    const stream = await session.stream(bound, this.#parts.format(options), cancellation);
+    const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
+    // Throw a failure before the first row here, so that `Retries` can repeat the query.
+    await stream.begun();
+    if (stream.end?.kind === 'failed' || stream.end?.kind === 'broken') {
+      unwatch?.();
+      const error = session.errorOf(plan, stream.end, cancellation);
+      this.#checkLeftover(error);
+      throw error;
+    }
+    const finish = async (): Promise<void> => {
+      // If the loop was left early, close the connection unless the server soon stops the statement.
+      const timer = stream.isStopped ? session.closeLater() : undefined;
+      const end = await stream.ended;
+      timer?.cancel();
+      unwatch?.();
+      cancellation?.end();
+      const isDone = end.kind === 'done' || (stream.isStopped && cancellation?.error === undefined);
+      const error = isDone ? undefined : session.errorOf(plan, end, cancellation);
+      this.observe(session, plan, startMs, stream.rowCount, error);
+      pool.release(session, error);
+      if (error !== undefined) throw error;
+    };
+    return { stream, end: finish };
+  }
+
+  /** Sends the leader a request that has no effect. */
+  async askLeader<T>(question: (session: LeaderSession) => Promise<T>, options: CallOptions): Promise<T> {
+    const cancellation = this.#cancellationOf(options);
+    try {
+      return await this.#parts.retries.run(BEGIN.plan, cancellation, async session => {
+        const stop = (error: DqliteError): void => session.connection.close(withEffect(error, { committed: false }));
+        if (cancellation !== undefined) cancellation.handler = stop;
+        const answer = await question(session);
+        this.#parts.pool.release(session);
+        return answer;
+      });
+    } finally {
+      cancellation?.end();
+    }
+  }
+}
