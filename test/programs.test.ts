@@ -90,7 +90,9 @@ test('a service with three embedded nodes founds its cluster, and restarts one a
     await until(async () => (await cluster.servers()).filter(isVoter).length === 3, 'three voters', DEADLINE_MS);
     children[position]!.signal('SIGTERM');
     const end = await children[position]!.end(DEADLINE_MS);
-    assert.deepEqual([end, children[position]!.stderr], [{ code: 0, signal: null }, '']);
+    // The node logs warnings to stderr by default, for example while another member restarts.
+    const errors = children[position]!.stderr.replaceAll(/^time=\S+ level=warn name=dqlite-node .*\n/gm, '');
+    assert.deepEqual([end, errors], [{ code: 0, signal: null }, '']);
     await visit((position + 1) % 3);
     children[position] = start(position, folder);
     await visit(position);

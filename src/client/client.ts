@@ -55,7 +55,7 @@ const DEFAULT_CLOSE_MS = 10_000;
 const KEEPER = { minConnections: 0, maxConnections: 8, lockTimeoutMs: undefined };
 
 export class Client extends Executor implements AsyncDisposable {
-  /** Shows and changes the members of the cluster. */
+  /** Cluster administration: membership, leadership and permissions. */
   readonly cluster: Cluster;
   readonly #settings: Settings;
   readonly #host: ClientHost;
@@ -133,30 +133,30 @@ export class Client extends Executor implements AsyncDisposable {
     return client;
   }
 
-  /** The leader's address, as far as is known at this moment. */
+  /** The last known address of the leader. */
   get server(): string | undefined {
     return this.#pool.leader;
   }
 
-  /** Connections and calls at this moment. */
+  /** The current state of the connection pool. */
   get pool(): PoolState {
     return this.#pool.state;
   }
 
   /**
-   * How old the result of a read that begins now can be, in milliseconds. 0, unless the client was made with `reads:
-   * 'local'`. Infinity: this node does not know how old its copy is, so the leader runs the reads.
+   * How stale a read that starts now could be, in milliseconds. Always 0 unless the client uses `reads: 'local'`.
+   * Infinity means that the replica's age is unknown, so reads go to the leader.
    */
   get stalenessMs(): number {
     return this.#copy?.ageMs ?? 0;
   }
 
   /**
-   * Returns a token for everything that was written until now. With the option `after`, reads of any instance on its own
-   * copy see that. The token is a short text for a cookie or a header.
+   * Returns a read token that covers all writes so far. Pass it as `after` on any instance for read-your-writes
+   * consistency. The token is a short string that fits in a cookie or header.
    *
    *     const token = await db.token();
-   *     const notes = await near.sql`SELECT * FROM note`.with({ after: token });
+   *     const notes = await replica.sql`SELECT * FROM note`.with({ after: token });
    */
   token(options: CallOptions = {}): Promise<string> {
     return this.#pool.run(() => this.#statements.askLeader(askToken, options));
@@ -207,9 +207,9 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /**
-   * Runs a function in a transaction: committed when it returns, rolled back when it throws. Only statements that the
-   * function runs on its `transaction` argument belong to the transaction. Rejects with what the function throws, or
-   * with DqliteError, whose `committed` says whether the transaction was committed.
+   * Runs a function in a transaction, which commits when the function returns and rolls back when it throws. Only
+   * statements run on the `transaction` argument are part of it. Rejects with the function's error, or with a
+   * DqliteError whose `committed` reports the outcome.
    */
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options: TransactionOptions = {}): Promise<T> {
     return this.#pool.traces.transaction(trace =>
@@ -243,10 +243,9 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /**
-   * Returns a connection for one caller, on which every statement is allowed: BEGIN and COMMIT by hand, temporary
-   * tables, PRAGMAs. The client retries nothing on it. Releasing it rolls back an open transaction. Other calls use the
-   * connection again if the caller has only read, changed rows, and begun or ended transactions; otherwise it is
-   * closed.
+   * Returns a dedicated connection for manual BEGIN and COMMIT, temporary tables and PRAGMAs. Statements on it are
+   * never retried. Releasing it rolls back any open transaction. It returns to the pool if it was used only for reads,
+   * row changes and transaction control; otherwise it is closed.
    *
    *     await using connection = await db.reserve();
    */
@@ -277,9 +276,10 @@ export class Client extends Executor implements AsyncDisposable {
   // --- For several instances of a program ------------------------------------------------------------------------
 
   /**
-   * Runs a transaction that takes effect exactly once for a key, across retries and failovers. A repeated call, from any
-   * instance, runs nothing and returns the result of the first one. The function can run more than once, but only one run is
-   * committed. Keys are kept for a day. Every call returns the result as parsed from JSON, so a Date becomes a string.
+   * Commits a transaction exactly once per idempotency key, across retries and failovers. A later call with the same
+   * key, from any instance, returns the stored result without running the function. The function may run more than
+   * once, but only one run commits. Keys are kept for a day. The result always passes through JSON, so a Date becomes a
+   * string.
    *
    *     const order = await db.once(request.headers['idempotency-key'], tx => placeOrder(tx, cart));
    */
@@ -288,16 +288,16 @@ export class Client extends Executor implements AsyncDisposable {
     work: (transaction: Transaction) => Promise<T>,
     options?: OnceOptions,
   ): Promise<OnceResult<T>>;
-  /** For generic wrappers, in which `T` is a type parameter. Their callers must return only what JSON does not change. */
+  /** An overload for generic wrappers, where `T` is a type parameter. The result must survive a JSON round trip. */
   once<T>(key: string, work: (transaction: Transaction) => Promise<T>, options?: OnceOptions): Promise<T>;
   once(key: string, work: (transaction: Transaction) => Promise<unknown>, options?: OnceOptions): Promise<unknown> {
     return once<Transaction>(this, this.#host, key, work, options);
   }
 
   /**
-   * Runs a function while no other instance runs one under the same name. If an instance dies or is cut off, its lock is
-   * free after 15 s. The signal that `work` gets is aborted before that, and when the client is closed. A paused process
-   * can overlap with the next owner, so use `once` for what must never happen twice. Locks are not reentrant.
+   * Runs a function under a distributed lock. If the owner crashes or is partitioned, the lock expires after 15 s. The
+   * signal passed to `work` is aborted before then, and when the client closes. A paused process can overlap with the
+   * next owner, so use `once` for work that must never happen twice. Locks are not reentrant.
    *
    *     await db.lock('invoices', async signal => { ... });
    */
@@ -314,9 +314,9 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /**
-   * Applies the pending migrations of a directory, each exactly once, however many instances start together. The directory
-   * has numbered `.sql` files, or the layout of a tool such as Drizzle, Prisma, goose or Flyway. Returns the names of
-   * those that this call has applied.
+   * Applies the pending migrations in a directory, each exactly once, even if several instances start together. Accepts
+   * numbered `.sql` files and the layouts of tools such as Drizzle, Prisma, goose and Flyway. Returns the names of the
+   * migrations that this call applied.
    *
    *     await db.migrate('migrations');
    */
@@ -326,7 +326,7 @@ export class Client extends Executor implements AsyncDisposable {
     return migrate({ db: this, lenient }, this.#host, folder, options);
   }
 
-  /** Returns the state of each migration in a directory, and of every other entry. Changes nothing. */
+  /** Returns the state of each file in a migrations directory, without changing anything. */
   migrationStatus(folder: string, options?: MigrationStatusOptions): Promise<MigrationStatus[]> {
     return migrationStatus(this, folder, options);
   }
@@ -363,8 +363,8 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /**
-   * Aborts the signals of functions that run under a lock, refuses new calls, waits for running ones (10 s, or
-   * `timeoutMs`), and closes all connections.
+   * Closes the client. It aborts the signals of held locks, rejects new calls, waits for running calls (up to
+   * `timeoutMs`, default 10 s), and closes all connections.
    */
   async close({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number } = {}): Promise<void> {
     this.#isClosing = true;
