@@ -108,7 +108,7 @@ export class Bootstrap {
     const reason = this.#options.membership();
     if (reason !== undefined) throw notNow(reason);
     if (this.#state === 'restoring') throw restoring();
-    if (this.#state === 'asking') throw notNow('it is founding a cluster');
+    if (this.#state === 'asking') throw notNow('it is already bootstrapping a cluster');
   }
 
   async #attempt(mayBeEmpty: boolean): Promise<void> {
@@ -171,7 +171,7 @@ export class Bootstrap {
       return undefined;
     } catch (error) {
       const code = [SQLITE_BUSY, SQLITE_CANTOPEN].find(one => error instanceof DqliteError && error.sqliteCode === one);
-      return notNow(`${server} does not wait for a cluster to be founded: ${messageOf(error)}`, code);
+      return notNow(`${server} is not waiting to be bootstrapped: ${messageOf(error)}`, code);
     }
   }
 }

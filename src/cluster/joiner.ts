@@ -103,7 +103,7 @@ export class Joiner {
     this.#bootstrap = new Bootstrap({
       ...{ host, logger, servers, archive, address: node.address },
       membership: () => {
-        if (!node.isNew) return 'it is a member of a cluster';
+        if (!node.isNew) return 'it is already a member of a cluster';
         // A node that moves to another address is new, but has data.
         if (node.former !== undefined) return 'it has the data of a cluster';
         return this.#isAdding ? 'it is being added to a cluster' : undefined;
@@ -178,7 +178,7 @@ export class Joiner {
       return undefined;
     }
     if (self === undefined) {
-      if (this.#bootstrap.isActive) throw new DqliteError('SQLITE', 'this node is founding a cluster');
+      if (this.#bootstrap.isActive) throw new DqliteError('SQLITE', 'this node is bootstrapping a cluster');
       this.#isAdding = true;
       await this.#cluster.add({ id: node.id, address: node.address }, options);
       if (node.isNew) await node.admitted(this.#leader.clusterId);
@@ -207,7 +207,7 @@ export class Joiner {
   async #replace({ id, address }: Server, signal: AbortSignal): Promise<void> {
     const { host, logger, node } = this.#options;
     if (!(await dial(host, node.address, connection => this.#isSelf(connection)))) {
-      throw new DqliteError('CONFIGURATION', `${node.address} leads to another server than this node`);
+      throw new DqliteError('CONFIGURATION', `${node.address} reaches a different server, not this node`);
     }
     const leader = await this.#cluster.leader({ signal, timeoutMs: MEMBERS_MS });
     const report = await dial(host, leader.address, askReport);
@@ -216,9 +216,9 @@ export class Joiner {
     if (following !== undefined && following.state !== 'gone') {
       throw new DqliteError(
         'CONFIGURATION',
-        `the leader still hears from this node at its former address, ${address}`,
+        `the leader still gets responses from this node's former address, ${address}`,
         {
-          hint: 'if that is another server, this directory is a copy: start this node with an empty one',
+          hint: 'if another server is running there, this directory is a copy: start this node with an empty directory',
         },
       );
     }
@@ -238,12 +238,12 @@ export class Joiner {
         'CONFIGURATION',
         `id ${id} belongs to the member at ${address}, which is another server`,
         {
-          hint: 'start this node without an id, or with one that no member has',
+          hint: 'start this node without an id, or with an id that no member uses',
         },
       );
       throw this.#refusal;
     }
-    if (!isSelf) throw new DqliteError('CONFIGURATION', `${address} leads to another server than this node`);
+    if (!isSelf) throw new DqliteError('CONFIGURATION', `${address} reaches a different server, not this node`);
     if (this.#removing !== id) {
       logger.warn({ id: String(id), address }, 'removing the member that this node was before it lost its data');
     }

@@ -137,5 +137,5 @@ export function readReport(json: string): NodeReport {
   } catch {
     // This is no report, for whatever reason.
   }
-  throw new DqliteError('PROTOCOL', 'its report cannot be read');
+  throw new DqliteError('PROTOCOL', 'its status report is invalid');
 }

@@ -133,7 +133,10 @@ export class RoleKeeper {
       const error = await node.change(id, role);
       const member = members.find(one => one.id === id)!.address;
       if (error !== undefined) {
-        logger.debug({ member, role, reason, error }, 'a change of roles was refused: the next look decides anew');
+        logger.debug(
+          { member, role, reason, error },
+          'a role change was rejected: roles will be reevaluated at the next check',
+        );
         return;
       }
       if (role === undefined) logger.warn({ member, reason }, 'a member was removed from the cluster');

@@ -90,7 +90,7 @@ function replacedVoter(members: readonly RoleMember[]): RoleChange | undefined {
   const away = voters.find(({ isAway }) => isAway);
   if (away === undefined || voters.length % 2 === 1) return undefined;
   // Make it a spare: a silent standby would keep databases from shrinking (design rules, "Shrinking databases").
-  return { id: away.id, role: 'spare', reason: 'it is away, and enough others vote' };
+  return { id: away.id, role: 'spare', reason: 'it is offline, and there are enough other voters' };
 }
 
 function missingVoter(members: readonly RoleMember[], targets: RoleTargets): RoleChange | undefined {
@@ -102,7 +102,7 @@ function missingVoter(members: readonly RoleMember[], targets: RoleTargets): Rol
   const isAway = present.length < voters.length;
   const isUseful = isAway || odd(Math.min(wanted, present.length + candidates.length)) > present.length;
   if (candidates[0] === undefined || !isUseful) return undefined;
-  return { id: candidates[0].id, role: 'voter', reason: isAway ? 'a voter is away' : 'there are too few voters' };
+  return { id: candidates[0].id, role: 'voter', reason: isAway ? 'a voter is offline' : 'there are too few voters' };
 }
 
 function surplusVoter(
@@ -149,7 +149,7 @@ function missingDomain(members: readonly RoleMember[], leader: bigint | undefine
 function standbyChange(members: readonly RoleMember[], { standbys }: RoleTargets): RoleChange | undefined {
   const present = withRole(members, 'standby');
   const away = present.find(({ isAway }) => isAway);
-  if (away !== undefined) return { id: away.id, role: 'spare', reason: 'it is away' };
+  if (away !== undefined) return { id: away.id, role: 'spare', reason: 'it is offline' };
   if (present.length < (standbys ?? MIN_STANDBYS)) {
     const [candidate] = candidatesFor('standby', members, present);
     if (candidate === undefined) return undefined;
@@ -163,7 +163,7 @@ function standbyChange(members: readonly RoleMember[], { standbys }: RoleTargets
 /** Returns the removal of a lost member. A voter must first be replaced. */
 function lostMember(members: readonly RoleMember[]): RoleChange | undefined {
   const lost = members.find(({ role, isLost }) => role === 'spare' && isLost === true);
-  return lost && { id: lost.id, role: undefined, reason: 'it is gone for good' };
+  return lost && { id: lost.id, role: undefined, reason: 'it has been offline for too long' };
 }
 
 /** Returns the largest odd number up to `count`. */

@@ -57,18 +57,21 @@ test('the status says how many more nodes may fail', () => {
 test('a cluster is healthy only if every member answers and follows, whatever the leader has heard before', () => {
   const leader = leading(3, { 2: 'upToDate', 3: 'upToDate' });
   assert.deepEqual(statusOf([leader, ours(2, {}), ours(3, {})]).problems, []);
-  assert.deepEqual(statusOf([leader, ours(2, {}), down(3)]).problems, ['n3:1 does not answer: refused']);
+  assert.deepEqual(statusOf([leader, ours(2, {}), down(3)]).problems, ['n3:1 is not responding: refused']);
   const restarted = ours(3, { leader: undefined });
   assert.deepEqual(statusOf([leader, ours(2, {}), restarted]).problems, [
-    'n3:1 does not follow the leader: it knows no leader in term 1',
+    'n3:1 is not following the leader: it reports no leader in term 1',
   ]);
   const wiped = ours(7, { address: address(3), waits: 'it waits' });
   assert.deepEqual(statusOf([leader, ours(2, {}), wiped]).problems, [
     'n3:1 is gone: node 7 answers there',
-    'n3:1 is no member: it waits',
+    'n3:1 is not a member: it waits',
   ]);
   const cut = statusOf([leading(3, { 2: 'upToDate', 3: 'gone' }), down(2), ours(3, { members: members(3) })]);
-  assert.deepEqual(cut.problems, ['n2:1 does not answer: refused', 'n3:1 is gone: the leader does not hear from it']);
+  assert.deepEqual(cut.problems, [
+    'n2:1 is not responding: refused',
+    'n3:1 is gone: the leader gets no response from it',
+  ]);
 });
 
 test('a member that refuses connections is gone, although the leader has just heard from it', () => {
@@ -82,7 +85,7 @@ test('a cluster is healthy only when the leader has given all members their role
   const known = members(3).map((member, position) => ({ ...member, role: roles[position]! }));
   const recovered = ours(1, { state: 'leader', members: known, roles: {} });
   assert.deepEqual(statusOf([recovered, ours(2, {}), ours(3, {})]).problems, [
-    'n2:1 is still a spare, and becomes a voter: there are too few voters',
+    'n2:1 is still a spare and will become a voter: there are too few voters',
   ]);
   const byHand = ours(1, { state: 'leader', members: known });
   assert.deepEqual(statusOf([byHand, ours(2, {}), ours(3, {})]).problems, []);
@@ -102,7 +105,7 @@ test('no leader: the answer of each member is the reason', () => {
   assert.deepEqual([canWrite, leader], [false, undefined]);
   assert.deepEqual(problems, [
     'no server leads; writes are stopped: 1 of 3 voters is up, and 2 are needed',
-    'n1:1: knows no leader in term 4',
+    'n1:1: reports no leader in term 4',
     'n2:1: refused',
     'n3:1: refused',
   ]);
@@ -132,8 +135,8 @@ test('servers that are no members: one that waits, one of another cluster, one b
   const stranger = ours(8, { cluster: 'ff', members: members(1) });
   const tunnel = { ...ours(2, { members: members(2) }), address: 'localhost:7' };
   assert.deepEqual(statusOf([leader, waiting, stranger, tunnel, down(2)]).problems, [
-    'n9:1 is no member: it waits',
-    'n8:1 is no member: it belongs to cluster ff',
+    'n9:1 is not a member: it waits',
+    'n8:1 is not a member: it belongs to cluster ff',
   ]);
 });
 
@@ -144,19 +147,19 @@ test('an old configuration, as spares and removed nodes have it, makes no cluste
   const namedOnly = [removed, dead].map(answer => ({ ...answer, isNamed: true }));
   assert.deepEqual(statusOf([leader, ours(2, {}), ...namedOnly]).problems, []);
   assert.deepEqual(statusOf([leader, ours(2, {}), removed, dead]).problems, [
-    'n3:1 is no member: it was removed from the cluster',
-    'n4:1 is no member: refused',
+    'n3:1 is not a member: it was removed from the cluster',
+    'n4:1 is not a member: refused',
   ]);
   // One that waits is worth a word in any case.
   const waiting = { ...ours(5, { waits: 'it waits' }), isNamed: true };
-  assert.deepEqual(statusOf([leader, ours(2, {}), waiting]).problems, ['n5:1 is no member: it waits']);
+  assert.deepEqual(statusOf([leader, ours(2, {}), waiting]).problems, ['n5:1 is not a member: it waits']);
 });
 
 test('another node at the address of a member is told', () => {
   const lost = ours(7, { address: address(2), waits: 'it waits' });
   assert.deepEqual(statusOf([leading(2, { 2: 'gone' }), lost]).problems, [
     'n2:1 is gone: node 7 answers there',
-    'n2:1 is no member: it waits',
+    'n2:1 is not a member: it waits',
   ]);
 });
 
@@ -169,11 +172,13 @@ test('a cluster whose archive does not work is not healthy', () => {
     'the archive cannot be written: the disk is full',
   ]);
   assert.deepEqual(problemsWith({ ...whole, upkeepProblem: 'AccessDenied' }), [
-    'archive maintenance fails: AccessDenied',
+    'archive maintenance is failing: AccessDenied',
   ]);
   const withSpare = members(2).with(1, { id: 2n, address: address(2), role: 'spare' });
   const { problems } = statusOf([ours(1, { state: 'leader', members: withSpare }), ours(2, { archive: whole })]);
-  assert.deepEqual(problems, ['nothing is archived: only spares have an archive. Make n2:1 a standby or a voter']);
+  assert.deepEqual(problems, [
+    'nothing is being archived, because only spares have an archive configured: make n2:1 a standby or a voter',
+  ]);
   const proof = { entry: 4, at: '2026-12-24T12:00:00.000Z', defect: 'page 2 of app.db differs' };
   assert.deepEqual(problemsWith({ ...whole, proof }), ['the databases cannot be restored: page 2 of app.db differs']);
 });

@@ -105,12 +105,12 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
       ? withoutLeader(answers, members, writes.words)
       : [...members.flatMap(problemOf), ...dueChange(members, leading)];
   const ofOthers = others.map(
-    ({ address, reason }) => `${address}${source === undefined ? '' : ' is no member'}: ${reason}`,
+    ({ address, reason }) => `${address}${source === undefined ? '' : ' is not a member'}: ${reason}`,
   );
   const problems = [
     ...ofMembers,
     ...(rights.isOn
-      ? rights.obstacles.map(obstacle => `the rights of clients do not protect the databases: ${obstacle}`)
+      ? rights.obstacles.map(obstacle => `client permissions do not protect the databases: ${obstacle}`)
       : []),
     ...archiveProblems(archive),
     ...unarchived(members, answers),
@@ -149,7 +149,7 @@ function archiveProblems(archive: ArchiveReport | undefined): string[] {
   const { problem, upkeepProblem, proof } = archive ?? {};
   return [
     ...(problem === undefined ? [] : [`the archive cannot be written: ${problem}`]),
-    ...(upkeepProblem === undefined ? [] : [`archive maintenance fails: ${upkeepProblem}`]),
+    ...(upkeepProblem === undefined ? [] : [`archive maintenance is failing: ${upkeepProblem}`]),
     ...(proof?.defect === undefined ? [] : [`the databases cannot be restored: ${proof.defect}`]),
   ];
 }
@@ -160,7 +160,9 @@ function unarchived(members: readonly MemberStatus[], answers: readonly Answer[]
   const [spare] = archiving;
   const isUnknown = members.some(({ hasAnswered }) => !hasAnswered);
   if (spare === undefined || isUnknown || archiving.some(({ role }) => role !== 'spare')) return [];
-  return [`nothing is archived: only spares have an archive. Make ${spare.address} a standby or a voter`];
+  return [
+    `nothing is being archived, because only spares have an archive configured: make ${spare.address} a standby or a voter`,
+  ];
 }
 
 function rightsOf(members: readonly MemberStatus[], answers: readonly Answer[]): RightsStatus {
@@ -168,12 +170,13 @@ function rightsOf(members: readonly MemberStatus[], answers: readonly Answer[]):
   const obstacles = members.flatMap(({ address, hasAnswered, encryption }, position) => {
     if (!hasAnswered) return [];
     if (reports[position]?.rights === undefined) {
-      return [`${address} does not check them, because it runs C dqlite or an older version`];
+      return [`${address} does not enforce them, because it runs C dqlite or an older version`];
     }
     const { isOn, isOpenToMembers, plainTextUntil } = encryption!;
-    if (!isOn) return [`${address} is not encrypted, and takes everybody for a member`];
-    if (isOpenToMembers === true) return [`${address} takes every certificate for a member's: set --tls-member-ca`];
-    return plainTextUntil === undefined ? [] : [`${address} accepts plain text until ${plainTextUntil}`];
+    if (!isOn) return [`${address} does not use encryption, so it accepts any connection as a member`];
+    if (isOpenToMembers === true)
+      return [`${address} accepts any trusted certificate as a member's: set --tls-member-ca`];
+    return plainTextUntil === undefined ? [] : [`${address} accepts unencrypted connections until ${plainTextUntil}`];
   });
   return { isOn: reports.some(report => report?.rights?.isOn === true), obstacles };
 }
@@ -216,7 +219,7 @@ function memberStatus(
     state: isLeader ? 'leader' : (seen ?? reached),
     lag: following?.lag,
     silentMs: following?.silentMs,
-    answer: stranger === undefined ? answerText(answer) : `node ${stranger.id} answers there`,
+    answer: stranger === undefined ? answerText(answer) : `node ${stranger.id} responds at this address`,
     hasAnswered,
     isFollowing: hasAnswered && leading !== undefined && answer.leader === leading.leader,
     version: self?.report?.version,
@@ -225,12 +228,12 @@ function memberStatus(
 }
 
 function answerText(answer: Answer | undefined): string {
-  if (answer === undefined) return 'it was not asked';
+  if (answer === undefined) return 'it was not queried';
   if (answer.error !== undefined) return answer.error;
   const { report, leader, isLeader } = answer;
   const term = report === undefined ? '' : ` in term ${report.metrics.term}`;
   if (isLeader === true) return `leads${term}`;
-  return leader === undefined ? `knows no leader${term}` : `follows ${leader}${term}`;
+  return leader === undefined ? `reports no leader${term}` : `follows ${leader}${term}`;
 }
 
 /**
@@ -252,7 +255,7 @@ function otherStatus(answer: Answer, source: Answer | undefined): ServerStatus[]
   }
   if (isNamed || known.some(member => member.address === address)) return [];
   if (error !== undefined) return other(error);
-  return members.length > 0 ? [] : other('it belongs to no cluster');
+  return members.length > 0 ? [] : other('it does not belong to a cluster');
 }
 
 function writesOf(isLed: boolean, up: number, voters: number): { canWrite: boolean; mayFail: number; words: string } {
@@ -270,18 +273,18 @@ function writesOf(isLed: boolean, up: number, voters: number): { canWrite: boole
 function withoutLeader(answers: readonly Answer[], members: readonly MemberStatus[], writes: string): string[] {
   if (members.length === 0) {
     const isWaiting = answers.some(({ report }) => report?.waits !== undefined);
-    const next = isWaiting ? ': "dqlite-node found" founds a new one' : '';
-    return [`no server answers that belongs to a cluster${next}`];
+    const next = isWaiting ? ': run "dqlite-node found" to bootstrap a new one' : '';
+    return [`no responding server belongs to a cluster${next}`];
   }
   return [`no server leads; writes are ${writes}`, ...members.map(({ address, answer }) => `${address}: ${answer}`)];
 }
 
 function problemOf({ address, role, state, lag, answer, hasAnswered, isFollowing }: MemberStatus): string[] {
-  if (state === 'gone') return [`${address} is gone: ${hasAnswered ? 'the leader does not hear from it' : answer}`];
+  if (state === 'gone') return [`${address} is gone: ${hasAnswered ? 'the leader gets no response from it' : answer}`];
   if (state === 'behind') return [`${address} is behind${lag === undefined ? '' : ` by ${lag.entries} entries`}`];
   // What the leader reports may be from before a crash.
-  if (!hasAnswered) return [`${address} does not answer: ${answer}`];
-  if (!isFollowing && role !== 'spare') return [`${address} does not follow the leader: it ${answer}`];
+  if (!hasAnswered) return [`${address} is not responding: ${answer}`];
+  if (!isFollowing && role !== 'spare') return [`${address} is not following the leader: it ${answer}`];
   return [];
 }
 
@@ -295,7 +298,7 @@ function dueChange(members: readonly MemberStatus[], { report, leader }: Answer)
   const change = nextRoleChange(all, members.find(({ address }) => address === leader)?.id, report.roles);
   const member = members.find(({ id }) => id === change?.id);
   if (change?.role === undefined || member === undefined) return [];
-  return [`${member.address} is still a ${member.role}, and becomes a ${change.role}: ${change.reason}`];
+  return [`${member.address} is still a ${member.role} and will become a ${change.role}: ${change.reason}`];
 }
 
 /** Returns for how long the leader has led, from its own report or from those of its followers. */

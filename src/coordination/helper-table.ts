@@ -54,6 +54,6 @@ export const missingRight = (
   table: string,
   definition: string,
 ): { readonly message: string; readonly hint: string } => ({
-  message: `the table ${table} does not exist yet, and this client may not create it`,
-  hint: `let a client with the right "owner" run: ${definition}`,
+  message: `the table ${table} does not exist yet, and this client is not allowed to create it`,
+  hint: `run this as a client with the "owner" permission: ${definition}`,
 });

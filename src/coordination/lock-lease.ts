@@ -90,7 +90,7 @@ export class Lease {
     const sentMs = this.#clock.monotonicMs();
     const isOwner = await this.#row.renew(this.#owner, { timeoutMs: this.#leaseMs / 3 }).catch(() => undefined);
     if (isOwner === true) this.#renewed(sentMs);
-    else if (isOwner === false) this.#lose('another instance has it now');
+    else if (isOwner === false) this.#lose('another instance now holds it');
     else this.#at('renewal', this.#clock.monotonicMs() + RETRY_MS, () => void this.#renew());
   }
 
@@ -100,12 +100,12 @@ export class Lease {
     this.#at('read', sentMs + TIMING.step * this.#leaseMs, () => void this.#read());
     const state = await this.#row.read({ timeoutMs: this.#leaseMs / 3 }).catch(() => 'failed' as const);
     if (state === 'failed') return;
-    if (state?.owner !== this.#owner) this.#lose('another instance has it now');
+    if (state?.owner !== this.#owner) this.#lose('another instance now holds it');
     else if (state.silentMs < claimMs(this.#leaseMs)) this.#extend(sentMs + TIMING.afterRead * this.#leaseMs);
   }
 
   #lose(reason: string): void {
-    this.abort(new DqliteError('ABORTED', `the lock "${this.#row.name}" is lost: ${reason}`));
+    this.abort(new DqliteError('ABORTED', `the lock "${this.#row.name}" was lost: ${reason}`));
   }
 
   #at(purpose: 'expiry' | 'renewal' | 'read', timeMs: number, action: () => void): void {

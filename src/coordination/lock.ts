@@ -47,7 +47,10 @@ export class Locks {
     { signal, leaseMs = LEASE_MS }: LockOptions = {},
   ): Promise<T> {
     if (!(leaseMs >= MIN_LEASE_MS && leaseMs <= MAX_LEASE_MS)) {
-      throw new DqliteError('USAGE', `leaseMs is ${leaseMs}, not ${MIN_LEASE_MS} to ${MAX_LEASE_MS} (a day)`);
+      throw new DqliteError(
+        'USAGE',
+        `leaseMs must be between ${MIN_LEASE_MS} and ${MAX_LEASE_MS} (one day), not ${leaseMs}`,
+      );
     }
     // Not `AbortSignal.any`: on Node 20 it lets the garbage collector take a signal of `AbortSignal.timeout`.
     const call = new AbortController();

@@ -34,7 +34,7 @@ export async function once<Transaction extends Statements>(
   options: OnceOptions = {},
 ): Promise<unknown> {
   if (typeof key !== 'string' || key === '') {
-    throw new DqliteError('USAGE', 'once needs a key: a string that stays the same when the operation is retried');
+    throw new DqliteError('USAGE', 'once() requires a key: a string that stays the same when the operation is retried');
   }
   const answer = await new OnceCall(db, world, key, options).run(work);
   return answer === null ? undefined : JSON.parse(answer);
@@ -125,7 +125,7 @@ class OnceCall<Transaction extends Statements> {
 
 function unknownOutcome({ code, message, sqliteCode }: DqliteError, cause: unknown): DqliteError {
   return new DqliteError(code, message, {
-    hint: 'it may have taken effect: call once again with the same key, which returns its result or runs it',
+    hint: 'it may have taken effect: call once() again with the same key to get the stored result or run the operation',
     committed: 'unknown',
     cause,
     ...(sqliteCode === undefined ? {} : { sqliteCode }),
@@ -136,7 +136,7 @@ function jsonOf(result: unknown): Answer {
   try {
     return JSON.stringify(result) ?? null;
   } catch (cause) {
-    throw new DqliteError('USAGE', 'the result of once cannot be kept as JSON', {
+    throw new DqliteError('USAGE', 'the result of once() cannot be serialized as JSON', {
       hint: 'return plain values: convert a bigint to a string, for example',
       committed: false,
       cause,

@@ -78,8 +78,8 @@ export class Encryption {
     if (this.#net !== undefined && options.plainTextUntil !== undefined) {
       const until = options.plainTextUntil.toISOString();
       if (host.clock.wallMs() < this.#plainTextUntilMs)
-        logger.info({ until }, 'connections in plain text are accepted until then');
-      else logger.warn({ until }, 'connections in plain text are not accepted any more');
+        logger.info({ until }, 'unencrypted connections are accepted until the deadline');
+      else logger.warn({ until }, 'the deadline has passed: unencrypted connections are rejected');
     }
     if (this.#net !== undefined && host.clock.wallMs() < this.#plainTextUntilMs) {
       this.#plainText = new PlainTextLimit(this.#net, this.#plainTextUntilMs, host.clock, logger);
@@ -123,7 +123,7 @@ export class Encryption {
   refusal(connection: Connection): string | undefined {
     const reason = this.#defect(connection);
     if (reason !== undefined) this.complain(connection.peer, reason);
-    return reason === undefined ? undefined : `this node refuses the connection: ${reason}`;
+    return reason === undefined ? undefined : `this node rejected the connection: ${reason}`;
   }
 
   /**
@@ -158,7 +158,7 @@ export class Encryption {
     const file = secretFileOf(protection);
     const credentials = credentialsOf(protection, file);
     if (credentials === undefined || this.#net === undefined) {
-      throw new DqliteError('USAGE', 'encryption cannot be switched on or off while a node runs', {
+      throw new DqliteError('USAGE', 'encryption cannot be turned on or off while the node is running', {
         hint: 'restart the node',
       });
     }
@@ -207,9 +207,11 @@ export class Encryption {
     const where = join.length > 0 ? `, and none of ${join.join(', ')} has a leader without encryption` : '';
     throw new DqliteError(
       'CONFIGURATION',
-      `anybody who reaches ${exposed} could read and write all databases${where}`,
+      `anyone who can reach ${exposed} could read and write all databases${where}`,
       {
-        hint: 'run "dqlite-node secret > cluster.secret" once, and give every node the file: with --secret-file, the option secretFile, or DQLITE_SECRET_FILE for dqlite-node/sync. Or accept the risk with --insecure',
+        hint:
+          'run "dqlite-node secret > cluster.secret" once, and give the file to every node with --secret-file, ' +
+          'the secretFile option, or DQLITE_SECRET_FILE for dqlite-node/sync. Or accept the risk with --insecure',
       },
     );
   }
@@ -222,9 +224,9 @@ export class Encryption {
     if (this.isOn || insecure === true || idFile.note(NOTE) === undefined) return;
     throw new DqliteError(
       'CONFIGURATION',
-      `${directory}: its node was encrypted, and is started without a secret now`,
+      `${directory}: its node was encrypted, but is now being started without a secret`,
       {
-        hint: 'start it with --secret-file (or the certificates) as before; or accept with --insecure that everybody who reaches it can read and write',
+        hint: 'start it with --secret-file (or the certificates) as before, or pass --insecure to let anyone who can reach it read and write',
       },
     );
   }
@@ -241,7 +243,7 @@ export class Encryption {
 
   #defect({ kind, defect }: Connection): string | undefined {
     if (defect !== undefined || kind !== undefined || this.#mayBePlain) return defect;
-    return 'it speaks plain text, and this node speaks TLS only: connect with the secret or a certificate of its cluster';
+    return "the connection is unencrypted, but this node requires TLS: connect with the cluster's secret or a certificate";
   }
 
   /** Logs an error if nobody can accept this node's certificate. The node itself would notice nothing. */

@@ -86,7 +86,7 @@ export function gatewayNode(
       const silent = members.filter(({ hasAnswered }) => !hasAnswered);
       return [
         ...rights.obstacles,
-        ...silent.map(({ address }) => `${address} does not answer, and may not check them`),
+        ...silent.map(({ address }) => `${address} is not responding, and might not enforce them`),
       ];
     },
     greeted: id => joiner?.greeted(id),

@@ -44,7 +44,7 @@ export class HttpAccess {
         if (isOver) successor.close();
       },
       (error: unknown) => {
-        this.#logger.error({ error: messageOf(error) }, 'HTTP could not be loaded');
+        this.#logger.error({ error: messageOf(error) }, 'the HTTP module could not be loaded');
         connection.destroy();
       },
     );
@@ -96,5 +96,5 @@ export class HttpAccess {
 /** Turns OpenSSL's error about a certificate or its key into a DqliteError. */
 function unusable(error: unknown): DqliteError {
   if (error instanceof DqliteError) return error;
-  return new DqliteError('CONFIGURATION', `the certificate for HTTP cannot be used: ${messageOf(error)}`);
+  return new DqliteError('CONFIGURATION', `the HTTP certificate cannot be used: ${messageOf(error)}`);
 }

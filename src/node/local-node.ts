@@ -89,7 +89,7 @@ export class LocalNode implements RunningNode {
       // If the application also calls `close`, it gets the same error.
       node
         .close()
-        .catch((reason: unknown) => logger.error({ error: messageOf(reason) }, 'the node did not end cleanly'));
+        .catch((reason: unknown) => logger.error({ error: messageOf(reason) }, 'the node did not shut down cleanly'));
     };
     const services = await makeServices(parts, failed);
     const { replica, acceptor, http, joiner, followers } = services;
@@ -239,7 +239,7 @@ export class LocalNode implements RunningNode {
       await this.#parts.idFile.write(this.self, { [LEASES]: value });
     } catch (error) {
       // The disk is full, or the directory was replaced. Without the line the node votes later after a restart.
-      this.#parts.logger.debug({ error: messageOf(error) }, 'the node could not change its id file');
+      this.#parts.logger.debug({ error: messageOf(error) }, 'the node could not update its id file');
     }
   }
 

@@ -158,9 +158,9 @@ export class Node {
     if (this.#listens) {
       throw new DqliteError(
         'USAGE',
-        'accept() is only for nodes with the option dial, because others listen themselves',
+        'accept() requires the dial option: without it, the node listens for connections itself',
         {
-          hint: 'start it with dial',
+          hint: 'start the node with the dial option',
         },
       );
     }

@@ -181,19 +181,19 @@ function refuse(message: string, hint?: string): never {
 function range(from: number, to: number): Check {
   return (name, value) => {
     if (Number.isSafeInteger(value) && (value as number) >= from && (value as number) <= to) return;
-    refuse(`${name} is ${String(value)}, not a whole number from ${from} to ${to}`);
+    refuse(`${name} must be an integer from ${from} to ${to}, not ${String(value)}`);
   };
 }
 
 function ofType(type: 'object' | 'function' | 'boolean' | 'string'): Check {
   return (name, value) => {
     if (typeof value !== type || value === null)
-      refuse(`${name} is ${String(value)}, not ${type === 'object' ? 'an' : 'a'} ${type}`);
+      refuse(`${name} must be ${type === 'object' ? 'an' : 'a'} ${type}, not ${String(value)}`);
   };
 }
 
 function address(name: string, value: unknown): void {
-  if (typeof value !== 'string' || value === '') refuse(`${name} is an address, such as "127.0.0.1:9001"`);
+  if (typeof value !== 'string' || value === '') refuse(`${name} must be an address, such as "127.0.0.1:9001"`);
   parseAddress(value);
 }
 
@@ -201,18 +201,18 @@ function unsigned(from: bigint): Check {
   return (name, value) => {
     if (typeof value === 'bigint' && value >= from && value < 1n << 64n) return;
     const hint = typeof value === 'number' ? `write ${value}n` : undefined;
-    refuse(`${name} is ${String(value)}, not a bigint from ${from} to 2^64 - 1`, hint);
+    refuse(`${name} must be a bigint from ${from} to 2^64 - 1, not ${String(value)}`, hint);
   };
 }
 
 const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
   address,
   directory: (name, value) => {
-    if (typeof value !== 'string' || value === '') refuse(`${name} is the path of the data directory`);
+    if (typeof value !== 'string' || value === '') refuse(`${name} must be the path of the data directory`);
   },
   join: (name, value) => {
     if (!Array.isArray(value) || value.length === 0)
-      refuse(`${name} is a list of addresses, such as ["10.0.0.1:9001"]`);
+      refuse(`${name} must be an array of addresses, such as ["10.0.0.1:9001"]`);
     for (const server of value) address(name, typeof server === 'string' ? server.trim() : server);
   },
   secret: ofType('string'),
@@ -232,7 +232,7 @@ const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
   weight: unsigned(0n),
   bind: address,
   plainTextUntil: (name, value) => {
-    if (!(value instanceof Date) || Number.isNaN(value.getTime())) refuse(`${name} is a Date`);
+    if (!(value instanceof Date) || Number.isNaN(value.getTime())) refuse(`${name} must be a Date`);
   },
   insecure: ofType('boolean'),
   server: ofType('object'),
@@ -260,26 +260,30 @@ const NEEDED = ['address', 'directory'] as const;
 /** Throws DqliteError USAGE, or CONFIGURATION for an invalid address. */
 export function checkOptions(options: NodeOptions): void {
   if (typeof options !== 'object' || options === null)
-    refuse('Node.start needs options', `at least ${NEEDED.join(', ')}`);
+    refuse('Node.start requires an options object', `at least ${NEEDED.join(', ')}`);
   checkNames(options, OPTION_NAMES);
   for (const [name, check] of Object.entries(CHECKS)) {
     const value = options[name as keyof NodeOptions];
     if (value !== undefined || (NEEDED as readonly string[]).includes(name)) check(name, value);
   }
   if (options.server !== undefined) {
-    if (options.tls === undefined) refuse('server needs tls, the certificates by which nodes know each other');
+    if (options.tls === undefined) refuse('server requires tls: nodes authenticate each other with certificates');
     const other = (['dial', 'bind', 'secret', 'secretFile', 'plainTextUntil'] as const).find(
       name => options[name] !== undefined,
     );
-    if (other !== undefined) refuse(`server and ${other} exclude each other`);
+    if (other !== undefined) refuse(`server and ${other} are mutually exclusive`);
   }
   const listening = (['secret', 'secretFile', 'tls', 'bind'] as const).find(name => options[name] !== undefined);
   if (options.dial !== undefined && listening !== undefined) {
-    refuse(`dial and ${listening} exclude each other`, 'with dial the application listens and encrypts');
+    refuse(
+      `dial and ${listening} are mutually exclusive`,
+      'with dial, the application handles listening and encryption',
+    );
   }
-  if (options.thread === true && options.host !== undefined) refuse('thread and host exclude each other');
-  if (options.new === true && options.join !== undefined) refuse('new and join exclude each other');
-  if (options.new === true && options.id === undefined) refuse('new needs the id that the node is to be added with');
+  if (options.thread === true && options.host !== undefined) refuse('thread and host are mutually exclusive');
+  if (options.new === true && options.join !== undefined) refuse('new and join are mutually exclusive');
+  if (options.new === true && options.id === undefined)
+    refuse('new requires id: the id under which the node will be added');
 }
 
 /**
@@ -296,7 +300,8 @@ export function checkedOptions(options: NodeOptions): NodeOptions {
 const ROLE_CHECKS: Readonly<Record<keyof RoleOptions, Check>> = {
   voters: (name, value) => {
     range(1, 99)(name, value);
-    if ((value as number) % 2 === 0) refuse(`${name} is ${value as number}: an odd number is as safe with one less`);
+    if ((value as number) % 2 === 0)
+      refuse(`${name} must be odd, not ${value as number}: one voter fewer tolerates the same number of failures`);
   },
   standbys: range(0, MAX),
   replaceAfterMs: range(1, MAX),
@@ -326,7 +331,7 @@ const isClusterPrefix = (id: unknown): boolean => typeof id === 'string' && /^[\
 function checkArchive(value: unknown): void {
   if (typeof value === 'string' && value !== '') return;
   if (typeof value !== 'object' || value === null)
-    refuse('archive is the path of a folder, s3://bucket/path, or options');
+    refuse('archive must be a directory path, s3://bucket/path, or an options object');
   const { days, keys, autoRestore, ignore, ...texts } = value as ArchiveOptions;
   checkNames(
     value,
@@ -348,7 +353,7 @@ function checkArchive(value: unknown): void {
     'archive.',
   );
   for (const [name, text] of Object.entries(texts)) if (text !== undefined) ofType('string')(`archive.${name}`, text);
-  if (texts.to === undefined || texts.to === '') refuse('archive.to is the path of a folder, or s3://bucket/path');
+  if (texts.to === undefined || texts.to === '') refuse('archive.to must be a directory path or s3://bucket/path');
   if (autoRestore !== undefined) ofType('boolean')('archive.autoRestore', autoRestore);
   if (ignore !== undefined && !(Array.isArray(ignore) && ignore.every(isClusterPrefix))) {
     refuse('archive.ignore is a list of cluster identities, each with 8 to 32 hexadecimal digits');
@@ -359,7 +364,7 @@ function checkArchive(value: unknown): void {
     typeof keys !== 'function' &&
     !(typeof keys?.id === 'string' && typeof keys.secret === 'string')
   ) {
-    refuse('archive.keys has an id and a secret, or is a function that returns them');
+    refuse('archive.keys must have an id and a secret, or be a function that returns them');
   }
 }
 
@@ -371,13 +376,13 @@ export function checkHttp(value: unknown): void {
   checkNames(texts, ['cert', 'key', 'clientCa', 'url'], 'http.');
   for (const [name, text] of Object.entries(texts)) if (text !== undefined) ofType('string')(`http.${name}`, text);
   if (tokens !== undefined && !(Array.isArray(tokens) && tokens.length > 0 && tokens.every(isToken))) {
-    refuse('http.tokens is a list of texts of at least 16 characters without blanks');
+    refuse('http.tokens must be an array of strings of at least 16 characters without whitespace');
   }
-  if ((texts.cert === undefined) !== (texts.key === undefined)) refuse('http.cert and http.key belong together');
+  if ((texts.cert === undefined) !== (texts.key === undefined)) refuse('http.cert and http.key must be set together');
   if (texts.url !== undefined && !/^https?:\/\/[^/]+\/$/.test(texts.url)) {
-    refuse(`http.url is ${texts.url}, not like "https://db1.example.com:8081/"`);
+    refuse(`http.url must be a URL such as "https://db1.example.com:8081/", not ${texts.url}`);
   }
-  if (texts.clientCa !== undefined && texts.cert === undefined) refuse('http.clientCa needs http.cert and http.key');
+  if (texts.clientCa !== undefined && texts.cert === undefined) refuse('http.clientCa requires http.cert and http.key');
 }
 
 /** Shorter tokens could be guessed. */
@@ -395,7 +400,7 @@ function checkEngine(value: unknown): void {
 
 function checkNames(given: object, names: readonly string[], where = ''): void {
   const unknown = Object.keys(given).find(name => !names.includes(name));
-  if (unknown !== undefined) refuse(`there is no option "${where}${unknown}"`, `options are ${names.join(', ')}`);
+  if (unknown !== undefined) refuse(`unknown option "${where}${unknown}"`, `options are ${names.join(', ')}`);
 }
 
 /** Returns all limits of the engine: the given ones, and the defaults of the others. */

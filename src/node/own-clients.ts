@@ -82,11 +82,12 @@ export class OwnClients {
   /** Rejects with DqliteError USAGE or CLOSED. */
   async connect(database: string, { reads = 'leader', maxStalenessMs, ...options }: OwnClientOptions): Promise<Client> {
     const known = KNOWN.find(name => name in options);
-    if (known !== undefined) refuse(`node.connect takes no option "${known}": the node knows it`);
-    if (reads !== 'leader' && reads !== 'local') refuse(`reads is ${String(reads)}, not leader or local`);
+    if (known !== undefined) refuse(`node.connect does not accept the option "${known}": the node sets it`);
+    if (reads !== 'leader' && reads !== 'local') refuse(`reads must be leader or local, not ${String(reads)}`);
     if (maxStalenessMs !== undefined) {
-      if (reads !== 'local') refuse("maxStalenessMs needs reads: 'local'");
-      if (!(maxStalenessMs > 0)) refuse(`maxStalenessMs is ${String(maxStalenessMs)}, not a number above 0`);
+      if (reads !== 'local') refuse("maxStalenessMs requires reads: 'local'");
+      if (!(maxStalenessMs > 0))
+        refuse(`maxStalenessMs must be a number greater than 0, not ${String(maxStalenessMs)}`);
     }
     const { Client } = await import('../client/index.ts');
     if (this.#isClosed) throw new DqliteError('CLOSED', 'the node was closed');

@@ -72,7 +72,7 @@ export class PastThread implements PastReader {
    */
   ask(at: PastMoment | undefined, task: PastTask, onProgress: Job['onProgress']): Promise<string> {
     if (at !== undefined && at !== this.#moment && at !== this.#alias) {
-      if (this.#moment !== undefined) this.#stop('somebody looks at another moment: ask again');
+      if (this.#moment !== undefined) this.#stop('another request is reading a different restore point: try again');
       this.#checkMemory();
       this.#moment = at;
     }
@@ -102,9 +102,13 @@ export class PastThread implements PastReader {
   #checkMemory(): void {
     const { databaseBytes, freeBytes } = this.#node.memory();
     if (freeBytes === undefined || freeBytes > databaseBytes * MEMORY_FACTOR) return;
-    throw new DqliteError('CONFIGURATION', 'this node has too little memory left for a second copy of the databases', {
-      hint: 'read the past on another machine: dqlite-node sql --at',
-    });
+    throw new DqliteError(
+      'CONFIGURATION',
+      'this node does not have enough free memory for a second copy of the databases',
+      {
+        hint: 'run the historical query on another machine: dqlite-node sql --at',
+      },
+    );
   }
 
   #start(keys: S3KeySource | undefined): Thread {
@@ -119,7 +123,7 @@ export class PastThread implements PastReader {
       ended: error => {
         if (this.#thread === thread) this.#forget();
         const cause = error === undefined ? 'it was stopped' : messageOf(error);
-        fail(jobs, `the thread with the past has ended: ${cause}`);
+        fail(jobs, `the worker thread for historical queries exited: ${cause}`);
       },
     });
     return thread;

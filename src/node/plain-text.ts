@@ -69,7 +69,7 @@ export class PlainTextLimit implements Net {
     }
     if (this.#open.size === 0) return;
     const peers = [...new Set(Array.from(this.#open, ({ peer }) => peer))];
-    this.#logger.warn({ peers }, 'plain text is no longer accepted: connections were ended');
+    this.#logger.warn({ peers }, 'unencrypted connections are no longer accepted: open ones were closed');
     for (const connection of this.#open) connection.destroy();
   }
 }

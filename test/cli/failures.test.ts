@@ -187,7 +187,7 @@ test('damage: the file and the place, and nothing is changed', async t => {
 test('an id or address that contradicts the directory: the hint keeps the data', async t => {
   const directory = await usedDirectory(t);
   const otherId = await refusal({ directory, id: 2n });
-  assert.match(otherId, /it belongs to node 1 node\.test:1, not 2 node\.test:1\n {2}hint: leave --id \(id\) out/);
+  assert.match(otherId, /it belongs to node 1 node\.test:1, not 2 node\.test:1\n {2}hint: omit --id \(id\)/);
   const moved = { directory, address: 'other.test:1', bind: '127.0.0.1:0' };
   for (const args of [[], ['--join', 'other.test:1']]) {
     const otherAddress = await refusal({ ...moved, args });
@@ -207,9 +207,9 @@ test('an info.yaml that contradicts the command line, or makes no sense', async 
   const file = path.join(directory, 'info.yaml');
   writeFileSync(file, 'Address: node.test:1\nID: 3297041220608546238\nRole: 0\n');
   const message = await refusal({ directory });
-  assert.match(message, /info\.yaml says node 3297041220608546238 at node\.test:1, not 1 at node\.test:1/);
+  assert.match(message, /info\.yaml specifies node 3297041220608546238 at node\.test:1, not 1 at node\.test:1/);
   writeFileSync(file, 'Address: elsewhere.test:1\nID: 1\nRole: 0\n');
-  assert.match(await refusal({ directory }), /info\.yaml says node 1 at elsewhere\.test:1, not 1 at node\.test:1/);
+  assert.match(await refusal({ directory }), /info\.yaml specifies node 1 at elsewhere\.test:1, not 1 at node\.test:1/);
   writeFileSync(file, 'Address: [node.test\n');
   assert.match(await refusal({ directory }), /info\.yaml cannot be read: .*\n {2}hint: restore the file/);
   writeFileSync(file, 'Address: node.test:1\nID: 1\nRole: 0\n');

@@ -31,7 +31,7 @@ test('takes over a database: status, baseline, dry run, apply', async t => {
   const skipped = 'dqlite-node: warning: skipped seed.sql, which has no number at the start of its name\n';
   const [code, blocked] = await migrate('--status');
   assert.equal(code, 1);
-  assert.match(blocked, /^blocked {2}1.sql may be applied already: PRAGMA user_version is set\n +hint: /);
+  assert.match(blocked, /^blocked {2}1.sql may already be applied: PRAGMA user_version is set\n +hint: /);
   assert.deepEqual(await migrate('--dry-run', '--ignore-history', 'user_version'), [0, '1.sql\n2.sql\n', skipped]);
   assert.equal((await migrate('--to', '1'))[0], 2);
   assert.deepEqual(await migrate('--baseline', '--to', '1'), [0, '1.sql\n', skipped]);

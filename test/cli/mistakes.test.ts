@@ -43,7 +43,10 @@ test('`found` says which node it waits for', async t => {
   const node = await serve(t, { directory: temporaryDirectory(t), address, args });
   const found = new Child(t, process.execPath, [MAIN, 'found', '-s', `${address},${missing}`]);
   const line = await found.line(/^waiting/);
-  assert.match(line, new RegExp(`^waiting, up to 60 s: ${missing} does not wait for a cluster .* connection refused`));
+  assert.match(
+    line,
+    new RegExp(`^waiting, up to 60 s: ${missing} is not waiting to be bootstrapped.* connection refused`),
+  );
   assert.doesNotMatch(node.child.stderr, /a client changes the cluster/);
 });
 

@@ -58,7 +58,7 @@ test('an instance that has lost the lock runs no more statements', async () => {
   };
   await assert.rejects(migrate(db, { '001': { up: lose } }), {
     code: 'ABORTED',
-    message: /another instance has it now/,
+    message: /another instance now holds it/,
   });
   assert.equal(isOver, false);
 });

@@ -132,7 +132,7 @@ test('a secret admits clients and members, and tells them apart', async t => {
   t.after(() => db.close());
   await db.exec('CREATE TABLE t (x)');
   assert.equal(await refusal(servers, secret), 'accepted', 'the secret of the cluster does for clients too');
-  assert.match(await refusal(servers), /speaks TLS only: .*, hint: connect with the secret/);
+  assert.match(await refusal(servers), /this node requires TLS: .*, hint: connect with the secret/);
   assert.match(await refusal(servers, createSecret()), /belongs to a different secret.*, hint: use the secret/);
 });
 
@@ -182,7 +182,7 @@ test('a cluster gets its first secret, and then another one, while clients write
 
   const after = await writer('after.db', forClients(first));
   for (const position of [0, 1, 2]) await nodes.restart(position, { secret: first });
-  assert.match(await refusal(servers), /speaks TLS only/);
+  assert.match(await refusal(servers), /this node requires TLS/);
   // Accept both, then show the new one, then forget the old one.
   for (const secret of [first + second, second + first]) nodes.renew(secret);
   await after.more(1);

@@ -187,7 +187,10 @@ const numbers = async (db: Client): Promise<number[]> =>
 
 test('rights need encryption, and members that are told from clients', async t => {
   const plain = await TestCluster.start(t, 1);
-  await assert.rejects(plain.admin.enforceRights(true), /is not encrypted, and takes everybody for a member/);
+  await assert.rejects(
+    plain.admin.enforceRights(true),
+    /does not use encryption, so it accepts any connection as a member/,
+  );
   await plain.admin.grant({ client: 'everybody', right: 'read' });
   await (await plain.client('x.db')).exec('CREATE TABLE t (a)');
 });

@@ -39,7 +39,7 @@ test('a standby votes in place of a voter that was killed; the voter comes back 
   await writes.stop();
   await writes.verify();
   const said = nodes.map(({ child }) => child.stderr).join('');
-  assert.match(said, /msg="a member has another role" member=\S+ role=voter reason="a voter is away"/);
+  assert.match(said, /msg="a member has another role" member=\S+ role=voter reason="a voter is offline"/);
 });
 
 test('a leader that is stopped gives the lead to another voter, and its vote to the standby', async t => {

@@ -112,7 +112,7 @@ for (const [system, PATH] of Object.entries({ flock: process.env['PATH'], 'no fl
     const events = node.events();
     void workers[0]!.terminate();
     const failure = await within(failed, 'the error');
-    assert.match(String(failure), /the thread of the node was ended/);
+    assert.match(String(failure), /the node's thread was terminated/);
     assert.equal((await events.next()).done, true);
     await assert.rejects(node.status(), /the node has stopped/);
     await assert.rejects(node.close(), error => error === failure);

@@ -155,7 +155,7 @@ test('beside a member that checks no rights, they cannot be switched on, or the 
   await admin.found();
   await until(async () => (await admin.servers()).length === 2, 'two members', DEADLINE_MS);
   const statusOf = async (): Promise<ClusterStatus> => clusterStatus(hostOfClient(nodeHost(), { secret }), addresses);
-  const obstacle = new RegExp(`${second.address} does not check them, because it runs C dqlite or an older version`);
+  const obstacle = new RegExp(`${second.address} does not enforce them, because it runs C dqlite or an older version`);
   await assert.rejects(admin.enforceRights(true), obstacle);
   assert.match((await statusOf()).rights.obstacles.join(), obstacle);
 

@@ -88,7 +88,10 @@ test('what is no request of the protocol gets an error that names the field', as
   assert.match(await errorOf('[]'), /body.* in the request must be an object/);
   assert.match(await errorOf('{"requests":7}'), /requests.* in the request must be an array/);
   const headers = { 'content-encoding': 'gzip' };
-  assert.match((await ask(address, '/app/query', { headers, body: 'x' })).text, /Content-Encoding: gzip.* is not supported/);
+  assert.match(
+    (await ask(address, '/app/query', { headers, body: 'x' })).text,
+    /Content-Encoding: gzip.* is not supported/,
+  );
   const closing = (request: string): string => `{"requests":[${request},{"type":"close"}]}`;
   assert.match(await errorOf(closing('{"type":"x"}')), /unknown request type .*x/);
   const twice = '{"name":"a","value":{"type":"null"}}';

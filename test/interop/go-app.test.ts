@@ -124,7 +124,7 @@ describe('members in Go and of ours', { concurrency: true }, () => {
     const own = ['serve', '--address', ours, '--dir', path.join(folder, 'ours'), ...tls];
     await new Child(t, process.execPath, [MAIN, ...own]).line(/^ready/, START_MS);
     await start(t, 'tls', 'go', go, path.join(folder, 'go'), [ours]).line(/^ready/, START_MS);
-    const reason = new RegExp(`${go} does not check them, because it runs C dqlite`);
+    const reason = new RegExp(`${go} does not enforce them, because it runs C dqlite`);
     await assert.rejects(administer({ servers: [ours], tls: CERTIFIED }).enforceRights(true), reason);
     const options = ['-s', ours, ...tls.slice(0, 6)];
     const { stdout } = await run(t, process.execPath, [MAIN, 'status', ...options]);

@@ -103,8 +103,8 @@ for (const [layout, files] of Object.entries(LAYOUTS)) {
 
 const REFUSED: readonly (readonly [Files, RegExp])[] = [
   [{ '1.sql': ONE, '2_b.go': '' }, /2_b.go is not an SQL file/],
-  [{ '20240101_a.js': '' }, /no migrations in .*20240101_a.js is not an SQL file/],
-  [{ 'sqlite/1.sql': ONE }, /no migrations in .*sqlite is a subdirectory with SQL files/],
+  [{ '20240101_a.js': '' }, /no migrations found in .*20240101_a.js is not an SQL file/],
+  [{ 'sqlite/1.sql': ONE }, /no migrations found in .*sqlite is a subdirectory with SQL files/],
   [{ '1.sql': ONE, '2_b/change.sql': TWO }, /2_b is a directory without migration.sql or up.sql/],
   [
     { '1.sql': `-- Migration number: 1\n${ONE}`, 'seed.sql': TWO },
@@ -125,11 +125,11 @@ const REFUSED: readonly (readonly [Files, RegExp])[] = [
   [{ '1.sql': `-- Up\n-- down payments\n${ONE}\n-- Down\n${DROP}` }, /may have a down section/],
   [{ '1_a.sql': `${ONE}\n-- +goose Down\n${DROP}` }, /has SQL before its first marker/],
   [{ '1_a.sql': `-- migrate:down\n${DROP}\n-- migrate:up\n${ONE}` }, /must begin with its up section/],
-  [{ '1_a.sql': `-- +goose Up\n-- +goose ENVSUB ON\n${ONE}` }, /directive of goose .*ENVSUB ON/],
-  [{ '1_a.sql': `-- +goose Up\n${ONE}\n-- +goose Dwon\n${DROP}` }, /directive of goose .*Dwon/],
+  [{ '1_a.sql': `-- +goose Up\n-- +goose ENVSUB ON\n${ONE}` }, /unsupported goose directive: .*ENVSUB ON/],
+  [{ '1_a.sql': `-- +goose Up\n${ONE}\n-- +goose Dwon\n${DROP}` }, /unsupported goose directive: .*Dwon/],
   [{ '1_a.sql': `-- +goose Up\n${ONE}`, '01_b.sql': `-- +goose Up\n${TWO}` }, /has the same version as/],
-  [{ '1.sql': ONE, '2.sql': `-- atlas:checkpoint\n${TWO}` }, /directive of Atlas/],
-  [{ '1.sql': `--liquibase formatted sql\n${ONE}` }, /directive of Liquibase/],
+  [{ '1.sql': ONE, '2.sql': `-- atlas:checkpoint\n${TWO}` }, /unsupported Atlas directive/],
+  [{ '1.sql': `--liquibase formatted sql\n${ONE}` }, /unsupported Liquibase directive/],
   [{ '1.a.sql': `-- depends: 2.b\n${ONE}`, '2.b.sql': TWO }, /depends on 2.b, which comes later/],
   [{ 'V1__a.sql': ONE, 'V1.0__b.sql': TWO }, /has the same version as/],
   [{ 'V1__a.sql': "SELECT '${user}';" }, /placeholder \$\{user\}/],
@@ -141,7 +141,7 @@ const REFUSED: readonly (readonly [Files, RegExp])[] = [
     { 'meta/_journal.json': '{"entries":[{"tag":"a","when":"soon"}]}', 'a.sql': ONE },
     /entry 0 needs a "tag" and a numeric "when"/,
   ],
-  [{ 'readme.txt': '' }, /there are no migrations in/],
+  [{ 'readme.txt': '' }, /no migrations found in/],
 ];
 
 test('refuses what it cannot be sure of, before it applies anything', async () => {

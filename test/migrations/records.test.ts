@@ -76,7 +76,7 @@ test('records of release 0.3.0 stay valid, also for files that it read different
   assert.deepEqual(await logOf(db), [3]);
   assert.match(
     warnings.join('\n'),
-    /^skipped 2_seed.js.*\nskipped 1.undo.sql.* an earlier release of dqlite-node has run it/,
+    /^skipped 2_seed.js.*\nskipped 1.undo.sql.* an earlier release of dqlite-node ran it/,
   );
 });
 

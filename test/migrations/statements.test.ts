@@ -28,12 +28,12 @@ test('a file with transactions of its own is still applied as a whole or not at 
 test('refuses a file that is cut off, or whose transactions are not paired', async () => {
   const db = await database();
   for (const [sql, message] of [
-    [`${TWO} /* open`, /2.sql ends within a comment/],
-    [`CREATE TRIGGER g AFTER INSERT ON log BEGIN ${TWO}`, /2.sql ends within/],
+    [`${TWO} /* open`, /2.sql ends inside a comment/],
+    [`CREATE TRIGGER g AFTER INSERT ON log BEGIN ${TWO}`, /2.sql ends inside/],
     [`${TWO} COMMIT;`, /2.sql has a COMMIT of its own/],
     [`BEGIN; ${TWO}`, /2.sql has a BEGIN of its own/],
     [`BEGIN; BEGIN; ${TWO} COMMIT; COMMIT;`, /2.sql has a BEGIN of its own/],
-    [`BEGIN; ${TWO} ROLLBACK;`, /2.sql has a ROLLBACK of its own/],
+    [`BEGIN; ${TWO} ROLLBACK;`, /2.sql contains a ROLLBACK/],
     [`${TWO} -- \0`, /2.sql has a NUL character/],
   ] as const) {
     await assert.rejects(db.migrate(directory({ '1.sql': ONE, '2.sql': sql })), { message, committed: false });
@@ -112,8 +112,8 @@ test('orphans that were there before do not fail a migration', async () => {
 test('a plain file runs with foreign keys on, but DROP TABLE must not cascade', async () => {
   const db = await database(FAMILY);
   await assert.rejects(db.migrate(directory({ '1.sql': `-- PRAGMA foreign_keys=OFF\n${rebuild()}` })), {
-    message: 'the migration 1.sql failed: DROP TABLE would delete or change rows of tables that refer to this one',
-    hint: /PRAGMA foreign_keys=OFF in the file/,
+    message: 'the migration 1.sql failed: DROP TABLE would delete or change rows in tables that reference this one',
+    hint: /PRAGMA foreign_keys=OFF to the file/,
   });
   await db.migrate(directory({ '1.sql': 'CREATE TABLE spare (a); DROP TABLE spare; DELETE FROM user WHERE id = 2' }));
   assert.deepEqual(await postsOf(db), [1]);

@@ -158,7 +158,7 @@ for (const [name, tool] of Object.entries(TOOLS)) {
     const db = await database(`${history(tool, 1, 2)} UPDATE ${table} SET ${fail}`);
     await assert.rejects(db.migrate(folder), {
       code: 'CONFIGURATION',
-      message: new RegExp(`has failed according to ${table}`),
+      message: new RegExp(`is marked as failed in ${table}`),
     });
     const failed = (await db.migrationStatus(folder)).find(({ state }) => state === 'failed')!;
     await db.migrate(folder, { baseline: failed.name });
@@ -268,7 +268,7 @@ test('refuses a file that may be a recorded migration under another name', async
     '1_m/migration.sql': log(1),
     '2_renamed/migration.sql': log(2),
   });
-  await assert.rejects(db.migrate(folder), /2_renamed is not recorded in .* but 2_m is, which has no file/);
+  await assert.rejects(db.migrate(folder), /2_renamed is not recorded in .* but 2_m is recorded and has no file/);
 });
 
 test('refuses a history that it cannot relate to the files, until it is baselined or ignored', async () => {
@@ -284,7 +284,7 @@ test('refuses a history that it cannot relate to the files, until it is baseline
   ] as const) {
     const db = await database(sql);
     await assert.rejects(db.migrate(folder), {
-      message: /1_m.sql may be applied already/,
+      message: /1_m.sql may already be applied/,
       hint: new RegExp(`--ignore-history ${source}$`),
     });
     assert.equal((await db.migrate(folder, { ignoreHistory: [source], dryRun: true })).length, 3);

@@ -62,7 +62,9 @@ export async function apply(context: Context, recorder: Recorder, migration: Mig
   if (script.vacuums) {
     await db
       .exec('VACUUM', [], call)
-      .catch((error: DqliteError) => warn(`the migration ${name} is applied, but its VACUUM failed: ${error.message}`));
+      .catch((error: DqliteError) =>
+        warn(`the migration ${name} was applied, but its VACUUM failed: ${error.message}`),
+      );
   }
   return true;
 }
@@ -150,7 +152,7 @@ async function runWithQuotes(
     const isApplied = await commit({ ...context, db }, keys, sql);
     if (isApplied)
       context.warn(
-        `the migration ${name} has ${quoted} in double quotes, which is not a column and was taken for a string`,
+        `the migration ${name} has ${quoted} in double quotes, which is not a column name and was treated as a string`,
       );
     return isApplied;
   }
@@ -181,10 +183,10 @@ function explained(error: DqliteError, { name }: Migration): DqliteError {
   let { message, hint } = error;
   if (message.includes(ORPHANS)) {
     message = ORPHANS;
-    hint = 'it ran with foreign keys off and was rolled back: make it leave no row whose parent is missing';
+    hint = 'it ran with foreign keys off and was rolled back: change it so that it leaves no orphaned rows';
   } else if (message.includes('foreign_keys=OFF')) {
-    message = 'DROP TABLE would delete or change rows of tables that refer to this one';
-    hint = 'with PRAGMA foreign_keys=OFF in the file they stay as they are';
+    message = 'DROP TABLE would delete or change rows in tables that reference this one';
+    hint = 'add PRAGMA foreign_keys=OFF to the file to leave those rows unchanged';
   } else if (COULD_BE_STRING.test(message)) {
     hint =
       'if it is meant as a string, use single quotes, or pass --double-quoted-strings (doubleQuotedStrings in connect)';

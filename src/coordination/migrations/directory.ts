@@ -66,11 +66,11 @@ function noMigrations(root: string, foreign: Migration | undefined, ignored: rea
       : `${foreign.name} ${foreign.refusal!.reason}`;
   return new DqliteError(
     'CONFIGURATION',
-    `there are no migrations in ${path.resolve(root)}${first === undefined ? '' : `: ${first}`}`,
+    `no migrations found in ${path.resolve(root)}${first === undefined ? '' : `: ${first}`}`,
     {
       hint:
         foreign === undefined
-          ? 'name the directory that has numbered SQL files, such as 0001_users.sql, or see docs/guides/migrations.md for other layouts'
+          ? 'specify a directory of numbered SQL files, such as 0001_users.sql, or see docs/guides/migrations.md for other layouts'
           : "only SQL files are supported: run these with their own tool, inside db.lock('migrations', ...)",
     },
   );
@@ -180,7 +180,7 @@ function checkedForFlyway(migration: Migration, settings: string): Migration {
   const [placeholder] = /\$\{[^}\n]+\}/.exec(migration.sql) ?? [];
   if (placeholder === undefined || /^\s*placeholderReplacement\s*=\s*false\b/m.test(settings)) return migration;
   const reason = `has the Flyway placeholder ${placeholder}, which is not supported`;
-  const hint = `replace it by its value; if it is meant literally, write placeholderReplacement=false into ${migration.name}.conf`;
+  const hint = `replace it with its value; if it is meant literally, add placeholderReplacement=false to ${migration.name}.conf`;
   return { ...migration, refusal: { reason, hint } };
 }
 

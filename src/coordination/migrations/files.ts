@@ -22,7 +22,7 @@ const isVisible = (name: string): boolean => !name.startsWith('.') && name !== '
 export async function entriesOf(root: string, below = ''): Promise<Entry[]> {
   const directory = path.resolve(root, below);
   const names = await readdir(directory).catch((cause: unknown) => {
-    throw new DqliteError('CONFIGURATION', `the folder of migrations cannot be read: ${directory}`, { cause });
+    throw new DqliteError('CONFIGURATION', `cannot read the migrations directory: ${directory}`, { cause });
   });
   const entries: Entry[] = [];
   for (const name of names.filter(isVisible).sort()) {

@@ -124,7 +124,7 @@ function indexOf(steps: readonly Step[], wanted: string): number {
   if (matches.length === 1) return steps.indexOf(matches[0]!);
   const what = matches.length === 0 ? 'no migration has' : `${matches.length} migrations have`;
   throw new DqliteError('USAGE', `${what} the name or version "${wanted}"`, {
-    hint: 'give a full name, as --status lists it',
+    hint: 'use the full name, as listed by --status',
     committed: false,
   });
 }

@@ -55,7 +55,7 @@ export interface Plan {
 export const isProblem = ({ state }: MigrationStatus): boolean =>
   ['changed', 'missing', 'failed', 'blocked'].includes(state);
 
-const RESTORE = 'restore the file, and write what has to change into a new migration';
+const RESTORE = 'restore the file, and put the changes in a new migration';
 
 export function planOf(directory: MigrationDirectory, history: History): Plan {
   const { migrations, ignored } = directory;
@@ -82,7 +82,7 @@ export function planOf(directory: MigrationDirectory, history: History): Plan {
         failed.map((name): Step => ({
           name,
           state: 'failed',
-          reason: `has failed according to ${table.name}`,
+          reason: `is marked as failed in ${table.name}`,
           hint: FAILED_HINT,
         })),
       ),
@@ -91,7 +91,7 @@ export function planOf(directory: MigrationDirectory, history: History): Plan {
         return {
           name,
           state: 'skipped',
-          reason: `${reason}, but an earlier release of dqlite-node has run it: check the schema and the data`,
+          reason: `${reason}, but an earlier release of dqlite-node ran it: check the schema and the data`,
         };
       }),
     ],
@@ -197,7 +197,7 @@ function checkPending(steps: readonly Step[]): Step[] {
     if (twin !== undefined)
       return { ...step, state: 'blocked', reason: `has the same version as ${twin.migration!.file}`, hint };
     if (i > newest || (format !== 'goose' && format !== 'Flyway')) return step;
-    const reason = `is older than ${steps[newest]!.name}, which is applied, and ${format} does not run migrations out of order`;
+    const reason = `is older than ${steps[newest]!.name}, which is already applied, and ${format} does not run migrations out of order`;
     return { ...step, state: 'blocked', reason, hint };
   });
 }
@@ -210,7 +210,7 @@ function unexplained(source: string, step: Step): Step {
   return {
     ...step,
     state: 'blocked',
-    reason: `may be applied already: ${what}`,
-    hint: `mark the files that the database has with --baseline [--to NAME]; if it has none of them, pass --ignore-history ${source}`,
+    reason: `may already be applied: ${what}`,
+    hint: `mark the files that are already applied with --baseline [--to NAME]; if none are, pass --ignore-history ${source}`,
   };
 }

@@ -98,7 +98,7 @@ function textRefusal(sql: string, isComplete: boolean): Refusal | undefined {
     return { reason: 'has a NUL character', hint: 'the file may be damaged, or mix UTF-8 and UTF-16' };
   return isComplete
     ? undefined
-    : { reason: 'ends within a comment, a string or a trigger', hint: 'check whether the file is complete' };
+    : { reason: 'ends inside a comment, a string or a trigger', hint: 'check whether the file is complete' };
 }
 
 const isInTrigger = (stage: Stage): boolean => stage === 'trigger' || stage === 'trigger;';
@@ -108,11 +108,10 @@ const isInTrigger = (stage: Stage): boolean => stage === 'trigger' || stage === 
  * the transaction of sqlx to turn foreign keys off.
  */
 function controlRefusal(statements: readonly Statement[]): Refusal | undefined {
-  const hint = 'use BEGIN and COMMIT in pairs, or leave them out: the migration and its record are one transaction';
-  if (statements.some(({ head }) => /^ROLLBACK\b(?!.* TO )/.test(head)))
-    return { reason: 'has a ROLLBACK of its own', hint };
+  const hint = 'use BEGIN and COMMIT in pairs, or remove them: the migration and its record run in one transaction';
+  if (statements.some(({ head }) => /^ROLLBACK\b(?!.* TO )/.test(head))) return { reason: 'contains a ROLLBACK', hint };
   const control = statements.flatMap(({ head }) => (BEGIN.test(head) ? 'BEGIN' : COMMIT.test(head) ? 'COMMIT' : []));
   const unpaired =
     control.find((verb, i) => verb === control[i - 1]) ?? (control.length % 2 === 1 ? control.at(-1) : undefined);
-  return unpaired && { reason: `has a ${unpaired} of its own that is not part of a pair`, hint };
+  return unpaired && { reason: `contains an unmatched ${unpaired}`, hint };
 }

@@ -56,7 +56,7 @@ export function sectionsOf(text: string): Sections {
   for (const [directive, tool] of UNSUPPORTED) {
     const comment = comments.find(({ text }) => directive.test(text));
     if (comment === undefined) continue;
-    const reason = `has a directive of ${tool} that is not supported: ${quoted(text, comment)}`;
+    const reason = `has an unsupported ${tool} directive: ${quoted(text, comment)}`;
     return { ...sections, refusal: { reason, hint: 'rewrite it as plain SQL' } };
   }
   return sections;

@@ -102,7 +102,7 @@ export const FAILED_HINT =
   'it may be partly applied. Finish it by hand and run --baseline --to with its name, or undo it by hand and remove the failure from that table';
 
 function withRow({ tool }: ToolHistory, migration: Migration, row: Row): Finding | undefined {
-  if (row.state === 'failed') return { state: 'failed', reason: 'has failed according to TABLE', hint: FAILED_HINT };
+  if (row.state === 'failed') return { state: 'failed', reason: 'is marked as failed in TABLE', hint: FAILED_HINT };
   const { text, bytes, isForeign } = migration;
   const unix = text.replaceAll('\r\n', '\n');
   // A checkout on another system may have other line endings.
@@ -155,7 +155,7 @@ function withoutRow(
   if (later === undefined) return undefined;
   return {
     state: 'blocked',
-    reason: `is not recorded in TABLE, but ${later.name ?? later.key} is, which has no file: they may be the same migration`,
+    reason: `is not recorded in TABLE, but ${later.name ?? later.key} is recorded and has no file: they may be the same migration`,
     hint: 'if files were renamed or squashed, mark them as applied with --baseline --to; otherwise restore the missing file',
   };
 }

@@ -45,15 +45,15 @@ export class IdFile {
     const [, id, address] = FIRST_LINE.exec(first) ?? [];
     const notes = further.filter(line => line !== '').map(line => FURTHER_LINE.exec(line));
     if (id === undefined || address === undefined || notes.includes(null)) {
-      throw new DqliteError('CONFIGURATION', `${path} does not name a node`, {
-        hint: 'its first line is "<id> <address>", further lines are "<key> <value>": correct it',
+      throw new DqliteError('CONFIGURATION', `${path} does not identify a node`, {
+        hint: 'correct the file: the first line must be "<id> <address>", and any other lines "<key> <value>"',
       });
     }
     const values = new Map(notes.map(match => [match![1]!, match![2]!]));
     const cluster = values.get('cluster');
     if (cluster !== undefined && !CLUSTER.test(cluster)) {
-      throw new DqliteError('CONFIGURATION', `${path}: the identity of the cluster is damaged: ${cluster}`, {
-        hint: 'it has 32 hexadecimal digits: correct the line "cluster", or remove it, and the node learns it again',
+      throw new DqliteError('CONFIGURATION', `${path}: invalid cluster id: ${cluster}`, {
+        hint: 'it must have 32 hexadecimal digits: correct the "cluster" line, or remove it so that the node fetches the id again',
       });
     }
     return new IdFile(files, directory, { id: BigInt(id), address }, values);

@@ -32,7 +32,7 @@ const CASES: readonly (readonly [Given, Beginning | RegExp])[] = [
   [{ file: '5 a:1\n', id: 5n }, 'continue'],
   [{ file: '5 a:1\n', join: ['b:1'] }, 'continue'],
   [{ isEmpty: false }, 'continue'],
-  [{ isEmpty: false, id: 5n, new: true }, /belongs to a node already/],
+  [{ isEmpty: false, id: 5n, new: true }, /already belongs to a node/],
 ];
 
 test('what a start does with a directory', async t => {
@@ -81,7 +81,7 @@ test('a node with another address is told how it keeps its data', async t => {
   assert.ok(
     alone.startsWith('the other members cannot replace it: start it with --address n5:1') && alone.includes(recover),
   );
-  assert.match(await hintFor('5 n5:1\n', { id: 6n }, 3), /leave --id \(id\) out/);
+  assert.match(await hintFor('5 n5:1\n', { id: 6n }, 3), /omit --id \(id\)/);
   assert.match(await hintFor(undefined, {}, 3), /start it with --id \(id\) and the address of the member/);
 });
 

@@ -36,13 +36,13 @@ export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
   const state = idFile.note('state');
   const isUsed = !isEmpty || (idFile.self !== undefined && state === undefined);
   if (isUsed && options.new === true) {
-    throw new DqliteError('CONFIGURATION', `${directory} belongs to a node already`, {
-      hint: '--new (new: true) is for the first start of a node: leave it out',
+    throw new DqliteError('CONFIGURATION', `${directory} already belongs to a node`, {
+      hint: "remove --new (new: true): it is only for a node's first start",
     });
   }
   if (!isEmpty && state === 'joining') {
     throw new DqliteError('CONFIGURATION', `${directory}: its node has not joined its cluster yet, but has a log`, {
-      hint: 'move all files but dqlite-node-id out of the directory',
+      hint: 'move all files except dqlite-node-id out of the directory',
     });
   }
   // A node that moves to another address has a log, but is not yet a member under its new id.
@@ -61,8 +61,8 @@ export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
   if (info?.id === own) return 'wait';
   throw new DqliteError('CONFIGURATION', `${directory} is empty: node ${own} may have lost its data`, {
     hint:
-      'start it with --join (join: [...]) and the addresses of its cluster; or, if no member ever had this id, once ' +
-      'with --new (new: true), and add it to its cluster by hand',
+      'start it with --join (join: [...]) and the addresses of its cluster. If no member ever had this id, you ' +
+      'can instead start it once with --new (new: true) and add it to the cluster manually',
   });
 }
 
@@ -100,7 +100,7 @@ export function knownSelf(
   const id = asked ?? noted?.id ?? info?.id ?? servers.find(server => server.address === address)?.id;
   const members = servers.map(server => `${server.id} at ${server.address}`).join(', ');
   if (id === undefined) {
-    const what = `no member of the cluster in this directory has the address ${address}; it has ${members}`;
+    const what = `no member of the cluster in this directory has the address ${address}; the members are ${members}`;
     const [only, ...others] = servers;
     if (only !== undefined && others.length === 0) throw refusal(what, newAddress(options, only, servers));
     throw refusal(what, 'start it with --id (id) and the address of the member that this directory belongs to');
@@ -113,7 +113,7 @@ export function knownSelf(
     const hint =
       noted.id === id
         ? newAddress(options, noted, servers)
-        : 'leave --id (id) out: the directory knows its node, and keeps its data';
+        : 'omit --id (id): the node reads its id from the directory and keeps its data';
     const copied =
       owner === undefined
         ? ''
@@ -123,7 +123,7 @@ export function knownSelf(
   if (servers.length === 0 || (byId === undefined && noted !== undefined)) return self;
   if (byId === undefined) {
     throw refusal(
-      `id ${id} is not a member of the cluster in this directory, which has ${members}`,
+      `id ${id} is not a member of the cluster in this directory; the members are ${members}`,
       'start it with --id (id) and the address of the member that this directory belongs to',
     );
   }
@@ -141,15 +141,16 @@ function newAddress(
 ): string {
   if (length > 1 && (join === undefined || id !== undefined)) {
     return (
-      `if its address has changed, start it with --join (join: [...]), the addresses of its cluster, and without --id: ` +
-      `it keeps its data. Otherwise start it with --address ${former.address}`
+      'if its address has changed, start it with --join (join: [...]) and the addresses of its cluster, and ' +
+      `without --id: it keeps its data. Otherwise start it with --address ${former.address}`
     );
   }
   const path = /\s/.test(directory) ? `"${directory}"` : directory;
   const recover = `dqlite-node recover --dir ${path} --member ${former.id},${address},voter`;
   return length > 1
-    ? `the other members cannot replace it: start it with --address ${former.address}. If that address is gone for good, ` +
-        `keep the data with "${recover}", then start the other nodes with --join on empty directories`
+    ? `the other members cannot replace it: start it with --address ${former.address}. If that address is ` +
+        `permanently unavailable, keep the data with "${recover}", then start the other nodes with --join on ` +
+        'empty directories'
     : `if its address has changed, run "${recover}" and start it again: it keeps its data`;
 }
 

@@ -23,12 +23,12 @@ test('the fields name the node, or refuse another one', async t => {
   await check(`Address: '@it''s'\n${rest}`, "@it's");
   await check(`---\r\nAddress: "1:20" # ours\r\n\r\n${rest}`, '1:20');
   await check(`# by hand\nAddress: host#1:20   # ours\n${rest}`, 'host#1:20');
-  const anotherNode = { code: 'CONFIGURATION', message: /says node 3297041220608546238 at a:1, not .* at b:1$/ };
+  const anotherNode = { code: 'CONFIGURATION', message: /specifies node 3297041220608546238 at a:1, not .* at b:1$/ };
   await assert.rejects(check(`Address: a:1\n${rest}`, 'b:1'), anotherNode);
-  await assert.rejects(check(`ID: 3\n`, 'b:1'), { code: 'CONFIGURATION', message: /says node 3 at b:1, not / });
+  await assert.rejects(check(`ID: 3\n`, 'b:1'), { code: 'CONFIGURATION', message: /specifies node 3 at b:1, not / });
   for (const line of ['Address: [a', '{ID: 3}', "Address: 'a", 'Address: "\\x41"', 'Address:', '- ID: 3', 'nonsense']) {
     await assert.rejects(check(`ID: 3\n${line}\n`, 'b:1'), {
-      message: /info\.yaml cannot be read: line 2 is no field$/,
+      message: /info\.yaml cannot be read: line 2 is not a valid field$/,
     });
   }
 });

@@ -36,7 +36,7 @@ export async function readInfo(
   const self = asked.id === undefined ? asked.address : `${asked.id} at ${asked.address}`;
   throw new DqliteError(
     'CONFIGURATION',
-    `${directory}: ${NAME} says node ${id ?? asked.id} at ${address}, not ${self}`,
+    `${directory}: ${NAME} specifies node ${id ?? asked.id} at ${address}, not ${self}`,
     {
       hint: `start the node with that id and address. If its address has changed, correct ${NAME} and start it again: it keeps its data`,
     },
@@ -50,9 +50,13 @@ function fieldsOf(directory: string, text: string): Map<string, string> {
     const match = FIELD.exec(line);
     const value = match === null ? undefined : valueOf(match);
     if (value === undefined) {
-      throw new DqliteError('CONFIGURATION', `${directory}: ${NAME} cannot be read: line ${index + 1} is no field`, {
-        hint: 'restore the file, or remove it: the directory itself knows the node too',
-      });
+      throw new DqliteError(
+        'CONFIGURATION',
+        `${directory}: ${NAME} cannot be read: line ${index + 1} is not a valid field`,
+        {
+          hint: "restore the file, or remove it: the node's identity is also stored elsewhere in the directory",
+        },
+      );
     }
     fields.set(match![1]!, value);
   }

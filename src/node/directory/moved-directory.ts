@@ -51,7 +51,7 @@ export async function moveIfNeeded(
       'CONFIGURATION',
       `${directory} is a copy: its node, ${former.id}, runs at ${former.address}`,
       {
-        hint: 'start this node with an empty directory: it gets the data from the others',
+        hint: 'start this node with an empty directory: it will fetch the data from the other nodes',
       },
     );
   }

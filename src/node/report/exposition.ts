@@ -54,32 +54,48 @@ export function exposition(report: NodeReport, observed: Observations, process: 
   to.metric('dqlite_node_info', 'gauge', 'The version, id and address of this node.', [
     [1, { version, id: String(id), address }],
   ]);
-  to.gauge('dqlite_leader', 'Whether this node leads.', report.state === 'leader' ? 1 : 0);
-  to.gauge('dqlite_leader_known', 'Whether this node knows a leader.', report.leader === undefined ? 0 : 1);
-  to.gauge('dqlite_term', 'The Raft term.', metrics.term);
-  to.gauge('dqlite_log_last_index', 'The last entry in the log of this node.', metrics.lastIndex);
-  to.gauge('dqlite_commit_index', 'The last entry that this node knows to be committed.', metrics.commitIndex);
-  to.gauge('dqlite_applied_index', 'The last entry that the databases of this node hold.', metrics.appliedIndex);
+  to.gauge('dqlite_leader', 'Whether this node is the leader.', report.state === 'leader' ? 1 : 0);
+  to.gauge('dqlite_leader_known', 'Whether this node knows the current leader.', report.leader === undefined ? 0 : 1);
+  to.gauge('dqlite_term', 'The current Raft term.', metrics.term);
+  to.gauge('dqlite_log_last_index', "Index of the last entry in this node's log.", metrics.lastIndex);
+  to.gauge('dqlite_commit_index', 'Index of the last entry that this node knows to be committed.', metrics.commitIndex);
+  to.gauge('dqlite_applied_index', "Index of the last entry applied to this node's databases.", metrics.appliedIndex);
   writeMembers(to, members);
-  to.gauge('dqlite_connections', "Connections in dqlite's protocol, members included.", metrics.connections);
-  to.gauge('dqlite_databases', 'Databases on this node.', metrics.databases);
-  to.gauge('dqlite_page_bytes', 'Memory with pages of databases in use.', metrics.pageBytes);
-  to.gauge('dqlite_page_held_bytes', 'Memory held for pages of databases.', metrics.pageBytesHeld);
+  to.gauge(
+    'dqlite_connections',
+    'Open dqlite protocol connections, including those from members.',
+    metrics.connections,
+  );
+  to.gauge('dqlite_databases', 'Number of databases on this node.', metrics.databases);
+  to.gauge('dqlite_page_bytes', 'Memory used by database pages.', metrics.pageBytes);
+  to.gauge('dqlite_page_held_bytes', 'Memory allocated for database pages.', metrics.pageBytesHeld);
   to.gauge(
     'dqlite_sqlite_heap_bytes',
-    "SQLite's heap, which shrinks only when all clients have been idle for 10 s.",
+    "Size of SQLite's heap, which shrinks only after all clients have been idle for 10 s.",
     metrics.sqliteHeapBytes,
   );
-  to.gauge('dqlite_sqlite_connections', 'Connections inside of SQLite.', metrics.sqliteConnections);
-  to.gauge('dqlite_temporary_bytes', 'Memory with temporary files of SQLite.', metrics.tempBytes);
+  to.gauge('dqlite_sqlite_connections', 'Open SQLite connections.', metrics.sqliteConnections);
+  to.gauge('dqlite_temporary_bytes', "Memory used by SQLite's temporary files.", metrics.tempBytes);
   writeArchive(to, report.archive);
   const { statements, lockWaits, commits, logWrites } = observed;
-  to.histogram('dqlite_statement_duration_seconds', 'From a request with SQL to its answer.', statements);
-  to.histogram('dqlite_lock_wait_duration_seconds', 'How long writes waited for transactions of others.', lockWaits);
-  to.histogram('dqlite_commit_duration_seconds', 'From the proposal of an entry to its commit by a majority.', commits);
-  to.histogram('dqlite_log_write_duration_seconds', 'Writing entries to the disk, until they are durable.', logWrites);
+  to.histogram(
+    'dqlite_statement_duration_seconds',
+    'Time from receiving an SQL request to sending its response.',
+    statements,
+  );
+  to.histogram(
+    'dqlite_lock_wait_duration_seconds',
+    "Time that writes waited for other clients' transactions.",
+    lockWaits,
+  );
+  to.histogram('dqlite_commit_duration_seconds', 'Time from proposing an entry to its commit by a majority.', commits);
+  to.histogram('dqlite_log_write_duration_seconds', 'Time to write log entries durably to disk.', logWrites);
   to.gauge('process_resident_memory_bytes', 'Resident memory size in bytes.', process.residentBytes);
-  to.gauge('process_start_time_seconds', 'Start time of the process since 1970 in seconds.', process.startSeconds);
+  to.gauge(
+    'process_start_time_seconds',
+    'Start time of the process since the Unix epoch in seconds.',
+    process.startSeconds,
+  );
   to.metric('process_cpu_seconds_total', 'counter', 'Total user and system CPU time spent in seconds.', [
     [process.cpuSeconds],
   ]);
@@ -96,15 +112,19 @@ function writeArchive(to: Exposition, archive: NodeReport['archive']): void {
     problem === undefined ? 1 : 0,
   );
   if (entry !== undefined)
-    to.gauge('dqlite_archive_entry', 'The last entry that this node knows to be archived.', entry);
-  to.gauge('dqlite_archive_lag_seconds', 'How long the oldest entry waits to be archived.', lagMs / 1000);
+    to.gauge('dqlite_archive_entry', 'Index of the last entry that this node knows to be archived.', entry);
+  to.gauge('dqlite_archive_lag_seconds', 'Age of the oldest entry waiting to be archived.', lagMs / 1000);
   if (proof === undefined) return;
   to.gauge(
     'dqlite_archive_proved',
-    'Whether the archive equalled the databases at the last comparison.',
+    'Whether the archive matched the databases at the last verification.',
     proof.defect === undefined ? 1 : 0,
   );
-  to.gauge('dqlite_archive_proved_time_seconds', 'When that was, since 1970.', Date.parse(proof.at) / 1000);
+  to.gauge(
+    'dqlite_archive_proved_time_seconds',
+    'Time of the last archive verification, in seconds since the Unix epoch.',
+    Date.parse(proof.at) / 1000,
+  );
 }
 
 /** Writes nothing on a follower, because only the leader knows how far the other members are. */
@@ -117,11 +137,16 @@ function writeMembers(to: Exposition, members: readonly MemberReport[]): void {
       return value === undefined ? [] : [[value, { member: address, role }]];
     });
   const up = samples(({ state }) => (state === 'gone' ? 0 : 1));
-  to.metric('dqlite_member_up', 'gauge', 'Whether the leader hears from a member.', up);
+  to.metric('dqlite_member_up', 'gauge', 'Whether a member is responding to the leader.', up);
   const entries = samples(({ lag }) => lag?.entries);
-  to.metric('dqlite_member_lag_entries', 'gauge', "Entries of the leader's log that a member lacks.", entries);
+  to.metric(
+    'dqlite_member_lag_entries',
+    'gauge',
+    "Number of entries in the leader's log that a member is missing.",
+    entries,
+  );
   const bytes = samples(({ lag }) => lag?.bytes);
-  to.metric('dqlite_member_lag_bytes', 'gauge', 'Bytes of these entries.', bytes);
+  to.metric('dqlite_member_lag_bytes', 'gauge', 'Size of the entries that a member is missing.', bytes);
   const seconds = samples(({ lag }) => (lag === undefined ? undefined : lag.ms / 1000));
-  to.metric('dqlite_member_lag_seconds', 'gauge', 'Age of the oldest entry that a member lacks.', seconds);
+  to.metric('dqlite_member_lag_seconds', 'gauge', 'Age of the oldest entry that a member is missing.', seconds);
 }

@@ -110,6 +110,6 @@ export class Reporter {
     // A node that moves to another address has a configuration, but is no member yet.
     if (configuration.servers.length > 0 && !replica.isNew) return undefined;
     if (joiner !== undefined) return joiner.obstacle ?? 'it is asking to become a member';
-    return `it waits for "dqlite-node cluster add ${id} ${address}"`;
+    return `it is waiting for "dqlite-node cluster add ${id} ${address}"`;
   }
 }

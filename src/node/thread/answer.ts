@@ -20,8 +20,8 @@ export function ask(send: (answer: SharedArrayBuffer) => void): void {
   const header = new Int32Array(answer, 0, 2);
   send(answer);
   if (Atomics.wait(header, IS_ANSWERED, 0, TIMEOUT_MS) === 'timed-out') {
-    throw new DqliteError('TIMEOUT', `the node has not answered within ${TIMEOUT_MS / 1000} s`, {
-      hint: 'it runs a long statement: try again',
+    throw new DqliteError('TIMEOUT', `the node did not respond within ${TIMEOUT_MS / 1000} s`, {
+      hint: 'it is running a long statement: try again',
     });
   }
   const size = header[SIZE]!;

@@ -184,7 +184,8 @@ class HostedNode {
           lost++;
           return;
         }
-        if (lost > 0) send('warn', { lines: lost }, 'log lines were dropped: the application did not take them');
+        if (lost > 0)
+          send('warn', { lines: lost }, 'log lines were dropped because the application did not consume them in time');
         lost = 0;
         send(level, fields, message);
       };

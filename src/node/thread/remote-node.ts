@@ -241,7 +241,7 @@ export class RemoteNode implements RunningNode {
     try {
       const stream = await this.#options.dial!(address, controller.signal);
       if (this.#hasEnded) return void stream.destroy();
-      if (stream.destroyed) throw new Error('dial() returned a stream that is closed already');
+      if (stream.destroyed) throw new Error('dial() returned a stream that is already closed');
       prepareStream(stream);
       this.#post({ kind: 'dialled', stream: id, error: undefined });
       this.#lend(id, stream);
@@ -283,7 +283,7 @@ const hasStopped = (): DqliteError => new DqliteError('CLOSED', 'the node has st
 
 /** Returns the reason why a thread has ended without a last message. */
 function causeOf(failure: Error | undefined): Error {
-  if (failure === undefined) return new DqliteError('CLOSED', 'the thread of the node was ended');
+  if (failure === undefined) return new DqliteError('CLOSED', "the node's thread was terminated");
   if ((failure as NodeJS.ErrnoException).code !== 'ERR_WORKER_OUT_OF_MEMORY') return failure;
   return new DqliteError('LIMIT', 'the node has stopped: its thread needs more memory than V8 allows', {
     cause: failure,
