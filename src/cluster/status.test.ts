@@ -64,7 +64,7 @@ test('a cluster is healthy only if every member answers and follows, whatever th
   ]);
   const wiped = ours(7, { address: address(3), waits: 'it waits' });
   assert.deepEqual(statusOf([leader, ours(2, {}), wiped]).problems, [
-    'n3:1 is gone: node 7 answers there',
+    'n3:1 is gone: node 7 responds at this address',
     'n3:1 is not a member: it waits',
   ]);
   const cut = statusOf([leading(3, { 2: 'upToDate', 3: 'gone' }), down(2), ours(3, { members: members(3) })]);
@@ -158,7 +158,7 @@ test('an old configuration, as spares and removed nodes have it, makes no cluste
 test('another node at the address of a member is told', () => {
   const lost = ours(7, { address: address(2), waits: 'it waits' });
   assert.deepEqual(statusOf([leading(2, { 2: 'gone' }), lost]).problems, [
-    'n2:1 is gone: node 7 answers there',
+    'n2:1 is gone: node 7 responds at this address',
     'n2:1 is not a member: it waits',
   ]);
 });

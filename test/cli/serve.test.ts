@@ -75,7 +75,7 @@ test('a new node listens beyond this machine with a secret, or by an option, and
   const bind = '0.0.0.0:0';
   const { code, stderr } = await serveAndFail(t, { directory, bind });
   assert.equal(code, 1);
-  assert.match(stderr, /anybody who reaches 0\.0\.0\.0:0 could read .*\n {2}hint: run "dqlite-node secret > /);
+  assert.match(stderr, /anyone who can reach 0\.0\.0\.0:0 could read .*\n {2}hint: run "dqlite-node secret > /);
   const node = await serve(t, { directory, bind, args: ['--insecure'] });
   await node.child.line(
     /level=warn msg="anybody who reaches this address can read and write: .* address=0\.0\.0\.0:\d+$/,

@@ -24,7 +24,7 @@ async function insertUntilClosed(client: Connection, first: number): Promise<num
       acknowledged.push(id);
     }
   } catch (error) {
-    const isEnd = error instanceof Ended || String(error) === 'Error: this node stops';
+    const isEnd = error instanceof Ended || String(error) === 'Error: this node is shutting down';
     assert.ok(isEnd, `a writer was told something else than the end: ${String(error)}`);
   }
   return acknowledged;

@@ -134,7 +134,7 @@ test('an owner learns that its lock is lost, and that its own signal was aborted
     },
     { leaseMs: 200 },
   );
-  await assert.rejects(lost, { code: 'ABORTED', message: /^the lock "job" is lost/ });
+  await assert.rejects(lost, { code: 'ABORTED', message: /^the lock "job" was lost/ });
   const controller = new AbortController();
   const waiting = db.lock('job', async () => {}, { signal: controller.signal });
   controller.abort(new Error('enough'));

@@ -89,7 +89,7 @@ test('a dry run and the status change nothing', async () => {
     await db.migrationStatus(folder),
     Object.keys(NUMBERED).map(name => ({ name, state: 'pending' })),
   );
-  await assert.rejects(db.migrate(directory({ '1.sql': 'COMMIT' }), { dryRun: true }), /has a COMMIT/);
+  await assert.rejects(db.migrate(directory({ '1.sql': 'COMMIT' }), { dryRun: true }), /contains an unmatched COMMIT/);
   assert.deepEqual(await db.query('SELECT name FROM sqlite_schema'), [{ name: 'log' }]);
 });
 

@@ -30,9 +30,9 @@ test('refuses a file that is cut off, or whose transactions are not paired', asy
   for (const [sql, message] of [
     [`${TWO} /* open`, /2.sql ends inside a comment/],
     [`CREATE TRIGGER g AFTER INSERT ON log BEGIN ${TWO}`, /2.sql ends inside/],
-    [`${TWO} COMMIT;`, /2.sql has a COMMIT of its own/],
-    [`BEGIN; ${TWO}`, /2.sql has a BEGIN of its own/],
-    [`BEGIN; BEGIN; ${TWO} COMMIT; COMMIT;`, /2.sql has a BEGIN of its own/],
+    [`${TWO} COMMIT;`, /2.sql contains an unmatched COMMIT/],
+    [`BEGIN; ${TWO}`, /2.sql contains an unmatched BEGIN/],
+    [`BEGIN; BEGIN; ${TWO} COMMIT; COMMIT;`, /2.sql contains an unmatched BEGIN/],
     [`BEGIN; ${TWO} ROLLBACK;`, /2.sql contains a ROLLBACK/],
     [`${TWO} -- \0`, /2.sql has a NUL character/],
   ] as const) {
