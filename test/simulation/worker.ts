@@ -27,7 +27,7 @@ const CONNECTION_CODES: readonly string[] = ['CONNECTION', 'CLOSED'];
 
 /** Whether nothing more can be asked on the connection. A node that stops refuses the next request with this message. */
 const isOver = ({ code, message }: DqliteError): boolean =>
-  CONNECTION_CODES.includes(code) || message === 'this node stops';
+  CONNECTION_CODES.includes(code) || message === 'this node is shutting down';
 
 /** What a worker asks of the simulation around it. */
 export interface Surroundings {
