@@ -88,16 +88,11 @@ const MODULES: readonly Module[] = [
   },
 ];
 
-/** Members that only other parts of the package use: by name, and those whose types are internal. */
-const HIDDEN: readonly string[] = ['Executor.iterate', 'Statement.plan'].concat(
-  ['settled', 'close', 'abandon', 'idle', 'isBusy', 'endedBy'].map(name => `Transaction.${name}`),
-  ['Database.Statement', 'StatementSync', 'TagStore'].map(name => `${name}.constructor`),
-  // Kysely calls them.
-  ['Adapter', 'Driver', 'Introspector', 'QueryCompiler'].map(name => `DqliteDialect.create${name}`),
-  // Prisma uses them.
-  ['provider', 'adapterName', 'connect'].map(name => `PrismaDqlite.${name}`),
-);
-const INTERNAL_TYPES = /\b(?:Bound|ClientHost|Access|Host|LeaderFinder|PastServer|Pinned|Plan|Plans|Runner)\b/;
+/** Members that only Kysely and Prisma call. */
+const HIDDEN: readonly string[] = [
+  ...['Adapter', 'Driver', 'Introspector', 'QueryCompiler'].map(name => `DqliteDialect.create${name}`),
+  ...['provider', 'adapterName', 'connect'].map(name => `PrismaDqlite.${name}`),
+];
 
 function docText(comment: string): string {
   return comment
@@ -131,9 +126,8 @@ function withoutInternals(owner: string, code: string): string {
       const name = /^(?:(?:abstract|static|readonly|get|protected) )*([\w$#]+)/.exec(line)?.[1] ?? '';
       const isHidden =
         HIDDEN.includes(`${owner}.${name}`) || name === '#private' || /^(?:private|protected) /.test(line);
-      return isHidden || INTERNAL_TYPES.test(line) ? '' : member;
+      return isHidden ? '' : member;
     })
-    .replace(' implements Runner', '')
     .replace(/^export (?:declare )?/, '')
     .replaceAll(/^( {4})+/gm, indent => ' '.repeat(indent.length / 2));
 }

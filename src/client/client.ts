@@ -77,6 +77,7 @@ export class Client extends Executor implements AsyncDisposable {
   /**
    * Returns a client that opens its first connection when a call needs one. Calls `closed` when the client is closed.
    * With `own`, reads run on that node's copy if it is new enough. Throws DqliteError USAGE.
+   * @internal
    */
   static create(options: ConnectOptions, host: ClientHost, closed: () => void = () => {}, own?: OwnNode): Client {
     return new Client(settingsOf(options), host, closed, own);
@@ -121,7 +122,7 @@ export class Client extends Executor implements AsyncDisposable {
     this.cluster = new Cluster(host, finder, settings);
   }
 
-  /** Rejects with DqliteError USAGE, NO_LEADER, or SQLITE if the database cannot be opened. */
+  /** Rejects with DqliteError USAGE, NO_LEADER, or SQLITE if the database cannot be opened. @internal */
   static async connect(options: ConnectOptions, host: ClientHost): Promise<Client> {
     const client = new Client(settingsOf(options, true), host, () => {}, undefined);
     try {
@@ -164,10 +165,12 @@ export class Client extends Executor implements AsyncDisposable {
 
   // --- Statements -----------------------------------------------------------------------------------------------
 
+  /** @internal */
   override collect(bound: Bound, options: QueryOptions): Promise<Collected> {
     return this.#pool.traces.query(bound, traced => this.#pool.run(() => this.#statements.collect(traced, options)));
   }
 
+  /** @internal */
   protected override openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
     return this.#pool.traces.stream(bound, traced =>
       this.#pool.run(() => this.#statements.openStream(traced, options)),
@@ -331,6 +334,7 @@ export class Client extends Executor implements AsyncDisposable {
     return migrationStatus(this, folder, options);
   }
 
+  /** @internal */
   protected override finalize(plan: Plan): void {
     this.#pool.finalize(plan);
     this.#copy?.pool.finalize(plan);
@@ -346,6 +350,7 @@ export class Client extends Executor implements AsyncDisposable {
     plan.needsLeader = true;
   }
 
+  /** @internal */
   protected override checkPlan(plan: Plan, isPart = false): void {
     if (!isPart) this.#checkSharing(plan);
     if (!plan.statements.some(isTransactionControl)) return;

@@ -156,7 +156,7 @@ export interface NodeOptions extends Protection {
 
   // --- Tests ---------------------------------------------------------------------------------------------------------
 
-  /** Replaces the operating system, for simulations. */
+  /** Replaces the operating system, for simulations. @internal */
   readonly host?: Host | undefined;
 }
 

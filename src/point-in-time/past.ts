@@ -197,7 +197,7 @@ export class Past implements AsyncDisposable {
   readonly #archive: Archive;
   readonly #point: RestorePoint;
 
-  /** Use `openPast`. */
+  /** Use `openPast`. @internal */
   constructor(server: PastServer, access: Access | undefined, archive: Archive, point: RestorePoint) {
     this.entry = server.index;
     this.cluster = point.timeline.cluster;
@@ -219,7 +219,7 @@ export class Past implements AsyncDisposable {
     return Client.create({ ...options, servers, database }, host);
   }
 
-  /** What code inside of this package needs to read a database as it was. */
+  /** What code inside of this package needs to read a database as it was. @internal */
   access(database: string): Access {
     this.#server.check(database);
     const { host, servers } = this.#server;

@@ -1,7 +1,16 @@
 /** The package as users get it: what is in it, what checkers of packages say, that its types hold, what its client loads. */
 
 import assert from 'node:assert/strict';
-import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import path from 'node:path';
 import { after, before, describe, test, type TestContext } from 'node:test';
 import { pathToFileURL } from 'node:url';
@@ -130,7 +139,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     for (const file of ['LICENSE', 'README.md', 'CHANGELOG.md', 'docs/reference/api.md'])
       assert.ok(files.includes(file), file);
     assert.deepEqual(
-      files.filter(file => /\.test\.|simulation|fixtures|tsbuildinfo|(?<!\.d)\.ts$/.test(file)),
+      files.filter(file => /\.test\.|simulation|fixtures|tsbuildinfo|\.map$|(?<!\.d)\.ts$/.test(file)),
       [],
     );
     const sources = readdirSync(path.join(ROOT, 'src'), { recursive: true, encoding: 'utf8' })
@@ -138,30 +147,26 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
       .map(file => path.join('dist/src', file.slice(0, -'.ts'.length)));
     assert.ok(sources.length > 100, `${sources.length} sources were found`);
     for (const source of sources) {
-      for (const ending of ['.js', '.js.map', '.d.ts']) assert.ok(files.includes(source + ending), source + ending);
+      assert.ok(files.includes(`${source}.js`), source);
     }
+    const sizes = files.map(file => statSync(path.join(home, file))).filter(stats => stats.isFile());
+    const bytes = sizes.reduce((sum, { size }) => sum + size, 0);
+    assert.ok(sizes.length < 1100 && bytes < 5e6, `${sizes.length} files, ${bytes} bytes`);
   });
 
-  test('has source maps with their sources', () => {
-    const page = path.normalize('src/http/console/page'); // sent to browsers as it was written
-    const scripts = readdirSync(home, { recursive: true, encoding: 'utf8' }).filter(
-      file => file.endsWith('.js') && !file.startsWith(page),
+  test('declares no internals', () => {
+    const types = path.join(home, 'dist/types');
+    const declarations = readdirSync(types, { recursive: true, encoding: 'utf8' }).filter(file => file.endsWith('.ts'));
+    const text = declarations.map(file => readFileSync(path.join(types, file), 'utf8')).join('');
+    assert.match(text, /class Client /);
+    assert.doesNotMatch(
+      text,
+      /(?:class|interface) (?:Engine|Raft|Pool|Plan|LeaderSession|PageStore|Sqlite|Host|Archive) /,
     );
-    for (const script of scripts) {
-      const text = readFileSync(path.join(home, script), 'utf8');
-      const mapFile = /^\/\/# sourceMappingURL=(.+)$/m.exec(text)?.[1];
-      assert.equal(mapFile, `${path.basename(script)}.map`, script);
-      const map = JSON.parse(readFileSync(path.join(home, `${script}.map`), 'utf8')) as Record<string, unknown>;
-      const [source] = map['sources'] as string[];
-      const original = path.relative(home, path.resolve(home, path.dirname(script), source!));
-      assert.deepEqual(map['sourcesContent'], [readFileSync(path.join(ROOT, original), 'utf8')], script);
-    }
   });
 
   test('has no link that leads out of it', () => {
-    const documents = readdirSync(home, { recursive: true, encoding: 'utf8' }).filter(file =>
-      /^(docs\/(spec\/)?)?[\w-]+\.md$/.test(file),
-    );
+    const documents = readdirSync(home, { recursive: true, encoding: 'utf8' }).filter(file => file.endsWith('.md'));
     assert.ok(documents.length > 5, documents.join());
     for (const document of documents) {
       const markdown = readFileSync(path.join(home, document), 'utf8').replaceAll(/^```[^]*?^```$/gm, '');
@@ -203,15 +208,15 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
   test('loads neither WebAssembly nor raft for the client, and for a node only in its thread', async t => {
     assert.deepEqual(await loadedBy(t, project, 'dqlite-node/client'), [
       'client',
+      'coordination',
       'host',
-      'instances',
       'lib',
       'protocol',
     ]);
     // That this can fail:
     const inThread = await loadedBy(t, project, './node_modules/dqlite-node/dist/src/node/thread/node-thread.js');
     const here = await loadedBy(t, project, 'dqlite-node');
-    for (const part of ['@sqlite.org', 'raft', 'sqlite']) {
+    for (const part of ['raft', 'sqlite']) {
       assert.deepEqual([inThread.includes(part), here.includes(part)], [true, false], part);
     }
   });

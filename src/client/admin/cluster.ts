@@ -72,6 +72,7 @@ export class Cluster {
   readonly #finder: LeaderFinder;
   readonly #settings: ClusterSettings;
 
+  /** @internal */
   constructor(host: ClientHost, finder: LeaderFinder, settings: ClusterSettings) {
     this.#host = host;
     this.#finder = finder;

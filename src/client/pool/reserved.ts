@@ -12,13 +12,14 @@ export class Reserved extends Transaction implements AsyncDisposable {
   readonly #release: () => Promise<void>;
   #isOpen = true;
 
+  /** @internal */
   constructor(pinned: Pinned, release: () => Promise<void>) {
     super(pinned, undefined);
     sessions.set(this, pinned.session);
     this.#release = release;
   }
 
-  /** Everything is allowed. */
+  /** Everything is allowed. @internal */
   protected override checkPlan(): void {}
 
   /** Checks nothing: the caller must know whether a transaction is open. */

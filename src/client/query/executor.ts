@@ -6,7 +6,7 @@ import { withHelpers, type Fragment, type SqlHelpers, type TemplateValue } from 
 import { checkCallOptions } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
 import type { Bound, Plan, Plans } from './plan.ts';
-import { Query, refusedQuery, type Runner } from './query.ts';
+import { Query, refusedQuery } from './query.ts';
 import { AS_STORED, type RowFormat } from '../values/row-decoder.ts';
 import { RowIterator, type OpenedStream } from './row-iterator.ts';
 import { Statement } from './statement.ts';
@@ -38,8 +38,9 @@ export interface Defaults {
   readonly timeoutMs: number;
 }
 
-export abstract class Executor implements Runner {
+export abstract class Executor {
   readonly #plans: Plans;
+  /** @internal */
   protected readonly defaults: Defaults;
 
   /**
@@ -65,6 +66,7 @@ export abstract class Executor implements Runner {
     },
   );
 
+  /** @internal */
   constructor(plans: Plans, defaults: Defaults) {
     this.#plans = plans;
     this.defaults = defaults;
@@ -159,10 +161,12 @@ export abstract class Executor implements Runner {
     options?: CallOptions,
   ): Promise<ExecResult>;
 
+  /** @internal */
   abstract collect(bound: Bound, options: QueryOptions): Promise<Collected>;
 
   /**
    * A write with RETURNING runs to its end before the loop gets its first row. Other rows arrive as SQLite finds them.
+   * @internal
    */
   iterate(bound: Bound, options: QueryOptions): AsyncIterableIterator<unknown> {
     if (bound.plan.first.returning || !bound.plan.givesRows) return this.#iterateCollected(bound, options);
@@ -174,15 +178,16 @@ export abstract class Executor implements Runner {
     yield* rows;
   }
 
-  /** Starts a query whose rows are taken one by one. */
+  /** Starts a query whose rows are taken one by one. @internal */
   protected abstract openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream>;
 
-  /** Frees the plan's prepared statements on the server. */
+  /** Frees the plan's prepared statements on the server. @internal */
   protected abstract finalize(plan: Plan): void;
 
-  /** Throws DqliteError USAGE for a statement that is not allowed here. `isPart`: others run on its connection first. */
+  /** Throws DqliteError USAGE for a statement that is not allowed here. `isPart`: others run on its connection first. @internal */
   protected abstract checkPlan(plan: Plan, isPart?: boolean): void;
 
+  /** @internal */
   protected format(options: RowOptions): RowFormat {
     const { rows, integers, dates, blobs } = options;
     const { defaults } = this;
@@ -195,7 +200,7 @@ export abstract class Executor implements Runner {
     };
   }
 
-  /** Checks the statements of a `batch`, and returns them with their parameters. */
+  /** Checks the statements of a `batch`, and returns them with their parameters. @internal */
   protected bindAll(statements: readonly (string | BatchStatement | Fragment)[]): Bound[] {
     return statements.map((statement, i) => {
       const { sql, parameters = [] } = typeof statement === 'string' ? { sql: statement } : statement;

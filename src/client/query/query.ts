@@ -22,6 +22,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   readonly #options: QueryOptions;
   #rows: Promise<R[]> | undefined = undefined;
 
+  /** @internal */
   constructor(runner: Runner, bound: Bound, options: QueryOptions) {
     super(bound.plan.sql, bound.parameters);
     this.#runner = runner;

@@ -17,6 +17,7 @@ import type {
 } from '../types.ts';
 
 export class Statement<R> {
+  /** @internal */
   readonly plan: Plan;
   readonly #runner: Runner;
   readonly #options: RowOptions;
@@ -24,6 +25,7 @@ export class Statement<R> {
   readonly #finalize: (plan: Plan) => void;
   #isClosed = false;
 
+  /** @internal */
   constructor(runner: Runner, sql: string, options: RowOptions, dates: DateParameters, finalize: (plan: Plan) => void) {
     this.plan = new Plan(sql, { prepared: true });
     if (this.plan.statements.length > 1) {

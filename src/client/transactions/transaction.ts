@@ -109,7 +109,7 @@ export class Transaction extends Executor {
   /** The savepoint that is open. Until it ends, statements must use its transaction. */
   #inner: Promise<unknown> | undefined = undefined;
 
-  /** `outer`: the transaction around this savepoint. */
+  /** `outer`: the transaction around this savepoint. @internal */
   constructor(pinned: Pinned, cancellation: Cancellation | undefined, outer?: Transaction) {
     super(pinned.plans, pinned.defaults);
     this.#pinned = pinned;
@@ -124,11 +124,12 @@ export class Transaction extends Executor {
     return this.#pinned.session.address;
   }
 
-  /** Whether a statement is still running. */
+  /** Whether a statement is still running. @internal */
   get isBusy(): boolean {
     return this.#running.size > 0;
   }
 
+  /** @internal */
   override collect(bound: Bound, options: QueryOptions): Promise<Collected> {
     return this.#track(() => this.#pinned.traces.query(bound, traced => this.#collect(traced, options)));
   }
@@ -222,6 +223,7 @@ export class Transaction extends Executor {
     }
   }
 
+  /** @internal */
   protected override openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
     return this.#pinned.traces.stream(bound, traced => this.#openStream(traced, options));
   }
@@ -318,7 +320,7 @@ export class Transaction extends Executor {
     return result;
   }
 
-  /** The error with which the server or the connection has ended the transaction. */
+  /** The error with which the server or the connection has ended the transaction. @internal */
   get endedBy(): DqliteError | undefined {
     return this.#closed instanceof DqliteError ? this.#closed : undefined;
   }
@@ -326,6 +328,7 @@ export class Transaction extends Executor {
   /**
    * Ends an open stream, and waits for statements that the caller did not await. Rejects if one of them fails, or if
    * the transaction has ended or was cancelled.
+   * @internal
    */
   async settled(): Promise<void> {
     const settle = async (): Promise<void> => {
@@ -336,7 +339,7 @@ export class Transaction extends Executor {
     if (error !== undefined) throw withEffect(error, { committed: false });
   }
 
-  /** Refuses statements from now on. */
+  /** Refuses statements from now on. @internal */
   close(cause: unknown): void {
     this.#closed ??= { cause };
   }
@@ -362,15 +365,17 @@ export class Transaction extends Executor {
     timer?.cancel();
   }
 
-  /** Resolves when no statement runs. */
+  /** Resolves when no statement runs. @internal */
   idle(): Promise<void> {
     return this.#line.idle();
   }
 
+  /** @internal */
   protected override finalize(plan: Plan): void {
     this.#pinned.finalize(plan);
   }
 
+  /** @internal */
   protected override checkPlan(plan: Plan): void {
     const control = plan.statements.find(isTransactionControl);
     if (control === undefined) return;

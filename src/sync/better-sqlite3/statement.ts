@@ -46,6 +46,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
   #isIterated = false;
   #columns: readonly ColumnOrigin[] | undefined = undefined;
 
+  /** @internal */
   constructor(key: unknown, state: State, database: Owner, source: string, use: Use) {
     if (key !== INTERNAL) throw new TypeError('prepare() makes statements');
     checkOpen(state);
@@ -267,6 +268,7 @@ export class StatementIterator implements IterableIterator<unknown> {
   readonly #next: () => IteratorResult<unknown>;
   readonly #stop: () => IteratorResult<unknown>;
 
+  /** @internal */
   constructor(
     key: unknown,
     statement: object,

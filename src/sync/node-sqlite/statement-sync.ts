@@ -45,6 +45,7 @@ export class StatementSync {
   /** Of the latest iterator. */
   #cursor: Cursor | undefined = undefined;
 
+  /** @internal */
   constructor(key: unknown, connection: () => SyncConnection, compiled: Compiled, options: StatementOptions) {
     if (key !== INTERNAL) throw codedError(Error, 'ERR_ILLEGAL_CONSTRUCTOR', 'prepare() makes statements');
     this.#connection = connection;

@@ -12,6 +12,7 @@ export class TagStore {
   readonly capacity: number;
   readonly #statements = new Map<string, StatementSync>();
 
+  /** @internal */
   constructor(db: Owner, capacity: number) {
     this.db = db;
     this.capacity = capacity;
