@@ -143,6 +143,35 @@ test('a time selects the last commit before it, and a time that the clock passed
   });
 });
 
+test('a time selects no later commit after an outage with more commit times than a node keeps', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0, hasInlineThreads: true });
+  await world.run(async () => {
+    world.objects.faults = { failures: 1, listLagMs: 0 };
+    const commits: { index: number; timeMs: number }[] = [];
+    for (let i = 1; i <= 120_000; i++) {
+      await world.sleep(2);
+      world.commit({ term: world.term, type: 'barrier', data: new Uint8Array(8) });
+      if (i % 11_001 === 0) commits.push(world.checkpoint());
+    }
+    world.objects.faults = { failures: 0, listLagMs: 0 };
+    await world.sleep(3 * MINUTE_MS);
+    for (const { index, timeMs } of commits) {
+      const { lastIndex } = await (await world.open()).logAt(new Date(timeMs));
+      assert.ok(lastIndex <= index && lastIndex > index - 10, `the time of entry ${index} selects entry ${lastIndex}`);
+    }
+    // Times are exact again.
+    for (let i = 0; i < 8; i++) {
+      world.commit();
+      commits[i] = world.checkpoint();
+      await world.sleep(1);
+    }
+    await world.sleep(2000);
+    for (const { index, timeMs } of commits.slice(0, 8)) {
+      assert.equal((await (await world.open()).logAt(new Date(timeMs))).lastIndex, index);
+    }
+  });
+});
+
 test('after a gap, a base snapshot follows, and restore points in the gap are rejected', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
   const node = world.nodes[0]!;

@@ -3,13 +3,18 @@
 import type { Index } from '../../raft/index.ts';
 import type { Moment } from '../format/chunk.ts';
 
-/** Moments that wait to be archived. Beyond this number, entries get the time of the one before. */
+/** Limits the memory for commit times that wait to be archived. Beyond it, the times become coarser. */
 const MAX_MOMENTS = 100_000;
 
 export class Stamps {
   #moments: Moment[] = [];
   /** The newest entry that was seen committed. */
   #last: Index;
+  /**
+   * Entries within one interval of this length share the latest of their times. So a restore point can omit a commit
+   * from just before it, but never includes a later one.
+   */
+  #intervalMs = 1;
 
   /** `known`: the end of the log when this node started. Nobody knows when these entries were committed. */
   constructor(known: Index) {
@@ -18,11 +23,23 @@ export class Stamps {
 
   /** Must be called whenever entries were committed. */
   note(index: Index, wallMs: number): void {
-    const ms = Math.floor(wallMs);
-    const newest = this.#moments[this.#moments.length - 1];
     if (index <= this.#last) return;
-    if (newest?.ms !== ms && this.#moments.length < MAX_MOMENTS) this.#moments.push({ index: this.#last + 1, ms });
+    this.#append({ index: this.#last + 1, ms: Math.floor(wallMs) });
     this.#last = index;
+    while (this.#moments.length > MAX_MOMENTS) {
+      this.#intervalMs *= 2;
+      for (const moment of this.#moments.splice(0)) this.#append(moment);
+    }
+  }
+
+  #append(moment: Moment): void {
+    const newest = this.#moments.at(-1);
+    const intervalMs = this.#intervalMs;
+    if (newest === undefined || Math.floor(newest.ms / intervalMs) !== Math.floor(moment.ms / intervalMs)) {
+      this.#moments.push(moment);
+    } else if (moment.ms > newest.ms) {
+      this.#moments[this.#moments.length - 1] = { index: newest.index, ms: moment.ms };
+    }
   }
 
   /** The first entry whose time is known. */
@@ -54,5 +71,6 @@ export class Stamps {
   forget(index: Index): void {
     const kept = this.#moments.findLastIndex(moment => moment.index <= index);
     if (kept > 0) this.#moments = this.#moments.slice(kept);
+    if (this.#moments.length < MAX_MOMENTS / 4) this.#intervalMs = 1;
   }
 }
