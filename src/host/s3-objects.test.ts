@@ -68,6 +68,18 @@ test('rejects a listing that is incomplete or never ends', async t => {
   }
 });
 
+test('asks a listing whether an object is missing if the server denies reading it', async t => {
+  const denied = s3Error(403, 'AccessDenied');
+  for (const found of [[], ['f/a.json']]) {
+    const [objects, s3] = await bucket(t, denied, listing(found));
+    assert.equal(await objects.read('f/a'), undefined);
+    assert.equal(s3.seen[1]!.url.searchParams.get('prefix'), 'f/a');
+  }
+  for (const reply of [listing(['f/a']), listing([], TRUNCATED + token('x')), denied]) {
+    await assert.rejects((await bucket(t, denied, reply, denied))[0].read('f/a'), /AccessDenied/);
+  }
+});
+
 test('does not take the pages of a proxy for a missing object or a stored one', async t => {
   const [absent] = await bucket(t, [404, '404 page not found']);
   await assert.rejects(absent.read('a'), { hint: /not an S3 response/ });
@@ -93,17 +105,17 @@ test('retries transient errors only, and follows no redirect', async t => {
     assert.equal(s3.seen.length, 2);
   }
   const elsewhere = await FakeS3.start(t);
-  for (const [reply, hint] of [
-    [s3Error(403, 'AccessDenied'), /allow them to list/],
+  for (const [reply, hint, listings = 0] of [
+    [s3Error(403, 'AccessDenied'), /allow them to list/, 1],
     [s3Error(403, 'InvalidObjectState'), /lifecycle rule/],
     [
       [307, '', { location: elsewhere.endpoint, 'x-amz-bucket-region': 'eu-west-1' }],
       /in region eu-west-1, not us-east-1/,
     ],
-  ] as [Reply, RegExp][]) {
+  ] as [Reply, RegExp, number?][]) {
     const [objects, s3] = await bucket(t, reply);
     await assert.rejects(objects.read('a'), { hint });
-    assert.deepEqual([s3.seen.length, elsewhere.seen.length], [1, 0]);
+    assert.deepEqual([s3.seen.length, elsewhere.seen.length], [1 + listings, 0]);
   }
 });
 

@@ -78,6 +78,7 @@ export class S3Objects implements Objects {
 
   async read(name: string, range?: ByteRange): Promise<Uint8Array | undefined> {
     const headers = range && { Range: `bytes=${range.offset}-${range.offset + range.size - 1}` };
+    const request = { method: 'GET', key: this.#prefix + name, headers, done: 'read' } as const;
     const parse = (response: HttpResponse): Uint8Array | null | undefined => {
       const { status, body } = response;
       if (isMissing(response)) return null;
@@ -87,9 +88,20 @@ export class S3Objects implements Objects {
       if (status === 200) return body.subarray(range.offset, range.offset + range.size);
       return status === 206 ? checkedRange(response, range) : undefined;
     };
-    return (
-      (await this.#client.run({ method: 'GET', key: this.#prefix + name, headers, done: 'read', parse })) ?? undefined
-    );
+    const result = await this.#client.run({
+      ...request,
+      parse: response => (isDenied(response) ? 'denied' : parse(response)),
+    });
+    if (result !== 'denied') return result ?? undefined;
+    // If a policy limits listings to a prefix, some servers deny the request for a missing object.
+    if (await this.#isUnlisted(request.key)) return undefined;
+    return (await this.#client.run({ ...request, parse })) ?? undefined;
+  }
+
+  async #isUnlisted(key: string): Promise<boolean> {
+    const query = { 'list-type': '2', prefix: key, 'max-keys': '1' };
+    const { objects, isTruncated } = await this.#client.run({ method: 'GET', query, done: 'listed', parse: pageOf });
+    return objects.length === 0 ? !isTruncated : objects.every(({ name }) => name !== key);
   }
 
   async write(name: string, body: Uint8Array): Promise<void> {
@@ -125,6 +137,9 @@ export class S3Objects implements Objects {
 /** A proxy without its backend answers 404 too, with a page of its own. */
 const isMissing = (response: HttpResponse): boolean =>
   response.status === 404 && (response.body.length === 0 || errorField(response, 'Code') === 'NoSuchKey');
+
+const isDenied = (response: HttpResponse): boolean =>
+  response.status === 403 && errorField(response, 'Code') === 'AccessDenied';
 
 /** A web console or a login page at the endpoint answers 200 to everything, and stores nothing. */
 const acknowledged = ({ status, body }: HttpResponse): true | undefined =>
