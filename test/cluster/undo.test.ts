@@ -52,6 +52,44 @@ test('rebuilds an index with the values that its triggers compute, and with its 
   assert.deepEqual(await scene.rows("SELECT v FROM search_config WHERE k = 'rank'"), ['bm25(2.0)']);
 });
 
+test('indexes a restored parent row before its children extend its entry', async () => {
+  const scene = await play(
+    `CREATE TABLE tag (post REFERENCES post ON DELETE CASCADE, name); CREATE TABLE post (id INTEGER PRIMARY KEY);
+     CREATE VIRTUAL TABLE search USING fts5(tags);
+     CREATE TRIGGER tagged AFTER INSERT ON tag BEGIN UPDATE search SET tags = tags || new.name WHERE rowid = new.post; END;
+     CREATE TRIGGER added AFTER INSERT ON post BEGIN INSERT INTO search (rowid, tags) VALUES (new.id, ''); END;
+     CREATE TRIGGER removed AFTER DELETE ON post BEGIN DELETE FROM search WHERE rowid = old.id; END;
+     INSERT INTO post VALUES (1); INSERT INTO tag VALUES (1, 'tea')`,
+    'DELETE FROM post',
+  );
+  await scene.undo({ tables: ['tag', 'post'], missing: true });
+  assert.deepEqual(await scene.rows("SELECT rowid FROM search('tea')"), ['1']);
+});
+
+test('refuses, or names the search index, if its triggers cannot keep it in step', async () => {
+  const withTriggers = (triggers: string): Promise<UndoScene> =>
+    play(
+      `CREATE TABLE note (id INTEGER PRIMARY KEY, body); CREATE VIRTUAL TABLE search USING fts5(body); ${triggers};
+       INSERT INTO note (body) VALUES ('green tea'), ('black tea')`,
+      'DELETE FROM note',
+    );
+  const options = { tables: ['note'], missing: true };
+  const added = (sql: string): string => `CREATE TRIGGER added AFTER INSERT ON note BEGIN ${sql}; END`;
+
+  const lastRowid = await withTriggers(
+    added('INSERT INTO search (rowid, body) VALUES (last_insert_rowid(), new.body)'),
+  );
+  await assert.rejects(lastRowid.undo(options), /cannot restore the index search: its trigger added depends on/);
+
+  const neverRemoved = await withTriggers(added('INSERT INTO search VALUES (new.body)'));
+  assert.match((await neverRemoved.undo(options)).join(), /^search may have restored rows of note twice/);
+
+  const throughView = await withTriggers(`CREATE VIEW feed AS SELECT '' AS body;
+    CREATE TRIGGER fed INSTEAD OF INSERT ON feed BEGIN INSERT INTO search VALUES (new.body); END;
+    ${added('INSERT INTO feed VALUES (new.body)')}`);
+  assert.deepEqual(await throughView.undo(options), ['the triggers of note do not run, so search stays as it is']);
+});
+
 test('rebuilds an index over a view that no trigger maintains, in several batches', async () => {
   const scene = await play(
     `CREATE TABLE note (body); CREATE VIEW texts AS SELECT rowid AS id, upper(body) AS body FROM note;
@@ -193,6 +231,46 @@ test('recognizes an edited parent by AUTOINCREMENT, by a unique value, or when t
   );
   await reset.undo({ tables: ['invoice'], missing: true });
   assert.deepEqual(await reset.rows(OWNERS), []);
+});
+
+test('does not attach rows to a parent that looks the same, but belongs to whoever has a reused key', async () => {
+  for (const [columns, values, newValues] of [
+    ['customer REFERENCES customer ON DELETE CASCADE, state', "'open'", "'open'"],
+    ['customer UNIQUE REFERENCES customer ON DELETE CASCADE, iban', "'DE1'", "'FR2'"],
+  ]) {
+    const setup = `CREATE TABLE customer (id INTEGER PRIMARY KEY, name); CREATE TABLE account (id INTEGER PRIMARY KEY, ${columns});
+      CREATE TABLE payment (id INTEGER PRIMARY KEY, account REFERENCES account ON DELETE CASCADE);
+      INSERT INTO customer VALUES (1, 'Ada'), (2, 'Grace'); INSERT INTO account VALUES (1, 1, ${values}), (2, 2, ${values});
+      INSERT INTO payment VALUES (6, 1), (7, 2)`;
+    const scene = await play(
+      setup,
+      DELETE,
+      `INSERT INTO customer (name) VALUES ('Alan'); INSERT INTO account VALUES (NULL, 2, ${newValues})`,
+    );
+    const left = await scene.undo({ tables: ['payment', 'account', 'customer'], missing: true });
+    assert.match(left[0]!, /^payment: .* reused keys .*: id 7$/);
+    await assert.rejects(
+      scene.undo({ tables: ['payment'] }),
+      /1 row of payment would refer to changed rows of account/,
+    );
+    assert.deepEqual(await scene.rows('SELECT id FROM payment'), ['6']);
+
+    // SQLite cannot have assigned Ada's id again, because Grace has a higher one.
+    const edited = await play(setup, "DELETE FROM payment; UPDATE customer SET name = 'A.' WHERE id = 1");
+    assert.deepEqual(await edited.undo({ tables: ['payment'], missing: true }), []);
+    assert.deepEqual(await edited.rows('SELECT id FROM payment'), ['6', '7']);
+  }
+});
+
+test('restores rows whose ancestors refer to each other', async () => {
+  const scene = await play(
+    `CREATE TABLE team (id INTEGER PRIMARY KEY, head REFERENCES person); CREATE TABLE task (person REFERENCES person);
+     CREATE TABLE person (id INTEGER PRIMARY KEY, team REFERENCES team, boss REFERENCES person);
+     INSERT INTO team VALUES (1, NULL); INSERT INTO person VALUES (1, 1, 1); UPDATE team SET head = 1; INSERT INTO task VALUES (1)`,
+    'DELETE FROM task',
+  );
+  assert.deepEqual(await scene.undo({ tables: ['task'], missing: true }), []);
+  assert.deepEqual(await scene.rows('SELECT person FROM task'), ['1']);
 });
 
 test('reverts an UPDATE without WHERE on a parent table that has new children', async () => {

@@ -8,7 +8,7 @@ import { isUnchanged } from './comparison.ts';
 import { hasInternalTable } from './counters.ts';
 import { clearIndex, fillFromContent, isSameIndex } from './fts5.ts';
 import type { Plan } from './plan.ts';
-import type { SchemaObject, Table } from './schema.ts';
+import type { Schema, SchemaObject, Table } from './schema.ts';
 import { SchemaCheck } from './schema-check.ts';
 import { TriggerReplay } from './trigger-replay.ts';
 import { isFilledByTriggers, type IndexStep } from './virtual-tables.ts';
@@ -102,9 +102,21 @@ async function writeStatistics(server: Server, { comparison: { past, present }, 
 }
 
 function replaysOf(server: Server, { comparison, scope: { result } }: Plan, index: Table): [TriggerReplay, string][] {
-  const sources = new Set(result.feeders(index).map(({ owner }) => owner));
+  const owners = result.feeders(index).map(({ owner }) => owner);
+  const sources = parentsFirst(result, owners);
   const { reader } = comparison.present;
-  return [...sources].map(name => [new TriggerReplay(server, reader, result, index, result.table(name)!), name]);
+  return sources.map(name => [new TriggerReplay(server, reader, result, index, result.table(name)!), name]);
+}
+
+/** The triggers of a child table may extend the index entry of its parent row, which must exist by then. */
+function parentsFirst(schema: Schema, names: readonly string[]): string[] {
+  const seen = new Set<string>();
+  const withAncestors = (name: string): string[] => {
+    if (seen.has(name)) return [];
+    seen.add(name);
+    return [...(schema.table(name)?.foreignKeys ?? []).flatMap(({ parent }) => withAncestors(parent)), name];
+  };
+  return names.flatMap(withAncestors).filter(name => names.includes(name));
 }
 
 async function prepareReplays(server: Server, plan: Plan): Promise<[TriggerReplay, string][]> {

@@ -63,14 +63,15 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
 
 /** Triggers do not run, so what they maintain in other tables, such as sums and audit trails, is not adjusted. */
 function triggerNotes({ result }: Scope, changed: ReadonlySet<string>, named: ReadonlySet<string>): string[] {
-  const notes = result.triggers
-    .filter(({ owner }) => changed.has(owner))
-    .flatMap(({ owner, body }) =>
-      body.statements
-        .filter(({ target = '' }) => !named.has(target) && result.table(target)?.kind === 'ordinary')
-        .map(({ target }) => `the triggers of ${owner} do not run, so ${target} stays as it is`),
-    );
-  return [...new Set(notes)];
+  return [...changed].flatMap(owner => {
+    const isLeft = (name: string): boolean => {
+      const table = result.table(name);
+      if (table === undefined || named.has(name)) return false;
+      return table.kind === 'ordinary' || !result.sources(table).includes(owner);
+    };
+    const targets = result.triggerTargets(owner).filter(isLeft);
+    return targets.map(target => `the triggers of ${owner} do not run, so ${target} stays as it is`);
+  });
 }
 
 async function planCounters(

@@ -31,7 +31,13 @@ export class References {
   readonly #own: Side;
   readonly #other: Side;
   readonly #verdicts = new Map<string, Verdict>();
+  /** The foreign keys of ancestor tables. All references that one child table leads to share this map. */
+  #ancestors = new Map<ForeignKey, References>();
+  /** Parent rows that are in doubt only because an ancestor is. */
+  readonly #inherited = new Set<RowId>();
+  #isJudging = false;
   #hasCountedKeys: Promise<boolean> | undefined = undefined;
+  #highestKeptRowid: Promise<bigint | undefined> | undefined = undefined;
 
   constructor(comparison: Comparison, state: 'past' | 'present', child: Table, foreignKey: ForeignKey) {
     this.child = child;
@@ -78,16 +84,63 @@ export class References {
     const rowsIn = async (side: Side, parent: (typeof parents)[number]): Promise<StoredRow[][]> =>
       parent === undefined ? [] : lookUp(side.reader, parent.table, parent.key, tuples, columns);
     const [owns, others] = [await rowsIn(this.#own, parents[0]), await rowsIn(this.#other, parents[1])];
+    const similar = new Map<RowId, Row>();
     for (const [position, tuple] of tuples.entries()) {
       const [own, other] = [owns[position]?.[0], others[position]?.[0]];
+      const identity = own && other && this.#identity(tuple, columns, own.values, other.values);
+      if (identity === 'similar') similar.set(own!.id, tuple);
       // A reference that dangles in both states is not made worse.
-      const isSame =
-        own === undefined || other === undefined
-          ? own === other
-          : await this.#isSameParent(tuple, columns, own.values, other.values);
+      const isSame = identity === undefined ? own === other : identity !== 'unknown' || (await this.#isKeyCounted());
       const parentIs = other === undefined ? 'absent' : 'different';
       this.#verdicts.set(idOf(tuple), isSame ? undefined : { parent: own?.id, parentIs });
     }
+    for (const parent of await this.#withReplacedAncestor([...similar.keys()])) {
+      if (await this.#isKeyCounted()) break;
+      this.#verdicts.set(idOf(similar.get(parent)!), { parent, parentIs: 'different' });
+      this.#inherited.add(parent);
+    }
+  }
+
+  /**
+   * Returns those of the parent rows whose own parent may be a new row with a reused rowid. A cascade has then deleted
+   * them too, and a new row can look exactly like them, such as the empty cart of a new customer.
+   */
+  async #withReplacedAncestor(ids: readonly RowId[]): Promise<RowId[]> {
+    if (ids.length === 0 || this.#own !== this.#comparison.past) return [];
+    const { table } = this.#parentIn(this.#own)!;
+    if (table.key.length === 0) return [];
+    const found: RowId[] = [];
+    this.#isJudging = true;
+    for (const foreignKey of table.foreignKeys) {
+      const references = this.#ancestors.get(foreignKey) ?? new References(this.#comparison, 'past', table, foreignKey);
+      references.#ancestors = this.#ancestors.set(foreignKey, references);
+      // Foreign keys can form a cycle.
+      if (references.#isJudging) continue;
+      for (const { row, parent, parentIs, isNew } of await references.broken(ids)) {
+        if (parentIs === 'different' && !isNew && parent !== undefined && (await references.#mayBeReassigned(parent))) {
+          found.push(row);
+        }
+      }
+    }
+    this.#isJudging = false;
+    return found;
+  }
+
+  /** SQLite assigns a rowid again only if all higher ones are free. `id`: a parent row whose identity is in doubt. */
+  async #mayBeReassigned(id: RowId): Promise<boolean> {
+    const { table } = this.#parentIn(this.#own)!;
+    if (this.#inherited.has(id)) return true;
+    if (table.hasHiddenKey || table.key[0]!.collation !== undefined) return false;
+    const highest = await (this.#highestKeptRowid ??= this.#findHighestKeptRowid(table));
+    return highest === undefined || Number(id) > highest;
+  }
+
+  async #findHighestKeptRowid({ name, owner, key }: Table): Promise<bigint | undefined> {
+    const { deleted, updated } = await this.#comparison.changes(owner);
+    const lost = new Set([...deleted, ...updated]);
+    const rowid = quoted(key[0]!.name);
+    const from = `FROM ${quoted(name)} ORDER BY ${rowid} DESC LIMIT ${lost.size + 1}`;
+    return (await this.#own.reader.select([rowid], from)).find(row => !lost.has(idOf(row)))?.[0] as bigint | undefined;
   }
 
   /** Returns undefined if the parent table is missing, or lacks the columns of the key. */
@@ -103,17 +156,25 @@ export class References {
 
   /**
    * SQLite gives the rowid of a deleted row to the next one, so an equal key does not prove that two rows are the same. An
-   * edited row is recognized only if its key cannot be reused, or by another unique value.
+   * edited row is recognized by a UUID or by another unique value. Equal values, or a unique value that is itself a
+   * reference, make it `similar`: the same row, unless an ancestor was replaced.
    */
-  async #isSameParent(tuple: Row, columns: readonly string[], own: Row, other: Row): Promise<boolean> {
-    if (isSameRow(own, other) || tuple.some(isUuid)) return true;
+  #identity(tuple: Row, columns: readonly string[], own: Row, other: Row): 'same' | 'similar' | 'unknown' {
+    if (tuple.some(isUuid)) return 'same';
     const { table, key } = this.#parentIn(this.#own)!;
-    const isIn = (names: readonly KeyColumn[], name: string): boolean => names.some(c => fold(c.name) === fold(name));
     const isKept = ({ name }: KeyColumn): boolean => {
       const position = columns.indexOf(name);
       return !isIn(key, name) && (own[position] ?? null) !== null && isSameValue(own[position]!, other[position]!);
     };
-    if (table.uniqueKeys.some(unique => unique.every(isKept))) return true;
+    const kept = table.uniqueKeys.filter(unique => unique.every(isKept));
+    const isReference = (unique: readonly KeyColumn[]): boolean =>
+      table.foreignKeys.some(foreignKey => foreignKey.columns.some(name => isIn(unique, name)));
+    if (!kept.every(isReference)) return 'same';
+    return kept.length > 0 || isSameRow(own, other) ? 'similar' : 'unknown';
+  }
+
+  async #isKeyCounted(): Promise<boolean> {
+    const { table, key } = this.#parentIn(this.#own)!;
     if (table.hasHiddenKey || !key.every(({ name }) => isIn(table.primaryKey, name))) return false;
     return (this.#hasCountedKeys ??= this.#isCounterIntact());
   }
@@ -129,6 +190,8 @@ export class References {
     return deleted.length + updated.length < (await countOf(past.reader, quoted(parent)));
   }
 }
+
+const isIn = (key: readonly KeyColumn[], name: string): boolean => key.some(part => fold(part.name) === fold(name));
 
 const UUID = /^[\da-f]{8}(?:-?[\da-f]{4}){3}-?[\da-f]{12}$/i;
 

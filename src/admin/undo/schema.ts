@@ -117,6 +117,18 @@ export class Schema {
     );
   }
 
+  /** Returns the folded names of what the triggers of a table write to, directly or through the triggers of views. */
+  triggerTargets(table: string): string[] {
+    const targetsOf = (name: string): string[] =>
+      this.triggers.flatMap(({ owner, body }) =>
+        owner === name ? body.statements.flatMap(({ target }) => target ?? []) : [],
+      );
+    const targets = new Set(targetsOf(table));
+    for (const name of targets)
+      if (this.named(name)?.type === 'view') for (const next of targetsOf(name)) targets.add(next);
+    return [...targets];
+  }
+
   /** Returns the folded names of the tables whose rows a virtual table indexes. */
   sources(table: Table): string[] {
     const names = new Set(table.kind === 'external' ? [optionOf(table.sql, 'content')!] : []);

@@ -33,11 +33,11 @@ export function tablesRead(schema: Schema, index: Table, { body }: Trigger): str
   return namesRead(wordsFor(index, body)).filter(name => name !== index.owner && schema.named(name)?.owner === name);
 }
 
-/** Returns whether the statements for the index depend on the effects of the trigger's other statements. */
+/** Returns whether the statements for the index depend on the insert that fired the trigger, or on its other statements. */
 export function needsOtherStatements(schema: Schema, index: Table, trigger: Trigger): boolean {
   const others = trigger.body.statements.flatMap(({ target }) => (target === index.owner ? [] : (target ?? [])));
   const usesRowid = wordsFor(index, trigger.body).some(({ keyword }) => keyword === 'last_insert_rowid');
-  return (usesRowid && others.length > 0) || tablesRead(schema, index, trigger).some(name => others.includes(name));
+  return usesRowid || tablesRead(schema, index, trigger).some(name => others.includes(name));
 }
 
 /** Replaces each `OLD.column` and `NEW.column`. */

@@ -75,7 +75,7 @@ class Index {
   readonly #isAsThen: boolean;
   /** Whether its triggers were there all the time, as far as the two schemas tell. */
   readonly #hasTriggersIntact: boolean;
-  readonly #hasChangedSource: boolean;
+  readonly #changedSources: readonly string[];
 
   constructor(comparison: Comparison, scope: Scope, { missing, exact, changed }: TableEffects, table: Table) {
     const { named, created, result } = scope;
@@ -90,7 +90,7 @@ class Index {
     this.#isCreated = created.has(table);
     this.#isAsThen = then !== undefined && isSameDefinition(then, table);
     this.#hasTriggersIntact = !result.feeders(table).some(trigger => created.has(trigger));
-    this.#hasChangedSource = this.#sources.some(name => changed.has(name));
+    this.#changedSources = this.#sources.filter(name => changed.has(name));
     this.isAffected =
       this.#isNamed ||
       this.#isCreated ||
@@ -98,6 +98,10 @@ class Index {
       this.#sources.some(name => named.has(past.named(name)!));
     this.isExact =
       this.#isAsThen && this.#sources.every(name => exact.has(name)) && (this.#sources.length > 0 || !missing);
+  }
+
+  get #hasChangedSource(): boolean {
+    return this.#changedSources.length > 0;
   }
 
   async method(): Promise<IndexStep['method'] | DqliteError | undefined> {
@@ -120,6 +124,16 @@ class Index {
     // Its triggers cannot remove rows whose values nobody knows any more.
     if (!this.#hasTriggersIntact)
       this.notes.push(`${name} may keep rows that were deleted while its triggers were missing: ${advice}`);
+    const feeders = this.#scope.result.feeders(this.#table);
+    for (const source of this.#changedSources) {
+      const own = feeders.filter(({ owner }) => owner === source).map(({ body }) => body);
+      const isAdded = own.some(({ statements }) =>
+        statements.some(({ target, words }) => target === this.#table.owner && words[0]!.keyword === 'insert'),
+      );
+      if (isAdded && !own.some(({ event }) => event === 'delete')) {
+        this.notes.push(`${name} may have restored rows of ${source} twice, because no trigger removes rows from it`);
+      }
+    }
     if (this.#hasChangedSource || !this.#hasTriggersIntact) return this.#replay();
     if (!this.#isAsThen) return undefined;
     if (await this.#areSourcesUnchanged()) return 'complete';
@@ -155,7 +169,7 @@ class Index {
     const { result } = this.#scope;
     const trigger = result.feeders(this.#table).find(feeder => needsOtherStatements(result, this.#table, feeder));
     if (trigger === undefined) return 'replay';
-    return this.#objection(`its trigger ${trigger.name} depends on writes to other tables, which undo does not repeat`);
+    return this.#objection(`its trigger ${trigger.name} depends on other writes, which undo does not repeat`);
   }
 
   async #rebuild(): Promise<'rebuild' | DqliteError> {
