@@ -29,6 +29,8 @@ const BUSY_CHECK_MS = OVERDUE_MS / 2;
 const IDLE_CHECK_MS = 10 * MINUTE_MS;
 /** If the archive stays ahead of a writing node for this long, the node is not merely catching up. */
 const AHEAD_MS = 2 * MINUTE_MS;
+/** A follower that has been the only writer for this long also merges the archive and applies retention. */
+const ALONE_MS = 15 * MINUTE_MS;
 /** After a failure, the pause before the next attempt doubles up to this time. */
 const MAX_PAUSE_MS = MINUTE_MS;
 /** How long a node that is being stopped continues to write. */
@@ -49,6 +51,8 @@ export class Archiver {
   #termOnDuty: Term | undefined = undefined;
   #checkedMs = -Infinity;
   #aheadSinceMs: number | undefined = undefined;
+  /** Set while this follower has written the newest entries, and no other node has continued them. */
+  #alone: { readonly sinceMs: number; readonly end: Index; readonly isLasting: boolean } | undefined = undefined;
   #roundMs = -Infinity;
   #pauseMs = 0;
   #timer: Timer | undefined = undefined;
@@ -232,14 +236,29 @@ export class Archiver {
       await writer.findEnd();
       this.#checkedMs = clock.monotonicMs();
     }
-    if (term === undefined && this.#stamps.lastBy(clock.wallMs() - OVERDUE_MS) <= writer.end!) return;
-    const isAhead = !(await writer.write()) && term !== undefined;
+    if (term !== undefined || writer.end !== this.#alone?.end) this.#alone = undefined;
+    if (term === undefined) return this.#writeOverdue(writer);
+    const isAhead = !(await writer.write());
     this.#aheadSinceMs = isAhead ? (this.#aheadSinceMs ?? clock.monotonicMs()) : undefined;
     if (clock.monotonicMs() - (this.#aheadSinceMs ?? Infinity) < AHEAD_MS) return;
     writer.distrust();
     throw new DqliteError('CONFIGURATION', 'the archive has entries that this node does not have', {
       hint: 'if the cluster went back to an older copy of its data, transfer the leadership to a node with --archive',
     });
+  }
+
+  /** Nodes that each have a directory of their own write all of it this way, and no leader would ever clean it up. */
+  async #writeOverdue(writer: ChunkWriter): Promise<void> {
+    const { clock, logger, objects } = this.#options;
+    if (this.#stamps.lastBy(clock.wallMs() - OVERDUE_MS) <= writer.end! || !(await writer.write())) return;
+    const { sinceMs = clock.monotonicMs(), isLasting: wasLasting = false } = this.#alone ?? {};
+    const isLasting = clock.monotonicMs() - sinceMs >= ALONE_MS;
+    this.#alone = { sinceMs, end: writer.end!, isLasting };
+    if (!isLasting || wasLasting) return;
+    logger.warn(
+      { place: objects.name },
+      'the leader does not write to this archive location, so it lags by a minute or more: give all nodes the same bucket or shared directory',
+    );
   }
 
   /** A provisional identity can be replaced by another one. */
@@ -249,7 +268,10 @@ export class Archiver {
       const writer = new ChunkWriter(this.#options, cluster, this.#stamps, this.#packer.runPromptly, index =>
         upkeep.wantSnapshot(index),
       );
-      const upkeep = new Upkeep(this.#options, writer, { isOnDuty: () => this.#isOnDuty, wake: () => this.#wake() });
+      const upkeep = new Upkeep(this.#options, writer, {
+        isOnDuty: () => this.#isOnDuty || this.#alone?.isLasting === true,
+        wake: () => this.#wake(),
+      });
       this.#cluster = { writer, upkeep };
     }
     return this.#cluster?.writer;

@@ -9,6 +9,7 @@ import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
 import { parseChunk, parseMerged, parseSnapshot } from '../../src/archive/format/names.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
+import { SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
 import type { ObjectRequest } from '../../src/simulation/objects.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { ArchiveWorld, type Checkpoint } from './archive-world.ts';
@@ -251,6 +252,29 @@ test('commits that come faster than the store responds share chunks, and upkeep 
   await world.run(() => commitEach(world, 1400, 50));
   assert.ok(world.paths('log').length <= 102, `${world.paths('log').length} chunks in 70 s`);
   assert.ok([...world.objects.stored.keys()].some(path => path.includes('/about/')));
+});
+
+test('a follower whose archive location the leader does not use warns, merges it, and applies retention', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 2, days: 1, oddities: 0, hasInlineThreads: true });
+  const follower = world.nodes[1]!;
+  const isWarned = (): boolean =>
+    [...world.logged.keys()].some(message => message.includes('the leader does not write'));
+  const writeFor = async (ms: number): Promise<void> => {
+    for (let left = ms; left > 0; left -= HOUR_MS / 2) await world.sleep(HOUR_MS / 2).then(() => world.commit());
+  };
+  await world.run(async () => {
+    await writeFor(3 * HOUR_MS);
+    assert.equal(isWarned(), false);
+    follower.kill();
+    const { stored } = (follower.objects = new SimulatedObjects(streamOf(1, 'separate')));
+    follower.start();
+    await writeFor(3 * DAY_MS);
+    assert.equal(isWarned(), true);
+    const names = [...stored.keys()].map(path => path.split('/')[2]!);
+    const log = names.flatMap(name => parseChunk(name) ?? parseMerged(name) ?? []);
+    assert.ok(log.length < 40, `${log.length} log objects`);
+    assert.ok(log.every(({ first }) => first > 1));
+  });
 });
 
 test('a leader that is stopped archives its last entries', async () => {

@@ -63,6 +63,8 @@ export class ModelNode implements ArchivedNode {
   term = 0;
   leaderId: bigint | undefined = undefined;
   firstIndex = 1;
+  /** Set if the node has an archive location that the others do not use. */
+  objects: SimulatedObjects | undefined = undefined;
   snapshot: (Snapshot & { readonly content: Uint8Array }) | undefined = undefined;
   #wanted = 0;
   readonly #world: ArchiveWorld;
@@ -96,7 +98,7 @@ export class ModelNode implements ArchivedNode {
     const threads = hasInlineThreads ? inlineThreads() : new SimulatedThreads(clock, world.random, () => false);
     this.archiver = new Archiver({
       ...{ node: this, clock, random: world.random, threads, logger, days },
-      objects: world.objects.at(this.name, clock),
+      objects: (this.objects ?? world.objects).at(this.name, clock),
       secrets: () => world.secrets,
     });
     this.archiver.start();
