@@ -35,18 +35,18 @@ export async function checkOutput({ files, path, force }: Omit<OutputOptions, 'r
   }
   const kind = await kindOf(files, path);
   if (kind !== undefined && kind !== 'file') {
-    throw refusal(`${path} is not an ordinary file, and would be replaced by one`, 'choose another name');
+    throw refusal(`${path} exists and is not a regular file`, 'choose another name');
   }
-  if (kind !== undefined && !force) throw refusal(`${path} exists already`, 'choose another name, or add --force');
+  if (kind !== undefined && !force) throw refusal(`${path} already exists`, 'choose another name, or add --force');
   for (const suffix of JOURNAL_SUFFIXES) {
     // A name that is too long does not exist.
     if ((await kindOf(files, path + suffix).catch(() => undefined)) === undefined) continue;
-    const hint = 'it belongs to another database of that name: remove it, or choose another name';
-    throw refusal(`${path}${suffix} exists: SQLite would take it for part of ${path}`, hint);
+    const hint = 'it belongs to another database with that name: remove it, or choose another name';
+    throw refusal(`${path}${suffix} exists: SQLite would treat it as part of ${path}`, hint);
   }
   const owner = path.replace(SIDE_FILE, '');
   if (owner !== path && (await kindOf(files, owner)) === 'file') {
-    throw refusal(`SQLite would take ${path} for part of ${owner}, and overwrite it`, 'choose another name');
+    throw refusal(`SQLite would treat ${path} as part of ${owner} and overwrite it`, 'choose another name');
   }
 }
 

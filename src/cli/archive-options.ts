@@ -1,8 +1,11 @@
 /** The options that name the place of an archive, for `serve` and for the commands that read one. */
 
 import type { S3Options } from '../host/index.ts';
+import { optional } from '../lib/environment.ts';
 import type { NodeOptions } from '../node/index.ts';
-import { numberOption, UsageError } from './usage.ts';
+import { targetVariable } from './environment.ts';
+import { durationOption } from './units.ts';
+import { UsageError } from './usage.ts';
 
 export const S3_OPTIONS = {
   's3-endpoint': { type: 'string' },
@@ -15,14 +18,15 @@ export const S3_OPTIONS = {
   's3-sts-endpoint': { type: 'string' },
 } as const;
 
-export const S3_USAGE = `  --s3-endpoint URL        an S3-compatible server (or AWS_ENDPOINT_URL; default: Amazon's). See docs/operations/s3.md
-  --s3-region NAME         the region of the bucket (or AWS_REGION; default: us-east-1)
-  --s3-addressing STYLE    path or virtual (default: virtual at Amazon, path with an endpoint)
-  --s3-keys-file FILE      a credentials file, reloaded when it changes (or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)
-  --s3-profile NAME        the profile in that file (or AWS_PROFILE; default: default)
-  --s3-token-file FILE     a web identity token, instead of keys (or AWS_WEB_IDENTITY_TOKEN_FILE)
-  --s3-role ARN            the role for that token (or AWS_ROLE_ARN)
-  --s3-sts-endpoint URL    the server that exchanges it for keys (or AWS_ENDPOINT_URL_STS; default: Amazon's)`;
+export const S3_USAGE = `S3 (each option also has a variable, such as DQLITE_S3_ENDPOINT; see docs/operations/s3.md):
+  --s3-endpoint URL        URL of an S3-compatible server (or AWS_ENDPOINT_URL; default: Amazon S3)
+  --s3-region NAME         region of the bucket (or AWS_REGION; default: us-east-1)
+  --s3-addressing STYLE    path or virtual (default: virtual for Amazon S3, path for other endpoints)
+  --s3-keys-file FILE      credentials file, reloaded when it changes (or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)
+  --s3-profile NAME        profile in the credentials file (or AWS_PROFILE; default: default)
+  --s3-token-file FILE     web identity token, instead of access keys (or AWS_WEB_IDENTITY_TOKEN_FILE)
+  --s3-role ARN            role to assume with the token (or AWS_ROLE_ARN)
+  --s3-sts-endpoint URL    STS server that accepts the token (or AWS_ENDPOINT_URL_STS; default: AWS STS)`;
 
 export const ARCHIVE_OPTIONS: typeof S3_OPTIONS & {
   readonly archive: { readonly type: 'string' };
@@ -37,30 +41,43 @@ export const ARCHIVE_OPTIONS: typeof S3_OPTIONS & {
   ...S3_OPTIONS,
 };
 
-export const ARCHIVE_USAGE: string = `  --archive PLACE          write every committed entry to a folder or to s3://bucket/path within a second: "dqlite-node
-                           restore" brings any moment back. Give it to all nodes (docs/operations/backup.md)
-  --archive-days N         for how many days every moment stays (default 30)
-  --auto-restore           if all nodes are empty and the archive has their data, one of them restores it. Without this
-                           option they refuse to bootstrap a cluster then (docs/operations/disaster-recovery.md)
-  --archive-ignore ID,...  archived clusters that neither prevent a bootstrap nor are restored
+export const ARCHIVE_USAGE: string = `Backup (use the same options on all nodes; see docs/operations/backup.md):
+  --archive LOCATION       archive every commit to a directory or s3://bucket/path, for point-in-time recovery
+  --archive-days DURATION  how long to keep restore points (default: 30d)
+  --auto-restore           if all nodes are empty and the archive holds their data, restore it. Without this option,
+                           the nodes refuse to bootstrap in that case (docs/operations/disaster-recovery.md)
+  --archive-ignore ID,...  archived clusters to ignore: they do not block a bootstrap and are not restored
+
 ${S3_USAGE}`;
 
 type S3Values = { readonly [Name in keyof typeof S3_OPTIONS]?: string | undefined };
 
 const MAX_DAYS = 36_500;
 
+/** These choose the credentials together, so an option overrides the variables of the other method too. */
+const KEYS = ['s3-keys-file', 's3-profile'] as const;
+const WEB_IDENTITY = ['s3-token-file', 's3-role', 's3-sts-endpoint'] as const;
+
+/** Each `--s3-*` option defaults to its `DQLITE_S3_*` variable. Throws DqliteError CONFIGURATION. */
 export function placeOf<To extends string | undefined>(to: To, values: S3Values): { to: To } & S3Options {
+  const isGiven = (name: keyof S3Values): boolean => values[name] !== undefined;
+  const overridden: readonly string[] = KEYS.some(isGiven) ? WEB_IDENTITY : WEB_IDENTITY.some(isGiven) ? KEYS : [];
+  const setting = (name: keyof S3Values): string | undefined =>
+    values[name] ??
+    (overridden.includes(name)
+      ? undefined
+      : optional(process.env, `DQLITE_${name.toUpperCase().replaceAll('-', '_')}`));
   return {
     to,
-    endpoint: values['s3-endpoint'],
-    region: values['s3-region'],
+    endpoint: values['s3-endpoint'] ?? targetVariable('DQLITE_S3_ENDPOINT'),
+    region: setting('s3-region'),
     // Checked when the bucket is opened.
-    addressing: values['s3-addressing'] as S3Options['addressing'],
-    keysFile: values['s3-keys-file'],
-    profile: values['s3-profile'],
-    tokenFile: values['s3-token-file'],
-    role: values['s3-role'],
-    stsEndpoint: values['s3-sts-endpoint'],
+    addressing: setting('s3-addressing') as S3Options['addressing'],
+    keysFile: setting('s3-keys-file'),
+    profile: setting('s3-profile'),
+    tokenFile: setting('s3-token-file'),
+    role: setting('s3-role'),
+    stsEndpoint: setting('s3-sts-endpoint'),
   };
 }
 
@@ -76,19 +93,22 @@ export function archiveOf(
     const ignore = values['archive-ignore']?.split(',').map(id => id.trim().toLowerCase());
     if (ignore?.some(id => !/^[\da-f]{8,32}$/.test(id)) === true) {
       throw new UsageError(
-        '--archive-ignore needs cluster identities of 8 to 32 hexadecimal digits, separated by commas',
+        '--archive-ignore requires comma-separated cluster IDs of 8 to 32 hexadecimal digits',
         usage,
       );
     }
     return {
       ...placeOf(archive, values),
-      days: numberOption('archive-days', days, [1, MAX_DAYS], usage),
+      days: durationOption('archive-days', days, [1, MAX_DAYS], usage),
       autoRestore: values['auto-restore'],
       ignore,
     };
   }
   const stray = Object.keys(ARCHIVE_OPTIONS).find(name => values[name as keyof S3Values] !== undefined);
   if (stray !== undefined)
-    throw new UsageError(stray === 'archive' ? '--archive needs a place' : `--${stray} needs --archive`, usage);
+    throw new UsageError(
+      stray === 'archive' ? '--archive requires a directory or an s3:// URL' : `--${stray} requires --archive`,
+      usage,
+    );
   return undefined;
 }

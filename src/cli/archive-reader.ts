@@ -2,7 +2,8 @@
 
 import { openPast, type Past, type PastOptions } from '../point-in-time/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
-import { protectionOf, serversOption, type CONNECTION_OPTIONS } from './connection-options.ts';
+import { clientProtectionOf, serversOf, type CONNECTION_OPTIONS } from './connection-options.ts';
+import { targetVariable } from './environment.ts';
 import { ProgressLine } from './progress.ts';
 
 export const PAST_OPTIONS: typeof S3_OPTIONS & Readonly<Record<'from' | 'cluster', { readonly type: 'string' }>> = {
@@ -11,8 +12,10 @@ export const PAST_OPTIONS: typeof S3_OPTIONS & Readonly<Record<'from' | 'cluster
   ...S3_OPTIONS,
 };
 
-export const PAST_USAGE: string = `  --from PLACE             the archive, if this machine reaches it by another name than the nodes do
-  --cluster ID             read the archive of this cluster, instead of the running one and those it was restored from
+export const PAST_USAGE: string = `Archive:
+  --from LOCATION          location of the archive (or DQLITE_ARCHIVE; default: the location that the nodes use)
+  --cluster ID             read this cluster's archive (default: the running cluster and those it was restored from)
+
 ${S3_USAGE}`;
 
 type Values = {
@@ -29,9 +32,9 @@ export async function pastOf(values: Values, at: PastOptions['at'], usage: strin
 /** Throws UsageError. */
 export function pastOptionsOf(values: Values, at: PastOptions['at'], usage: string): PastOptions {
   return {
-    ...protectionOf(values, usage),
-    ...{ servers: serversOption(values.servers, usage), at, cluster: values.cluster },
-    archive: placeOf(values.from, values),
+    ...clientProtectionOf(values, usage),
+    ...{ servers: serversOf(values, usage), at, cluster: values.cluster },
+    archive: placeOf(values.from ?? targetVariable('DQLITE_ARCHIVE'), values),
   };
 }
 
@@ -46,7 +49,7 @@ export async function withProgress(options: PastOptions): Promise<Past> {
     progress.end();
     if (past.at !== past.entry) {
       console.error(
-        `this is entry ${past.entry} of an earlier history, in cluster ${past.cluster}: refer to it by its time`,
+        `this restore point is entry ${past.entry} of an earlier timeline (cluster ${past.cluster}): refer to it by time, not by number`,
       );
     }
     return past;

@@ -12,10 +12,10 @@ export async function showChanges(options: PastOptions, database: string, option
   for await (const change of listChanges(options, database)) {
     if (count === 0) {
       newest = change;
-      console.log(`changes of ${database}, the newest first:`);
+      console.log(`changes to ${database}, newest first:`);
     }
     if (count === SHOWN) {
-      console.log(`Earlier ones: add ${option} ${change.isAbandoned ? timeOf(change.timeMs) : change.entry}.`);
+      console.log(`For earlier changes, add ${option} ${change.isAbandoned ? timeOf(change.timeMs) : change.entry}.`);
       break;
     }
     count++;
@@ -23,14 +23,14 @@ export async function showChanges(options: PastOptions, database: string, option
     console.log(`  entry ${change.entry}, ${timeOf(change.timeMs)}: ${pages}`);
   }
   if (newest === undefined) {
-    console.log(`the archive has no changes of ${database} up to then`);
+    console.log(`the archive has no changes to ${database} up to that point`);
     return 1;
   }
   const { entry, timeMs, isAbandoned } = newest;
   console.log(
     isAbandoned
-      ? `These numbers are from an earlier history, so use times: ${option} ${timeOf(timeMs - 1)} is the state before entry ${entry}.`
-      : `Entry ${entry - 1} has the state before the change of entry ${entry}, and so on.`,
+      ? `These entry numbers belong to an earlier timeline, so use times: ${option} ${timeOf(timeMs - 1)} is the state before entry ${entry}.`
+      : `To get the state before a change, use the previous entry: ${option} ${entry - 1} for entry ${entry}.`,
   );
   return 0;
 }

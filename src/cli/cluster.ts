@@ -2,6 +2,7 @@
 
 import type { ClusterRights } from '../client/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
+import { bytesText } from '../lib/bytes-text.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { toJson } from '../lib/json.ts';
 import {
@@ -22,24 +23,26 @@ import { closestOf, UsageError, readArguments } from './usage.ts';
 
 const USAGE = `dqlite-node cluster -s <host:port,...> <command> [--json]
 
-  list                      the servers with their roles, and which one leads
-  add ID ADDRESS [ROLE]     add a server, as a spare unless a role is given
-  assign SERVER ROLE        give a server a role: voter, standby, spare
-  remove SERVER             remove a server
-  transfer [SERVER]         hand the leadership to a voter, or to one that the leader chooses
-  describe [ADDRESS]        failure domain and weight of one server, or of all
-  databases                 the databases with their sizes
-  rights [on|off]           what each client may do; "on" limits clients to that, "off" lets them do everything
+Commands:
+  list                     list the members and their roles, and show the leader
+  add ID ADDRESS [ROLE]    add a server (default role: spare)
+  assign SERVER ROLE       set the role of a server: voter, standby or spare
+  remove SERVER            remove a server
+  transfer [SERVER]        transfer leadership to a voter (default: the leader chooses one)
+  describe [ADDRESS]       show the failure domain and weight of one server, or of all
+  databases                list the databases and their sizes
+  rights [on|off]          list client permissions, or turn their enforcement on or off
   grant CLIENT RIGHT [DATABASE]
-                            give a client a right: read, write, owner (of all databases if none is given), or admin
-  revoke CLIENT [DATABASE]  take a client's right back, or all of its rights
+                           grant read, write or owner on a database (default: on all), or admin on the cluster
+  revoke CLIENT [DATABASE] revoke a client's permission on a database, or all of its permissions
 
+Options:
+  --json                   print JSON
 ${CONNECTION_USAGE}
-  --json                    print JSON
 
-SERVER is an address, as the cluster knows it, or an id. CLIENT is the client's secret file, its certificate, a file with
-its token for HTTP, or its key or name as "rights" prints them. "shared" means all clients with the shared key, and
-"everybody" all clients. Who has the secret of the cluster may always do everything (docs/operations/security.md, "Rights").`;
+SERVER is a member's id or address, as "list" prints it. CLIENT is a file with the client's credentials, certificate or
+HTTP token, or its key or name as "rights" prints it. "shared" means all clients that use the shared key, and "everybody"
+means all clients. The cluster secret always gives full access (docs/operations/security.md).`;
 
 const OPTIONS = {
   ...CONNECTION_OPTIONS,
@@ -76,16 +79,16 @@ export async function clusterCommand(args: string[]): Promise<number> {
 
 /** Returns a command and its words. Throws UsageError if some are missing, or too many. */
 function checkedWords([command, ...rest]: readonly string[]): string[] {
-  if (command === undefined) throw new UsageError('a command is needed', USAGE);
+  if (command === undefined) throw new UsageError('a command is required', USAGE);
   const words = Object.hasOwn(COMMANDS, command) ? COMMANDS[command] : undefined;
   if (words === undefined) {
     const meant = closestOf(command, Object.keys(COMMANDS));
-    throw new UsageError(`there is no command "cluster ${command}"${meant}`, USAGE);
+    throw new UsageError(`unknown command "cluster ${command}"${meant}`, USAGE);
   }
   const names = words.split(' ').filter(word => word !== '');
   const missing = names.filter(name => !name.startsWith('[')).slice(rest.length);
-  if (missing.length > 0) throw new UsageError(`cluster ${command}: ${missing.join(' ')} is missing`, USAGE);
-  if (rest.length > names.length) throw new UsageError(`"${rest[names.length]}" is one word too many`, USAGE);
+  if (missing.length > 0) throw new UsageError(`cluster ${command}: missing ${missing.join(' ')}`, USAGE);
+  if (rest.length > names.length) throw new UsageError(`unexpected argument "${rest[names.length]}"`, USAGE);
   return [command, ...rest];
 }
 
@@ -131,12 +134,13 @@ async function run(
     }
     case 'databases': {
       const { columns, rows } = await listDatabases(cluster);
-      await print(mode, columns, rows);
+      const sizes = rows.map(([name, bytes]) => [name!, bytesText(Number(bytes))]);
+      await (mode === 'box' ? print(mode, ['name', 'size'], sizes) : print(mode, columns, rows));
       break;
     }
     case 'rights': {
       if (first !== undefined && first !== 'on' && first !== 'off') {
-        throw new UsageError(`cluster rights: "${first}" is neither on nor off`, USAGE);
+        throw new UsageError(`cluster rights: expected on or off, not "${first}"`, USAGE);
       }
       await printRights(mode, await (first === undefined ? cluster.rights() : cluster.enforceRights(first === 'on')));
       break;
@@ -146,7 +150,8 @@ async function run(
       const client = await clientNamed(first!, cluster);
       const isMissing = third !== undefined && (await cluster.databases()).every(({ name }) => name !== third);
       await printRights(mode, await cluster.grant({ ...client, right, database: third }));
-      if (isMissing) console.error(`there is no database "${third}" yet: the right is for when it is created`);
+      if (isMissing)
+        console.error(`database "${third}" does not exist yet: the permission will apply once it is created`);
       break;
     }
     case 'revoke': {

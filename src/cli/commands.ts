@@ -8,32 +8,42 @@ import { DqliteError } from '../lib/errors.ts';
 import { VERSION } from '../lib/version.ts';
 import { closestOf, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node: dqlite in TypeScript
+const USAGE = `dqlite-node: dqlite (replicated SQLite) for Node.js
 
-  dqlite-node serve    run a node
-  dqlite-node found    found a cluster of nodes that wait for each other
-  dqlite-node demo     run a node in a new folder with some data, and show what it can do
-  dqlite-node sql      a shell on a database, or one run of SQL for scripts
-  dqlite-node status   show whether a cluster is healthy, and what is wrong
-  dqlite-node cluster  list the servers of a cluster, add and remove some, change roles and the leader
-  dqlite-node inspect  show what is in a data directory, or write a database of it to a file
-  dqlite-node import   load an SQLite file into a database of a running server
-  dqlite-node export   write a database of a running server to an SQLite file
-  dqlite-node migrate  apply the migrations of a folder, each exactly once
-  dqlite-node restore  bring back any moment of the databases from an archive
-  dqlite-node undo     give a table, or a whole database, what it had at a moment
-  dqlite-node fork     copy a database to another name, as it is or as it was
-  dqlite-node verify   prove that an archive can be restored
-  dqlite-node secret   make the secret that encrypts a cluster, or the file for its clients
-  dqlite-node recover  give a cluster that has lost its majority new members
+Run a cluster:
+  dqlite-node demo       try it out: run three nodes with sample data, and show a failover
+  dqlite-node serve      run a node
+  dqlite-node bootstrap  bootstrap a new cluster (same as "found")
+  dqlite-node status     check the health of a cluster
+  dqlite-node cluster    manage members, roles, leadership and permissions
+  dqlite-node secret     generate a cluster secret or client credentials
 
-dqlite-node <command> --help tells about a command; dqlite-node --version says which one this is.`;
+Work with databases:
+  dqlite-node sql        open an SQL shell, or run SQL from an argument or a script
+  dqlite-node migrate    apply schema migrations from a directory
+  dqlite-node import     load an SQLite file into a database
+  dqlite-node export     save a database as an SQLite file
+  dqlite-node delete     delete a database
+
+Recover data:
+  dqlite-node undo       roll back tables or a database to an earlier point in time
+  dqlite-node fork       copy a database, as it is now or as it was earlier
+  dqlite-node restore    restore databases from an archive, without a running cluster
+  dqlite-node verify     check that the archive can be restored
+  dqlite-node inspect    examine a data directory, or extract a database from it
+  dqlite-node recover    replace the membership of a cluster that has lost its quorum
+
+Run "dqlite-node <command> --help" for the options of a command, or "dqlite-node --version" for the version.`;
 
 type Command = (args: string[]) => Promise<number>;
 
 /** Each command loads only the modules that it needs. So the shell starts without loading the server. */
 const COMMANDS: Readonly<Record<string, () => Promise<Command>>> = {
   serve: async () => (await import('./serve.ts')).serve,
+  bootstrap: async () => {
+    const { found } = await import('./found.ts');
+    return args => found(args, 'bootstrap');
+  },
   found: async () => (await import('./found.ts')).found,
   demo: async () => (await import('./demo.ts')).demo,
   sql: async () => (await import('./sql.ts')).sql,
@@ -42,6 +52,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<Command>>> = {
   inspect: async () => (await import('./inspect.ts')).inspect,
   import: async () => (await import('./import.ts')).importCommand,
   export: async () => (await import('./export.ts')).exportCommand,
+  delete: async () => (await import('./delete.ts')).deleteCommand,
   migrate: async () => (await import('./migrate.ts')).migrateCommand,
   restore: async () => (await import('./restore.ts')).restoreCommand,
   undo: async () => (await import('./undo.ts')).undoCommand,
@@ -64,7 +75,7 @@ async function main(args: string[]): Promise<number> {
   }
   const load = Object.hasOwn(COMMANDS, name) ? COMMANDS[name] : undefined;
   if (load === undefined) {
-    throw new UsageError(`there is no command "${name}"${closestOf(name, Object.keys(COMMANDS))}`, USAGE);
+    throw new UsageError(`unknown command "${name}"${closestOf(name, Object.keys(COMMANDS))}`, USAGE);
   }
   const command = await load();
   return command(rest);
@@ -72,8 +83,10 @@ async function main(args: string[]): Promise<number> {
 
 /** Returns a short usage without the options, which would push the error message off the screen. */
 function briefly(usage: string, name: string | undefined): string {
-  if (name === undefined || !Object.hasOwn(COMMANDS, name)) return usage;
-  return `${usage.split('\n\n')[0]}\n\n"dqlite-node ${name} --help" tells more`;
+  if (name === undefined || !Object.hasOwn(COMMANDS, name)) {
+    return 'dqlite-node <command> [options]\n\nRun "dqlite-node --help" for the list of commands.';
+  }
+  return `${usage.split('\n\n')[0]}\n\nRun "dqlite-node ${name} --help" for details.`;
 }
 
 /** Runs a command, and sets the exit code of the process. */

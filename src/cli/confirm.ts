@@ -1,19 +1,25 @@
 /** Asks on the terminal before something is changed. */
 
+import { once } from 'node:events';
 import { createInterface } from 'node:readline/promises';
 import { DqliteError } from '../lib/errors.ts';
 
 /**
- * Returns whether the user has typed yes. Rejects with DqliteError CONFIGURATION, and with the hint, if there is no terminal
- * to ask at.
+ * Returns whether the user answered y or yes. Rejects with DqliteError CONFIGURATION and the hint if standard input is not
+ * a terminal.
  */
-export async function confirmed(hint = 'add --yes if all of the above is right'): Promise<boolean> {
+export async function confirmed(hint = 'add --yes to confirm'): Promise<boolean> {
   if (!process.stdin.isTTY) {
-    throw new DqliteError('CONFIGURATION', 'there is no terminal to ask at; nothing was changed', { hint });
+    throw new DqliteError('CONFIGURATION', 'cannot ask for confirmation without a terminal; nothing was changed', {
+      hint,
+    });
   }
   const lines = createInterface({ input: process.stdin, output: process.stdout });
   try {
-    return (await lines.question('Type yes to go on: ')).trim() === 'yes';
+    // The question stays unanswered after Ctrl-C or Ctrl-D; newer versions of Node reject it.
+    const closed = once(lines, 'close').then(() => '');
+    const answer = await Promise.race([lines.question('Continue? [y/N] ').catch(() => ''), closed]);
+    return /^y(?:es)?$/i.test(answer.trim());
   } finally {
     lines.close();
   }

@@ -4,6 +4,7 @@ import { statSync } from 'node:fs';
 import { fileText, hostOfClient, nodeHost, serverAddresses, type Host, type Protection } from '../host/index.ts';
 import { messageOf } from '../lib/errors.ts';
 import { withoutQuotes } from '../lib/user-text.ts';
+import { secretFileVariable, serversVariable } from './environment.ts';
 import { UsageError } from './usage.ts';
 
 export const PROTECTION_OPTIONS = {
@@ -22,26 +23,29 @@ export const CONNECTION_OPTIONS: typeof PROTECTION_OPTIONS & { readonly servers:
 };
 
 /** For the usage of each command that connects. */
-export const PROTECTION_USAGE = `  --secret-file FILE       the cluster's secret, or its file for clients (or the text itself in DQLITE_SECRET)
+const PROTECTION_USAGE = `  --secret-file FILE       the cluster secret or a client credentials file (or DQLITE_SECRET_FILE; DQLITE_SECRET
+                           holds the contents instead of a path)
   --tls-cert, --tls-key, --tls-ca FILE
-                           certificates of your own instead, as PEM`;
+                           PEM certificate, key and certificate authority, instead of a secret`;
 
-export const CONNECTION_USAGE: string = `  -s, --servers LIST       addresses of the cluster's servers, separated by commas; one that answers is enough
+export const CONNECTION_USAGE: string = `  -s, --servers LIST       comma-separated server addresses; one reachable server is enough (or DQLITE_SERVERS)
 ${PROTECTION_USAGE}`;
 
 type Values = { readonly [Name in keyof typeof PROTECTION_OPTIONS]?: string | undefined };
+
+type ClientValues = Values & { readonly servers?: readonly string[] | undefined };
 
 /**
  * Returns the servers, and a host that connects to them with the secret or certificates of the options. It uses plain
  * text instead only if `mayBePlain` returns true. Throws UsageError or DqliteError CONFIGURATION.
  */
 export function connectionOf(
-  values: Values & { readonly servers?: readonly string[] | undefined },
+  values: ClientValues,
   usage: string,
   mayBePlain?: () => boolean,
 ): { readonly servers: string[]; readonly host: Host } {
-  const servers = serversOption(values.servers, usage);
-  return { servers, host: hostOfClient(nodeHost(), protectionOf(values, usage), mayBePlain) };
+  const servers = serversOf(values, usage);
+  return { servers, host: hostOfClient(nodeHost(), clientProtectionOf(values, usage), mayBePlain) };
 }
 
 /** Reads the files that the options name. Throws UsageError or DqliteError CONFIGURATION. */
@@ -49,9 +53,9 @@ export function protectionOf(values: Values & { readonly 'tls-member-ca'?: strin
   const { 'secret-file': secretFile, 'tls-cert': cert, 'tls-key': key, 'tls-ca': ca } = values;
   const memberCa = values['tls-member-ca'];
   if ([cert, key, ca, memberCa].some(file => file !== undefined)) {
-    if (secretFile !== undefined) throw new UsageError('--secret-file and --tls-cert exclude each other', usage);
+    if (secretFile !== undefined) throw new UsageError('--secret-file cannot be combined with --tls-cert', usage);
     if (cert === undefined || key === undefined || ca === undefined) {
-      throw new UsageError('--tls-cert, --tls-key and --tls-ca belong together', usage);
+      throw new UsageError('--tls-cert, --tls-key and --tls-ca must be used together', usage);
     }
     const tls = { cert: fileText(cert), key: fileText(key), ca: fileText(ca) };
     return { tls: { ...tls, memberCa: memberCa === undefined ? undefined : fileText(memberCa) } };
@@ -59,6 +63,21 @@ export function protectionOf(values: Values & { readonly 'tls-member-ca'?: strin
   if (secretFile !== undefined) return { secretFile };
   const secret = process.env['DQLITE_SECRET'];
   return { secret: secret === '' ? undefined : secret };
+}
+
+/** Like `protectionOf`, but falls back to DQLITE_SECRET_FILE. `serve` does not, because that would change who can connect. */
+export function clientProtectionOf(values: ClientValues, usage: string): Protection {
+  const protection = protectionOf(values, usage);
+  if (Object.values(protection).some(value => value !== undefined)) return protection;
+  return { secretFile: secretFileVariable(values.servers && serversOption(values.servers, usage)) };
+}
+
+/** Returns the servers of `-s`, or else of the environment. Throws UsageError or DqliteError CONFIGURATION. */
+export function serversOf(values: ClientValues, usage: string): string[] {
+  if (values.servers !== undefined) return serversOption(values.servers, usage);
+  const variable = serversVariable();
+  if (variable === undefined) throw new UsageError('no server address: use -s host:port, or set DQLITE_SERVERS', usage);
+  return serversOption(variable.servers, usage, variable.name);
 }
 
 /** Returns the files with a secret or a private key that every user of this machine can read. */
@@ -79,7 +98,7 @@ function isOpen(file: string): boolean {
 /** Returns the addresses of `-s host:port,host:port`, which can be given several times. Throws UsageError. */
 export function serversOption(texts: readonly string[] | undefined, usage: string, option = '-s'): string[] {
   const servers = (texts ?? []).flatMap(text => withoutQuotes(text).split(',')).filter(text => text.trim() !== '');
-  if (servers.length === 0) throw new UsageError(`${option} is needed: the address of a server, or of several`, usage);
+  if (servers.length === 0) throw new UsageError(`${option} requires at least one server address`, usage);
   return servers.map(server => addressOption(server, usage, option));
 }
 
@@ -88,6 +107,6 @@ export function addressOption(text: string, usage: string, option: string): stri
   try {
     return serverAddresses([text])[0]!;
   } catch (error) {
-    throw new UsageError(`${option}: ${messageOf(error)}: write host:port, [ipv6]:port or @name`, usage);
+    throw new UsageError(`${option}: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`, usage);
   }
 }

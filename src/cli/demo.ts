@@ -18,8 +18,10 @@ import { numberOption, readOptions } from './usage.ts';
 
 const USAGE = `dqlite-node demo [--port N] [--once]
 
-  --port N   where the first of three nodes listens; the others take the two ports after it (default 9001)
-  --once     end after the failover instead of serving until Ctrl-C, and open no browser`;
+Runs three nodes with sample data in a temporary directory, kills the leader during writes, and opens the web console.
+
+  --port N                 port of the first node; the other two use the next two ports (default: 9001)
+  --once                   exit after the failover instead of running until Ctrl-C, and do not open a browser`;
 
 const OPTIONS = { port: { type: 'string' }, once: { type: 'boolean' }, help: { type: 'boolean', short: 'h' } } as const;
 
@@ -73,7 +75,7 @@ class DemoNode {
 
   /** Resolves when the node accepts connections. */
   async start(): Promise<void> {
-    if (this.#isOver) throw new DqliteError('CLOSED', 'the demo ends');
+    if (this.#isOver) throw new DqliteError('CLOSED', 'the demo is stopping');
     const args = [...this.#args, ...(this.#http === undefined ? [] : ['--http', this.#http])];
     const child = spawn(process.execPath, [MAIN, ...args], { stdio: ['ignore', 'pipe', 'pipe'] });
     this.#child = child;
@@ -92,7 +94,7 @@ class DemoNode {
         .replace(/^dqlite-node: /, '')
         .replace('choose another address', 'choose other ports with --port N')
         .trim();
-      return new DqliteError('IO', message === '' ? `node ${this.number} has ended` : message);
+      return new DqliteError('IO', message === '' ? `node ${this.number} exited` : message);
     });
     const failure = await Promise.race([ready, ended]);
     if (failure !== undefined) throw failure;
@@ -158,10 +160,10 @@ async function play(
   void stopped.then(() => client.close({ timeoutMs: 0 }));
   try {
     await votersBecome(client, nodes.length);
-    console.log(`Three nodes are running, each in a process of its own, with their data in ${directory}:`);
+    console.log(`Three nodes are running, each in its own process, with their data in ${directory}:`);
     const leader = await client.cluster.leader();
     for (const { number, address } of nodes) {
-      console.log(`  node ${number} at ${address}${address === leader.address ? ', which leads' : ''}`);
+      console.log(`  node ${number} at ${address}${address === leader.address ? ' (leader)' : ''}`);
     }
     // Its page goes on while node 1, the leader, is dead.
     const page = nodes.at(-1)!.console;
@@ -199,24 +201,24 @@ async function failOver(client: Client, nodes: readonly DemoNode[], pauseMs: num
   const watch = await FailoverWatch.start(client);
   await watch.writes(200);
   const victim = byAddress((await client.cluster.leader()).address);
-  if (pauseMs > 0) console.log(`In ${pauseMs / 1000} seconds node ${victim.number}, the leader, is killed ...`);
+  if (pauseMs > 0) console.log(`The leader, node ${victim.number}, will be killed in ${pauseMs / 1000}s ...`);
   await pause(pauseMs);
-  console.log(`A client writes one row after the other. Killing node ${victim.number}, the leader, with SIGKILL ...`);
+  console.log(`A client is inserting rows continuously. Killing node ${victim.number}, the leader, with SIGKILL ...`);
   const before = watch.acknowledged;
   await victim.kill();
   await watch.writes(before + 200);
   const successor = byAddress((await client.cluster.leader()).address);
   console.log(
-    `Node ${successor.number} leads now. The longest time between two acknowledged rows: ${watch.longestGapMs} ms.`,
+    `Node ${successor.number} is the new leader. Longest pause between acknowledged writes: ${watch.longestGapMs}ms.`,
   );
   await pause(pauseMs);
   await victim.start();
-  console.log(`Node ${victim.number} is back and follows.`);
+  console.log(`Node ${victim.number} restarted and rejoined as a follower.`);
   await watch.writes(watch.acknowledged + 100);
   const { acknowledged, doubtful, found, lost } = await watch.end();
   console.log(
     `Rows acknowledged: ${acknowledged}; found: ${found}; lost: ${lost}.` +
-      (doubtful === 0 ? '' : ` In doubt when the leader died, and so perhaps among those found: ${doubtful}.`),
+      (doubtful === 0 ? '' : ` Outcome unknown when the leader died (may be among those found): ${doubtful}.`),
   );
   console.log('');
 }
@@ -224,7 +226,7 @@ async function failOver(client: Client, nodes: readonly DemoNode[], pauseMs: num
 function suggestions(servers: readonly string[]): string {
   const [first] = servers;
   const list = servers.join(',');
-  return `The nodes go on serving. Try it, from another terminal:
+  return `The cluster is still running. Try it from another terminal:
 
   npx dqlite-node sql -s ${list} ${DATABASE}
   npx dqlite-node cluster -s ${list} list
@@ -237,13 +239,13 @@ or from a program:
   console.log(await db.sql\`SELECT * FROM planet WHERE moons > \${1}\`);
   await db.close();
 
-Every commit is archived. Delete some rows, and bring them back here or on the console's Backup page:
+Every commit is archived. Delete some rows, then restore them from here or on the console's Backup page:
 
   npx dqlite-node sql -s ${list} ${DATABASE} "DELETE FROM visit"
   npx dqlite-node undo -s ${list} ${DATABASE} --find
   npx dqlite-node undo -s ${list} ${DATABASE} --table visit --to "30 seconds ago"
 
-Ctrl-C ends it and removes the data.`;
+Press Ctrl-C to stop the demo and delete its data.`;
 }
 
 async function load(client: Client): Promise<void> {

@@ -8,11 +8,11 @@ import { namedWords, readArguments } from './usage.ts';
 
 const USAGE = `dqlite-node export -s <host:port,...> <database> <file> [--force]
 
-Writes a database of a running server, of dqlite-node or of C dqlite, to a file that any SQLite opens: its state at one
-moment, in rollback-journal mode.
+Saves a consistent snapshot of a database as a standard SQLite file in rollback-journal mode. Works with dqlite-node and
+C dqlite servers.
 
-${CONNECTION_USAGE}
-  --force                  replace the file if it is there`;
+  --force                  overwrite the file if it exists
+${CONNECTION_USAGE}`;
 
 const OPTIONS = {
   ...CONNECTION_OPTIONS,

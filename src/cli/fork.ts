@@ -6,16 +6,17 @@ import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection
 import { atOption } from './moment.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node fork -s <host:port,...> <database> --as <name> [--at <moment>]
+const USAGE = `dqlite-node fork -s <host:port,...> <database> --as <name> [--at <time>]
 
-Copies a database to another name in the same cluster: to try something out, or to look at a moment of the past. The copy
-comes from the archive (serve --archive).
+Copies a database to a new name in the same cluster, for experiments or to examine an earlier state. The copy is made
+from the archive (serve --archive).
 
-  --as NAME                the copy; it must not be there, or be empty
-  --at MOMENT              "10 minutes ago", 2026-12-24T09:30, or the number of an entry (default: the newest one that is
-                           archived, about a second ago)
-${PAST_USAGE}
-${CONNECTION_USAGE}`;
+  --as NAME                name of the copy; that database must be new or empty
+  --at TIME                the restore point: "10 minutes ago", 2026-12-24T09:30, or a log entry number (default: the
+                           latest archived entry, about a second ago)
+${CONNECTION_USAGE}
+
+${PAST_USAGE}`;
 
 const OPTIONS = {
   as: { type: 'string' },
@@ -33,13 +34,13 @@ export async function forkCommand(args: string[]): Promise<number> {
   }
   const [database] = namedWords(positionals, ['database'], USAGE);
   const { as } = values;
-  if (as === undefined || as === '') throw new UsageError('--as is needed: the name of the copy', USAGE);
+  if (as === undefined || as === '') throw new UsageError('--as is required: the name of the copy', USAGE);
   const at = atOption(values.at, USAGE);
   await checkForkTarget({ ...connectionOf(values, USAGE), database: as });
   const past = await pastOf(values, at, USAGE);
   try {
     await past.fork(database!, as);
-    console.log(`${as} is ${database} as of entry ${past.entry}`);
+    console.log(`copied ${database} to ${as} as of entry ${past.entry}`);
     return 0;
   } finally {
     await past.close();

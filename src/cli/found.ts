@@ -2,18 +2,20 @@
 
 import { LeaderAccess } from '../client/internal.ts';
 import type { DqliteError } from '../lib/errors.ts';
-import { connectionOf, CONNECTION_OPTIONS, PROTECTION_USAGE } from './connection-options.ts';
+import { connectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
 import { readOptions } from './usage.ts';
 
-const USAGE = `dqlite-node found -s <host:port,...>
+const usageOf = (name: string): string => `dqlite-node ${name} -s <host:port,...>
 
-  -s, --servers LIST       addresses of the nodes, separated by commas; one is enough, it knows the others
-${PROTECTION_USAGE}
+Bootstraps a new cluster. "bootstrap" and "found" are the same command.
 
-Founds a cluster, once. Start all of its nodes with the same --join list, which names each of them; they wait. This
-command makes the first node of LIST the first member, and the others join it. It waits up to 60 s for nodes that are
-still starting. If a node of LIST is a member of a cluster already, the command changes nothing, and its exit code is 0.
-It fails if the nodes' archive has the data of an earlier cluster (docs/operations/disaster-recovery.md).`;
+First start every node with the same --join list, which names all of them. Then run this command once: the first node
+in LIST becomes the first member, and the others join it. The command waits up to 60s for nodes that are still starting.
+
+If a node in LIST already belongs to a cluster, the command changes nothing and exits with 0. It fails if the nodes'
+archive holds data from an earlier cluster (docs/operations/disaster-recovery.md).
+
+${CONNECTION_USAGE}`;
 
 /** Time limit for each answer. The node first asks all other nodes, and reads its archive. */
 const ANSWER_MS = 60_000;
@@ -29,32 +31,33 @@ const OPTIONS = {
   help: { type: 'boolean', short: 'h' },
 } as const;
 
-export async function found(args: string[]): Promise<number> {
-  const values = readOptions(args, OPTIONS, USAGE);
+export async function found(args: string[], name = 'found'): Promise<number> {
+  const usage = usageOf(name);
+  const values = readOptions(args, OPTIONS, usage);
   if (values.help === true) {
-    console.log(USAGE);
+    console.log(usage);
     return 0;
   }
-  const { servers, host } = connectionOf(values, USAGE);
+  const { servers, host } = connectionOf(values, usage);
   const startMs = performance.now();
   let printed = '';
   const onWait = ({ message, sqliteName }: DqliteError): void => {
     if (message === printed || performance.now() - startMs < PATIENCE_MS) return;
     printed = message;
-    console.error(`waiting${sqliteName === 'SQLITE_BUSY' ? '' : `, up to ${WAIT_MS / 1000} s`}: ${message}`);
+    console.error(`waiting${sqliteName === 'SQLITE_BUSY' ? '' : `, up to ${WAIT_MS / 1000}s`}: ${message}`);
   };
   const { cluster } = new LeaderAccess(host, servers, false, undefined, { acquireTimeoutMs: WAIT_MS });
   const isNew = await cluster.found({ timeoutMs: ANSWER_MS, onWait });
   if (isNew) {
-    console.log(`${servers[0]} has founded a cluster, and the other nodes of its --join list join it now`);
+    console.log(`${servers[0]} bootstrapped a new cluster; the other nodes in its --join list are joining it`);
     return 0;
   }
-  console.log(`${servers.join(' or ')} is a member of a cluster already: nothing was changed`);
+  console.log(`${servers.join(' or ')} already belongs to a cluster: nothing was changed`);
   // A node without --join founds a cluster of its own.
   const members = await cluster.servers({ timeoutMs: MEMBERS_MS }).catch(() => []);
   if (members.length === 1) {
-    console.log(`${members[0]!.address} is its only member so far. To make other nodes members, start all of them with the
-same --join list, the others with empty directories`);
+    console.log(`${members[0]!.address} is its only member so far. To add nodes, start every node with the same
+--join list, and give the new nodes empty directories.`);
   }
   return 0;
 }

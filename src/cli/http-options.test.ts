@@ -17,9 +17,9 @@ test('a file with tokens is read as people save it, and refused with its line', 
   assert.deepEqual(tokens(Buffer.from(`\uFEFF${text}`, 'utf16le')), [shop, reports]);
   assert.deepEqual(tokens(`"${shop}"`), [shop, `"${shop}"`]);
   const refusal = (message: string) => ({ code: 'CONFIGURATION', message: `${file}${message}` });
-  assert.throws(() => tokens('\n# none\n'), refusal(' has no token'));
+  assert.throws(() => tokens('\n# none\n'), refusal(' contains no tokens'));
   assert.throws(
     () => tokens(`${shop}\nhunter2\n`),
-    refusal(', line 2: a token has at least 16 characters and no blanks'),
+    refusal(', line 2: a token must have at least 16 characters and no spaces'),
   );
 });

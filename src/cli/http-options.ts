@@ -16,13 +16,14 @@ export const HTTP_OPTIONS = {
   'http-url': { type: 'string' },
 } as const;
 
-export const HTTP_USAGE = `  --http HOST:PORT         also answer HTTP there: for clients of libSQL, scripts, probes and Prometheus (docs/reference/http-api.md)
-  --http-token-file FILE   one token a line, at least 16 characters: clients must show one of them. Without it the endpoint
-                           listens on this machine only
+export const HTTP_USAGE = `HTTP (see docs/reference/http-api.md):
+  --http HOST:PORT         serve the HTTP API (JSON and libSQL), the web console, health checks and metrics
+  --http-token-file FILE   accepted bearer tokens, one per line, at least 16 characters each. Without authentication,
+                           --http must be a loopback address
   --http-cert, --http-key FILE
-                           speak HTTPS with this certificate, as PEM
-  --http-client-ca FILE    clients with a certificate of this authority need no token
-  --http-url URL           where clients reach this node: requests of one transaction go there directly`;
+                           serve HTTPS with this PEM certificate and key
+  --http-client-ca FILE    accept client certificates from this authority instead of a token
+  --http-url URL           public URL of this node, so that all requests of a transaction reach it directly`;
 
 type Values = { readonly [Name in keyof typeof HTTP_OPTIONS]?: string | undefined };
 
@@ -31,7 +32,7 @@ export function httpOf(values: Values, usage: string): NodeOptions['http'] {
   const { http } = values;
   if (http === undefined) {
     const stray = Object.keys(HTTP_OPTIONS).find(name => values[name as keyof Values] !== undefined);
-    if (stray !== undefined) throw new UsageError(`--${stray} needs --http`, usage);
+    if (stray !== undefined) throw new UsageError(`--${stray} requires --http`, usage);
     return undefined;
   }
   const textOf = (name: keyof Values): string | undefined => {
@@ -56,7 +57,7 @@ const MIN_TOKEN_LENGTH = 16;
 /** Returns the tokens in a file, one a line. Throws DqliteError CONFIGURATION, which names the line but not its text. */
 function tokensIn(file: string): string[] {
   const lines = valueLines(fileText(file));
-  if (lines.length === 0) throw new DqliteError('CONFIGURATION', `${file} has no token`);
+  if (lines.length === 0) throw new DqliteError('CONFIGURATION', `${file} contains no tokens`);
   return lines.flatMap(({ text, line }) => {
     const token = withoutQuotes(text);
     if (token.length >= MIN_TOKEN_LENGTH && /^\S+$/.test(token)) {
@@ -65,7 +66,7 @@ function tokensIn(file: string): string[] {
     }
     throw new DqliteError(
       'CONFIGURATION',
-      `${file}, line ${line}: a token has at least ${MIN_TOKEN_LENGTH} characters and no blanks`,
+      `${file}, line ${line}: a token must have at least ${MIN_TOKEN_LENGTH} characters and no spaces`,
     );
   });
 }

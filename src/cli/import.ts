@@ -18,7 +18,7 @@ import {
   CONNECTION_USAGE,
   connectionOf,
   CONNECTION_OPTIONS,
-  protectionOf,
+  clientProtectionOf,
 } from './connection-options.ts';
 import { startOwnNode } from './own-node.ts';
 import { openSource, type SourceFiles } from './source-file.ts';
@@ -26,31 +26,31 @@ import { namedWords, readArguments, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node import -s <host:port,...> <database> <file> [--replace | --add | --restart]
 
-Loads an SQLite file into a database of a running server, of dqlite-node or of C dqlite. The database is made if it is
-not there, and must be empty. The file is only read; with the file of the same name that ends in -wal, if there is one.
+Loads an SQLite file, including its -wal file if there is one, into a new or empty database. The file is not modified.
+Works with dqlite-node and C dqlite servers.
 
-${CONNECTION_USAGE}
+  --replace                replace the contents of the database in one transaction. If that fails, nothing changes
+  --add                    add the file's tables to a database that has other tables, keeping the database's
+                           user_version and application_id
+  --restart                after an interrupted import, delete everything in the database and start again
   --dir DIR --address HOST:PORT
-                           the node of a program that does not run now: the command starts it with this data directory
-                           and address, and stops it at the end
-  --replace                the file takes the place of all that the database has, in one transaction. If that fails, the
-                           database stays as it is
-  --add                    the database may have tables already, but none of the same names; its user_version and
-                           application_id stay
-  --restart                if an earlier import was interrupted, remove everything in the database first
+                           import into the embedded node of a stopped application: start the node with this data
+                           directory and address, and stop it afterwards
+${CONNECTION_USAGE}
 
-The leader gets the file as it is, checks it, and shows it when all of it is there. That needs the right "owner", and pages
-of 4096 bytes, as SQLite makes them. With --replace the file can have up to 1 GiB.
+Normally the file is uploaded as is, and the database becomes visible once the leader has checked it. This requires the
+"owner" permission and SQLite's default page size of 4096 bytes. With --replace, the file can be up to 1GiB.
 
-Other files, those for C dqlite, and --add need SQL, which is many times slower. A file of up to ${ONE_TRANSACTION_BYTES / 1024 / 1024} MiB is then loaded in
-one transaction: all of it or nothing. A larger one is loaded in transactions of about 4 MiB, so that other clients can
-write in between; they see what is there so far. If it fails or is interrupted (Ctrl-C), what was loaded is removed; if
-that cannot be done (kill -9), a table that tells so stays in the database until an import with --restart.
+Other page sizes, C dqlite servers and --add use SQL statements instead, which is much slower. A file of up to ${ONE_TRANSACTION_BYTES / 1024 / 1024}MiB is
+then loaded in one transaction. A larger file is loaded in transactions of about 4MiB, so other clients can write in
+between and can see partial data. After an error or Ctrl-C, the partial data is removed. After kill -9, it stays,
+together with a marker table, until you import again with --restart.
 
-Carried over: tables (also WITHOUT ROWID, STRICT, with generated columns) with their rowids, indexes, views, triggers,
-AUTOINCREMENT's counters, ANALYZE's statistics, FTS5 and R*Tree tables, user_version, application_id. Any page size and
-journal mode. Not carried over, and told: auto_vacuum. Refused: other virtual tables, contentless FTS5 tables, UTF-16
-encodings, files that are half-way through a transaction. Foreign keys are not checked, as in sqlite3's .dump.`;
+Imported: tables (including WITHOUT ROWID, STRICT and generated columns) with their rowids, indexes, views, triggers,
+AUTOINCREMENT counters, ANALYZE statistics, FTS5 and R*Tree tables, user_version and application_id.
+Skipped with a note: auto_vacuum.
+Rejected: other virtual tables, contentless FTS5 tables, UTF-16 databases, and files with an unfinished transaction.
+Foreign keys are not checked, as when loading an sqlite3 dump.`;
 
 const OPTIONS = {
   ...CONNECTION_OPTIONS,
@@ -72,18 +72,18 @@ export async function importCommand(args: string[]): Promise<number> {
   const [database, file] = namedWords(positionals, ['database', 'file'], USAGE);
   const ways = { add: values.add === true, restart: values.restart === true, replace: values.replace === true };
   if (Object.values(ways).filter(Boolean).length > 1) {
-    throw new UsageError('--replace, --add and --restart contradict each other', USAGE);
+    throw new UsageError('use only one of --replace, --add and --restart', USAGE);
   }
   const { dir: directory, address } = values;
   if ((directory === undefined) !== (address === undefined)) {
-    throw new UsageError('--dir and --address belong together', USAGE);
+    throw new UsageError('--dir and --address must be used together', USAGE);
   }
   const files = openSource(file!);
   let stopNode: (() => Promise<void>) | undefined;
   try {
     if (directory !== undefined) {
       const own = { directory, address: addressOption(address!, USAGE, '--address') };
-      stopNode = await startOwnNode({ ...protectionOf(values, USAGE), ...own, servers });
+      stopNode = await startOwnNode({ ...clientProtectionOf(values, USAGE), ...own, servers });
     }
     const { tables, rows, notes } = await load(files, { host, servers, database: database!, file: file! }, ways);
     console.log(`${database}: ${tables} ${tables === 1 ? 'table' : 'tables'} with ${rows} rows imported from ${file}`);

@@ -46,7 +46,7 @@ function columns(rows: readonly (readonly string[])[]): string[] {
 function stateText(state: State): string {
   switch (state.kind) {
     case 'empty':
-      return 'not a data directory, or a new one: nothing of a log is in it';
+      return 'no log found: this is a new data directory, or not a data directory';
     case 'opens': {
       const { term, firstIndex, lastIndex, snapshotIndex } = state;
       const snapshot = snapshotIndex === 0 ? '' : `a snapshot of entry ${snapshotIndex}, `;
@@ -54,31 +54,31 @@ function stateText(state: State): string {
       return `a node can start from it: ${snapshot}${entries}, term ${term}`;
     }
     case 'damaged':
-      return 'DAMAGED, no node starts from it';
+      return 'DAMAGED, a node cannot start from it';
   }
 }
 
 function shrinkLines({ index, database }: NonNullable<Survey['shrink']>): string[] {
   return [
     `Do not start C dqlite 1.11.1 on this directory: entry ${index} makes ${JSON.stringify(database)} smaller, after`,
-    'which C dqlite takes no snapshot any more. Start dqlite-node on the directory and stop it with SIGTERM: that',
-    'replaces the entry by a snapshot.',
+    'which C dqlite stops taking snapshots. Start dqlite-node on the directory and stop it with SIGTERM: that',
+    'replaces the entry with a snapshot.',
   ];
 }
 
 function partLines({ index, database }: NonNullable<Survey['part']>): string[] {
   return [
-    `Do not start C dqlite on this directory: entry ${index} is a part of a large transaction in`,
+    `Do not start C dqlite on this directory: entry ${index} is part of a large transaction in`,
     `${JSON.stringify(database)}, which it cannot apply. Start this version on the directory and stop it`,
-    'with SIGTERM: that replaces the entry by a snapshot.',
+    'with SIGTERM: that replaces the entry with a snapshot.',
   ];
 }
 
 function olderLines(damage: string): string[] {
   return [
-    'The newest snapshot is damaged. Nothing is lost: a start uses older data, which the log completes, and moves the',
+    'The newest snapshot is damaged. Nothing is lost: the node will start from older data, replay the log, and move the',
     'damaged files aside.',
-    `  what is wrong:  ${damage}`,
+    `  problem: ${damage}`,
   ];
 }
 
@@ -89,20 +89,20 @@ function damageLines(state: Extract<State, { kind: 'damaged' }>): string[] {
   const can =
     salvageableIndex === 0
       ? 'nothing: neither a snapshot nor the beginning of the log can be read'
-      : `${from} up to entry ${salvageableIndex}; inspect --dump --salvage writes the databases as of there`;
+      : `${from} up to entry ${salvageableIndex}; inspect --dump --salvage extracts a database at that point`;
   const after = salvageableIndex + 1;
   const lost = state.mayHaveMore
-    ? `what entries from ${after} on did`
+    ? `the changes from entry ${after} onward`
     : highestIndex > after
-      ? `what entries ${after} to ${highestIndex} did`
+      ? `the changes in entries ${after} to ${highestIndex}`
       : highestIndex === after
-        ? `what entry ${after} did`
+        ? `the changes in entry ${after}`
         : 'nothing';
   return [
     '',
-    `  what is wrong:    ${message}`,
-    `  can still be had: ${can}`,
-    `  lost otherwise:   ${lost}`,
+    `  problem:          ${message}`,
+    `  recoverable:      ${can}`,
+    `  not recoverable:  ${lost}`,
     `  what to do:       ${hint}`,
   ];
 }
@@ -125,9 +125,9 @@ function configurationLines({ configurations, snapshots }: Survey): string[] {
   const before = all.at(-2);
   const isFirst = before === undefined;
   return [
-    `${isFirst ? '' : 'newest, '}of entry ${newest.index}`,
+    `${isFirst ? '' : 'newest, '}from entry ${newest.index}`,
     ...memberLines(newest.configuration),
-    ...(isFirst ? [] : [`before it, of entry ${before.index}`, ...memberLines(before.configuration)]),
+    ...(isFirst ? [] : [`previous, from entry ${before.index}`, ...memberLines(before.configuration)]),
   ];
 }
 
@@ -140,7 +140,7 @@ function snapshotLines(snapshot: SnapshotReport): string[] {
   const head = `${file}  ${size} bytes, entry ${index} of term ${term}`;
   if (damage !== undefined) return [`${head}; DAMAGED: ${damage}`];
   return [
-    `${head}; can be read`,
+    `${head}; readable`,
     ...columns(databases.map(({ name, pages }) => ['', JSON.stringify(name), `${pages} pages`])),
   ];
 }
@@ -159,7 +159,7 @@ function segmentLines(segments: readonly SegmentReport[]): string[] {
         damage !== undefined
           ? `DAMAGED${where}: ${damage}`
           : end === 'unused'
-            ? 'prepared, never used'
+            ? 'preallocated, unused'
             : isGood
               ? 'checksums ok'
               : `ends${where}: ${segment.endWords}`;
@@ -172,7 +172,7 @@ function databaseLines({ databases }: Survey): string[] {
   return columns(
     databases.map(({ name, transactions, pageImages, snapshotPages }) => [
       JSON.stringify(name),
-      snapshotPages === undefined ? 'in no snapshot' : `${snapshotPages} pages in the snapshot`,
+      snapshotPages === undefined ? 'not in a snapshot' : `${snapshotPages} pages in the snapshot`,
       `${transactions} entries with ${pageImages} page images`,
     ]),
   );
@@ -186,7 +186,7 @@ export function entryText(entry: EntryReport): string {
 }
 
 function contentText({ command, database, pageNumbers, part, configuration, damage }: EntryReport): string {
-  if (damage !== undefined) return `MEANS NOTHING: ${damage}; `;
+  if (damage !== undefined) return `INVALID: ${damage}; `;
   if (configuration !== undefined) {
     return `${configuration.servers.map(({ id, address, role }) => `${id} ${address} ${role}`).join(', ')}; `;
   }

@@ -13,15 +13,15 @@ import { namedWords, readArguments, UsageError } from './usage.ts';
 const USAGE = `dqlite-node inspect <dir> [--entries] [--json]
 dqlite-node inspect --dump <dir> <database> <file> [--force] [--salvage]
 
-Shows what is in a node's data directory, of dqlite-node or of C dqlite: metadata, snapshots, segments, configuration,
-databases. It only reads, also while a node uses the directory. Exit code 1 if the directory is damaged.
+Shows the metadata, snapshots, log segments, configuration and databases in a dqlite-node or C dqlite data directory.
+It never writes to the directory, so the node can be running. Exits with 1 if the directory is damaged.
 
-  --entries    show every entry of the log too
-  --json       as JSON, for programs; ids are strings
-  --dump       write a database, as of the last entry of the log, to a file that any SQLite opens; in a cluster, the
-               last entries may not be committed yet
-  --force      replace the file if it is there
-  --salvage    of a damaged directory, take what comes before the damage`;
+  --entries                also list every log entry
+  --json                   print JSON, with ids as strings
+  --dump                   save a database as an SQLite file, as of the last log entry. In a cluster, the last entries
+                           may not be committed yet
+  --force                  overwrite the file if it exists
+  --salvage                if the directory is damaged, use the data up to the damage`;
 
 const OPTIONS = {
   entries: { type: 'boolean' },
@@ -40,13 +40,13 @@ export async function inspect(args: string[]): Promise<number> {
   }
   if (values.dump === true) {
     for (const name of ['entries', 'json'] as const) {
-      if (values[name] === true) throw new UsageError(`--${name} does not go with --dump`, USAGE);
+      if (values[name] === true) throw new UsageError(`--${name} cannot be combined with --dump`, USAGE);
     }
     const [directory, database, file] = namedWords(positionals, ['dir', 'database', 'file'], USAGE);
     return dump(directory!, database!, file!, values.force === true, values.salvage === true);
   }
   for (const name of ['force', 'salvage'] as const) {
-    if (values[name] === true) throw new UsageError(`--${name} needs --dump`, USAGE);
+    if (values[name] === true) throw new UsageError(`--${name} requires --dump`, USAGE);
   }
   const [directory] = namedWords(positionals, ['dir'], USAGE);
   return show(directory!, values.entries === true, values.json === true);

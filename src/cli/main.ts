@@ -5,7 +5,7 @@ const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
 
 if (major < 20 || (major === 20 && minor < 19)) {
   console.error(
-    `dqlite-node: this is Node ${process.versions.node}, and 20.19 or newer is needed (https://nodejs.org)`,
+    `dqlite-node: Node 20.19 or newer is required, but this is Node ${process.versions.node} (https://nodejs.org)`,
   );
   process.exitCode = 1;
 } else {

@@ -1,21 +1,21 @@
 /** `dqlite-node migrate`: applies migrations, for deployments. */
 
 import { connect, type Client, type MigrateOptions, type MigrationState } from '../client/index.ts';
-import { protectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE, serversOption } from './connection-options.ts';
+import { clientProtectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE, serversOf } from './connection-options.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node migrate -s <host:port,...> [options] <database> <directory>
 
-Applies the pending migrations of a directory and prints their names. Each runs exactly once, even if several instances
-migrate at the same time. The directory has numbered .sql files, or is that of Prisma, Drizzle, dbmate, goose,
+Applies the pending migrations in a directory and prints their names. Each runs exactly once, even if several instances
+migrate at the same time. The directory contains numbered .sql files, or migrations from Prisma, Drizzle, dbmate, goose,
 golang-migrate, sqlx, sql-migrate, wrangler, Diesel, Flyway, Postgrator or the npm package sqlite.
 
-  --status                 print the state of every entry and change nothing; exit code 1 if migrate would refuse
-  --dry-run                print what would be applied, or marked by --baseline, and change nothing
+  --status                 print the state of each migration and change nothing; exit with 1 if migrate would refuse
+  --dry-run                print what would be applied (or marked, with --baseline) and change nothing
   --baseline               mark the migrations as applied without running them
-  --to NAME                with --baseline: only up to and including this name or version
-  --ignore-history TABLE   another tool's history table (or user_version) is not about this directory; repeatable
-  --double-quoted-strings  take a name in double quotes that is not a column for a string
+  --to NAME                with --baseline, stop after this name or version
+  --ignore-history TABLE   ignore another tool's history table (or user_version); can be repeated
+  --double-quoted-strings  treat a double-quoted name that is not a column as a string
 ${CONNECTION_USAGE}`;
 
 const OPTIONS = {
@@ -38,15 +38,15 @@ export async function migrateCommand(args: string[]): Promise<number> {
     return 0;
   }
   const { status = false, baseline = false, to, 'dry-run': dryRun = false, 'ignore-history': ignoreHistory } = values;
-  if (to !== undefined && !baseline) throw new UsageError('--to needs --baseline', USAGE);
+  if (to !== undefined && !baseline) throw new UsageError('--to requires --baseline', USAGE);
   if (status && (baseline || dryRun))
     throw new UsageError('--status cannot be combined with --baseline or --dry-run', USAGE);
   const [database, directory] = namedWords(positionals, ['database', 'directory'], USAGE);
   await using db = await connect({
-    servers: serversOption(values.servers, USAGE),
+    servers: serversOf(values, USAGE),
     database: database!,
     doubleQuotedStrings: values['double-quoted-strings'],
-    ...protectionOf(values, USAGE),
+    ...clientProtectionOf(values, USAGE),
   });
   if (status) return await printStatus(db, directory!, { ignoreHistory });
   const names = await db.migrate(directory!, {

@@ -49,7 +49,8 @@ async function whenFree(directory: string, start: () => Promise<Node>): Promise<
       if (!(error instanceof DqliteError) || error.code !== 'LOCKED') throw error;
       if (clock.monotonicMs() - startMs >= PROGRAM_MS) return undefined;
     }
-    if (attempt === 1) console.error(`waiting up to ${PROGRAM_MS / 1000} s for the program that uses ${directory}`);
+    if (attempt === 1)
+      console.error(`waiting up to ${PROGRAM_MS / 1000}s for the application that is using ${directory}`);
     await new Promise<void>(resolve => clock.setTimer(PAUSE_MS, resolve, true));
   }
 }

@@ -24,7 +24,7 @@ export class ProgressLine {
     const filled = Math.round(part * BAR_WIDTH);
     const bar = '#'.repeat(filled) + '.'.repeat(BAR_WIDTH - filled);
     const percent = String(Math.floor(part * 100)).padStart(3);
-    const line = `${this.#title} [${bar}] ${percent} % ${detail}`;
+    const line = `${this.#title} [${bar}] ${percent}% ${detail}`;
     process.stderr.write(`\r${line.slice(0, (process.stderr.columns ?? 80) - 1)}\u001B[K`);
   }
 

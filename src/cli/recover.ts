@@ -14,20 +14,20 @@ import { idOption, readOptions, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node recover --dir <path> --member <id>,<address>,<role> [--member ...] [--yes]
 
-When a majority of a cluster's voters is lost for good, the others cannot elect a leader any more. This makes the
-members named here the whole cluster, in the data directory of a node that is stopped, of dqlite-node or of C dqlite:
+A cluster that has permanently lost a majority of its voters cannot elect a leader. This command replaces the membership
+in the data directory of a stopped dqlite-node or C dqlite node. Writes that only the lost nodes had are lost.
 
-  1. stop all nodes that are left, and make copies of their directories
-  2. choose the directory whose log ends latest: the highest term of the last entry, then the highest index; recover
-     shows both. What only lost nodes had is lost
-  3. run recover there, with the node of that directory as the only member. "dqlite-node inspect" shows its id
-  4. start this node with --join. Start the others with --join too, on empty directories: they get its data
+  1. Stop all remaining nodes and back up their directories.
+  2. Choose the directory with the most recent log: the highest term of the last entry, then the highest index.
+     recover prints both before it asks for confirmation.
+  3. Run recover on that directory, with its node as the only member. "dqlite-node inspect" shows the node's id.
+  4. Start that node with --join. Start the others with --join and empty directories; they copy its data.
 
-If you name several members, recover says at its end how to start them.
+If you specify several members, recover prints how to start them.
 
-  --dir PATH       the data directory
-  --member M       a member of the new cluster; role: voter, standby or spare
-  --yes            do not ask`;
+  --dir PATH               the data directory
+  --member ID,ADDRESS,ROLE a member of the new cluster; ROLE is voter, standby or spare; can be repeated
+  --yes                    do not ask for confirmation`;
 
 const OPTIONS = {
   dir: { type: 'string' },
@@ -47,14 +47,14 @@ export async function recoverCommand(args: string[]): Promise<number> {
     return 0;
   }
   const { dir, yes = false } = values;
-  if (dir === undefined || dir === '') throw new UsageError('--dir is needed', USAGE);
+  if (dir === undefined || dir === '') throw new UsageError('--dir is required', USAGE);
   const configuration = configurationOf(values.member ?? []);
   const host = nodeHost();
   const present = await inspectRecoverable(host, dir);
   const { self } = await IdFile.open(host.files, dir);
   if (self !== undefined && !configuration.servers.some(({ id }) => id === self.id)) {
-    throw new DqliteError('CONFIGURATION', `${dir} belongs to node ${self.id}, and no --member has this id`, {
-      hint: `name it: --member ${self.id},${self.address},voter`,
+    throw new DqliteError('CONFIGURATION', `${dir} belongs to node ${self.id}, but no --member has that id`, {
+      hint: `add --member ${self.id},${self.address},voter`,
     });
   }
   console.log(plan(dir, present, configuration));
@@ -63,10 +63,10 @@ export async function recoverCommand(args: string[]): Promise<number> {
     return 1;
   }
   const index = await recover(host, dir, configuration);
-  console.log(`Entry ${index} of ${dir} now says that these are the members.`);
+  console.log(`Wrote the new membership to ${dir} as entry ${index}.`);
   const goFiles = GO_FILES.filter(file => existsSync(path.join(dir, file)));
   if (goFiles.length > 0) {
-    console.log(`${goFiles.join(' and ')} were left as they are: see that the addresses in them are right.`);
+    console.log(`Check the addresses in ${goFiles.join(' and ')}, which recover does not update.`);
   }
   console.log(nextSteps(configuration));
   return 0;
@@ -77,20 +77,20 @@ function nextSteps({ servers }: Configuration): string {
   if (servers.length === 1) {
     return `
 Next:
-  1. start this node as always, with --join and the addresses of all nodes
-  2. start the other nodes with the same --join, on empty directories: they get the data of this one`;
+  1. start this node as usual, with --join and the addresses of all nodes
+  2. start the other nodes with the same --join and empty directories; they copy the data from this node`;
   }
   const commands = servers.map(({ id, address }) => `     --id ${id} --address ${address} --join ${join}`);
   return `
 Next:
-  1. replace the contents of the directories of the other members by a copy of this one
-  2. start each member once with its id, later without:
+  1. replace each other member's data directory with a copy of this one
+  2. start each member (--id is only needed the first time):
 ${commands.join('\n')}`;
 }
 
 /** Throws UsageError if these members cannot form a cluster. */
 function configurationOf(texts: readonly string[]): Configuration {
-  if (texts.length === 0) throw new UsageError('--member is needed, once for each member of the new cluster', USAGE);
+  if (texts.length === 0) throw new UsageError('--member is required, once for each member of the new cluster', USAGE);
   const servers = texts.map(memberOf);
   for (const [position, { id, address }] of servers.entries()) {
     const before = servers.slice(0, position);
@@ -113,7 +113,7 @@ function memberOf(text: string): Server {
   try {
     parseAddress(address);
   } catch (error) {
-    throw new UsageError(`--member: ${messageOf(error)}: write host:port, [ipv6]:port or @name`, USAGE);
+    throw new UsageError(`--member: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`, USAGE);
   }
   return { id, address, role };
 }
@@ -124,17 +124,17 @@ function plan(dir: string, present: Recoverable, next: Configuration): string {
   const lines = [
     `${dir}: the log ends with entry ${lastIndex} of term ${lastTerm}.`,
     '',
-    'Members now:',
+    'Current members:',
     ...configuration.servers.map(serverText),
     '',
-    'Members from now on:',
+    'New members:',
     ...next.servers.map(serverText),
     '',
     gone.length === 0
-      ? 'No member is dropped.'
-      : `Dropped: ${gone.map(({ id }) => String(id)).join(', ')}. They must never run again with the data they have.`,
-    `Lost: every transaction that is in no entry up to ${lastIndex} of this directory. If another node that is left`,
-    `has a last entry of a higher term than ${lastTerm}, or of term ${lastTerm} and a higher index than ${lastIndex}, recover its`,
+      ? 'No members are removed.'
+      : `Removed: ${gone.map(({ id }) => String(id)).join(', ')}. Never start them again with their current data.`,
+    `Transactions that are not in this directory (entries up to ${lastIndex}) will be lost. If another remaining node`,
+    `has a last entry with a term above ${lastTerm}, or with term ${lastTerm} and an index above ${lastIndex}, recover its`,
     'directory instead of this one.',
     '',
   ];

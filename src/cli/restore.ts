@@ -9,29 +9,31 @@ import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { withProgress } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText } from './command-text.ts';
-import { addressOption, protectionOf } from './connection-options.ts';
+import { addressOption, clientProtectionOf } from './connection-options.ts';
+import { targetVariable } from './environment.ts';
 import { atOption } from './moment.ts';
 import { onOneLine } from './shell/width.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node restore --from <place> --list [--database <name> [--at <moment>]]
-dqlite-node restore --from <place> [--at <moment>] --database <name> <file>
-dqlite-node restore --from <place> [--at <moment>] <folder>
-dqlite-node restore --from <place> [--at <moment>] --dir <path> --address <host:port>
+const USAGE = `dqlite-node restore --from <location> --list [--database <name> [--at <time>]]
+dqlite-node restore --from <location> [--at <time>] --database <name> <file>
+dqlite-node restore --from <location> [--at <time>] <directory>
+dqlite-node restore --from <location> [--at <time>] --dir <path> --address <host:port>
 
-Reads the archive that nodes with --archive write, and brings back any moment of it. No node has to run.
+Restores databases from an archive (serve --archive) to any point in time. No node needs to be running.
 
-  --from PLACE             the folder or s3://bucket/path of the archive
-  --list                   show which entries and times can be restored, or the clusters if there are several; with
-                           --database, which entries changed it last
-  --at MOMENT              a time (2026-12-24T09:30, in the time zone of this machine, or with Z), "10 minutes ago", or the
-                           number of an entry. Default: the newest entry
-  --database NAME          write this database to FILE, which any SQLite opens. Without it, all go to FOLDER
-  --force                  replace files that are there
+  --from LOCATION          the archive: a directory or s3://bucket/path (or DQLITE_ARCHIVE)
+  --list                   list the available restore points, or the clusters if the location has several. With
+                           --database, list the most recent changes to that database
+  --at TIME                the restore point: "10 minutes ago", 2026-12-24T09:30 (local time; add Z for UTC), or a log
+                           entry number (default: the latest entry)
+  --database NAME          restore this database to an SQLite file (default: restore all databases into <directory>)
+  --force                  overwrite existing files
   --dir PATH, --address HOST:PORT
-                           write a data directory instead: its node founds a new cluster with all databases
-  --cluster ID             the beginning of the cluster's identity, if the place has archives of several
-  --secret-file FILE       the secret that the cluster had (or the text itself in DQLITE_SECRET)
+                           create a data directory instead. Its node starts a new cluster with all the databases
+  --cluster ID             the cluster's ID or a prefix of it, if the location has archives of several clusters
+  --secret-file FILE       the secret of the archived cluster (or DQLITE_SECRET_FILE, or the contents in DQLITE_SECRET)
+
 ${S3_USAGE}`;
 
 const OPTIONS = {
@@ -54,9 +56,10 @@ export async function restoreCommand(args: string[]): Promise<number> {
     console.log(USAGE);
     return 0;
   }
-  const { from, dir, address, database, force = false } = values;
-  if (from === undefined || from === '') throw new UsageError('--from is needed: the place of the archive', USAGE);
-  const options = { ...protectionOf(values, USAGE), archive: placeOf(from, values), cluster: values.cluster };
+  const { from = targetVariable('DQLITE_ARCHIVE'), dir, address, database, force = false } = values;
+  if (from === undefined || from === '')
+    throw new UsageError('no archive location: use --from, or set DQLITE_ARCHIVE', USAGE);
+  const options = { ...clientProtectionOf(values, USAGE), archive: placeOf(from, values), cluster: values.cluster };
   const at = atOption(values.at, USAGE);
   if (values.list === true) {
     return database === undefined ? list(options) : showChanges({ ...options, at }, database, '--at');
@@ -71,7 +74,7 @@ export async function restoreCommand(args: string[]): Promise<number> {
     if (dir !== undefined) {
       await past.saveDirectory(dir, address!);
       console.log(`entry ${entry}: ${databases.length} databases written to ${dir}`);
-      console.log(startText(dir, address!, values['secret-file']));
+      console.log(startText(dir, address!, options.secretFile));
       return 0;
     }
     if (database !== undefined) await past.save(database, target, { force });
@@ -86,27 +89,27 @@ export async function restoreCommand(args: string[]): Promise<number> {
 /** With --join, the node founds no second cluster if it loses its disk. */
 function startText(dir: string, address: string, secretFile: string | undefined): string {
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
-  return `Start its node: ${commandText(['serve', ...secret, '--join', address, '--dir', dir, '--address', address])}
-If it takes the place of a lost cluster, give it the options that the nodes had, such as --archive, and the addresses of all
-nodes with --join. Start the others with the same options, on empty directories.`;
+  return `Start the node: ${commandText(['serve', ...secret, '--join', address, '--dir', dir, '--address', address])}
+To replace a lost cluster, add the options that its nodes had, such as --archive, and list all nodes in --join.
+Then start the other nodes with the same options and empty directories.`;
 }
 
 /** Returns the path to write to. Throws UsageError. */
 function targetOf(dir: string | undefined, address: string | undefined, positionals: readonly string[]): string {
   if (dir === undefined) {
-    if (address !== undefined) throw new UsageError('--address needs --dir', USAGE);
+    if (address !== undefined) throw new UsageError('--address requires --dir', USAGE);
     return namedWords(positionals, ['file'], USAGE)[0]!;
   }
-  if (positionals.length > 0) throw new UsageError('--dir and a file exclude each other', USAGE);
-  if (address === undefined) throw new UsageError('--dir needs the --address of the node that will run there', USAGE);
+  if (positionals.length > 0) throw new UsageError('--dir cannot be combined with an output file', USAGE);
+  if (address === undefined) throw new UsageError('--dir requires --address, the address of the restored node', USAGE);
   addressOption(address, USAGE, '--address');
   return dir;
 }
 
 function checkFolder(folder: string): void {
   if (statSync(folder, { throwIfNoEntry: false })?.isDirectory() === false) {
-    throw new DqliteError('CONFIGURATION', `${folder} is a file, and all databases go to a folder`, {
-      hint: 'name a folder; or name one database: --database NAME FILE',
+    throw new DqliteError('CONFIGURATION', `${folder} is a file, but restoring all databases requires a directory`, {
+      hint: 'specify a directory, or restore one database with --database NAME FILE',
     });
   }
 }
@@ -115,9 +118,7 @@ async function list(options: PastOptions & { readonly archive: PlaceOptions }): 
   const clusters = options.cluster === undefined ? await listClusters(options.archive) : [];
   if (clusters.length > 1) {
     console.log(clusterListText(clusters));
-    console.log(
-      `For the restore points of one of them, add --cluster ${shortId(clusters[0]!.cluster)} or another identity.`,
-    );
+    console.log(`To list the restore points of a cluster, add its ID: --cluster ${shortId(clusters[0]!.cluster)}`);
     return 0;
   }
   const { cluster, spans, abandoned = [] } = await listMoments(options);
@@ -125,7 +126,9 @@ async function list(options: PastOptions & { readonly archive: PlaceOptions }): 
   if (spans.length === 0) console.log('nothing can be restored yet: a base snapshot is still being written');
   showSpans(spans, '');
   for (const { untilMs, spans: earlier } of abandoned.toReversed()) {
-    console.log(`At ${timeText(untilMs)} the cluster went back to older data. Before that, restore by time:`);
+    console.log(
+      `At ${timeText(untilMs)} the cluster was reverted to older data. Earlier states can be restored by time only:`,
+    );
     showSpans(earlier, '  ');
   }
   return spans.length === 0 ? 1 : 0;
@@ -134,7 +137,7 @@ async function list(options: PastOptions & { readonly archive: PlaceOptions }): 
 function showSpans(spans: readonly Span[], indent: string): void {
   for (const [position, { first, last, fromMs, toMs, isLate }] of spans.entries()) {
     if (position > 0) console.log(`${indent}entries ${spans[position - 1]!.last + 1} to ${first - 1} are missing`);
-    const note = isLate ? ' (some times are guesses: the entries were archived later)' : '';
+    const note = isLate ? ' (some times are estimates, because the entries were archived late)' : '';
     console.log(`${indent}entries ${first} to ${last}, from ${timeText(fromMs)} to ${timeText(toMs)}${note}`);
   }
 }

@@ -15,7 +15,8 @@ const TOKEN = /^\S{16,}$/;
 
 /** Throws DqliteError USAGE. */
 export function rightNamed(name: string): Right {
-  if (!RIGHTS.includes(name)) throw new DqliteError('USAGE', `"${name}" is no right: ${RIGHTS.join(', ')}`);
+  if (!RIGHTS.includes(name))
+    throw new DqliteError('USAGE', `invalid permission "${name}": expected one of ${RIGHTS.join(', ')}`);
   return name as Right;
 }
 
@@ -35,13 +36,13 @@ export async function clientNamed(word: string, cluster: Pick<Cluster, 'rights'>
   const named = grants.filter(({ name }) => name === word).map(({ client }) => client);
   const [client, ...others] = new Set(inFile === undefined ? named : [inFile.client, ...named]);
   if (client === undefined) {
-    throw new DqliteError('USAGE', `"${word}" names no client, and there is no such file`, {
-      hint: 'give its file, its certificate, or its key or name as "cluster rights" prints them; or "shared" or "everybody"',
+    throw new DqliteError('USAGE', `"${word}" is neither a known client nor a file`, {
+      hint: 'pass a credentials or certificate file, a key or name from "cluster rights", "shared" or "everybody"',
     });
   }
   if (others.length > 0) {
-    throw new DqliteError('USAGE', `"${word}" names several clients: ${[client, ...others].join(', ')}`, {
-      hint: `give the key of the one that you mean${inFile === undefined ? '' : `, or ./${word} for the file`}`,
+    throw new DqliteError('USAGE', `"${word}" matches several clients: ${[client, ...others].join(', ')}`, {
+      hint: `pass the key of the client you mean${inFile === undefined ? '' : `, or ./${word} for the file`}`,
     });
   }
   return inFile ?? { client };
@@ -63,11 +64,12 @@ function clientIn(word: string): NamedClient {
 function tokenIn(text: string, file: string): string {
   const [token = '', ...others] = valueLines(text).map(line => withoutQuotes(line.text));
   if (token.startsWith('dqlite-secret-')) {
-    throw new DqliteError('CONFIGURATION', `${file} is the secret of the cluster: its owner always has all rights`);
+    throw new DqliteError('CONFIGURATION', `${file} is the cluster secret, which always gives full access`);
   }
   if (TOKEN.test(token) && others.length === 0) return token;
-  const what = others.length > 0 ? 'several tokens: write the one that you mean into a file of its own' : 'no token';
-  throw new DqliteError('CONFIGURATION', `${file} has no certificate, and ${what}`);
+  const what =
+    others.length > 0 ? 'several tokens: put the one you mean in a separate file' : 'neither a certificate nor a token';
+  throw new DqliteError('CONFIGURATION', `${file} contains ${what}`);
 }
 
 export function rightsTable({ grants }: ClusterRights): { readonly columns: string[]; readonly rows: SqlValue[][] } {
@@ -79,6 +81,6 @@ export function rightsTable({ grants }: ClusterRights): { readonly columns: stri
 
 export function rightsText({ isOn }: ClusterRights): string {
   return isOn
-    ? 'Clients may do what is granted to them. Owners of the secret of the cluster may do everything.'
-    : 'Every client may do everything. "cluster rights on" limits clients to what is granted to them.';
+    ? 'Permissions are enforced. The cluster secret always gives full access.'
+    : 'Permissions are not enforced: all clients have full access. Run "cluster rights on" to enforce them.';
 }

@@ -1,6 +1,7 @@
 /** The options of `serve` for the management of roles. */
 
 import type { NodeOptions } from '../node/index.ts';
+import { durationOption } from './units.ts';
 import { numberOption, UsageError } from './usage.ts';
 
 export const ROLE_OPTIONS = {
@@ -11,24 +12,27 @@ export const ROLE_OPTIONS = {
   'manual-roles': { type: 'boolean' },
 } as const;
 
-export const ROLE_USAGE = `  --voters N               how many members vote (default 3). Give all nodes the same options for roles: those of the
-                           leader count (docs/operations/membership.md, "Roles")
-  --standbys N             how many further members have all data (default 3)
-  --replace-after-seconds N
-                           when another member takes over the role of one that is gone (default 60)
-  --remove-after-seconds N when a member that is gone, and was replaced, is removed from the cluster (default: never)
-  --manual-roles           change roles with "cluster assign" only`;
+export const ROLE_USAGE = `Roles (use the same options on all nodes, because the leader's apply; see docs/operations/membership.md):
+  --voters N               number of voting members (default: 3)
+  --standbys N             number of non-voting members that replicate all data (default: 3)
+  --replace-after-seconds DURATION
+                           how long a member can be down before another takes over its role (default: 60s)
+  --remove-after-seconds DURATION
+                           how long a replaced member can be down before it is removed (default: never)
+  --manual-roles           turn off automatic role management; use "cluster assign" instead`;
 
 type Values = { readonly [Name in keyof typeof ROLE_OPTIONS]?: string | boolean | undefined };
 
-const MAX_SECONDS = 1e9;
+const MAX_SECONDS = 12_000 * 86_400;
 
 /** Returns undefined if no option concerns roles. Throws UsageError. */
 export function rolesOf(values: Values, usage: string): NodeOptions['roles'] {
   const number = (name: keyof Values, min: number, max: number): number | undefined =>
     numberOption(name, values[name] as string | undefined, [min, max], usage);
-  const replaceAfter = number('replace-after-seconds', 1, MAX_SECONDS);
-  const removeAfter = number('remove-after-seconds', 1, MAX_SECONDS);
+  const seconds = (name: keyof Values & `${string}-seconds`): number | undefined =>
+    durationOption(name, values[name] as string | undefined, [1, MAX_SECONDS], usage);
+  const replaceAfter = seconds('replace-after-seconds');
+  const removeAfter = seconds('remove-after-seconds');
   const roles = {
     voters: number('voters', 1, 99),
     standbys: number('standbys', 0, 99),
@@ -37,6 +41,7 @@ export function rolesOf(values: Values, usage: string): NodeOptions['roles'] {
   };
   const isManaged = Object.values(roles).some(value => value !== undefined);
   if (values['manual-roles'] !== true) return isManaged ? roles : undefined;
-  if (isManaged) throw new UsageError('--manual-roles leaves no role to the other options', usage);
+  if (isManaged)
+    throw new UsageError('--manual-roles cannot be combined with options for automatic role management', usage);
   return false;
 }

@@ -7,20 +7,19 @@ import { readArguments, UsageError } from './usage.ts';
 const USAGE = `dqlite-node secret > cluster.secret
 dqlite-node secret --client [--name NAME] cluster.secret > client.secret
 
-The first prints a new secret: 256 random bits. Give the file to every node of the cluster (serve --secret-file). All
-their connections are encrypted then, and nobody without the file can connect.
+The first form generates a cluster secret of 256 random bits. Pass the file to every node (serve --secret-file). The
+nodes then encrypt all connections and reject clients without credentials.
 
-The second prints the file for clients: connect({ secret }), and --secret-file of the other commands. All clients with
-that file share one key. With --name, the file is for one client, with a key of its own: then you can give that client
-rights of its own ("dqlite-node cluster grant"). Until you limit them, clients can read and write all databases and
-change the cluster, but they cannot pass themselves off as a node.
+The second form generates client credentials, for connect({ secret }) and for --secret-file in other commands. Clients
+cannot impersonate a node, but they have full access until you enforce permissions ("dqlite-node cluster rights on").
 
-  --name NAME    a name for the client, such as reports
-  --former FILE  an earlier file of this client: it keeps its key, and so its rights, when the secret is changed
+  --client                 generate client credentials from the cluster secret
+  --name NAME              give this client its own key, so that it can have its own permissions ("dqlite-node cluster
+                           grant"). Without --name, all clients share one key
+  --former FILE            the client's previous credentials: keep its key and permissions after a secret rotation
 
-A file that it is written to can be read by its owner only.
-
-To change the secret without a stop, see "Change the secret" in docs/operations/security.md.`;
+If the output is redirected to a file, the file is made readable by its owner only. To rotate the secret without
+downtime, see docs/operations/security.md.`;
 
 const OPTIONS = {
   client: { type: 'boolean' },
@@ -36,23 +35,23 @@ export function secretCommand(args: string[]): Promise<number> {
   if (values.help === true) {
     console.log(USAGE);
   } else if (values.client === true) {
-    if (positionals.length !== 1) throw new UsageError('--client needs the file with the secret of the cluster', USAGE);
+    if (positionals.length !== 1) throw new UsageError('--client requires the cluster secret file', USAGE);
     const keys = readFile(positionals[0]!);
     const { name, former } = values;
     if (name === undefined) {
-      if (former !== undefined) throw new UsageError('--former needs --name', USAGE);
+      if (former !== undefined) throw new UsageError('--former requires --name', USAGE);
       print(clientFile(keys));
     } else {
-      if (!NAME.test(name)) throw new UsageError('--name takes letters, digits, ".", "_" and "-", at most 60', USAGE);
+      if (!NAME.test(name)) throw new UsageError('--name must be 1 to 60 letters, digits, ".", "_" or "-"', USAGE);
       const { text, client } = ownClientFile(keys, name, former === undefined ? undefined : readFile(former));
       print(text);
       console.error(`${name} is ${client}`);
     }
   } else {
     if (values.name !== undefined || values.former !== undefined) {
-      throw new UsageError('--name and --former belong to --client', USAGE);
+      throw new UsageError('--name and --former require --client', USAGE);
     }
-    if (positionals.length > 0) throw new UsageError(`"${positionals[0]}" is one word too many`, USAGE);
+    if (positionals.length > 0) throw new UsageError(`unexpected argument "${positionals[0]}"`, USAGE);
     print(createSecret());
   }
   return Promise.resolve(0);

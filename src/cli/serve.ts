@@ -19,48 +19,72 @@ import { ARCHIVE_OPTIONS, ARCHIVE_USAGE, archiveOf } from './archive-options.ts'
 import { HTTP_OPTIONS, HTTP_USAGE, httpOf } from './http-options.ts';
 import { LIMIT_OPTIONS, LIMIT_USAGE, limitsOf } from './limit-options.ts';
 import { ROLE_OPTIONS, ROLE_USAGE, rolesOf } from './role-options.ts';
+import { durationOption } from './units.ts';
 import { idOption, numberOption, readOptions, timeOption, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node serve --address <host:port> --dir <path> [--join <host:port,...>] [options]
 
-  --address HOST:PORT      the address that goes into the cluster's configuration: clients and other nodes dial it
-  --dir PATH               the data directory, in the format of C dqlite
-  --join HOST:PORT,...     the servers of the node's cluster; the node itself may be among them. Use it at every start:
-                           a node whose directory was lost or damaged becomes a new member with the data of the others.
-                           A host name can stand for several servers, and so can an SRV record: _dqlite._tcp.NAME
-                           Without --join, a node with an empty directory founds a cluster of one
-  --id N                   the node's id (default: a directory knows its node, and a new node chooses one)
-  --new                    wait to be added with "cluster add". This promises that no member ever had this --id: a node
-                           that has lost its data and is started with --new makes the cluster lose data. Type it once,
-                           at the first start, and never write it into a unit file
-  --secret-file FILE       the secret of the cluster, made by "dqlite-node secret": all connections are encrypted, and only
-                           clients and members with the secret can connect. Also DQLITE_SECRET, the text itself
-  --tls-cert, --tls-key, --tls-ca FILE
-                           certificates of your own instead, as PEM: what the node shows, and who may connect
-  --tls-member-ca FILE     the authority of members' certificates (default: every accepted certificate is a member's)
-  --plain-text-until TIME  accept connections without TLS until then (2026-12-31T12:00Z), while a cluster changes over
-  --insecure               let a new node listen beyond this machine without a secret, or start one without the secret
-                           that it had: anybody who reaches it can read and write
-  --bind ADDRESS           where to listen if that is not --address: host:port or @abstract-name (port 0, @: any)
-${HTTP_USAGE}
-${ARCHIVE_USAGE}
-  --latency-ms N           latency of the cluster's network, 1 to 3600000; sets heartbeat and election timeout
-  --leases                 answer reads without asking the other voters, for up to 0.8 election timeouts after they
-                           answered: faster, but stale after this machine was suspended and resumed. Only with --leases on
-                           most nodes. A crashed leader is then replaced after 3 to 6 s
-  --snapshot-threshold N   take a snapshot after N entries (default: when the log outweighs the databases)
-  --snapshot-trailing N    entries kept on disk before a snapshot (default 20000)
-${ROLE_USAGE}
-  --failure-domain N       a number for the place of this node: voters are spread over as many as possible
-  --weight N               of two members that could become a voter, the lighter one does (default 0)
-${LIMIT_USAGE}
-  --slow-query-ms N        log statements that take at least N ms, without their parameters
-  --no-double-quoted-strings
-                           for clients of other projects, a name in double quotes that is no column is an error,
-                           not a string
-  --log-level LEVEL        ${LOG_LEVELS.join(', ')} (default info), on stderr
+Example: run a single node.
 
-Prints "ready <bound address>" once it accepts connections, and before it "http <bound address>" with --http.`;
+    dqlite-node serve --address 127.0.0.1:9001 --dir data
+
+Example: run a three-node cluster. Start each node with its own --address, then bootstrap the cluster once.
+
+    dqlite-node serve --address 10.0.0.1:9001 --dir data --secret-file cluster.secret \\
+      --join 10.0.0.1:9001,10.0.0.2:9001,10.0.0.3:9001
+    dqlite-node bootstrap -s 10.0.0.1:9001 --secret-file cluster.secret
+
+Node:
+  --address HOST:PORT      address that clients and other nodes use to reach this node
+  --dir PATH               data directory, compatible with C dqlite
+  --join HOST:PORT,...     addresses of the cluster's nodes, which may include this one. Pass it at every start, so that
+                           a node with a lost or damaged directory rejoins and copies the data. A host name or an SRV
+                           record (_dqlite._tcp.NAME) can resolve to several nodes. Without --join, a node with an empty
+                           directory bootstraps a single-node cluster
+  --bind ADDRESS           address to listen on, if not --address: host:port or @abstract-name (port 0 or @: any)
+  --id N                   node id (default: the id stored in the directory; a new node generates one)
+  --new                    wait to be added with "cluster add". Use it only for the first start, with an --id that no
+                           member ever had, and never in a unit file: restarting a wiped node with --new can lose
+                           committed data
+
+Security (see docs/operations/security.md):
+  --secret-file FILE       cluster secret from "dqlite-node secret": encrypts all connections and authenticates nodes
+                           and clients (or put the contents in DQLITE_SECRET)
+  --tls-cert, --tls-key, --tls-ca FILE
+                           PEM certificate, key and certificate authority, instead of a secret
+  --tls-member-ca FILE     authority for node certificates (default: any accepted certificate can act as a node)
+  --plain-text-until TIME  also accept unencrypted connections until this time (2026-12-31T12:00Z), to enable TLS
+                           on a running cluster
+  --insecure               without a secret, let a new node listen on a non-loopback address, or start a node that
+                           had a secret. Anyone who can reach the node can read and write
+
+${HTTP_USAGE}
+
+${ARCHIVE_USAGE}
+
+${ROLE_USAGE}
+  --failure-domain N       this node's rack or zone: voters are spread across as many domains as possible
+  --weight N               this node's weight: nodes with a lower weight are promoted first (default: 0)
+
+Replication:
+  --latency-ms DURATION    network latency between nodes, 1ms to 1h; determines the heartbeat and election timeout
+  --leases                 serve reads without contacting the other voters, for up to 0.8 election timeouts. Faster,
+                           but reads can be stale after the machine is suspended and resumed, and failover takes
+                           3s to 6s. Takes effect only if a majority of the nodes use --leases
+  --snapshot-threshold N   take a snapshot every N log entries (default: when the log is larger than the databases)
+  --snapshot-trailing N    log entries to keep on disk behind a snapshot (default: 20000)
+
+${LIMIT_USAGE}
+
+SQL and logging:
+  --no-double-quoted-strings
+                           for third-party clients, reject a double-quoted name that is not a column instead of
+                           treating it as a string
+  --slow-query-ms DURATION log statements that take at least this long, without their parameters
+  --log-level LEVEL        ${LOG_LEVELS.join(', ')} (default: info); the log goes to stderr
+
+A SIZE is written like 2GB or 512MiB, and a DURATION like 500ms, 30s, 5m, 12h or 7d. A bare number has the unit in the
+option's name. The node prints "ready <address>" once it accepts connections, after "http <address>" if --http is set.`;
 
 const OPTIONS = {
   id: { type: 'string' },
@@ -137,10 +161,10 @@ function optionsOf(values: Values, logger: Logger): NodeOptions {
   const bind = values.bind === undefined ? undefined : addressOption(values.bind, USAGE, '--bind');
   if (bind === undefined) checkAddress(address);
   const join = values.join === undefined ? undefined : serversOption(values.join, USAGE, '--join');
-  if (values.new === true && join !== undefined) throw new UsageError('--new and --join exclude each other', USAGE);
-  if (values.new === true && id === undefined) throw new UsageError('--new needs an --id', USAGE);
+  if (values.new === true && join !== undefined) throw new UsageError('--new cannot be combined with --join', USAGE);
+  if (values.new === true && id === undefined) throw new UsageError('--new requires --id', USAGE);
   if (values.leases === true && values['no-leases'] === true) {
-    throw new UsageError('--leases and --no-leases contradict each other', USAGE);
+    throw new UsageError('--leases cannot be combined with --no-leases', USAGE);
   }
   const number = (name: keyof typeof OPTIONS, min: number, max: number): number | undefined =>
     numberOption(name, values[name] as string | undefined, [min, max], USAGE);
@@ -157,9 +181,9 @@ function optionsOf(values: Values, logger: Logger): NodeOptions {
     bind,
     http: httpOf(values, USAGE),
     archive: archiveOf(values, USAGE),
-    slowStatementMs: number('slow-query-ms', 0, MAX_MS),
+    slowStatementMs: durationOption('slow-query-ms', values['slow-query-ms'], [0, MAX_MS], USAGE),
     logger,
-    latencyMs: number('latency-ms', 1, MAX_MS),
+    latencyMs: durationOption('latency-ms', values['latency-ms'], [1, MAX_MS], USAGE),
     leases: values.leases === true,
     // The process has nothing else to do.
     thread: false,
@@ -228,7 +252,7 @@ function keepRenewed<T>(read: () => T, renew: (read: T) => void, logger: Logger)
 }
 
 function neededOption(name: string, text: string | undefined): string {
-  if (text === undefined || text === '') throw new UsageError(`--${name} is needed`, USAGE);
+  if (text === undefined || text === '') throw new UsageError(`--${name} is required`, USAGE);
   return text;
 }
 
@@ -237,7 +261,7 @@ function checkAddress(address: string): void {
   try {
     parseAddress(address);
   } catch (error) {
-    throw new UsageError(`--address: ${messageOf(error)}: write host:port, [ipv6]:port or @name`, USAGE);
+    throw new UsageError(`--address: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`, USAGE);
   }
 }
 

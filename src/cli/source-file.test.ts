@@ -17,7 +17,7 @@ test('a file can be imported while a program appends to its write-ahead log, and
   source.check();
   fs.appendFileSync(wal, Buffer.alloc(4120, 2));
   source.check();
-  const changed = { code: 'CONFIGURATION', message: /was changed while it was read/ };
+  const changed = { code: 'CONFIGURATION', message: /changed while it was being read/ };
 
   fs.writeFileSync(wal, Buffer.alloc(32, 3), { flag: 'r+' });
   assert.throws(() => source.check(), changed);

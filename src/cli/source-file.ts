@@ -66,7 +66,7 @@ export function openSource(path: string): SourceFiles {
       wal,
       check() {
         if (!main.hasChanged && wal?.header() === walHeader) return;
-        throw new DqliteError('CONFIGURATION', `${path} was changed while it was read`, {
+        throw new DqliteError('CONFIGURATION', `${path} changed while it was being read`, {
           hint: `stop the programs that write to it, or import a copy: sqlite3 ${path} ".backup copy.db"`,
         });
       },
@@ -101,9 +101,9 @@ function refuseJournal(path: string): void {
   if (size < start.length || Buffer.from(start).toString('hex') !== JOURNAL_MAGIC) return;
   throw new DqliteError(
     'CONFIGURATION',
-    `${journal} exists: ${path} is being written, or a crash has left it half-way`,
+    `${journal} exists: ${path} is being written, or a crash left a transaction unfinished`,
     {
-      hint: 'stop the program that writes to it; if there is none, open the file once with sqlite3, which mends it',
+      hint: 'stop the program that writes to it; if there is none, open the file once with sqlite3, which rolls the transaction back',
     },
   );
 }

@@ -15,25 +15,25 @@ import { UsageError, readArguments } from './usage.ts';
 
 const USAGE = `dqlite-node sql -s <host:port,...> <database> [sql] [options]
 
-${CONNECTION_USAGE}
-  --mode MODE          how results are printed: ${MODES.join(', ')}
-                       (default: box on a terminal, else list)
-  --json, --csv        short for --mode json and --mode csv
-  --headers on|off     names of columns in modes csv (default on) and list (default off)
-  --double-quoted-strings
-                       take a name in double quotes that is no column for a string, as old dumps need it; else it is an
-                       error
-  --foreign-keys on|off
-                       default: on, but a script that defines tables may load child rows first and rebuild tables
-  --encoding NAME      of scripts that are not UTF-8 or UTF-16, such as windows-1252
+Runs the SQL argument. Without one, it opens an interactive shell on a terminal (enter .help for its commands), or runs
+standard input as a script and stops at the first error.
 
-  --at MOMENT              read the database as it was: "10 minutes ago", 2026-12-24T09:30, or the number of an entry. The
-                           cluster needs an archive (serve --archive). This machine needs memory for all databases
+  --mode MODE              output format: ${MODES.join(', ')}
+                           (default: box on a terminal, otherwise list)
+  --json, --csv            short for --mode json and --mode csv
+  --headers on|off         print column names (default: on in csv mode, off in list mode)
+  --double-quoted-strings  treat a double-quoted name that is not a column as a string, which old dumps need
+  --foreign-keys on|off    enforce foreign keys (default: on, but a script that defines tables may load child rows
+                           first and rebuild tables)
+  --encoding NAME          encoding of scripts that are not UTF-8 or UTF-16, such as windows-1252
+  --at TIME                query the database as it was at a restore point: "10 minutes ago", 2026-12-24T09:30, or a log
+                           entry number. Requires an archive, and enough local memory to hold all databases
+${CONNECTION_USAGE}
+
 ${PAST_USAGE}
 
-Without sql it reads standard input: from a terminal as a shell (.help tells more), else as a script, up to the first
-error. The exit code is 0, or 1 if a statement or the connection failed, 2 if the command line is wrong, 130 if it was
-interrupted. The history of the shell is kept in ~/.dqlite_node_history, or what DQLITE_NODE_HISTORY names.`;
+Exit codes: 0 on success, 1 if a statement or the connection failed, 2 for a usage error, 130 if interrupted.
+The shell history is stored in ~/.dqlite_node_history, or in the file that DQLITE_NODE_HISTORY names.`;
 
 const OPTIONS = {
   ...CONNECTION_OPTIONS,
@@ -63,17 +63,17 @@ export async function sql(args: string[]): Promise<number> {
   }
   const at = atOption(values.at, USAGE);
   const stray = Object.keys(PAST_OPTIONS).find(name => values[name as keyof typeof PAST_OPTIONS] !== undefined);
-  if (at === undefined && stray !== undefined) throw new UsageError(`--${stray} needs --at`, USAGE);
+  if (at === undefined && stray !== undefined) throw new UsageError(`--${stray} requires --at`, USAGE);
   const access = connectionOf(values, USAGE);
   const [database, text, ...more] = positionals;
-  if (database === undefined || database === '') throw new UsageError('the name of a database is needed', USAGE);
+  if (database === undefined || database === '') throw new UsageError('missing <database>', USAGE);
   if (text === undefined && LIKE_SQL.test(database)) {
-    throw new UsageError(`"${database}" stands in the place of the database: write its name before the SQL`, USAGE);
+    throw new UsageError(`"${database}" looks like SQL: put the database name before it`, USAGE);
   }
   if (text !== undefined && /^[^\s;]+\.sql$/i.test(text)) {
-    throw new UsageError(`"${text}" is the name of a file: write < ${text} to run it`, USAGE);
+    throw new UsageError(`"${text}" looks like a file name: use < ${text} to run it`, USAGE);
   }
-  if (more.length > 0) throw new UsageError(`unexpected argument "${more[0]}": write the SQL in quotes`, USAGE);
+  if (more.length > 0) throw new UsageError(`unexpected argument "${more[0]}": put the SQL in quotes`, USAGE);
   const output = new Output(process.stdout);
   const isInteractive = text === undefined && process.stdin.isTTY && output.isTerminal;
   const past = at === undefined ? undefined : await pastOf(values, at, USAGE);
@@ -93,8 +93,8 @@ export async function sql(args: string[]): Promise<number> {
   });
   try {
     const { address } = await shell.session();
-    const where = past === undefined ? `at ${address}` : `as of entry ${past.entry}, which can only be read`;
-    if (isInteractive) return await interact(shell, `${database} ${where}; .help tells the commands\n`);
+    const where = past === undefined ? `at ${address}` : `as of entry ${past.entry} (read-only)`;
+    if (isInteractive) return await interact(shell, `${database} ${where}; enter .help for a list of commands\n`);
     return await runScript(shell, text);
   } catch (error) {
     if (error instanceof OutputClosed) return 1;
@@ -113,7 +113,7 @@ function chosenMode(values: {
 }): Mode | undefined {
   const chosen = [values.mode, values.json === true ? 'json' : undefined, values.csv === true ? 'csv' : undefined];
   const [mode, ...others] = chosen.filter(name => name !== undefined);
-  if (others.length > 0) throw new UsageError('--mode, --json and --csv exclude each other', USAGE);
+  if (others.length > 0) throw new UsageError('use only one of --mode, --json and --csv', USAGE);
   if (mode !== undefined && !(MODES as readonly string[]).includes(mode)) {
     throw new UsageError(`--mode must be one of ${MODES.join(', ')}, not "${mode}"`, USAGE);
   }
@@ -143,8 +143,8 @@ async function runScript(shell: Shell, text: string | undefined): Promise<number
     if (isInterrupted && !isGood) return INTERRUPTED_EXIT;
     if (shell.isOver && shell.exitCode !== 0) return shell.exitCode;
     if (!isGood || shell.isOver || !shell.hasUnsaved) return isGood && !shell.hasFailed ? 0 : 1;
-    shell.say('Error: the SQL ends within a transaction, so nothing of that was saved\n');
-    shell.say('  hint: if this is a dump, the end of it is missing; otherwise add COMMIT\n');
+    shell.say('Error: the SQL left a transaction open, so its changes were rolled back\n');
+    shell.say('  hint: if this is a dump, it is truncated; otherwise add COMMIT\n');
     return 1;
   } finally {
     process.off('SIGINT', interrupt);

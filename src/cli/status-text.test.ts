@@ -43,7 +43,7 @@ test('encryption: on, off, or off on some; the certificate that expires first', 
     [[{ encryption: { isOn: true } }, { address: 'b:1', encryption: { isOn: false } }], 'off on b:1'],
     [
       [{ encryption: encrypted }, { address: 'b:1', encryption: sooner }],
-      'on; the certificate of b:1 expires first, on 2027-01-31; every accepted certificate may speak as a member',
+      'on; the certificate of b:1 expires first, on 2027-01-31; any accepted certificate can act as a node',
     ],
   ];
   for (const [members, text] of cases) assert.equal(fact('encryption', status(members)), text);
@@ -52,18 +52,18 @@ test('encryption: on, off, or off on some; the certificate that expires first', 
 test('roles: by whom they are given, and what two members are', () => {
   const of = (members: readonly Partial<MemberStatus>[], roles: ClusterStatus['roles']): string | undefined =>
     fact('roles', { ...status(members), roles });
-  assert.equal(of([{}], undefined), 'changed by hand');
+  assert.equal(of([{}], undefined), 'managed manually');
   assert.equal(of([{ version: undefined }], undefined), undefined, 'C dqlite does not say');
-  assert.equal(of([{}], {}), 'a member that is gone for 60 s is replaced');
+  assert.equal(of([{}], {}), 'a member is replaced after 60s of downtime');
   assert.equal(
     of([{}, { role: 'standby' }], { replaceAfterMs: 5000, removeAfterMs: 3 * 86_400_000 }),
-    'a member that is gone for 5.0 s is replaced, and removed after 3 days; of two members one votes, and the other has all data',
+    'a member is replaced after 5s of downtime and removed after 3d; with two members, one is a voter and the other a standby',
   );
 });
 
 test('a leader that does not tell how long it has led', () => {
-  assert.equal(fact('leader', status([{}], 90_000)), 'a:1, for 90 s, term 3');
-  assert.equal(fact('leader', status([{ version: undefined }], 9_000_000)), 'a:1, for at least 3 h, term 3');
+  assert.equal(fact('leader', status([{}], 90_000)), 'a:1, for 90s, term 3');
+  assert.equal(fact('leader', status([{ version: undefined }], 9_000_000)), 'a:1, for at least 3h, term 3');
 });
 
 test('what a server says cannot move the cursor', () => {

@@ -3,16 +3,16 @@
 import { REPLACE_AFTER_MS, type ArchiveReport, type ClusterStatus, type MemberStatus } from '../cluster/index.ts';
 import { bytesText } from '../lib/bytes-text.ts';
 import { onOneLine, padEnd } from './shell/width.ts';
+import { durationText } from './units.ts';
 
 const STATES: Readonly<Record<MemberStatus['state'], string>> = {
   leader: 'leader',
   upToDate: 'up to date',
   behind: 'behind',
   reachable: 'reachable',
-  gone: 'gone',
+  gone: 'down',
 };
 
-const DAY_MS = 86_400_000;
 /** A shorter lag of the archive is usual. */
 const BEHIND_MS = 5000;
 
@@ -31,10 +31,10 @@ export function statusText(status: ClusterStatus): string {
   const facts = [
     ['writes', writes],
     ['leader', `${leads}${term === undefined ? '' : `, term ${term}`}`],
-    ['cluster', cluster ?? 'without identity'],
+    ['cluster', cluster ?? 'no ID'],
     ['encryption', encryptionText(members)],
   ];
-  facts.push(['rights', rightsText(status)]);
+  facts.push(['permissions', rightsText(status)]);
   // C dqlite does not report this.
   if (members.some(({ state, version }) => state === 'leader' && version !== undefined)) {
     facts.push(['roles', rolesText(status)]);
@@ -63,36 +63,34 @@ function memberRow(member: MemberStatus): string[] {
 }
 
 function stateText({ state, lag, silentMs, hasAnswered }: MemberStatus): string {
-  const parts = [state === 'gone' && silentMs !== undefined ? `gone for ${durationText(silentMs)}` : STATES[state]];
-  if (!hasAnswered && state !== 'gone') parts.push('does not answer here');
+  const parts = [state === 'gone' && silentMs !== undefined ? `down for ${durationText(silentMs)}` : STATES[state]];
+  if (!hasAnswered && state !== 'gone') parts.push('not reachable from here');
   if (lag !== undefined && lag.entries > 0) {
     const entries = lag.entries === 1 ? '1 entry' : `${lag.entries} entries`;
-    parts.push(`lacks ${entries} (${bytesText(lag.bytes)}, ${durationText(lag.ms)})`);
+    parts.push(`${entries} behind (${bytesText(lag.bytes)}, ${durationText(lag.ms)})`);
   }
   return parts.join(', ');
 }
 
 function archiveText({ place, entry, lagMs, problem, mergeWaitsFor, gap, proof }: ArchiveReport): string {
-  const reach = entry === undefined ? 'not looked at yet' : `every entry up to ${entry}`;
+  const reach = entry === undefined ? 'not checked yet' : `archived up to entry ${entry}`;
   const parts = [`${place}: ${reach}`];
   if (lagMs >= BEHIND_MS) parts.push(`${durationText(lagMs)} behind`);
   if (problem !== undefined) parts.push(`CANNOT BE WRITTEN: ${problem}`);
   if (mergeWaitsFor !== undefined) parts.push(`not merged while ${mergeWaitsFor}`);
   if (gap !== undefined) parts.push(`entries ${gap.first} to ${gap.last} are missing`);
   if (proof?.defect !== undefined) parts.push(`CANNOT BE RESTORED: ${proof.defect}`);
-  parts.push(
-    proof === undefined ? 'not proved yet' : `compared with the databases at ${proof.at}, entry ${proof.entry}`,
-  );
+  parts.push(proof === undefined ? 'not verified yet' : `verified at ${proof.at}, entry ${proof.entry}`);
   return parts.join('; ');
 }
 
 function rolesText({ roles, members }: ClusterStatus): string {
-  if (roles === undefined) return 'changed by hand';
+  if (roles === undefined) return 'managed manually';
   const { replaceAfterMs = REPLACE_AFTER_MS, removeAfterMs } = roles;
-  const replaced = `a member that is gone for ${durationText(replaceAfterMs)} is replaced`;
-  const removed = removeAfterMs === undefined ? '' : `, and removed after ${durationText(removeAfterMs)}`;
+  const replaced = `a member is replaced after ${durationText(replaceAfterMs)} of downtime`;
+  const removed = removeAfterMs === undefined ? '' : ` and removed after ${durationText(removeAfterMs)}`;
   const isPair = members.length === 2 && members.filter(({ role }) => role === 'voter').length === 1;
-  return `${replaced}${removed}${isPair ? '; of two members one votes, and the other has all data' : ''}`;
+  return `${replaced}${removed}${isPair ? '; with two members, one is a voter and the other a standby' : ''}`;
 }
 
 function encryptionText(members: readonly MemberStatus[]): string {
@@ -108,19 +106,18 @@ function encryptionText(members: readonly MemberStatus[]): string {
     .toSorted((a, b) => (a.expires! < b.expires! ? -1 : 1));
   if (first !== undefined)
     parts.push(`the certificate of ${first.address} expires first, on ${first.expires!.slice(0, 10)}`);
-  if (known.some(({ isOpenToMembers }) => isOpenToMembers))
-    parts.push('every accepted certificate may speak as a member');
+  if (known.some(({ isOpenToMembers }) => isOpenToMembers)) parts.push('any accepted certificate can act as a node');
   const [late] = known.filter(({ plainTextUntil }) => plainTextUntil !== undefined);
-  if (late !== undefined) parts.push(`plain text is accepted until ${late.plainTextUntil!}`);
+  if (late !== undefined) parts.push(`unencrypted connections are accepted until ${late.plainTextUntil!}`);
   return parts.join('; ');
 }
 
 function rightsText({ rights: { isOn, obstacles }, members }: ClusterStatus): string {
   const [obstacle] = obstacles;
-  if (isOn) return obstacle === undefined ? 'clients may do what is granted to them' : `not safe: ${obstacle}`;
+  if (isOn) return obstacle === undefined ? 'enforced' : `enforced, but not secure: ${obstacle}`;
   // Without encryption nobody expects rights.
   const isPlain = members.some(({ encryption }) => encryption?.isOn === false);
-  return obstacle === undefined || isPlain ? 'every client may do everything' : `none: ${obstacle}`;
+  return obstacle === undefined || isPlain ? 'not enforced: all clients have full access' : `unavailable: ${obstacle}`;
 }
 
 /** Returns lines with aligned columns. */
@@ -132,12 +129,4 @@ function table(rows: readonly (readonly string[])[]): string[] {
       .join('  ')
       .trimEnd(),
   );
-}
-
-function durationText(ms: number): string {
-  const seconds = ms / 1000;
-  if (seconds < 10) return `${seconds.toFixed(1)} s`;
-  if (seconds < 120) return `${Math.round(seconds)} s`;
-  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
-  return ms < 2 * DAY_MS ? `${Math.round(seconds / 3600)} h` : `${Math.round(ms / DAY_MS)} days`;
 }

@@ -9,17 +9,19 @@ import { readOptions } from './usage.ts';
 
 const USAGE = `dqlite-node status -s <host:port,...> [--json] [--restart-check]
 
+Shows the leader, the state of each member, and how many more failures the cluster can tolerate. It queries the listed
+servers and all members in parallel, for up to 2s each, and works even if some are down or run C dqlite.
+
+  --json                   print JSON, with ids as strings
+  --restart-check          for rolling restarts: exit with 0 if it is safe to restart the next node. Archive and
+                           permission problems are printed as warnings and do not affect the exit code
 ${CONNECTION_USAGE}
-  --json                   print JSON; ids are strings
-  --restart-check          for a rolling restart: exit code 0 if the next node may be restarted. Problems of the archive
-                           and of permissions are printed, but do not count
 
-Shows who leads, whether one more node may fail, and how each member is. It asks the servers of the list and all members
-at the same time, each for up to 2 s, and works while some are down or are C nodes.
-
-Exit code 0: healthy. A server leads, every member answers, follows it and is not behind, no change of roles is due, and
-every server of the list belongs to the cluster. 1: something is wrong, and the first lines (\`problems\` in JSON) say
-what. 2: the command line is wrong.`;
+Exit codes:
+  0  healthy: there is a leader, every member is reachable and up to date, no role change is pending, and every listed
+     server belongs to the cluster
+  1  not healthy: the first lines of the output ("problems" in JSON) give the reasons
+  2  usage error`;
 
 const OPTIONS = {
   ...CONNECTION_OPTIONS,

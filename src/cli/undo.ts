@@ -14,21 +14,23 @@ import { namedWords, readArguments, UsageError } from './usage.ts';
 const USAGE = `dqlite-node undo -s <host:port,...> <database> --to <time> [--table <name> [--missing]]
 dqlite-node undo -s <host:port,...> <database> --find [--to <time>]
 
-Restores tables of a running cluster to a restore point, with their indexes, triggers and search indexes. Rows that were
-written since then are removed, unless --missing is given. Without --table, restores the whole database.
-Shows a preview and asks first. The undo is one transaction, which another undo can revert. The cluster needs an archive
-(serve --archive). docs/operations/undo.md has a runbook for each kind of accident.
+Rolls back tables in a running cluster to a restore point, including their indexes, triggers and search indexes. Without
+--table, it rolls back the whole database. Rows written after the restore point are deleted, unless you use --missing.
 
-  --to TIME                "10 minutes ago", 2026-12-24T09:30 (local time), "2026-12-24 09:30:00 UTC", @1798104600, or the
-                           number of a log entry
-  --table NAME             a table, view, index or trigger; can be given several times
-  --missing                restore only what is missing, and leave all existing rows alone
+The command shows a preview and asks for confirmation. The undo is one transaction, which another undo can revert. It
+requires an archive (serve --archive). See docs/operations/undo.md for runbooks.
+
+  --to TIME                the restore point: "10 minutes ago", 2026-12-24T09:30 (local time), "2026-12-24 09:30:00 UTC",
+                           @1798104600, or a log entry number
+  --table NAME             table, view, index or trigger to restore; can be repeated
+  --missing                restore only missing rows, and leave existing rows unchanged
   --trust-keys             assume that a parent row with the same key is the same row, even if its values have changed
-  --force                  commit even if foreign keys, views or triggers of other tables break
-  --find                   only list the log entries that changed the database last, with their times
-  --yes                    do not ask
-${PAST_USAGE}
-${CONNECTION_USAGE}`;
+  --force                  commit even if this breaks foreign keys, views or triggers of other tables
+  --find                   list the most recent changes to the database with their times, and change nothing
+  --yes                    do not ask for confirmation
+${CONNECTION_USAGE}
+
+${PAST_USAGE}`;
 
 const OPTIONS = {
   to: { type: 'string' },
@@ -53,8 +55,8 @@ export async function undoCommand(args: string[]): Promise<number> {
   const to = momentOption(values.to, Date.now(), USAGE, 'to');
   const { table: tables, missing, 'trust-keys': trustKeys, force } = values;
   if (values.find !== true) {
-    if (to === undefined) throw new UsageError('--to is needed: the restore point (--find lists some)', USAGE);
-    if (missing === true && tables === undefined) throw new UsageError('--missing needs --table', USAGE);
+    if (to === undefined) throw new UsageError('--to is required: use --find to list restore points', USAGE);
+    if (missing === true && tables === undefined) throw new UsageError('--missing requires --table', USAGE);
     if (tables?.includes('') === true) throw new UsageError('--table is empty', USAGE);
   }
   const understood = understoodText(to);
@@ -90,62 +92,62 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
     for (const note of all) if (!shown.has(note)) console.log(`note: ${withFlags(note)}`);
     for (const note of all) shown.add(note);
   };
-  console.log(`${database} as of entry ${past.entry}:`);
+  console.log(`Undo ${database} to entry ${past.entry}:`);
   for (const difference of differences) console.log(`  ${differenceText(difference, missing)}`);
   if (refusal !== undefined) {
     throw new DqliteError('CONFIGURATION', `${refusal.message}; nothing was changed`, { hint: refusal.hint });
   }
   const name = tables?.join(', ') ?? database;
   if (differences.length === 0) {
-    const verdict = missing ? 'is missing' : notes.length > 0 ? 'can be restored' : 'differs';
-    console.log(`  nothing ${verdict} in ${name}: nothing is to be done`);
+    const verdict = missing ? 'is missing' : notes.length > 0 ? 'can be restored' : 'has changed';
+    console.log(`  nothing ${verdict} in ${name}`);
     show(notes);
     return 0;
   }
   show(notes);
   if (missing && differences.every(({ state, removed }) => state === 'same' && removed === 0)) {
-    console.log(`${name}: nothing can be restored, and nothing was changed.`);
+    console.log(`${name}: no rows can be restored; nothing was changed.`);
     return 0;
   }
   if (tables === undefined) {
-    console.log(`since then ${await past.changesSince(database)} log entries have changed it: all of that is reverted`);
+    const changes = counted(await past.changesSince(database), 'later change');
+    console.log(`${changes} to ${database} will be reverted.`);
   } else if (!missing && differences.some(({ added, changed }) => added + changed > 0)) {
-    console.log('Rows that were written since then will go, and changed ones get their earlier values.');
-    console.log('With --missing all rows that are there stay, and only missing ones come back.');
+    console.log('To keep existing rows and restore only the deleted ones, add --missing.');
   }
-  if (command !== undefined && !(await confirmed(`if all of the above is right: ${command}`))) {
-    console.log(`Nothing was changed. To do it later: ${command}`);
+  if (command !== undefined && !(await confirmed(`to confirm, run: ${command}`))) {
+    console.log(`Nothing was changed. To run this undo later: ${command}`);
     return 1;
   }
   show(await past.undo(database, options));
   const except = shown.size > 0 ? ', except as noted' : '';
-  if (missing) console.log(`${name}: what was missing since entry ${past.entry} is back${except}.`);
-  else console.log(`${name} is as it was after entry ${past.entry}${except}.`);
+  if (missing) console.log(`Restored the missing rows of ${name} from entry ${past.entry}${except}.`);
+  else console.log(`Restored ${name} to entry ${past.entry}${except}.`);
   return 0;
 }
 
 function differenceText({ table, type, state, added, removed, changed }: TableDifference, missing: boolean): string {
-  if (type === 'pragma') return `${table} differs: it gets its earlier value`;
-  if (type === 'sequence') return `the AUTOINCREMENT counter of ${table} differs: it gets its earlier value`;
+  if (type === 'pragma') return `${table} will be reset to its earlier value`;
+  if (type === 'sequence') return `the AUTOINCREMENT counter of ${table} will be reset to its earlier value`;
   if (type !== undefined) {
     const what = `the ${type === 'fts5' ? 'search index' : type} ${table}`;
-    if (state === 'new') return `${what} is newer: it will be removed`;
-    if (state === 'gone') return `${what} is gone: it comes back`;
-    return type === 'fts5' ? `${what} differs: it is rebuilt` : `${what} has another definition now: it is replaced`;
+    if (state === 'new') return `${what} is newer and will be dropped`;
+    if (state === 'gone') return `${what} will be recreated`;
+    return type === 'fts5' ? `${what} will be rebuilt` : `${what} will be reset to its earlier definition`;
   }
-  const leftOut = missing && changed > 0 ? [`to leave out: ${rowsText(changed)}`] : [];
-  if (state === 'new') return `${table} is newer: it will be removed, with ${rowsText(added)}`;
-  if (state === 'gone') return [`${table} is gone: it comes back, with ${rowsText(removed)}`, ...leftOut].join(', ');
+  const leftOut = missing && changed > 0 ? [`${counted(changed, 'row')} will be skipped`] : [];
+  if (state === 'new') return `${table} is newer and will be dropped with its ${counted(added, 'row')}`;
+  if (state === 'gone') return [`${table} will be recreated with ${counted(removed, 'row')}`, ...leftOut].join(', ');
   if (state === 'other') {
-    return `${table} has another definition now: it is made anew, with ${rowsText(removed)} in place of its ${rowsText(added)}`;
+    return `${table} was altered and will be recreated with ${counted(removed, 'row')}, replacing its current ${counted(added, 'row')}`;
   }
   const parts = [
-    ...(removed > 0 ? [`to bring back: ${rowsText(removed)}`] : []),
+    ...(removed > 0 ? [`${counted(removed, 'deleted row')} will be restored`] : []),
     ...leftOut,
-    ...(!missing && changed > 0 ? [`to change: ${rowsText(changed)}`] : []),
-    ...(added > 0 ? [`to remove: ${rowsText(added)}`] : []),
+    ...(!missing && changed > 0 ? [`${counted(changed, 'changed row')} will be reverted`] : []),
+    ...(added > 0 ? [`${counted(added, 'newer row')} will be deleted`] : []),
   ];
   return `${table}: ${parts.join(', ')}`;
 }
 
-const rowsText = (count: number): string => (count === 1 ? '1 row' : `${count} rows`);
+const counted = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? '' : 's'}`;

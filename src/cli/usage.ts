@@ -47,13 +47,13 @@ export function readArguments<Options extends NonNullable<ParseArgsConfig['optio
 function inOwnWords(message: string, names: readonly string[]): string {
   const [, unknown] = /^Unknown option '(.*?)'/s.exec(message) ?? [];
   const long = names.map(name => `--${name}`);
-  if (unknown !== undefined) return `there is no option ${unknown}${closestOf(unknown, long)}`;
+  if (unknown !== undefined) return `unknown option ${unknown}${closestOf(unknown, long)}`;
   const [, word] = /^Unexpected argument '(.*?)'\. /s.exec(message) ?? [];
-  if (word !== undefined) return `"${word}" is one word too many`;
+  if (word !== undefined) return `unexpected argument "${word}"`;
   const [, option] = /^Option '(?:-\w, )?(-[-\w]+)/.exec(message) ?? [];
   if (option === undefined) return message;
-  if (message.includes('does not take an argument')) return `${option} takes no value`;
-  return `${option} needs a value${message.includes('ambiguous') && long.includes(option) ? `; one that begins with a dash is written ${option}=VALUE` : ''}`;
+  if (message.includes('does not take an argument')) return `${option} does not take a value`;
+  return `${option} requires a value${message.includes('ambiguous') && long.includes(option) ? `; if it starts with a dash, write ${option}=VALUE` : ''}`;
 }
 
 /** Returns `: did you mean X?` if a name is similar, otherwise an empty text. */
@@ -92,7 +92,7 @@ export function numberOption(
   if (text === undefined) return undefined;
   const value = Number(text);
   if (!/^\d+$/.test(text) || value < min || value > max) {
-    throw new UsageError(`--${name} must be a whole number from ${min} to ${max}, not "${text}"`, usage);
+    throw new UsageError(`--${name} must be an integer from ${min} to ${max}, not "${text}"`, usage);
   }
   return value;
 }
@@ -124,8 +124,8 @@ export function idOption(name: string, text: string | undefined, min: bigint, us
 /** Returns the arguments that the usage names. Throws UsageError if one is missing or there are too many. */
 export function namedWords(words: readonly string[], names: readonly string[], usage: string): readonly string[] {
   const missing = names.slice(words.length);
-  if (missing.length > 0) throw new UsageError(`${missing.map(name => `<${name}>`).join(' ')} is missing`, usage);
-  if (words.length > names.length) throw new UsageError(`"${words[names.length]}" is one word too many`, usage);
+  if (missing.length > 0) throw new UsageError(`missing ${missing.map(name => `<${name}>`).join(' ')}`, usage);
+  if (words.length > names.length) throw new UsageError(`unexpected argument "${words[names.length]}"`, usage);
   const empty = words.indexOf('');
   if (empty >= 0) throw new UsageError(`<${names[empty]}> is empty`, usage);
   return words;

@@ -6,8 +6,8 @@ import { readOptions } from './usage.ts';
 
 const USAGE = `dqlite-node verify -s <host:port,...>
 
-A node reads the archive of its cluster up to the present entry, and compares each page with its own databases. All nodes do
-this once a day by themselves. Exit code 1 if something differs.
+Asks a node to read the archive up to the current log entry and compare every page with its databases. Nodes also do
+this automatically once a day. Exits with 1 if the archive differs or cannot be restored.
 
 ${CONNECTION_USAGE}`;
 
@@ -24,7 +24,7 @@ export async function verifyCommand(args: string[]): Promise<number> {
   const { entry, defect } = await cluster.proveArchive();
   console.log(
     defect === undefined
-      ? `the archive equals the databases, up to entry ${entry}`
+      ? `the archive matches the databases up to entry ${entry}`
       : `entry ${entry} cannot be restored: ${defect}`,
   );
   return defect === undefined ? 0 : 1;

@@ -1,6 +1,9 @@
-/** Returns a number of bytes with a unit. */
-export function bytesText(size: number): string {
-  if (size < 10_000) return `${size} bytes`;
-  if (size < 10_000_000) return `${Math.round(size / 1000)} kB`;
-  return `${Math.round(size / 1_000_000)} MB`;
+const UNITS = ['B', 'kB', 'MB', 'GB', 'TB'];
+
+/** Returns a rounded size, such as `4.1kB` or `2GB`. */
+export function bytesText(bytes: number): string {
+  let size = bytes;
+  let unit = 0;
+  for (; size >= 999.5 && unit < UNITS.length - 1; unit++) size /= 1000;
+  return `${size < 10 ? Math.round(size * 10) / 10 : Math.round(size)}${UNITS[unit]}`;
 }

@@ -58,7 +58,7 @@ export class PastServer {
     });
     engine.start(REPLICATOR);
     engine.startLeading();
-    const message = `the past (entry ${index}) can only be read: "dqlite-node fork --at ${momentText(at)}" makes a copy to write to`;
+    const message = `a restore point (entry ${index}) is read-only: use "dqlite-node fork --at ${momentText(at)}" to make a writable copy`;
     engine.writeFailed(() => new SqliteError(SQLITE_READONLY, message));
     const { clock } = host;
     const net = new ChannelNet(() => {

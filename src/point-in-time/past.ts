@@ -132,8 +132,8 @@ async function archiveOf(options: PastOptions): Promise<{ access: Access | undef
   const given = typeof archive === 'string' ? { to: archive } : archive;
   const to = given?.to ?? status?.archive?.place;
   if (to === undefined) {
-    throw new DqliteError('CONFIGURATION', 'the cluster has no archive, so its past is gone', {
-      hint: 'start its nodes with --archive; or name the place of an archive',
+    throw new DqliteError('CONFIGURATION', 'the cluster has no archive, so point-in-time recovery is not available', {
+      hint: 'start its nodes with --archive, or specify an archive location',
     });
   }
   const text = secretFile === undefined ? secret : fileText(secretFile);
@@ -151,7 +151,7 @@ function momentOf({ at }: PastOptions): Moment {
   if (typeof at === 'string') return parseRestorePoint(at, 'at', nodeHost().clock.wallMs());
   const value = at instanceof Date ? at.getTime() : at;
   if (value === undefined || (Number.isSafeInteger(value) && value >= 0)) return at;
-  throw new DqliteError('USAGE', `at is ${String(at)}, not a Date or the number of a log entry`);
+  throw new DqliteError('USAGE', `"at" must be a Date or a log entry number, not ${String(at)}`);
 }
 
 /** A time after the end of a lagging archive would resolve to its last entry, and an undo would remove all writes since. */
@@ -163,7 +163,7 @@ async function checkArchived(options: PastOptions): Promise<void> {
   const end = new Date(host.clock.wallMs() - lagMs);
   if (entry === undefined || lagMs < ARCHIVED_MS || end >= at) return;
   throw new DqliteError('CONFIGURATION', `${timeText(at)} is not in the archive yet: it ends at ${timeText(end)}`, {
-    hint: `"dqlite-node status" says why it is behind. Its newest restore point is entry ${entry}`,
+    hint: `"dqlite-node status" shows why the archive is behind. The latest restore point is entry ${entry}`,
   });
 }
 
@@ -304,7 +304,7 @@ export class Past implements AsyncDisposable {
 
   get #present(): Access {
     if (this.#access !== undefined) return this.#access;
-    throw new DqliteError('USAGE', 'the running cluster is not known: name its servers');
+    throw new DqliteError('USAGE', 'this operation requires a running cluster: specify its servers');
   }
 
   async #withSource<T>(database: string, use: (source: SourceDatabase) => Promise<T>): Promise<T> {

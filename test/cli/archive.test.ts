@@ -44,15 +44,18 @@ test('undo --missing leaves all rows that are there, and names those whose keys 
   const before = String(Number(entries[3]) - 1);
   assert.match(
     found.stdout,
-    new RegExp(`Entry ${Number(entries[0]) - 1} has the state before the change of entry ${entries[0]}`),
+    new RegExp(`use the previous entry: --\\w+ ${Number(entries[0]) - 1} for entry ${entries[0]}`),
   );
   const listed = await dqliteNode('restore', '--from', archive, '--list', '--database', 'shop.db', '--at', before);
-  assert.match(listed.stdout, new RegExp(`the newest first:\n {2}entry ${before}, `));
+  assert.match(listed.stdout, new RegExp(`newest first:\n {2}entry ${before}, `));
 
   const tables = ['--table', 'payment', '--table', 'tea', '--table', 'price'];
   const undo = ['undo', '-s', address, 'shop.db', '--to', before, ...tables];
   const preview = await dqliteNode(...undo);
-  assert.match(preview.stdout, /Rows that were written since then will go/);
+  assert.match(
+    preview.stdout,
+    /payment: 2 deleted rows will be restored, 2 changed rows will be reverted\n[^]*add --missing/,
+  );
   assert.ok(preview.stderr.includes(`dqlite-node ${undo.join(' ')} --yes\n`), preview.stderr);
 
   const now =
@@ -61,14 +64,14 @@ test('undo --missing leaves all rows that are there, and names those whose keys 
   for (let i = 0; i < 2; i++) {
     const { stdout, stderr } = await dqliteNode(...undo, '--missing', '--yes');
     assert.match(stdout, /note: payment: .* taken: id 1; id 2; id 4\nnote: price: .* taken: tea 'Assam'\n/, stderr);
-    assert.doesNotMatch(stdout, /will go/);
+    assert.doesNotMatch(stdout, /will be deleted|add --missing/);
     assert.equal(await sql(now), '1x 2d 3c\nEarl Grey Assam Sencha Assam\nAssam|9\nSencha|2\n');
   }
   await sql('DROP TABLE tea; ALTER TABLE price ADD COLUMN pence INT');
   assert.equal((await dqliteNode(...undo.slice(0, 6), '--table', 'tea', '--missing', '--yes')).code, 0);
   assert.equal(await sql('SELECT count(*) FROM tea'), '3\n');
   const other = await dqliteNode(...undo.slice(0, 6), '--table', 'price', '--missing', '--yes');
-  assert.match(other.stderr, /price has another definition now/);
+  assert.match(other.stderr, /price has a different definition now/);
 });
 
 test('after a node goes back to a copy of its directory, restore returns the new history, and the old one by time', async t => {
@@ -83,7 +86,7 @@ test('after a node goes back to a copy of its directory, restore returns the new
   const runWith = async (directory: string, sql: string): Promise<void> => {
     const node = await serve(t, { directory, address, args: ['--archive', archive] });
     assert.equal((await dqliteNode('sql', '-s', address, 'app.db', sql)).code, 0);
-    assert.match((await dqliteNode('verify', '-s', address)).stdout, /the archive equals the databases/);
+    assert.match((await dqliteNode('verify', '-s', address)).stdout, /the archive matches the databases/);
     await node.stop();
   };
   const restored = async (at?: Date): Promise<unknown> => {
@@ -105,7 +108,7 @@ test('after a node goes back to a copy of its directory, restore returns the new
   const { stdout } = await dqliteNode('restore', '--from', archive, '--list');
   assert.match(
     stdout,
-    /^cluster \w+\nentries 1 to .*\nAt \S+ the cluster went back to older data.*\n {2}entries 1 to .*\n$/,
+    /^cluster \w+\nentries 1 to .*\nAt \S+ the cluster was reverted to older data.*\n {2}entries 1 to .*\n$/,
   );
 });
 
@@ -115,14 +118,17 @@ test('restore says what is wrong with what it was given', async t => {
   const file = path.join(folder, 'keys');
   writeFileSync(file, 'only one line\n');
   const cases: [string[], RegExp][] = [
-    [['--list'], /--from is needed/],
+    [['--list'], /no archive location: use --from/],
     [['--from', folder, '--list'], /has no archive/],
     [['--from', folder, '--at', '24.12.2026', 'x'], /--at: the order of day and month in "24.12.2026" is ambiguous/],
-    [['--from', folder, file], /keys is a file, and all databases go to a folder\n {2}hint: .*--database NAME FILE/],
-    [['--from', folder, '--dir', 'x', '--address', '9001'], /--address: .*write host:port/],
+    [
+      ['--from', folder, file],
+      /keys is a file, but restoring all databases requires a directory\n {2}hint: .*--database NAME FILE/,
+    ],
+    [['--from', folder, '--dir', 'x', '--address', '9001'], /--address: .*expected host:port/],
     [['--from', 's3:/bucket', '--list'], /s3:\/bucket is no place for an archive\n {2}hint: .*s3:\/\/bucket\/path/],
     [['--from', 'https://host/bucket', '--list'], /is no place for an archive/],
-    [['--from', folder, '--dir', 'x'], /--dir needs the --address/],
+    [['--from', folder, '--dir', 'x'], /--dir requires --address/],
     [
       ['--from', 's3://bucket', '--s3-keys-file', file, '--list'],
       /contains no S3 credentials\n {2}hint: put the access key on the first line/,

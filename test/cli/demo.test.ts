@@ -22,8 +22,8 @@ function withoutAccidents(output: string, port: number): string {
     .replaceAll(String(port + 2), '<port + 2>')
     .replaceAll(/\S*dqlite-demo-\w+/g, '<folder>')
     .replaceAll(/http:\/\/127\.0\.0\.1:\d+/g, 'http://127.0.0.1:<http>')
-    .replaceAll(/^Node [23] leads now/gm, 'Node <2 or 3> leads now')
-    .replaceAll(/acknowledged rows: \d+ ms/g, 'acknowledged rows: <time> ms')
+    .replaceAll(/^Node [23] is the new leader/gm, 'Node <2 or 3> is the new leader')
+    .replaceAll(/acknowledged writes: \d+ms/g, 'acknowledged writes: <time>')
     .replaceAll(
       /^Rows acknowledged: \d+; found: \d+; lost: 0\..*$/gm,
       'Rows acknowledged: <some>; found: <some>; lost: 0.',
@@ -47,7 +47,7 @@ test('demo --once; demo serves until Ctrl-C, and what it suggests works', async 
     }
     const { DISPLAY: _display, WAYLAND_DISPLAY: _wayland, ...env } = process.env;
     const child = new Child(t, process.execPath, [MAIN, 'demo', '--port', String(port)], { env });
-    await child.line(/^Ctrl-C ends it/, RUN_MS);
+    await child.line(/^Press Ctrl-C to stop/, RUN_MS);
     await tryProgram(t, child.stdout);
     child.signal('SIGINT');
     assert.deepEqual(await child.end(), { code: 0, signal: null });
@@ -92,7 +92,7 @@ test(
     const { SSH_CONNECTION: _ssh, ...given } = process.env;
     const env = { ...given, DISPLAY: ':0', PATH: `${folder}:${given['PATH']}` };
     const child = new Child(t, process.execPath, [MAIN, 'demo', '--port', String(await freePorts(3))], { env });
-    await child.line(/^In 8 seconds node 1, the leader, is killed/, RUN_MS);
+    await child.line(/^The leader, node 1, will be killed in 8s/, RUN_MS);
     await until(() => existsSync(opened), 'the page was opened');
     const url = readFileSync(opened, 'utf8').trim();
     assert.ok(child.stdout.includes(`Watch them in a browser: ${url}\n`), url);

@@ -77,7 +77,7 @@ test('import and export', async t => {
       assert.deepEqual(await readContent(address, 'first'), content);
     }
     const refused = await dqliteNode('import', '-s', address, 'first', source);
-    assert.match(refused.stderr, /the database is not empty, it has model, big\n {2}hint: .*--replace/);
+    assert.match(refused.stderr, /the database is not empty: it contains model, big\n {2}hint: .*--replace/);
     const wide = await dqliteNode('import', '-s', address, '--replace', 'first', path.join(folder, 'wide.db'));
     assert.deepEqual([wide.code, wide.stderr], [0, '']);
     assert.deepEqual(await readContent(address, 'first'), await readContent(address, 'wide'));
@@ -90,7 +90,7 @@ test('import and export', async t => {
       [
         'text',
         Buffer.from('key,value\n1,2\n'),
-        /the file is not an SQLite database\n {2}hint: dqlite-node sql loads SQL/,
+        /the file is not an SQLite database\n {2}hint: use "dqlite-node sql" to load an SQL script/,
       ],
       ['noise', Buffer.from('x\0'.repeat(100)), /the file is not an SQLite database\n {2}hint: encrypted/],
       ['cut', readFileSync(source).subarray(0, 5000), /the file cannot be read: .*malformed/],
@@ -107,7 +107,7 @@ test('import and export', async t => {
     const unknown = await dqliteNode('export', '-s', address, 'unknown', out);
     assert.equal(unknown.code, 1);
     assert.match(unknown.stderr, /has no database "unknown"\n/);
-    assert.match((await dqliteNode('export', '-s', address, 'first', source)).stderr, /source\.db exists already/);
+    assert.match((await dqliteNode('export', '-s', address, 'first', source)).stderr, /source\.db already exists/);
     assert.ok(!readdirSync(folder).includes('nothing.db'));
   });
 

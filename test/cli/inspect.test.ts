@@ -176,18 +176,18 @@ test('--dump: what it refuses, and --salvage', async t => {
 
   const unknown = await dump(directory, 'nothing', file);
   assert.equal(unknown.code, 1);
-  assert.match(unknown.stderr, /has no database "nothing"\n {2}hint: it has "demo"\n$/);
+  assert.match(unknown.stderr, /has no database "nothing"\n {2}hint: available databases: "demo"\n$/);
   writeFileSync(file, 'precious');
   const existing = await dump(directory, 'demo', file);
   assert.equal(existing.code, 1);
-  assert.match(existing.stderr, /out\.db exists already\n {2}hint: choose another name, or add --force/);
+  assert.match(existing.stderr, /out\.db already exists\n {2}hint: choose another name, or add --force/);
   assert.equal(readFileSync(file, 'utf8'), 'precious');
   const forced = await dump(directory, 'demo', file, '--force');
   assert.match(forced.stdout, /^demo as of entry 68: \d+ pages written to /);
   const whole = readFileSync(file);
   assert.equal(whole.toString('latin1', 0, 15), 'SQLite format 3');
   writeFileSync(`${file}-wal`, 'of another database');
-  assert.match((await dump(directory, 'demo', file, '--force')).stderr, /out\.db-wal exists: SQLite would take it/);
+  assert.match((await dump(directory, 'demo', file, '--force')).stderr, /out\.db-wal exists: SQLite would treat it/);
   rmSync(`${file}-wal`);
   mkdirSync(path.join(target, 'folder'));
   assert.equal((await dump(directory, 'demo', path.join(target, 'folder'), '--force')).code, 1);

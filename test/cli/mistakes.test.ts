@@ -26,10 +26,7 @@ test('SQL without the name of a database does not open a database with that name
   for (const text of ['SELECT 1', 'vacuum', '.tables', '  WITH x AS (VALUES (1)) SELECT * FROM x']) {
     const { code, stderr } = await commandLine.run(['sql', '-s', '127.0.0.1:1', text]);
     assert.equal(code, 2, text);
-    assert.ok(
-      stderr.startsWith(`"${text}" stands in the place of the database: write its name before the SQL`),
-      stderr,
-    );
+    assert.ok(stderr.startsWith(`"${text}" looks like SQL: put the database name before it`), stderr);
   }
   // These are names. Nothing listens there.
   for (const name of ['selection', 'my data.db', './app.db']) {
@@ -45,7 +42,7 @@ test('`found` says which node it waits for', async t => {
   const line = await found.line(/^waiting/);
   assert.match(
     line,
-    new RegExp(`^waiting, up to 60 s: ${missing} is not waiting to be bootstrapped.* connection refused`),
+    new RegExp(`^waiting, up to 60s: ${missing} is not waiting to be bootstrapped.* connection refused`),
   );
   assert.doesNotMatch(node.child.stderr, /a client changes the cluster/);
 });
@@ -86,13 +83,13 @@ test('a setting that belongs to the server is refused with a hint', async t => {
 
 test('a file with SQL or CSV in the wrong place', async t => {
   const sql = await commandLine.run(['sql', '-s', '127.0.0.1:1', 'app.db', 'dump.sql']);
-  assert.match(sql.stderr, /^"dump\.sql" is the name of a file: write < dump\.sql to run it\n/);
+  assert.match(sql.stderr, /^"dump\.sql" looks like a file name: use < dump\.sql to run it\n/);
   const file = path.join(temporaryDirectory(t), 'people.csv');
   writeFileSync(file, 'id,name\n1,Ada\n');
   const { stderr } = await commandLine.run(['import', '-s', '127.0.0.1:1', 'app.db', file]);
   assert.match(
     stderr,
-    /not an SQLite database\n {2}hint: dqlite-node sql loads SQL from its standard input, and CSV with \.import/,
+    /not an SQLite database\n {2}hint: use "dqlite-node sql" to load an SQL script .* or a CSV file/,
   );
 });
 

@@ -37,6 +37,6 @@ test('a file is loaded into the stopped node of a program, and into the running 
   const beside = await dqliteNode(...command!.split(' '));
   assert.equal(beside.code, 0, beside.stderr);
   // The program could be one that has refused its file, and ends soon.
-  assert.match(beside.stderr, /^waiting up to 5 s for the program that uses .*\n$/);
+  assert.match(beside.stderr, /^waiting up to 5s for the application that is using .*\n$/);
   assert.equal(new Database(second, options).prepare('SELECT b FROM a').pluck().get(), 42);
 });

@@ -30,14 +30,17 @@ test('a node of three goes on alone with what it has, and nothing happens withou
   const refused = await dqliteNode('recover', '--dir', directory, '--member', MEMBER);
   assert.equal(refused.code, 1);
   assert.match(refused.stdout, /the log ends with entry 68 of term 3\./);
-  assert.match(refused.stdout, /Dropped: 3287592638544079449, 13186195581393062085\. They must never run again/);
-  assert.match(refused.stdout, /Lost: every transaction that is in no entry up to 68 of this directory/);
-  assert.match(refused.stderr, /there is no terminal to ask at; nothing was changed\n {2}hint: add --yes/);
+  assert.match(refused.stdout, /Removed: 3287592638544079449, 13186195581393062085\. Never start them again/);
+  assert.match(refused.stdout, /not in this directory \(entries up to 68\) will be lost/);
+  assert.match(
+    refused.stderr,
+    /cannot ask for confirmation without a terminal; nothing was changed\n {2}hint: add --yes/,
+  );
   assert.deepEqual(contents(directory), before);
 
   const done = await dqliteNode('recover', '--dir', directory, '--member', MEMBER, '--yes');
   assert.equal(done.code, 0, done.stderr);
-  assert.match(done.stdout, /Entry 69 of .* now says that these are the members\.\ncluster\.yaml were left/);
+  assert.match(done.stdout, /Wrote the new membership to .* as entry 69\.\nCheck the addresses in cluster\.yaml,/);
   const after = contents(directory);
   const added = [...after.keys()].filter(name => !before.has(name));
   assert.deepEqual(added, ['0000000000000069-0000000000000069', 'dqlite-lock']);
@@ -63,7 +66,7 @@ test('a directory without a log, and one that is damaged', async t => {
   const empty = temporaryDirectory(t);
   const nothing = await dqliteNode('recover', '--dir', empty, '--member', MEMBER, '--yes');
   assert.equal(nothing.code, 1);
-  assert.match(nothing.stderr, /holds no log of a cluster: there is nothing to recover/);
+  assert.match(nothing.stderr, /contains no Raft log: there is nothing to recover/);
   assert.deepEqual(readdirSync(empty), []);
   const damaged = copyOf(t, 'three-node-clean/node1');
   rmSync(path.join(damaged, '0000000000000001-0000000000000001'));
@@ -80,9 +83,7 @@ test('several members: the others get copies, and are started once with their id
   const stranger = await dqliteNode('recover', '--dir', directory, '--member', `5,${first},voter`, '--yes');
   assert.equal(stranger.code, 1);
   assert.ok(
-    stranger.stderr.includes(
-      `belongs to node 1, and no --member has this id\n  hint: name it: --member 1,${first},voter`,
-    ),
+    stranger.stderr.includes(`belongs to node 1, but no --member has that id\n  hint: add --member 1,${first},voter`),
   );
   const members = ['--member', `1,${first},standby`, '--member', `2,${address},voter`];
   const { code, stdout, stderr } = await dqliteNode('recover', '--dir', directory, ...members, '--yes');

@@ -15,7 +15,7 @@ function withoutChance(text: string, addresses: readonly string[]): string {
   const named = addresses.reduce((result, address, i) => result.replaceAll(address, `127.0.0.1:0000${i + 1}`), text);
   return named
     .replaceAll(/\b[0-9a-f]{32}\b/g, '<identity>')
-    .replaceAll(/\b\d+(\.\d+)? (s|min)\b/g, '<time>')
+    .replaceAll(/\b\d+(\.\d+)?[sm]\b/g, '<time>')
     .replaceAll(/\bterm \d+/g, 'term <n>');
 }
 

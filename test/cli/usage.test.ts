@@ -33,5 +33,5 @@ test('an old Node is told that it is', async t => {
   const args = ['--import', `data:text/javascript,${encodeURIComponent(pretence)}`, MAIN, '--help'];
   const { code, stdout, stderr } = await run(t, process.execPath, args);
   assert.deepEqual({ code, stdout }, { code: 1, stdout: '' });
-  assert.match(stderr, /^dqlite-node: this is Node 18\.20\.8, and 20\.19 or newer is needed/);
+  assert.match(stderr, /^dqlite-node: Node 20\.19 or newer is required, but this is Node 18\.20\.8/);
 });

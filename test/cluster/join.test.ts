@@ -37,7 +37,9 @@ test('three nodes with one list wait, are founded once, and each loses its disk 
       [0, ''],
     ],
   );
-  const founded = answers.filter(({ stdout }) => / has founded a cluster, and the other nodes .* join it/.test(stdout));
+  const founded = answers.filter(({ stdout }) =>
+    / bootstrapped a new cluster; the other nodes .* are joining it/.test(stdout),
+  );
   assert.equal(founded.length, 1, 'requests at the same time found one cluster');
   assert.equal(answers.filter(({ stdout }) => stdout.includes('nothing was changed')).length, 1);
   await cluster.voters(3);

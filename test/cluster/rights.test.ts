@@ -41,7 +41,10 @@ test('on the command line a client gets a key, rights, and loses them; its key s
   const sql = (file: string, text: string): Promise<string> => run(file, 'sql', 'app.db', text);
 
   assert.equal(await sql('shared.secret', 'CREATE TABLE t (a); INSERT INTO t VALUES (7); SELECT a FROM t'), '7\n');
-  assert.match(await run('shared.secret', 'cluster', 'rights'), /^Every client may do everything\./);
+  assert.match(
+    await run('shared.secret', 'cluster', 'rights'),
+    /^Permissions are not enforced: all clients have full access\./,
+  );
   assert.match(
     await run('reports.secret', 'cluster', 'rights', 'on'),
     /you would no longer be able to administer the cluster/,
@@ -54,7 +57,7 @@ test('on the command line a client gets a key, rights, and loses them; its key s
     await run('shared.secret', 'cluster', 'grant', 'http.token', 'write'),
     /^token:[0-9a-f]{64}\|\|\(all\)\|write$/m,
   );
-  assert.match(await run(secretFile, 'cluster', 'rights', 'on'), /^Clients may do what is granted to them\./m);
+  assert.match(await run(secretFile, 'cluster', 'rights', 'on'), /^Permissions are enforced\./m);
 
   assert.equal(await sql('reports.secret', 'SELECT a FROM t'), '7\n');
   assert.match(
@@ -70,7 +73,7 @@ test('on the command line a client gets a key, rights, and loses them; its key s
     /no right to administer the cluster\n.*cluster grant CLIENT admin$/m,
   );
   assert.match(await run('reports.secret', 'cluster', 'grant', 'reports.secret', 'admin'), /no right to administer/);
-  assert.match(await run('reports.secret', 'status'), /^rights +clients may do what is granted to them$/m);
+  assert.match(await run('reports.secret', 'status'), /^permissions +enforced$/m);
   const { warnings, news } = cluster.members[0]!;
   await until(
     () => warnings.some(line => /tried to change it shared 127\.0\.0\.1:\d+ has sent REMOVE/.test(line)),
@@ -97,16 +100,16 @@ test('on the command line a client gets a key, rights, and loses them; its key s
   );
   assert.match(
     await run(secretFile, 'cluster', 'grant', 'reports', 'read', 'app'),
-    /\|reports\|app\|read\n[^]*^there is no database "app" yet/m,
+    /\|reports\|app\|read\n[^]*^database "app" does not exist yet/m,
   );
   const again = await run(secretFile, 'cluster', 'grant', 'reports', 'read', 'app.db');
   assert.match(again, /\|reports\|app\.db\|read$/m);
-  assert.doesNotMatch(again, /there is no database/);
+  assert.doesNotMatch(again, /does not exist yet/);
   await cluster.admin.grant({ client: `key:${'0'.repeat(64)}`, name: 'reports', right: 'read' });
   assert.match(
     await run(secretFile, 'cluster', 'revoke', 'reports'),
     new RegExp(
-      `"reports" names several clients: key:0+, ${client}\n  hint: give the key of the one that you mean$`,
+      `"reports" matches several clients: key:0+, ${client}\n  hint: pass the key of the client you mean$`,
       'm',
     ),
   );
@@ -115,15 +118,24 @@ test('on the command line a client gets a key, rights, and loses them; its key s
   writeFileSync(sameName, 'another-token-for-http');
   assert.match(
     await run(secretFile, 'cluster', 'revoke', 'reports'),
-    /names several clients: token:\w+, key:\w+\n.*, or \.\/reports for the file$/m,
+    /matches several clients: token:\w+, key:\w+\n.*, or \.\/reports for the file$/m,
   );
   rmSync(sameName);
   assert.match(await run(secretFile, 'cluster', 'revoke', 'reports'), /^token:/);
   assert.match(await sql('renewed.secret', 'SELECT a FROM t'), /no right to read/);
   assert.match(await run(secretFile, 'cluster', 'revoke', 'reports.secret'), /does not have that permission/);
-  assert.match(await run(secretFile, 'cluster', 'grant', secretFile, 'read'), /its owner always has all rights/);
-  assert.match(await run(secretFile, 'cluster', 'grant', 'nobody', 'read'), /"nobody" names no client/);
-  assert.match(await run(secretFile, 'cluster', 'rights', 'off'), /^Every client may do everything\./m);
+  assert.match(
+    await run(secretFile, 'cluster', 'grant', secretFile, 'read'),
+    /is the cluster secret, which always gives full access/,
+  );
+  assert.match(
+    await run(secretFile, 'cluster', 'grant', 'nobody', 'read'),
+    /"nobody" is neither a known client nor a file/,
+  );
+  assert.match(
+    await run(secretFile, 'cluster', 'rights', 'off'),
+    /^Permissions are not enforced: all clients have full access\./m,
+  );
   assert.equal(await sql('shared.secret', 'SELECT a FROM t'), '7\n');
 });
 

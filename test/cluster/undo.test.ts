@@ -163,8 +163,8 @@ test('restores a table with its indexes, triggers, views, counter and statistics
     "CREATE INDEX newer ON guest (id, name); INSERT INTO guest (name) VALUES ('Alan'); PRAGMA user_version = 2",
   );
   assert.deepEqual(await scene.undo({ tables: ['guest'] }), [
-    'the index newer of guest is newer than the restore point, and stays',
-    'the AUTOINCREMENT counter of guest stays at 3, so that no key is given out twice',
+    'the index newer of guest is newer than the restore point and is kept',
+    'the AUTOINCREMENT counter of guest stays at 3, so that no key is reused',
     'user_version stays at 2; it was 0',
   ]);
 });
@@ -294,7 +294,7 @@ test('names rows that a cascade has deleted or changed', async () => {
     "line has lost 1 row that referred to invoice (restore line too): invoice 7, item 'tea'",
   ]);
   assert.deepEqual(await (await play(shop(undefined, '', 'SET NULL'), DELETE)).undo({ tables: ['customer'] }), [
-    'invoice has another foreign key in 1 row that referred to customer (restore invoice too): id 7',
+    'invoice has a different foreign key in 1 row that referred to customer (restore invoice too): id 7',
   ]);
 });
 

@@ -128,7 +128,7 @@ describe('members in Go and of ours', { concurrency: true }, () => {
     await assert.rejects(administer({ servers: [ours], tls: CERTIFIED }).enforceRights(true), reason);
     const options = ['-s', ours, ...tls.slice(0, 6)];
     const { stdout } = await run(t, process.execPath, [MAIN, 'status', ...options]);
-    assert.match(stdout, new RegExp(`^rights +none: ${reason.source}`, 'm'));
+    assert.match(stdout, new RegExp(`^permissions +unavailable: ${reason.source}`, 'm'));
   });
   test('over TLS, a Go program joins and leads', t => play(t, 'tls', ['ours', 'go', 'ours']));
   test('over TLS, a node of ours joins Go programs and leads', t => play(t, 'tls', ['go', 'ours', 'go']));

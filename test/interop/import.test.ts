@@ -69,7 +69,10 @@ for (const kind of ['ours', 'theirs'] as const) {
     await sqlite3(t, source, SOURCE_SQL);
     const before = readFileSync(source);
     const printed = ok(await dqliteNode(t, 'import', '-s', address, 'x.db', source));
-    assert.match(printed, /^x\.db: 11 tables with \d+ rows imported from .*\nnote: pages have 4096 bytes, not 1024\n$/);
+    assert.match(
+      printed,
+      /^x\.db: 11 tables with \d+ rows imported from .*\nnote: the page size changes from 1024 to 4096 bytes\n$/,
+    );
     assert.ok(readFileSync(source).equals(before), 'the source is only read');
     const target = path.join(folder, 'target.db');
     ok(await dqliteNode(t, 'export', '-s', address, 'x.db', target));
@@ -87,7 +90,7 @@ for (const kind of ['ours', 'theirs'] as const) {
 
     const refused = await dqliteNode(t, 'import', '-s', address, 'x.db', source);
     assert.equal(refused.code, 1);
-    assert.match(refused.stderr, /the database is not empty, it has .*; nothing was imported\n {2}hint: .*--add/);
+    assert.match(refused.stderr, /the database is not empty: it contains .*; nothing was imported\n {2}hint: .*--add/);
     const clash = await dqliteNode(t, 'import', '-s', address, 'x.db', source, '--add');
     assert.equal(clash.code, 1);
     assert.match(clash.stderr, /"a": table a already exists; nothing was imported/);
@@ -159,7 +162,7 @@ test('a file of more than one transaction by SQL; interrupted it leaves nothing,
   const interrupted = await begin();
   interrupted.signal('SIGINT');
   assert.equal((await interrupted.end(10_000)).code, 1);
-  assert.match(interrupted.stderr, /^dqlite-node: interrupted; what was imported so far has been removed\n$/);
+  assert.match(interrupted.stderr, /^dqlite-node: interrupted; the partially imported data was removed\n$/);
   assert.deepEqual(await client.values('SELECT count(*) FROM sqlite_schema'), [[0n]]);
   assert.deepEqual(await client.values('PRAGMA page_count'), [[1n]], 'its room is free for other databases');
 
@@ -168,7 +171,10 @@ test('a file of more than one transaction by SQL; interrupted it leaves nothing,
   await killed.end(10_000);
   const refused = await dqliteNode(t, 'import', '-s', address, 'x.db', source);
   assert.equal(refused.code, 1);
-  assert.match(refused.stderr, /an import of source\.db into the database was not finished.*\n {2}hint: add --restart/);
+  assert.match(
+    refused.stderr,
+    /an earlier import of source\.db into this database did not finish.*\n {2}hint: add --restart/,
+  );
   ok(await dqliteNode(t, 'import', '-s', address, 'x.db', source, '--restart'));
   const target = path.join(folder, 'target.db');
   ok(await dqliteNode(t, 'export', '-s', address, 'x.db', target));
@@ -201,7 +207,7 @@ test('a server that goes away in the middle and comes back: what was loaded is r
   await node.kill();
   const again = await serve(t, { directory, address });
   assert.equal((await child.end(20_000)).code, 1);
-  assert.match(child.stderr, /what was imported so far has been removed/);
+  assert.match(child.stderr, /the partially imported data was removed/);
   const check = await Connection.open(address, 'x.db');
   assert.deepEqual(await check.values('SELECT name FROM sqlite_schema'), []);
   await again.stop();
@@ -214,7 +220,7 @@ test('what cannot be imported is refused before anything is written', async t =>
   const refusals: readonly (readonly [sql: string, message: RegExp])[] = [
     ["PRAGMA encoding = 'UTF-16be'; CREATE TABLE t (v);", /encoded in UTF-16.*\n {2}hint: make a UTF-8 copy first/],
     ["CREATE VIRTUAL TABLE c USING fts5 (v, content = '');", /"c" is contentless/],
-    ['CREATE VIRTUAL TABLE c USING fts4 (v);', /"c" is of the module fts4\n {2}hint: only fts5, rtree/],
+    ['CREATE VIRTUAL TABLE c USING fts4 (v);', /"c" uses the unsupported module fts4\n {2}hint: only fts5, rtree/],
   ];
   for (const [position, [sql, message]] of refusals.entries()) {
     const source = `${file}${position}`;

@@ -10,6 +10,7 @@ import { MAIN } from '../support/paths.ts';
 import { CNode, FOUNDER_ID, needPrograms } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
 import { SqlDesk } from '../support/cli/sql-desk.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 import { playTranscript } from '../support/cli/transcript.ts';
@@ -38,8 +39,8 @@ class Terminal {
   readonly #child: Child;
   #seen = 0;
 
-  constructor(scope: Scope, address: string, history: string) {
-    const command = [process.execPath, MAIN, 'sql', '-s', address, 'x.db'].join(' ');
+  constructor(scope: Scope, address: string, history: string, name = 'sql', rest = '') {
+    const command = [process.execPath, MAIN, name, '-s', address, 'x.db', rest].join(' ');
     this.#child = new Child(scope, 'script', ['-qefc', command, '/dev/null'], {
       env: { ...process.env, TERM: 'xterm', DQLITE_NODE_HISTORY: history },
     });
@@ -58,8 +59,8 @@ class Terminal {
     this.#seen = this.#child.stdout.indexOf(text, this.#seen) + text.length;
   }
 
-  async ends(): Promise<void> {
-    assert.deepEqual(await this.#child.end(10_000), { code: 0, signal: null });
+  async ends(code = 0): Promise<void> {
+    assert.deepEqual(await this.#child.end(10_000), { code, signal: null });
   }
 }
 
@@ -69,7 +70,7 @@ test('at a terminal: prompts, a statement of two lines, Ctrl-C, history, Ctrl-D'
   const node = await serve(t, { directory, id: FOUNDER_ID, address });
   const history = path.join(temporaryDirectory(t), 'history');
   const first = new Terminal(t, address, history);
-  await first.sees('.help tells the commands');
+  await first.sees('enter .help for a list of commands');
   await first.sees('dqlite> ');
   first.type("SELECT 'one',\r");
   await first.sees('...> ');
@@ -128,4 +129,32 @@ test('at a terminal: prompts, a statement of two lines, Ctrl-C, history, Ctrl-D'
   await second.sees('dqlite> ');
   second.type('.quit\r');
   await second.ends();
+});
+
+test('at a terminal: SQL in an argument reports changed rows, and prompts accept y', async t => {
+  const address = `127.0.0.1:${await freePort()}`;
+  await serve(t, { directory: temporaryDirectory(t), id: FOUNDER_ID, address });
+  const history = path.join(temporaryDirectory(t), 'history');
+  const sql = '"CREATE TABLE t (a); INSERT INTO t VALUES (1), (2); INSERT INTO t VALUES (3)"';
+  const writing = new Terminal(t, address, history, 'sql', sql);
+  await writing.sees('(2 rows changed)');
+  await writing.sees('(1 row changed)');
+  await writing.ends();
+  for (const keys of ['\r', 'yep\r', '\x04', '\x03', 'y\r']) {
+    const deleting = new Terminal(t, address, history, 'delete');
+    await deleting.sees('Continue? [y/N]');
+    deleting.type(keys);
+    await deleting.sees(keys === 'y\r' ? 'Deleted x.db.' : 'Nothing was changed.');
+    await deleting.ends(keys === 'y\r' ? 0 : 1);
+  }
+});
+
+test('delete fails on a C node that ignores the pragma', async t => {
+  const { dqliteNode } = new CommandLine(t);
+  const address = `127.0.0.1:${await freePort()}`;
+  await CNode.start(t, temporaryDirectory(t), address);
+  await dqliteNode('sql', '-s', address, 'x.db', 'CREATE TABLE t (a)');
+  const { code, stdout, stderr } = await dqliteNode('delete', '-s', address, 'x.db', '--yes');
+  assert.deepEqual([code, stdout], [1, '']);
+  assert.match(stderr, /x\.db was not deleted: the leader does not support deleting databases/);
 });

@@ -68,7 +68,7 @@ test('no instance begins with an empty database beside the file of another machi
   await next.line(/waits up to 60 s: app.db has to be loaded from /);
   const load = new Child(t, process.execPath, [path.join(ROOT, 'dist/src/cli/main.js'), ...words!.split(' ')]);
   // Otherwise the import would use the node of a program that ends.
-  await load.line(/^waiting up to 5 s for the program that uses /);
+  await load.line(/^waiting up to 5s for the application that is using /);
   refused.input('');
   assert.equal((await load.end()).code, 0, load.stderr);
   await next.line(/^serves$/);

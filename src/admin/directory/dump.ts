@@ -40,7 +40,7 @@ export async function dumpDatabase({ host, directory, database, path, ...options
       if (image === undefined) {
         const names = [...engine.databases.keys()].map(key => `"${decodeUtf8(keyBytes(key))}"`);
         throw new DqliteError('CONFIGURATION', `${directory} has no database "${database}"`, {
-          hint: names.length === 0 ? 'it has no databases' : `it has ${names.join(', ')}`,
+          hint: names.length === 0 ? 'it has no databases' : `available databases: ${names.join(', ')}`,
         });
       }
       await writeOutput(output, image.plainPages(), written => options.onProgress('writing', written, image.size));

@@ -33,8 +33,8 @@ export async function inspectRecoverable(host: Host, directory: string): Promise
   } finally {
     await log.close();
   }
-  throw new DqliteError('CONFIGURATION', `${directory} holds no log of a cluster: there is nothing to recover`, {
-    hint: 'name the data directory of a node that was a member',
+  throw new DqliteError('CONFIGURATION', `${directory} contains no Raft log: there is nothing to recover`, {
+    hint: 'specify the data directory of a former cluster member',
   });
 }
 

@@ -19,7 +19,7 @@ function linesOf(
   const source =
     origin?.kind === 'restored' ? `restored from ${shortId(origin.cluster)} at entry ${origin.entry}` : origin?.kind;
   return [
-    `cluster ${cluster}${isFirst && extent !== undefined ? ' (written last)' : ''}`,
+    `cluster ${cluster}${isFirst && extent !== undefined ? ' (most recent)' : ''}`,
     extent === undefined
       ? '  no entries'
       : `  entries ${extent.first} to ${extent.last}, from ${from} to ${to}, about ${bytesText(approximateBytes)}`,

@@ -50,7 +50,7 @@ export async function openArchive({ host, place, cluster, secrets, restoredFrom 
     const clusters = (await listClusters(objects)).filter(one => found.includes(one.cluster));
     const message = `${objects.name} has archives of several clusters:\n${clusterListText(clusters)}`;
     throw new DqliteError('CONFIGURATION', message, {
-      hint: `name one of them. For the one that was written last: --cluster ${shortId(clusters[0]!.cluster)}`,
+      hint: `choose one; the most recent is --cluster ${shortId(clusters[0]!.cluster)}`,
     });
   }
   return Archive.open(objects, id, secrets, host.clock);
@@ -102,8 +102,8 @@ export function imageOf(engine: Engine, database: string): DatabaseImage {
   const image = engine.image(bytesKey(encodeUtf8(database)), NODE);
   if (image !== undefined) return image;
   const names = databaseNames(engine);
-  throw new DqliteError('CONFIGURATION', `there was no database "${database}" then`, {
-    hint: names.length === 0 ? 'there was none at all' : `these were there: ${names.join(', ')}`,
+  throw new DqliteError('CONFIGURATION', `database "${database}" did not exist at the restore point`, {
+    hint: names.length === 0 ? 'the cluster had no databases' : `available databases: ${names.join(', ')}`,
   });
 }
 

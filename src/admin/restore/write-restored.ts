@@ -66,7 +66,7 @@ export async function checkDirectory({ files }: Host, directory: string): Promis
 }
 
 const hasDataAlready = (directory: string): DqliteError =>
-  new DqliteError('CONFIGURATION', `${directory} has data already`, { hint: 'name an empty directory' });
+  new DqliteError('CONFIGURATION', `${directory} already contains data`, { hint: 'specify an empty directory' });
 
 /**
  * Writes a data directory whose node is the only member of a new cluster. No node starts in it until `writeIdentity`

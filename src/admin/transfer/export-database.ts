@@ -32,7 +32,7 @@ export async function exportDatabase({ host, servers, database, path, ...options
   const noDatabase = async (): Promise<DqliteError> =>
     (await absentDatabase(access.cluster, database)) ??
     new DqliteError('CONFIGURATION', `the cluster has no database "${database}"`, {
-      hint: 'names are compared letter by letter',
+      hint: 'database names are case-sensitive',
     });
   try {
     const dump = await begin(connection, database, noDatabase);
@@ -76,14 +76,14 @@ async function write(dump: Dump, file: OutputFile, onProgress: ExportOptions['on
   const overlay = log.length === 0 ? undefined : readWal(inMemory(log));
   const pageCount = overlay?.pageCount ?? mainSize / PAGE_SIZE;
   if (!Number.isInteger(mainSize / PAGE_SIZE) || (overlay !== undefined && overlay.pageSize !== PAGE_SIZE)) {
-    throw new DqliteError('PROTOCOL', `what the server sent is not a database: ${mainSize} bytes`);
+    throw new DqliteError('PROTOCOL', `the server sent an invalid database file of ${mainSize} bytes`);
   }
   if (pageCount === 0) return 0;
   for (let page = 1; page <= pageCount; page++) {
     const place = overlay?.pages.get(page);
     if (place === undefined) {
       if (page * PAGE_SIZE <= mainSize) continue;
-      throw new DqliteError('PROTOCOL', `page ${page} is missing in what the server sent`);
+      throw new DqliteError('PROTOCOL', `page ${page} is missing from the server's response`);
     }
     const content = log.subarray(place, place + PAGE_SIZE);
     if (page === 1) first = content;

@@ -70,7 +70,7 @@ const BUSY_RETRY_MS = 20;
 const LEADER_MS = 10_000;
 const LEADER_RETRY_MS = 100;
 const NOTHING_CHANGED = 'nothing was imported';
-const OUTCOME_UNKNOWN = 'it is not known whether the import took effect';
+const OUTCOME_UNKNOWN = 'the outcome of the import is unknown';
 
 /** Rejects with DqliteError. Its message describes the state of the database. */
 export async function importDatabase(options: ImportOptions): Promise<Imported> {
@@ -149,11 +149,11 @@ class ImportRun {
 
   #cannotReplace(): DqliteError {
     const { source } = this.#options;
-    const message = `the file has ${source.size} bytes, and SQL can replace at most ${ONE_TRANSACTION_BYTES} in one transaction`;
+    const message = `the file has ${source.size} bytes, but an import through SQL can replace at most ${ONE_TRANSACTION_BYTES} in one transaction`;
     const conversion = 'PRAGMA journal_mode=DELETE; PRAGMA auto_vacuum=0; PRAGMA page_size=4096; VACUUM';
     const hint = isSendable(source)
-      ? 'the leader accepts no files: upgrade it, or import the file under a new name'
-      : `convert a copy of the file, which is then replaced without SQL: sqlite3 copy.db "${conversion}"`;
+      ? 'the leader does not support file uploads: upgrade it, or import the file under a new name'
+      : `convert a copy of the file so that it can be uploaded directly: sqlite3 copy.db "${conversion}"`;
     return new DqliteError('LIMIT', `${message}; ${NOTHING_CHANGED}`, { hint });
   }
 
@@ -262,14 +262,18 @@ class ImportRun {
     const names = (await this.server.rows(sql)).map(([name]) => String(name));
     if (names.includes(MARKER)) {
       const [row] = await this.server.rows(`SELECT file FROM ${quoted(MARKER)}`);
-      throw new DqliteError('CONFIGURATION', `an import of ${String(row?.[0])} into the database was not finished`, {
-        hint: 'add --restart to remove what it has loaded and begin again',
-      });
+      throw new DqliteError(
+        'CONFIGURATION',
+        `an earlier import of ${String(row?.[0])} into this database did not finish`,
+        {
+          hint: 'add --restart to delete the partial data and start again',
+        },
+      );
     }
     if (names.length === 0 || this.#options.add) return;
     const some = names.slice(0, 3).join(', ') + (names.length > 3 ? ', ...' : '');
-    throw new DqliteError('CONFIGURATION', `the database is not empty, it has ${some}`, {
-      hint: 'choose another database, or add --replace to replace all that is there, or --add to import beside it',
+    throw new DqliteError('CONFIGURATION', `the database is not empty: it contains ${some}`, {
+      hint: 'choose another database, or use --replace to overwrite this one or --add to add to it',
     });
   }
 
@@ -291,11 +295,11 @@ class ImportRun {
     }
     try {
       await this.#removeMade();
-      return withState(error, 'what was imported so far has been removed');
+      return withState(error, 'the partially imported data was removed');
     } catch (second) {
       const what = this.#isMarked
-        ? 'what was imported so far is still there: import again with --restart'
-        : `what was imported so far is still there: ${this.#made.map(({ name }) => name).join(', ')}`;
+        ? 'the partially imported data remains: import again with --restart'
+        : `the partially imported data remains: ${this.#made.map(({ name }) => name).join(', ')}`;
       return withState(error, `${what} (removing it failed: ${messageOf(second)})`);
     }
   }

@@ -72,7 +72,7 @@ export function planImport(source: SourceDatabase): ImportPlan {
       if (name === 'sqlite_sequence') ownTables.push({ copy: ownCopy(name, ['name', 'seq']) });
       else if (name === 'sqlite_stat1') {
         ownTables.push({ make: 'ANALYZE sqlite_schema', copy: ownCopy(name, ['tbl', 'idx', 'stat']) });
-      } else notes.push(`${name} is not carried over; run ANALYZE if queries need it`);
+      } else notes.push(`${name} is not imported; run ANALYZE if queries need it`);
     } else if (kind?.kind === 'virtual') {
       tables.push({ type, name, sql, isVirtual: true, copies: virtualCopies(source, name, sql) });
     } else if (kind?.kind !== 'shadow') {
@@ -82,8 +82,8 @@ export function planImport(source: SourceDatabase): ImportPlan {
   }
   const number = (pragma: string): string => source.texts(`PRAGMA ${pragma}`)[0]?.[0] ?? '0';
   const pageSize = number('page_size');
-  if (pageSize !== '4096') notes.push(`pages have 4096 bytes, not ${pageSize}`);
-  if (number('auto_vacuum') !== '0') notes.push('auto_vacuum is not carried over');
+  if (pageSize !== '4096') notes.push(`the page size changes from ${pageSize} to 4096 bytes`);
+  if (number('auto_vacuum') !== '0') notes.push('auto_vacuum is not imported');
   return {
     tables,
     indexes: objects.filter(({ type }) => type === 'index'),
@@ -102,7 +102,7 @@ function schemaObjects(source: SourceDatabase): SchemaObject[] {
   const sql = 'SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid';
   return source.texts(sql).map(([type, name, text]) => {
     if (type !== 'table' && type !== 'index' && type !== 'view' && type !== 'trigger') {
-      throw new DqliteError('DAMAGED', `the schema of the file has "${name}" of type "${type}"`);
+      throw new DqliteError('DAMAGED', `the file's schema contains "${name}" of unknown type "${type}"`);
     }
     return { type, name: name!, sql: text! };
   });
@@ -112,7 +112,7 @@ function refuseUnknownModules(objects: readonly SchemaObject[]): void {
   for (const { name, sql } of objects) {
     const module = moduleOf(sql);
     if (module === undefined || Object.hasOwn(COPYABLE_MODULES, module)) continue;
-    throw new DqliteError('UNSUPPORTED', `the virtual table "${name}" is of the module ${module}`, {
+    throw new DqliteError('UNSUPPORTED', `the virtual table "${name}" uses the unsupported module ${module}`, {
       hint: `only ${Object.keys(COPYABLE_MODULES).join(', ')} can be imported: drop the table in a copy of the file first`,
     });
   }
@@ -143,9 +143,13 @@ function virtualCopies(source: SourceDatabase, table: string, sql: string): RowC
   const columns = columnsOf(source, table).map(quoted);
   if (moduleOf(sql) !== 'fts5') return [copyOf(table, columns)];
   if (isContentless(sql)) {
-    throw new DqliteError('UNSUPPORTED', `the FTS5 table "${table}" is contentless: its text is nowhere in the file`, {
-      hint: 'drop it in a copy of the file first, and fill a new one after the import',
-    });
+    throw new DqliteError(
+      'UNSUPPORTED',
+      `the FTS5 table "${table}" is contentless: the file does not contain its text`,
+      {
+        hint: 'drop it in a copy of the file first, and rebuild it after the import',
+      },
+    );
   }
   const config = quoted(`${table}_config`);
   return [

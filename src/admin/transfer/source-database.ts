@@ -157,7 +157,7 @@ export class SourceDatabase {
     const sqliteCode = this.#exports.sqlite3_extended_errcode(this.#pointer);
     return new DqliteError('DAMAGED', `the file cannot be read: ${message} (${what})`, {
       sqliteCode,
-      hint: "sqlite3's `PRAGMA integrity_check` and `.recover` tell more",
+      hint: 'check the file with PRAGMA integrity_check in sqlite3, or repair it with .recover',
     });
   }
 }
@@ -198,15 +198,19 @@ class VirtualFile {
       throw new DqliteError('UNSUPPORTED', 'the file is not an SQLite database', {
         hint: header.subarray(0, size).some(byte => byte < 9)
           ? 'encrypted databases cannot be imported either'
-          : 'dqlite-node sql loads SQL from its standard input, and CSV with .import',
+          : 'use "dqlite-node sql" to load an SQL script (from standard input) or a CSV file (with .import)',
       });
     }
     const stated = (header[16]! << 8) | header[17]!;
     this.pageSize = !isDatabase ? overlay!.pageSize : stated === 1 ? 65536 : stated;
     if (overlay !== undefined && overlay.pageSize !== this.pageSize) {
-      throw new DqliteError('DAMAGED', `pages of ${this.pageSize} bytes, but of ${overlay.pageSize} in the -wal file`, {
-        hint: 'the -wal file belongs to another database: remove it if that is so',
-      });
+      throw new DqliteError(
+        'DAMAGED',
+        `the page size is ${this.pageSize} bytes in the database, but ${overlay.pageSize} in its -wal file`,
+        {
+          hint: 'remove the -wal file if it belongs to another database',
+        },
+      );
     }
     this.#overlay = overlay;
     this.#checkEncoding(isDatabase ? header : undefined);
@@ -220,7 +224,7 @@ class VirtualFile {
     if (place !== undefined) this.#wal!.read(header, place);
     else if (mainHeader !== undefined) header.set(mainHeader);
     if (header[ENCODING_OFFSET + 3]! < 2) return;
-    throw new DqliteError('UNSUPPORTED', 'the database is encoded in UTF-16, and dqlite stores UTF-8', {
+    throw new DqliteError('UNSUPPORTED', 'the database is encoded in UTF-16, but dqlite supports only UTF-8', {
       hint: 'make a UTF-8 copy first: sqlite3 old.db .dump | sqlite3 new.db',
     });
   }

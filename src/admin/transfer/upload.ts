@@ -67,7 +67,7 @@ async function send(
   let sent: Promise<unknown> = Promise.resolve();
   for (let offset = 0; offset < size; offset += UPLOAD_PIECE_BYTES) {
     const content = new Uint8Array(Math.min(UPLOAD_PIECE_BYTES, size - offset));
-    if (!source.read(content, offset)) throw new DqliteError('DAMAGED', 'the file ends early');
+    if (!source.read(content, offset)) throw new DqliteError('DAMAGED', 'the file is truncated');
     await sent;
     if (isStopped()) throw new DqliteError('CLOSED', 'interrupted');
     const isLast = offset + content.length === size;

@@ -74,7 +74,7 @@ async function createIndexes(server: Server, { scope, notes }: Plan, options: Ap
     } catch (error) {
       if (!options.missing || !(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE')
         throw error;
-      notes.push(`the index ${index.name} is not restored, because newer rows violate it: ${messageOf(error)}`);
+      notes.push(`the index ${index.name} is not restored because newer rows violate it: ${messageOf(error)}`);
     }
     options.onIndex(undefined);
   }

@@ -133,7 +133,7 @@ export async function cascadeNotes(
           parents.add(child.owner);
         }
         const advice = missing ? `restore ${child.name} without the option missing` : `restore ${child.name} too`;
-        await report(updated, 'another foreign key in', advice);
+        await report(updated, 'a different foreign key in', advice);
       }
     }
   }

@@ -15,10 +15,10 @@ interface TableRows {
   readonly children: Map<RowId, [TableRows, RowId][]>;
 }
 
-const TAKEN = 'their keys or UNIQUE values are taken';
+const TAKEN = 'their keys or UNIQUE values are already in use';
 const withoutParent = (parent: string): string => `their parent rows in ${parent} are missing`;
 const withOtherParent = (parent: string): string =>
-  `their parent rows in ${parent} have changed, and may be other rows with reused keys (if not, use the option trustKeys)`;
+  `their parent rows in ${parent} have changed and may be different rows with reused keys (if not, use the option trustKeys)`;
 
 export class MissingRows {
   readonly #comparison: Comparison;
@@ -59,7 +59,7 @@ export class MissingRows {
     for (const { table, leftOut } of this.#tables.values()) {
       for (const [reason, ids] of leftOut) {
         const names = await nameRows(this.#comparison.past.reader, table, ids);
-        notes.push(`${table.name}: rows that are not restored, because ${reason}: ${names}`);
+        notes.push(`${table.name}: some rows are skipped because ${reason}: ${names}`);
       }
     }
     return notes;

@@ -70,7 +70,7 @@ function triggerNotes({ result }: Scope, changed: ReadonlySet<string>, named: Re
       return table.kind === 'ordinary' || !result.sources(table).includes(owner);
     };
     const targets = result.triggerTargets(owner).filter(isLeft);
-    return targets.map(target => `the triggers of ${owner} do not run, so ${target} stays as it is`);
+    return targets.map(target => `the triggers of ${owner} do not run, so ${target} is not changed`);
   });
 }
 
@@ -91,7 +91,7 @@ async function planCounters(
     const wanted = keepsCounter ? after : before;
     if (wanted !== after || (created.has(table) && wanted !== undefined)) sequences.set(table, wanted);
     if (keepsCounter && options.missing !== true) {
-      notes.push(`the AUTOINCREMENT counter of ${table.name} stays at ${after}, so that no key is given out twice`);
+      notes.push(`the AUTOINCREMENT counter of ${table.name} stays at ${after}, so that no key is reused`);
     }
   }
   const differing = PRAGMAS.filter(name => then.pragmas[name] !== now.pragmas[name]);

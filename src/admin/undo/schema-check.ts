@@ -44,7 +44,7 @@ export class SchemaCheck {
       if (failure === undefined) continue;
       broken.add(object);
       const isBack = created.has(object) && ![...dropped].some(({ owner }) => owner === object.owner);
-      const hint = 'restore or drop the objects that this names too. The option force skips this check';
+      const hint = 'also restore or drop the objects named in this error. The option force skips this check';
       // An object that was missing is better than none, even if it lacks something that it uses.
       if (isBack) notes.push(`${what} will fail: ${failure}`);
       else objections.push(new DqliteError('CONFIGURATION', `${what} would fail: ${failure}`, { hint }));

@@ -80,7 +80,7 @@ function objectNamed(past: Schema, name: string): SchemaObject {
   if (object !== undefined) return object;
   const names = past.tables.map(table => table.name);
   const list = names.slice(0, NAMED_TABLES).join(', ') + (names.length > NAMED_TABLES ? ', ...' : '');
-  throw new DqliteError('CONFIGURATION', `there was no table "${name}" at the restore point`, {
+  throw new DqliteError('CONFIGURATION', `table "${name}" did not exist at the restore point`, {
     hint: names.length === 0 ? 'the database had no tables: choose another restore point' : `its tables were: ${list}`,
   });
 }
@@ -113,16 +113,20 @@ function checkName(object: SchemaObject, now: SchemaObject, present: Schema): vo
   if (now.type === object.type && now.owner === object.owner) return;
   const { type, name } = object;
   if (now.type !== type) {
-    throw new DqliteError('CONFIGURATION', `cannot restore the ${type} ${name}: a ${now.type} has this name now`, {
-      hint: `drop or rename the ${now.type} ${now.name} first, or restore the whole database`,
-    });
+    throw new DqliteError(
+      'CONFIGURATION',
+      `cannot restore the ${type} ${name}: its name is now used by the ${now.type} ${now.name}`,
+      {
+        hint: `drop or rename the ${now.type} ${now.name} first, or restore the whole database`,
+      },
+    );
   }
   const other = present.named(now.owner)!.name;
   const rename = `if the table was renamed, rename it back: ALTER TABLE ${quoted(other)} RENAME TO ${quoted(object.owner)}`;
   const drop = `DROP ${type.toUpperCase()} ${quoted(name)}`;
   throw new DqliteError(
     'CONFIGURATION',
-    `cannot restore ${object.owner}: its ${type} ${name} belongs to ${other} now`,
+    `cannot restore ${object.owner}: its ${type} ${name} now belongs to ${other}`,
     {
       hint:
         present.named(object.owner) === undefined
@@ -133,9 +137,9 @@ function checkName(object: SchemaObject, now: SchemaObject, present: Schema): vo
 }
 
 function changedDefinition({ name, key }: Table): DqliteError {
-  const reason = key.length === 0 ? 'has no accessible rowid' : 'has another definition now';
-  return new DqliteError('CONFIGURATION', `${name} ${reason}, so single rows cannot be restored`, {
-    hint: 'copy the database of the restore point to another name (dqlite-node fork), and take the rows from there',
+  const reason = key.length === 0 ? 'has no accessible rowid' : 'has a different definition now';
+  return new DqliteError('CONFIGURATION', `${name} ${reason}, so individual rows cannot be restored`, {
+    hint: 'copy the database at the restore point with "dqlite-node fork", and take the rows from the copy',
   });
 }
 
@@ -170,14 +174,16 @@ function remainingDifferences({ named, result }: Changes, covered: ReadonlySet<S
   const notes = past.objects.filter(isRelated).flatMap(object => {
     const { type, name } = object;
     const after = result.counterpart(object);
-    if (after === undefined) return [`the ${type} ${name} is missing too, and is not restored`];
-    return isSameDefinition(object, after) ? [] : [`the ${type} ${name} has another definition now, and keeps it`];
+    if (after === undefined) return [`the ${type} ${name} is also missing and is not restored`];
+    return isSameDefinition(object, after)
+      ? []
+      : [`the ${type} ${name} has a different definition now and is not changed`];
   });
   const newer = result.objects.filter(object => isNamed(object.owner) && past.counterpart(object) === undefined);
   return [
     ...notes,
     ...newer.map(
-      ({ type, name, owner }) => `the ${type} ${name} of ${owner} is newer than the restore point, and stays`,
+      ({ type, name, owner }) => `the ${type} ${name} of ${owner} is newer than the restore point and is kept`,
     ),
   ];
 }

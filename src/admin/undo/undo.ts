@@ -83,7 +83,7 @@ function checkUndoOptions({ tables, missing }: UndoOptions): void {
     throw new DqliteError('USAGE', 'tables must be an array of names');
   }
   if (missing === true && tables === undefined) {
-    throw new DqliteError('USAGE', 'missing needs tables: name those that lack rows');
+    throw new DqliteError('USAGE', '"missing" requires "tables": list the tables with missing rows');
   }
 }
 
@@ -100,7 +100,7 @@ function refusalOf({ objections }: Plan, { force }: UndoOptions): DqliteError | 
 }
 
 async function notesOf(plan: Plan, { force }: UndoOptions): Promise<string[]> {
-  const forced = force === true ? plan.objections.map(({ message }) => `forced, although ${message}`) : [];
+  const forced = force === true ? plan.objections.map(({ message }) => `forced even though ${message}`) : [];
   return [...(await plan.missingRows.notes()), ...plan.notes, ...forced];
 }
 
@@ -142,17 +142,17 @@ function constraintHint(error: unknown, { scope, comparison }: Plan): string | u
   const newer = scope.result.objects.filter(
     object => object.type === 'index' && scope.named.has(past.named(object.owner)!) && !past.counterpart(object),
   );
-  if (newer.length === 0) return 'remove the duplicates, or restore the table of the index';
+  if (newer.length === 0) return 'remove the duplicates, or restore the indexed table';
   return `the restored rows violate a newer index: drop ${newer.map(({ name }) => name).join(' or ')}, or use the option missing`;
 }
 
 function withOutcome(error: unknown, committed: false | 'unknown', hint?: string): unknown {
   if (!(error instanceof DqliteError)) return error;
   const { code, message, sqliteCode } = error;
-  const outcome = committed === false ? 'nothing was changed' : 'it is not known whether the undo took effect';
+  const outcome = committed === false ? 'nothing was changed' : 'the outcome of the undo is unknown';
   return new DqliteError(code, `${message}; ${outcome}`, {
     ...{ cause: error, committed, ...(sqliteCode === undefined ? {} : { sqliteCode }) },
-    hint: committed === false ? (hint ?? error.hint) : 'run it again: it shows what still differs',
+    hint: committed === false ? (hint ?? error.hint) : 'run the undo again to see what still differs',
   });
 }
 

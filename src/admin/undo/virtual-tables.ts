@@ -138,7 +138,7 @@ class Index {
     if (!this.#isAsThen) return undefined;
     if (await this.#areSourcesUnchanged()) return 'complete';
     // Its missing rows may be those of rows that were deleted or edited on purpose.
-    if (this.#isNamed) this.notes.push(`${name} follows tables that have changed: ${advice}`);
+    if (this.#isNamed) this.notes.push(`${name} indexes tables that have changed: ${advice}`);
     return undefined;
   }
 
@@ -169,7 +169,7 @@ class Index {
     const { result } = this.#scope;
     const trigger = result.feeders(this.#table).find(feeder => needsOtherStatements(result, this.#table, feeder));
     if (trigger === undefined) return 'replay';
-    return this.#objection(`its trigger ${trigger.name} depends on other writes, which undo does not repeat`);
+    return this.#objection(`its trigger ${trigger.name} depends on other writes, which undo does not replay`);
   }
 
   async #rebuild(): Promise<'rebuild' | DqliteError> {
@@ -181,18 +181,17 @@ class Index {
         ? this.#objection(`its content table ${content} is missing`)
         : 'rebuild';
     }
-    if (!isFilledByTriggers(result, table))
-      return this.#objection('it is contentless, and no trigger can fill it again');
+    if (!isFilledByTriggers(result, table)) return this.#objection('it is contentless, and no trigger can rebuild it');
     // Rows that the application has added directly would be lost. An exact rebuild is verified instead.
     if (this.isExact || this.#isCreated || (await isEmptyIndex(this.#comparison.present.reader, table)))
       return 'rebuild';
-    return this.#objection('it is contentless, and may be out of step with the tables that it indexes');
+    return this.#objection('it is contentless, and may be out of sync with the tables that it indexes');
   }
 
   #objection(reason: string): DqliteError {
     const tables = this.#sources.length === 0 || this.isExact ? '' : `${this.#sources.join(', ')} completely, or `;
     return new DqliteError('CONFIGURATION', `cannot restore the index ${this.#table.name}: ${reason}`, {
-      hint: `restore ${tables}the whole database. The option force leaves ${this.#table.name} as it is`,
+      hint: `restore ${tables}the whole database. The option force leaves ${this.#table.name} unchanged`,
     });
   }
 }

@@ -1,46 +1,9 @@
-/**
- * The `DQLITE_*` variables. `docker --env-file` and systemd leave quotes, blanks and carriage returns in values that a shell
- * would remove.
- */
+/** Finds the data directory that DQLITE_DIRECTORY names. */
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { decisive, type Environment } from '../../lib/environment.ts';
 import { withoutQuotes } from '../../lib/user-text.ts';
-
-export type Environment = Readonly<Record<string, string | undefined>>;
-
-/** A stray quote, a comment, or something that a shell would have expanded. */
-const UNPROCESSED = /^["'~]|["']$|\s#|\$[{A-Za-z_]/;
-
-/** Returns the value of a variable. An empty one counts as unset. */
-export const optional = (env: Environment, name: string): string | undefined =>
-  withoutQuotes(env[name] ?? '') || undefined;
-
-/**
- * For variables that decide which data the node has. An empty one is often a substitution that has failed, and the default
- * would start an empty cluster. Throws TypeError.
- */
-export function decisive(env: Environment, name: string): string | undefined {
-  if (env[name] === undefined) return undefined;
-  const value = withoutQuotes(env[name]);
-  if (value === '') throw new TypeError(`${name} is empty: set a value, or remove the variable`);
-  if (UNPROCESSED.test(value)) {
-    throw new TypeError(
-      `${name} is ${JSON.stringify(env[name])}: remove comments and stray quotes, and write out ~ and $VARIABLES`,
-    );
-  }
-  return value;
-}
-
-/** Returns the addresses of DQLITE_JOIN. Throws TypeError. */
-export function joinOf(env: Environment): string[] | undefined {
-  const name = 'DQLITE_JOIN';
-  if (env[name] === undefined) return undefined;
-  // The quotes can be around the list, or around each address.
-  const texts = withoutQuotes(env[name]).split(',');
-  const addresses = texts.filter(text => text.trim() !== '');
-  return (addresses.length > 0 ? addresses : ['']).map(text => decisive({ [name]: text }, name)!);
-}
 
 const hasNode = (directory: string): boolean =>
   ['dqlite-node-id', 'metadata1'].some(file => existsSync(path.join(directory, file)));

@@ -1,7 +1,8 @@
 /** Where the options of the node come from: those of the first database that is opened, and the environment. */
 
 import { OPTION_NAMES, type NodeOptions } from '../../node/options.ts';
-import { dataDirectoryOf, decisive, joinOf, optional, type Environment } from './environment.ts';
+import { addressList, decisive, optional, type Environment } from '../../lib/environment.ts';
+import { dataDirectoryOf } from './environment.ts';
 
 /** The options of the node that another thread can get. */
 export type ThreadNodeOptions = Omit<NodeOptions, 'server' | 'dial' | 'host' | 'logger' | 'onFailure' | 'thread'>;
@@ -91,7 +92,7 @@ export function completed(given: Partial<ThreadNodeOptions>, env: Environment): 
     address,
     directory: directoryOf(given, env),
   };
-  const join = given.join ?? joinOf(env);
+  const join = given.join ?? addressList(env, 'DQLITE_JOIN');
   if (join !== undefined) options.join = join;
   if (given.secret !== undefined || given.secretFile !== undefined || given.tls !== undefined) return options;
   const secretFile = optional(env, 'DQLITE_SECRET_FILE');

@@ -69,7 +69,7 @@ export async function tryArchive(
     for (const write of ['DELETE FROM item', 'DROP TABLE sale', 'BEGIN; UPDATE item SET cents = 0; COMMIT', 'VACUUM']) {
       const { code, stderr } = await run(t, process.execPath, [MAIN, ...past, write], settings);
       assert.equal(code, 1);
-      assert.match(stderr, /the past \(entry \d+\) can only be read: "dqlite-node fork/);
+      assert.match(stderr, /a restore point \(entry \d+\) is read-only: use "dqlite-node fork/);
     }
   });
 
@@ -86,7 +86,7 @@ export async function tryArchive(
       '--yes',
       ...args,
     );
-    assert.match(stdout, /item: to bring back: 2 rows\n/);
+    assert.match(stdout, /item: 2 deleted rows will be restored\n/);
     assert.equal(
       await sql('shop.db', 'SELECT group_concat(cents), (SELECT count(*) FROM sale) FROM item'),
       '350,120|1',
@@ -98,9 +98,9 @@ export async function tryArchive(
     assert.equal(await sql('then.db', 'SELECT (SELECT count(*) FROM item), (SELECT count(*) FROM sale)'), '0|1');
   });
 
-  await t.test('the archive equals the databases', async () => {
+  await t.test('the archive matches the databases', async () => {
     const { stdout } = await command('verify', '-s', address);
-    assert.match(stdout, /^the archive equals the databases, up to entry \d+\n$/);
+    assert.match(stdout, /^the archive matches the databases up to entry \d+\n$/);
   });
 
   await t.test('after the loss of the only node a new cluster has everything', async () => {
@@ -110,7 +110,7 @@ export async function tryArchive(
     const nextAddress = `127.0.0.1:${await freePort()}`;
     const { stdout } = await command('restore', '--from', place, '--dir', next, '--address', nextAddress, ...args);
     assert.ok(stdout.startsWith(`entry ${last}: 2 databases written to`), stdout);
-    const [, start] = /^Start its node: dqlite-node serve (.*)$/m.exec(stdout)!;
+    const [, start] = /^Start the node: dqlite-node serve (.*)$/m.exec(stdout)!;
     assert.equal(start, `--join ${nextAddress} --dir ${next} --address ${nextAddress}`);
     // If the restore had been interrupted, its directory would look like an empty cluster.
     const unfinished = path.join(next, 'dqlite-node-unfinished');

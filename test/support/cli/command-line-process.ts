@@ -30,7 +30,7 @@ function openResources(): string[] {
   return process.getActiveResourcesInfo().filter(name => name !== 'Immediate');
 }
 
-async function play({ args, cwd, input }: CommandRequest): Promise<Finished> {
+async function play({ args, cwd, input, env }: CommandRequest): Promise<Finished> {
   process.chdir(cwd);
   process.exitCode = undefined;
   const stdin = Readable.from(input === '' ? [] : [Buffer.from(input)]);
@@ -38,7 +38,10 @@ async function play({ args, cwd, input }: CommandRequest): Promise<Finished> {
   const stdout = capture(process.stdout);
   const stderr = capture(process.stderr);
   const before = openResources().length;
+  const inherited = process.env;
+  process.env = { ...inherited, ...env };
   await runCommandLine(args);
+  process.env = inherited;
   const endMs = performance.now() + END_MS;
   while (openResources().length > before) {
     if (performance.now() > endMs) throw new Error(`the process would not end: ${openResources().join(', ')}`);

@@ -14,6 +14,8 @@ export interface CommandRequest {
   readonly cwd: string;
   /** All of the standard input. */
   readonly input: string;
+  /** Variables to set for this run. */
+  readonly env: Readonly<Record<string, string>>;
 }
 
 const PROGRAM = path.join(ROOT, 'dist/test/support/cli/command-line-process.js');
@@ -31,9 +33,9 @@ export class CommandLine {
 
   async run(
     args: readonly string[],
-    options: { readonly cwd?: string; readonly input?: string } = {},
+    { cwd = ROOT, input = '', env = {} }: Partial<Omit<CommandRequest, 'args'>> = {},
   ): Promise<Finished> {
-    const request: CommandRequest = { args: [...args], cwd: options.cwd ?? ROOT, input: options.input ?? '' };
+    const request: CommandRequest = { args: [...args], cwd, input, env };
     this.#child.process.stdin.write(`${JSON.stringify(request)}\n`);
     const prefix = `answer ${this.#count++} `;
     const line = await this.#child.line(new RegExp(`^${prefix}`));

@@ -58,7 +58,7 @@ export async function play(t: TestContext, guide: Guide): Promise<void> {
           await node.line(/^ready /);
           if (given.includes('--join')) joining.push(node);
         } else {
-          for (const node of given[0] === 'found' ? [] : joining.splice(0)) {
+          for (const node of given[0] === 'found' || given[0] === 'bootstrap' ? [] : joining.splice(0)) {
             await node.line(/this node belongs to the cluster/);
           }
           const { code, stdout, stderr } = await run(t, process.execPath, args, { cwd });

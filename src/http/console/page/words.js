@@ -1,15 +1,15 @@
 /** Numbers as people read them. */
 
 const DAY_MS = 86_400_000;
-const UNITS = ['bytes', 'KiB', 'MiB', 'GiB', 'TiB'];
+const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
 
 export function duration(ms) {
-  if (ms < 1000) return `${ms < 10 ? Math.round(ms * 10) / 10 : Math.round(ms)} ms`;
+  if (ms < 1000) return `${ms < 10 ? Math.round(ms * 10) / 10 : Math.round(ms)}ms`;
   const seconds = ms / 1000;
-  if (seconds < 10) return `${seconds.toFixed(1)} s`;
-  if (seconds < 120) return `${Math.round(seconds)} s`;
-  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
-  return ms < 2 * DAY_MS ? `${Math.round(seconds / 3600)} h` : `${Math.round(ms / DAY_MS)} days`;
+  if (seconds < 10) return `${seconds.toFixed(1)}s`;
+  if (seconds < 120) return `${Math.round(seconds)}s`;
+  if (seconds < 7200) return `${Math.round(seconds / 60)}m`;
+  return ms < 2 * DAY_MS ? `${Math.round(seconds / 3600)}h` : `${Math.round(ms / DAY_MS)}d`;
 }
 
 export function bytes(count) {
@@ -19,7 +19,7 @@ export function bytes(count) {
     size /= 1024;
     unit++;
   }
-  return `${unit > 0 && size < 10 ? size.toFixed(1) : Math.round(size)} ${UNITS[unit]}`;
+  return `${unit > 0 && size < 10 ? size.toFixed(1) : Math.round(size)}${UNITS[unit]}`;
 }
 
 export const number = count => count.toLocaleString('en');

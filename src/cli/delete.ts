@@ -1,0 +1,67 @@
+/** `dqlite-node delete`: deletes a database from a running cluster. */
+
+import { absentDatabase, LeaderAccess } from '../client/internal.ts';
+import { bytesText } from '../lib/bytes-text.ts';
+import { DqliteError } from '../lib/errors.ts';
+import { confirmed } from './confirm.ts';
+import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
+import { SqlSession } from './shell/session.ts';
+import { namedWords, readArguments } from './usage.ts';
+
+const USAGE = `dqlite-node delete -s <host:port,...> <database> [--yes]
+
+Deletes a database from all nodes, after asking for confirmation. Clients that are still connected see an empty database,
+and their next write creates it again. If the cluster has an archive, the data stays restorable for the retention period.
+
+  --yes                    do not ask for confirmation
+${CONNECTION_USAGE}`;
+
+const OPTIONS = {
+  ...CONNECTION_OPTIONS,
+  yes: { type: 'boolean' },
+  help: { type: 'boolean', short: 'h' },
+} as const;
+
+export async function deleteCommand(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS, USAGE);
+  if (values.help === true) {
+    console.log(USAGE);
+    return 0;
+  }
+  const database = namedWords(positionals, ['database'], USAGE)[0]!;
+  const { servers, host } = connectionOf(values, USAGE);
+  const access = new LeaderAccess(host, servers);
+  const { address } = await access.cluster.leader();
+  const absent = await absentDatabase(access.cluster, database);
+  if (absent !== undefined) throw absent;
+  // C dqlite does not list its databases.
+  const listed = (await access.cluster.databases().catch(() => [])).find(({ name }) => name === database);
+  if (values.yes !== true) {
+    const size = listed === undefined ? '' : ` (${bytesText(listed.bytes)})`;
+    console.log(`The database ${database}${size} will be deleted from the cluster at ${address}.`);
+    if (!(await confirmed())) {
+      console.log('Nothing was changed.');
+      return 1;
+    }
+  }
+  const { signal } = new AbortController();
+  const session = await SqlSession.open(access, host.clock, database, () => signal);
+  try {
+    await session.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
+    if (listed === undefined) await checkEmpty(session, database);
+  } finally {
+    session.close();
+  }
+  console.log(`Deleted ${database}.`);
+  return 0;
+}
+
+/** Older versions of C dqlite ignore the pragma without an error. */
+async function checkEmpty(session: SqlSession, database: string): Promise<void> {
+  let count = 0;
+  for await (const rows of (await session.query('SELECT 1 FROM sqlite_master LIMIT 1')).batches) count += rows.length;
+  if (count === 0) return;
+  throw new DqliteError('UNSUPPORTED', `${database} was not deleted: the leader does not support deleting databases`, {
+    hint: 'upgrade to dqlite-node or a newer version of C dqlite, or drop the tables instead',
+  });
+}

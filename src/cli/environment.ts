@@ -1,0 +1,41 @@
+/** Defaults for options from `DQLITE_*` variables. An option on the command line always takes precedence. */
+
+import { addressList, decisive, optional } from '../lib/environment.ts';
+import { DqliteError } from '../lib/errors.ts';
+
+/** The variables of the synchronous driver, so that commands work in an application's environment. */
+const DRIVER_SERVERS = ['DQLITE_JOIN', 'DQLITE_ADDRESS'];
+
+/** Throws DqliteError CONFIGURATION. */
+function checked<T>(read: () => T): T {
+  try {
+    return read();
+  } catch (error) {
+    throw error instanceof TypeError ? new DqliteError('CONFIGURATION', error.message) : error;
+  }
+}
+
+/** Reads a variable that selects the data to work on, so an empty one is an error. Throws DqliteError CONFIGURATION. */
+export const targetVariable = (name: string): string | undefined => checked(() => decisive(process.env, name));
+
+/** Returns the first variable that lists servers, with its addresses. Throws DqliteError CONFIGURATION. */
+export function serversVariable(): { readonly name: string; readonly servers: readonly string[] } | undefined {
+  const name = ['DQLITE_SERVERS', ...DRIVER_SERVERS].find(one => process.env[one] !== undefined);
+  return name === undefined ? undefined : { name, servers: checked(() => addressList(process.env, name)!) };
+}
+
+/**
+ * Returns DQLITE_SECRET_FILE, unless it belongs to another cluster than `servers`, the addresses of `-s`. A script in an
+ * application's environment can address an unencrypted cluster, where the application's secret would make it fail.
+ */
+export function secretFileVariable(servers: readonly string[] | undefined): string | undefined {
+  // Not validated: a malformed variable must not fail a command that does not need it.
+  const listed = (name: string): string[] =>
+    optional(process.env, name)
+      ?.split(/[\s,"']+/)
+      .filter(Boolean) ?? [];
+  const application = DRIVER_SERVERS.flatMap(listed);
+  const known = [...application, ...listed('DQLITE_SERVERS')];
+  const isOther = application.length > 0 && servers?.some(server => known.includes(server)) === false;
+  return isOther ? undefined : optional(process.env, 'DQLITE_SECRET_FILE');
+}

@@ -1,0 +1,58 @@
+/** Sizes such as `2GB` and durations such as `30s`, in options and in output. */
+
+import { UsageError } from './usage.ts';
+
+const MS = { ms: 1, s: 1000, sec: 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000, w: 604_800_000 };
+const BYTES = { b: 1, kb: 1e3, mb: 1e6, gb: 1e9, tb: 1e12, kib: 2 ** 10, mib: 2 ** 20, gib: 2 ** 30, tib: 2 ** 40 };
+
+/** The unit of a bare number, by the last word of the option's name. */
+const BARE_UNITS = { ms: 'ms', seconds: 's', days: 'd' } as const;
+
+/** Returns the value in multiples of `bare`, which is also the unit of a bare integer. NaN if the text is invalid. */
+function parse(text: string, units: Readonly<Record<string, number>>, bare: number): number {
+  if (/^\d+$/.test(text)) return Number(text);
+  const [, whole, fraction = '', unit = ''] = /^(\d+)(?:\.(\d+))? ?([a-z]+)$/.exec(text.toLowerCase()) ?? [];
+  if (!Object.hasOwn(units, unit)) return NaN;
+  // Multiplying first keeps 1.1s exact.
+  return (Number(whole + fraction) * units[unit]!) / (bare * 10 ** fraction.length);
+}
+
+/** Returns bytes; undefined if the option is missing. Throws UsageError. */
+export function sizeOption(name: string, text: string | undefined, usage: string): number | undefined {
+  if (text === undefined) return undefined;
+  // Rounds up, because 0 turns a limit off.
+  const bytes = Math.ceil(parse(text, BYTES, 1));
+  if (Number.isSafeInteger(bytes)) return bytes;
+  throw new UsageError(`--${name} must be a size such as 500MB or 2GiB, or a number of bytes, not "${text}"`, usage);
+}
+
+/** Returns a duration in the unit that ends the option's name; undefined if the option is missing. Throws UsageError. */
+export function durationOption(
+  name: `${string}-${keyof typeof BARE_UNITS}`,
+  text: string | undefined,
+  [min, max]: readonly [min: number, max: number],
+  usage: string,
+): number | undefined {
+  if (text === undefined) return undefined;
+  const word = name.slice(name.lastIndexOf('-') + 1) as keyof typeof BARE_UNITS;
+  const unitMs = MS[BARE_UNITS[word]];
+  const value = parse(text, MS, unitMs);
+  if (Number.isInteger(value) && value >= min && value <= max) return value;
+  const rule =
+    value >= min && value <= max
+      ? `a whole number of ${word === 'ms' ? 'milliseconds' : word}`
+      : `a duration from ${exactText(min * unitMs)} to ${exactText(max * unitMs)}`;
+  throw new UsageError(`--${name} must be ${rule}, not "${text}"`, usage);
+}
+
+function exactText(ms: number): string {
+  const unit = (['d', 'h', 'm', 's'] as const).find(one => ms >= MS[one] && ms % MS[one] === 0) ?? 'ms';
+  return `${ms / MS[unit]}${unit}`;
+}
+
+/** Returns a rounded duration, such as `8.2s` or `3h`. */
+export function durationText(ms: number): string {
+  if (ms < 10 * MS.s) return `${Math.round(ms / 100) / 10}s`;
+  const unit = ms < 2 * MS.m ? 's' : ms < 2 * MS.h ? 'm' : ms < 2 * MS.d ? 'h' : 'd';
+  return `${Math.round(ms / MS[unit])}${unit}`;
+}

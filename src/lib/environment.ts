@@ -1,0 +1,40 @@
+/**
+ * Reads `DQLITE_*` variables. `docker --env-file` and systemd leave quotes, blanks and carriage returns in values that a shell
+ * would remove.
+ */
+
+import { withoutQuotes } from './user-text.ts';
+
+export type Environment = Readonly<Record<string, string | undefined>>;
+
+/** A stray quote, a comment, or something that a shell would have expanded. */
+const UNPROCESSED = /^["'~]|["']$|\s#|\$[{A-Za-z_]/;
+
+/** Returns the value of a variable. An empty one counts as unset. */
+export const optional = (env: Environment, name: string): string | undefined =>
+  withoutQuotes(env[name] ?? '') || undefined;
+
+/**
+ * For variables that decide which data the node has. An empty one is often a substitution that has failed, and the default
+ * would start an empty cluster. Throws TypeError.
+ */
+export function decisive(env: Environment, name: string): string | undefined {
+  if (env[name] === undefined) return undefined;
+  const value = withoutQuotes(env[name]);
+  if (value === '') throw new TypeError(`${name} is empty: set a value, or remove the variable`);
+  if (UNPROCESSED.test(value)) {
+    throw new TypeError(
+      `${name} is ${JSON.stringify(env[name])}: remove comments and stray quotes, and write out ~ and $VARIABLES`,
+    );
+  }
+  return value;
+}
+
+/** Returns a comma-separated list of addresses. Throws TypeError. */
+export function addressList(env: Environment, name: string): string[] | undefined {
+  if (env[name] === undefined) return undefined;
+  // The quotes can be around the list, or around each address.
+  const texts = withoutQuotes(env[name]).split(',');
+  const addresses = texts.filter(text => text.trim() !== '');
+  return (addresses.length > 0 ? addresses : ['']).map(text => decisive({ [name]: text }, name)!);
+}
