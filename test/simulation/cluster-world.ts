@@ -47,7 +47,8 @@ export interface ClusterWorldOptions {
   readonly sabotage?: ((files: SimulatedFiles) => void) | undefined;
   /** The archive of the cluster. By default it has none. */
   readonly objects?: SimulatedObjects | undefined;
-  readonly autoRestore?: boolean | undefined;
+  /** Asked at each start of a node. */
+  readonly autoRestore?: (() => boolean) | undefined;
   /** With `roles`, the join list has only the first so many nodes (default: all). */
   readonly listed?: number | undefined;
   readonly fileLatencyMs: (random: SeededRandom) => number;
@@ -93,8 +94,8 @@ export class Member {
     options.sabotage?.(this.host.files);
   }
 
-  #newHost(): SimulatedHost {
-    const { seed, fileLatencyMs, objects } = this.#options;
+  #newHost(seed = this.#options.seed): SimulatedHost {
+    const { fileLatencyMs, objects } = this.#options;
     const { scheduler, network } = this.#world;
     return simulatedHost({
       seed,
@@ -131,7 +132,7 @@ export class Member {
       logCacheBytes,
       leases,
       roles,
-      archive: this.#options.objects && { to: 'archive', autoRestore: this.#options.autoRestore },
+      archive: this.#options.objects && { to: 'archive', autoRestore: this.#options.autoRestore?.() },
       logger: this.#logger(),
       engine: { ...defaultEngineOptions, ...SHORT_TIMEOUTS, ...onRunners, divideBytes },
       onFailure: error => {
@@ -181,11 +182,11 @@ export class Member {
     this.#options.sabotage?.(this.host.files);
   }
 
-  /** The machine is replaced by one with an empty disk. */
-  wipe(): void {
+  /** The machine is replaced by one with an empty disk. Without a new `seed`, it repeats its random numbers. */
+  wipe(seed?: number): void {
     this.end('kill');
     this.host.kill();
-    this.host = this.#newHost();
+    this.host = this.#newHost(seed);
     this.#options.sabotage?.(this.host.files);
     this.#joins = true;
   }

@@ -1,9 +1,10 @@
 /**
  * A seeded run of a cluster with `autoRestore` that loses all its disks, several times. The nodes come back at random
- * times, and are killed, paused and cut off, often in the middle of a restore. Sometimes one of them keeps its disk.
+ * times, and are killed, paused and cut off, often in the middle of a restore. Sometimes one of them keeps its disk, and
+ * sometimes they first run without `autoRestore`, while clients ask them to bootstrap.
  *
- * After each loss at most one new cluster may appear, and none while a node has its disk. It must have the rows of the
- * lost one in their order, and at least those that were archived.
+ * After each loss at most one new cluster may appear, and none while a node has its disk or `autoRestore` is off. It
+ * must have the rows of the lost one in their order, and at least those that were archived.
  */
 
 import { createHash } from 'node:crypto';
@@ -56,6 +57,7 @@ class RecoverySimulation {
   #objection: string | undefined = undefined;
   #hasFaults = false;
   #blocksSnapshots = false;
+  #autoRestore = true;
 
   constructor(options: SimulationOptions) {
     const { seed } = options;
@@ -66,7 +68,8 @@ class RecoverySimulation {
       this.#blocksSnapshots && kind === 'write' && names[0]!.includes('/state/') ? 1e9 : random.float() * 30;
     this.#world = new ClusterWorld(
       {
-        ...{ seed, nodes: random.pick([1, 3, 3, 3, 5, 5]), listed: LISTED, roles: {}, objects, autoRestore: true },
+        ...{ seed, nodes: random.pick([1, 3, 3, 3, 5, 5]), listed: LISTED, roles: {}, objects },
+        autoRestore: () => this.#autoRestore,
         ...{ snapshotThreshold: 0, snapshotTrailing: 1000, logCacheBytes: 2 ** 20 },
         ...{ fileLatencyMs: source => 0.02 + source.float() * 0.4, latencyMs: () => 0.2 + random.float() * 20 },
       },
@@ -93,6 +96,7 @@ class RecoverySimulation {
       const survivor =
         isSettled && world.members.length > 1 && random.chance(0.5) ? random.pick(world.members) : undefined;
       await this.#lose(survivor);
+      if (survivor === undefined && random.chance(0.4)) await this.#refuse();
       await this.#turmoil();
       if (survivor !== undefined) {
         await world.sleep(SURVIVED_MS);
@@ -121,7 +125,7 @@ class RecoverySimulation {
   async #lose(survivor: Member | undefined): Promise<void> {
     for (const member of this.#world.members) {
       if (member === survivor) member.end('crash');
-      else member.wipe();
+      else member.wipe(this.#random.uint32());
     }
     this.#objection = survivor && `although ${survivor.machine} has its disk`;
     this.#blocksSnapshots = this.#random.chance(0.4);
@@ -129,11 +133,37 @@ class RecoverySimulation {
     await this.#world.sleep(LIST_LAG_MS);
   }
 
+  /** Runs the empty nodes without `autoRestore`, and ends them. Each one must refuse to bootstrap. */
+  async #refuse(): Promise<void> {
+    const world = this.#world;
+    [this.#autoRestore, this.#objection] = [false, 'although the archive has its data'];
+    await this.#turmoil();
+    for (const { address } of world.members) {
+      const refusal = await world.answered(
+        this.#found(address, RESTORED_MS).catch((error: unknown) => error),
+        'the refusal',
+        2 * RESTORED_MS,
+      );
+      if (!(refusal instanceof DqliteError && refusal.message.includes('an empty cluster is not bootstrapped'))) {
+        throw new Violation(`${address} has answered a bootstrap with ${String(refusal)}`);
+      }
+      this.#count('refusals');
+    }
+    for (const member of world.members) member.end('kill');
+    [this.#autoRestore, this.#objection] = [true, undefined];
+  }
+
+  #found(address: string, acquireTimeoutMs: number): Promise<boolean> {
+    const { cluster } = new LeaderAccess(this.#world.clientHost, [address], false, undefined, { acquireTimeoutMs });
+    return cluster.found({ timeoutMs: 5000 });
+  }
+
   /** Ends with all nodes running, and without faults. */
   async #turmoil(): Promise<void> {
     const [world, random] = [this.#world, this.#random];
     this.#hasFaults = true;
-    this.#objects.faults = { failures: random.pick([0, 0, 0.01, 0.1]), listLagMs: LIST_LAG_MS };
+    // Without `autoRestore`, a node that cannot read the archive bootstraps with a warning.
+    this.#objects.faults = { failures: this.#autoRestore ? random.pick([0, 0, 0.01, 0.1]) : 0, listLagMs: LIST_LAG_MS };
     if (random.chance(0.5)) for (const member of world.members) this.#start(member);
     await world.sleep(1);
     for (let step = random.pick([5, 20, 40]); step > 0; step--) {
@@ -162,10 +192,7 @@ class RecoverySimulation {
     },
     // As an application does at each start.
     found: ({ address }) => {
-      const { cluster } = new LeaderAccess(this.#world.clientHost, [address], false, undefined, {
-        acquireTimeoutMs: 0,
-      });
-      void cluster.found({ timeoutMs: 5000 }).then(
+      void this.#found(address, 0).then(
         isEmpty => isEmpty && this.#world.violated(new Violation(`${address} has bootstrapped an empty cluster`)),
         (error: unknown) => this.#expected(error),
       );
