@@ -118,13 +118,15 @@ export class Bootstrap {
     let backup: Backup | undefined;
     try {
       const servers = await allServersAt(host, this.#options.servers);
-      await this.#askAll(servers);
+      const isListed = await this.#askAll(servers);
       this.#pauseMs = Math.min(MAX_PAUSE_MS, 2 * this.#pauseMs);
       backup = await archive?.check(servers);
       if (backup !== undefined) {
         // The other nodes ask only these, so they would not notice a second restore on any other node.
         const isAsked = [...this.#options.servers, ...backup.members].includes(address);
-        if (!isAsked && !mayBeEmpty) throw notNow('another node will restore the cluster from the archive');
+        // They also look for the new cluster only at the servers of their list.
+        if (!isListed || (!isAsked && !mayBeEmpty))
+          throw notNow('another node will restore the cluster from the archive');
         await this.#askAll(backup.members.filter(member => !servers.includes(member)));
       }
       signal.throwIfAborted();
@@ -154,21 +156,23 @@ export class Bootstrap {
       logger.error({ error: message, hint }, 'the cluster was not bootstrapped');
   }
 
-  /** Rejects unless each server confirms that it is empty and idle. */
-  async #askAll(servers: readonly string[]): Promise<void> {
-    const refusals = (await Promise.all(servers.map(server => this.#ask(server)))).filter(one => one !== undefined);
+  /** Rejects unless each server confirms that it is empty and idle. Resolves with whether this node is one of them. */
+  async #askAll(servers: readonly string[]): Promise<boolean> {
+    const answers = await Promise.all(servers.map(server => this.#ask(server)));
+    const refusals = answers.filter(answer => answer instanceof DqliteError);
     const refusal = refusals.find(({ sqliteCode }) => sqliteCode !== SQLITE_ERROR) ?? refusals[0];
     if (refusal !== undefined) throw refusal;
+    return answers.includes('self');
   }
 
-  async #ask(server: string): Promise<DqliteError | undefined> {
+  async #ask(server: string): Promise<DqliteError | 'self' | 'empty'> {
     const { host, archive, isSelf } = this.#options;
     try {
-      await dial(host, server, async connection => {
-        if (await isSelf(connection)) return;
+      return await dial(host, server, async connection => {
+        if (await isSelf(connection)) return 'self';
         await connection.call({ kind: 'found', isQuestion: archive === undefined ? QUESTION : QUESTION_WITH_ARCHIVE });
+        return 'empty';
       });
-      return undefined;
     } catch (error) {
       const code = [SQLITE_BUSY, SQLITE_CANTOPEN].find(one => error instanceof DqliteError && error.sqliteCode === one);
       return notNow(`${server} is not waiting to be bootstrapped: ${messageOf(error)}`, code);
