@@ -21,6 +21,7 @@ import type { SimulationOptions, SimulationReport } from './simulation.ts';
 export const DEFAULT_LOSSES = 3;
 const LISTED = 3;
 const LIST_LAG_MS = 1000;
+const SNAPSHOT_MS = 2000;
 const LOOK_MS = 20;
 /** Longer than the pause between two attempts to restore. */
 const RESTORED_MS = 180_000;
@@ -65,7 +66,11 @@ class RecoverySimulation {
     this.#options = options;
     const objects = (this.#objects = new SimulatedObjects(streamOf(seed, 'objects')));
     objects.delayMs = ({ kind, names }) =>
-      this.#blocksSnapshots && kind === 'write' && names[0]!.includes('/state/') ? 1e9 : random.float() * 30;
+      kind === 'write' && names[0]!.includes('/state/')
+        ? this.#blocksSnapshots
+          ? 1e9
+          : SNAPSHOT_MS
+        : random.float() * 30;
     this.#world = new ClusterWorld(
       {
         ...{ seed, nodes: random.pick([1, 3, 3, 3, 5, 5]), listed: LISTED, roles: {}, objects },
@@ -105,6 +110,7 @@ class RecoverySimulation {
         await this.#turmoil();
       }
       await this.#verify();
+      if (!this.#blocksSnapshots && random.chance(0.5)) await this.#verifyArchive();
     }
     await this.#whole();
     for (const member of world.members) member.end('kill');
@@ -155,7 +161,7 @@ class RecoverySimulation {
 
   #found(address: string, acquireTimeoutMs: number): Promise<boolean> {
     const { cluster } = new LeaderAccess(this.#world.clientHost, [address], false, undefined, { acquireTimeoutMs });
-    return cluster.found({ timeoutMs: 5000 });
+    return cluster.found({ timeoutMs: Math.max(5000, acquireTimeoutMs) });
   }
 
   /** Ends with all nodes running, and without faults. */
@@ -291,6 +297,16 @@ class RecoverySimulation {
     }
     [this.#rows, this.#archived] = [rows, rows.length];
     this.#count('restores');
+  }
+
+  /** The first base snapshot of the new cluster may still be on its way. */
+  async #verifyArchive(): Promise<void> {
+    const { defect } = await this.#world.answered(
+      this.#withClient(db => db.cluster.proveArchive()),
+      'the verification',
+      RESTORED_MS,
+    );
+    if (defect !== undefined) throw new Violation(`the verification after a restore has failed: ${defect}`);
   }
 
   #count(what: string): void {

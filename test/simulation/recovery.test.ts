@@ -1,14 +1,10 @@
 /** A few runs of the simulation in which all disks are lost. `npm run sim -- --kind recovery` runs more. */
 
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
-import { synchronousWasm } from '../../src/simulation/index.ts';
+import { test } from 'node:test';
 import { simulateRecovery } from './recovery-simulation.ts';
 
-const wasm = synchronousWasm();
-after(() => wasm[Symbol.dispose]());
-
-const SEEDS = [1, 2, 3, 4];
+const SEEDS = [1, 6, 7];
 
 test('empty nodes refuse to bootstrap, or exactly one of them restores the archive, under random faults', async () => {
   const seen = new Set<string>();

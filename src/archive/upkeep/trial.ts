@@ -8,9 +8,11 @@ import { DqliteError } from '../../lib/errors.ts';
 import { SnapshotContentReader } from '../../protocol/disk/index.ts';
 import type { Entry, Index } from '../../raft/index.ts';
 import type { PinnedDatabases } from '../archived-node.ts';
+import { readRecord } from '../cluster-record.ts';
 import { PageSums } from '../page-sums.ts';
 import { ArchivedLog } from '../read/archived-log.ts';
 import type { ArchiveReader } from '../read/reader.ts';
+import { oldestObjects } from '../read/spans.ts';
 import { readTimelines, type Timeline } from '../read/timeline.ts';
 
 /** Bytes that are checksummed at once, which takes about a millisecond, and the pause after them. */
@@ -84,13 +86,29 @@ async function timelineWith(options: TrialOptions, index: Index): Promise<Timeli
   const endMs = clock.monotonicMs() + ARCHIVED_MS;
   for (let pollMs = MIN_POLL_MS; ; pollMs = Math.min(MAX_POLL_MS, 2 * pollMs)) {
     const timeline = isOnTimeline() ? (await readTimelines(reader.objects, cluster)).at(-1) : undefined;
-    if (timeline !== undefined && (await hasEntry(timeline, index))) return timeline;
+    const isReady = timeline !== undefined && (await hasEntry(timeline, index)) && !(await awaitsSnapshot(timeline));
+    if (isReady) return timeline;
     if (clock.monotonicMs() > endMs) {
       throw new DqliteError('TIMEOUT', `the archive has not got entry ${index} yet: "dqlite-node status" says why`);
     }
     onMissing();
     await pause(options, pollMs);
   }
+}
+
+/** A restored cluster archives its first entries while its first base snapshot is still being uploaded. */
+async function awaitsSnapshot(timeline: Timeline): Promise<boolean> {
+  if (await hasSnapshot(timeline)) return false;
+  const [[oldest], record] = await Promise.all([
+    oldestObjects(timeline),
+    readRecord(timeline.objects, timeline.cluster),
+  ]);
+  // The leader writes the record just before that upload.
+  return oldest?.first !== 1 && (record === undefined || record.origin?.kind === 'restored');
+}
+
+async function hasSnapshot(timeline: Timeline): Promise<boolean> {
+  return (await timeline.snapshotsUpTo(Infinity).next()).done !== true;
 }
 
 async function hasEntry(timeline: Timeline, index: Index): Promise<boolean> {
@@ -105,6 +123,10 @@ async function openLog(reader: ArchiveReader, timeline: Timeline, index: Index):
     return await ArchivedLog.open(reader, timeline, index);
   } catch (error) {
     if (!(error instanceof DqliteError) || error.code !== 'CONFIGURATION') throw error;
+    const [oldest] = (await timeline.snapshots.page(0, 1)).items;
+    if (oldest !== undefined && oldest.index > index) {
+      throw new DqliteError('IO', `the first base snapshot was taken after entry ${index}: try again`);
+    }
     throw new DqliteError('DAMAGED', `no base snapshot precedes entry ${index}`, { cause: error });
   }
 }
