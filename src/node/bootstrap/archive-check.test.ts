@@ -1,0 +1,47 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { ArchivedCluster } from '../../archive/index.ts';
+import { chooseCluster } from './archive-check.ts';
+
+function archived(
+  digit: string,
+  addresses: string[] | undefined,
+  more: Partial<ArchivedCluster> = {},
+): ArchivedCluster {
+  const extent = { first: 1, last: 9, fromMs: 0, toMs: 1000 };
+  return { cluster: digit.repeat(32), extent, approximateBytes: 1, addresses, beganMs: 0, origin: undefined, ...more };
+}
+
+const own = archived('a', ['N1:1', 'gone:1']);
+const older = archived('b', ['n2:1']);
+const foreign = archived('c', ['x:1']);
+const unknown = archived('d', undefined);
+const origin = { kind: 'restored', cluster: own.cluster, entry: 9, timeline: 0 } as const;
+
+/** The clusters, the most recently written first; the outcome by default, and with `autoRestore`. */
+const CASES: readonly (readonly [string, ArchivedCluster[], string, string])[] = [
+  ['an empty location', [], 'bootstrap', 'bootstrap'],
+  ['one shared address, in any case', [own], 'refuse', 'a'],
+  ['two clusters at these addresses', [own, older], 'refuse', 'a'],
+  ['a newer cluster at other addresses', [foreign, own], 'refuse', 'a'],
+  ['only other addresses', [foreign], 'bootstrap', 'refuse'],
+  ['unknown addresses', [unknown], 'refuse', 'd'],
+  ['unknown addresses, and an older candidate', [unknown, own], 'refuse', 'refuse'],
+  ['a cluster that has moved since', [archived('e', ['x:1'], { origin, beganMs: 2000 }), own], 'refuse', 'refuse'],
+  ['a rehearsal beside the running cluster', [own, archived('e', ['x:1'], { origin, beganMs: 500 })], 'refuse', 'a'],
+  ['an old cluster that wrote after its successor', [own, archived('e', ['n1:1'], { origin })], 'refuse', 'refuse'],
+];
+
+for (const [name, clusters, ...expected] of CASES) {
+  test(`decides on a bootstrap for ${name}`, () => {
+    const outcomes = [false, true].map(autoRestore => {
+      try {
+        return chooseCluster(clusters, ['n1:1', 'n2:1'], 'backup', autoRestore)?.cluster[0] ?? 'bootstrap';
+      } catch (error) {
+        assert.match((error as { hint: string }).hint, /restore --from backup --cluster .*--archive-ignore \w{8}/);
+        return 'refuse';
+      }
+    });
+    assert.deepEqual(outcomes, expected);
+  });
+}
