@@ -5,6 +5,7 @@ import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 
 import path from 'node:path';
 import { test } from 'node:test';
 import { Child, run } from '../support/child.ts';
+import { commandsOf } from '../support/docs/readme.ts';
 import { MAIN, ROOT } from '../support/paths.ts';
 import { canListen, freePort, freePorts } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
@@ -49,6 +50,7 @@ test('demo --once; demo serves until Ctrl-C, and what it suggests works', async 
     const child = new Child(t, process.execPath, [MAIN, 'demo', '--port', String(port)], { env });
     await child.line(/^Press Ctrl-C to stop/, RUN_MS);
     await tryProgram(t, child.stdout);
+    await tryUndo(t, child.stdout);
     child.signal('SIGINT');
     assert.deepEqual(await child.end(), { code: 0, signal: null });
     assertGone(child.stdout);
@@ -60,6 +62,23 @@ function assertGone(stdout: string): void {
   const folder = /their data in (\S+):$/m.exec(stdout)?.[1];
   assert.ok(folder !== undefined, stdout);
   assert.ok(!existsSync(folder), `${folder} is removed`);
+}
+
+/** Deletes rows and restores them with the commands that the demo prints. */
+async function tryUndo(scope: Scope, stdout: string): Promise<void> {
+  const text = [...stdout.matchAll(/^ {2}npx dqlite-node (undo .*?|.*"DELETE .*")(?: {2}.*)?$/gm)].map(
+    match => match[1],
+  );
+  const [remove, find, undo] = commandsOf({ where: 'demo', language: 'sh', text: text.join('\n') });
+  const succeed = async (args: readonly string[]): Promise<string> => {
+    const finished = await run(scope, process.execPath, [MAIN, ...args]);
+    assert.equal(finished.code, 0, finished.stderr);
+    return finished.stdout;
+  };
+  await succeed(remove!);
+  const entry = /^Entry (\d+) /m.exec(await succeed(find!))![1]!;
+  await succeed(undo!.map(word => word.replace('ENTRY', entry)));
+  assert.equal(await succeed([...remove!.slice(0, -1), 'SELECT count(*) > 0 FROM visit']), '1\n');
 }
 
 /** Runs the program that the demo prints, as it stands there. */
