@@ -10,6 +10,7 @@ import { test } from 'node:test';
 import { defaultEngineOptions } from '../src/engine/index.ts';
 import { run } from './support/child.ts';
 import { MAIN, ROOT } from './support/paths.ts';
+import { playDisasters } from './support/docs/disasters.ts';
 import { play } from './support/docs/play.ts';
 import { blocksOf, commandsOf } from './support/docs/readme.ts';
 
@@ -171,3 +172,5 @@ test('commands and programs do what it says', t =>
     onlyCompiled: CHECKED.flatMap(name => blocksOf(name)),
     server: '127.0.0.1:9010',
   }));
+
+test('the disaster recovery runbooks bring the data back', { skip: process.platform === 'win32' }, playDisasters);
