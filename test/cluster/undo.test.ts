@@ -87,7 +87,7 @@ test('refuses, or names the search index, if its triggers cannot keep it in step
   const throughView = await withTriggers(`CREATE VIEW feed AS SELECT '' AS body;
     CREATE TRIGGER fed INSTEAD OF INSERT ON feed BEGIN INSERT INTO search VALUES (new.body); END;
     ${added('INSERT INTO feed VALUES (new.body)')}`);
-  assert.deepEqual(await throughView.undo(options), ['the triggers of note do not run, so search stays as it is']);
+  assert.deepEqual(await throughView.undo(options), ['the triggers of note do not run, so search is not changed']);
 });
 
 test('rebuilds an index over a view that no trigger maintains, in several batches', async () => {
@@ -304,7 +304,7 @@ test('refuses to leave dangling references unless forced', async () => {
   assert.equal((await scene.preview({ tables: ['customer'] })).refusal?.message, message);
   await assert.rejects(scene.undo({ tables: ['customer'] }), { committed: false, hint: /^restore invoice too/ });
   await scene.assertSound();
-  assert.deepEqual(await scene.undo({ tables: ['customer'], force: true }), [`forced, although ${message}`]);
+  assert.deepEqual(await scene.undo({ tables: ['customer'], force: true }), [`forced even though ${message}`]);
   assert.deepEqual(await scene.rows('SELECT count(*) FROM customer'), ['2']);
 });
 
