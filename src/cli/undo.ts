@@ -121,7 +121,7 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
   }
   show(await past.undo(database, options));
   const except = shown.size > 0 ? ', except as noted' : '';
-  if (missing) console.log(`Restored the missing rows of ${name} from entry ${past.entry}${except}.`);
+  if (missing) console.log(`Restored missing data in ${name} from entry ${past.entry}${except}.`);
   else console.log(`Restored ${name} to entry ${past.entry}${except}.`);
   return 0;
 }

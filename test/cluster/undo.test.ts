@@ -198,7 +198,7 @@ test('does not attach rows to whoever has the key of their parent now', async ()
   const left = await scene.undo({ tables: ALL, missing: true });
   assert.match(
     left.join('\n'),
-    /^line: .* in invoice are missing: invoice 7, item 'tea'\ninvoice: .* reused keys .*: id 7\ncustomer: .* taken: id 2$/,
+    /^line: .* in invoice are missing: invoice 7, item 'tea'\ninvoice: .* reused keys .*: id 7\ncustomer: .* already in use: id 2$/,
   );
   await assert.rejects(scene.undo({ tables: ['invoice'] }), /1 row of invoice would refer to changed rows of customer/);
   await scene.db.exec('INSERT INTO invoice VALUES (8, 2)');
@@ -331,7 +331,7 @@ test('names the new name of a renamed table, and works once it is renamed back',
     'DELETE FROM guest; ALTER TABLE guest RENAME TO guest_old',
   );
   const hint = /ALTER TABLE "guest_old" RENAME TO "guest"/;
-  await assert.rejects(scene.undo({ tables: ['guest'] }), { message: /by_name belongs to guest_old now/, hint });
+  await assert.rejects(scene.undo({ tables: ['guest'] }), { message: /by_name now belongs to guest_old/, hint });
   await scene.db.exec(hint.source);
   assert.deepEqual(await scene.undo({ tables: ['guest'], missing: true }), []);
   assert.deepEqual(await scene.rows('SELECT name FROM guest'), ['1']);
