@@ -63,7 +63,11 @@ test('undo --missing leaves all rows that are there, and names those whose keys 
   // Once more, it finds nothing to do.
   for (let i = 0; i < 2; i++) {
     const { stdout, stderr } = await dqliteNode(...undo, '--missing', '--yes');
-    assert.match(stdout, /note: payment: .* taken: id 1; id 2; id 4\nnote: price: .* taken: tea 'Assam'\n/, stderr);
+    assert.match(
+      stdout,
+      /note: payment: .* already in use: id 1; id 2; id 4\nnote: price: .* already in use: tea 'Assam'\n/,
+      stderr,
+    );
     assert.doesNotMatch(stdout, /will be deleted|add --missing/);
     assert.equal(await sql(now), '1x 2d 3c\nEarl Grey Assam Sencha Assam\nAssam|9\nSencha|2\n');
   }
