@@ -95,7 +95,10 @@ export class Archiver {
   /** Compares the archive with the databases now. Rejects with DqliteError if it cannot be read. */
   async prove(): Promise<ArchiveProof> {
     if (this.#problem !== undefined) {
-      throw new DqliteError('IO', `the archive cannot be written, so it lacks the newest entries: ${this.#problem}`);
+      throw new DqliteError(
+        'IO',
+        `the archive cannot be written, so it is missing the latest entries: ${this.#problem}`,
+      );
     }
     return this.#proofs.prove();
   }
@@ -173,7 +176,7 @@ export class Archiver {
     this.#roundMs = clock.monotonicMs();
     try {
       await this.#work();
-      if (this.#problem !== undefined) logger.info({ place: objects.name }, 'the archive can be written again');
+      if (this.#problem !== undefined) logger.info({ place: objects.name }, 'the archive is writable again');
       [this.#problem, this.#pauseMs] = [undefined, 0];
     } catch (error) {
       this.#failed(error);
@@ -213,7 +216,7 @@ export class Archiver {
     const problem = messageOf(error);
     const hint = error instanceof DqliteError ? error.hint : undefined;
     if (problem !== this.#problem) {
-      logger.error({ place: objects.name, error: problem, hint }, 'the archive cannot be written: it is tried again');
+      logger.error({ place: objects.name, error: problem, hint }, 'the archive cannot be written: retrying');
     }
     this.#problem = problem;
     this.#pauseMs = Math.min(MAX_PAUSE_MS, 2 * this.#pauseMs + INTERVAL_MS);
@@ -243,7 +246,7 @@ export class Archiver {
     if (clock.monotonicMs() - (this.#aheadSinceMs ?? Infinity) < AHEAD_MS) return;
     writer.distrust();
     throw new DqliteError('CONFIGURATION', 'the archive has entries that this node does not have', {
-      hint: 'if the cluster went back to an older copy of its data, transfer the leadership to a node with --archive',
+      hint: 'if the cluster was restored from an older copy of its data, transfer leadership to a node that runs with --archive',
     });
   }
 

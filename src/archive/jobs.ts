@@ -148,7 +148,10 @@ export function localRunner(): RunJob {
 export function checkedChunk({ first, last }: ChunkName, content: Uint8Array): Chunk {
   const chunk = decodeChunk(content);
   if (chunk.first !== first || chunk.entries.length !== last - first + 1) {
-    throw new DecodeError(`it has ${chunk.entries.length} entries from ${chunk.first} on, not those of its name`, 0);
+    throw new DecodeError(
+      `it contains ${chunk.entries.length} entries starting at ${chunk.first}, which does not match its name`,
+      0,
+    );
   }
   return chunk;
 }

@@ -69,5 +69,5 @@ export class Packer {
 }
 
 function ended(reason: string): DqliteError {
-  return new DqliteError('CLOSED', `the thread that packs the archive has ended: ${reason}`);
+  return new DqliteError('CLOSED', `the archive's worker thread exited: ${reason}`);
 }

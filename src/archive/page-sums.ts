@@ -113,7 +113,8 @@ export class PageSums implements SnapshotSink {
         if ((mine ?? others)!.pageCount <= 1) continue;
         return `the database ${name} is missing ${mine === undefined ? 'on this node' : 'in the archive'}`;
       }
-      if (mine.pageCount !== others.pageCount) return `${name} has ${mine.pageCount} and ${others.pageCount} pages`;
+      if (mine.pageCount !== others.pageCount)
+        return `the page count of ${name} differs: ${mine.pageCount} on this node, ${others.pageCount} in the archive`;
       const place = mine.sums.subarray(0, mine.pageCount).findIndex((sum, position) => sum !== others.sums[position]);
       if (place !== -1) return `page ${place + 1} of ${name} differs`;
     }

@@ -25,8 +25,8 @@ export async function openPlace(host: Host, { to, ...options }: PlaceOptions): P
   // One letter is a drive of Windows.
   if (!/^[a-z0-9]{2,}:/i.test(to)) return host.objectsAt(to);
   if (!/^s3:\/\/[^/]/.test(to)) {
-    throw new DqliteError('CONFIGURATION', `${to} is no place for an archive`, {
-      hint: 'name a folder, or s3://bucket/path. Other servers with the protocol of S3 need an endpoint, too',
+    throw new DqliteError('CONFIGURATION', `invalid archive location "${to}"`, {
+      hint: 'use a directory or s3://bucket/path. Other S3-compatible servers also need an endpoint',
     });
   }
   return host.objectsAt(s3LocationOf(to, options, host.clock));

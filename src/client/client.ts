@@ -361,10 +361,14 @@ export class Client extends Executor implements AsyncDisposable {
     }
     const { verb } = plan.first;
     if (depth === 0 && verb === 'BEGIN') return;
-    throw new DqliteError('USAGE', `${verb}: a transaction needs one connection, and calls share several`, {
-      hint: 'use transaction() or batch(), or reserve() for a connection of your own',
-      sql: plan.sql,
-    });
+    throw new DqliteError(
+      'USAGE',
+      `${verb}: a transaction needs a single connection, but calls share a connection pool`,
+      {
+        hint: 'use transaction() or batch(), or reserve() for a dedicated connection',
+        sql: plan.sql,
+      },
+    );
   }
 
   /**

@@ -59,7 +59,8 @@ function refuse(message: string, hint?: string): never {
 
 /** `areDialled`: see `checkServers`. Throws DqliteError USAGE. */
 export function settingsOf(options: ConnectOptions, areDialled = false): Settings {
-  if (typeof options !== 'object' || options === null) refuse('connect needs options', 'write { servers, database }');
+  if (typeof options !== 'object' || options === null)
+    refuse('connect requires an options object', 'pass { servers, database }');
   const names = [
     'servers',
     'database',
@@ -71,25 +72,26 @@ export function settingsOf(options: ConnectOptions, areDialled = false): Setting
     ...Object.keys(DEFAULTS),
   ];
   for (const [name, value] of Object.entries(options)) {
-    if (!names.includes(name)) refuse(`there is no option "${name}"`, `options are ${names.join(', ')}`);
+    if (!names.includes(name)) refuse(`unknown option "${name}"`, `options are ${names.join(', ')}`);
     if (value === undefined) continue;
     const range = RANGES[name as keyof ConnectOptions];
     if (range !== undefined) {
       const isRight = Number.isSafeInteger(value) && value >= range[0] && value <= range[1];
-      if (!isRight) refuse(`${name} is ${String(value)}, not a whole number from ${range[0]} to ${range[1]}`);
+      if (!isRight) refuse(`${name} must be an integer from ${range[0]} to ${range[1]}, not ${String(value)}`);
     }
     const choices = CHOICES[name as keyof ConnectOptions];
-    if (choices?.includes(value) === false) refuse(`${name} is ${String(value)}, not ${choices.join(' or ')}`);
+    if (choices?.includes(value) === false) refuse(`${name} must be ${choices.join(' or ')}, not ${String(value)}`);
   }
   const { servers, database, dial } = options;
-  if (dial !== undefined && typeof dial !== 'function') refuse('dial is a function that connects to an address');
+  if (dial !== undefined && typeof dial !== 'function') refuse('dial must be a function that connects to an address');
   const addresses = checkServers(servers, areDialled && dial === undefined);
   if (typeof database !== 'string' || database === '' || database.includes('\0')) {
-    refuse('database is the name of a database, such as "app.db"');
+    refuse('database must be a database name, such as "app.db"');
   }
   const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
   const settings = { ...DEFAULTS, ...given, servers: addresses } as Settings;
-  if (settings.minConnections > settings.maxConnections) refuse('minConnections is more than maxConnections');
+  if (settings.minConnections > settings.maxConnections)
+    refuse('minConnections must not be greater than maxConnections');
   return settings;
 }
 
@@ -110,10 +112,11 @@ const OTHER_OPTIONS: readonly string[] = ['mode', 'retries', 'lockTimeoutMs', ..
 export function checkCallOptions(options: QueryOptions): void {
   for (const name in options) {
     const isKnown = CALL_OPTIONS.includes(name) || OTHER_OPTIONS.includes(name);
-    if (!isKnown) refuse(`there is no option "${name}"`, `options are ${CALL_OPTIONS.join(', ')}`);
+    if (!isKnown) refuse(`unknown option "${name}"`, `options are ${CALL_OPTIONS.join(', ')}`);
   }
   const { after } = options;
-  if (typeof (after ?? '') !== 'string') refuse('after is no text, but a token is', 'write await db.token()');
+  if (typeof (after ?? '') !== 'string')
+    refuse('after must be a read token, which is a string', 'get one with await db.token()');
 }
 
 /**
@@ -122,13 +125,13 @@ export function checkCallOptions(options: QueryOptions): void {
  */
 export function checkServers(servers: readonly string[], areDialled = false): readonly string[] {
   if (!Array.isArray(servers) || servers.length === 0 || !servers.every(server => typeof server === 'string')) {
-    refuse('servers is a list of at least one address', "write servers: ['host:port']");
+    refuse('servers must be an array of at least one address', "pass servers: ['host:port']");
   }
   try {
     if (areDialled) return serverAddresses(servers);
     for (const server of servers) parseAddress(server);
     return servers;
   } catch (error) {
-    refuse(`servers: ${messageOf(error)}`, 'write host:port, [ipv6]:port or @name');
+    refuse(`servers: ${messageOf(error)}`, 'use host:port, [ipv6]:port or @name');
   }
 }

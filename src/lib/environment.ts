@@ -24,7 +24,7 @@ export function decisive(env: Environment, name: string): string | undefined {
   if (value === '') throw new TypeError(`${name} is empty: set a value, or remove the variable`);
   if (UNPROCESSED.test(value)) {
     throw new TypeError(
-      `${name} is ${JSON.stringify(env[name])}: remove comments and stray quotes, and write out ~ and $VARIABLES`,
+      `${name} is ${JSON.stringify(env[name])}: remove comments and stray quotes, and expand ~ and $VARIABLES`,
     );
   }
   return value;

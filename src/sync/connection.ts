@@ -142,5 +142,5 @@ export const sqliteFailure = (code: number, message: string): SqlFailure =>
 export const isPromise = (result: unknown): boolean =>
   typeof (result as { readonly then?: unknown } | null | undefined)?.then === 'function';
 
-export const NO_STATEMENT = 'the text has no SQL statement';
-export const SEVERAL_STATEMENTS = 'the text has more than one SQL statement: exec() runs several';
+export const NO_STATEMENT = 'the SQL string contains no statement';
+export const SEVERAL_STATEMENTS = 'the SQL string contains more than one statement: use exec() to run several';

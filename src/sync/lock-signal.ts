@@ -34,7 +34,7 @@ export function lockSignal(name: string, expiry: Expiry): LockSignal {
       return check();
     },
     throwIfAborted() {
-      if (check()) throw new DqliteError('ABORTED', `the lock "${name}" is lost: another instance may have it`);
+      if (check()) throw new DqliteError('ABORTED', `the lock "${name}" was lost: another instance may hold it`);
     },
   };
 }

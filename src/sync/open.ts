@@ -21,7 +21,7 @@ export function openConnection(name: string, plain: PlainOptions, cluster: Clust
     return new PlainConnection({ ...plain, sharedName, isReadOnly: isReadOnly || plain.isReadOnly === true });
   }
   if (existsSync(file) && statSync(file).isDirectory()) {
-    throw new SqlFailure(`unable to open database file: ${file} is a folder`, 'SQLITE_CANTOPEN', SQLITE_CANTOPEN);
+    throw new SqlFailure(`unable to open database file: ${file} is a directory`, 'SQLITE_CANTOPEN', SQLITE_CANTOPEN);
   }
   const database = cluster.database ?? databaseForFile(name, file, cluster);
   return openInCluster(file, {

@@ -130,14 +130,14 @@ test('restore says what is wrong with what it was given', async t => {
       /keys is a file, but restoring all databases requires a directory\n {2}hint: .*--database NAME FILE/,
     ],
     [['--from', folder, '--dir', 'x', '--address', '9001'], /--address: .*expected host:port/],
-    [['--from', 's3:/bucket', '--list'], /s3:\/bucket is no place for an archive\n {2}hint: .*s3:\/\/bucket\/path/],
-    [['--from', 'https://host/bucket', '--list'], /is no place for an archive/],
+    [['--from', 's3:/bucket', '--list'], /invalid archive location "s3:\/bucket"\n {2}hint: .*s3:\/\/bucket\/path/],
+    [['--from', 'https://host/bucket', '--list'], /invalid archive location/],
     [['--from', folder, '--dir', 'x'], /--dir requires --address/],
     [
       ['--from', 's3://bucket', '--s3-keys-file', file, '--list'],
       /contains no S3 credentials\n {2}hint: put the access key on the first line/,
     ],
-    [['--from', 's3://', '--s3-keys-file', file, '--list'], /s3:\/\/ is no place for an archive/],
+    [['--from', 's3://', '--s3-keys-file', file, '--list'], /invalid archive location "s3:\/\/"/],
   ];
   for (const [words, message] of cases) {
     const { code, stderr } = await dqliteNode('restore', ...words);

@@ -111,9 +111,9 @@ test('a server that was added but cannot vote: the error says that it is a membe
   const admin = administer({ servers: [server.address] });
   const error = await rejects(admin.add({ id: 7n, address: 'db7:9001', role: 'voter' }), {
     code: 'SQLITE',
-    message: /^db7:9001 was added as a spare, and is no voter yet: no connection to remote server available$/,
+    message: /^db7:9001 was added as a spare, but is not a voter yet: no connection to remote server available$/,
   });
-  assert.match(error.hint!, /^is the server running/);
+  assert.match(error.hint!, /^check that the server is running/);
   assert.deepEqual(
     server.requests.map(({ kind }) => kind).filter(kind => kind === 'add' || kind === 'remove'),
     ['add'],
@@ -163,7 +163,7 @@ test('no leader: every server and its answer', async () => {
   broken.react = () => 'garbage';
   const options = { servers: [lost, naming, broken].map(({ address }) => address), acquireTimeoutMs: 100 };
   const error = await simulated.run(rejects(simulated.connect(options), { code: 'NO_LEADER' }));
-  assert.match(error.message, new RegExp(`${lost.address} knows no leader`));
+  assert.match(error.message, new RegExp(`${lost.address} reports no leader`));
   assert.match(error.message, new RegExp(`${naming.address} names ${down.address}`));
   assert.match(error.message, new RegExp(`${down.address}: cannot connect .*refused`));
   assert.match(error.message, new RegExp(`${broken.address}: .*sent an invalid message`));
@@ -352,7 +352,7 @@ test('busy: the time that the server has waited counts', async t => {
   const retries = events(t, 'retry');
   await db.transaction(async () => {
     const error = await rejects(db.exec('DELETE FROM t'), { code: 'SQLITE', committed: false });
-    assert.match(error.hint!, /write with tx/);
+    assert.match(error.hint!, /write through tx/);
   });
   assert.deepEqual(retries, []);
 });
@@ -380,19 +380,22 @@ test('a server that stops what is interrupted sends one EMPTY for both; others a
 test('options with wrong names or values are refused', async () => {
   const good = { servers: ['127.0.0.1:1'], database: 'x' };
   const wrong: readonly [object, RegExp][] = [
-    [{ maxConnection: 1 }, /no option "maxConnection"/],
-    [{ maxConnections: 0 }, /maxConnections is 0/],
-    [{ minConnections: 5, maxConnections: 4 }, /more than/],
+    [{ maxConnection: 1 }, /unknown option "maxConnection"/],
+    [{ maxConnections: 0 }, /maxConnections must be .*, not 0$/],
+    [{ minConnections: 5, maxConnections: 4 }, /must not be greater than/],
     [{ timeoutMs: -1 }, /timeoutMs/],
     [{ servers: [] }, /servers/],
     [{ servers: ['127.0.0.1:port'] }, /servers: invalid address "127\.0\.0\.1:port"/],
     [{ database: '' }, /database/],
-    [{ integers: 'text' }, /integers is text, not number or bigint or string/],
+    [{ integers: 'text' }, /integers must be number or bigint or string, not text/],
   ];
   for (const [options, message] of wrong) {
     await assert.rejects(async () => connect({ ...good, ...options }), { code: 'USAGE', message });
   }
-  await assert.rejects(async () => connect(undefined as never), { code: 'USAGE', message: /^connect needs options/ });
+  await assert.rejects(async () => connect(undefined as never), {
+    code: 'USAGE',
+    message: /^connect requires an options object/,
+  });
 });
 
 test('calls with wrong arguments are refused', async t => {
@@ -401,16 +404,16 @@ test('calls with wrong arguments are refused', async t => {
   const statement = db.prepare('SELECT ?');
   const wrong: readonly [() => unknown, RegExp][] = [
     [() => db.query('SELECT @a', { b: 1 }), /parameter @a has no value/],
-    [() => db.sql(template), /sql is for templates/],
-    [() => db.query('SELECT 1', [], { timeout: 5 } as object), /no option "timeout"/],
-    [() => db.exec('DELETE FROM t', [], { timeout: 5 } as object), /no option "timeout"/],
+    [() => db.sql(template), /sql must be used as a template tag/],
+    [() => db.query('SELECT 1', [], { timeout: 5 } as object), /unknown option "timeout"/],
+    [() => db.exec('DELETE FROM t', [], { timeout: 5 } as object), /unknown option "timeout"/],
     [() => db.sql`SELECT ${[1] as never}`, /is an array/],
-    [() => db.sql`SELECT (${db.query('SELECT ?', [])})`, /1 parameters, 0 values/],
-    [() => db.query('SELECT 1; SELECT 2').result(), /2 statements in one query/],
-    [() => db.query('SELECT 1; SELECT 2').run(), /2 statements in one query/],
-    [() => db.query('SELECT ?')[Symbol.asyncIterator]().next(), /1 parameters, 0 values/],
-    [() => statement.query([]), /1 parameters, 0 values/],
-    [() => statement.run([]), /1 parameters, 0 values/],
+    [() => db.sql`SELECT (${db.query('SELECT ?', [])})`, /1 parameters, but 0 values/],
+    [() => db.query('SELECT 1; SELECT 2').result(), /a single statement, but this one has 2/],
+    [() => db.query('SELECT 1; SELECT 2').run(), /a single statement, but this one has 2/],
+    [() => db.query('SELECT ?')[Symbol.asyncIterator]().next(), /1 parameters, but 0 values/],
+    [() => statement.query([]), /1 parameters, but 0 values/],
+    [() => statement.run([]), /1 parameters, but 0 values/],
   ];
   for (const [call, message] of wrong) {
     // What a call throws instead, `catch` would not see.
@@ -455,7 +458,7 @@ test('who waits for a server that was cut off is told once another one leads', a
   cut.react = () => 'silence';
   next.leader = next.address;
   const error = await within(write, 'the error of the write');
-  assert.match(error.message, new RegExp(`${cut.address} does not answer, and ${next.address} leads now`));
+  assert.match(error.message, new RegExp(`${cut.address} is not responding, and ${next.address} is now the leader`));
   // It has no effect, so it goes to the new leader by itself.
   assert.deepEqual(await within(read, 'the rows'), [{ x: 1 }]);
 });
@@ -471,7 +474,7 @@ test('calls that were sent into a network outage end soon after it, also if the 
   await simulated.run(outage);
   const endMs = simulated.scheduler.nowMs;
   const error = await simulated.run(write);
-  assert.match(error.message, new RegExp(`${server.address} was out of reach meanwhile`));
+  assert.match(error.message, new RegExp(`${server.address} was temporarily unreachable`));
   // It has no effect, so the client sends it again.
   assert.deepEqual(await simulated.run(read), [{ x: 1 }]);
   const ms = simulated.scheduler.nowMs - endMs;

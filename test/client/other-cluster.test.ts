@@ -27,7 +27,7 @@ test('a node of another cluster at the address of the old one is refused', async
   t.after(() => second.close());
   const error = await rejects(db.exec('CREATE TABLE t (a)'), { code: 'NO_LEADER', committed: false });
   assert.match(error.message, new RegExp(`${address}: .*belongs to cluster ${second.clusterId}`));
-  assert.match(error.hint!, /start the client again/);
+  assert.match(error.hint!, /restart the client/);
   const other = await connect({ servers: [address], database: 'x' });
   assert.deepEqual(await other.query('SELECT * FROM sqlite_schema'), []);
   await other.close();

@@ -94,7 +94,7 @@ test('a server that accepts and never answers: connect() and close() keep their 
   const options = { connectTimeoutMs: 60_000, acquireTimeoutMs: 100 };
   a.react = () => 'silence';
   await servers.run(
-    rejects(servers.connect(options), { code: 'TIMEOUT', message: /no server has answered/ }),
+    rejects(servers.connect(options), { code: 'TIMEOUT', message: /no server responded/ }),
     100 + PROMPT_MS,
   );
   a.react = () => 'default';

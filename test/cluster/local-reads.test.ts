@@ -98,7 +98,7 @@ test('a node that is cut off knows that its copy gets old, and says so', async t
   assert.ok(db.stalenessMs >= performance.now() - beforeMs - 5, 'the copy is at least as old as what it lacks');
   await assert.rejects(count(strict), (error: unknown) => {
     assert.ok(error instanceof DqliteError && error.code === 'NO_LEADER', String(error));
-    assert.match(error.message, /the age of this node's own copy is \d+ ms/);
+    assert.match(error.message, /the age of this node's local replica is \d+ ms/);
     return true;
   });
 

@@ -70,7 +70,7 @@ test('nodes that know only an SRV record find each other, and so do clients', as
     nodes.push(await Node.start({ ...place, join: [SERVICE] }));
   }
   const db = await nodes[1]!.connect('app.db', { acquireTimeoutMs: DEADLINE_MS });
-  await assert.rejects(db.cluster.found(), /DNS may not know all of them yet/);
+  await assert.rejects(db.cluster.found(), /DNS may not list all of them yet/);
   const byHand = administer({ servers: [addresses[0]!], acquireTimeoutMs: DEADLINE_MS });
   assert.equal(await byHand.found(), true);
   const cluster = administer({ servers: [SERVICE], acquireTimeoutMs: DEADLINE_MS });

@@ -83,8 +83,9 @@ for (const [place, thread] of Object.entries(PLACES)) {
     await assert.rejects(hastily(nodes[1]!, 'CREATE TABLE t (a)'), (error: unknown) => {
       assert.ok(error instanceof DqliteError);
       assert.deepEqual([error.code, error.committed], ['NO_LEADER', false], error.message);
-      for (const address of addresses) assert.match(error.message, new RegExp(`${address} belongs to no cluster yet`));
-      assert.match(error.hint!, /a new cluster has to be founded/);
+      for (const address of addresses)
+        assert.match(error.message, new RegExp(`${address} does not belong to a cluster yet`));
+      assert.match(error.hint!, /a new cluster must be bootstrapped/);
       return true;
     });
 
@@ -134,6 +135,6 @@ test('the node knows some options itself, and refuses them', async t => {
     error instanceof DqliteError && error.code === 'USAGE' && pattern.test(error.message);
   await assert.rejects(node.connect('app.db', { servers: ['127.0.0.1:2'] } as object), refused(/no option "servers"/));
   await assert.rejects(node.connect('app.db', { colour: 'red' } as object), refused(/no option "colour"/));
-  await assert.rejects(node.connect(''), refused(/name of a database/));
+  await assert.rejects(node.connect(''), refused(/must be a database name/));
   await (await node.connect('app.db')).close();
 });

@@ -70,7 +70,7 @@ test('the first start says that it waits while the founding node is frozen', asy
   await freeze(t, frozen);
   const { child } = new SyncClient(t, { address, directory: temporaryDirectory(t), join: [frozen, address] });
   await until(
-    () => child.stderr.includes(`for the other nodes: not all of ${frozen}, ${address} answer`),
+    () => child.stderr.includes(`for the other nodes: some of ${frozen}, ${address} are not responding`),
     'the notice',
   );
 });

@@ -43,7 +43,7 @@ test('the reason names what each server has answered', async () => {
   const servers = await SimulatedServers.start(2);
   servers.elect('');
   const { error, hint } = await warningOf(servers);
-  assert.equal(error, 'no server leads: s1:9001 knows no leader; s2:9001 knows no leader');
+  assert.equal(error, 'no server leads: s1:9001 reports no leader; s2:9001 reports no leader');
   assert.match(hint!, /majority/);
 });
 
@@ -54,8 +54,11 @@ test('a new cluster has to be founded', async () => {
     server.react = ({ kind }) => (kind === 'cluster' ? { kind: 'servers', format: 1, servers: [] } : 'default');
   }
   const { error, hint } = await warningOf(servers);
-  assert.equal(error, 'no server leads: s1:9001 belongs to no cluster yet; s2:9001 belongs to no cluster yet');
-  assert.match(hint!, /call once: dqlite-node found -s s1:9001$/);
+  assert.equal(
+    error,
+    'no server leads: s1:9001 does not belong to a cluster yet; s2:9001 does not belong to a cluster yet',
+  );
+  assert.match(hint!, /run: dqlite-node found -s s1:9001$/);
 });
 
 test('a member that does not reach its cluster is not said to wait for one', async () => {

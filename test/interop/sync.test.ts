@@ -27,7 +27,7 @@ test('a C leader gets no request that it does not know, and a C follower applies
   });
   await application.run('CREATE TABLE t (v)');
   await application.transaction(['INSERT INTO t VALUES (1)']);
-  const unsupported = { code: 'SQLITE_ERROR', message: /not supported while C dqlite .* is the leader/ };
+  const unsupported = { code: 'SQLITE_ERROR', message: /not supported while the leader runs C dqlite/ };
   await assert.rejects(application.run('SELECT twice(v) FROM t'), unsupported);
   await assert.rejects(application.run('INSERT INTO t VALUES (twice(1))'), unsupported);
   await assert.rejects(application.transaction(['SELECT twice(v) FROM t']), unsupported);

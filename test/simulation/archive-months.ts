@@ -172,7 +172,7 @@ export class MonthsRun {
       await world.assertRestores(checkpoint);
     }
     assert.equal(world.logged.get('THE DATABASES CANNOT BE RESTORED: the archive differs from them'), undefined);
-    assert.equal(world.logged.get('entries are missing in the archive: a base snapshot follows'), undefined);
+    assert.equal(world.logged.get('entries are missing from the archive: writing a new base snapshot'), undefined);
   }
 }
 

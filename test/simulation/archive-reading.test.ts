@@ -126,7 +126,7 @@ test('a time selects the last commit before it, and a time that the clock passed
     }
     await assert.rejects(
       world.restore(new Date(0)),
-      /1970-01-01T00:00:00.000Z is before the archive: it begins at 2026-01-01/,
+      /no restore point at or before 1970-01-01T00:00:00.000Z: it begins at 2026-01-01/,
     );
     world.nodes[0]!.clock.moveWall(-3 * MINUTE_MS);
     for (let i = 0; i < 20; i++) {
@@ -137,7 +137,7 @@ test('a time selects the last commit before it, and a time that the clock passed
       await world.sleep(pauseMs);
       await assert.rejects(
         world.restore(new Date(checkpoints[55]!.timeMs)),
-        /has passed .* 2 times, after the entries 57, 66/,
+        /is ambiguous: the clock passed it 2 times, after entries 57, 66/,
       );
     }
   });
@@ -299,7 +299,7 @@ test('a leader takes the archive back from a copy of its cluster once, and then 
     await copyBranches();
     await world.assertRestores(world.checkpoint(), undefined);
     await copyBranches();
-    assert.match(world.leader!.archiver!.report.problem ?? '', /entry 2 in n1 belongs to another history/);
+    assert.match(world.leader!.archiver!.report.problem ?? '', /entry 2 in n1 belongs to a different history/);
   });
 });
 
@@ -345,7 +345,7 @@ test('an archive stays in format 1 while a member is old or silent, but not for 
   await world.run(async () => {
     for (const [format, reason] of [
       [1, 'n2 runs an earlier version'],
-      ['unknown', 'n2 does not answer'],
+      ['unknown', 'n2 is not responding'],
     ] as const) {
       other.format = format;
       for (let i = 0; i < 6; i++) {

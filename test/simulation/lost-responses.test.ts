@@ -125,5 +125,5 @@ test('the outcome is unknown if no leader answers', () =>
   play(async ({ world, interrupt }) => {
     const { error } = await interrupt({ statements: [[INSERT]] }, 2.5, () => world.members.forEach(kill));
     assert.deepEqual([error?.code, error?.committed], ['DQLITE_OUTCOME_UNKNOWN', 'unknown']);
-    assert.match(error!.message, /no leader has answered since/);
+    assert.match(error!.message, /no leader has responded since/);
   }));

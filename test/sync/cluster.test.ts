@@ -157,7 +157,10 @@ test('a transaction is that of one database, whatever others do meanwhile', () =
 test('a transaction can delete its database, if it does nothing else', () => {
   const db = new Database('deleted.db', options).exec('CREATE TABLE a (b)');
   const remove = (): unknown => db.pragma('delete_database');
-  assert.throws(() => db.transaction(() => (db.exec('INSERT INTO a VALUES (1)'), remove()))(), /the only statement/);
+  assert.throws(
+    () => db.transaction(() => (db.exec('INSERT INTO a VALUES (1)'), remove()))(),
+    /must be the only one in its transaction/,
+  );
   assert.equal(db.prepare('SELECT count(*) FROM a').pluck().get(), 0);
   db.transaction(remove)();
   assert.deepEqual(db.prepare('SELECT name FROM sqlite_schema').all(), []);
@@ -205,7 +208,7 @@ test('what the synchronous driver cannot do is refused with the reason', () => {
   const db = new Database('refused.db', options);
   assert.throws(
     () => new Database('refused.db', { ...options, dial: () => {} } as object),
-    /dial: it runs in the thread/,
+    /dial: it runs on the application's thread/,
   );
   assert.throws(() => new Database('refused.db', { ...options, server: {} } as object), /server: the HTTPS server/);
   assert.throws(() => new Database('refused.db', { ...options, address: '127.0.0.1:1' }), /another address/);

@@ -121,7 +121,7 @@ test('unknown options are ignored, and misspelled ones rejected', () => {
 test('the option limits of node:sqlite holds in memory, and is rejected for a cluster', () => {
   const limits = { length: 100 };
   assert.throws(() => new DatabaseSync(':memory:', { limits }).exec('SELECT zeroblob(1000)'), /too big/);
-  assert.throws(() => new DatabaseSync('limits.db', { ...options, limits }), /the option limits cannot be used/);
+  assert.throws(() => new DatabaseSync('limits.db', { ...options, limits }), /the "limits" option is not supported/);
 });
 
 test('variables lose their quotes and blanks, and unusable ones are rejected by name', () => {

@@ -45,7 +45,7 @@ test('the last instance can stop, and the first one that starts again waits for 
   last.input('');
   assert.equal((await last.end()).code, 0);
   const early = start(machines[1]!);
-  await early.line(/waits up to 60 s for the other nodes: .*connection refused/);
+  await early.line(/is waiting up to 60 s for the other nodes: .*connection refused/);
   const late = start(machines[0]!);
   await Promise.all([early.line(/^serves$/), late.line(/^serves$/)]);
 });
@@ -65,7 +65,7 @@ test('no instance begins with an empty database beside the file of another machi
   });
   await refused.line(/load it with/);
   const [, words] = /load it with "npx dqlite-node (import .*)", or move/.exec(refused.stderr)!;
-  await next.line(/waits up to 60 s: app.db has to be loaded from /);
+  await next.line(/is waiting up to 60 s: app.db has to be loaded from /);
   const load = new Child(t, process.execPath, [path.join(ROOT, 'dist/src/cli/main.js'), ...words!.split(' ')]);
   // Otherwise the import would use the node of a program that ends.
   await load.line(/^waiting up to 5s for the application that is using /);
@@ -132,7 +132,7 @@ test('a program waits for the lock of another one, and sees then what that one h
   let next: Child | undefined;
   await client.lock('rooms', async () => {
     next = program(t, env, `console.log('rooms:', db.lock('rooms', () => ${count}))`);
-    await next.line(/waits for the lock rooms/);
+    await next.line(/is waiting for the lock rooms/);
     await client.exec("INSERT INTO room VALUES ('Ada')");
   });
   await next!.line(/^rooms: 1$/);
@@ -156,6 +156,6 @@ test('a program waits for the lock of another one, and sees then what that one h
   const short = new Database('app.db');
   short.lock('rooms', () => short.close());
   db.exec('BEGIN');
-  assert.throws(() => db.lock('rooms', () => {}), /must not be called in a transaction/);
+  assert.throws(() => db.lock('rooms', () => {}), /cannot be called inside a transaction/);
   db.exec('ROLLBACK');
 });

@@ -133,7 +133,7 @@ export class MergedContent {
 export function checkedIndex({ first, last }: LogRange, content: Uint8Array): MergedIndex {
   const index = decodeIndex(content);
   if (index.first !== first || index.last !== last) {
-    throw new DecodeError(`it has the entries ${index.first} to ${index.last}, not those of its name`, 0);
+    throw new DecodeError(`it contains entries ${index.first} to ${index.last}, which does not match its name`, 0);
   }
   return index;
 }

@@ -122,7 +122,7 @@ test('damage anywhere in a merged object is found, also behind correct checksums
     if (!unused.has(i)) assert.throws(() => verify(bytes.with(i, bytes[i]! ^ 1)), DqliteError);
   }
   assert.throws(() => verify(bytes.subarray(0, -1)), /x is damaged/);
-  assert.throws(() => verify(bytes, { ...name, first: 2 }), /not those of its name/);
+  assert.throws(() => verify(bytes, { ...name, first: 2 }), /which does not match its name/);
   const withWrongPage = (packed: Uint8Array): Uint8Array => {
     const content = unpack(packed, 'x', []);
     const isLastBlock = packed.byteOffset + packed.length === bytes.length;

@@ -67,7 +67,7 @@ export function packPart(number: number, pages: Uint8Array, quality: number, key
 
 /** Returns where the blocks are in a part that begins with `table`. */
 export function blockRanges(table: Uint8Array): { offset: number; size: number }[] {
-  if (table.length < BLOCK_TABLE_SIZE) throw new DecodeError('the block table is cut off', table.length);
+  if (table.length < BLOCK_TABLE_SIZE) throw new DecodeError('the block table is truncated', table.length);
   let end = BLOCK_TABLE_SIZE;
   const sizes = Array.from({ length: PART_BLOCKS }, (_, block) => uint32At(table, 4 * block));
   return sizes.filter(size => size > 0).map(size => ({ offset: (end += size) - size, size }));

@@ -95,11 +95,11 @@ export class ArchivedLog {
       const { name } = reader.objects;
       if (extent === undefined || (entry === undefined && base === 0 && extent.first > 1)) {
         throw new DqliteError('CONFIGURATION', `${name}: nothing can be restored yet`, {
-          hint: 'a base snapshot is missing or still being written: --list shows what the archive has',
+          hint: 'a base snapshot is missing or still being written: --list shows what the archive contains',
         });
       }
       if (gap === undefined || last > extent.last || (base === 0 && extent.first > 1)) {
-        const range = `it has ${extent.first} to ${extent.last}`;
+        const range = `it contains entries ${extent.first} to ${extent.last}`;
         throw new DqliteError('CONFIGURATION', `entry ${last} is not in the archive: ${range}`, {
           hint: '--list shows what can be restored',
         });
@@ -149,7 +149,7 @@ export class ArchivedLog {
             const packed = await fetched;
             const result = await reader.run('replay', packed, slice);
             if (term === undefined || result.previousTerm === term) return result;
-            throw new DqliteError('DAMAGED', `${packed.source} belongs to another history than entry ${next - 1}`);
+            throw new DqliteError('DAMAGED', `${packed.source} belongs to a different history than entry ${next - 1}`);
           });
           yield [slice, replayed.entries];
           [next, term, retry] = [slice.last + 1, replayed.term, reader.retries()];

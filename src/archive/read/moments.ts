@@ -34,8 +34,10 @@ export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: numbe
     });
     if (crossings.length > 1) {
       const entries = crossings.map(({ entry }) => entry);
-      const message = `the clock has passed ${time} ${entries.length} times, after the entries ${entries.join(', ')}`;
-      throw new DqliteError('CONFIGURATION', message, { hint: `name one of these entries: --at ${entries[0]}` });
+      const message = `the time ${time} is ambiguous: the clock passed it ${entries.length} times, after entries ${entries.join(', ')}`;
+      throw new DqliteError('CONFIGURATION', message, {
+        hint: `choose one of these entries, for example --at ${entries[0]}`,
+      });
     }
     const { entry, next } = crossings[0] ?? { entry: undefined, next: stretches[0]?.first };
     if (entry !== undefined && next === entry + 1) return entry;
@@ -48,7 +50,7 @@ export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: numbe
     if (entry !== undefined) throw missingEntries(reader.objects.name, entry + 1, next! - 1);
     const extent = await extentOf(timeline);
     const begin = extent === undefined ? 'it is empty' : `it begins at ${new Date(extent.fromMs).toISOString()}`;
-    throw new DqliteError('CONFIGURATION', `${time} is before the archive: ${begin}`);
+    throw new DqliteError('CONFIGURATION', `the archive has no restore point at or before ${time}: ${begin}`);
   });
 }
 

@@ -92,7 +92,7 @@ export class PageReader {
       const block = await source.readBlock(source.blocks[position]!);
       const versions = block.find(found => found.database === source.number && found.page === page);
       if (versions === undefined)
-        throw new DqliteError('DAMAGED', `a merged object has no page ${page}, unlike its index`);
+        throw new DqliteError('DAMAGED', `a merged object is missing page ${page}, which its index lists`);
       const newest = versions.entries.findLastIndex(
         entry => entry >= source.first && entry <= source.last && entry > droppedAt && !unfinished.has(entry),
       );

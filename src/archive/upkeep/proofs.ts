@@ -68,10 +68,7 @@ export class Proofs {
         () => this.#again(INTERVAL_MS),
         (error: unknown) => {
           if (!this.#isStopped) {
-            this.#options.logger.warn(
-              { error: messageOf(error) },
-              'the archive could not be proved: it is tried again',
-            );
+            this.#options.logger.warn({ error: messageOf(error) }, 'archive verification could not run: retrying');
           }
           this.#again(RETRY_MS);
         },
@@ -90,7 +87,7 @@ export class Proofs {
     const pinned = node.pin();
     if (cluster === undefined || pinned === undefined) {
       pinned?.release();
-      throw new DqliteError('IO', 'this node has no whole databases now: try again');
+      throw new DqliteError('IO', "this node's databases are temporarily incomplete: try again");
     }
     const { index: entry } = pinned;
     const at = new Date(clock.wallMs()).toISOString();
@@ -115,7 +112,7 @@ export class Proofs {
       pinned.release();
     }
     this.last = { entry, at, defect };
-    if (defect === undefined) logger.info({ entry, pages: trial!.pages }, 'the archive equals the databases');
+    if (defect === undefined) logger.info({ entry, pages: trial!.pages }, 'archive verified: it matches the databases');
     else logger.error({ entry, defect }, 'THE DATABASES CANNOT BE RESTORED: the archive differs from them');
     return this.last;
   }

@@ -40,7 +40,7 @@ export class Retention {
         removed += await this.#removeBefore(earlier, Infinity);
       this.#oldest = timeline.number;
       if (removed > 0)
-        this.#options.logger.info({ removed, first: base.index }, 'expired objects were removed from the archive');
+        this.#options.logger.info({ removed, first: base.index }, 'removed expired objects from the archive');
       return;
     }
   }

@@ -57,7 +57,7 @@ export async function uploadSnapshot(
       if (parts.rest.length > 0) await write(++number, 'pages', parts.rest);
       await write(number, 'index', encodeSnapshotIndex(slots.databases));
     }
-    logger.info({ index, bytes: stream.size, parts: number }, 'a base snapshot is archived');
+    logger.info({ index, bytes: stream.size, parts: number }, 'archived a base snapshot');
     return name;
   } finally {
     await stream.close();

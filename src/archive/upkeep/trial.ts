@@ -76,7 +76,7 @@ export async function tryRestore(options: TrialOptions, pinned: PinnedDatabases)
 }
 
 function pause({ clock, isStopped }: TrialOptions, ms: number): Promise<void> {
-  if (isStopped()) throw new DqliteError('CLOSED', 'the node is being stopped');
+  if (isStopped()) throw new DqliteError('CLOSED', 'the node is shutting down');
   return new Promise(resolve => clock.setTimer(ms, resolve));
 }
 
@@ -89,7 +89,7 @@ async function timelineWith(options: TrialOptions, index: Index): Promise<Timeli
     const isReady = timeline !== undefined && (await hasEntry(timeline, index)) && !(await awaitsSnapshot(timeline));
     if (isReady) return timeline;
     if (clock.monotonicMs() > endMs) {
-      throw new DqliteError('TIMEOUT', `the archive has not got entry ${index} yet: "dqlite-node status" says why`);
+      throw new DqliteError('TIMEOUT', `entry ${index} has not been archived yet: "dqlite-node status" shows why`);
     }
     onMissing();
     await pause(options, pollMs);

@@ -146,7 +146,7 @@ export class Upkeep {
       const { sinceMs = nowMs, pauseMs = MIN_PAUSE_MS / 2 } = this.#failure ?? {};
       if (!this.#isStopped && message !== this.#failure?.message) {
         const hint = error instanceof DqliteError ? error.hint : undefined;
-        logger.warn({ error: message, hint }, 'archive maintenance failed: it is retried');
+        logger.warn({ error: message, hint }, 'archive maintenance failed: retrying');
       }
       // A missing base snapshot is urgent, because nothing after a gap can be restored without it.
       const maxMs = this.#wanted === undefined ? MAX_PAUSE_MS : MINUTE_MS;
@@ -164,7 +164,7 @@ export class Upkeep {
     const [later, { current: key, all: keys }] = await Promise.all([timeline.later(), this.#writer.keys(true)]);
     if (later.length > 0) {
       this.#writer.distrust();
-      throw new DqliteError('CONFIGURATION', 'another node has begun a new timeline in the archive');
+      throw new DqliteError('CONFIGURATION', 'another node has started a new timeline in the archive');
     }
     if (clock.monotonicMs() >= this.#forgetMs) {
       // A read may have failed by chance.
@@ -242,7 +242,7 @@ export class Upkeep {
     const gap = gapsIn(readable, base + 1, last).at(-1);
     const sinceMs = gap?.first === suspected?.first ? suspected?.sinceMs : nowMs;
     const isGap = gap !== undefined && nowMs - sinceMs! >= GAP_MS;
-    if (isGap) logger.warn(gap, 'entries are missing in the archive: a base snapshot follows');
+    if (isGap) logger.warn(gap, 'entries are missing from the archive: writing a new base snapshot');
     else if (gap !== undefined) this.#suspectedGap = { first: gap.first, sinceMs: sinceMs! };
     if (isGap || isSnapshotDue(basis, clock.wallMs(), days)) this.#wanted = node.appliedIndex;
   }
@@ -274,7 +274,7 @@ export class Upkeep {
       ({ format }) => format === 'unknown' || (format !== 'other' && format < ARCHIVE_FORMAT),
     );
     const reason =
-      behind && `${behind.address} ${behind.format === 'unknown' ? 'does not answer' : 'runs an earlier version'}`;
+      behind && `${behind.address} ${behind.format === 'unknown' ? 'is not responding' : 'runs an earlier version'}`;
     if (reason !== undefined && reason !== this.#waitsFor) {
       logger.warn({ reason }, 'the archive is not merged until every member reports the new format');
     }

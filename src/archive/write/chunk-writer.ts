@@ -152,11 +152,11 @@ export class ChunkWriter {
       this.distrust(foreign);
       throw new DqliteError(
         'CONFIGURATION',
-        `entry ${foreign.last} in ${objects.name} belongs to another history of this cluster`,
+        `entry ${foreign.last} in ${objects.name} belongs to a different history of this cluster`,
         {
           hint: this.#hasBranched
             ? 'a copy of this cluster writes to the same archive: stop one of them, and restart the other'
-            : 'if the cluster went back to an older copy of its data, transfer the leadership to a node with --archive',
+            : 'if the cluster was restored from an older copy of its data, transfer leadership to a node that runs with --archive',
         },
       );
     }
@@ -169,7 +169,7 @@ export class ChunkWriter {
     [this.end, this.#endTerm, this.#hint, this.#unchecked, this.#hasBranched] = [0, 0, 0, [], true];
     logger.warn(
       { entry: foreign.last, timeline: this.timeline.number },
-      'the archive has entries that this cluster does not have, so a new timeline begins: the abandoned one can be restored by time',
+      'the archive has entries that this cluster does not have: starting a new timeline. The abandoned one can still be restored by time',
     );
     return true;
   }
@@ -180,7 +180,7 @@ export class ChunkWriter {
     const { index, term } = node.log.snapshot!;
     if (this.end! > 0) {
       this.gap = { first: this.end! + 1, last: index };
-      logger.warn(this.gap, 'the log has dropped entries before they were archived: a base snapshot follows');
+      logger.warn(this.gap, 'the log dropped entries before they were archived: writing a new base snapshot');
     }
     [this.end, this.#endTerm] = [index, term];
     this.#needsSnapshot(index);

@@ -106,9 +106,9 @@ export class Cluster {
       if (isFromDns)
         throw new DqliteError(
           'USAGE',
-          'found() needs the addresses of all nodes, and DNS may not know all of them yet',
+          'found() requires the addresses of all nodes, and DNS may not list all of them yet',
           {
-            hint: 'found the cluster once by hand: dqlite-node found -s host:port',
+            hint: 'bootstrap the cluster once manually: dqlite-node found -s host:port',
           },
         );
       try {
@@ -161,7 +161,7 @@ export class Cluster {
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       const { code, message, hint, sqliteCode } = error;
-      throw new DqliteError(code, `${address} was added as a spare, and is no ${role} yet: ${message}`, {
+      throw new DqliteError(code, `${address} was added as a spare, but is not a ${role} yet: ${message}`, {
         hint,
         cause: error,
         ...(sqliteCode === undefined ? {} : { sqliteCode }),
@@ -171,7 +171,8 @@ export class Cluster {
 
   /** Changes a member's role. A new voter must catch up first, which can take a long time. */
   async assign(id: bigint, role: ServerRole, options?: CallOptions): Promise<void> {
-    if (!ROLES.includes(role)) throw new DqliteError('USAGE', `role is ${role as string}, not ${ROLES.join(', ')}`);
+    if (!ROLES.includes(role))
+      throw new DqliteError('USAGE', `role must be one of ${ROLES.join(', ')}, not ${role as string}`);
     await this.#change({ kind: 'assign', id, role: clientRole[role] }, options);
   }
 
@@ -199,11 +200,11 @@ export class Cluster {
 
   /** Lists the databases that this client may read, by name. */
   async databases(options?: CallOptions): Promise<DatabaseSummary[]> {
-    const json = await this.#askForJson({ kind: 'databases' }, 'does not list its databases', options);
+    const json = await this.#askForJson({ kind: 'databases' }, 'cannot list its databases', options);
     try {
       return (JSON.parse(json) as DatabaseSummary[]).toSorted((a, b) => (a.name < b.name ? -1 : 1));
     } catch (error) {
-      throw new DqliteError('PROTOCOL', 'the list of databases cannot be read', { cause: error });
+      throw new DqliteError('PROTOCOL', 'the server sent an invalid list of databases', { cause: error });
     }
   }
 
@@ -257,7 +258,9 @@ export class Cluster {
 
   async #rights(change: object | undefined, options: CallOptions | undefined): Promise<ClusterRights> {
     const text = change === undefined ? '' : JSON.stringify(change);
-    return readRights(await this.#askForJson({ kind: 'rights', change: text }, 'knows no rights', options));
+    return readRights(
+      await this.#askForJson({ kind: 'rights', change: text }, 'does not support permissions', options),
+    );
   }
 
   /** Sends a request that only this project's servers know. `defect`: what is wrong with a leader that does not. */
@@ -373,5 +376,5 @@ async function dumpedFiles(connection: ServerConnection, database: string): Prom
 }
 
 function unexpected(answer: Answer): DqliteError {
-  return new DqliteError('PROTOCOL', `unexpected answer of kind ${answer.kind}`);
+  return new DqliteError('PROTOCOL', `unexpected response of kind ${answer.kind}`);
 }

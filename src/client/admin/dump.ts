@@ -99,7 +99,7 @@ export class Dump implements RawReceiver {
   }
 
   #invalid(cause?: unknown): DqliteError {
-    return new DqliteError('PROTOCOL', `${this.#connection.address} sent an invalid answer to DUMP`, { cause });
+    return new DqliteError('PROTOCOL', `${this.#connection.address} sent an invalid response to DUMP`, { cause });
   }
 
   /** Resolves when more has arrived. */

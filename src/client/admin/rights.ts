@@ -44,6 +44,6 @@ export function readRights(json: string): ClusterRights {
       })),
     };
   } catch (error) {
-    throw new DqliteError('PROTOCOL', 'the rights that the server has sent cannot be read', { cause: error });
+    throw new DqliteError('PROTOCOL', 'the server sent an invalid list of permissions', { cause: error });
   }
 }

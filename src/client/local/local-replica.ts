@@ -202,9 +202,9 @@ export class LocalCopy {
   /** If the leader should have run a read because the copy is too old, and there is none, returns an error that says so. */
   explained(plan: Plan, error: DqliteError): DqliteError {
     if (!plan.isRead || plan.needsLeader || this.isFresh || error.code !== 'NO_LEADER') return error;
-    const age = this.ageMs === Infinity ? 'is not known' : `is ${Math.round(this.ageMs)} ms`;
+    const age = this.ageMs === Infinity ? 'is unknown' : `is ${Math.round(this.ageMs)} ms`;
     const { hint, cause } = error;
-    return new DqliteError('NO_LEADER', `${error.message}; and the age of this node's own copy ${age}`, {
+    return new DqliteError('NO_LEADER', `${error.message}; the age of this node's local replica ${age}`, {
       hint,
       cause,
     });

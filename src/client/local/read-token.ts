@@ -8,13 +8,17 @@ import type { LeaderSession } from '../transport/session.ts';
 export async function askToken({ connection, mayBeShared }: LeaderSession): Promise<string> {
   // Older servers may never answer a request that they do not know.
   if (!mayBeShared) {
-    throw new DqliteError('UNSUPPORTED', 'the leader gives no read tokens: it runs C dqlite or an older version', {
-      hint: 'upgrade all members, or read from the leader',
-    });
+    throw new DqliteError(
+      'UNSUPPORTED',
+      'the leader does not support read tokens: it runs C dqlite or an older version',
+      {
+        hint: 'upgrade all members, or read from the leader',
+      },
+    );
   }
   const leader = await connection.call({ kind: 'leader' });
-  if (leader.kind !== 'server' || leader.id === 0n) throw new DqliteError('NOT_LEADER', 'the server knows no leader');
+  if (leader.kind !== 'server' || leader.id === 0n) throw new DqliteError('NOT_LEADER', 'the server reports no leader');
   const answer = await connection.call({ kind: 'readIndex', id: leader.id });
-  if (answer.kind !== 'readIndex') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to READINDEX`);
+  if (answer.kind !== 'readIndex') throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to READINDEX`);
   return formatToken(connection.clusterId, answer.index);
 }

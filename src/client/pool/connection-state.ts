@@ -37,7 +37,7 @@ const OBJECT =
   /\b(TABLE|VIEW|INDEX|TRIGGER) (?:IF (?:NOT )?EXISTS )?(?:temp \. )?("(?:[^"]|"")*"|`[^`]*`|\[[^\]]*\]|\S+)/i;
 
 const NONE: ConnectionUse = { defect: undefined, created: [], dropped: undefined };
-const OWN = 'use reserve() for a connection of your own';
+const OWN = 'use reserve() for a dedicated connection';
 
 export function connectionUse(sql: string, statements: readonly StatementText[]): ConnectionUse {
   const setting = statements.some(({ kind }) => kind === 'pragma') ? SETTING.exec(sql)?.[1] : undefined;
@@ -64,13 +64,13 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
     const counter = COUNTER.exec(text)?.[1]!.toLowerCase();
     if (counter !== undefined && !(counter === 'last_insert_rowid' ? hasInserted : hasChanged)) {
       const result = counter === 'last_insert_rowid' ? 'lastInsertId' : 'rowsAffected';
-      const hint = `use ${result} of the result, RETURNING, or transaction(); or ${OWN.slice(4)}`;
+      const hint = `use the result's ${result}, RETURNING, transaction(), or ${OWN.slice(4)}`;
       return use(defect('counters', `${counter}() reads the state of`, hint));
     }
     hasChanged ||= statement.kind === 'change';
     hasInserted ||= statement.verb === 'INSERT' || statement.verb === 'REPLACE';
   }
-  return use(isUnused ? defect('temporary', 'what is temporary belongs to', `${OWN}, or transaction()`) : undefined);
+  return use(isUnused ? defect('temporary', 'temporary objects belong to', `${OWN}, or transaction()`) : undefined);
 }
 
 /** Returns whether the text has this name, which is in lower case, outside of strings and comments. */
@@ -90,7 +90,7 @@ function objectOf(text: string): { readonly name: string; readonly isTrigger: bo
 const nameOf = (token: string): string => (/^["`[]/.test(token) ? token.slice(1, -1) : token).toLowerCase();
 
 function defect(state: Defect['state'], what: string, hint: string): Defect {
-  return { state, message: `${what} one connection, and calls share several`, hint };
+  return { state, message: `${what} a single connection, but calls share a connection pool`, hint };
 }
 
 /** Returns the statements of a text with one blank between their tokens, and without comments and the texts in strings. */

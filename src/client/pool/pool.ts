@@ -199,15 +199,19 @@ export class Pool {
     const { acquireTimeoutMs, maxConnections } = this.#settings;
     if (this.#opening > 0) {
       if (this.#failure instanceof DqliteError) return this.#failure;
-      return new DqliteError('TIMEOUT', `no server has answered within ${acquireTimeoutMs} ms`, {
-        hint: 'are the servers overloaded? Otherwise raise acquireTimeoutMs',
+      return new DqliteError('TIMEOUT', `no server responded within ${acquireTimeoutMs} ms`, {
+        hint: 'check whether the servers are overloaded, or raise acquireTimeoutMs',
         committed: false,
       });
     }
-    return new DqliteError('TIMEOUT', `no connection within ${acquireTimeoutMs} ms: ${this.#all.size} are in use`, {
-      hint: `does a stream or transaction wait for this call? Otherwise raise maxConnections (${maxConnections})`,
-      committed: false,
-    });
+    return new DqliteError(
+      'TIMEOUT',
+      `no connection became available within ${acquireTimeoutMs} ms: ${this.#all.size} are in use`,
+      {
+        hint: `check whether an open stream or transaction is waiting for this call, or raise maxConnections (${maxConnections})`,
+        committed: false,
+      },
+    );
   }
 
   /** Whether all calls must use its only connection, because that has temporary tables or settings. */
@@ -434,7 +438,9 @@ export class Pool {
       const found = await this.#finder.search();
       found.close();
       const leadsStill = found.memberAddress === memberAddress;
-      const reason = leadsStill ? 'was out of reach meanwhile' : `does not answer, and ${found.address} leads now`;
+      const reason = leadsStill
+        ? 'was temporarily unreachable'
+        : `is not responding, and ${found.address} is now the leader`;
       for (const session of this.#all) {
         const { connection } = session;
         if (connection.memberAddress !== memberAddress || !connection.awaitsAnswer) continue;
@@ -467,7 +473,7 @@ export class Pool {
     const { address } = connection;
     const timer = host.clock.setTimer(connectTimeoutMs, () => {
       // For a connection in use `#suspectSilent` decides: its server may be busy with the statement of another client.
-      if (this.#idle.includes(session)) connection.close(new DqliteError('CONNECTION', `${address} does not answer`));
+      if (this.#idle.includes(session)) connection.close(new DqliteError('CONNECTION', `${address} is not responding`));
     });
     try {
       const answer = await connection.call({ kind: 'leader' });

@@ -91,7 +91,7 @@ export class SoleCaller {
     if (isLost) this.#forget();
     const message = isLost
       ? `the temporary object ${name} was lost with its connection`
-      : `the temporary object ${name} belongs to one connection, and calls share several`;
+      : `the temporary object ${name} belongs to a single connection, but calls share a connection pool`;
     throw rejection({ message, hint: isLost ? 'create it again' : TEMPORARY_HINT }, sql);
   }
 

@@ -54,8 +54,8 @@ export abstract class Executor {
     <R = Row>(strings: TemplateStringsArray, ...values: readonly TemplateValue[]) => {
       try {
         if (!Array.isArray(strings)) {
-          throw new DqliteError('USAGE', 'sql is for templates', {
-            hint: 'write sql`...`, or query(text, parameters)',
+          throw new DqliteError('USAGE', 'sql must be used as a template tag', {
+            hint: 'use sql`...`, or query(text, parameters)',
           });
         }
         const bound = this.#plans.ofTemplate(strings, values);
@@ -101,8 +101,8 @@ export abstract class Executor {
 
   #query<R>(plan: Plan, parameters: readonly Parameter[], options: QueryOptions): Query<R> {
     if (plan.statements.length > 1) {
-      throw new DqliteError('USAGE', `${plan.statements.length} statements in one query`, {
-        hint: 'exec() runs several, batch() runs them as one transaction',
+      throw new DqliteError('USAGE', `a query must be a single statement, but this one has ${plan.statements.length}`, {
+        hint: 'use exec() to run several statements, or batch() to run them as one transaction',
         sql: plan.sql,
       });
     }
@@ -128,7 +128,7 @@ export abstract class Executor {
     this.checkPlan(plan);
     for (const statement of plan.statements) {
       if (!statement.givesRows || statement.verb === 'PRAGMA') continue;
-      throw new DqliteError('USAGE', `${statement.verb}${statement.returning ? ' ... RETURNING' : ''} gives rows`, {
+      throw new DqliteError('USAGE', `${statement.verb}${statement.returning ? ' ... RETURNING' : ''} returns rows`, {
         hint: 'use query() or a template',
         sql,
       });
@@ -209,9 +209,9 @@ export abstract class Executor {
       checkParameters(values, this.defaults.dateParameters);
       this.checkPlan(plan, true);
       if (plan.statements.length > 1 || plan.givesRows) {
-        const defect = plan.givesRows ? 'gives rows' : 'is several statements';
+        const defect = plan.givesRows ? 'gives rows' : 'contains several statements';
         throw new DqliteError('USAGE', `statement ${i + 1} of the batch ${defect}`, {
-          hint: plan.givesRows ? 'use transaction()' : 'give them one by one',
+          hint: plan.givesRows ? 'use transaction()' : 'pass each statement separately',
           sql,
         });
       }

@@ -62,7 +62,7 @@ export class Plan {
     this.connectionUse = connectionUse(sql, statements);
     this.changesRows = statements.some(({ kind }) => kind === 'change');
     this.insertsRows = statements.some(({ verb }) => verb === 'INSERT' || verb === 'REPLACE');
-    if (statements.length === 0) throw new DqliteError('USAGE', 'the SQL text has no statement in it', { sql });
+    if (statements.length === 0) throw new DqliteError('USAGE', 'the SQL string contains no statement', { sql });
   }
 
   get first(): StatementText {
@@ -93,7 +93,7 @@ export class Plan {
     }
     if (typeof parameters !== 'object' || parameters === null) {
       throw new DqliteError('USAGE', `parameters are ${parameters === null ? 'null' : `a ${typeof parameters}`}`, {
-        hint: 'write an array, [a, b], or an object with their names, { a, b }',
+        hint: 'pass an array, [a, b], or an object of named parameters, { a, b }',
         sql: this.sql,
       });
     }
@@ -107,14 +107,14 @@ export class Plan {
   #checkCount(count: number): void {
     if (this.statements.length > 1) {
       if (count === 0) return;
-      throw new DqliteError('USAGE', 'several statements in one text cannot have parameters', {
+      throw new DqliteError('USAGE', 'an SQL string with several statements cannot have parameters', {
         hint: 'use batch([{ sql, parameters }, ...])',
         sql: this.sql,
       });
     }
     const { parameterCount } = this.first;
     if (count === parameterCount) return;
-    throw new DqliteError('USAGE', `the statement has ${parameterCount} parameters, ${count} values were given`, {
+    throw new DqliteError('USAGE', `the statement has ${parameterCount} parameters, but ${count} values were given`, {
       sql: this.sql,
     });
   }
@@ -171,10 +171,14 @@ export class Plans {
     const plan = this.of(sql);
     const expected = plan.statements.reduce((sum, { parameterCount }) => sum + parameterCount, 0);
     if (expected !== parameters.length) {
-      throw new DqliteError('USAGE', `a template with ${parameters.length} values has ${expected} places for them`, {
-        hint: 'do not put quotes around ${}, and write no ? or :name of your own',
-        sql,
-      });
+      throw new DqliteError(
+        'USAGE',
+        `the template has ${parameters.length} values, but its SQL has ${expected} placeholders`,
+        {
+          hint: 'do not put quotes around ${}, and do not use ? or :name in a template',
+          sql,
+        },
+      );
     }
     return { plan, parameters };
   }

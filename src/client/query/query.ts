@@ -79,7 +79,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   /** Runs a statement and returns its change counts. Rejects with DqliteError USAGE if it would return rows. */
   async run(): Promise<ExecResult> {
     if (this.#bound.plan.givesRows) {
-      throw new DqliteError('USAGE', 'run() is for statements without rows', {
+      throw new DqliteError('USAGE', 'run() is only for statements that return no rows', {
         hint: 'await the query itself',
         sql: this.sql,
       });

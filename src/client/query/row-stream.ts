@@ -71,8 +71,8 @@ export class RowStream extends Call {
   #giveUp(): void {
     this.#tooMuch = new DqliteError(
       'LIMIT',
-      `rows that another statement of the transaction had to wait for take more than ${MAX_SPOOLED_BYTES} bytes`,
-      { hint: 'collect the rows first, or read them in portions' },
+      `unread rows exceed ${MAX_SPOOLED_BYTES} bytes: they had to be buffered so that another statement in the transaction could run`,
+      { hint: 'read all rows first, or fetch them in smaller batches' },
     );
     this.#drop();
     this.interrupt(this.#connection);

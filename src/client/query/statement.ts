@@ -29,7 +29,7 @@ export class Statement<R> {
   constructor(runner: Runner, sql: string, options: RowOptions, dates: DateParameters, finalize: (plan: Plan) => void) {
     this.plan = new Plan(sql, { prepared: true });
     if (this.plan.statements.length > 1) {
-      throw new DqliteError('USAGE', 'a prepared statement is one statement', { sql });
+      throw new DqliteError('USAGE', 'a prepared statement must be a single statement', { sql });
     }
     this.#runner = runner;
     this.#options = options;

@@ -42,7 +42,8 @@ const COMMIT: Bound = { plan: new Plan('COMMIT'), parameters: [] };
 async function askIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
   try {
     const answer = await connection.call({ kind: 'readIndex', id: member });
-    if (answer.kind !== 'readIndex') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to READINDEX`);
+    if (answer.kind !== 'readIndex')
+      throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to READINDEX`);
     return answer.index;
   } catch (error) {
     if (error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR) return undefined;
@@ -164,7 +165,7 @@ export async function commitOwn(connection: Reserved, brought: ShippedPages, bas
 export async function recommitOwn(connection: Reserved, brought: ShippedPages, baseIndex: number): Promise<void> {
   const session = sessionOf(connection);
   try {
-    if (!session.checksBase) throw new DqliteError('UNSUPPORTED', 'the new leader does not check the base of pages');
+    if (!session.checksBase) throw new DqliteError('UNSUPPORTED', 'the new leader cannot validate shipped pages');
     await together([session.execute(BEGIN_IMMEDIATE, STORED), session.execute(COUNT, STORED)]);
   } catch (error) {
     throw withEffect(error as DqliteError, { committed: false });

@@ -35,7 +35,7 @@ export async function runTransaction<T>(
 ): Promise<T> {
   const { retries = 0, signal, timeoutMs = owner.timeoutMs } = options;
   let { mode = retries > 0 ? 'concurrent' : 'immediate' } = options;
-  if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode is ${mode}, not one of ${MODES.join(', ')}`);
+  if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode must be one of ${MODES.join(', ')}, not ${mode}`);
   const { clock } = owner.host;
   const cancellation = Cancellation.of(clock, signal, timeoutMs);
   const patience = owner.retries.patience();

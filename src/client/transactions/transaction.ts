@@ -168,10 +168,14 @@ export class Transaction extends Executor {
     if (!(error instanceof DqliteError) || error.sqliteCode === SQLITE_ERROR) return;
     const { session } = this.#pinned;
     if (session.isBroken) {
-      this.#closed ??= new DqliteError(error.code, `the transaction ended with its connection: ${error.message}`, {
-        cause: error,
-        committed: false,
-      });
+      this.#closed ??= new DqliteError(
+        error.code,
+        `the transaction ended because its connection closed: ${error.message}`,
+        {
+          cause: error,
+          committed: false,
+        },
+      );
     } else if (!(await session.isTransactionOpen(this.#cancellation))) {
       this.#closed ??= new DqliteError(error.code, `the transaction was rolled back: ${error.message}`, {
         cause: error,
@@ -183,7 +187,7 @@ export class Transaction extends Executor {
 
   #checkUsable(): void {
     if (this.#inner === undefined) return;
-    throw new DqliteError('USAGE', 'a nested transaction is open: use the one that its function was given');
+    throw new DqliteError('USAGE', 'a nested transaction is open: use the transaction object passed to its callback');
   }
 
   /** Why statements are refused here: this transaction, or one around it, has ended or was cancelled. */
@@ -379,12 +383,12 @@ export class Transaction extends Executor {
   protected override checkPlan(plan: Plan): void {
     const control = plan.statements.find(isTransactionControl);
     if (control === undefined) return;
-    throw new DqliteError('USAGE', `${control.verb} in a transaction`, {
-      hint: 'it is committed when its function returns and rolled back when it throws; nest transaction() for a savepoint',
+    throw new DqliteError('USAGE', `${control.verb} is not allowed inside transaction()`, {
+      hint: 'the transaction commits when its callback returns and rolls back when it throws; nest transaction() for a savepoint',
       sql: plan.sql,
     });
   }
 }
 
 /** The caller has left a loop. Nothing failed, but the server may have rolled back the transaction at the INTERRUPT. */
-const LEFT = new DqliteError('ABORTED', 'a stream of rows was left');
+const LEFT = new DqliteError('ABORTED', 'a row stream was abandoned');

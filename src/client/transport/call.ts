@@ -120,7 +120,8 @@ export abstract class Call implements Receiver {
   /** Waits for the EMPTY that comes after the whole answer. */
   readonly #afterwards: Receiver = {
     message: frame => {
-      if (frame.type !== responseType.empty) throw new DecodeError(`response type ${frame.type} to an INTERRUPT`, 0);
+      if (frame.type !== responseType.empty)
+        throw new DecodeError(`unexpected response type ${frame.type} to an INTERRUPT`, 0);
       this.#finish(this.#end ?? STOPPED);
       return true;
     },
@@ -166,7 +167,7 @@ export abstract class Call implements Receiver {
         this.#finish(STOPPED);
         return true;
     }
-    throw new DecodeError(`response type ${type} to a statement`, 0);
+    throw new DecodeError(`unexpected response type ${type} to a statement`, 0);
   }
 
   broken(error: DqliteError): void {

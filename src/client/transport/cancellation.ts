@@ -24,7 +24,7 @@ export class Cancellation {
       return;
     }
     signal?.addEventListener('abort', this.#aborted, { once: true });
-    const late = (): void => this.#cancel(new DqliteError('TIMEOUT', `not done within ${timeoutMs} ms`));
+    const late = (): void => this.#cancel(new DqliteError('TIMEOUT', `timed out after ${timeoutMs} ms`));
     this.#timer = timeoutMs === 0 ? undefined : clock.setTimer(timeoutMs, late, true);
   }
 

@@ -179,7 +179,7 @@ export class ServerConnection implements ConnectionHandlers {
     } catch (error) {
       const isHttp = this.receivedBytes === bytes.length && String.fromCharCode(...bytes.subarray(0, 5)) === 'HTTP/';
       const message = isHttp ? `${this.address} speaks HTTP` : `${this.address} sent an invalid message`;
-      const hint = isHttp ? 'use the address of serve --address, not that of --http' : undefined;
+      const hint = isHttp ? "connect to the node's --address, not its --http address" : undefined;
       this.close(new DqliteError('PROTOCOL', message, { cause: error, hint }));
     }
   }
@@ -187,7 +187,7 @@ export class ServerConnection implements ConnectionHandlers {
   /** A server that stops refuses the next request before it arrives, and ends the connection. */
   #refused({ type, schema, body }: Frame): void {
     const response = decodeResponse(type, schema, body);
-    if (response.kind !== 'failure') throw new DecodeError('a message that nobody asked for', 0);
+    if (response.kind !== 'failure') throw new DecodeError('unsolicited message', 0);
     this.close(failureError(response, undefined));
   }
 

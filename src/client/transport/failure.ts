@@ -50,12 +50,12 @@ function errorCode({ code, message }: Failure): ErrorCode {
 }
 
 const HINTS: Readonly<Partial<Record<ErrorCode, string>>> = {
-  LEADERSHIP_LOST: 'read what was written to find out whether it took effect',
-  NOT_LEADER: 'connect again: another server leads, or will',
+  LEADERSHIP_LOST: 'read the data back to find out whether the write took effect',
+  NOT_LEADER: 'reconnect: another server is or will become the leader',
 };
 
 const KEPT_ROWS_HINT =
-  'the rows that the statement had changed before the error stay changed: a FAIL clause of the statement or the schema asks for that';
+  'rows that the statement changed before the error remain changed, because of a FAIL conflict clause in the statement or the schema';
 
 /** The right "admin" is for the whole cluster: `grant` refuses a database with it. */
 function noRightHint(message: string): string {
@@ -65,10 +65,10 @@ function noRightHint(message: string): string {
 
 const SQLITE_HINTS: Readonly<Record<number, string>> = {
   [SQLITE_BUSY]:
-    'another connection is writing; try again, or set a longer busyTimeoutMs. Inside transaction(tx => ...) write with tx: ' +
-    'everything else waits until it ends',
+    'another connection is writing: retry, or raise busyTimeoutMs. Inside transaction(tx => ...), write ' +
+    'through tx, because other writes wait until the transaction ends',
   [SQLITE_BUSY_SNAPSHOT]:
-    'others have written since this transaction began to read; run it again, or begin it with mode immediate',
+    'another client wrote after this transaction began reading: retry it, or begin it with mode immediate',
   [SQLITE_ABORT_ROLLBACK]: 'run the transaction again',
   [SQLITE_AUTH]:
     'leave it out: the server sets how databases are stored (journal_mode, synchronous, cache_size), and has no files to attach. ' +
@@ -83,10 +83,10 @@ function requestHint({ code, message }: Failure): string | undefined {
       : 'connect with the secret of the cluster: --secret-file FILE, or connect({ secret })';
   }
   if (message.startsWith('no connection to remote server')) {
-    return 'is the server running, and does the leader reach it at the address that the cluster has for it?';
+    return 'check that the server is running and that the leader can reach it at its address in the cluster configuration';
   }
   if (!message.startsWith('a configuration change')) return undefined;
-  return 'one change can be made at a time: a server that is to become a voter has to catch up first, and must run for that';
+  return 'only one membership change can run at a time: a server being promoted to voter must be running and catch up first';
 }
 
 /** Codes that servers also send when they do not know whether a write was committed. */
@@ -176,7 +176,8 @@ export function withEffect(
 ): DqliteError {
   const { sql, committed } = effect;
   return errorForProgram(code, message, {
-    hint: committed === 'unknown' ? 'the write may or may not have been committed: read to find out' : hint,
+    hint:
+      committed === 'unknown' ? 'the write may or may not have been committed: read the data back to find out' : hint,
     committed,
     sql,
     cause,

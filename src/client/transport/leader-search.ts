@@ -92,8 +92,8 @@ function noLeader(answers: Answers): DqliteError {
     const { leader } = answer;
     return new DqliteError('NO_LEADER', `the leader, ${leader}, cannot be reached: ${list}`, {
       hint:
-        `${leader} is the leader's address in its cluster, says ${address}. If that server runs, add an address to the ` +
-        'servers by which it can be reached from here, such as a published port or a tunnel',
+        `${address} reports ${leader} as the leader's address. If the leader is running, add an address to the ` +
+        'server list at which this client can reach it, such as a published port or a tunnel',
       committed: false,
     });
   }
@@ -111,13 +111,13 @@ function hintOf(answers: Answers): string {
   );
   if (explained !== undefined) return (explained as DqliteError).hint!;
   const isNew = reached.length > 0 && reached.every(([, answer]) => (answer as LeaderAnswer).isNew === true);
-  if (!isNew) return 'is a majority of the servers running?';
-  return `a new cluster has to be founded: when all of its nodes run, call once: dqlite-node found -s ${reached[0]![0]}`;
+  if (!isNew) return 'check that a majority of the servers is running';
+  return `a new cluster must be bootstrapped: once all of its nodes are running, run: dqlite-node found -s ${reached[0]![0]}`;
 }
 
 function describe(address: string, answer: LeaderAnswer | Error | undefined): string {
-  if (answer === undefined) return `${address} has not answered`;
+  if (answer === undefined) return `${address} did not respond`;
   if (answer instanceof Error) return `${address}: ${messageOf(answer)}`;
-  if (answer.isNew === true) return `${address} belongs to no cluster yet`;
-  return answer.leader === '' ? `${address} knows no leader` : `${address} names ${answer.leader}`;
+  if (answer.isNew === true) return `${address} does not belong to a cluster yet`;
+  return answer.leader === '' ? `${address} reports no leader` : `${address} names ${answer.leader}`;
 }

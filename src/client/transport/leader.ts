@@ -244,9 +244,9 @@ export class LeaderFinder {
     if (clusterId === undefined || known === undefined || clusterId === known) return;
     throw new DqliteError(
       'CONFIGURATION',
-      `belongs to cluster ${clusterId}, and this client has used cluster ${known}`,
+      `belongs to cluster ${clusterId}, but this client has been using cluster ${known}`,
       {
-        hint: 'give the client only servers of one cluster. If the cluster was replaced on purpose, start the client again',
+        hint: 'list only servers of one cluster. If the cluster was replaced on purpose, restart the client',
       },
     );
   }

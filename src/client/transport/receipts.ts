@@ -53,7 +53,7 @@ export async function resumeSession(connection: Reserved, { lastInsertId, change
 /** Tags the requests that follow on a connection. */
 export async function setTag(connection: Reserved, tag: Tag): Promise<Progress> {
   const answer = await sessionOf(connection).connection.call({ kind: 'tag', ...tag });
-  if (answer.kind !== 'tagged') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to TAG`);
+  if (answer.kind !== 'tagged') throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to TAG`);
   return answer;
 }
 
@@ -68,7 +68,7 @@ export async function askOutcome(
 ): Promise<Receipt | 'absent' | 'forgotten'> {
   const session = sessionOf(connection);
   const answer = await session.connection.call({ kind: 'outcome', ...tag });
-  if (answer.kind !== 'outcome') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to OUTCOME`);
+  if (answer.kind !== 'outcome') throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to OUTCOME`);
   const { state, index, tail, response } = answer;
   if (state !== outcomeState.committed) return state === outcomeState.absent ? 'absent' : 'forgotten';
   const plan = new Plan(sql);

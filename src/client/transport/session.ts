@@ -115,7 +115,7 @@ export class LeaderSession {
     const flags = BigInt(lockTimeoutMs ?? 0);
     const open = { kind: 'open', name: encodeUtf8(database), flags, vfs: encodeUtf8('volatile') } as const;
     const timer = options.host.clock.setTimer(options.openTimeoutMs, () =>
-      connection.close(new DqliteError('CONNECTION', `${connection.address} has not opened the database in time`)),
+      connection.close(new DqliteError('CONNECTION', `${connection.address} did not open the database in time`)),
     );
     try {
       const features =
@@ -131,7 +131,7 @@ export class LeaderSession {
         (options.readsLocally === true ? feature.localReads : 0);
       const greeting = { kind: 'client', id: EXTENSION_ID, features } as const;
       const [welcome, answer] = await Promise.all([connection.call(greeting), connection.call(open)]);
-      if (answer.kind !== 'db') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to OPEN`);
+      if (answer.kind !== 'db') throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to OPEN`);
       if (welcome.kind === 'welcome') granted = welcome.features ?? 0;
     } catch (error) {
       connection.close();
@@ -252,7 +252,7 @@ export class LeaderSession {
   async complaintAbout(sql: string): Promise<string | undefined> {
     try {
       const answer = await this.connection.call({ kind: 'prepare', schema: 0, database: 0, sql: encodeUtf8(sql) });
-      if (answer.kind !== 'stmt') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to PREPARE`);
+      if (answer.kind !== 'stmt') throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to PREPARE`);
       await this.connection.call({ kind: 'finalize', database: 0, statement: answer.statement });
       return undefined;
     } catch (error) {
@@ -425,11 +425,15 @@ export class LeaderSession {
       const isReturning = plan.first.returning && !this.inTransaction;
       if ((!isLong && !isReturning) || (await this.isModern())) return undefined;
       if (isLong) {
-        throw new DqliteError('UNSUPPORTED', `${parameters.length} parameters, this server takes 255`, {
-          hint: 'divide the statement; servers from dqlite 1.12 on take more',
-          sql: plan.sql,
-          committed: false,
-        });
+        throw new DqliteError(
+          'UNSUPPORTED',
+          `the statement has ${parameters.length} parameters, but this server accepts at most 255`,
+          {
+            hint: 'split the statement, or upgrade the server to dqlite 1.12 or later',
+            sql: plan.sql,
+            committed: false,
+          },
+        );
       }
     } catch (error) {
       // Nothing was run yet.
@@ -471,7 +475,7 @@ export class LeaderSession {
   async #prepareNow(plan: Plan): Promise<void> {
     if (this.isBroken) throw this.connection.error!;
     const answer = await this.connection.call({ kind: 'prepare', schema: 0, database: 0, sql: plan.bytes });
-    if (answer.kind !== 'stmt') throw new DqliteError('PROTOCOL', `${answer.kind} in answer to PREPARE`);
+    if (answer.kind !== 'stmt') throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to PREPARE`);
     this.#prepared.set(plan, answer.statement);
     if (this.#prepared.size > MAX_PREPARED) {
       const [oldest] = this.#prepared.keys();

@@ -69,7 +69,7 @@ test('numbers in date columns: the unit is the one that gives a date of ours', (
 
 test('a Date that SQLite would sort before all others is refused', () => {
   const never = new Date(8_640_000_000_000_000);
-  const message = /^parameter 2 is a Date in the year 275760, .* write null or 9999-12-31 for "never"$/;
+  const message = /^parameter 2 is a Date in the year 275760, .* use null or 9999-12-31 for "never"$/;
   assert.throws(() => checkParameters([1, never], 'sqlite'), { code: 'USAGE', message });
   assert.throws(() => checkParameters([new Date('-000044-03-15T00:00:00Z')], 'sqlite'), { code: 'USAGE' });
   checkParameters([new Date('9999-12-31T23:59:59.999Z'), new Date('0000-01-01T00:00:00Z')], 'sqlite');

@@ -55,7 +55,7 @@ function placed(value: TemplateValue, parameters: Parameter[], position: number)
   }
   if (Array.isArray(value)) {
     throw new DqliteError('USAGE', `value ${position + 1} of the template is an array`, {
-      hint: 'write ${sql.list(values)} for values with commas between them',
+      hint: 'use ${sql.list(values)} for a comma-separated list of values',
     });
   }
   parameters.push(value);
@@ -64,7 +64,7 @@ function placed(value: TemplateValue, parameters: Parameter[], position: number)
 
 function quoted(name: string): string {
   if (name === '' || name.includes('\0')) {
-    throw new DqliteError('USAGE', `${JSON.stringify(name)} cannot be a name in SQL`);
+    throw new DqliteError('USAGE', `${JSON.stringify(name)} is not a valid SQL identifier`);
   }
   // Do not use double quotes: C dqlite takes a name in them for a string if there is no such column.
   return `\`${name.replaceAll('`', '``')}\``;

@@ -23,8 +23,8 @@ const MAX_INT64 = 2n ** 63n - 1n;
 export function orderedByName(values: NamedParameters, statement: StatementText, sql: string): Parameter[] {
   const { parameterCount, parameterNames } = statement;
   if (parameterNames.size < parameterCount) {
-    throw new DqliteError('USAGE', 'the statement has parameters without a name, and the values are in an object', {
-      hint: 'write an array, [a, b], or give each parameter a name, such as :a',
+    throw new DqliteError('USAGE', 'the statement has positional parameters, but the values were passed as an object', {
+      hint: 'pass an array, [a, b], or name each parameter, such as :a',
       sql,
     });
   }
@@ -55,7 +55,10 @@ export function orderedByName(values: NamedParameters, statement: StatementText,
 /** Throws DqliteError USAGE for a value that cannot be sent. The message names its position. `dates`: see `ConnectOptions`. */
 export function checkParameters(parameters: readonly Parameter[], dates: DateParameters): void {
   if (parameters.length > MAX_PARAMETERS) {
-    throw new DqliteError('USAGE', `${parameters.length} parameters, SQLite takes ${MAX_PARAMETERS} at most`);
+    throw new DqliteError(
+      'USAGE',
+      `the statement has ${parameters.length} parameters, but SQLite allows at most ${MAX_PARAMETERS}`,
+    );
   }
   for (let i = 0; i < parameters.length; i++) {
     const value = parameters[i];
@@ -67,19 +70,22 @@ export function checkParameters(parameters: readonly Parameter[], dates: DatePar
 function defectOf(value: unknown): string | undefined {
   switch (typeof value) {
     case 'number':
-      return Number.isNaN(value) ? 'is NaN, which SQLite has no value for' : undefined;
+      return Number.isNaN(value) ? 'is NaN, which SQLite cannot store' : undefined;
     case 'string':
     case 'boolean':
       return undefined;
     case 'bigint':
-      return value < MIN_INT64 || value > MAX_INT64 ? `is ${value}, which does not fit 64 bits` : undefined;
+      return value < MIN_INT64 || value > MAX_INT64 ? `is ${value}, which does not fit in 64 bits` : undefined;
     case 'undefined':
-      return 'is undefined; write null for NULL';
+      return 'is undefined; pass null for NULL';
     case 'object':
       if (value === null || value instanceof Uint8Array) return undefined;
       if (value instanceof Real) return defectOfReal(value.value);
       if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'is an invalid Date' : undefined;
-      return `is ${Array.isArray(value) ? 'an array' : `an object (${value.constructor?.name ?? 'no prototype'})`}; SQLite has text, numbers and Uint8Array`;
+      return (
+        `is ${Array.isArray(value) ? 'an array' : `an object (${value.constructor?.name ?? 'no prototype'})`}; ` +
+        'SQLite accepts strings, numbers and Uint8Array'
+      );
     default:
       return `is a ${typeof value}`;
   }
@@ -89,7 +95,7 @@ function defectOf(value: unknown): string | undefined {
 function defectOfDate(date: Date): string | undefined {
   const year = date.getUTCFullYear();
   if (year >= 0 && year <= 9999) return undefined;
-  return `is a Date in the year ${year}, and those of SQLite are from 0 to 9999: write null or 9999-12-31 for "never"`;
+  return `is a Date in the year ${year}, but SQLite supports only years 0 to 9999: use null or 9999-12-31 for "never"`;
 }
 
 function defectOfReal(value: unknown): string | undefined {
@@ -120,7 +126,7 @@ const hasNul = (value: Parameter): boolean => typeof value === 'string' && value
 export function refuseNul(parameters: readonly Parameter[], { sql }: { readonly sql: string }): void {
   const position = parameters.findIndex(hasNul) + 1;
   if (position === 0) return;
-  throw new DqliteError('USAGE', `parameter ${position} has a NUL character inside, which this server cannot receive`, {
+  throw new DqliteError('USAGE', `parameter ${position} contains a NUL character, which this server does not support`, {
     hint: 'send a Uint8Array',
     sql,
   });

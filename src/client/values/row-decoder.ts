@@ -213,7 +213,8 @@ export class RowDecoder {
     if (high > MAX_SAFE_HIGH || high < -MAX_SAFE_HIGH - 1 || (high === -MAX_SAFE_HIGH - 1 && low === 0)) {
       const name = this.#shape!.names[column];
       throw new RangeError(
-        `column "${name}" holds ${bytes.readBigInt64LE(start)}, which a number cannot hold exactly: ask for { integers: 'bigint' } or 'string'`,
+        `column "${name}" holds ${bytes.readBigInt64LE(start)}, which a number cannot represent exactly: use { ` +
+          "integers: 'bigint' } or 'string'",
       );
     }
     return high * TWO_32 + low;
@@ -223,7 +224,7 @@ export class RowDecoder {
     const date = new Date(ms);
     if (!Number.isNaN(date.getTime())) return date;
     const name = this.#shape!.names[column];
-    throw new RangeError(`column "${name}" holds ${stored}, which is not a date: ask for { dates: 'stored' }`);
+    throw new RangeError(`column "${name}" holds ${stored}, which is not a date: use { dates: 'stored' }`);
   }
 
   #text(start: number): string {

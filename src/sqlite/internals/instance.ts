@@ -38,7 +38,7 @@ function compile(): object {
   } catch (error) {
     throw new DqliteError('CONFIGURATION', `cannot load SQLite: ${messageOf(error)}`, {
       cause: error,
-      hint: 'configure the bundler to write sqlite3.wasm: docs/guides/embedding.md, "Bundlers"',
+      hint: 'configure your bundler to emit sqlite3.wasm: see "Bundlers" in docs/guides/embedding.md',
     });
   }
 }

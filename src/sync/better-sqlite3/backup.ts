@@ -26,12 +26,13 @@ const PAGES_PER_STEP = 100;
 const SQLITE_FILE = 'SQLite format 3\0';
 
 export async function backUp(state: State, file: unknown, options: unknown): Promise<BackupProgress> {
-  if (typeof file !== 'string') throw new TypeError('backup() takes the name of a file');
+  if (typeof file !== 'string') throw new TypeError('backup() requires a file name');
   const attached = attachedName(options);
   const { progress = null } = optionsOf(options);
   const target = file.trim();
-  if (target === '' || target === ':memory:') throw new TypeError('backup() writes to a file');
-  if (progress !== null && typeof progress !== 'function') throw new TypeError('the option progress is a function');
+  if (target === '' || target === ':memory:') throw new TypeError('the destination of backup() must be a file');
+  if (progress !== null && typeof progress !== 'function')
+    throw new TypeError('the "progress" option must be a function');
   await access(path.dirname(target)).catch(() => {
     throw new TypeError(`the directory of ${target} does not exist`);
   });
@@ -52,7 +53,11 @@ async function checkTarget(target: string): Promise<void> {
   await using _closed = file;
   const { buffer, bytesRead } = await file.read(Buffer.alloc(SQLITE_FILE.length));
   if (bytesRead === 0 || buffer.toString() === SQLITE_FILE) return;
-  throw new SqlFailure(`${target} is not a database: backup() does not replace it`, 'SQLITE_NOTADB', SQLITE_NOTADB);
+  throw new SqlFailure(
+    `${target} is not a database, so backup() will not overwrite it`,
+    'SQLITE_NOTADB',
+    SQLITE_NOTADB,
+  );
 }
 
 /** The file is written after the last step, so that nothing is left of a backup which the program has stopped. */
@@ -65,7 +70,7 @@ async function report(state: State, schema: string, progress: Progress): Promise
     if (copied >= totalPages) return;
     const next = progress({ totalPages, remainingPages: totalPages - copied });
     if (next === undefined) continue;
-    if (typeof next !== 'number' || Number.isNaN(next)) throw new TypeError('progress() returns a number of pages');
+    if (typeof next !== 'number' || Number.isNaN(next)) throw new TypeError('progress() must return a number of pages');
     pages = Math.max(0, Math.round(next));
   }
 }

@@ -45,8 +45,9 @@ interface OwnDefinition extends DefinitionOptions {
 const isMemory = (name: string): boolean => name === '' || name === ':memory:';
 
 function timeoutOf(timeout: unknown): number {
-  if (!Number.isInteger(timeout) || (timeout as number) < 0) throw new TypeError('timeout is a number of milliseconds');
-  if ((timeout as number) > MAX_TIMEOUT_MS) throw new RangeError(`timeout is at most ${MAX_TIMEOUT_MS}`);
+  if (!Number.isInteger(timeout) || (timeout as number) < 0)
+    throw new TypeError('timeout must be a number of milliseconds');
+  if ((timeout as number) > MAX_TIMEOUT_MS) throw new RangeError(`timeout must be at most ${MAX_TIMEOUT_MS}`);
   return timeout as number;
 }
 
@@ -68,18 +69,19 @@ export class Database {
   constructor(name?: string | Uint8Array | null, options?: DatabaseOptions | null) {
     const content = name instanceof Uint8Array ? name : undefined;
     const given = content === undefined ? (name ?? '') : ':memory:';
-    if (typeof given !== 'string') throw new TypeError('the first argument is the name of a database');
+    if (typeof given !== 'string') throw new TypeError('the first argument must be a database name');
     const checked = optionsOf(options);
-    if ('readOnly' in checked) throw new TypeError('the option is written readonly');
-    if ('memory' in checked) throw new TypeError('there is no option memory: the name ":memory:" stands for it');
+    if ('readOnly' in checked) throw new TypeError('the option is spelled "readonly"');
+    if ('memory' in checked) throw new TypeError('the "memory" option is not supported: use the name ":memory:"');
     const file = given.trim();
     const memory = isMemory(file);
     const readonly = booleanOption(checked, 'readonly');
     const mustExist = booleanOption(checked, 'fileMustExist');
     const { timeout, verbose = null } = checked;
-    if (readonly && memory && content === undefined) throw new TypeError('a new database in memory cannot be readonly');
+    if (readonly && memory && content === undefined) throw new TypeError('a new in-memory database cannot be readonly');
     const timeoutMs = 'timeout' in checked ? timeoutOf(timeout) : DEFAULT_TIMEOUT_MS;
-    if (verbose !== null && typeof verbose !== 'function') throw new TypeError('the option verbose is a function');
+    if (verbose !== null && typeof verbose !== 'function')
+      throw new TypeError('the "verbose" option must be a function');
     const connection: SyncConnection = translated(() =>
       openConnection(
         file,
@@ -114,13 +116,13 @@ export class Database {
   }
 
   #prepare(source: string, use: Use): StatementOf<unknown[], unknown> {
-    if (typeof source !== 'string') throw new TypeError('the SQL is a string');
+    if (typeof source !== 'string') throw new TypeError('the SQL must be a string');
     return new Statement(INTERNAL, this.#state, this, source, use);
   }
 
   /** Runs all statements in a SQL string. */
   exec(source: string): this {
-    if (typeof source !== 'string') throw new TypeError('the SQL is a string');
+    if (typeof source !== 'string') throw new TypeError('the SQL must be a string');
     const state = this.#state;
     checkOpen(state);
     checkIdle(state);
@@ -142,8 +144,8 @@ export class Database {
   lock<T>(name: string, work: (signal: LockSignal) => T): T;
   lock<T>(name: string, work: () => T): T;
   lock<T>(name: string, work: (signal: LockSignal) => T): T {
-    if (typeof name !== 'string' || name === '') throw new TypeError('a lock has a name');
-    if (typeof work !== 'function') throw new TypeError('lock() takes a function');
+    if (typeof name !== 'string' || name === '') throw new TypeError('lock() requires a name');
+    if (typeof work !== 'function') throw new TypeError('lock() requires a function');
     const { connection } = this.#state;
     checkOpen(this.#state);
     checkIdle(this.#state);
@@ -152,7 +154,7 @@ export class Database {
   }
 
   pragma(source: string, options?: PragmaOptions): unknown {
-    if (typeof source !== 'string') throw new TypeError('the PRAGMA is a string');
+    if (typeof source !== 'string') throw new TypeError('the PRAGMA must be a string');
     const isSimple = booleanOption(optionsOf(options), 'simple');
     const statement = this.#prepare(`PRAGMA ${source}`, 'pragma');
     return isSimple ? statement.pluck().get() : statement.all();
@@ -160,7 +162,7 @@ export class Database {
 
   /** Returns the EXPLAIN output for a statement. Its parameters do not need values. */
   explain(source: string): Record<string, unknown>[] {
-    if (typeof source !== 'string') throw new TypeError('the SQL is a string');
+    if (typeof source !== 'string') throw new TypeError('the SQL must be a string');
     return this.#prepare(`EXPLAIN ${source}`, 'explain').all() as Record<string, unknown>[];
   }
 
@@ -215,14 +217,14 @@ export class Database {
   }
 
   defaultSafeIntegers(on: boolean = true): this {
-    if (typeof on !== 'boolean') throw new TypeError('the argument is a boolean');
+    if (typeof on !== 'boolean') throw new TypeError('the argument must be a boolean');
     this.#state.bigints = on;
     return this;
   }
 
   /** Allows writes during iteration. For in-memory databases, it also allows writes to SQLite's internal tables. */
   unsafeMode(on: boolean = true): this {
-    if (typeof on !== 'boolean') throw new TypeError('the argument is a boolean');
+    if (typeof on !== 'boolean') throw new TypeError('the argument must be a boolean');
     this.#state.isUnsafe = on;
     this.#state.connection.setDefensive(!on);
     return this;

@@ -10,13 +10,13 @@ const MAX_ARGUMENTS = 100;
 const MAX_PARAMETERS = 32;
 
 function checkName(name: unknown, what: string): asserts name is string {
-  if (typeof name !== 'string') throw new TypeError(`the name of a ${what} is a string`);
+  if (typeof name !== 'string') throw new TypeError(`the name of a ${what} must be a string`);
   if (name === '') throw new TypeError(`the name of a ${what} cannot be empty`);
 }
 
 function lengthOf({ length }: { readonly length: unknown }): number {
   if (Number.isInteger(length) && (length as number) >= 0) return length as number;
-  throw new TypeError('the length of a function is its number of arguments');
+  throw new TypeError("the function's length must be a valid argument count");
 }
 
 function functionOptions(name: string, options: Options, count: () => number, bigints: boolean): FunctionOptions {
@@ -29,7 +29,7 @@ function functionOptions(name: string, options: Options, count: () => number, bi
   };
   const argumentCount = booleanOption(options, 'varargs') ? -1 : count();
   if (argumentCount > MAX_ARGUMENTS) {
-    throw new RangeError(`a function has at most ${MAX_ARGUMENTS} arguments, ${name} has ${argumentCount}`);
+    throw new RangeError(`a function can have at most ${MAX_ARGUMENTS} arguments, but ${name} has ${argumentCount}`);
   }
   return { ...own, argumentCount };
 }
@@ -41,7 +41,7 @@ const passed = (values: readonly SqlValue[], { bigints }: { readonly bigints: bo
 export function functionOf(name: unknown, given: readonly unknown[], bigints: boolean): [FunctionOptions, Call] {
   const [options, call] = typeof given[0] === 'function' ? [{}, given[0]] : [given[0] ?? {}, given[1]];
   if (typeof name !== 'string') checkName(name, 'function');
-  if (typeof call !== 'function') throw new TypeError('the last argument of function() is a function');
+  if (typeof call !== 'function') throw new TypeError('the last argument of function() must be a function');
   const checked = optionsOf(options);
   checkName(name, 'function');
   const own = functionOptions(name, checked, () => lengthOf(call), bigints);
@@ -51,7 +51,7 @@ export function functionOf(name: unknown, given: readonly unknown[], bigints: bo
 function method(options: Options, name: string): ((...values: unknown[]) => unknown) | undefined {
   const value = options[name];
   if (value === null || value === undefined) return undefined;
-  if (typeof value !== 'function') throw new TypeError(`the option ${name} is a function`);
+  if (typeof value !== 'function') throw new TypeError(`the "${name}" option must be a function`);
   return value as (...values: unknown[]) => unknown;
 }
 
@@ -61,7 +61,7 @@ export function aggregateOf(name: unknown, given: unknown, bigints: boolean): [F
   const options = optionsOf(given);
   checkName(name, 'aggregate');
   const step = method(options, 'step');
-  if (step === undefined) throw new TypeError('an aggregate needs the option step');
+  if (step === undefined) throw new TypeError('an aggregate requires the "step" option');
   const inverse = method(options, 'inverse');
   const result = method(options, 'result');
   const start = 'start' in options ? options['start'] : null;
@@ -84,10 +84,10 @@ const GENERATOR: unknown = Object.getPrototypeOf(function* () {});
 function namesIn(definition: Options, property: string, table: string): string[] {
   const names = definition[property];
   if (!Array.isArray(names) || !Array.from(names).every(name => typeof name === 'string')) {
-    throw new TypeError(`${property} of the virtual table "${table}" is not a list of strings`);
+    throw new TypeError(`"${property}" of the virtual table "${table}" must be an array of strings`);
   }
   if (new Set(names).size < names.length)
-    throw new TypeError(`${property} of the virtual table "${table}" has a name twice`);
+    throw new TypeError(`"${property}" of the virtual table "${table}" contains a duplicate name`);
   return [...names] as string[];
 }
 
@@ -97,11 +97,12 @@ function tableDefinition(definition: unknown, table: string, bigints: boolean): 
   }
   const options = definition as Options;
   for (const name of ['rows', 'columns']) {
-    if (!Object.hasOwn(options, name)) throw new TypeError(`the virtual table "${table}" has no property ${name}`);
+    if (!Object.hasOwn(options, name))
+      throw new TypeError(`the virtual table "${table}" is missing the property "${name}"`);
   }
   const { rows } = options;
   if (typeof rows !== 'function' || Object.getPrototypeOf(rows) !== GENERATOR) {
-    throw new TypeError(`rows of the virtual table "${table}" is not a generator function`);
+    throw new TypeError(`"rows" of the virtual table "${table}" must be a generator function`);
   }
   const columns = namesIn(options, 'columns', table);
   if (columns.length === 0) throw new RangeError(`the virtual table "${table}" has no columns`);
@@ -110,11 +111,12 @@ function tableDefinition(definition: unknown, table: string, bigints: boolean): 
     : Array.from({ length: lengthOf(rows) }, (_, i) => `$${i + 1}`);
   if (parameters.length > MAX_PARAMETERS) {
     throw new RangeError(
-      `a virtual table has at most ${MAX_PARAMETERS} parameters, "${table}" has ${parameters.length}`,
+      `a virtual table can have at most ${MAX_PARAMETERS} parameters, but "${table}" has ${parameters.length}`,
     );
   }
   const both = parameters.find(name => columns.includes(name));
-  if (both !== undefined) throw new TypeError(`"${both}" is a column and a parameter of the virtual table "${table}"`);
+  if (both !== undefined)
+    throw new TypeError(`"${both}" is both a column and a parameter of the virtual table "${table}"`);
   const generate = rows as (...values: SqlValue[]) => Generator;
   const own = { bigints: Object.hasOwn(options, 'safeIntegers') ? booleanOption(options, 'safeIntegers') : bigints };
   return {
@@ -128,7 +130,8 @@ function tableDefinition(definition: unknown, table: string, bigints: boolean): 
 
 function* checkedRows(rows: Iterable<unknown>, columns: readonly string[], table: string): Generator<unknown[]> {
   for (const row of rows) {
-    if (typeof row !== 'object' || row === null) throw new TypeError(`the virtual table "${table}" yielded no row`);
+    if (typeof row !== 'object' || row === null)
+      throw new TypeError(`the virtual table "${table}" yielded a value that is not a row`);
     if (Array.isArray(row)) {
       if (row.length !== columns.length) {
         throw new TypeError(`the virtual table "${table}" yielded ${row.length} values for ${columns.length} columns`);
@@ -140,7 +143,7 @@ function* checkedRows(rows: Iterable<unknown>, columns: readonly string[], table
     const unknown = keys.find(key => !columns.includes(key));
     if (unknown !== undefined) throw new TypeError(`the virtual table "${table}" has no column "${unknown}"`);
     if (keys.length < columns.length)
-      throw new TypeError(`the virtual table "${table}" yielded a row without all columns`);
+      throw new TypeError(`the virtual table "${table}" yielded a row with missing columns`);
     yield columns.map(name => (row as Readonly<Record<string, unknown>>)[name]);
   }
 }

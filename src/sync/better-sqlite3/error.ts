@@ -9,7 +9,7 @@ export class SqliteError extends Error {
   declare readonly committed?: boolean | 'unknown';
 
   constructor(message: string, code: string) {
-    if (typeof code !== 'string') throw new TypeError('the code of an SqliteError is a string');
+    if (typeof code !== 'string') throw new TypeError('the code of an SqliteError must be a string');
     super();
     // `super` would leave out undefined, and the original has it as text.
     Object.defineProperty(this, 'message', {

@@ -4,7 +4,7 @@ export type Options = Readonly<Record<string, unknown>>;
 
 export function optionsOf(given: unknown): Options {
   if (given === null || given === undefined) return {};
-  if (typeof given !== 'object') throw new TypeError('the options are an object');
+  if (typeof given !== 'object') throw new TypeError('options must be an object');
   return given as Options;
 }
 
@@ -12,13 +12,13 @@ export function optionsOf(given: unknown): Options {
 export function attachedName(given: unknown): string {
   const { attached = 'main' } = optionsOf(given);
   if (typeof attached === 'string' && attached !== '') return attached;
-  throw new TypeError('the option attached is the name of a database');
+  throw new TypeError('the "attached" option must be a database name');
 }
 
 /** Absent: false. */
 export function booleanOption(options: Options, name: string): boolean {
   if (!(name in options)) return false;
   const value = options[name];
-  if (typeof value !== 'boolean') throw new TypeError(`the option ${name} is a boolean`);
+  if (typeof value !== 'boolean') throw new TypeError(`the "${name}" option must be a boolean`);
   return value;
 }

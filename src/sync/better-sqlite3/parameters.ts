@@ -8,14 +8,14 @@ export function parameterValue(value: unknown): SqlValue {
   if (value === null || value === undefined) return null;
   if (typeof value === 'number' || typeof value === 'string') return value;
   if (typeof value === 'bigint') {
-    if (!fits(value)) throw new RangeError(`${value} does not fit 64 bits`);
+    if (!fits(value)) throw new RangeError(`${value} does not fit in 64 bits`);
     return value;
   }
   // The program may change its buffer before SQLite reads it.
   if (ArrayBuffer.isView(value)) {
     return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
   }
-  throw new TypeError(`SQLite has no type for a ${typeof value}: bind numbers, strings, bigints, buffers and null`);
+  throw new TypeError(`cannot bind a value of type ${typeof value}: use a number, string, bigint, buffer or null`);
 }
 
 /** An object literal, or one without a prototype. */
@@ -38,10 +38,10 @@ export function orderParameters(names: readonly (string | undefined)[], given: r
       for (let i = 0; i < argument.length; i++) list.push(parameterValue(argument[i]));
     } else if (typeof argument === 'object' && argument !== null && !ArrayBuffer.isView(argument)) {
       if (!isPlain(argument)) {
-        if (hasNames) throw new TypeError('named parameters are given as a plain object');
+        if (hasNames) throw new TypeError('named parameters must be passed as a plain object');
         parameterValue(argument);
       }
-      if (named !== undefined) throw new TypeError('named parameters are given as one object, not as two');
+      if (named !== undefined) throw new TypeError('named parameters must be passed in a single object');
       named = argument as Readonly<Record<string, unknown>>;
       checkNames(names, named);
     } else {
@@ -50,11 +50,11 @@ export function orderParameters(names: readonly (string | undefined)[], given: r
   }
   const expected = names.filter(name => name === undefined).length;
   if (list.length > expected) {
-    throw new RangeError(`${list.length} parameters were given, the statement has ${expected}`);
+    throw new RangeError(`${list.length} parameters were given, but the statement has ${expected}`);
   }
   if (named === undefined && hasNames) throw new TypeError('the values of named parameters are missing');
   if (list.length < expected) {
-    throw new RangeError(`${list.length} parameters were given, the statement has ${expected}`);
+    throw new RangeError(`${list.length} parameters were given, but the statement has ${expected}`);
   }
   let next = 0;
   return names.map(marked => {

@@ -22,7 +22,7 @@ export const INTERNAL: unique symbol = Symbol('internal');
 
 const flag = (given: readonly unknown[]): boolean => {
   if (given.length === 0) return true;
-  if (typeof given[0] !== 'boolean') throw new TypeError('the argument is a boolean');
+  if (typeof given[0] !== 'boolean') throw new TypeError('the argument must be a boolean');
   return given[0];
 };
 
@@ -67,16 +67,16 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
   }
 
   #checkReader(method: string): void {
-    if (!this.reader) throw new TypeError(`the statement returns no rows, which ${method}() is for`);
+    if (!this.reader) throw new TypeError(`${method}() requires a statement that returns rows`);
   }
 
   #checkFree(): void {
-    if (this.#isIterated) throw new TypeError('the statement is busy: an iterator of it is open');
+    if (this.#isIterated) throw new TypeError('the statement is busy: it has an open iterator');
   }
 
   #values(given: readonly unknown[]): readonly SqlValue[] {
     if (this.#bound === undefined) return orderParameters(this.#compiled.parameters, given);
-    if (given.length > 0) throw new TypeError('the statement has its parameters from bind()');
+    if (given.length > 0) throw new TypeError("the statement's parameters were already set with bind()");
     return this.#bound;
   }
 
@@ -168,7 +168,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
   }
 
   bind(...given: Parameters): this {
-    if (this.#bound !== undefined) throw new TypeError('bind() can be called once for a statement');
+    if (this.#bound !== undefined) throw new TypeError('bind() can be called only once per statement');
     checkOpen(this.#state);
     checkIdle(this.#state);
     this.#checkFree();

@@ -35,7 +35,7 @@ export function transactional<F extends Work, Database extends Owner>(
   run: (sql: string) => void,
   work: F,
 ): TransactionFunction<F, Database> {
-  if (typeof work !== 'function') throw new TypeError('transaction() takes a function');
+  if (typeof work !== 'function') throw new TypeError('transaction() requires a function');
   const make = (mode: string): Work =>
     function transaction(this: unknown, ...values: unknown[]): unknown {
       const isInner = database.inTransaction;
@@ -44,7 +44,7 @@ export function transactional<F extends Work, Database extends Owner>(
         const result: unknown = Reflect.apply(work, this, values);
         if (isPromise(result)) {
           throw new TypeError(
-            'a function in a transaction cannot be asynchronous: it would be committed before its end',
+            'a transaction function cannot be async: the transaction would commit before the function finishes',
           );
         }
         run(isInner ? `RELEASE ${SAVEPOINT}` : 'COMMIT');

@@ -264,7 +264,7 @@ export class ClusterConnection implements SyncConnection {
   #mustRun(sql: string, text: StatementText): boolean {
     if (this.#local.isReading) {
       this.#local.abandonRead();
-      throw busy('a function cannot write during a read: the query starts again in a transaction');
+      throw busy('a function cannot write during a read: the query will be restarted in a transaction');
     }
     const { mayWrite, isQueryOnly } = this.#settings;
     if (mayWrite || text.isRead || text.kind === 'pragma') return true;
@@ -425,7 +425,9 @@ export class ClusterConnection implements SyncConnection {
 
   locked<T>(name: string, work: (signal: LockSignal) => T): T {
     if (this.inTransaction) {
-      throw new TypeError('lock() must not be called in a transaction: the instance that has the lock may wait for it');
+      throw new TypeError(
+        'lock() cannot be called inside a transaction: the instance holding the lock might be waiting for that transaction',
+      );
     }
     const expiry = newExpiry();
     this.#handle.lock(name, expiry);
@@ -449,7 +451,7 @@ export class ClusterConnection implements SyncConnection {
     if (bytes !== undefined) return bytes;
     if (schema !== 'main') throw new SqlFailure(`only main can be copied, not ${schema}`, 'SQLITE_ERROR', SQLITE_ERROR);
     if (this.inTransaction) {
-      throw busy('the database is copied as it is committed: end the transaction first');
+      throw busy('only committed data can be copied: end the transaction first');
     }
     return this.#handle.call('file', this.#database);
   }

@@ -90,8 +90,9 @@ function fileOfUri(resolved: string): string | undefined {
 
 const refusal = (database: string, file: string, other: string): SqlFailure =>
   new SqlFailure(
-    `the database ${database} of the cluster belongs to ${other}, not to ${file}: the last part of a path is the name. ` +
-      `Choose another name with the option database, or { database: '${database}' } if both are the same file`,
+    `the cluster database ${database} belongs to ${other}, not to ${file}: a database is named after the ` +
+      'last part of its path. Choose another name with the "database" option, or pass { database: ' +
+      `'${database}' } if both are the same file`,
     'SQLITE_CANTOPEN',
     SQLITE_CANTOPEN,
   );

@@ -42,7 +42,7 @@ export function reportUnusedFile(file: string, options: ClusterOpening): void {
   const absolute = path.resolve(file);
   if (notes.rows(IS_KNOWN, database, address, absolute).length > 0) return;
   notes.run(OPEN, database, address, absolute);
-  const advice = 'Move the file away if its content is there, else load it under a new name';
+  const advice = 'Move the file away if its data is already in the cluster; otherwise import it under a new name';
   console.error(`dqlite-node uses the database ${database} of the cluster, not the file ${absolute}. ${advice}`);
 }
 
@@ -63,8 +63,8 @@ export function createDatabase(connection: ClusterConnection, file: string, opti
     const waitedMs = performance.now() - startMs;
     if (full !== undefined) {
       const reason = `${database} has to be loaded from ${full[1]} on the machine of ${full[0]}`;
-      if (waitedMs >= START_MS) throw refused(`${reason}. Start the program there, which prints the command`);
-      if (!isReported) console.error(`dqlite-node waits up to ${START_MS / 1000} s: ${reason}`);
+      if (waitedMs >= START_MS) throw refused(`${reason}. Start the application on that machine to see the command`);
+      if (!isReported) console.error(`dqlite-node is waiting up to ${START_MS / 1000} s: ${reason}`);
       isReported = true;
     } else if (!isNew || waitedMs >= OTHERS_MS || join.every(other => openings.has(other))) return connection.create();
   }

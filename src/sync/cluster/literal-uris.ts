@@ -34,7 +34,7 @@ function hasTables(database: string, options: ClusterOpening): boolean {
 export function databaseForMemory(uri: string, options: ClusterOpening): string | undefined {
   const { database = path.basename(uri) } = options;
   if (!mayHaveData(options) || !hasTables(database, options)) return undefined;
-  report(uri, database, `It is persistent and shared. For a database in memory, use the name :memory:`);
+  report(uri, database, 'It is persistent and shared. For an in-memory database, use the name :memory:');
   return database;
 }
 

@@ -57,7 +57,7 @@ export class LocalReads {
       }
       throw this.#handle.isBehind
         ? behind(this.#handle.isLeaderOld)
-        : busy('others write too much for this read: try again');
+        : busy('this read was repeatedly invalidated by concurrent writes: try again');
     } finally {
       this.#handle.call('resume');
     }

@@ -81,7 +81,7 @@ export class LocalTransaction {
   /** Hands the transaction to the leader, for a statement that only the leader implements. Throws SqlFailure. */
   leave(): void {
     if (this.#hasWritten) {
-      throw new SqlFailure('it must be the only statement of its transaction', 'SQLITE_ERROR', SQLITE_ERROR);
+      throw new SqlFailure('this statement must be the only one in its transaction', 'SQLITE_ERROR', SQLITE_ERROR);
     }
     this.#close();
   }
@@ -140,6 +140,7 @@ export class LocalTransaction {
 }
 
 const lost = (): SqlFailure => {
-  const message = 'the transaction was rolled back: others have got the write lock. Run it again from its beginning';
+  const message =
+    'the transaction was rolled back because another client took the write lock. Retry it from the beginning';
   return new SqlFailure(message, 'SQLITE_ABORT_ROLLBACK', SQLITE_ABORT_ROLLBACK, { committed: false });
 };

@@ -86,7 +86,7 @@ export class NodeThread {
       silentMs = next === pulse ? silentMs : 0;
       pulse = next;
       if (Atomics.load(this.#signs, ENDED) === 1 || silentMs >= SILENCE_MS) {
-        throw new SqlFailure(`the thread of the node has ended`, 'DQLITE_OUTCOME_UNKNOWN', undefined, {
+        throw new SqlFailure("the node's thread has exited", 'DQLITE_OUTCOME_UNKNOWN', undefined, {
           committed: 'unknown',
         });
       }

@@ -49,7 +49,9 @@ export function nodeThread(given: Partial<ThreadNodeOptions>): NodeThread {
   }
   for (const [name, value] of Object.entries(given)) {
     if (value === undefined || isDeepStrictEqual(running.options[name as keyof ThreadNodeOptions], value)) continue;
-    throw new TypeError(`the node of this process runs with another ${name}: give all databases the same options`);
+    throw new TypeError(
+      `the node in this process is already running with a different ${name}: use the same options for all databases`,
+    );
   }
   return running.thread;
 }

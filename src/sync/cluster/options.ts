@@ -24,12 +24,13 @@ export interface ClusterOptions extends Partial<ThreadNodeOptions> {
 const DIRECTORY = 'dqlite-data';
 /** Options that other threads cannot get, with the reason. */
 const REFUSED: Readonly<Record<string, string>> = {
-  server: 'the HTTPS server runs in the thread of the program, which waits for the node: the node would hear nothing',
-  dial: 'it runs in the thread of the program, which waits for the node: the node would hear nothing',
-  host: 'it is for simulations',
-  logger: 'it runs in the thread of the program, which waits for the node',
-  onFailure: 'the next call throws the error',
-  thread: 'the node always has a thread of its own',
+  server:
+    "the HTTPS server runs on the application's thread, which blocks while waiting for the node, so the node would receive nothing",
+  dial: "it runs on the application's thread, which blocks while waiting for the node, so the node would receive nothing",
+  host: 'it is only for simulations',
+  logger: "it runs on the application's thread, which blocks while waiting for the node",
+  onFailure: 'the next call throws the error instead',
+  thread: 'the node always runs on its own thread',
 };
 
 /**
@@ -39,15 +40,15 @@ const REFUSED: Readonly<Record<string, string>> = {
 export function nodeOptionsOf(options: ClusterOptions): Partial<ThreadNodeOptions> {
   for (const name of Object.keys(options)) {
     if (Object.hasOwn(REFUSED, name)) {
-      throw new TypeError(`the synchronous driver takes no option ${name}: ${REFUSED[name]}`);
+      throw new TypeError(`the synchronous driver does not support the option ${name}: ${REFUSED[name]}`);
     }
     // With the default instead of a misspelled option, the application might get an empty database.
     const meant = NAMES.includes(name) ? undefined : NAMES.find(known => isMisspelling(name, known));
-    if (meant !== undefined) throw new TypeError(`there is no option "${name}": did you mean ${meant}?`);
+    if (meant !== undefined) throw new TypeError(`unknown option "${name}": did you mean ${meant}?`);
   }
   if (typeof options.archive === 'object' && typeof options.archive?.keys === 'function') {
     throw new TypeError(
-      `the synchronous driver takes no callback as archive.keys: ${REFUSED['logger']}. Use archive.keysFile`,
+      `the synchronous driver does not support a callback as archive.keys: ${REFUSED['logger']}. Use archive.keysFile`,
     );
   }
   return Object.fromEntries(Object.entries(options).filter(([name]) => OPTION_NAMES.includes(name)));
@@ -72,7 +73,7 @@ function isMisspelling(name: string, known: string): boolean {
 export function readsOf({ reads }: ClusterOptions, env: Environment): 'local' | 'leader' {
   const chosen = reads ?? optional(env, 'DQLITE_READS') ?? 'local';
   if (chosen === 'local' || chosen === 'leader') return chosen;
-  throw new TypeError(`${reads === undefined ? 'DQLITE_READS' : 'reads'} is ${chosen}, not local or leader`);
+  throw new TypeError(`${reads === undefined ? 'DQLITE_READS' : 'reads'} must be local or leader, not ${chosen}`);
 }
 
 /** Returns the data directory of the node. Throws TypeError. */
@@ -84,7 +85,8 @@ export function completed(given: Partial<ThreadNodeOptions>, env: Environment): 
   const address = given.address ?? decisive(env, 'DQLITE_ADDRESS');
   if (address === undefined) {
     throw new TypeError(
-      'the node needs an address: set DQLITE_ADDRESS, such as 10.0.0.1:9001, or the option address (docs/guides/synchronous-driver.md)',
+      'the node needs an address, such as 10.0.0.1:9001: set DQLITE_ADDRESS or the "address" option (see ' +
+        'docs/guides/synchronous-driver.md)',
     );
   }
   const options: { -readonly [Name in keyof NodeOptions]: NodeOptions[Name] } = {

@@ -4,7 +4,7 @@ import { SQLITE_BUSY, SQLITE_ERROR, SQLITE_READONLY } from '../../lib/sqlite-cod
 import { SqlFailure, sqliteFailure } from '../connection.ts';
 
 const NO_REPLICA =
-  'this process has no copy of the database: one of more than 128 MiB is only in the process with the node';
+  'this process has no mirror of the database: a database larger than 128 MiB is held only by the process that runs the node';
 const LEADER_TRANSACTION = 'this transaction is readonly or CONCURRENT, or the temporary tables are on the leader';
 
 /** Why a statement cannot run in the application's thread. */
@@ -26,14 +26,15 @@ export const onlyLocal = (hasReplica: boolean): SqlFailure =>
 export const busy = (message: string): SqlFailure => new SqlFailure(message, 'SQLITE_BUSY', SQLITE_BUSY);
 
 const OLD_LEADER =
-  'functions of the application, serialize() and backup() are not supported while C dqlite or dqlite-node before 0.3.0 is the leader. Transfer leadership to a node of this version: dqlite-node cluster transfer';
+  'user-defined functions, serialize() and backup() are not supported while the leader runs C dqlite or ' +
+  'dqlite-node before 0.3.0. Transfer leadership to a node of this version: dqlite-node cluster transfer';
 
 /** For a statement that needs what only this process has, such as temporary tables. */
 export const behind = (isLeaderOld: boolean): SqlFailure =>
   isLeaderOld
     ? sqliteFailure(SQLITE_ERROR, OLD_LEADER)
     : busy(
-        'the copy of the database in this process is behind, perhaps since the process with the node stands still: try again',
+        "this process's copy of the database is behind, possibly because the process that runs the node is stalled: try again",
       );
 
 /** The error of a script whose earlier statements are committed must not claim that nothing was. */

@@ -42,7 +42,7 @@ function nameOf(location: unknown): string {
   if (typeof location === 'string' && !location.includes('\0')) return location;
   if (location instanceof Uint8Array && !location.includes(0)) return Buffer.from(location).toString();
   if (location instanceof URL) return fileURLToPath(location);
-  throw wrongType('the first argument is the name of a database: a string, a Uint8Array or a file URL');
+  throw wrongType('the first argument must be a database name: a string, a Uint8Array or a file URL');
 }
 
 /** For `backup`, which is a function of its own. */
@@ -57,7 +57,7 @@ export class DatabaseSync {
   constructor(location: string | Uint8Array | URL, options: DatabaseSyncOptions = {}) {
     // A URL can have parameters, such as `mode=ro`.
     this.#location = location instanceof URL && location.search !== '' ? location.href : nameOf(location);
-    if (typeof options !== 'object' || options === null) throw wrongType('the options are an object');
+    if (typeof options !== 'object' || options === null) throw wrongType('options must be an object');
     if ('allowExtension' in options && options.allowExtension === true) throw noExtensions();
     this.#options = options;
     connections.set(this, () => this.#opened());
@@ -78,13 +78,13 @@ export class DatabaseSync {
   }
 
   open(): void {
-    if (this.#connection !== undefined) throw wrongState('the database is open already');
+    if (this.#connection !== undefined) throw wrongState('the database is already open');
     const { readOnly = false, timeout = DEFAULT_TIMEOUT_MS, defensive = true, limits } = this.#options;
     const { enableForeignKeyConstraints: foreignKeys = true, enableDoubleQuotedStringLiterals } = this.#options;
     if (limits !== undefined && translated(() => locationOf(this.#location)).file !== undefined) {
-      throw missing('the option limits', 'a cluster has the limits of its nodes');
+      throw missing('the "limits" option', 'a cluster uses the limits configured on its nodes');
     }
-    if (!Number.isInteger(timeout)) throw wrongType('the option timeout is an integer: a number of milliseconds');
+    if (!Number.isInteger(timeout)) throw wrongType('the "timeout" option must be an integer number of milliseconds');
     const doubleQuotedStrings = enableDoubleQuotedStringLiterals === true;
     this.#connection = translated(() =>
       openConnection(
@@ -108,19 +108,19 @@ export class DatabaseSync {
 
   exec(sql: string): void {
     const connection = this.#opened();
-    if (typeof sql !== 'string') throw wrongType('the SQL is a string');
+    if (typeof sql !== 'string') throw wrongType('the SQL must be a string');
     translated(() => connection.exec(sql));
   }
 
   /** If `sql` contains several statements, only the first is prepared. */
   prepare(sql: string, options: StatementOptions = {}): StatementSync {
     const connection = this.#opened();
-    if (typeof sql !== 'string') throw wrongType('the SQL is a string');
+    if (typeof sql !== 'string') throw wrongType('the SQL must be a string');
     const first = statementsOf(sql)[0]?.text;
     if (first === undefined) throw codedError(TypeError, 'ERR_INVALID_ARG_VALUE', NO_STATEMENT);
     const compiled = translated(() => connection.compile(first));
     const isCurrent = (): SyncConnection => {
-      if (this.#opened() !== connection) throw wrongState('the database was closed since the statement was prepared');
+      if (this.#opened() !== connection) throw wrongState('the database was closed after the statement was prepared');
       return connection;
     };
     return new StatementSync(INTERNAL, isCurrent, compiled, { ...this.#options, ...options });
@@ -171,7 +171,7 @@ export class DatabaseSync {
   }
 
   setAuthorizer(_callback: unknown): never {
-    throw missing('setAuthorizer()', 'statements run on the leader, which would have to ask this program');
+    throw missing('setAuthorizer()', 'statements run on the leader, which cannot call back into this application');
   }
 
   deserialize(_content: unknown): never {
@@ -179,16 +179,16 @@ export class DatabaseSync {
   }
 
   createSession(_options?: unknown): never {
-    throw missing('createSession()', 'the driver has no change sets');
+    throw missing('createSession()', 'the driver does not support changesets');
   }
 
   applyChangeset(_changes: unknown): never {
-    throw missing('applyChangeset()', 'the driver has no change sets');
+    throw missing('applyChangeset()', 'the driver does not support changesets');
   }
 }
 
 const missing = (name: string, reason: string): Error =>
-  codedError(Error, 'ERR_METHOD_NOT_IMPLEMENTED', `${name} cannot be used: ${reason}`);
+  codedError(Error, 'ERR_METHOD_NOT_IMPLEMENTED', `${name} is not supported: ${reason}`);
 
 const noExtensions = (): Error => missing('extensions', 'SQLite runs as WebAssembly');
 
@@ -199,7 +199,7 @@ export async function backup(
   { source: schema = 'main' }: { readonly source?: string } = {},
 ): Promise<number> {
   const connection = connections.get(source);
-  if (connection === undefined) throw wrongType('the first argument is a DatabaseSync');
+  if (connection === undefined) throw wrongType('the first argument must be a DatabaseSync');
   try {
     return await connection().backup(schema, path.resolve(nameOf(file)));
   } catch (error) {

@@ -8,13 +8,13 @@ type Options = Readonly<Record<string, unknown>>;
 
 function flag(options: Options, name: string): boolean {
   const value = options[name] ?? false;
-  if (typeof value !== 'boolean') throw wrongType(`the option ${name} is a boolean`);
+  if (typeof value !== 'boolean') throw wrongType(`the "${name}" option must be a boolean`);
   return value;
 }
 
 function optionsFor(name: unknown, options: unknown, count: () => number): FunctionOptions {
-  if (typeof name !== 'string') throw wrongType('the name of a function is a string');
-  if (typeof options !== 'object' || options === null) throw wrongType('the options are an object');
+  if (typeof name !== 'string') throw wrongType('the function name must be a string');
+  if (typeof options !== 'object' || options === null) throw wrongType('options must be an object');
   const checked = options as Options;
   return {
     name,
@@ -30,7 +30,7 @@ function optionsFor(name: unknown, options: unknown, count: () => number): Funct
 function checkArguments(values: readonly unknown[], { bigints, name }: FunctionOptions): void {
   const large = bigints ? undefined : values.find(value => typeof value === 'bigint');
   if (large === undefined) return;
-  const message = `an argument of ${name}() is ${String(large)}, which does not fit a number: use useBigIntArguments`;
+  const message = `an argument of ${name}() is ${String(large)}, which does not fit in a number: use useBigIntArguments`;
   throw codedError(RangeError, 'ERR_OUT_OF_RANGE', message);
 }
 
@@ -41,12 +41,12 @@ function checkResult(value: unknown, { returned }: FunctionOptions): unknown {
     (typeof value === 'object' && ArrayBuffer.isView(value));
   if (isKnown) return value;
   const what = value instanceof Promise ? 'a promise' : `a ${typeof value}`;
-  throw new SqlFailure(`${returned} ${what}, which SQLite has no type for`, 'SQLITE_ERROR', 1);
+  throw new SqlFailure(`${returned} ${what}, which SQLite cannot store`, 'SQLITE_ERROR', 1);
 }
 
 export function functionOf(name: unknown, given: readonly unknown[]): [FunctionOptions, Call] {
   const [options, call] = given.length > 1 ? given : [{}, given[0]];
-  if (typeof call !== 'function') throw wrongType('the last argument of function() is a function');
+  if (typeof call !== 'function') throw wrongType('the last argument of function() must be a function');
   const checked = optionsFor(name, options, () => call.length);
   return [
     checked,
@@ -58,12 +58,13 @@ export function functionOf(name: unknown, given: readonly unknown[]): [FunctionO
 }
 
 export function aggregateOf(name: unknown, given: unknown): [FunctionOptions, AggregateSteps] {
-  if (typeof given !== 'object' || given === null) throw wrongType('the options are an object');
+  if (typeof given !== 'object' || given === null) throw wrongType('options must be an object');
   const { start, step, result, inverse } = given as Options;
-  if (start === undefined) throw wrongType('an aggregate needs the option start');
-  if (typeof step !== 'function') throw wrongType('the option step is a function');
+  if (start === undefined) throw wrongType('an aggregate requires the "start" option');
+  if (typeof step !== 'function') throw wrongType('the "step" option must be a function');
   for (const [option, value] of Object.entries({ result, inverse })) {
-    if (value !== undefined && typeof value !== 'function') throw wrongType(`the option ${option} is a function`);
+    if (value !== undefined && typeof value !== 'function')
+      throw wrongType(`the "${option}" option must be a function`);
   }
   // The first argument is the value so far.
   const options = optionsFor(name, given, () => Math.max(step.length, (inverse as Call | undefined)?.length ?? 0) - 1);

@@ -18,11 +18,15 @@ function parameterValue(value: unknown, position: string): SqlValue {
   if (typeof value === 'number' || typeof value === 'string') return value;
   if (typeof value === 'bigint') {
     if (BigInt.asIntN(64, value) === value) return value;
-    throw codedError(TypeError, 'ERR_INVALID_ARG_VALUE', `the bigint for parameter ${position} does not fit 64 bits`);
+    throw codedError(
+      TypeError,
+      'ERR_INVALID_ARG_VALUE',
+      `the bigint for parameter ${position} does not fit in 64 bits`,
+    );
   }
   if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
   if (isAnyArrayBuffer(value)) return new Uint8Array(value).slice();
-  throw wrongType(`SQLite has no type for the value of parameter ${position}`);
+  throw wrongType(`the value of parameter ${position} has a type that SQLite cannot store`);
 }
 
 const isNamed = (value: unknown): value is Readonly<Record<string, unknown>> =>
@@ -70,5 +74,5 @@ function checkBare(names: readonly (string | undefined)[]): void {
   const marked = names.filter(name => name !== undefined);
   const twin = marked.find((name, i) => marked.findIndex(other => other.slice(1) === name.slice(1)) < i);
   if (twin === undefined) return;
-  throw wrongState(`"${twin.slice(1)}" stands for two parameters: use setAllowBareNamedParameters(false)`);
+  throw wrongState(`"${twin.slice(1)}" matches two parameters: use setAllowBareNamedParameters(false)`);
 }

@@ -26,12 +26,12 @@ type Row = Record<string, SqlValue> | SqlValue[];
 export const INTERNAL: unique symbol = Symbol('internal');
 
 function boolean(value: unknown): boolean {
-  if (typeof value !== 'boolean') throw wrongType('the argument is a boolean');
+  if (typeof value !== 'boolean') throw wrongType('the argument must be a boolean');
   return value;
 }
 
 const tooLarge = (value: bigint): Error =>
-  codedError(RangeError, 'ERR_OUT_OF_RANGE', `${value} does not fit a number: use setReadBigInts(true)`);
+  codedError(RangeError, 'ERR_OUT_OF_RANGE', `${value} does not fit in a number: use setReadBigInts(true)`);
 
 export class StatementSync {
   /** Throws if the database was closed. */
@@ -137,7 +137,7 @@ export class StatementSync {
     const next = (): IteratorResult<Row> => {
       this.#open();
       if (isOver) return end();
-      if (run !== this.#runs) throw wrongState('the statement has run again since this iterator began');
+      if (run !== this.#runs) throw wrongState('this iterator is invalid because the statement was run again');
       const row = translated(() => {
         this.#cursor ??= connection.cursor(this.#compiled, values, this.#options.readBigInts === true);
         return this.#cursor.next();

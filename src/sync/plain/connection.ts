@@ -299,7 +299,7 @@ export class PlainConnection implements SyncConnection {
     const data = this.#with(schema, name => c.sqlite3_serialize(this.#db, name, out, 0));
     const size = Number(heap.view.getBigInt64(out, true));
     if (data === 0) {
-      if (size > 0) throw new RangeError('SQLite has no memory left');
+      if (size > 0) throw new RangeError('SQLite is out of memory');
       return new Uint8Array();
     }
     const bytes = heap.bytes.slice(data, data + size);

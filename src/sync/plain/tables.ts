@@ -141,7 +141,7 @@ export class Tables {
       const sql = this.#sqlite.text(`CREATE TABLE x(${all.join(', ')})`);
       const code = c.sqlite3_declare_vtab(db, sql);
       c.sqlite3_free(sql);
-      if (code !== SQLITE_OK) throw new Error(`SQLite refuses the columns of the virtual table ${module.name}`);
+      if (code !== SQLITE_OK) throw new Error(`SQLite rejected the columns of the virtual table ${module.name}`);
       if (definition.isDirectOnly) c.sqlite3__wasm_vtab_config(db, DIRECT_ONLY);
       const table = this.#allocate(TABLE_SIZE);
       this.#tables.set(table, { module, definition });
@@ -160,7 +160,7 @@ export class Tables {
       const kind = heap.bytes[constraint + 4];
       if (kind === LIMIT || kind === OFFSET || parameter >= parameters.length) continue;
       if (kind !== EQUAL) {
-        const message = `the parameter "${parameters[parameter]}" of a virtual table needs a value, given with =`;
+        const message = `the virtual table parameter "${parameters[parameter]}" can be constrained only with =`;
         this.#sqlite.exports.sqlite3_free(heap.uint32(pointer + MESSAGE));
         heap.setUint32(pointer + MESSAGE, this.#sqlite.text(message));
         return SQLITE_ERROR;

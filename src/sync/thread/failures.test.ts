@@ -7,10 +7,10 @@ import { SQLITE_BUSY } from '../../lib/sqlite-codes.ts';
 import { failedOf } from './failures.ts';
 
 test('a transaction that was lost with its leader has to run again', () => {
-  const hint = 'connect again: another server leads, or will';
+  const hint = 'reconnect: another server is or will become the leader';
   const { code, committed, message } = failedOf(new DqliteError('NOT_LEADER', 'not leader', { hint }), 'rolled back');
   assert.deepEqual([code, committed], ['SQLITE_ABORT_ROLLBACK', false]);
-  assert.equal(message, 'not leader: nothing of the transaction was committed. Run it again from its beginning');
+  assert.equal(message, 'not leader: the transaction was not committed. Retry it from the beginning');
 });
 
 test('a database that is locked for long needs a longer timeout', () => {

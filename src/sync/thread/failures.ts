@@ -47,7 +47,7 @@ function reasonOf(error: unknown, outcome: 'rolled back' | undefined): Omit<Fail
 /** Hints of the client name its own options and methods. */
 function adviceOf({ code, hint, sqliteCode }: DqliteError, outcome: 'rolled back' | undefined): string | undefined {
   if (outcome === 'rolled back' && (code !== 'SQLITE' || sqliteCode === SQLITE_ABORT_ROLLBACK)) {
-    return 'nothing of the transaction was committed. Run it again from its beginning';
+    return 'the transaction was not committed. Retry it from the beginning';
   }
   if (code !== 'SQLITE') return hint;
   return sqliteCode === SQLITE_BUSY ? 'run it again, or open the database with a longer timeout' : undefined;

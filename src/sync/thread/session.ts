@@ -229,7 +229,7 @@ export class DriverSession {
   async #batch(cursor: number): Promise<Batch> {
     const source = this.#cursors.get(cursor);
     if (source === undefined) {
-      throw new DqliteError('CONNECTION', 'the connection was lost before the last row. Read the rows again');
+      throw new DqliteError('CONNECTION', 'the connection was lost before the last row. Run the query again');
     }
     const rows: SqlValue[][] = [];
     try {
@@ -358,10 +358,10 @@ export class DriverSession {
   }
 
   async lock(name: string, expiry: Expiry): Promise<void> {
-    if (this.#locks.has(name)) throw new DqliteError('USAGE', `the program has the lock ${name} already`);
+    if (this.#locks.has(name)) throw new DqliteError('USAGE', `this application already holds the lock ${name}`);
     this.outcome = undefined;
     const timer = this.#clock.setTimer(REPORT_MS, () =>
-      this.#report(`dqlite-node waits for the lock ${name}, which another instance has`),
+      this.#report(`dqlite-node is waiting for the lock ${name}, which another instance holds`),
     );
     try {
       const { release } = await holdLock(this.#link.client, name, leftMs => setExpiry(expiry, leftMs));
@@ -383,7 +383,9 @@ export class DriverSession {
   async file(database: string): Promise<Uint8Array> {
     const [main, log] = await this.#link.client.cluster.dump(database);
     if (main === undefined || log?.content.length !== 0) {
-      throw new DqliteError('UNSUPPORTED', 'this server sends no whole file', { hint: 'use "npx dqlite-node export"' });
+      throw new DqliteError('UNSUPPORTED', 'this server cannot send a complete database file', {
+        hint: 'use "npx dqlite-node export"',
+      });
     }
     const { content } = main;
     content.set(plainFirstPage(content.subarray(0, PAGE_SIZE), content.length / PAGE_SIZE));
@@ -471,7 +473,7 @@ export class DriverSession {
         const limitMs = isLocked(error) ? lockMs : Math.max(lockMs, this.leaderMs);
         if (nowMs - startMs >= limitMs) throw withoutEffect(error as DqliteError, statements);
         if (!isReported && nowMs - startMs >= REPORT_MS) {
-          this.#report(`dqlite-node waits up to ${limitMs / 1000} s: ${messageOf(error)}`);
+          this.#report(`dqlite-node is waiting up to ${limitMs / 1000} s: ${messageOf(error)}`);
           isReported = true;
         }
       }
@@ -512,7 +514,7 @@ export class DriverSession {
     const transaction = this.#transaction;
     if (!transaction.isLost) return;
     if (statements.some(statement => transaction.isEnd(sql, statement))) transaction.failed();
-    const message = `the transaction was rolled back: ${transaction.cause}. End it with ROLLBACK, and run it again from its beginning`;
+    const message = `the transaction was rolled back: ${transaction.cause}. Run ROLLBACK, then retry it from the beginning`;
     throw new DqliteError('SQLITE', message, { sqliteCode: SQLITE_ABORT_ROLLBACK, committed: false });
   }
 

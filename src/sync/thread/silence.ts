@@ -23,8 +23,9 @@ export async function unlessSilent<T>(
   const look = async (): Promise<void> => {
     const leader = await client.cluster.leader({ timeoutMs: ANSWER_MS }).catch(() => undefined);
     if (isOver) return;
-    if (leader === undefined) abandon(connection, 'no leader answers any more');
-    else if (leader.address !== memberOf(connection)) abandon(connection, `no answer, and ${leader.address} leads now`);
+    if (leader === undefined) abandon(connection, 'the leader stopped responding');
+    else if (leader.address !== memberOf(connection))
+      abandon(connection, `no response, and ${leader.address} is now the leader`);
     else {
       probe(connection);
       timer = clock.setTimer(PAUSE_MS, look);

@@ -44,12 +44,12 @@ export async function leaderFound({ clock, connect, founder, servers, report }: 
     reported = text;
   };
   const waitsFor = (reason: string): void =>
-    tell(`dqlite-node waits up to ${START_MS / 1000} s for the other nodes: ${reason}`);
+    tell(`dqlite-node is waiting up to ${START_MS / 1000} s for the other nodes: ${reason}`);
   for (;;) {
     const leftMs = Math.ceil(endMs - clock.monotonicMs());
     let client: Client | undefined;
     // A frozen node accepts connections, so no error names it.
-    const silence = clock.setTimer(SILENCE_MS, () => waitsFor(`not all of ${servers.join(', ')} answer`));
+    const silence = clock.setTimer(SILENCE_MS, () => waitsFor(`some of ${servers.join(', ')} are not responding`));
     const onWait = ({ sqliteName }: DqliteError): void => {
       if (sqliteName !== 'SQLITE_BUSY') return;
       silence.cancel();

@@ -251,7 +251,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await client.exec('CREATE TABLE u (a UNIQUE ON CONFLICT FAIL, failed DEFAULT 0)');
     const before = { code: 'SQLITE', committed: 'unknown' } as const;
     const error = await rejects(client.exec('INSERT INTO u (a) VALUES (1), (1)'), before);
-    assert.match(error.hint ?? '', /rows .* stay changed/);
+    assert.match(error.hint ?? '', /rows .* remain changed/);
     await rejects(client.query('INSERT INTO u (a) VALUES (2), (1) RETURNING a'), before);
     assert.deepEqual(await client.sql`SELECT a FROM u`, [{ a: 1 }, { a: 2 }]);
     await rejects(client.exec('INSERT INTO u (a) VALUES (1), (3)'), { code: 'SQLITE', committed: false });
@@ -272,7 +272,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     const texts = ['\0', 'a\0b', `${'long '.repeat(20)}\0\0ä`, 'plain'];
     const insert = client.exec('INSERT INTO t (v) VALUES (?), (?), (?), (?)', texts);
     if (!server.isOurs) {
-      await rejects(insert, { code: 'USAGE', message: /^parameter 1 has a NUL/ });
+      await rejects(insert, { code: 'USAGE', message: /^parameter 1 contains a NUL/ });
       return;
     }
     await insert;
@@ -303,7 +303,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
       await assert.rejects(db.query('SELECT ?', [value]), { code: 'USAGE', message: /^parameter 1 / });
       await assert.rejects(db.sql`SELECT ${value}`, { code: 'USAGE' });
     }
-    await assert.rejects(db.query('SELECT ?', []), { code: 'USAGE', message: /has 1 parameters, 0 values/ });
+    await assert.rejects(db.query('SELECT ?', []), { code: 'USAGE', message: /has 1 parameters, but 0 values/ });
     await assert.rejects(db.sql`SELECT '${1}'`, { code: 'USAGE' });
     await assert.rejects(db.sql`SELECT ${[1] as never}`, { code: 'USAGE' });
     await assert.rejects(db.query('SELECT 1; SELECT 2'), { code: 'USAGE' });
@@ -338,8 +338,8 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
       ['SELECT :toString', {}, /^the parameter :toString has no value/],
       ['SELECT :a', { a: 1, b: 2 }, /^the statement has no parameter named b/],
       ['SELECT :a', { a: undefined }, /^parameter :a is undefined/],
-      ['SELECT :a, ?', { a: 1 }, /^the statement has parameters without a name/],
-      ['SELECT ?2, :a', { a: 1 }, /^the statement has parameters without a name/],
+      ['SELECT :a, ?', { a: 1 }, /^the statement has positional parameters/],
+      ['SELECT ?2, :a', { a: 1 }, /^the statement has positional parameters/],
       ['SELECT 1', { rows: 'array' }, /^the statement has no parameter named rows/],
       ['SELECT ?', 'a', /^parameters are a string/],
       ['SELECT ?', null, /^parameters are null/],
@@ -709,7 +709,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
       };
       for (const [i, text] of uses.entries()) {
         assert.equal(await addAndRead(text), [10 * i + 2, 2, 1][i]);
-        const shared = { code: 'USAGE', message: /calls share several$/ } as const;
+        const shared = { code: 'USAGE', message: /calls share a connection pool$/ } as const;
         const errors = await Promise.all([1, 2, 3, 4].map(() => rejects(addAndRead(text), shared)));
         assert.match(errors[0]!.hint!, /lastInsertId|rowsAffected/);
       }
@@ -725,7 +725,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await Promise.all([1, 2, 3].map(n => client.query(`SELECT ${n}`)));
     await client.transaction(transaction => transaction.exec("INSERT INTO t VALUES ('temporary')"));
     assert.deepEqual(await client.sql`SELECT v FROM t`, [{ v: 'temporary' }]);
-    const shared = { code: 'USAGE', message: /one connection, and calls share several$/ } as const;
+    const shared = { code: 'USAGE', message: /a single connection, but calls share a connection pool$/ } as const;
     await client.transaction(
       async () => {
         await rejects(client.exec('DELETE FROM t'), shared);
