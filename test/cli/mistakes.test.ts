@@ -72,12 +72,16 @@ test('the address of --http and that of --address are taken for each other', asy
   assert.match(node.child.stderr, /msg="a connection was refused" .*the client sent HTTP to the dqlite protocol port/);
 });
 
-test('a setting that belongs to the server is refused with a hint', async t => {
+test('rejects ATTACH and storage settings, each with its own hint', async t => {
   const { address } = await serve(t, { directory: temporaryDirectory(t) });
   await using db = await connect({ servers: [address], database: 'app.db' });
   await assert.rejects(db.exec('PRAGMA journal_mode = WAL'), (error: DqliteError) => {
     assert.equal(error.sqliteName, 'SQLITE_AUTH');
-    return error.hint!.startsWith('leave it out');
+    return error.hint!.startsWith('remove it: storage settings');
+  });
+  await assert.rejects(db.exec("/* a */ attach 'other.db' AS other"), {
+    sqliteName: 'SQLITE_AUTH',
+    hint: 'ATTACH is not supported',
   });
 });
 

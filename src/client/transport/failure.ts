@@ -1,6 +1,7 @@
 /** Turns a server's FAILURE (wire spec section 4.6) into an error that says whether something was written. */
 
 import { DqliteError, TOO_SLOW, TOO_SLOW_HINT, type DqliteErrorOptions, type ErrorCode } from '../../lib/errors.ts';
+import { scanSql } from '../../lib/sql/statements.ts';
 import {
   LEGACY_IOERR_LEADERSHIP_LOST,
   LEGACY_IOERR_NOT_LEADER,
@@ -70,10 +71,16 @@ const SQLITE_HINTS: Readonly<Record<number, string>> = {
   [SQLITE_BUSY_SNAPSHOT]:
     'another client wrote after this transaction began reading: retry it, or begin it with mode immediate',
   [SQLITE_ABORT_ROLLBACK]: 'run the transaction again',
-  [SQLITE_AUTH]:
-    'leave it out: the server sets how databases are stored (journal_mode, synchronous, cache_size), and has no files to attach. ' +
-    'Instead of PRAGMA busy_timeout there is busyTimeoutMs',
 };
+
+/** The server answers `not authorized` to all of these, as C dqlite does, so the hint names the cause. */
+function notAuthorizedHint(sql: string): string {
+  if (scanSql(sql).statements.some(({ verb }) => verb === 'ATTACH')) return 'ATTACH is not supported';
+  return (
+    'remove it: storage settings (journal_mode, synchronous, cache_size) are managed by the server, and VACUUM INTO ' +
+    'is not supported. Use busyTimeoutMs instead of PRAGMA busy_timeout'
+  );
+}
 
 /** For requests without SQL. */
 function requestHint({ code, message }: Failure): string | undefined {
@@ -134,6 +141,7 @@ function hintFor(failure: Failure, code: ErrorCode, sent: Sent | undefined): str
   if (failure.keptRows === true) return KEPT_ROWS_HINT;
   if (failure.code === SQLITE_PERM) return noRightHint(failure.message);
   if (failure.message === TOO_SLOW) return TOO_SLOW_HINT;
+  if (failure.code === SQLITE_AUTH && sent !== undefined) return notAuthorizedHint(sent.sql);
   return HINTS[code] ?? (sent === undefined ? requestHint(failure) : SQLITE_HINTS[failure.code]);
 }
 

@@ -1,0 +1,31 @@
+/** Released clients, nodes and consoles recognize some failures by their text, so rewording one breaks them. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ORPHANS } from '../../src/coordination/migrations/records.ts';
+import { keysStayOn, nestedBegin, noDatabase, noStatement, statementTail } from '../../src/engine/failure.ts';
+import { lacksRight } from '../../src/engine/index.ts';
+import { defectText } from '../../src/host/tls/defects.ts';
+import { TOO_SLOW } from '../../src/lib/errors.ts';
+import { decodeRequest } from '../../src/protocol/client/requests.ts';
+import { membershipFailure } from '../../src/server/membership.ts';
+
+const CERTIFICATE_ERRORS = ['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID', 'INVALID_PURPOSE', 'UNABLE_TO_GET_ISSUER_CERT'];
+const UNKNOWN_REQUEST_TYPE = 255;
+
+test('keeps the phrases that released versions match in messages', () => {
+  assert.match(lacksRight('', 'admin').message, /administer the cluster/);
+  assert.match(lacksRight('app', 'read').message, /right to read/);
+  assert.match(keysStayOn().message, /foreign_keys=OFF/);
+  assert.match(noDatabase().message, /^no database opened/);
+  assert.match(noStatement().message, /^no statement with/);
+  assert.equal(statementTail().message, 'nonempty statement tail');
+  assert.equal(nestedBegin().message, 'cannot start a transaction within a transaction');
+  assert.equal(TOO_SLOW, 'the statement ran longer than one step may take (maxStepMs)');
+  assert.match(membershipFailure('cannotChange').message, /^a configuration change/);
+  assert.match(membershipFailure('noConnection').message, /^no connection to remote server/);
+  for (const code of CERTIFICATE_ERRORS) assert.match(defectText(code)!, /its certificate/);
+  assert.throws(() => decodeRequest(UNKNOWN_REQUEST_TYPE, 0, new Uint8Array(8)), { message: /^unrecognized request/ });
+  // This is the name of a constraint, which databases store in their schema.
+  assert.equal(ORPHANS, 'rows have lost the rows that they refer to');
+});
