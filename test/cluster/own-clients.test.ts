@@ -133,8 +133,11 @@ test('the node knows some options itself, and refuses them', async t => {
   t.after(() => node.close());
   const refused = (pattern: RegExp) => (error: unknown) =>
     error instanceof DqliteError && error.code === 'USAGE' && pattern.test(error.message);
-  await assert.rejects(node.connect('app.db', { servers: ['127.0.0.1:2'] } as object), refused(/no option "servers"/));
-  await assert.rejects(node.connect('app.db', { colour: 'red' } as object), refused(/no option "colour"/));
+  await assert.rejects(
+    node.connect('app.db', { servers: ['127.0.0.1:2'] } as object),
+    refused(/does not accept the option "servers"/),
+  );
+  await assert.rejects(node.connect('app.db', { colour: 'red' } as object), refused(/unknown option "colour"/));
   await assert.rejects(node.connect(''), refused(/must be a database name/));
   await (await node.connect('app.db')).close();
 });

@@ -211,6 +211,6 @@ test('what the synchronous driver cannot do is refused with the reason', () => {
     /dial: it runs on the application's thread/,
   );
   assert.throws(() => new Database('refused.db', { ...options, server: {} } as object), /server: the HTTPS server/);
-  assert.throws(() => new Database('refused.db', { ...options, address: '127.0.0.1:1' }), /another address/);
+  assert.throws(() => new Database('refused.db', { ...options, address: '127.0.0.1:1' }), /a different address/);
   assert.throws(() => db.loadExtension('a'), /WebAssembly/);
 });
