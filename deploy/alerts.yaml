@@ -64,7 +64,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Writes on {{ $labels.instance }} are waiting for the write lock.'
-          description: 'The Running page of the web console shows which client holds the lock. Shorten its transactions.'
+          description: 'The Activity page of the web console shows which client holds the lock. Shorten its transactions.'
 
       - alert: DqliteArchiveBehind
         expr: dqlite_archive_writable == 0 or dqlite_archive_lag_seconds > 60
