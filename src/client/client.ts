@@ -25,7 +25,7 @@ import { Executor } from './query/executor.ts';
 import type { Fragment } from './values/fragment.ts';
 import type { ClientHost } from './host.ts';
 import { LeaderFinder } from './transport/leader.ts';
-import { LocalCopy, type OwnNode } from './local/local-replica.ts';
+import { LocalReplica, type EmbeddedNode } from './local/local-replica.ts';
 import { settingsOf, type Settings } from './options.ts';
 import { Plan, Plans, type Bound } from './query/plan.ts';
 import { Pool, type PoolState } from './pool/pool.ts';
@@ -51,7 +51,9 @@ import type {
 } from './types.ts';
 
 const DEFAULT_CLOSE_MS = 10_000;
-/** For the connections of locks. A renewal must keep its place in the queue for the write lock. */
+/**
+ * Pool settings for distributed locks. There is no lock timeout, so a lease renewal keeps its place in the write queue.
+ */
 const KEEPER = { minConnections: 0, maxConnections: 8, lockTimeoutMs: undefined };
 
 export class Client extends Executor implements AsyncDisposable {
@@ -63,8 +65,8 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #pool: Pool;
   /** Undefined if the pool has one connection. */
   readonly #soleCaller: SoleCaller | undefined;
-  /** The copy of the program's own node, if reads may use it. */
-  readonly #copy: LocalCopy | undefined;
+  /** The local replica, if reads may use it. */
+  readonly #replica: LocalReplica | undefined;
   readonly #statements: StatementRunner;
   readonly #owner: TransactionOwner;
   readonly #plans: Plans;
@@ -75,15 +77,21 @@ export class Client extends Executor implements AsyncDisposable {
   #isClosing = false;
 
   /**
-   * Returns a client that opens its first connection when a call needs one. Calls `closed` when the client is closed.
-   * With `own`, reads run on that node's copy if it is new enough. Throws DqliteError USAGE.
+   * Returns a client that connects on first use. Calls `closed` when the client is closed. With `embedded`, reads run
+   * on that node's replica while it is fresh enough. Throws DqliteError USAGE.
+   *
    * @internal
    */
-  static create(options: ConnectOptions, host: ClientHost, closed: () => void = () => {}, own?: OwnNode): Client {
-    return new Client(settingsOf(options), host, closed, own);
+  static create(
+    options: ConnectOptions,
+    host: ClientHost,
+    closed: () => void = () => {},
+    embedded?: EmbeddedNode,
+  ): Client {
+    return new Client(settingsOf(options), host, closed, embedded);
   }
 
-  private constructor(settings: Settings, host: ClientHost, closed: () => void, own: OwnNode | undefined) {
+  private constructor(settings: Settings, host: ClientHost, closed: () => void, embedded: EmbeddedNode | undefined) {
     const plans = new Plans();
     super(plans, settings);
     const channels = clientChannels();
@@ -96,8 +104,8 @@ export class Client extends Executor implements AsyncDisposable {
     this.#closed = closed;
     this.#soleCaller = settings.maxConnections > 1 ? new SoleCaller() : undefined;
     this.#pool = new Pool({ ...settings, host, soleCaller: this.#soleCaller }, finder, channels);
-    this.#copy = own && new LocalCopy(settings, own, host, finder, channels);
-    const retries = new Retries(settings, host, channels, this.#pool, this.#copy);
+    this.#replica = embedded && new LocalReplica(settings, embedded, host, finder, channels);
+    const retries = new Retries(settings, host, channels, this.#pool, this.#replica);
     this.#statements = new StatementRunner({
       settings,
       clock: host.clock,
@@ -105,7 +113,7 @@ export class Client extends Executor implements AsyncDisposable {
       retries,
       pool: this.#pool,
       soleCaller: this.#soleCaller,
-      replica: this.#copy,
+      replica: this.#replica,
       format: options => this.format(options),
     });
     this.#owner = {
@@ -114,7 +122,7 @@ export class Client extends Executor implements AsyncDisposable {
       timeoutMs: settings.timeoutMs,
       pinned: session => this.#pinned(session),
       ended: (session, startMs, failure) => {
-        this.#copy?.written(session, failure === undefined);
+        this.#replica?.written(session, failure === undefined);
         this.#pool.release(session, failure);
         this.#publishTransaction(startMs, failure);
       },
@@ -149,7 +157,7 @@ export class Client extends Executor implements AsyncDisposable {
    * Infinity means that the replica's age is unknown, so reads go to the leader.
    */
   get stalenessMs(): number {
-    return this.#copy?.ageMs ?? 0;
+    return this.#replica?.ageMs ?? 0;
   }
 
   /**
@@ -200,7 +208,7 @@ export class Client extends Executor implements AsyncDisposable {
       const isChange = all.at(-1)!.plan.changesRows;
       return withJson({ rowsAffected: isChange ? rowsAffected : 0, lastInsertId }, integers);
     }
-    // Old servers give all parameters to the first statement.
+    // Old servers bind all parameters to the first statement.
     const inTurn = async (transaction: Transaction): Promise<ExecResult> => {
       const results: ExecResult[] = [];
       for (const one of all) results.push(await transaction.collect(one, {}));
@@ -269,14 +277,14 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   async #takeBack(session: LeaderSession): Promise<void> {
-    this.#copy?.written(session, false);
+    this.#replica?.written(session, false);
     if (session.isAltered) return this.#pool.discard(session);
-    // If the server does not lead any more, `rollback` fails and closes the connection.
+    // If the server has lost leadership, `rollback` fails and closes the connection.
     await session.rollback();
     this.#pool.release(session);
   }
 
-  // --- For several instances of a program ------------------------------------------------------------------------
+  // --- For several instances of an application ------------------------------------------------------------------
 
   /**
    * Commits a transaction exactly once per idempotency key, across retries and failovers. A later call with the same
@@ -337,7 +345,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** @internal */
   protected override finalize(plan: Plan): void {
     this.#pool.finalize(plan);
-    this.#copy?.pool.finalize(plan);
+    this.#replica?.pool.finalize(plan);
   }
 
   /** Throws DqliteError USAGE for a statement that cannot work on a pool, even if `SoleCaller` would admit it. */
@@ -345,7 +353,7 @@ export class Client extends Executor implements AsyncDisposable {
     const { defect } = plan.connectionUse;
     if (defect === undefined || this.#soleCaller === undefined) return;
     // Reads on the local replica would not see a temporary table.
-    const isInvisible = defect.state === 'temporary' && this.#copy !== undefined;
+    const isInvisible = defect.state === 'temporary' && this.#replica !== undefined;
     if (defect.state === 'setting' || isInvisible) throw rejection(defect, plan.sql);
     plan.needsLeader = true;
   }
@@ -377,11 +385,11 @@ export class Client extends Executor implements AsyncDisposable {
    */
   async close({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number } = {}): Promise<void> {
     this.#isClosing = true;
-    // Release the locks while there are connections for it.
+    // Release the locks while their connections are still open.
     await this.#locks?.close(timeoutMs);
     await Promise.all(this.#keepers.map(keeper => keeper.close({ timeoutMs })));
     await this.#pool.close(timeoutMs);
-    this.#copy?.close();
+    this.#replica?.close();
     this.#closed();
   }
 

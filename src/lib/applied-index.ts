@@ -27,7 +27,7 @@ export class AppliedIndex {
     return highest;
   }
 
-  /** Calls `done` once, perhaps immediately, with whether the entry was applied in time. */
+  /** Calls `done` exactly once, possibly synchronously, with whether the entry was applied in time. */
   wait(index: number, timeoutMs: number, done: (isApplied: boolean) => void): void {
     if (this.#current() >= index || timeoutMs <= 0) return done(this.#current() >= index);
     const waiter: Waiter = {
@@ -42,7 +42,7 @@ export class AppliedIndex {
     this.#waiters.add(waiter);
   }
 
-  /** Must be called when the applied index has risen. */
+  /** Must be called whenever the applied index advances. */
   advanced(): void {
     for (const { index, wake } of this.#waiters) if (index <= this.#current()) wake();
   }

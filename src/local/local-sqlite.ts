@@ -1,12 +1,12 @@
 /**
- * Reads of a node's databases in another thread of its process: no message, no wait. SQLite runs here, on the pages of the
- * node's thread, which are in shared memory (`pages/shared-table.ts`).
+ * Reads a node's databases from another thread of the same process, without messages. SQLite runs in the calling
+ * thread, on the node's pages in shared memory (`pages/shared-table.ts`).
  *
- * A read takes no lock, and the node knows nothing of it. If commits have replaced pages that it was reading, it runs
- * again. After that the caller must ask the node.
+ * A read takes no lock and is invisible to the node. If a commit replaces pages that it has read, it is retried once.
+ * After that, the caller must send it to the node.
  *
- * With `ownsConnection`, transactions run here too. The caller has the write lock meanwhile, and brings the changed pages to
- * the leader.
+ * With `ownsConnection`, transactions run in this thread too. The caller holds the write lock, and ships the changed
+ * pages to the leader.
  */
 
 import type { ThreadHost } from '../host/index.ts';
@@ -23,33 +23,36 @@ import {
   type SqliteLimits,
 } from '../sqlite/index.ts';
 
-/** A database as this thread reads it. */
+/** This thread's view of a database. */
 export interface InProcessReplica {
   /**
-   * Runs `work` on the newest committed version, perhaps twice. Returns undefined if the node must run it: commits have
-   * replaced what it read, it took too long, or nothing can be read here yet or any more. Throws SqliteError. `work` must
-   * not throw a RangeError, which stands for an overflow of the stack.
+   * Runs `work` on the newest committed version, possibly twice. Returns undefined if the node must run it, because
+   * commits invalidated it, it took too long, or the replica is unavailable. Throws SqliteError. `work` must not throw
+   * RangeError, which is treated as a stack overflow.
    */
   read<T>(work: (connection: Connection) => T): T | undefined;
-  /** Whether another attempt to read may succeed. Known after the first one. */
+  /** Whether another read may succeed. Valid only after the first read. */
   readonly isOpen: boolean;
-  /** Begins a transaction on a version that the node holds. Returns false if that is not the newest one here. */
+  /**
+   * Begins a transaction on a version that the node has pinned. Returns false if that is not the newest version in this
+   * thread.
+   */
   begin(held: HeldVersion): boolean;
   /** Runs `work` in the transaction. Throws SqliteError. */
   within<T>(work: (connection: Connection) => T): T;
-  /** Whether others have written since the transaction began, because it has lost the lock. */
+  /** Whether the transaction has lost the write lock and other clients have written since. */
   readonly hasLostLock: boolean;
   /** Ends the transaction. `written`: the pages that SQLite has committed. */
   end(): { readonly written: WrittenPages | undefined; readonly counters: ClientCounters | undefined };
-  /** Asks for the database again, when another node has it. Temporary tables and settings stay. */
+  /** Reconnects after the database has moved to a new node or mirror. Keeps temporary tables and settings. */
   reopen(): void;
   close(): void;
 }
 
 export interface LocalSqliteOptions {
-  /** How long a read may take. Default 10. Infinity: as long as it wants. */
+  /** The time limit of a read in milliseconds, or Infinity for none. Default: 10. */
   readonly maxMs?: number;
-  /** Whether the connection is that of one client: it can have transactions, temporary tables and settings. */
+  /** Whether the connection is dedicated to one client, which allows transactions, temporary tables and settings. */
   readonly ownsConnection?: boolean;
 }
 
@@ -94,7 +97,10 @@ export class LocalSqlite {
     return new Sqlite(environment, this.#limits);
   }
 
-  /** A broken instance is replaced. Undefined if that fails, for example without memory: then the node runs the statements. */
+  /**
+   * Returns the instance, after replacing it if it is broken. Returns undefined if that fails, for example when out of
+   * memory. The node then runs the statements.
+   */
   get sqlite(): Sqlite | undefined {
     try {
       return this.#sqlite.broken === undefined ? this.#sqlite : (this.#sqlite = this.#start());
@@ -103,16 +109,16 @@ export class LocalSqlite {
     }
   }
 
-  /** Opens a database. Each call of `send` must bring the port to the thread of the node, and there to `LocalNode.share`. */
+  /** Opens a database. `send` must deliver each port to `LocalNode.share` in the node's thread. */
   open(
     send: (port: MessagePort) => void,
     { maxMs = MAX_MS, ownsConnection = false }: LocalSqliteOptions = {},
   ): InProcessReplica {
-    return new Copy(this, this.#host, send, maxMs, ownsConnection);
+    return new SharedReplica(this, this.#host, send, maxMs, ownsConnection);
   }
 }
 
-class Copy implements InProcessReplica {
+class SharedReplica implements InProcessReplica {
   readonly #owner: LocalSqlite;
   readonly #host: ThreadHost;
   readonly #send: (port: MessagePort) => void;
@@ -183,7 +189,7 @@ class Copy implements InProcessReplica {
           try {
             return work(connection);
           } finally {
-            // An active statement would keep the version that it reads.
+            // An active statement would keep its version pinned.
             if (connection.file.pin !== undefined) for (const statement of connection.statements) statement.reset();
           }
         }),

@@ -55,7 +55,7 @@ export class Dispatcher implements Answer {
   readonly #node: GatewayNode;
   readonly #legacy: boolean;
   readonly #requester: Requester;
-  /** The negotiated features. The dialect applies to databases that it opens from now on. */
+  /** The negotiated features. The dialect applies to databases that the client opens from now on. */
   #agreement: Omit<Agreement, 'granted'>;
   /** Must be called when a client that may read the local replica has disconnected. */
   #readerGone: (() => void) | undefined = undefined;
@@ -169,7 +169,7 @@ export class Dispatcher implements Answer {
     else send();
   }
 
-  /** Runs `work`. If it throws SqliteError, that is the answer. */
+  /** Runs `work`, and sends any SqliteError that it throws as the response. */
   #attempt(work: () => void): void {
     try {
       work();
@@ -213,8 +213,8 @@ export class Dispatcher implements Answer {
   }
 
   /**
-   * Returns the session. Returns undefined if there is none, or if the server has closed it, for instance when it lost
-   * leadership. Then the client must send OPEN again.
+   * Returns the session, or undefined if there is none or the server has closed it, for example after losing
+   * leadership. The client must then send OPEN again.
    */
   #openSession(): Session | undefined {
     if (this.session?.isClosed === true) this.session = undefined;
@@ -280,7 +280,7 @@ export class Dispatcher implements Answer {
     const session = this.#openSession();
     if (request?.kind !== 'prepare') return;
     if (session === undefined) return this.failed(noDatabase());
-    // Copy the text: a view would keep all bytes that arrived with it in memory.
+    // Copy the SQL, because a view would keep the whole receive buffer alive.
     const sql = new Uint8Array(request.sql.subarray(0, tail));
     const statement = session.addPrepared(session.text(sql));
     const tailOffset = request.schema === 1 ? tail : undefined;

@@ -25,29 +25,29 @@ import type { GatewayNode, Requester } from './gateway-node.ts';
 import { Outlet, type HeldAnswer } from './outlet.ts';
 import type { ClientStream } from './stream.ts';
 
-/**
- * About how many bytes of rows or of a dump are produced at a time. Other connections have their turn before the next
- * piece.
- */
+/** The approximate size of one chunk of rows or of a dump. Other connections are served between chunks. */
 const PIECE_SIZE = 64 * 1024;
-/** Larger pieces, which come from large rows, are refused if clients have too much to read already. */
+/** Larger chunks, which contain large rows, are rejected while clients have too much unread data. */
 const MAX_SMALL_PIECE = 2 * PIECE_SIZE;
 /**
- * A client that has closed its sending side gets the rows of a read for so long. Most such clients are gone, and would
- * keep a thread for long reads busy.
+ * How long a half-closed connection keeps receiving rows. Most such clients have disconnected, and their queries would
+ * keep a read thread busy.
  */
 const HALF_CLOSED_MS = 5000;
-/** Limit of requests served for one client before other connections have their turn. */
+/** The maximum number of requests served for one client before yielding to other connections. */
 const REQUESTS_PER_TURN = 100;
 
 export class Gateway implements Responder {
   readonly #inbound: ClientStream;
   readonly #node: GatewayNode;
   readonly #dispatcher: Dispatcher;
-  /** The answer that is being sent piece by piece. */
+  /** The response that is being streamed. */
   #source: PieceSource | undefined = undefined;
   readonly #outlet: Outlet;
-  /** While the complete answer to a read waits for its confirmation: lets the outlet hold it, and ends the request. */
+  /**
+   * Set while a finished read waits for confirmation of leadership. Moves its response to the outlet and ends the
+   * request.
+   */
   #setAside: (() => void) | undefined = undefined;
   #busy = false;
   #processing = false;
@@ -134,20 +134,20 @@ export class Gateway implements Responder {
     if (this.#busy) this.#lookForInterrupt();
     else if (this.isGone || this.#outlet.holdsAnswers) return;
     else if (this.#clientEnded) this.#inbound.finish();
-    // A client that has sent a request meanwhile takes this for the answer, and knows that the request had no effect. One
-    // that writes in a transaction may finish it.
+    // If the client has just sent a request, it takes this as the response and knows that the request had no effect. A
+    // client that holds the write lock may finish its transaction first.
     else if (this.#isLeaving && this.#dispatcher.session?.ownsWriteLock !== true)
       this.#finishWith(SQLITE_IOERR_NOT_LEADER, 'this node is shutting down');
   }
 
-  /** Whether the next request is a query that may run although answers are held. */
+  /** Whether the next request is a query that may run while earlier responses are held back. */
   #mayRunAhead(): boolean {
     if (!this.#outlet.mayHoldMore) return false;
     const type = this.#inbound.peek()?.type;
     return type === requestType.query || type === requestType.querySql;
   }
 
-  /** Runs the next request if it is a query, and the running one waits only for its confirmation. */
+  /** Runs the next request early if it is a query and the current one only waits for confirmation of leadership. */
   #runAhead(): boolean {
     if (this.#setAside === undefined || !this.#mayRunAhead()) return false;
     this.#setAside();
@@ -189,7 +189,7 @@ export class Gateway implements Responder {
     const { writer } = this.#node;
     this.#source = source;
     const done = this.#fill(source);
-    // The writer belongs to all connections, so a first piece that must wait is copied.
+    // All connections share the writer, so copy the first chunk if it has to wait.
     let first: Uint8Array | undefined = undefined;
     let held: HeldAnswer | undefined = undefined;
     let isSendable = false;
@@ -224,9 +224,7 @@ export class Gateway implements Responder {
     this.#runAhead();
   }
 
-  /**
-   * Writes the next piece of an answer to the writer; after an error, a FAILURE. Returns whether it was the last piece.
-   */
+  /** Writes the next chunk of a response, or a FAILURE after an error. Returns whether it was the last chunk. */
   #fill(source: PieceSource): boolean {
     const { writer } = this.#node;
     try {
@@ -246,8 +244,8 @@ export class Gateway implements Responder {
   }
 
   /**
-   * Sends the piece in the writer. Produces the next one after other connections have had their turn, or at `drained`
-   * if too many bytes are pending.
+   * Sends the chunk in the writer. Produces the next one after yielding to other connections, or on `drained` if too
+   * many bytes are pending.
    */
   #pieceReady(source: PieceSource, done: boolean): void {
     this.#outlet.send();
@@ -256,14 +254,14 @@ export class Gateway implements Responder {
       source.close();
       return this.sendAnswer();
     }
-    // Rows that wait behind held answers would fill the memory.
+    // Rows queued behind held responses could exhaust memory.
     if (this.#outlet.holdsAnswers) this.#outlet.isCongested = true;
     if (this.#outlet.mustWait() || this.#outlet.isCongested) return;
     if (source.whenMore === undefined) this.#node.clock.defer(() => this.#sendPiece(source));
     else source.whenMore(() => this.#sendPiece(source));
   }
 
-  /** Sends what is still in the writer, which ends the answer. Then serves the next request. */
+  /** Sends the rest of the response, then serves the next request. */
   sendAnswer(): void {
     const { writer } = this.#node;
     if (this.isGone) {
@@ -272,7 +270,7 @@ export class Gateway implements Responder {
     }
     this.#outlet.send();
     this.#dispatcher.request = undefined;
-    // Serve no more requests of a client that does not read. Its answers would fill the memory.
+    // Stop serving a client that does not read, because its responses could exhaust memory.
     if (!this.#outlet.mustWait()) this.#next();
   }
 

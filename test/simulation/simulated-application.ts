@@ -121,7 +121,7 @@ class Process {
 
   async #transact({ statements, pauseMs = 0 }: SyncOrder): Promise<unknown[]> {
     const near = this.#near;
-    if (!near.isHere) {
+    if (!near.hasReplica) {
       await this.#call('copy');
       near.reopen();
     }

@@ -1,6 +1,6 @@
 /**
- * Reads in the program's own thread, on the pages of the program's own node. A short read then needs no message, which is
- * most of its time (design rules, "Reads in the program's thread").
+ * Runs reads in the application's thread, directly on the pages of the embedded node. This avoids the round trip that
+ * dominates the cost of a short read (design rules, "Reads in the application's thread").
  */
 
 import type { Clock } from '../../host/types.ts';
@@ -27,7 +27,7 @@ interface LocalSettings {
   readonly dateParameters: DateParameters;
 }
 
-/** How long reads may take together in one turn of the event loop. */
+/** The total time that reads may take in one turn of the event loop. */
 const TURN_MS = 10;
 
 export class LocalCalls {
@@ -46,8 +46,8 @@ export class LocalCalls {
   }
 
   /**
-   * Returns undefined if a read may run now. Otherwise returns a promise for the next turn of the event loop. Answers come at
-   * once here, so a program that reads in a loop would never let its event loop turn.
+   * Returns undefined if a read may run now, and otherwise a promise for the next turn of the event loop. Local reads
+   * complete immediately, so a loop of them would starve the event loop.
    */
   pause(): Promise<void> | undefined {
     const nowMs = this.#clock.monotonicMs();

@@ -1,11 +1,10 @@
 /**
- * Reads on the copy of the program's own node (`node.connect('app.db', { reads: 'local' })`), and how old that copy may
- * be.
+ * Runs reads on the embedded node's replica (`node.connect('app.db', { reads: 'local' })`), and bounds their staleness.
  *
- * Nothing that the leader sends by itself proves an age, because the network may hold it back for minutes. So the client
- * asks, as Raft's dissertation does for reads on followers (section 6.4): the leader says how far its log is committed,
- * and proves that it leads. When the own node has applied the log up to there, it has everything that was committed
- * before the question was asked (design rules, "Local reads").
+ * Unsolicited messages from the leader cannot prove freshness, because the network may delay them for minutes. So the
+ * client polls, like follower reads in the Raft dissertation (section 6.4): the leader confirms its leadership and
+ * returns its commit index. Once the embedded node has applied that index, it has everything that was committed before
+ * the request was sent (design rules, "Local reads").
  */
 
 import type { Timer } from '../../host/types.ts';
@@ -24,11 +23,11 @@ import { LocalCalls, type LocalReader } from './local-calls.ts';
 import { Pool, type Finder } from '../pool/pool.ts';
 import type { LeaderSession } from '../transport/session.ts';
 
-/** The program's own node. */
-export interface OwnNode {
+/** The node that runs in the application's process. */
+export interface EmbeddedNode {
   readonly id: bigint;
   readonly address: string;
-  /** An older copy is not read. */
+  /** Reads go to the leader if the replica may be staler than this. */
   readonly maxStalenessMs: number;
   readonly replica: {
     /** Resolves when the node has applied a log entry, or after `timeoutMs`. */
@@ -36,26 +35,26 @@ export interface OwnNode {
     /** Asks the leader to announce each commit immediately, until the returned function is called. */
     addReader(): () => void;
   };
-  /** Undefined: all reads run on the node. */
+  /** Undefined if all reads run in the node's thread. */
   readonly localReader?: LocalReader | undefined;
 }
 
-/** How often the client asks how far the leader is, unless `maxStalenessMs` needs it more often. */
+/** How often the client polls the leader's commit index, unless `maxStalenessMs` requires a shorter interval. */
 const LONGEST_PAUSE_MS = 250;
 const SHORTEST_PAUSE_MS = 25;
-/** While the own node is far behind, the client remembers only so many answers of the leader. */
-const MAX_MARKS = 100;
-/** A read waits this long for a connection to the own node. Then the leader runs it. */
+/** The maximum number of commit indexes that the client remembers while the embedded node is behind. */
+const MAX_UNAPPLIED = 100;
+/** A read waits this long for a connection to the embedded node, then goes to the leader. */
 const ACQUIRE_MS = 1000;
-/** A read waits this long for the entry of its token. Then the leader runs it. */
+/** A read waits this long for the log entry of its token, then goes to the leader. */
 const TOKEN_MS = 1000;
 /** How often a read that waits for its token checks whether it was canceled, or the token is forged. */
 const CHECK_MS = 25;
 /** Time limit of one request to a node. */
 const ANSWER_MS = 2000;
 
-/** Connects to the own node, whichever leads. */
-class OwnNodeFinder implements Finder {
+/** Always connects to the embedded node, whether or not it is the leader. */
+class EmbeddedNodeFinder implements Finder {
   readonly leader: string;
   readonly #host: ClientHost;
 
@@ -89,64 +88,64 @@ class OwnNodeFinder implements Finder {
   learn(): void {}
 }
 
-export class LocalCopy {
-  /** Connections to the own node. */
+export class LocalReplica {
+  /** Connections to the embedded node. */
   readonly pool: Pool;
   readonly #host: ClientHost;
-  readonly #own: OwnNode;
-  readonly #ownFinder: OwnNodeFinder;
+  readonly #node: EmbeddedNode;
+  readonly #nodeFinder: EmbeddedNodeFinder;
   readonly #finder: LeaderFinder;
   readonly #removeReader: () => void;
-  readonly #near: LocalCalls | undefined;
-  /** The node has applied at least this much. */
+  readonly #calls: LocalCalls | undefined;
+  /** The node's last known position in the log. */
   #position: ReplicaPosition = { clusterId: undefined, index: 0 };
-  /** The copy has everything that was committed before this time. */
+  /** The replica has everything that was committed before this time. */
   #completeMs = -Infinity;
   /** When the last write of this client ended. */
   #writtenMs = -Infinity;
-  /** How far the leader was committed at some times. The own node is not there yet. */
-  #marks: { readonly ms: number; readonly index: number }[] = [];
-  /** When the leader was last asked, and how far it was committed then. */
+  /** Commit indexes that the embedded node has not applied yet, each with the time when it was requested. */
+  #unapplied: { readonly ms: number; readonly index: number }[] = [];
+  /** The latest commit index from the leader, and when it was requested. */
   #newest = { ms: -Infinity, index: 0 };
-  /** The connection for questions to the leader. */
+  /** The connection that polls the leader. */
   #leader: ServerConnection | undefined = undefined;
-  /** That connection, once its server is known to answer READINDEX. */
+  /** The same connection as `#leader`, once its server is known to support READINDEX. */
   #answering: ServerConnection | undefined = undefined;
   #timer: Timer | undefined = undefined;
   #isClosed = false;
 
-  constructor(settings: Settings, own: OwnNode, host: ClientHost, finder: LeaderFinder, channels: Channels) {
+  constructor(settings: Settings, node: EmbeddedNode, host: ClientHost, finder: LeaderFinder, channels: Channels) {
     this.#host = host;
-    this.#own = own;
+    this.#node = node;
     this.#finder = finder;
-    this.#ownFinder = new OwnNodeFinder(host, own.address);
-    this.#removeReader = own.replica.addReader();
-    this.#near = own.localReader && new LocalCalls(own.localReader, host.clock, settings);
-    const isLocal = { minConnections: 0, acquireTimeoutMs: ACQUIRE_MS, readsLocally: true, near: this.#near };
-    this.pool = new Pool({ ...settings, ...isLocal, host }, this.#ownFinder, channels);
-    void this.#look();
+    this.#nodeFinder = new EmbeddedNodeFinder(host, node.address);
+    this.#removeReader = node.replica.addReader();
+    this.#calls = node.localReader && new LocalCalls(node.localReader, host.clock, settings);
+    const isLocal = { minConnections: 0, acquireTimeoutMs: ACQUIRE_MS, readsLocally: true, localCalls: this.#calls };
+    this.pool = new Pool({ ...settings, ...isLocal, host }, this.#nodeFinder, channels);
+    void this.#poll();
   }
 
-  /** How old the copy may be, in milliseconds. Infinity if that is not known. */
+  /** An upper bound on the replica's staleness in milliseconds, or Infinity if unknown. */
   get ageMs(): number {
     return this.#host.clock.monotonicMs() - this.#completeMs;
   }
 
-  /** Whether the copy is new enough for a read that begins now. It must have what this client has written. */
+  /** Whether the replica is fresh enough for a read that starts now. It must include this client's writes. */
   get isFresh(): boolean {
     const { ageMs } = this;
-    return ageMs < Infinity && ageMs <= this.#own.maxStalenessMs && this.#completeMs >= this.#writtenMs;
+    return ageMs < Infinity && ageMs <= this.#node.maxStalenessMs && this.#completeMs >= this.#writtenMs;
   }
 
   /**
-   * Resolves with whether a read may run on the copy: the copy is new enough, and has the write of the token `after`. Waits
-   * for that write for up to `TOKEN_MS`.
+   * Resolves with whether the replica is fresh enough and includes the write of the token `after`. Waits up to
+   * `TOKEN_MS` for that write.
    */
   async hasWrite(after: string, cancellation: Cancellation | undefined): Promise<boolean> {
     const token = parseToken(after);
     if (token === undefined || !this.isFresh || this.#has(token)) return this.isFresh;
     const startMs = this.#host.clock.monotonicMs();
-    // The leader may have been asked meanwhile. If it knows no such entry, the token is forged.
+    // The token is forged if a poll that started after this read returns a lower commit index.
     const isForged = (): boolean => this.#newest.ms >= startMs && this.#newest.index < token.index;
     const isLate = (): boolean => this.#host.clock.monotonicMs() - startMs >= TOKEN_MS;
     const isOver = (): boolean => isForged() || isLate() || this.#isClosed || cancellation?.error !== undefined;
@@ -155,7 +154,7 @@ export class LocalCopy {
     return this.isFresh && (this.#has(token) || isForged());
   }
 
-  /** Whether the copy has the write of a token. */
+  /** Whether the replica includes the write of a token. */
   #has(token: ReadToken): boolean {
     const { index, clusterId } = this.#position;
     return isForeign(token, clusterId) || token.index <= index;
@@ -163,21 +162,21 @@ export class LocalCopy {
 
   /** Waits for a log entry and updates the position. Resolves with false if the node has stopped. */
   async #reach(index: number, timeoutMs: number): Promise<boolean> {
-    const position = await this.#own.replica.reach(index, timeoutMs).catch(() => undefined);
+    const position = await this.#node.replica.reach(index, timeoutMs).catch(() => undefined);
     this.#position = position ?? this.#position;
     return position !== undefined;
   }
 
-  /** Must be called when a statement of this client may have changed something. `isDone`: it has not failed. */
+  /** Must be called when a statement of this client may have written. `isDone` is true if it succeeded. */
   written({ connection }: LeaderSession, isDone: boolean): void {
-    // What the own node has committed as the leader is in its copy.
-    if (isDone && connection.memberAddress === this.#own.address) return;
+    // If the embedded node is the leader, its replica already has the write.
+    if (isDone && connection.memberAddress === this.#node.address) return;
     this.#writtenMs = this.#host.clock.monotonicMs();
   }
 
   /**
-   * Must be called when no leader was found for a read. Returns whether the copy can serve it after all, perhaps without
-   * the last writes of this client. But it must have the write of the token `after`.
+   * Must be called when no leader was found for a read. Returns whether the replica can serve the read anyway. It may
+   * be missing this client's latest writes, but must include the write of the token `after`.
    */
   isBetterThanNothing(plan: Plan, after: string | undefined): boolean {
     if (!plan.isRead || plan.needsLeader) return false;
@@ -187,19 +186,19 @@ export class LocalCopy {
     return this.isFresh;
   }
 
-  /** Must be called when a read on the copy has failed. Returns whether the leader must run it instead. */
+  /** Must be called when a local read has failed. Returns whether the leader must run it instead. */
   refused(plan: Plan, error: DqliteError): boolean {
     if (error.sqliteCode === SQLITE_READONLY) {
       plan.needsLeader = true;
       return true;
     }
     if (error.code !== 'NOT_LEADER' && error.code !== 'CONNECTION' && error.code !== 'TIMEOUT') return false;
-    // The own node has stopped, or gets no data any more.
+    // The embedded node has stopped, or no longer replicates data.
     this.#forget();
     return true;
   }
 
-  /** If the leader should have run a read because the copy is too old, and there is none, returns an error that says so. */
+  /** Adds the replica's staleness to a NO_LEADER error, if that was why the read needed the leader. */
   explained(plan: Plan, error: DqliteError): DqliteError {
     if (!plan.isRead || plan.needsLeader || this.isFresh || error.code !== 'NO_LEADER') return error;
     const age = this.ageMs === Infinity ? 'is unknown' : `is ${Math.round(this.ageMs)} ms`;
@@ -215,7 +214,7 @@ export class LocalCopy {
     this.#isClosed = true;
     this.#timer?.cancel();
     this.#disconnect();
-    this.#near?.close();
+    this.#calls?.close();
     void this.pool.close(0);
   }
 
@@ -226,17 +225,17 @@ export class LocalCopy {
 
   #forget(): void {
     this.#completeMs = -Infinity;
-    this.#marks = [];
+    this.#unapplied = [];
   }
 
-  /** Finds out again and again how old the copy may be. */
-  async #look(): Promise<void> {
+  /** Periodically measures the replica's staleness. */
+  async #poll(): Promise<void> {
     const { clock } = this.#host;
     await this.#askLeader();
-    if (this.#marks.length > 0) await this.#askNode();
+    if (this.#unapplied.length > 0) await this.#askNode();
     if (this.#isClosed) return this.#disconnect();
-    const pauseMs = Math.min(Math.max(this.#own.maxStalenessMs / 4, SHORTEST_PAUSE_MS), LONGEST_PAUSE_MS);
-    this.#timer = clock.setTimer(pauseMs, () => void this.#look());
+    const pauseMs = Math.min(Math.max(this.#node.maxStalenessMs / 4, SHORTEST_PAUSE_MS), LONGEST_PAUSE_MS);
+    this.#timer = clock.setTimer(pauseMs, () => void this.#poll());
   }
 
   async #askLeader(): Promise<void> {
@@ -245,19 +244,22 @@ export class LocalCopy {
       this.#leader ??= await this.#finder.connect();
       if (!(await this.#answersReadIndex(this.#leader))) return;
       const ms = clock.monotonicMs();
-      const answer = await this.#leader.callWithin(clock, ANSWER_MS, { kind: 'readIndex', id: this.#own.id });
+      const answer = await this.#leader.callWithin(clock, ANSWER_MS, { kind: 'readIndex', id: this.#node.id });
       if (answer.kind !== 'readIndex') return;
       this.#newest = { ms, index: answer.index };
-      if (this.#marks.length < MAX_MARKS) this.#marks.push(this.#newest);
+      if (this.#unapplied.length < MAX_UNAPPLIED) this.#unapplied.push(this.#newest);
     } catch (error) {
-      // The leader refuses a node that gets no data any more.
+      // The leader rejects the request if the node no longer replicates data.
       if (error instanceof DqliteError && error.code === 'SQLITE') this.#forget();
       this.#leader?.close();
       this.#leader = undefined;
     }
   }
 
-  /** C dqlite never answers READINDEX, and leaks the connection. Rejects when such a server does not lead any more. */
+  /**
+   * Checks for READINDEX support: C dqlite never answers it, and leaks the connection. Rejects if such a server has
+   * lost leadership.
+   */
   async #answersReadIndex(leader: ServerConnection): Promise<boolean> {
     if (this.#answering === leader) return true;
     const { clock } = this.#host;
@@ -275,7 +277,7 @@ export class LocalCopy {
   async #askNode(): Promise<void> {
     await this.#reach(0, 0);
     const appliedIndex = this.#position.index;
-    for (const { ms, index } of this.#marks) if (index <= appliedIndex) this.#completeMs = ms;
-    this.#marks = this.#marks.filter(({ index }) => index > appliedIndex);
+    for (const { ms, index } of this.#unapplied) if (index <= appliedIndex) this.#completeMs = ms;
+    this.#unapplied = this.#unapplied.filter(({ index }) => index > appliedIndex);
   }
 }

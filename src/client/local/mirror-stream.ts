@@ -1,4 +1,4 @@
-/** Receives a copy of a database, and each change of it, from a node of this machine (wire spec section 3.26). */
+/** Streams a database and every change to it from a node on this machine (wire spec section 3.26). */
 
 import type { Net } from '../../host/types.ts';
 import { encodeUtf8 } from '../../lib/bytes.ts';
@@ -8,17 +8,17 @@ import { ServerConnection } from '../transport/connection.ts';
 const CONNECT_MS = 2000;
 
 export type CopiedPages = Omit<Extract<Response, { kind: 'copy' }>, 'kind' | 'options'> & {
-  /** The copy has the state of one moment now. */
+  /** True if these pages complete a consistent version. */
   readonly isLast: boolean;
-  /** The schema may be another one although its cookie is the same. */
+  /** The schema may have changed even if its cookie has not. */
   readonly hasNewSchema: boolean;
 };
 
 export interface CopyReceiver {
   copied(pages: CopiedPages): void;
-  /** The node does not send this database. */
+  /** Called if the node refuses to send this database. */
   refused(): void;
-  /** The node sends nothing, or nothing more. */
+  /** Called when the stream ends or fails to start. */
   ended(): void;
 }
 
@@ -29,7 +29,7 @@ export class CopyStream {
     this.#connection = connection;
   }
 
-  /** Asks for a database that has `maxBytes` at most. Rejects with DqliteError if the node cannot be reached. */
+  /** Requests a database of at most `maxBytes`. Rejects with DqliteError if the node is unreachable. */
   static async open(
     net: Net,
     address: string,

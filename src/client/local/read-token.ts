@@ -1,10 +1,12 @@
-/** Asks for read tokens (`lib/read-token.ts`). */
+/** Requests read tokens (`lib/read-token.ts`). */
 
 import { DqliteError } from '../../lib/errors.ts';
 import { formatToken } from '../../lib/read-token.ts';
 import type { LeaderSession } from '../transport/session.ts';
 
-/** Asks the leader for a token. Rejects with DqliteError; UNSUPPORTED if the leader runs C dqlite or an old version. */
+/**
+ * Requests a token from the leader. Rejects with DqliteError, whose code is UNSUPPORTED for C dqlite and old versions.
+ */
 export async function askToken({ connection, mayBeShared }: LeaderSession): Promise<string> {
   // Older servers may never answer a request that they do not know.
   if (!mayBeShared) {

@@ -5,9 +5,9 @@ import { delayOf } from '../../lib/backoff.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { Channels } from '../tracing/events.ts';
-import { isBusy, mayRunElsewhere, Overtaken, withEffect } from '../transport/failure.ts';
+import { isBusy, mayRunElsewhere, RetryElsewhere, withEffect } from '../transport/failure.ts';
 import { sleep, type ClientHost } from '../host.ts';
-import type { LocalCopy } from '../local/local-replica.ts';
+import type { LocalReplica } from '../local/local-replica.ts';
 import type { Settings } from '../options.ts';
 import type { Plan } from '../query/plan.ts';
 import type { Pool } from './pool.ts';
@@ -57,10 +57,10 @@ export class Retries {
   readonly #host: ClientHost;
   readonly #channels: Channels;
   readonly #pool: Pool;
-  readonly #copy: LocalCopy | undefined;
+  readonly #copy: LocalReplica | undefined;
 
   /** `copy`: the copy of the program's own node, if reads may use it. */
-  constructor(settings: Settings, host: ClientHost, channels: Channels, pool: Pool, copy: LocalCopy | undefined) {
+  constructor(settings: Settings, host: ClientHost, channels: Channels, pool: Pool, copy: LocalReplica | undefined) {
     this.#settings = settings;
     this.#host = host;
     this.#channels = channels;
@@ -112,7 +112,7 @@ export class Retries {
         return await work(session, this.#pool);
       } catch (error) {
         this.#pool.release(session, error);
-        if (error instanceof Overtaken) {
+        if (error instanceof RetryElsewhere) {
           // The next attempt has a connection of its own.
           plan.isQuick = false;
           continue;

@@ -1,9 +1,9 @@
-/** Runs statements outside of transactions on pooled connections, and retries those that had no effect. */
+/** Runs statements outside transactions on pooled connections, and retries those that had no effect. */
 
 import type { Clock } from '../../host/types.ts';
 import type { DqliteError } from '../../lib/errors.ts';
 import { isTransactionControl } from '../../lib/sql/statements.ts';
-import type { LocalCopy } from '../local/local-replica.ts';
+import type { LocalReplica } from '../local/local-replica.ts';
 import type { Settings } from '../options.ts';
 import type { Pool } from '../pool/pool.ts';
 import type { Retries } from '../pool/retries.ts';
@@ -12,14 +12,14 @@ import type { Channels } from '../tracing/events.ts';
 import type { Observer } from '../transactions/transaction.ts';
 import type { Collected } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
-import { Overtaken, withEffect } from '../transport/failure.ts';
+import { RetryElsewhere, withEffect } from '../transport/failure.ts';
 import { BEGIN, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { Bound } from './plan.ts';
 import type { OpenedStream } from './row-iterator.ts';
 
-/** A read that takes less time and returns fewer rows may share a connection with others, which wait for it. */
+/** A read below both limits is quick enough to share a connection with other reads. */
 const QUICK_MS = 50;
 const QUICK_ROWS = 100;
 
@@ -30,7 +30,7 @@ interface Parts {
   readonly pool: Pool;
   readonly retries: Retries;
   readonly soleCaller: SoleCaller | undefined;
-  readonly replica: LocalCopy | undefined;
+  readonly replica: LocalReplica | undefined;
   readonly format: (options: QueryOptions) => RowFormat;
 }
 
@@ -81,15 +81,15 @@ export class StatementRunner {
     } catch (error) {
       if (!plan.isRead) this.#parts.replica?.written(session, false);
       if (plan.statements.length === 1) this.#checkLeftover(error);
-      if (!(error instanceof Overtaken)) this.observe(session, plan, startMs, 0, error);
+      if (!(error instanceof RetryElsewhere)) this.observe(session, plan, startMs, 0, error);
       if (plan.statements.length > 1 && plan.statements.some(isTransactionControl)) await session.rollback();
       throw error;
     }
   }
 
-  /** Has the statement retried if it needs a temporary table that an earlier script or transaction has left. */
+  /** Triggers a retry if the statement needs a temporary table that an earlier script or transaction created. */
   #checkLeftover(error: unknown): void {
-    if (this.#parts.replica === undefined && this.#parts.pool.restores(error)) throw new Overtaken();
+    if (this.#parts.replica === undefined && this.#parts.pool.restores(error)) throw new RetryElsewhere();
   }
 
   readonly observe: Observer = (session, { sql }, startMs, rowCount, error) => {
@@ -126,7 +126,7 @@ export class StatementRunner {
     this.#parts.soleCaller?.admit(session, plan);
     const stream = await session.stream(bound, this.#parts.format(options), cancellation);
     const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
-    // Throw a failure before the first row here, so that `Retries` can repeat the query.
+    // Throw errors that precede the first row here, so that `Retries` can retry the query.
     await stream.begun();
     if (stream.end?.kind === 'failed' || stream.end?.kind === 'broken') {
       unwatch?.();
@@ -135,7 +135,7 @@ export class StatementRunner {
       throw error;
     }
     const finish = async (): Promise<void> => {
-      // If the loop was left early, close the connection unless the server soon stops the statement.
+      // If the caller stopped iterating, close the connection unless the server stops the statement soon.
       const timer = stream.isStopped ? session.closeLater() : undefined;
       const end = await stream.ended;
       timer?.cancel();

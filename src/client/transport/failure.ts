@@ -157,7 +157,7 @@ export function failureError(failure: Failure, sent: Sent | undefined): DqliteEr
 }
 
 /** A statement had no effect, and must run on another connection: for example, a read before it on this one takes long. */
-export class Overtaken extends Error {}
+export class RetryElsewhere extends Error {}
 
 /** Whether the statement did not run because another client holds the write lock. */
 export function isBusy(error: DqliteError): boolean {

@@ -19,7 +19,7 @@ import {
 import { Collected, type Call, type CallEnd } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
 import type { ServerConnection } from './connection.ts';
-import { committedAfter, failureError, Overtaken, withEffect, type Sent } from './failure.ts';
+import { committedAfter, failureError, RetryElsewhere, withEffect, type Sent } from './failure.ts';
 import type { ClientHost } from '../host.ts';
 import type { LocalCalls } from '../local/local-calls.ts';
 import type { ConnectionUse } from '../pool/connection-state.ts';
@@ -58,7 +58,7 @@ export interface SessionOptions {
   /** Of the session's pool, if that has several connections. */
   readonly soleCaller?: SoleCaller | undefined;
   /** Runs reads in this thread, if they are short. */
-  readonly near?: LocalCalls | undefined;
+  readonly localCalls?: LocalCalls | undefined;
   /** The server reads its own copy for this session, whether it leads or not, and refuses everything else. */
   readonly readsLocally?: boolean | undefined;
 }
@@ -192,10 +192,10 @@ export class LeaderSession {
   async execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
     const { plan } = bound;
     this.#note(plan);
-    const { near } = this.#options;
-    const pause = near?.pause();
+    const { localCalls } = this.#options;
+    const pause = localCalls?.pause();
     if (pause !== undefined) await pause;
-    const read = cancellation?.error === undefined ? near?.collect(bound, format) : undefined;
+    const read = cancellation?.error === undefined ? localCalls?.collect(bound, format) : undefined;
     if (read !== undefined) {
       const end = await read.ended;
       if (end.kind === 'done') return read;
@@ -264,7 +264,7 @@ export class LeaderSession {
   /** Returns the error for a statement or a stream that did not succeed. */
   errorOf(plan: Plan, end: Exclude<CallEnd, { kind: 'done' }>, cancellation: Cancellation | undefined): Error {
     if (end.kind === 'unreadable') return end.error;
-    if (end.kind === 'overtaken') return new Overtaken();
+    if (end.kind === 'overtaken') return new RetryElsewhere();
     const sent: Sent = {
       sql: plan.sql,
       isRead: plan.isRead,

@@ -20,7 +20,7 @@ import type { GroupDatabase } from '../interfaces.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { runRequest, undoesItself, type RequestClient } from '../rows/run-statement.ts';
-import { compile, type OwnStatement } from '../text/compile.ts';
+import { compile, type CompiledSql } from '../text/compile.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
 /** The client's counters after a member of a group, and its error. */
@@ -39,7 +39,7 @@ export class GroupStatements {
   readonly #options: EngineOptions;
   readonly #cache = new StatementCache<Statement>(statement => statement.finalize());
   /** The statements of concurrent transactions: reads, too, and writes that return rows. */
-  readonly #transactionCache = new StatementCache<OwnStatement>(({ statement }) => statement.finalize());
+  readonly #transactionCache = new StatementCache<CompiledSql>(({ statement }) => statement.finalize());
   /** Schema cookie of the version that the group works on. */
   #cookie = 0;
   /** Returns a row if the schema has a FAIL clause. */
@@ -90,7 +90,7 @@ export class GroupStatements {
   }
 
   /** Compiles a statement of a concurrent transaction. Returns undefined if there is none. Throws SqliteError. */
-  compile(request: ExecutionRequest, offset: number): OwnStatement | undefined {
+  compile(request: ExecutionRequest, offset: number): CompiledSql | undefined {
     const { key } = request;
     const isCached = offset === 0 && this.#transactionCache.accepts(key);
     const cached = isCached ? this.#transactionCache.get(key, this.#cookie) : undefined;
@@ -103,7 +103,7 @@ export class GroupStatements {
   }
 
   /** Resets a statement that `compile` has returned, and frees it unless it is cached. */
-  finish(key: string, own: OwnStatement): void {
+  finish(key: string, own: CompiledSql): void {
     const { statement } = own;
     statement.reset();
     if (this.#transactionCache.holds(key, own)) statement.clearBindings();

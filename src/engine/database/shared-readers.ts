@@ -1,5 +1,5 @@
 /**
- * The threads of this process that read a database by themselves (`near`). While there are any, a table in shared memory
+ * The threads of this process that read a database by themselves (`src/local`). While there are any, a table in shared memory
  * follows the database (`pages/shared-table.ts`). Without any, nothing is done.
  */
 

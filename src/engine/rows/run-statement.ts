@@ -1,7 +1,7 @@
 /**
- * The rules for running one statement to completion, on every execution path: the client's counters, time limits, the
- * statement savepoint and the foreign key guard. A write runs in one piece, so that a slow reader cannot hold the write
- * lock (design rules, "Slow clients").
+ * Runs one statement to completion. Every execution path shares these rules: the client's counters, time limits, the
+ * statement savepoint and the foreign key guard. A write's rows are buffered, so that a slow reader cannot hold the
+ * write lock (design rules, "Slow clients").
  */
 
 import { Writer } from '../../lib/bytes.ts';
@@ -42,7 +42,7 @@ export interface StatementRules extends TimeLimits {
 
 export interface RequestRules extends StatementRules {
   readonly kind: StatementKind;
-  /** A write that fails must leave nothing in the open transaction. */
+  /** Whether a transaction is open. A failed write must then leave no changes in it. */
   readonly inTransaction: boolean;
   /** The largest result that is buffered. */
   readonly maxSpoolBytes: number;
@@ -53,12 +53,12 @@ export type Outcome<T> =
   | { readonly result: T; readonly error: undefined }
   | { readonly result: undefined; readonly error: SqliteError };
 
-/** The client's counters before the statement, and how it wants its rows. */
+/** The client's counters before the statement, and its row format. */
 export interface RequestClient extends ClientCounters {
   readonly storedValues: boolean;
 }
 
-/** Runs a statement. `bind` binds its parameters, and `step` steps it to the end. `isAtomic`: use a savepoint in any case. */
+/** Runs a statement. `bind` binds its parameters, and `step` steps it to completion. `isAtomic` forces a savepoint. */
 export function runStatement<T>(
   statement: Statement,
   counters: ClientCounters,
@@ -83,8 +83,8 @@ export function runStatement<T>(
 }
 
 /**
- * Runs one statement of a request, and returns its encoded rows if the client gets any. `parameters`: those that earlier
- * statements have left. `admit` throws SqliteError if there is no memory for so many bytes of rows.
+ * Runs one statement of a request, and returns its encoded rows, if any. `parameters` are those that earlier statements
+ * did not consume. `admit` throws SqliteError if the rows exceed the memory budget.
  */
 export function runRequest(
   statement: Statement,
@@ -131,7 +131,7 @@ function spool(cursor: Cursor, { maxSpoolBytes, maxStepMs, grantedMs }: RequestR
     if (rows.offset > maxSpoolBytes) {
       throw new SqliteError(SQLITE_TOOBIG, `a write returned more than ${maxSpoolBytes} bytes of rows`);
     }
-    // The time limit is for all steps together, because other clients wait until the last one is done.
+    // The time limit covers all steps together, because other clients wait until the last one is done.
     if (sqlite.lookedAtMs > endMs) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
   }
   return rows;
@@ -143,8 +143,7 @@ function spool(cursor: Cursor, { maxSpoolBytes, maxStepMs, grantedMs }: RequestR
 function inSavepoint<T>(statement: Statement, before: ClientCounters, step: () => T, keepsChildren: boolean): T {
   const { connection } = statement;
   connection.savepoint('begin');
-  // Full-text tables write rows of their own when a savepoint begins or ends. The client's counters must not include
-  // them.
+  // Full-text tables write internal rows when a savepoint begins or ends. Keep those out of the client's counters.
   connection.continueCounting(before);
   let result: T | undefined;
   let failure: SqliteError | undefined;
@@ -160,7 +159,7 @@ function inSavepoint<T>(statement: Statement, before: ClientCounters, step: () =
   if (failure !== undefined && connection.autocommit) throw failure;
   try {
     if (failure !== undefined && !undoesItself(failure)) throw failure;
-    // "changes" has the rows that the statement has changed itself. DROP TABLE deletes those of its table.
+    // `changes` counts only the statement's direct changes, including the rows that DROP TABLE deletes.
     if (keepsChildren && after.totalChanges - before.totalChanges > after.changes) throw keysStayOn();
     // In autocommit this commits, which fails if a deferred foreign key is violated.
     connection.savepoint('release');

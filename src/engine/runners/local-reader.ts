@@ -1,6 +1,6 @@
 /**
- * Runs the reads of a client in the client's own thread, on the pages of a node in this process (`src/local`). The rows leave
- * as the same messages that the node would send, so that the client cannot tell the difference.
+ * Runs a client's reads in its own thread, on the pages of an embedded node (`src/local`). Rows are encoded as the
+ * messages that the node would send, so the client handles both the same way.
  */
 
 import { Writer } from '../../lib/bytes.ts';
@@ -16,7 +16,7 @@ import { LocalStatementCache, type ReadableReplica } from './local-statement-cac
 
 /** Longer reads run on the node. */
 const MAX_MS = 10;
-/** Any other number than that: then time in which this thread has no processor does not count (`Sqlite.limited`). */
+/** Must differ from `MAX_MS`, so that `Sqlite.limited` counts CPU time rather than wall time. */
 const MAX_STEP_MS = 2 * MAX_MS;
 /** The buffer for rows is kept up to this size. */
 const KEPT_BYTES = 1024 * 1024;
@@ -61,13 +61,13 @@ export class LocalReader {
       }
       return outcome === 'done' ? this.#writer.written() : undefined;
     } catch (error) {
-      // The node finds the same error, and reports it as always.
+      // The node will hit the same error and report it in the usual way.
       if (error instanceof SqliteError) return undefined;
       throw error;
     }
   }
 
-  /** Writes the rows of a text, if its statement is known. Throws SqliteError. */
+  /** Encodes the rows of a statement, if it is cached. Throws SqliteError. */
   #run(connection: Connection, key: string, parameters: ParameterTuple): 'done' | 'new' | 'elsewhere' {
     const known = this.#statements.get(key, connection.file.schemaCookie);
     if (known === undefined) return 'new';

@@ -14,7 +14,7 @@ interface Entry {
   readonly statement: Statement | undefined;
 }
 
-/** Finalizes a statement, unless it is gone with its connection or its SQLite instance. */
+/** Finalizes a statement, unless its connection is closed or its SQLite instance is broken. */
 export function finalize({ connection, statement }: Entry): void {
   const { sqlite, closed } = connection;
   if (sqlite.broken === undefined && !closed) sqlite.run(() => statement?.finalize());

@@ -21,7 +21,7 @@ import {
   type Connection,
   type SqliteError,
 } from '../../sqlite/index.ts';
-import { compile, type OwnStatement } from '../text/compile.ts';
+import { compile, type CompiledSql } from '../text/compile.ts';
 import { ConcurrentTransaction } from './concurrent-transaction.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import type { Tag } from '../database/receipts.ts';
@@ -186,7 +186,7 @@ export class ClientState implements ClientCounters {
    * Compiles the statement at `offset`, or takes it from the cache. Returns undefined if no statement follows. Throws
    * SqliteError.
    */
-  compile(text: SqlText, offset: number): OwnStatement | undefined {
+  compile(text: SqlText, offset: number): CompiledSql | undefined {
     const { key } = text;
     const connection = this.connection();
     const cacheable = offset === 0 && this.#cache.accepts(key);
@@ -207,7 +207,7 @@ export class ClientState implements ClientCounters {
   }
 
   /** Resets a statement that `compile` has returned, and frees it unless it is cached. */
-  finish(key: string, own: OwnStatement): void {
+  finish(key: string, own: CompiledSql): void {
     const { statement } = own;
     if (this.#cache.holds(key, own)) {
       statement.reset();
@@ -315,5 +315,5 @@ export class ClientState implements ClientCounters {
   }
 }
 
-const newCache = (): StatementCache<OwnStatement> =>
+const newCache = (): StatementCache<CompiledSql> =>
   new StatementCache(({ statement }) => statement.finalize(), CACHED_STATEMENTS);

@@ -38,11 +38,11 @@ import { rowWriter } from '../rows/row-writer.ts';
 import { countersOf, runRequest, runStatement, type Outcome as StatementOutcome } from '../rows/run-statement.ts';
 import { MAX_CONCURRENT_BYTES, SLICE_MS } from '../options.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
-import type { OwnStatement } from '../text/compile.ts';
+import type { CompiledSql } from '../text/compile.ts';
 
 interface Compiler {
-  compile(request: ExecutionRequest, offset: number): OwnStatement | undefined;
-  finish(key: string, own: OwnStatement): void;
+  compile(request: ExecutionRequest, offset: number): CompiledSql | undefined;
+  finish(key: string, own: CompiledSql): void;
 }
 
 /** The client as its transaction sees it. */
@@ -266,7 +266,7 @@ export class ConcurrentTransaction {
     const recorded = this.#recorded[position]!;
     const { part, moment, answer, hasFailed } = recorded;
     const { request, offset } = part;
-    let own: OwnStatement | undefined;
+    let own: CompiledSql | undefined;
     try {
       own = compiler.compile(request, offset);
     } catch (error) {

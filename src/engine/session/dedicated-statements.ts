@@ -21,7 +21,7 @@ import { SLICE_MS } from '../options.ts';
 import { needsRows, refuseTail, type ExecutionRequest } from '../request.ts';
 import { LEVEL, lacksRight } from '../rights.ts';
 import { noRows } from '../rows/cursor.ts';
-import type { OwnStatement } from '../text/compile.ts';
+import type { CompiledSql } from '../text/compile.ts';
 import { commitRefusal, deletionRefusal, rightRefusal, writeRefusal } from '../text/refusal.ts';
 import { concurrentBegin, hasStatement, mayActWhenCompiled, statementKind } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
@@ -36,9 +36,7 @@ export class DedicatedStatements {
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
   readonly #response: Response;
-  /**
-   * Starts the request again from the current statement, when the connection is gone or a table was not committed yet.
-   */
+  /** Restarts the request from the current statement, if the connection was closed or a table is not committed yet. */
   readonly #restart: () => void;
   readonly #position: TextPosition;
   readonly #lock: LockWait;
@@ -68,7 +66,7 @@ export class DedicatedStatements {
     return this.#position.offset > 0;
   }
 
-  /** Runs the text from the current statement on. Throws SqliteError. */
+  /** Runs the request, starting at the current statement. Throws SqliteError. */
   run(): void {
     const { database, engine } = this.#client;
     const { clock } = engine;
@@ -81,7 +79,7 @@ export class DedicatedStatements {
     const startMs = clock.monotonicMs();
     while (this.#runOne() === 'next') {
       if (clock.monotonicMs() - startMs < SLICE_MS) continue;
-      // Between the statements of a long script other clients have their turn.
+      // Yield to other clients between the statements of a long script.
       clock.defer(() => this.#response.whenReady(() => this.#response.guard(() => this.run())));
       return;
     }
@@ -106,7 +104,8 @@ export class DedicatedStatements {
     }
     if (this.#moved.mayCompileElsewhere) return this.#runUnseen(kind);
     if (client.engine.pause.isOn && !isTransactionControl({ kind })) {
-      // Go on from here. On a shared connection, a long text would be compiled first, and begin another pause.
+      // Resume on this connection. A shared connection would first compile the long SQL string, which blocks the thread
+      // again.
       response.retryAfterPause(() => response.guard(() => this.run()));
       return 'stop';
     }
@@ -119,25 +118,23 @@ export class DedicatedStatements {
     const isBegin = (kind === 'begin' && !isConcurrent) || kind === 'savepoint';
     const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin;
     if (!inTransaction) connection.lookAt(onNewest ? 'newest' : 'committed');
-    const own = this.#compile(kind, onNewest);
-    if (own === 'retry') return 'stop';
-    if (own === undefined) {
+    const compiled = this.#compile(kind, onNewest);
+    if (compiled === 'retry') return 'stop';
+    if (compiled === undefined) {
       if (mode !== 'script') throw emptyStatement();
       response.succeed(offset === 0);
       return 'stop';
     }
-    return mode === 'prepare' ? this.#prepared(own) : this.#runCompiled(own, kind, onNewest);
+    return mode === 'prepare' ? this.#prepared(compiled) : this.#runCompiled(compiled, kind, onNewest);
   }
 
-  /**
-   * Returns undefined if there is no statement any more, `retry` if the request will start again. Throws SqliteError.
-   */
-  #compile(kind: StatementKind, onNewest: boolean): OwnStatement | 'retry' | undefined {
+  /** Returns undefined if no statements remain, and `retry` if the request will restart. Throws SqliteError. */
+  #compile(kind: StatementKind, onNewest: boolean): CompiledSql | 'retry' | undefined {
     const { clock, pause } = this.#client.engine;
     const startMs = clock.monotonicMs();
-    let own: OwnStatement | undefined;
+    let compiled: CompiledSql | undefined;
     try {
-      own = this.#client.compile(this.#request, this.#position.offset);
+      compiled = this.#client.compile(this.#request, this.#position.offset);
     } catch (error) {
       if (error instanceof SqliteError) this.#optimistic.rejected(kind, error);
       if (!(error instanceof SqliteError) || onNewest || !this.#response.mayRetry) throw error;
@@ -146,48 +143,50 @@ export class DedicatedStatements {
     } finally {
       pause.stepped(startMs);
     }
-    if (own === undefined) return own;
-    if (this.#moved.staysHere && kind === 'begin') return this.#replace(own, 'BEGIN IMMEDIATE');
+    if (compiled === undefined) return compiled;
+    if (this.#moved.staysHere && kind === 'begin') return this.#replace(compiled, 'BEGIN IMMEDIATE');
     // Answer "wal" as C dqlite does, which runs in WAL mode.
-    return (own.statement.facts & FACT_JOURNAL_MODE) === 0 ? own : this.#replace(own, "SELECT 'wal' AS journal_mode");
+    return (compiled.statement.facts & FACT_JOURNAL_MODE) === 0
+      ? compiled
+      : this.#replace(compiled, "SELECT 'wal' AS journal_mode");
   }
 
-  /** Returns a statement of this program in place of that of the client. */
-  #replace(own: OwnStatement, sql: string): OwnStatement {
-    this.#finish(own);
-    return { ...own, statement: own.statement.connection.prepareOwn(sql) };
+  /** Returns an internal statement that replaces the client's. */
+  #replace(compiled: CompiledSql, sql: string): CompiledSql {
+    this.#finish(compiled);
+    return { ...compiled, statement: compiled.statement.connection.prepareOwn(sql) };
   }
 
-  #finish(own: OwnStatement): void {
-    this.#client.finish(this.#request.key, own);
+  #finish(compiled: CompiledSql): void {
+    this.#client.finish(this.#request.key, compiled);
   }
 
-  #prepared(own: OwnStatement): Progress {
-    const { parameterCount } = own.statement;
-    this.#request.form?.compiled?.(own.statement);
-    this.#finish(own);
-    refuseTail(this.#request, own.tail);
-    this.#response.prepared(parameterCount, own.tail);
+  #prepared(compiled: CompiledSql): Progress {
+    const { parameterCount } = compiled.statement;
+    this.#request.form?.compiled?.(compiled.statement);
+    this.#finish(compiled);
+    refuseTail(this.#request, compiled.tail);
+    this.#response.prepared(parameterCount, compiled.tail);
     return 'stop';
   }
 
-  #runCompiled(own: OwnStatement, kind: StatementKind, onNewest: boolean): Progress {
+  #runCompiled(compiled: CompiledSql, kind: StatementKind, onNewest: boolean): Progress {
     const client = this.#client;
     const { mode, sql } = this.#request;
-    const { statement, tail } = own;
+    const { statement, tail } = compiled;
     const { connection } = statement;
     if (mode === 'query' && hasStatement(sql, tail)) {
-      this.#finish(own);
+      this.#finish(compiled);
       throw statementTail();
     }
     if ((statement.facts & FACT_DELETE_DATABASE) !== 0) {
-      this.#finish(own);
+      this.#finish(compiled);
       return this.#deleteDatabase(connection, tail);
     }
-    const progress = this.#optimistic.run(own, kind);
+    const progress = this.#optimistic.run(compiled, kind);
     if (progress === 'needs lock') return this.#takeLockEarly(kind);
     if (progress !== 'as usual') return progress;
-    if (statement.needsLock) return this.#runWithLock(own, kind);
+    if (statement.needsLock) return this.#runWithLock(compiled, kind);
     if (!onNewest) this.#response.seesOnlyCommitted();
     // Read the schema before the transaction begins. Inside it, SQLite would stay on the version that it read the
     // schema from, and a write that has to wait for the lock would fail.
@@ -196,46 +195,46 @@ export class DedicatedStatements {
     const refusal = mayCommit && client.ownsWriteLock ? commitRefusal(client) : undefined;
     if (refusal !== undefined) {
       // The transaction stays open.
-      this.#finish(own);
+      this.#finish(compiled);
       throw refusal;
     }
-    return stepStatement(this.#running, own, kind);
+    return stepStatement(this.#running, compiled, kind);
   }
 
   // --- Writes ---------------------------------------------------------------------------------------------------
 
-  #runWithLock(own: OwnStatement, kind: StatementKind): Progress {
+  #runWithLock(compiled: CompiledSql, kind: StatementKind): Progress {
     const client = this.#client;
     const { store } = client.database;
-    const { file } = own.statement.connection;
+    const { file } = compiled.statement.connection;
     if (file.lock === LOCK_SHARED && file.version !== store.newest && !client.ownsWriteLock) {
       // A transaction that has read an old version can never write: only ROLLBACK helps.
-      this.#finish(own);
+      this.#finish(compiled);
       throw new SqliteError(SQLITE_BUSY_SNAPSHOT, 'database is locked');
     }
-    const refusal = client.engine.writeRefusal() ?? rightRefusal(client, own.statement, kind);
+    const refusal = client.engine.writeRefusal() ?? rightRefusal(client, compiled.statement, kind);
     if (refusal !== undefined) {
-      this.#finish(own);
+      this.#finish(compiled);
       throw refusal;
     }
-    return this.#takeLock({ own, kind });
+    return this.#takeLock({ compiled, kind });
   }
 
-  /** Runs a long text on another thread, which compiles it. Throws SqliteError. */
+  /** Hands a long SQL string to another thread, which compiles and runs it. Throws SqliteError. */
   #runUnseen(kind: StatementKind): Progress {
     const { database, engine, level } = this.#client;
     const refusal = engine.writeRefusal() ?? (level < LEVEL.write ? lacksRight(database.key, 'write') : undefined);
     if (refusal !== undefined) throw refusal;
-    return this.#takeLock({ own: undefined, kind });
+    return this.#takeLock({ compiled: undefined, kind });
   }
 
   #takeLock(write: LockedWrite): Progress {
     return this.#lock.take(write) ? this.#runGranted(write) : 'stop';
   }
 
-  /** Takes the lock for an optimistic transaction, which then replays its record. */
+  /** Takes the lock for an optimistic transaction, which then replays its recorded statements. */
   #takeLockEarly(kind: StatementKind): Progress {
-    return this.#takeLock({ own: undefined, kind, isTakeover: true });
+    return this.#takeLock({ compiled: undefined, kind, isTakeover: true });
   }
 
   #startAgain(): void {
@@ -244,40 +243,40 @@ export class DedicatedStatements {
   }
 
   /** Runs a write whose client has the lock. */
-  #runGranted({ own, kind, isTakeover = false }: LockedWrite): Progress {
+  #runGranted({ compiled, kind, isTakeover = false }: LockedWrite): Progress {
     if (isTakeover) return this.#optimistic.takeOver(kind);
-    if (own === undefined) {
+    if (compiled === undefined) {
       this.#moved.begin(kind);
       return 'stop';
     }
     const client = this.#client;
-    const { connection } = own.statement;
+    const { connection } = compiled.statement;
     if (connection.closed) {
       // An undo or a restart of SQLite has closed the connection while this write waited.
       this.#startAgain();
       return 'stop';
     }
-    const refusal = writeRefusal(client, own.statement, kind, own.tail - this.#position.offset);
+    const refusal = writeRefusal(client, compiled.statement, kind, compiled.tail - this.#position.offset);
     if (refusal !== undefined) {
-      this.#finish(own);
+      this.#finish(compiled);
       client.statementEnded(kind, undefined);
       throw refusal;
     }
     if (connection.autocommit) connection.lookAt('newest');
     connection.file.ticket = true;
-    // While this write waited, the lock's owner may have made newer versions.
+    // The previous lock owner may have created newer versions while this write waited.
     this.#response.seesNewest();
-    const isCurrent = own.cookie === connection.file.schemaCookie;
-    return stepStatement(this.#running, isCurrent ? own : this.#compileAgain(own, kind), kind);
+    const isCurrent = compiled.cookie === connection.file.schemaCookie;
+    return stepStatement(this.#running, isCurrent ? compiled : this.#compileAgain(compiled, kind), kind);
   }
 
   /**
-   * Compiles a write again because the schema has changed since. SQLite would do so inside its step, but take a dropped
-   * column in double quotes for a string, even for clients with strict names. Throws SqliteError.
+   * Recompiles a write after a schema change. SQLite would do so itself, but it would treat a dropped column in double
+   * quotes as a string, even for clients with strict names. Throws SqliteError.
    */
-  #compileAgain(own: OwnStatement, kind: StatementKind): OwnStatement {
+  #compileAgain(compiled: CompiledSql, kind: StatementKind): CompiledSql {
     const client = this.#client;
-    this.#finish(own);
+    this.#finish(compiled);
     try {
       const again = client.compile(this.#request, this.#position.offset);
       assert(again !== undefined, 'the statement is still there');
@@ -304,12 +303,12 @@ export class DedicatedStatements {
   #acknowledgeAbort(): Progress {
     const client = this.#client;
     client.connection().lookAt('committed');
-    const own = client.compile(this.#request, this.#position.offset);
-    if (own === undefined) throw emptyStatement();
-    this.#finish(own);
-    if (this.#request.mode === 'query') refuseTail(this.#request, own.tail);
+    const compiled = client.compile(this.#request, this.#position.offset);
+    if (compiled === undefined) throw emptyStatement();
+    this.#finish(compiled);
+    if (this.#request.mode === 'query') refuseTail(this.#request, compiled.tail);
     client.acknowledgeAbort();
-    if (this.#position.advance(own.tail)) return 'next';
+    if (this.#position.advance(compiled.tail)) return 'next';
     this.#succeedWithoutRows(true);
     return 'stop';
   }

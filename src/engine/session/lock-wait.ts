@@ -4,13 +4,13 @@ import type { StatementKind } from '../../lib/sql/statements.ts';
 import type { LockOwner, Waiter } from '../database/write-lock.ts';
 import { databaseLocked } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
-import type { OwnStatement } from '../text/compile.ts';
+import type { CompiledSql } from '../text/compile.ts';
 import type { ClientState } from './client-state.ts';
 import type { Response } from './response.ts';
 
 export interface LockedWrite {
   /** Undefined: another thread compiles it, or it is compiled again later. */
-  readonly own: OwnStatement | undefined;
+  readonly compiled: CompiledSql | undefined;
   readonly kind: StatementKind;
   /** The transaction is concurrent, and must first become an ordinary one. */
   readonly isTakeover?: boolean;
@@ -105,8 +105,9 @@ export class LockWait implements Waiter {
 
   #forget(): void {
     this.#timer?.cancel();
-    const own = this.#waiting?.own;
+    const compiled = this.#waiting?.compiled;
     this.#waiting = undefined;
-    if (own !== undefined && !own.statement.connection.closed) this.#client.finish(this.#request.key, own);
+    if (compiled !== undefined && !compiled.statement.connection.closed)
+      this.#client.finish(this.#request.key, compiled);
   }
 }

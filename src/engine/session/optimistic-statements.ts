@@ -4,7 +4,7 @@ import type { StatementKind } from '../../lib/sql/statements.ts';
 import { SqliteError, type Statement } from '../../sqlite/index.ts';
 import { nestedBegin } from '../failure.ts';
 import { needsRows } from '../request.ts';
-import type { OwnStatement } from '../text/compile.ts';
+import type { CompiledSql } from '../text/compile.ts';
 import { commitRefusal, rightRefusal } from '../text/refusal.ts';
 import { hasStatement } from '../text/sql-text.ts';
 import { ConcurrentCommit } from './concurrent-commit.ts';
@@ -13,7 +13,7 @@ import type { Progress, RunningRequest } from './statement-step.ts';
 
 export class OptimisticStatements {
   readonly #running: RunningRequest;
-  /** Runs the request from its current statement on. */
+  /** Resumes the request at its current statement. */
   readonly #resume: () => void;
   /** The COMMIT has already tried a write group. */
   #commitsAlone = false;
@@ -24,20 +24,21 @@ export class OptimisticStatements {
   }
 
   /**
-   * Runs a statement without the lock. `as usual`: it runs as in any other transaction, or outside of one. `needs lock`:
-   * the statement is finished, and the caller must get the lock and call `takeOver`. Throws SqliteError.
+   * Runs a statement without the lock. Returns `as usual` if the caller must run it like any other statement. Returns
+   * `needs lock` if the statement was discarded, and the caller must take the lock and call `takeOver`. Throws
+   * SqliteError.
    */
-  run(own: OwnStatement, kind: StatementKind): Progress | 'as usual' | 'needs lock' {
+  run(compiled: CompiledSql, kind: StatementKind): Progress | 'as usual' | 'needs lock' {
     const { client, request } = this.#running;
     const transaction = client.concurrent;
     if (transaction === undefined || kind === 'rollback') return 'as usual';
     if (kind === 'commit' && !transaction.hasWritten) return 'as usual';
-    const { statement, tail } = own;
+    const { statement, tail } = compiled;
     // Clients send BEGIN after an error to find out whether their transaction is still open. That needs no lock.
     const refusal =
       kind === 'begin' ? nestedBegin() : statement.needsLock ? rightRefusal(client, statement, kind) : undefined;
-    if (refusal === undefined && kind !== 'commit') return this.#record(transaction, own, kind);
-    client.finish(request.key, own);
+    if (refusal === undefined && kind !== 'commit') return this.#record(transaction, compiled, kind);
+    client.finish(request.key, compiled);
     if (refusal !== undefined) throw refusal;
     transaction.allowNewRowids(request);
     return this.#commitInGroup(transaction, tail) ? 'stop' : 'needs lock';
@@ -48,7 +49,9 @@ export class OptimisticStatements {
     this.#running.client.concurrent?.refused(this.#part(kind), error);
   }
 
-  /** Makes the transaction a locked one. Then the request continues with its current statement. Throws SqliteError. */
+  /**
+   * Converts the transaction to a locked one. The request then resumes at its current statement. Throws SqliteError.
+   */
   takeOver(kind: StatementKind): Progress {
     const { client, response } = this.#running;
     const { concurrent } = client;
@@ -82,19 +85,19 @@ export class OptimisticStatements {
 
   #record(
     transaction: ConcurrentTransaction,
-    own: OwnStatement,
+    compiled: CompiledSql,
     kind: StatementKind,
   ): Progress | 'as usual' | 'needs lock' {
     const { client, request, response, position } = this.#running;
-    const { statement, tail } = own;
+    const { statement, tail } = compiled;
     const outcome = transaction.run(statement, this.#part(kind));
-    // A replay would undo anything but a read, temporary tables and ATTACH included.
+    // Only reads may go unrecorded. A replay would undo anything else, including temporary tables and ATTACH.
     if (outcome === undefined && isRead(statement) && !transaction.hasWritten) {
       statement.reset();
       transaction.hasReadMore = true;
       return 'as usual';
     }
-    client.finish(request.key, own);
+    client.finish(request.key, compiled);
     if (outcome === undefined) return 'needs lock';
     if (!statement.isReadOnly) {
       client.mayHaveWritten = true;
@@ -118,7 +121,7 @@ export class OptimisticStatements {
     const { client, request, response, position } = this.#running;
     const { lock, store } = client.database;
     const isOnly = position.offset === 0 && !hasStatement(request.sql, tail) && !needsRows(request);
-    // If nobody has written since it began, its private pages can be published as they are.
+    // If nobody has written since the transaction began, its private pages can be published as they are.
     const isNewest = lock.owner === undefined && client.connection().file.version === store.newest;
     if (!isOnly || isNewest || this.#commitsAlone) return false;
     return new ConcurrentCommit(client, transaction, response, () => {

@@ -1,6 +1,6 @@
 /**
- * Runs one compiled statement on the client's dedicated connection, and answers the request if that was its last
- * statement. A read streams its rows. A write runs to its end, or restarts on a runner if it takes long.
+ * Runs one compiled statement on the client's dedicated connection, and sends the response after the request's last
+ * statement. A read streams its rows. A write runs to completion, or restarts on a runner thread if it is slow.
  */
 
 import type { Writer } from '../../lib/bytes.ts';
@@ -12,7 +12,7 @@ import { bindParameters } from '../rows/bind.ts';
 import { Cursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
 import { runRequest, type Outcome } from '../rows/run-statement.ts';
-import type { OwnStatement } from '../text/compile.ts';
+import type { CompiledSql } from '../text/compile.ts';
 import { concurrentBegin } from '../text/sql-text.ts';
 import { wantsKeysOff } from '../text/useless-pragma.ts';
 import type { ClientState } from './client-state.ts';
@@ -22,7 +22,7 @@ import type { Response } from './response.ts';
 import type { TextPosition } from './text-position.ts';
 import { moveOf } from './transaction-read.ts';
 
-/** `next`: run the next statement of the text. `stop`: the request has its answer, or continues later. */
+/** `next`: run the request's next statement. `stop`: the request has been answered, or continues later. */
 export type Progress = 'next' | 'stop';
 
 export interface RunningRequest {
@@ -34,23 +34,23 @@ export interface RunningRequest {
 }
 
 /** The client must have the write lock if the statement needs it. Throws SqliteError. */
-export function stepStatement(running: RunningRequest, own: OwnStatement, kind: StatementKind): Progress {
+export function stepStatement(running: RunningRequest, compiled: CompiledSql, kind: StatementKind): Progress {
   const { client, request, response, position, moved } = running;
-  const { statement } = own;
+  const { statement } = compiled;
   const isOptimistic = client.concurrent !== undefined;
   statement.connection.file.published = 0;
   const isRead = onlyReads(running, statement, kind);
   if (client.inTransaction && !isRead) client.mayHaveWritten = true;
-  if (isRead && request.mode === 'query' && statement.columnCount > 0) return stream(running, own, kind);
+  if (isRead && request.mode === 'query' && statement.columnCount > 0) return stream(running, compiled, kind);
   const outcome = runToEnd(running, statement, kind);
   if (outcome === 'long') {
-    client.finish(request.key, own);
+    client.finish(request.key, compiled);
     moved.begin(kind);
     return 'stop';
   }
-  noteEffects(running, own, kind, outcome.error);
+  noteEffects(running, compiled, kind, outcome.error);
   if (outcome.error !== undefined) throw outcome.error;
-  if (position.advance(own.tail)) return 'next';
+  if (position.advance(compiled.tail)) return 'next';
   // BEGIN, SAVEPOINT and ROLLBACK reveal nothing, so their answer need not wait. At the end of a script it does, because
   // the statements before them must be committed first. The ROLLBACK of an optimistic transaction waits too: it confirms
   // what the transaction has read.
@@ -61,7 +61,7 @@ export function stepStatement(running: RunningRequest, own: OwnStatement, kind: 
   return 'stop';
 }
 
-/** Pragmas do not count as reads, except for checks of the database that can move to a runner. */
+/** PRAGMAs do not count as reads, except for integrity checks that can move to a runner thread. */
 function onlyReads({ client, request }: RunningRequest, statement: Statement, kind: StatementKind): boolean {
   const { facts, isReadOnly } = statement;
   if (!isReadOnly || (facts & FACT_MAY_WRITE) !== 0) return false;
@@ -71,13 +71,13 @@ function onlyReads({ client, request }: RunningRequest, statement: Statement, ki
 /** Answers with rows that are produced while the client reads them. Throws SqliteError. */
 function stream(
   { client, request, response, position }: RunningRequest,
-  own: OwnStatement,
+  compiled: CompiledSql,
   kind: StatementKind,
 ): 'stop' {
-  const { statement } = own;
+  const { statement } = compiled;
   const { maxRowBytes, maxStepMs } = client.engine.options;
   const ended = (error: SqliteError | undefined): void => {
-    client.finish(request.key, own);
+    client.finish(request.key, compiled);
     client.statementEnded(kind, error);
   };
   statement.connection.continueCounting(client);
@@ -117,7 +117,7 @@ function runToEnd(
   const startMs = clock.monotonicMs();
   const outcome = runRequest(statement, request, position.parameters, client, rules, bytes => unread.admit(bytes));
   pause.stepped(startMs);
-  // In a transaction, SQLite may have continued without something that it was refused because it was late.
+  // In a transaction, SQLite may have continued after the time limit denied it memory or a page.
   const isLate = sqlite.wasLate && (inTransaction || outcome.error !== undefined);
   if (mayMove && isLate && statement.connection.file.published === 0) {
     if (!inTransaction) database.longTexts.add(request.key);
@@ -130,11 +130,11 @@ function runToEnd(
 /** Updates the client's state and the database after a statement. */
 function noteEffects(
   { client, request, response, position, moved }: RunningRequest,
-  own: OwnStatement,
+  compiled: CompiledSql,
   kind: StatementKind,
   failure: SqliteError | undefined,
 ): void {
-  const { statement, tail } = own;
+  const { statement, tail } = compiled;
   const { connection, parameterCount } = statement;
   const { database, inTransaction, storedValues } = client;
   const { sql } = request;
@@ -143,10 +143,10 @@ function noteEffects(
     client.wantsKeysOff = wantsKeysOff(sql, position.offset, tail, client.wantsKeysOff);
   }
   const isConcurrent = kind === 'begin' && failure === undefined && concurrentBegin(sql, position.offset) !== undefined;
-  // A client that may only read must never get the lock. Its transaction is a deferred one.
+  // A read-only client must never get the lock, so it gets a deferred transaction instead.
   if (isConcurrent && client.level >= LEVEL.write) client.beginConcurrent();
   client.takeCounters(connection);
-  client.finish(request.key, own);
+  client.finish(request.key, compiled);
   position.usedParameters += parameterCount;
   let version = connection.file.published;
   if (failure === undefined && kind === 'commit' && client.deleteOnCommit) version = database.deleteContent();

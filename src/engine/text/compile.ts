@@ -6,7 +6,7 @@ import { SqliteError, type Connection, type Statement } from '../../sqlite/index
 import { bytesKey, concurrentBegin, keyBytes, type SqlText } from './sql-text.ts';
 
 /** A statement compiled on the client's own connection. */
-export interface OwnStatement {
+export interface CompiledSql {
   readonly statement: Statement;
   /** Offset in the text after the statement. */
   readonly tail: number;

@@ -61,14 +61,14 @@ function adapter(signature: string): object {
   );
 }
 
-/** One copy of SQLite, with its own memory. */
+/** One instance of SQLite, with its own memory. */
 export class Instance {
   readonly exports: Exports;
   readonly heap: Heap;
   /** Memory for results that SQLite returns through pointers. */
   readonly out: Pointer;
 
-  /** Throws DqliteError if the module is missing or has another version. */
+  /** Throws DqliteError if the module is missing or has the wrong version. */
   constructor() {
     module ??= compile();
     const memory = new wasm.Memory({ initial: FIRST_PAGES, maximum: MAX_PAGES });
@@ -99,8 +99,8 @@ export class Instance {
   }
 
   /**
-   * Returns a C function pointer for a callback, which is never freed. `signature` is the result and the parameters, as in
-   * `i(pj)`: `v` is void, `j` has 64 bits, and every other letter 32.
+   * Returns a C function pointer for a callback. The pointer is never freed. `signature` lists the result and parameter
+   * types, as in `i(pj)`: `v` is void, `j` is 64 bits, and any other letter is 32 bits.
    */
   install(callback: Callback, signature: string): Pointer {
     const compiled = adapters.get(signature) ?? adapter(signature);

@@ -18,7 +18,7 @@ export class ClusterStatement implements Compiled {
   readonly parameters: readonly (string | undefined)[];
   readonly #schema: SchemaCopy;
 
-  /** Throws RangeError unless the text is one statement. */
+  /** Throws RangeError unless `sql` is exactly one statement. */
   constructor(sql: string, schema: SchemaCopy) {
     const { statements } = scanSql(sql);
     if (statements.length === 0) throw new RangeError(NO_STATEMENT);
@@ -37,8 +37,8 @@ export class ClusterStatement implements Compiled {
 
   #compile(): Compiled | undefined {
     if (this.answered !== undefined) return undefined;
-    // ROLLBACK must work without a leader, when the schema may be unknown. And SQLite applies a setting while it compiles
-    // the PRAGMA, which must not change the schema copy yet.
+    // ROLLBACK must work without a leader, when the schema may be unknown. Settings bypass the schema copy too, because
+    // SQLite applies a PRAGMA as soon as it compiles it.
     const needsNoSchema = isTransactionControl(this.text) || changesConnection(this.pragma, false);
     return needsNoSchema ? this.#schema.compileAlone(this.sql) : this.#schema.compile(this.sql, this.text.isRead);
   }

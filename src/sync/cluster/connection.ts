@@ -1,6 +1,6 @@
 /**
- * A database of the cluster, as a synchronous connection. It consists of a SQLite connection in this thread and one at the
- * leader. `route.ts` decides which of them runs a statement.
+ * A synchronous connection to a replicated database. It consists of two SQLite connections: one in this thread and one
+ * at the leader. `route.ts` decides which of them runs a statement.
  */
 
 import { writeFile } from 'node:fs/promises';
@@ -48,7 +48,7 @@ export interface ClusterOpening extends ClusterOptions {
   readonly timeoutMs: number;
 }
 
-/** Undefined: the leader must run the read. */
+/** The result of a local read, or undefined if the leader must run the read. */
 type Found = (Rows & { readonly thrown?: Thrown }) | undefined;
 
 export class ClusterConnection implements SyncConnection {
@@ -60,14 +60,14 @@ export class ClusterConnection implements SyncConnection {
   readonly #reads: LocalReads;
   readonly #transaction: LocalTransaction;
   readonly #pragmas: Pragmas;
-  /** The option `reads`. */
+  /** The value of the `reads` option. */
   readonly #readMode: 'local' | 'leader';
   readonly #placement = new Placement(() => this.#schema.definitions);
-  /** The latest transaction began at the leader, because the copy here was behind. */
+  /** The latest transaction began at the leader because the local replica was behind. */
   #beganBehind = false;
   /** The open transaction may have changed the schema. */
   #hasUncommittedSchema = false;
-  /** What the last statement has reported. */
+  /** The counters that the last statement reported. */
   #latest: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
 
   constructor(file: string, options: ClusterOpening) {
@@ -81,7 +81,7 @@ export class ClusterConnection implements SyncConnection {
     this.#reads = new LocalReads(this.#handle, this.#local);
     this.#transaction = new LocalTransaction(this.#handle, this.#local);
     const load = (): SchemaObject[] => this.#handle.call('schema');
-    this.#schema = new SchemaCopy(isNewest => this.#schemaHere(!isNewest) ?? load(), this.#readMode === 'local');
+    this.#schema = new SchemaCopy(isNewest => this.#localSchema(!isNewest) ?? load(), this.#readMode === 'local');
     const parts = { handle: this.#handle, settings: this.#settings, schema: this.#schema };
     this.#pragmas = new Pragmas({ ...parts, local: this.#local, transaction: this.#transaction });
   }
@@ -90,13 +90,13 @@ export class ClusterConnection implements SyncConnection {
     return this.#handle.transaction !== 'none';
   }
 
-  /** Whether anybody has written to the database. */
-  get isThere(): boolean {
+  /** Whether the database has ever been written to. */
+  get exists(): boolean {
     const { rows } = this.#handle.call('rows', 'PRAGMA schema_version', [], 1);
     return Number(rows[0]?.[0] ?? 0) > 0;
   }
 
-  /** Whether the database has any table, as of now. */
+  /** Whether the database currently has any tables. */
   get hasTables(): boolean {
     return this.#handle.call('schema').length > 0;
   }
@@ -106,7 +106,7 @@ export class ClusterConnection implements SyncConnection {
   }
 
   /** Returns the schema that statements in this thread see. This works without a leader. */
-  #schemaHere(mayBeOld: boolean): SchemaObject[] | undefined {
+  #localSchema(mayBeOld: boolean): SchemaObject[] | undefined {
     const { home } = this.#placement;
     const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(SCHEMA, [], false, Infinity);
     let found: Rows | undefined;
@@ -120,7 +120,7 @@ export class ClusterConnection implements SyncConnection {
     try {
       return new ClusterStatement(sql, this.#schema);
     } catch (error) {
-      // The schema of a transaction at the leader lacks the temporary objects.
+      // A transaction at the leader cannot see local temporary objects.
       const isAtLeader = error instanceof SqlFailure && this.#handle.transaction === 'leader';
       if (isAtLeader && this.#placement.placeOf(sql, scanSql(sql).statements[0]!) === 'local') throw this.#notLocal();
       throw error;
@@ -147,14 +147,14 @@ export class ClusterConnection implements SyncConnection {
   }
 
   #forRows(sql: string, values: readonly SqlValue[], bigints: boolean, limit: number): Execution<Rows> {
-    const own = (value: SqlValue): SqlValue => (bigints && typeof value === 'number' ? BigInt(value) : value);
+    const convert = (value: SqlValue): SqlValue => (bigints && typeof value === 'number' ? BigInt(value) : value);
     return {
       local: () => this.#transaction.rows(sql, values, bigints, limit),
       atLeader: () => {
         const { names, rows } = this.#handle.call('rows', sql, values, limit);
         return { names, rows: bigints ? rows : rows.map(withNumbers) };
       },
-      answer: ({ names, rows }) => ({ names, rows: rows.map(row => row.map(own)) }),
+      answer: ({ names, rows }) => ({ names, rows: rows.map(row => row.map(convert)) }),
     };
   }
 
@@ -176,7 +176,7 @@ export class ClusterConnection implements SyncConnection {
     return this.#checked(sql, text, NO_ROWS, () => this.#runOn(this.#route(sql, text), sql, text, execution));
   }
 
-  /** Runs any statement but a lock-free local read. `nothing`: the result if it has nothing to do. */
+  /** Runs any statement except a lock-free local read. Returns `nothing` if the statement is a no-op. */
   #checked<T>(sql: string, text: StatementText, nothing: T, work: () => T): T {
     if (!this.#mustRun(sql, text)) return nothing;
     this.#pragmas.flush();
@@ -191,13 +191,13 @@ export class ClusterConnection implements SyncConnection {
   #control(sql: string, text: StatementText): Changes {
     const { kind } = text;
     const begins = (kind === 'begin' || kind === 'savepoint') && !this.inTransaction;
-    // The leader gets another text, and would not see a syntax error.
+    // The leader receives a rewritten BEGIN, so check the syntax of the original here.
     if (kind === 'begin' && !PLAIN_BEGIN.test(sql)) this.#schema.compileAlone(sql);
     if (begins) this.#beganBehind = false;
     if (begins && !this.#settings.isReadOnly && !/\bCONCURRENT\b/i.test(sql)) {
       if (this.#placement.home !== 'leader' && !this.#transaction.begin()) {
-        this.#beganBehind = this.#local.isHere;
-        // The leader has begun a transaction. A savepoint that begins one can also end it.
+        this.#beganBehind = this.#local.hasReplica;
+        // The transaction is now open at the leader. For a SAVEPOINT, start over, so that its RELEASE commits.
         if (kind === 'begin') return this.#unchanged;
         this.#handle.call('run', 'ROLLBACK', []);
       }
@@ -235,10 +235,15 @@ export class ClusterConnection implements SyncConnection {
         rejection = error;
       }
     }
-    throw rejection === undefined || this.#beganBehind ? this.#notLocal() : explained(rejection, this.#local.isHere);
+    throw rejection === undefined || this.#beganBehind
+      ? this.#notLocal()
+      : explained(rejection, this.#local.hasReplica);
   }
 
-  /** The first temporary object at the leader would tie all later transactions to it, but it lacks the user functions. */
+  /**
+   * Rejects the first temporary object while the replica is behind. Creating it at the leader would force all later
+   * transactions to run there, without the user functions.
+   */
   #checkFirstTemporary(sql: string, text: StatementText): void {
     const isBehindForNow = this.#beganBehind && !this.#handle.isLeaderOld && this.#placement.hasDefinitions;
     if (isBehindForNow && createsTemporary(sql) && this.#placement.placeOf(sql, text) === 'rather local')
@@ -248,19 +253,16 @@ export class ClusterConnection implements SyncConnection {
   /** Runs a statement in this thread, under the write lock. Leaves no transaction open if that is not possible. */
   #alone<T>(work: () => T): T | typeof AT_LEADER {
     const result = this.#transaction.alone(work);
-    this.#beganBehind = result === AT_LEADER && this.#local.isHere;
+    this.#beganBehind = result === AT_LEADER && this.#local.hasReplica;
     if (result === AT_LEADER) this.#handle.call('run', 'ROLLBACK', []);
     return result;
   }
 
   #notLocal(): SqlFailure {
-    return this.#beganBehind ? behind(this.#handle.isLeaderOld) : onlyLocal(this.#local.isHere);
+    return this.#beganBehind ? behind(this.#handle.isLeaderOld) : onlyLocal(this.#local.hasReplica);
   }
 
-  /**
-   * Returns false for a statement that has nothing to do on a read-only connection. Throws if the statement must not run
-   * now.
-   */
+  /** Returns false if the statement is a no-op on a read-only connection. Throws if it is not allowed to run now. */
   #mustRun(sql: string, text: StatementText): boolean {
     if (this.#local.isReading) {
       this.#local.abandonRead();
@@ -274,7 +276,7 @@ export class ClusterConnection implements SyncConnection {
       this.#schema.checkChangesNothing(sql);
       return false;
     }
-    // A statement that does not compile has that error.
+    // A compile error takes precedence over SQLITE_READONLY.
     this.#schema.compile(sql, false);
     throw readOnly();
   }
@@ -282,7 +284,7 @@ export class ClusterConnection implements SyncConnection {
   rows(compiled: Compiled, values: readonly SqlValue[], bigints: boolean, limit: number): Rows {
     const statement = compiled as ClusterStatement;
     const { sql, text } = statement;
-    const found = this.#rowsHere(statement, values, bigints, limit);
+    const found = this.#localRows(statement, values, bigints, limit);
     if (found?.thrown !== undefined) throw found.thrown.error;
     if (found !== undefined) return found;
     if (!text.givesRows) {
@@ -293,8 +295,8 @@ export class ClusterConnection implements SyncConnection {
     return this.#pragmas.run(statement, execution, () => this.#rows(statement, execution));
   }
 
-  /** Undefined: the statement needs the leader, or a transaction. */
-  #rowsHere({ sql, text }: ClusterStatement, values: readonly SqlValue[], bigints: boolean, limit: number): Found {
+  /** Runs a read on the local replica. Returns undefined if the statement needs the leader or a transaction. */
+  #localRows({ sql, text }: ClusterStatement, values: readonly SqlValue[], bigints: boolean, limit: number): Found {
     if (!text.isRead) return undefined;
     const [step] = this.#route(sql, text, !COUNTERS.test(sql));
     const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(sql, values, bigints, limit);
@@ -307,7 +309,7 @@ export class ClusterConnection implements SyncConnection {
     if (!statement.text.isRead) return cursorOf(this.rows(compiled, values, bigints, Infinity));
     const { sql, text } = statement;
     if (this.#handle.transaction === 'local') return this.#transaction.cursor(sql, values, bigints);
-    const few = this.#rowsHere(statement, values, bigints, LOCAL_ROWS);
+    const few = this.#localRows(statement, values, bigints, LOCAL_ROWS);
     if (few !== undefined && few.rows.length < LOCAL_ROWS) return cursorOf(few);
     const place = this.#placement.placeOf(sql, text);
     if (place === 'any' || place === 'leader') {
@@ -317,9 +319,9 @@ export class ClusterConnection implements SyncConnection {
         if (few === undefined && !this.#placement.lacksDefinition(error)) throw error;
       }
     }
-    // A virtual table can be endless.
+    // Limit the row count, because a virtual table can produce rows forever.
     const many =
-      this.#rowsHere(statement, values, bigints, MANY_ROWS) ??
+      this.#localRows(statement, values, bigints, MANY_ROWS) ??
       this.#rows(statement, this.#forRows(sql, values, bigints, MANY_ROWS));
     if (many.rows.length < MANY_ROWS) return cursorOf(many);
     return cursorOf({ ...many, thrown: { error: tooManyRows(MANY_ROWS) } });
@@ -364,26 +366,26 @@ export class ClusterConnection implements SyncConnection {
       const definition = statements.find(mayChangeSchema) ?? first;
       this.#checked(text, definition, undefined, () => this.#handle.call('script', text));
     } else if (statements.length > 1) for (const single of statementsOf(text)) this.#execute(single, ran);
-    // Reads may use functions of the application.
+    // Reads may call user functions.
     else if (first.isRead) this.rows(this.compile(text), [], false, Infinity);
     else if (first.kind === 'pragma') this.run(this.compile(text), []);
     else this.#run(text, first, []);
     ran(piece);
   }
 
-  /** A text that has the COMMIT of its transaction needs no ROLLBACK when the cluster has lost it. */
+  /** Ends a lost transaction with the script's own COMMIT, so that the application does not have to send ROLLBACK. */
   #endLost(end: Piece): void {
     try {
       this.#execute(end);
     } catch {
-      // The first error says more.
+      // The original error is more useful.
     }
   }
 
-  /** Must be called after each statement that is no local read, also if it has failed. */
+  /** Must be called after every statement except local reads, even if the statement failed. */
   #follow(text: StatementText): void {
     if (text.kind !== 'pragma') this.#local.defersKeys = false;
-    // Not only ROLLBACK undoes a change: an error can end the transaction too.
+    // An error can end the transaction too, and undo a schema change just as ROLLBACK does.
     const mayBeUndone = this.#hasUncommittedSchema && (text.kind === 'rollbackTo' || !this.inTransaction);
     if (!mayChangeSchema(text) && !mayBeUndone) return;
     this.#schema.forget();
@@ -434,7 +436,7 @@ export class ClusterConnection implements SyncConnection {
     // The previous owner may have changed the schema.
     this.#schema.forget();
     const free = (): void => {
-      // `close` has freed it otherwise.
+      // `close` releases all locks.
       if (!this.#handle.isClosed) this.#handle.call('unlock', name);
     };
     let result: T | undefined;
@@ -474,15 +476,15 @@ export class ClusterConnection implements SyncConnection {
   }
 }
 
-/** An iterator gets up to so many rows at once. If there are more, they come from the leader in batches. */
+/** An iterator reads up to this many rows locally. Larger results come from the leader in batches. */
 const LOCAL_ROWS = 10_000;
-/** So many rows are read at once where the leader cannot run the statement. */
+/** The row limit of an iterator whose statement cannot run at the leader. */
 const MANY_ROWS = 1_000_000;
 
 const SCHEMA = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
   UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
 
-/** Functions whose value only the connection at the leader knows outside of transactions. */
+/** Outside a transaction, only the connection at the leader knows the values of these functions. */
 const COUNTERS = /\b(?:(?:total_)?changes|last_insert_rowid)\s*\(/i;
 const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$|\bCONCURRENT\b/i;
 

@@ -1,10 +1,10 @@
-/** Rows that are read one after the other. */
+/** Cursors over buffered rows, and over results that the leader streams. */
 
 import type { Cursor, Rows, SqlValue } from '../connection.ts';
 import type { Thrown } from './local-connection.ts';
 import type { Handle } from './handle.ts';
 
-/** Integers that fit a number become one, in place. */
+/** Converts bigints in the safe integer range to numbers, in place. */
 export const withNumbers = (row: SqlValue[]): SqlValue[] => {
   for (let i = 0; i < row.length; i++) {
     const value = row[i]!;

@@ -9,8 +9,9 @@ const hasNode = (directory: string): boolean =>
   ['dqlite-node-id', 'metadata1'].some(file => existsSync(path.join(directory, file)));
 
 /**
- * Returns the directory of DQLITE_DIRECTORY. Version 0.3.0 took the value literally, so a node's data can be in a directory
- * with quotes or blanks in its name. Such a directory is used, or refused if there are several. Throws TypeError.
+ * Returns the directory that DQLITE_DIRECTORY names. Version 0.3.0 took the value literally, so a node's data may be in
+ * a directory with quotes or spaces in its name. If exactly one such directory exists, it is used. Throws TypeError if
+ * there are several.
  */
 export function dataDirectoryOf(env: Environment): string | undefined {
   const name = 'DQLITE_DIRECTORY';
@@ -19,7 +20,7 @@ export function dataDirectoryOf(env: Environment): string | undefined {
   const meant = withoutQuotes(literal);
   if (meant === '') return literal !== '' && hasNode(literal) ? literal : decisive(env, name);
   const spellings = new Set([meant, literal]);
-  // The variable may have been corrected since.
+  // The user may have corrected the variable after 0.3.0 created the directory.
   if (!hasNode(meant))
     for (const other of [`"${meant}"`, `'${meant}'`, `${meant} `, `${meant}\r`]) spellings.add(other);
   const [used, ...others] = new Map([...spellings].filter(hasNode).map(one => [path.resolve(one), one])).values();

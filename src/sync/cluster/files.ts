@@ -1,7 +1,7 @@
 /**
- * Which file stands for which database. The name of a database is only the last part of a path, so `ada/store.db` and
- * `bob/store.db` would share one. The cluster notes the paths of each database, and another file is refused, also in other
- * processes and on other machines.
+ * Maps file paths to databases. A database is named after the file's base name, so `ada/store.db` and `bob/store.db`
+ * would collide. The cluster records the paths of each database and rejects any other file, in every process and on
+ * every machine.
  */
 
 import path from 'node:path';
@@ -9,29 +9,29 @@ import { SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
 import { SqlFailure } from '../connection.ts';
 import { isUri, locationOf } from '../location.ts';
 import type { ClusterOpening } from './connection.ts';
-import { ownNode } from './node.ts';
+import { runningNodeOptions } from './node.ts';
 import { notesOf, type Notes } from './notes.ts';
 
 const FIND = 'SELECT path FROM file WHERE database = ?';
 const URIS = `SELECT database, path FROM file WHERE path GLOB '*[/\\]file:*'`;
 const DATA_DIRECTORY = '<data directory>';
-/** Adds paths if the database has none yet, has one of them, or was named by the program. */
+/** Records the paths if the database has none yet, already has one of them, or was named explicitly. */
 const ADD = `INSERT OR IGNORE INTO file SELECT ?1, value FROM json_each(?2) WHERE ?3
   OR NOT EXISTS (SELECT 1 FROM file WHERE database = ?1)
   OR EXISTS (SELECT 1 FROM file WHERE database = ?1 AND path IN (SELECT value FROM json_each(?2)))`;
 
 class Files {
   readonly #notes: Notes;
-  /** Of the node. */
+  /** The node's data directory. */
   readonly #directory: string;
-  /** What was found right, as `name`, NUL, `file`. */
+  /** The pairs that have passed the check, as `name`, NUL, `file`. */
   readonly #checked = new Set<string>();
-  /** The databases that are named after a URI, with the file that it means. */
+  /** The databases that are named after a URI, each with the file that the URI refers to. */
   readonly #literal: (readonly [database: string, file: string | undefined])[];
 
   constructor(options: ClusterOpening) {
     this.#notes = notesOf(options);
-    this.#directory = path.resolve(ownNode().directory);
+    this.#directory = path.resolve(runningNodeOptions().directory);
     this.#literal = (this.#notes.rows(URIS) as [string, string][])
       .filter(([database, noted]) => database === path.basename(noted))
       .map(([database, noted]) => [
@@ -40,7 +40,7 @@ class Files {
       ]);
   }
 
-  /** `isNamed`: the program has chosen the database, so the file may be any. Throws SqlFailure. */
+  /** If `isNamed`, the application chose the database explicitly, so any file is accepted. Throws SqlFailure. */
   check(database: string, file: string, isNamed: boolean): void {
     const absolute = path.resolve(file);
     const key = `${database}\0${absolute}`;
@@ -58,7 +58,7 @@ class Files {
     const absolute = path.resolve(file);
     const names = this.#literal.filter(([, meant]) => meant === absolute).map(([database]) => database);
     if (!isUri(name)) return names;
-    // A path with `..` has lost the scheme.
+    // If the URI contains `..`, resolving it as a path has removed the `file:` scheme.
     const paths = this.#pathsOf(path.resolve(name));
     return this.#find(path.basename(name)).some(noted => paths.includes(noted))
       ? [...names, path.basename(name)]
@@ -69,21 +69,24 @@ class Files {
     return this.#notes.rows(FIND, database).map(([found]) => found as string);
   }
 
-  /** On other machines, the same file may have another absolute path. The data directory is a place that all have. */
+  /**
+   * The same file may have a different absolute path on other machines, so also return it relative to the data
+   * directory.
+   */
   #pathsOf(absolute: string): string[] {
     const fromNode = path.relative(this.#directory, absolute).split(path.sep).join('/');
     return [absolute, `${DATA_DIRECTORY}/${fromNode}`];
   }
 }
 
-/** Returns the file that was meant, for a URI that was resolved as a relative path. */
+/** Returns the intended file for a URI that was mistakenly resolved as a relative path. */
 function fileOfUri(resolved: string): string | undefined {
   const start = resolved.indexOf(`${path.sep}file:`) + 1;
   try {
     const { file } = locationOf(resolved.slice(start));
     return file && path.resolve(resolved.slice(0, start), file);
   } catch {
-    // No valid URI, so no other name means the same file.
+    // The URI is invalid, so it cannot be an alias of another file.
     return undefined;
   }
 }
@@ -99,13 +102,18 @@ const refusal = (database: string, file: string, other: string): SqlFailure =>
 
 let files: Files | undefined;
 
-/** Must be called before the program uses the database of a file. Throws SqlFailure if it belongs to another file. */
+/**
+ * Must be called before the application uses a file's database. Throws SqlFailure if the database belongs to another
+ * file.
+ */
 export function checkOwner(file: string, options: ClusterOpening): void {
   files ??= new Files(options);
   files.check(options.database ?? path.basename(file), file, options.database !== undefined);
 }
 
-/** Returns the databases that version 0.3.0 has opened for URIs of `file`. `name`: as the application has given it now. */
+/**
+ * Returns the databases that version 0.3.0 created for URIs of `file`. `name` is the name that the application passed.
+ */
 export function literalNamesOf(name: string, file: string, options: ClusterOpening): string[] {
   files ??= new Files(options);
   return files.literalNames(name, file);

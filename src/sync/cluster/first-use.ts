@@ -1,7 +1,7 @@
 /**
- * Creates a database that no instance of the program has used yet. Programs had a file before, which must be loaded first,
- * and only one machine may have it. So nobody begins with an empty database beside the full one: an instance that has the
- * file says so and refuses to start, and the others wait until it is loaded.
+ * Creates a database on first use. The application may have an existing SQLite file, possibly on only one machine,
+ * which must be imported first. So that no instance starts with an empty database, an instance that has the file
+ * records that fact and refuses to start, and the others wait for the import.
  */
 
 import { existsSync, statSync } from 'node:fs';
@@ -9,7 +9,7 @@ import path from 'node:path';
 import { SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
 import { SqlFailure } from '../connection.ts';
 import type { ClusterConnection, ClusterOpening } from './connection.ts';
-import { importCommand, ownNode } from './node.ts';
+import { importCommand, runningNodeOptions } from './node.ts';
 import { notesOf } from './notes.ts';
 import { START_MS } from '../thread/start.ts';
 
@@ -17,7 +17,7 @@ const OPEN = 'INSERT OR REPLACE INTO opening VALUES (?, ?, ?)';
 const OPENINGS = 'SELECT address, file FROM opening WHERE database = ?';
 const IS_KNOWN = 'SELECT 1 FROM opening WHERE database = ? AND address = ? AND file = ?';
 const IS_NEW = 'SELECT count(*) FROM start WHERE at > unixepoch() - 60';
-/** When a cluster is new, an instance waits so long for the others to say whether they have the file. */
+/** In a new cluster, how long an instance waits for the others to report whether they have the file. */
 const OTHERS_MS = 5000;
 const PAUSE_MS = 50;
 
@@ -27,17 +27,20 @@ const clock = new Int32Array(new SharedArrayBuffer(4));
 
 export const hasData = (file: string): boolean => existsSync(file) && statSync(file).size > 0;
 
-/** The error for a file whose content the cluster does not have. */
+/** Returns the error for a file that has not been imported into the cluster. */
 export function importFirst(database: string, file: string): SqlFailure {
   const message = `${file} has data, and the cluster has no database ${database} yet`;
   return refused(`${message}: load it with "${importCommand(database, file)}", or move the file away`);
 }
 
-/** Prints once that the file on this machine is not the database that the program uses, unless its import was asked for. */
+/**
+ * Warns once that the application uses the cluster's database instead of the local file, unless the user was already
+ * asked to import that file.
+ */
 export function reportUnusedFile(file: string, options: ClusterOpening): void {
   if (!hasData(file)) return;
   const { database = path.basename(file) } = options;
-  const { address } = ownNode();
+  const { address } = runningNodeOptions();
   const notes = notesOf(options);
   const absolute = path.resolve(file);
   if (notes.rows(IS_KNOWN, database, address, absolute).length > 0) return;
@@ -51,13 +54,13 @@ export function createDatabase(connection: ClusterConnection, file: string, opti
   const { database = path.basename(file), mustExist, isReadOnly } = options;
   const isFull = hasData(file);
   if (!isFull && (mustExist || isReadOnly)) throw refused(`the cluster has no database ${database}`);
-  const { address, join = [address] } = ownNode();
+  const { address, join = [address] } = runningNodeOptions();
   const notes = notesOf(options);
   notes.run(OPEN, database, address, isFull ? path.resolve(file) : null);
   if (isFull) throw importFirst(database, file);
   const startMs = performance.now();
   const isNew = notes.rows(IS_NEW)[0]![0] !== 0;
-  for (let isReported = false; !connection.isThere; Atomics.wait(clock, 0, 0, PAUSE_MS)) {
+  for (let isReported = false; !connection.exists; Atomics.wait(clock, 0, 0, PAUSE_MS)) {
     const openings = new Map(notes.rows(OPENINGS, database) as [string, string | null][]);
     const full = [...openings].find(([, file]) => file !== null);
     const waitedMs = performance.now() - startMs;

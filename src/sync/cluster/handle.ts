@@ -8,7 +8,7 @@ type Method = Exclude<keyof Calls, 'start' | 'open' | 'end'>;
 type Arguments<M extends Method> = Calls[M] extends (id: number, ...values: infer Values) => unknown ? Values : never;
 
 export class Handle {
-  /** Responses switch between `none` and `leader`. `LocalTransaction` takes a transaction over, and gives it back. */
+  /** Each response sets this to `none` or `leader`, except while `LocalTransaction` has set it to `local`. */
   transaction: TransactionPlace = 'none';
   /** Whether the leader of the last call runs C dqlite or a version before 0.3.0. */
   isLeaderOld = false;
@@ -24,7 +24,7 @@ export class Handle {
     thread.behind.set(opening.database, true);
   }
 
-  /** Whether the local replica may lack something that the application has written, through any handle. */
+  /** Whether the local replica may be missing writes that the application made through any handle. */
   get isBehind(): boolean {
     return this.#thread.behind.get(this.#database)!;
   }
@@ -39,7 +39,10 @@ export class Handle {
     return valueOf(answer) as ReturnType<Calls[M]>;
   }
 
-  /** Waits for a lock. Its previous owner may have written to any database, so all others count as behind. */
+  /**
+   * Acquires a distributed lock. Its previous owner may have written to any database, so all other databases are marked
+   * as behind.
+   */
   lock(...values: Arguments<'lock'>): void {
     this.call('lock', ...values);
     const { behind } = this.#thread;

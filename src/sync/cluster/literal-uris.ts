@@ -1,6 +1,7 @@
 /**
- * Version 0.3.0 took a `file:` URI for a path. So the rows of `file:app.db?mode=rwc` can be in a database with that very
- * name, and those of `file::memory:` in a persistent one. Such a database stays in use for as long as it has tables.
+ * Version 0.3.0 treated a `file:` URI as a path. So the rows of `file:app.db?mode=rwc` may be in a database with
+ * exactly that name, and those of `file::memory:` in a persistent database. Such a database stays in use as long as it
+ * has tables.
  */
 
 import path from 'node:path';
@@ -30,7 +31,7 @@ function hasTables(database: string, options: ClusterOpening): boolean {
   }
 }
 
-/** Returns the database that holds what was stored under a URI for memory, if there is one. */
+/** Returns the persistent database that 0.3.0 created for an in-memory URI, if there is one. */
 export function databaseForMemory(uri: string, options: ClusterOpening): string | undefined {
   const { database = path.basename(uri) } = options;
   if (!mayHaveData(options) || !hasTables(database, options)) return undefined;
@@ -39,17 +40,17 @@ export function databaseForMemory(uri: string, options: ClusterOpening): string 
 }
 
 /**
- * Returns the database to use for `file`, or undefined if no URI of it was ever taken literally. `name`: as the application
- * has given it. Throws SqlFailure.
+ * Returns the database to use for `file`, or undefined if none of its URIs was ever taken literally. `name` is the name
+ * that the application passed. Throws SqlFailure.
  */
 export function databaseForFile(name: string, file: string, options: ClusterOpening): string | undefined {
   const literal = literalNamesOf(name, file, options);
   if (literal.length === 0) return undefined;
-  const own = path.basename(file);
-  const [used, ...others] = [...new Set([own, ...literal])].filter(database => hasTables(database, options));
+  const baseName = path.basename(file);
+  const [used, ...others] = [...new Set([baseName, ...literal])].filter(database => hasTables(database, options));
   if (used === undefined) {
-    if (hasData(file)) throw importFirst(own, file);
-    return literal.includes(own) ? own : undefined;
+    if (hasData(file)) throw importFirst(baseName, file);
+    return literal.includes(baseName) ? baseName : undefined;
   }
   if (others.length > 0) {
     throw sqliteFailure(
@@ -58,6 +59,6 @@ export function databaseForFile(name: string, file: string, options: ClusterOpen
         `${[used, ...others].map(database => `"${database}"`).join(', ')}. Choose one with the option database`,
     );
   }
-  if (used !== own) report(name, used, `To choose it explicitly, pass { database: ${JSON.stringify(used)} }`);
+  if (used !== baseName) report(name, used, `To choose it explicitly, pass { database: ${JSON.stringify(used)} }`);
   return literal.includes(used) ? used : undefined;
 }

@@ -1,6 +1,7 @@
 /**
- * The SQLite connection in the application's thread, which reads the pages of the local replica directly. A round trip to the
- * node's thread takes fifty times as long. Reads run here at any time, transactions while the application holds the write lock.
+ * The SQLite connection in the application's thread. It reads the pages of the local replica directly, which is fifty
+ * times faster than a round trip to the node's thread. It can run reads at any time, and transactions while the
+ * application holds the write lock.
  */
 
 import { nodeHost } from '../../host/index.ts';
@@ -22,46 +23,46 @@ import { withLatest } from './settings.ts';
 import { LocalCursor, readRows, runToEnd, type Found, type LocalStatement } from './local-statements.ts';
 import type { NodeThread } from './node-thread.ts';
 
-/** Commits have invalidated the read. It can succeed when others write less. */
+/** Concurrent commits invalidated the read. A retry may succeed. */
 export const INVALIDATED: unique symbol = Symbol('invalidated');
 
 const GIB = 2 ** 30;
-/** The node that commits a transaction has limits of its own. */
+/** These limits are generous because the leader enforces its own at commit. */
 const LIMITS = { maxTransactionBytes: GIB, tempBytes: 4 * GIB, tempBytesPerConnection: 4 * GIB };
 
 let sqlite: LocalSqlite | undefined;
 
-/** Gives a connection a function or a table of the application. Returns SQLite's code. */
+/** Registers a user function or virtual table on a connection. Returns SQLite's result code. */
 export type Definition = (sqlite: Instance, db: Pointer, thrown: Catch) => number;
 
-/** What a function of the application has thrown. */
+/** An exception thrown by a user function. */
 export interface Thrown {
   readonly error: unknown;
 }
 
 export class LocalConnection {
-  readonly #copy: InProcessReplica;
-  /** Functions and tables of the application. Each SQLite connection needs all of them. */
+  readonly #replica: InProcessReplica;
+  /** User functions and virtual tables, which every SQLite connection needs. */
   readonly #additions: ((connection: Connection) => void)[] = [];
-  /** How many of them a connection has. */
+  /** How many of `#additions` each connection has. */
   readonly #added = new WeakMap<Connection, number>();
   /** Settings that each SQLite connection needs. */
   #settings: readonly string[] = [];
-  /** Settings that the current one does not have yet. */
+  /** Settings that have not been applied to the current connection yet. */
   #newSettings: readonly string[] = [];
-  /** The values for `changes()` and others in a transaction. */
+  /** The values of `changes()`, `total_changes()` and `last_insert_rowid()` in a transaction. */
   #counters: ClientCounters = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
   /** The connection that has all additions and settings. */
   #complete: Connection | undefined = undefined;
-  /** Of the last call. */
+  /** The exception that a user function threw during the current call. */
   #thrown: Thrown | undefined = undefined;
   readonly #compiled: LocalStatementCache<LocalStatement>;
   readonly #cursors = new Set<LocalCursor>();
-  /** Whether the connection must take over `#counters` before its next statement. */
+  /** Whether `#counters` must be copied to the connection before its next statement. */
   #hasNewCounters = false;
-  /** How many statements are running in the transaction. A user function of node:sqlite can start further ones. */
+  /** The nesting depth of running statements. With node:sqlite, a user function can run statements too. */
   #depth = 0;
-  /** The connection of the running read, outside of a transaction. */
+  /** The connection of the running read, outside a transaction. */
   #reading: Connection | undefined = undefined;
   #isReadAbandoned = false;
   /** The open transaction has tried to switch foreign keys off (design rules, "Foreign keys that stay on"). */
@@ -71,28 +72,32 @@ export class LocalConnection {
 
   constructor(thread: NodeThread, database: string) {
     sqlite ??= new LocalSqlite(nodeHost(), LIMITS);
-    // The program has chosen to wait for its reads, however long they take.
-    this.#copy = sqlite.open(port => thread.share(database, port), { maxMs: Infinity, ownsConnection: true });
-    this.#compiled = new LocalStatementCache(this.#copy);
+    // No time limit: a synchronous application expects to block until its read finishes.
+    this.#replica = sqlite.open(port => thread.share(database, port), { maxMs: Infinity, ownsConnection: true });
+    this.#compiled = new LocalStatementCache(this.#replica);
   }
 
-  /** Whether there is a copy in this process. */
-  get isHere(): boolean {
-    // The first read takes what the copy has sent.
-    if (!this.#copy.isOpen) this.#copy.read(() => true);
-    return this.#copy.isOpen;
+  /** Whether this process has a replica of the database. */
+  get hasReplica(): boolean {
+    // An empty read processes the replica's pending messages.
+    if (!this.#replica.isOpen) this.#replica.read(() => true);
+    return this.#replica.isOpen;
   }
 
-  /** Must be called when there is a new copy in this process. The thread has it when it answers the next call. */
+  /**
+   * Must be called when this process has a new replica. The channel is ready after the next response from the node's
+   * thread.
+   */
   reopen(): void {
-    this.#copy.reopen();
+    this.#replica.reopen();
   }
 
   // --- Reads ----------------------------------------------------------------------------------------------------
 
   /**
-   * Returns undefined if the leader must run the read: the node is not here, or the read has failed. Then the error that
-   * counts is that of the leader. If a function of the application throws, returns the rows before that with the error.
+   * Returns undefined if the leader must run the read, because there is no local replica or the read failed. The
+   * leader's error is the authoritative one. If a user function throws, returns the rows so far together with the
+   * exception.
    */
   rows(
     sql: string,
@@ -125,10 +130,10 @@ export class LocalConnection {
   #read(sql: string, read: (compiled: LocalStatement) => Found): Found | undefined {
     const compiled = this.#compile(sql);
     if (compiled === undefined) return undefined;
-    const found = this.#copy.read(connection => {
+    const found = this.#replica.read(connection => {
       // A read can run twice.
       this.#thrown = undefined;
-      // After SQLite has started again there is another connection, without the statements.
+      // A restart of SQLite replaces the connection and discards its statements.
       if (connection !== compiled.connection) return undefined;
       if (connection !== this.#complete) this.#prepare(connection);
       this.#reading = connection;
@@ -138,12 +143,12 @@ export class LocalConnection {
         this.#reading = undefined;
       }
     });
-    // Only what a finished read has found is right: the schema may have changed meanwhile.
+    // Cache the column names only after a valid read. An invalidated one may have seen a torn schema.
     if (found !== undefined) Object.assign(compiled, { names: found.names, generation: found.generation });
     return found;
   }
 
-  /** Whether the caller is a user function in a read. Its own reads see the same version. */
+  /** Whether the caller is a user function inside a read. Nested reads see the same version. */
   get isReading(): boolean {
     return this.#reading !== undefined;
   }
@@ -154,13 +159,13 @@ export class LocalConnection {
   }
 
   get #notRead(): typeof INVALIDATED | undefined {
-    return this.#copy.isOpen ? INVALIDATED : undefined;
+    return this.#replica.isOpen ? INVALIDATED : undefined;
   }
 
-  /** Returns the database as a file; undefined if it is too large for the memory of SQLite here, or the node is not here. */
+  /** Returns the database as a file, or undefined if it does not fit in SQLite's heap or there is no local replica. */
   serialize(): Uint8Array | typeof INVALIDATED | undefined {
     try {
-      const bytes = this.#copy.read(connection => {
+      const bytes = this.#replica.read(connection => {
         const { exports: c, heap, out } = connection.sqlite.instance;
         const data = c.sqlite3_serialize(connection.pointer, connection.sqlite.mainSchema, out, 0);
         if (data === 0) return null;
@@ -208,45 +213,45 @@ export class LocalConnection {
   // --- Transactions ---------------------------------------------------------------------------------------------
 
   /**
-   * Begins a transaction on a version that the node holds. The program must have the write lock. Returns false if it cannot
-   * run here.
+   * Begins a transaction on a version that the node has pinned. The application must hold the write lock. Returns false
+   * if the transaction cannot run in this thread.
    */
   begin(held: HeldVersion, counters: ClientCounters): boolean {
-    if (!this.#copy.begin(held)) return false;
+    if (!this.#replica.begin(held)) return false;
     this.#counters = counters;
     this.#hasNewCounters = true;
     return true;
   }
 
-  /** Whether others have written since the transaction began. */
+  /** Whether other clients have written since the transaction began. */
   get hasLostLock(): boolean {
-    return this.#copy.hasLostLock;
+    return this.#replica.hasLostLock;
   }
 
   /** Whether SQLite has a transaction open. It can end one by itself, after an error. */
   get isOpen(): boolean {
     try {
-      return this.#copy.within(connection => !connection.autocommit);
+      return this.#replica.within(connection => !connection.autocommit);
     } catch {
-      // SQLite has to start again.
+      // The SQLite instance is broken and must restart.
       return false;
     }
   }
 
-  /** Runs a statement in the transaction. Throws SqlFailure, or what a function of the application has thrown. */
+  /** Runs a statement in the transaction. Throws SqlFailure, or the exception of a user function. */
   run(sql: string, values: readonly SqlValue[]): Changes {
     return this.#within(connection =>
       this.#with(connection, sql, compiled => runToEnd(compiled, values, this.wantsKeysOff)),
     );
   }
 
-  /** Runs a statement that ends a transaction or a savepoint. Rows that the program still reads are read before. */
+  /** Runs a statement that ends a transaction or a savepoint. Buffers the remaining rows of open cursors first. */
   runEnd(sql: string): Changes {
     for (const cursor of this.#cursors) cursor.readAhead();
     return this.run(sql, []);
   }
 
-  /** As `run`, for a statement that returns rows. */
+  /** Like `run`, for a statement that returns rows. */
   rowsWithin(sql: string, values: readonly SqlValue[], bigints: boolean, limit: number): Rows {
     return this.#within(connection =>
       this.#with(connection, sql, compiled => {
@@ -265,13 +270,13 @@ export class LocalConnection {
     return cursor;
   }
 
-  /** Ends the transaction. Returns what it has written, if SQLite has committed it, and the counters. */
+  /** Ends the transaction. Returns the counters, and the changed pages if SQLite has committed. */
   end(): { readonly written: WrittenPages | undefined; readonly counters: ClientCounters } {
     const before = this.#counters.totalChanges;
     this.wantsKeysOff = false;
     // After an error that has ended the transaction, cursors are still open. They would keep its version pinned.
     for (const cursor of this.#cursors) cursor.readAhead();
-    const { written, counters } = this.#copy.end();
+    const { written, counters } = this.#replica.end();
     if (counters !== undefined && !this.#hasNewCounters) this.#counters = counters;
     return { written, counters: { ...this.#counters, totalChanges: this.#counters.totalChanges - before } };
   }
@@ -280,7 +285,7 @@ export class LocalConnection {
     this.#thrown = undefined;
     this.#depth++;
     try {
-      return this.#copy.within(connection => {
+      return this.#replica.within(connection => {
         if (connection !== this.#complete) this.#prepare(connection);
         if (this.#hasNewCounters) {
           connection.continueCounting(this.#counters);
@@ -318,14 +323,15 @@ export class LocalConnection {
     const known = this.#compiled.get(sql);
     if (known !== undefined) return work(known);
     const compiled = newStatement(connection, sql);
-    // If the schema changes, SQLite compiles a statement again while it runs. Then it may not make settings.
+    // Do not cache a PRAGMA. SQLite may recompile a cached statement while it runs, when changing settings is not
+    // allowed.
     if (scanSql(sql).statements[0]?.kind === 'pragma') return once(compiled, work);
     this.#compiled.set(sql, compiled);
     return work(compiled);
   }
 
   close(): void {
-    this.#copy.close();
+    this.#replica.close();
   }
 }
 
@@ -335,7 +341,7 @@ function newStatement(connection: Connection, sql: string): LocalStatement {
   return { connection, statement: statement as Statement, names: [], generation: -1 };
 }
 
-/** Runs work with a statement that is not cached. */
+/** Runs `work` with an uncached statement, then finalizes the statement. */
 function once<T>(compiled: LocalStatement, work: (compiled: LocalStatement) => T): T {
   try {
     return work(compiled);

@@ -1,4 +1,7 @@
-/** Reads outside of transactions, on the replica in this process. It can be missing or behind, and commits can invalidate a read. */
+/**
+ * Runs reads outside transactions on the local replica. The replica may be missing or behind, and concurrent commits
+ * can invalidate a read.
+ */
 
 import { INVALIDATED, type LocalConnection } from './local-connection.ts';
 import type { Handle } from './handle.ts';
@@ -18,39 +21,45 @@ export class LocalReads {
     this.#local = local;
   }
 
-  /** Reads in this thread. Returns undefined if the leader must run the read. `mustBeHere`: it cannot. */
-  read<T>(read: () => T | typeof INVALIDATED | undefined, mustBeHere: boolean): T | undefined {
+  /**
+   * Reads in this thread. Returns undefined if the leader must run the read. `mustBeLocal` means that the leader
+   * cannot.
+   */
+  read<T>(read: () => T | typeof INVALIDATED | undefined, mustBeLocal: boolean): T | undefined {
     if (this.#handle.transaction !== 'none') return undefined;
     if (this.#local.isReading) return unlessInvalidated(read());
-    if (mustBeHere && (this.#handle.isBehind || !this.#local.isHere)) this.#getCopy();
-    if (this.#handle.isBehind && !mustBeHere) return undefined;
+    if (mustBeLocal && (this.#handle.isBehind || !this.#local.hasReplica)) this.#ensureReplica();
+    if (this.#handle.isBehind && !mustBeLocal) return undefined;
     let found = read();
-    // The copy may have come since the last read.
-    if (found === undefined && !this.#handle.isBehind && !this.#local.isHere) {
-      this.#getCopy();
+    // A replica may have become available since the last read.
+    if (found === undefined && !this.#handle.isBehind && !this.#local.hasReplica) {
+      this.#ensureReplica();
       found = read();
     }
     if (found === undefined) return undefined;
     if (found !== INVALIDATED && !this.#handle.isBehind) return found;
-    return mustBeHere ? this.withoutWriters(read) : undefined;
+    return mustBeLocal ? this.withoutWriters(read) : undefined;
   }
 
-  /** Makes sure that this thread can read, if there can be a copy in this process. */
-  #getCopy(): void {
+  /** Connects this thread to a replica, if this process can have one. */
+  #ensureReplica(): void {
     this.#handle.call('copy');
-    if (this.#local.isHere) return;
+    if (this.#local.hasReplica) return;
     this.#local.reopen();
-    // An answer of the thread shows that it has got the new channel.
+    // A response proves that the node's thread has received the new channel.
     this.#handle.call('copy');
   }
 
-  /** The leader cannot run each read, and commits overtake long ones here. So other writers wait for this one. */
+  /**
+   * Runs a read while other writers wait. This is for reads that the leader cannot run and that commits could
+   * invalidate.
+   */
   withoutWriters<T>(read: () => T | typeof INVALIDATED | undefined): T | undefined {
     if (this.#handle.transaction !== 'none') return undefined;
     if (this.#local.isReading) return unlessInvalidated(read());
     this.#handle.call('hold');
     try {
-      // Commits that were on their way may still come.
+      // Commits that were already in flight can still invalidate the read.
       for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
         const found = this.#handle.isBehind ? INVALIDATED : read();
         if (found !== INVALIDATED) return found;

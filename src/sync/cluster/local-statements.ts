@@ -1,4 +1,4 @@
-/** Statements that SQLite has compiled in the thread of the program, and what comes of their runs. */
+/** Runs compiled statements in the application's thread and reads their results. */
 
 import { countersOf, finalize, runStatement } from '../../engine/local.ts';
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
@@ -9,7 +9,7 @@ import { bindValue, columnValue } from '../plain/values.ts';
 export interface LocalStatement {
   readonly connection: Connection;
   readonly statement: Statement;
-  /** The columns, and when SQLite has compiled them. */
+  /** The column names, which are valid until SQLite recompiles the statement and its generation changes. */
   names: readonly string[];
   generation: number;
 }
@@ -35,7 +35,10 @@ function rowOf({ statement, connection }: LocalStatement, length: number, bigint
   return row;
 }
 
-/** Returns up to `limit` rows. With `mayStop`, an error ends them. Throws SqliteError. */
+/**
+ * Returns up to `limit` rows. After an error, returns the rows so far if `mayStop()` is true, and throws SqliteError
+ * otherwise.
+ */
 export function readRows(
   compiled: LocalStatement,
   values: readonly SqlValue[],
@@ -62,7 +65,9 @@ export function readRows(
   }
 }
 
-/** Runs a statement to its end, without its rows. `keepsChildren`: see `StatementRules`. Throws SqliteError. */
+/**
+ * Runs a statement to completion and discards its rows. For `keepsChildren`, see `StatementRules`. Throws SqliteError.
+ */
 export function runToEnd(compiled: LocalStatement, values: readonly SqlValue[], keepsChildren = false): Changes {
   const { statement, connection } = compiled;
   const before = countersOf(connection);
@@ -87,14 +92,14 @@ export function runToEnd(compiled: LocalStatement, values: readonly SqlValue[], 
   return changesOf(connection, before.totalChanges);
 }
 
-/** `before`: the number of rows that the connection had changed before a statement. */
+/** `before` is the connection's `total_changes()` before the statement. */
 export function changesOf(connection: Connection, before: number): Changes {
   const latestChanges = connection.changes;
   const changes = connection.totalChanges === before ? 0 : latestChanges;
   return { changes, latestChanges, lastInsertRowid: connection.lastInsertId };
 }
 
-/** Rows of an open transaction that are taken one by one. The statement is its own. */
+/** Iterates over a result inside an open transaction. The cursor owns its statement. */
 export class LocalCursor implements Cursor {
   names: readonly string[] = [];
   readonly #compiled: LocalStatement;

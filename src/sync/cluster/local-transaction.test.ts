@@ -13,7 +13,7 @@ test('a BEGIN that fails leaves no transaction at the leader', () => {
   };
   // The leader has begun it before the error.
   const handle = { call, transaction: 'leader' } as unknown as Handle;
-  const transaction = new LocalTransaction(handle, { isHere: true } as unknown as LocalConnection);
+  const transaction = new LocalTransaction(handle, { hasReplica: true } as unknown as LocalConnection);
   assert.throws(() => transaction.begin(), /the copy was lost/);
   assert.deepEqual(calls, [['begin'], ['run', 'ROLLBACK', []]]);
 });
@@ -26,7 +26,7 @@ test('a COMMIT that notices the loss of the lock ends the transaction', () => {
   };
   const handle = { call, transaction: 'leader', works: () => {} } as unknown as Handle;
   const local = {
-    isHere: true,
+    hasReplica: true,
     hasLostLock: false,
     isOpen: true,
     begin: () => true,

@@ -1,7 +1,7 @@
 /**
- * Runs transactions in the application's thread. BEGIN takes the write lock at the leader and pins the newest version of the
- * local replica. COMMIT ships the changed pages. So a transaction takes two round trips, however many statements it has
- * (design rules, "Transactions in the program's thread").
+ * Runs transactions in the application's thread. BEGIN takes the write lock at the leader and pins the newest version
+ * of the local replica. COMMIT ships the changed pages. So a transaction takes two round trips, however many statements
+ * it has (design rules, "Transactions in the application's thread").
  */
 
 import type { StatementText } from '../../lib/sql/statements.ts';
@@ -11,7 +11,7 @@ import type { LocalConnection } from './local-connection.ts';
 import type { Handle } from './handle.ts';
 import { Savepoints } from './savepoints.ts';
 
-/** The transaction has the lock at its leader, and must run there. */
+/** The transaction holds the write lock, but must run at the leader. */
 export const AT_LEADER: unique symbol = Symbol('at the leader');
 
 export class LocalTransaction {
@@ -38,7 +38,7 @@ export class LocalTransaction {
   }
 
   #begin(): boolean {
-    if (!this.#local.isHere) {
+    if (!this.#local.hasReplica) {
       // A secondary process starts its mirror now.
       this.#handle.call('copy');
       this.#local.reopen();
@@ -69,7 +69,7 @@ export class LocalTransaction {
     try {
       result = this.#work(() => this.#local.runEnd(sql));
     } catch (error) {
-      // The statement itself may be the first to notice it.
+      // This statement may be the first to notice that the lock was lost.
       if (this.#local.hasLostLock) return this.#afterLoss(sql, text);
       throw error;
     }
@@ -112,7 +112,10 @@ export class LocalTransaction {
     }
   }
 
-  /** Others have written, so the transaction can only end. Applications roll back to their savepoints first. */
+  /**
+   * Handles transaction control after the lock was lost. The transaction can only end, but ROLLBACK TO succeeds,
+   * because applications send it before ROLLBACK.
+   */
   #afterLoss(sql: string, text: StatementText): Changes {
     const isCommit = this.#savepoints.isEnd(sql, text);
     if (isCommit || text.kind === 'rollback') this.#end();
@@ -122,7 +125,7 @@ export class LocalTransaction {
     return { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
   }
 
-  /** SQLite has ended the transaction, or never will. */
+  /** Ships the pages if SQLite has committed. Otherwise rolls back at the leader. */
   #end(): void {
     // A user function has ended its own transaction. The statement that called it still needs the lock.
     if (this.#isAlone) return;

@@ -1,4 +1,4 @@
-/** The messages between a program and the thread of its node. The program waits for each answer. */
+/** The messages between the application and the node's thread. The application blocks until each response arrives. */
 
 import type { MessagePort } from 'node:worker_threads';
 import type { ShippedPages, OwnTransaction } from '../../client/internal.ts';
@@ -7,15 +7,15 @@ import type { Changes, SqlValue } from '../connection.ts';
 import type { Expiry } from '../lock-signal.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
-/** Positions in shared memory. */
+/** Indexes into the shared `signs` array. The first slot counts responses. */
 export const ANSWERS = 0;
-/** Grows while the thread lives. */
+/** Incremented periodically while the node's thread is alive. */
 export const PULSE = 1;
-/** 1: the thread has ended. */
+/** Set to 1 when the node's thread has exited. */
 export const ENDED = 2;
-/** Grows when a statement of a transaction begins or ends in the program's thread. Odd: one is running. */
+/** Incremented before and after each statement of a local transaction, so it is odd while a statement runs. */
 export const WORK = 3;
-/** The id of the database whose statement that was. */
+/** The handle id of the statement that last changed `WORK`. */
 export const WORKER = 4;
 
 export interface Start {
@@ -27,7 +27,7 @@ export interface Start {
 
 export interface Opening {
   readonly database: string;
-  /** How long a statement waits for a lock. For a leader, it waits 5 s at least. */
+  /** How long a statement waits for a lock. It waits at least 5 s for a leader. */
   readonly timeoutMs: number;
   readonly isReadOnly: boolean;
 }
@@ -52,7 +52,7 @@ export interface Batch {
   readonly isLast: boolean;
 }
 
-/** What a program can ask for, and the answers. `id`: of the opened database. */
+/** The requests that the application can send, and their results. `id` identifies an open handle. */
 export interface Calls {
   start(): void;
   open(opening: Opening): number;
@@ -64,28 +64,28 @@ export interface Calls {
   more(id: number, cursor: number): Batch;
   stop(id: number, cursor: number): void;
   script(id: number, sql: string): void;
-  /** Gets a copy of the database, so that functions of the program can be used in it. */
+  /** Makes a replica available in this process, so that statements can call user functions. */
   copy(id: number): void;
-  /** From now on statements wait for locks so long. */
+  /** Sets how long statements wait for locks. */
   wait(id: number, timeoutMs: number): void;
   /**
-   * Gets the write lock for a transaction, and lets the program run it. Undefined: it is open at the leader, which must run
-   * its statements.
+   * Takes the write lock for a transaction in the application's thread. Returns undefined if the transaction is open
+   * but the leader must run its statements.
    */
   begin(id: number): Begun | undefined;
-  /** Ends a transaction that the program has run. */
-  commit(id: number, brought: ShippedPages): void;
+  /** Commits a transaction that ran in the application's thread. */
+  commit(id: number, shipped: ShippedPages): void;
   rollBack(id: number, counters: Omit<ShippedPages, 'size' | 'pages'>): void;
-  /** Keeps other writers out until `resume`, and waits until the node here has all that was written. */
+  /** Blocks other writers until `resume`, and waits until the local replica has caught up. */
   hold(id: number): void;
   resume(id: number): void;
-  /** Waits until no other instance of the program has the lock. */
+  /** Acquires a distributed lock. */
   lock(id: number, name: string, expiry: Expiry): void;
   unlock(id: number, name: string): void;
-  /** Returns the file of a database, without what an open transaction has changed. */
+  /** Returns a database as a SQLite file, without uncommitted changes. */
   file(id: number, database: string): Uint8Array;
   close(id: number): void;
-  /** Stops the node: it hands over its lead first. */
+  /** Transfers leadership, then stops the node. */
   end(): void;
 }
 
@@ -95,14 +95,14 @@ export interface Request {
   readonly values: readonly unknown[];
 }
 
-/** The program wants to read a database by itself. Has no answer. */
+/** Gives the application's thread direct read access to a database. It has no response. */
 export interface Share {
   readonly kind: 'share';
   readonly database: string;
   readonly port: MessagePort;
 }
 
-/** The program has returned to its event loop for the first time. Has no answer. */
+/** The application has returned to its event loop for the first time. This message has no response. */
 export interface Started {
   readonly kind: 'started';
 }
@@ -116,7 +116,7 @@ export interface Failed {
   readonly isWithoutLeader: boolean;
 }
 
-/** Something that the program prints while it waits. */
+/** A message that the application's thread prints while it is blocked. */
 export interface Notice {
   readonly notice: string;
 }
@@ -126,7 +126,7 @@ export interface Answer {
   readonly failed: Failed | undefined;
   /** Whether the database of the call is in a transaction. */
   readonly inTransaction: boolean;
-  /** The node here may lack something that the program has written, so the leader must run its reads. */
+  /** The local replica may be missing writes of the application, so the leader must run its reads. */
   readonly isBehind: boolean;
   /** The leader runs C dqlite or a version before 0.3.0, so statements cannot run on the application's replica. */
   readonly isLeaderOld: boolean;

@@ -7,9 +7,9 @@ import { ANSWERS, ENDED, PULSE, WORK, WORKER, type Answer, type Calls, type Noti
 import type { ThreadNodeOptions } from './options.ts';
 
 const STEP_MS = 1000;
-/** The node never computes for so long at a stretch. */
+/** A healthy node never blocks its thread for this long. */
 const SILENCE_MS = 60_000;
-/** The process ends then, and the other members go on without its node. */
+/** How long an exiting process waits for its node to stop. After that, the other members continue without it. */
 const END_MS = 10_000;
 
 /** Throws SqlFailure if the call has failed. */
@@ -22,10 +22,10 @@ export class NodeThread {
   readonly #signs = new Int32Array(new SharedArrayBuffer(20));
   readonly #answers: MessagePort;
   readonly #thread: Thread;
-  /** For each database that was opened: see `Handle.isBehind`. */
+  /** Whether each opened database is behind. See `Handle.isBehind`. */
   readonly behind: Map<string, boolean> = new Map();
 
-  /** Starts the node, and waits until it serves. Throws SqlFailure. */
+  /** Starts the node and blocks until it is ready. Throws SqlFailure. */
   constructor(options: ThreadNodeOptions) {
     const { port1, port2 } = new MessageChannel();
     this.#answers = port1;
@@ -42,23 +42,23 @@ export class NodeThread {
     return this.#wait();
   }
 
-  /** Lets this thread read a database by itself, through this port. */
+  /** Gives this thread direct read access to a database through `port`. */
   share(database: string, port: object): void {
     this.#thread.post({ kind: 'share', database, port }, [port as ArrayBuffer]);
   }
 
-  /** Must be called when others may wait for the program: from then on, calls wait for `timeout` at most. */
+  /** Must be called when the application has started up. From then on, calls wait for at most `timeout`. */
   started(): void {
     this.#thread.post({ kind: 'started' });
   }
 
-  /** To be called before and after each statement that runs in this thread while the program has the write lock. */
+  /** Must be called before and after each statement that runs in this thread under the write lock. */
   works(id: number): void {
     Atomics.store(this.#signs, WORKER, id);
     Atomics.add(this.#signs, WORK, 1);
   }
 
-  /** Stops the node, which hands over its lead. */
+  /** Transfers leadership, then stops the node. */
   end(): void {
     if (Atomics.load(this.#signs, ENDED) === 1) return;
     this.#thread.post({ kind: 'call', method: 'end', values: [] });
@@ -68,7 +68,10 @@ export class NodeThread {
     }
   }
 
-  /** This thread's event loop stands still meanwhile, so it would not hear of the end of the other thread. */
+  /**
+   * Blocks until the response arrives. Watches the other thread's pulse, because a blocked event loop gets no exit
+   * event.
+   */
   #wait(): Answer {
     let pulse = 0;
     let silentMs = 0;
@@ -78,7 +81,7 @@ export class NodeThread {
       if (received !== undefined) {
         const message = received.message as Answer | Notice;
         if (!('notice' in message)) return message;
-        // The other thread cannot print while this one stands still.
+        // A worker's output goes through this thread, so it cannot print while this thread is blocked.
         console.error(message.notice);
         continue;
       }

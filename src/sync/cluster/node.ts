@@ -1,4 +1,4 @@
-/** The node of this thread's program. It starts with the first database that is opened. */
+/** The node that this thread embeds. It starts when the first database is opened. */
 
 import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
@@ -8,8 +8,8 @@ import { completed, directoryOf, importCommandOf, type ThreadNodeOptions } from 
 let running: { readonly options: ThreadNodeOptions; readonly thread: NodeThread } | undefined;
 
 /**
- * Runs work after all handlers of 'exit', also those that the program adds later: they may still write. Node has no event
- * for that.
+ * Runs `work` after all 'exit' handlers, including those added later, because they may still write. Node.js has no
+ * event for this.
  */
 function afterExitHandlers(work: () => void): void {
   const emit = process.emit.bind(process) as (...event: unknown[]) => boolean;
@@ -23,27 +23,30 @@ function afterExitHandlers(work: () => void): void {
   Object.assign(process, { emit: emitAndEnd });
 }
 
-/** Returns the options of the node, which must run. */
-export const ownNode = (): ThreadNodeOptions => running!.options;
+/** Returns the options of the running node. */
+export const runningNodeOptions = (): ThreadNodeOptions => running!.options;
 
-/** Whether a node runs, or has run, with these options. Starts none. */
+/** Whether a node is running, or has run, with these options. Does not start one. */
 export const mayHaveData = (given: Partial<ThreadNodeOptions>): boolean =>
   running !== undefined ||
   (Boolean(given.address ?? process.env['DQLITE_ADDRESS']) && existsSync(directoryOf(given, process.env)));
 
-/** Returns the command that loads a file into a database of the node, whether the program runs or not. */
+/** Returns the command that imports a file into a database. It works whether or not the application is running. */
 export const importCommand = (database: string, file: string): string =>
   importCommandOf(running!.options, database, file);
 
-/** Throws SqlFailure if the node does not start, TypeError for options that contradict those it runs with. */
+/**
+ * Throws SqlFailure if the node does not start, and TypeError if the options conflict with those of the running node.
+ */
 export function nodeThread(given: Partial<ThreadNodeOptions>): NodeThread {
   if (running === undefined) {
     const options = completed(given, process.env);
     const thread = new NodeThread(options);
     running = { options, thread };
-    // Until a program first returns to its event loop, nobody waits for it. The first turn may already bring a request.
+    // Startup may block for long, because no requests are waiting yet. The first turn of the event loop can already
+    // bring one.
     process.nextTick(() => thread.started());
-    // So that another node takes over before this one stops, and clients see no error.
+    // Transfer leadership before exiting, so that clients see no error.
     afterExitHandlers(() => thread.end());
     return thread;
   }

@@ -1,4 +1,4 @@
-/** The database in which the synchronous driver notes what all instances of a program must know. */
+/** The internal database in which the synchronous driver stores state that all application instances share. */
 
 import type { SqlValue } from '../connection.ts';
 import { ClusterConnection, type ClusterOpening } from './connection.ts';
@@ -15,14 +15,14 @@ export class Notes {
   readonly #connection: ClusterConnection;
 
   constructor(options: ClusterOpening) {
-    const own = {
+    const overrides = {
       database: NAME,
       reads: 'leader',
       isReadOnly: false,
       mustExist: false,
       timeoutMs: TIMEOUT_MS,
     } as const;
-    this.#connection = new ClusterConnection(NAME, { ...options, ...own });
+    this.#connection = new ClusterConnection(NAME, { ...options, ...overrides });
     this.#connection.exec(CREATE);
   }
 
@@ -37,5 +37,5 @@ export class Notes {
 
 let notes: Notes | undefined;
 
-/** Opens the database at the first call. */
+/** Opens the database on the first call. */
 export const notesOf = (options: ClusterOpening): Notes => (notes ??= new Notes(options));

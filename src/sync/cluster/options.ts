@@ -1,10 +1,10 @@
-/** Where the options of the node come from: those of the first database that is opened, and the environment. */
+/** Builds the node's options from the environment and from the options of the first database that is opened. */
 
 import { OPTION_NAMES, type NodeOptions } from '../../node/options.ts';
 import { addressList, decisive, optional, type Environment } from '../../lib/environment.ts';
 import { dataDirectoryOf } from './environment.ts';
 
-/** The options of the node that another thread can get. */
+/** The node options that can be sent to another thread. */
 export type ThreadNodeOptions = Omit<NodeOptions, 'server' | 'dial' | 'host' | 'logger' | 'onFailure' | 'thread'>;
 
 /** The options of `Node.start`, except callbacks. Omitted options are read from the environment. */
@@ -22,7 +22,7 @@ export interface ClusterOptions extends Partial<ThreadNodeOptions> {
 }
 
 const DIRECTORY = 'dqlite-data';
-/** Options that other threads cannot get, with the reason. */
+/** Options that cannot be sent to another thread, each with the reason. */
 const REFUSED: Readonly<Record<string, string>> = {
   server:
     "the HTTPS server runs on the application's thread, which blocks while waiting for the node, so the node would receive nothing",
@@ -34,15 +34,15 @@ const REFUSED: Readonly<Record<string, string>> = {
 };
 
 /**
- * Returns the options of the node, if the application gives any. Like the original drivers, this ignores unknown options:
- * libraries pass their whole configuration. Throws TypeError.
+ * Returns the node options, if the application passed any. Like the original drivers, this ignores unknown options,
+ * because libraries pass their whole configuration. Throws TypeError.
  */
 export function nodeOptionsOf(options: ClusterOptions): Partial<ThreadNodeOptions> {
   for (const name of Object.keys(options)) {
     if (Object.hasOwn(REFUSED, name)) {
       throw new TypeError(`the synchronous driver does not support the option ${name}: ${REFUSED[name]}`);
     }
-    // With the default instead of a misspelled option, the application might get an empty database.
+    // Ignoring a misspelled option could silently open an empty database.
     const meant = NAMES.includes(name) ? undefined : NAMES.find(known => isMisspelling(name, known));
     if (meant !== undefined) throw new TypeError(`unknown option "${name}": did you mean ${meant}?`);
   }
@@ -56,7 +56,7 @@ export function nodeOptionsOf(options: ClusterOptions): Partial<ThreadNodeOption
 
 const NAMES = ['database', 'reads', ...OPTION_NAMES.filter(name => !Object.hasOwn(REFUSED, name))];
 
-/** Whether two names have the same letters, but for case, order and one letter more or less. */
+/** Whether two names have the same letters, ignoring case, order, and one extra or missing letter. */
 function isMisspelling(name: string, known: string): boolean {
   if (name === 'dir') return known === 'directory';
   const [shorter, longer] = [name, known].map(one => one.toLowerCase()).toSorted((a, b) => a.length - b.length);
@@ -69,7 +69,7 @@ function isMisspelling(name: string, known: string): boolean {
   );
 }
 
-/** Returns where reads outside of transactions run. Throws TypeError. */
+/** Returns where reads outside transactions run. Throws TypeError. */
 export function readsOf({ reads }: ClusterOptions, env: Environment): 'local' | 'leader' {
   const chosen = reads ?? optional(env, 'DQLITE_READS') ?? 'local';
   if (chosen === 'local' || chosen === 'leader') return chosen;
@@ -80,7 +80,7 @@ export function readsOf({ reads }: ClusterOptions, env: Environment): 'local' | 
 export const directoryOf = (given: Partial<ThreadNodeOptions>, env: Environment): string =>
   given.directory ?? dataDirectoryOf(env) ?? DIRECTORY;
 
-/** Adds what the environment has. Throws TypeError if there is no address. */
+/** Fills in omitted options from the environment. Throws TypeError if there is no address. */
 export function completed(given: Partial<ThreadNodeOptions>, env: Environment): ThreadNodeOptions {
   const address = given.address ?? decisive(env, 'DQLITE_ADDRESS');
   if (address === undefined) {
@@ -103,7 +103,7 @@ export function completed(given: Partial<ThreadNodeOptions>, env: Environment): 
   return options;
 }
 
-/** The secret itself is not shown: the command takes it from the environment too. */
+/** The secret is omitted, because the command also reads it from the environment. */
 export function importCommandOf(options: ThreadNodeOptions, database: string, file: string): string {
   const { address, directory, join = [address], secretFile } = options;
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];

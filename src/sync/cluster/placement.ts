@@ -10,8 +10,8 @@ import { SqlFailure } from '../connection.ts';
 import { wordsOf } from './words.ts';
 
 /**
- * `local`, `leader`: the other connection could return a wrong result without an error. `rather local`: the leader may
- * lack something, but then it fails without an effect.
+ * `local` and `leader` are mandatory: the other connection could silently return a wrong result. `rather local` is a
+ * preference: the leader may be missing a definition, but then the statement fails without any effect.
  */
 export type Place = 'any' | 'rather local' | 'local' | 'leader';
 
@@ -30,11 +30,14 @@ const SHADOWS = Object.values(COPYABLE_MODULES).flat();
 interface Creation {
   readonly type: string;
   readonly name: string;
-  /** Whether the statement itself says so. An index or trigger on a temporary table is temporary too. */
+  /**
+   * Whether the statement explicitly creates a temporary object. An index or trigger on a temporary table is temporary
+   * too.
+   */
   readonly isTemporary: boolean;
 }
 
-/** Returns the object that a CREATE statement makes. */
+/** Returns the object that a CREATE statement creates. */
 function creationOf(words: readonly string[]): Creation | undefined {
   if (words[0] !== 'create') return undefined;
   let isTemporary = words[1] === 'temp' || words[1] === 'temporary';
@@ -48,14 +51,14 @@ function creationOf(words: readonly string[]): Creation | undefined {
   return { type, name: words[next] ?? '', isTemporary };
 }
 
-/** Most statements fail this test, which saves splitting them into words. */
+/** A cheap filter that avoids tokenizing most statements. */
 const mayCreateTemporary = (sql: string): boolean => /temp/i.test(sql) && /create/i.test(sql);
 
 /** Whether a statement creates a temporary table, view or trigger. */
 export const createsTemporary = (sql: string): boolean =>
   mayCreateTemporary(sql) && creationOf(wordsOf(sql))?.isTemporary === true;
 
-/** A prepared statement is split into words only once. */
+/** Caches the tokens, so that a prepared statement is tokenized only once. */
 const wordsByStatement = new WeakMap<StatementText, readonly string[]>();
 
 export class Placement {
@@ -65,13 +68,16 @@ export class Placement {
   readonly #temporary = new Set<string>();
   #hasTemporaryTrigger = false;
   readonly #defined = new Set<string>();
-  /** Defined names that SQLite has built in too. The leader would use its own version, also in triggers and indexes. */
+  /**
+   * User functions that override built-in ones. The leader would use the built-in version, even in triggers and
+   * indexes.
+   */
   readonly #overridden = new Set<string>();
   readonly #schema: () => readonly string[];
   /** Whether an index, trigger, view or table of these definitions calls an overridden function. */
   #searched: { readonly definitions: readonly string[]; readonly isFound: boolean } | undefined = undefined;
 
-  /** `schema` returns the definitions of the database: the same array for as long as they are unchanged. */
+  /** `schema` returns the SQL of the database's objects. It must return the same array until they change. */
   constructor(schema: () => readonly string[]) {
     this.#schema = schema;
   }
@@ -94,7 +100,7 @@ export class Placement {
     return table === undefined ? NOT_DEFINED.test(error.message) : this.#defined.has(table.toLowerCase());
   }
 
-  /** Whether the leader can run these statements as one request, without a decision for each of them. */
+  /** Whether the leader can run these statements as one request, without routing each of them. */
   allowsBatch(sql: string): boolean {
     return this.home === undefined && !this.hasDefinitions && !mayCreateTemporary(sql);
   }
@@ -151,7 +157,7 @@ export class Placement {
     if (!created.isTemporary && !isOnTemporary) return;
     this.home ??= where;
     this.#temporary.add(created.name);
-    // A virtual table keeps its content in further tables.
+    // A virtual table stores its content in shadow tables.
     if (words[1] === 'virtual') for (const suffix of SHADOWS) this.#temporary.add(`${created.name}_${suffix}`);
     this.#hasTemporaryTrigger ||= created.type === 'trigger';
   }

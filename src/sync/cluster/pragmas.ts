@@ -1,4 +1,4 @@
-/** Runs the PRAGMA statements of a database in the cluster. Some concern the driver, and some both of its connections. */
+/** Runs PRAGMA statements. The driver answers some itself, and applies others to both SQLite connections. */
 
 import { SQLITE_IOERR_WRITE } from '../../lib/sqlite-codes.ts';
 import { SqlFailure, type Rows } from '../connection.ts';
@@ -10,20 +10,20 @@ import { readOnly } from './refusals.ts';
 import type { SchemaCopy } from './schema-copy.ts';
 import { changesConnection, isOn, withLatest, type Settings } from './settings.ts';
 
-/** How one call of a statement produces its result, wherever it runs. */
+/** The ways to produce the result of one statement, depending on where it runs. */
 export interface Execution<T> {
   readonly local: () => T;
   readonly atLeader: () => T;
-  /** The driver has the answer itself. */
+  /** Converts rows that the driver has produced itself. */
   readonly answer: (rows: Rows) => T;
 }
 
 export const NO_ROWS: Rows = { names: [], rows: [] };
 
-/** Makes the first change to a database. SQLite creates the file when it is opened, so others can read it from then on. */
+/** Creates a database by writing to it. This matches SQLite, where a file exists as soon as it is opened. */
 export const CREATE = 'BEGIN IMMEDIATE; CREATE TABLE first (a); DROP TABLE first; COMMIT';
 const IS_NEW = 'SELECT schema_version = 2 AND NOT EXISTS (SELECT 1 FROM main.sqlite_schema) FROM pragma_schema_version';
-/** Applications recognize a new database by a 0 in these. */
+/** Applications detect a new database by checking that these PRAGMAs return 0. */
 const SIZES: ReadonlySet<string> = new Set(['schema_version', 'page_count', 'freelist_count']);
 
 interface Parts {
@@ -36,7 +36,9 @@ interface Parts {
 
 export class Pragmas {
   readonly #parts: Parts;
-  /** Settings made in a local transaction, during which the leader runs no statements. They outlast it even if it fails. */
+  /**
+   * Settings from a local transaction that the leader has not received yet. They persist even if the transaction fails.
+   */
   #unsent: string[] = [];
   #isUsed = false;
 
@@ -93,7 +95,7 @@ export class Pragmas {
     }
   }
 
-  /** Whether the database is as `CREATE` has left it. */
+  /** Whether the database is unchanged since `CREATE`. */
   get #isNew(): boolean {
     if (this.#isUsed) return false;
     const { handle, transaction } = this.#parts;
@@ -103,7 +105,7 @@ export class Pragmas {
     return !this.#isUsed;
   }
 
-  /** After the first table, which `CREATE` has made, only VACUUM can switch `auto_vacuum` on. */
+  /** `CREATE` has already created a table, so only VACUUM can enable `auto_vacuum`. */
   #vacuum(): void {
     const { handle } = this.#parts;
     try {

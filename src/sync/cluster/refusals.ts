@@ -1,4 +1,4 @@
-/** Errors of databases of the cluster that SQLite does not have, or says otherwise. */
+/** Errors that are specific to replicated databases. */
 
 import { SQLITE_BUSY, SQLITE_ERROR, SQLITE_READONLY } from '../../lib/sqlite-codes.ts';
 import { SqlFailure, sqliteFailure } from '../connection.ts';
@@ -10,13 +10,13 @@ const LEADER_TRANSACTION = 'this transaction is readonly or CONCURRENT, or the t
 /** Why a statement cannot run in the application's thread. */
 const reasonOf = (hasReplica: boolean): string => (hasReplica ? LEADER_TRANSACTION : NO_REPLICA);
 
-/** Adds why the leader ran a statement that needs a function of the application. */
+/** Adds the reason why a statement that needs a user function ran at the leader. */
 export function explained({ message, code, sqliteCode, committed }: SqlFailure, hasReplica: boolean): SqlFailure {
   const reason = `the leader ran this statement, because ${reasonOf(hasReplica)}`;
   return new SqlFailure(`${message}: ${reason}`, code, sqliteCode, { committed });
 }
 
-/** For a statement to which the leader would give a wrong answer. */
+/** The error for a statement that would return a wrong result at the leader. */
 export const onlyLocal = (hasReplica: boolean): SqlFailure =>
   sqliteFailure(
     SQLITE_ERROR,
@@ -29,7 +29,7 @@ const OLD_LEADER =
   'user-defined functions, serialize() and backup() are not supported while the leader runs C dqlite or ' +
   'dqlite-node before 0.3.0. Transfer leadership to a node of this version: dqlite-node cluster transfer';
 
-/** For a statement that needs what only this process has, such as temporary tables. */
+/** The error for a statement that needs local state, such as temporary tables, while the replica is behind. */
 export const behind = (isLeaderOld: boolean): SqlFailure =>
   isLeaderOld
     ? sqliteFailure(SQLITE_ERROR, OLD_LEADER)
@@ -37,7 +37,7 @@ export const behind = (isLeaderOld: boolean): SqlFailure =>
         "this process's copy of the database is behind, possibly because the process that runs the node is stalled: try again",
       );
 
-/** The error of a script whose earlier statements are committed must not claim that nothing was. */
+/** If earlier statements of a script have committed, its error must not claim that nothing was committed. */
 export function afterCommit(error: unknown): unknown {
   if (!(error instanceof SqlFailure) || error.committed !== false) return error;
   return new SqlFailure(error.message, error.code, error.sqliteCode, { committed: 'unknown' });

@@ -16,7 +16,7 @@ export type TransactionPlace = 'none' | 'local' | 'leader';
 export type Step = 'replica' | 'replica only' | 'locked replica' | 'transaction' | 'autocommit' | 'leader';
 
 export interface Routed {
-  /** It only reads, the caller wants its rows, and it does not use `changes()` or `last_insert_rowid()`. */
+  /** The statement only reads, the caller wants its rows, and it does not use `changes()` or `last_insert_rowid()`. */
   readonly isQuery: boolean;
   readonly isDrop: boolean;
   readonly place: Place;

@@ -1,6 +1,6 @@
 /**
- * An empty copy of the database's tables in this thread. Statements are compiled on it, so that errors, columns and
- * parameters are known at once, also for tables that the open transaction has just created.
+ * An in-memory database with the same schema and no rows. Statements are compiled against it, so that errors, columns
+ * and parameters are known without a round trip, even for tables that the open transaction has just created.
  */
 
 import { SqlFailure } from '../connection.ts';
@@ -10,9 +10,9 @@ import { withLatest } from './settings.ts';
 
 type PlainStatement = ReturnType<PlainConnection['compile']>;
 
-/** Tables that SQLite makes by itself, for instance those of a full-text table. */
+/** Tables that SQLite creates itself, such as the shadow tables of a full-text index. */
 const IS_THERE = /already exists/;
-/** SQLite stores these words in capitals, without TEMP. */
+/** SQLite stores these keywords in upper case, and drops TEMP. */
 const CREATE = /^CREATE (?:UNIQUE |VIRTUAL )?\w+ /;
 const BUILT_IN = `SELECT 1 FROM (SELECT name FROM pragma_function_list UNION ALL SELECT name FROM pragma_module_list)
   WHERE name = ? COLLATE NOCASE`;
@@ -27,18 +27,18 @@ const rankOf = ({ sql, isTemporary }: SchemaObject): number =>
 export class SchemaCopy {
   readonly #load: (isNewest: boolean) => SchemaObject[];
   readonly #readsMayBeStale: boolean;
-  /** Functions, tables and settings of the application, which each new copy needs. */
+  /** User functions, virtual tables and settings, which are reapplied whenever the copy is rebuilt. */
   readonly #additions: ((connection: PlainConnection) => void)[] = [];
   #settings: readonly string[] = [];
   #definitions: readonly string[] = [];
   #connection: PlainConnection | undefined = undefined;
   #empty: PlainConnection | undefined = undefined;
-  /** Whether the copy lacks something that SQLite here does not accept. */
+  /** Whether the copy is incomplete, because this thread's SQLite rejected a definition. */
   #isPartial = false;
-  /** Whether the copy is that of the leader. Others may have changed something that the node here does not have yet. */
+  /** Whether the schema came from the leader. The local replica may be missing recent schema changes. */
   #isNewest = false;
 
-  /** `load` gets whether the schema must be the newest one. */
+  /** The argument of `load` is true if the schema must be the newest one. */
   constructor(load: (isNewest: boolean) => SchemaObject[], readsMayBeStale: boolean) {
     this.#load = load;
     this.#readsMayBeStale = readsMayBeStale;
@@ -113,11 +113,11 @@ export class SchemaCopy {
   define(definition: (connection: PlainConnection) => void): void {
     definition(this.#current(false));
     this.#additions.push(definition);
-    // What was missing may have needed it.
+    // A definition that was rejected earlier may compile now.
     if (this.#isPartial) this.forget();
   }
 
-  /** Applies a setting of the connection. With `foreign_keys = OFF`, for instance, more statements compile. */
+  /** Applies a connection setting. Some affect compilation: with `foreign_keys = OFF`, more statements compile. */
   set(pragma: string): void {
     this.#settings = withLatest(this.#settings, pragma);
     this.#connection?.exec(pragma);

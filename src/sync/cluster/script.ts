@@ -1,4 +1,4 @@
-/** Divides a text of several statements. */
+/** Splits a script into statements. */
 
 import { isTransactionControl, scanSql, stageAfter, type Stage, type StatementText } from '../../lib/sql/statements.ts';
 import { tokensOf } from '../../lib/sql/tokens.ts';
@@ -28,11 +28,11 @@ export function statementsOf(sql: string): Piece[] {
   return pieces;
 }
 
-/** Whether a statement can travel with others: it returns no rows, and leaves the transaction as it is. */
+/** Whether a statement can be batched with others: it returns no rows and does not control the transaction. */
 const isPlain = ({ statements }: Piece): boolean =>
   statements.every(statement => !statement.givesRows && !isTransactionControl(statement));
 
-/** Joins statements that can travel as one text. */
+/** Joins consecutive statements that can be sent as one batch. */
 export function joined(pieces: readonly Piece[]): Piece[] {
   const groups: Piece[][] = [];
   for (const piece of pieces) {

@@ -6,11 +6,14 @@
 import { pragmaOf, type Pragma } from './words.ts';
 
 interface Setting {
-  /** The value until the application sets one. Undefined: the PRAGMA returns no row. */
+  /** The default value, or undefined if the PRAGMA returns no row. */
   readonly initial: string | number | undefined;
   /** Whether the statement that sets the value also returns it. */
   readonly answers?: true;
-  /** Applications rely on the effect, which a cluster lacks. So the value stays, as in SQLite when it cannot change. */
+  /**
+   * The cluster cannot provide the effect, so the value never changes. SQLite does the same for a setting it cannot
+   * apply.
+   */
   readonly isFixed?: true;
   /** The column name, if it differs from that of the PRAGMA. */
   readonly column?: string;
@@ -49,7 +52,7 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
 
 const JOURNAL_MODES: ReadonlySet<string> = new Set(['delete', 'truncate', 'persist', 'memory', 'wal', 'off']);
 
-/** Settings that change what the statements of a connection do. */
+/** Settings that affect how a connection runs statements. */
 const OF_CONNECTION: ReadonlySet<string> = new Set([
   'analysis_limit',
   'automatic_index',
@@ -73,7 +76,7 @@ export function changesConnection(pragma: Pragma | undefined, inTransaction: boo
   return pragma.name !== 'foreign_keys' || !inTransaction;
 }
 
-/** Adds a setting to those that a new connection gets, and removes its earlier value. */
+/** Adds a setting to the list for new connections, replacing any earlier value. */
 export function withLatest(settings: readonly string[], sql: string): string[] {
   const { name, schema } = pragmaOf(sql)!;
   const isReplaced = (earlier: Pragma): boolean => earlier.name === name && earlier.schema === schema;
@@ -101,7 +104,7 @@ export function answeredColumns({ schema = 'main', name, value }: Pragma): reado
 export class Settings {
   readonly #values = new Map<string, string | number>();
   readonly isReadOnly: boolean;
-  /** SQLite ignores `journal_mode = OFF` then. */
+  /** In defensive mode, SQLite ignores `journal_mode = OFF`. */
   isDefensive = true;
 
   constructor(timeoutMs: number, isReadOnly: boolean) {

@@ -1,4 +1,4 @@
-/** The words of a statement, as SQLite compares them. */
+/** Splits a statement into tokens, normalized the way SQLite compares them. */
 
 import { tokensOf } from '../../lib/sql/tokens.ts';
 
@@ -15,7 +15,7 @@ export function wordsOf(sql: string): string[] {
 export interface Pragma {
   readonly schema: string | undefined;
   readonly name: string;
-  /** Undefined if the statement only reads. */
+  /** Undefined if the PRAGMA has no argument. */
   readonly value: string | undefined;
 }
 

@@ -158,8 +158,8 @@ export class Databases {
     return opened.held && { table: opened.held.table, version: opened.held.version, counters: begun.counters };
   }
 
-  #commit({ session, held }: Opened, brought: ShippedPages): Promise<void> {
-    return session.commit(brought, held!.index);
+  #commit({ session, held }: Opened, shipped: ShippedPages): Promise<void> {
+    return session.commit(shipped, held!.index);
   }
 
   /** Makes sure that there is a copy of the database here, if that is possible. */

@@ -1,6 +1,6 @@
 /**
- * The copy of one database in a process without a node, such as a second worker on the same machine. The process that has
- * the node sends the database and each change of it, so reads and transactions run here as they do there.
+ * A mirror of one database in a secondary process, such as a second worker on the same machine. The process that runs
+ * the node streams the database and every change to it, so reads and transactions work the same in both processes.
  */
 
 import type { Client } from '../../client/index.ts';
@@ -14,7 +14,7 @@ import { parseToken } from '../../lib/read-token.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, PageSlabs, PageStore, type WriteSet } from '../../pages/index.ts';
 import type { OwnCopy } from './local-replica.ts';
 
-/** A node that sends nothing for so long may be frozen. */
+/** A node that is silent for this long may be frozen. */
 const SILENCE_MS = 1000;
 
 interface Wanted {
@@ -24,9 +24,9 @@ interface Wanted {
 
 export interface CopySource {
   readonly clock: ThreadHost['clock'];
-  /** Asks the node of this machine for a copy. Rejects if that node cannot be reached. */
+  /** Subscribes to the database at the node on this machine. Rejects if that node is unreachable. */
   follow(wanted: Wanted, receiver: CopyReceiver): Promise<CopyStream>;
-  /** Returns a client for questions to the leader. */
+  /** Returns a client for requests to the leader. */
   client(): Promise<Client>;
 }
 
@@ -41,20 +41,20 @@ export class Mirror implements OwnCopy {
   readonly #readers = new SharedReaders(this.#store, this.#changes, () => {});
   /** The pages that have arrived since the last complete state. */
   #arriving: WriteSet | undefined = undefined;
-  /** The copy has the state after this entry of the log; 0: it is not complete yet. */
+  /** The last log index that the mirror has applied, or 0 until the initial transfer is complete. */
   #index = 0;
   readonly #applied: AppliedIndex;
-  /** Counts the messages of the node. */
+  /** Counts the messages received from the node. */
   #messages = 0;
-  /** Counts calls of `catchUp`. Only the last one knows whether the copy has everything. */
+  /** Counts calls of `catchUp`. Only the latest call may mark the mirror as up to date. */
   #catchUps = 0;
   isCatchingUp = false;
-  /** The database is too large, or may not be read. */
+  /** The node refused to send the database: it is too large, or the client has no read permission. */
   isRefused = false;
   readonly #ended: () => void;
   #isClosed = false;
 
-  /** `ended` is called once, when there is no copy, or none any more. */
+  /** `ended` is called once, when the mirror fails to start or closes. */
   constructor(source: CopySource, ended: () => void) {
     this.#clock = source.clock;
     this.#source = source;
@@ -62,7 +62,7 @@ export class Mirror implements OwnCopy {
     this.#ended = ended;
   }
 
-  /** Asks the node of this machine for a copy of a database with at most `maxBytes`. */
+  /** Starts mirroring a database, unless it is larger than `maxBytes`. */
   async follow(wanted: Wanted): Promise<void> {
     const receiver = {
       copied: (pages: CopiedPages) => this.#take(pages),
@@ -75,7 +75,7 @@ export class Mirror implements OwnCopy {
       return this.close();
     }
     if (this.#isClosed) return this.#stream.close();
-    // Calls may wait already.
+    // Some calls may already be waiting for an index.
     const { wanted: index } = this.#applied;
     if (index > 0) this.#stream.want(index);
   }
@@ -100,7 +100,10 @@ export class Mirror implements OwnCopy {
     this.#applied.advanced();
   }
 
-  /** Resolves when the whole database is here, if it does not come, or if the node has stopped sending after `endMs`. */
+  /**
+   * Resolves when the initial transfer completes or fails. After `endMs`, it also resolves if the node has stopped
+   * sending.
+   */
   async arrival(endMs: number): Promise<void> {
     let messages = -1;
     while (!this.#isClosed && this.#index === 0 && (this.#messages > messages || this.#clock.monotonicMs() < endMs)) {
@@ -129,7 +132,7 @@ export class Mirror implements OwnCopy {
     }
   }
 
-  /** Resolves with whether the copy has an entry. */
+  /** Resolves with whether the mirror has applied a log entry in time. */
   #reach(index: number, timeoutMs: number): Promise<boolean> {
     const needed = Math.max(1, index);
     if (needed > this.#index && !this.#isClosed) this.#stream?.want(needed);

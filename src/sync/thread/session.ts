@@ -1,7 +1,8 @@
 /**
- * A database that the program has opened. It has a connection of its own at the leader, because programs of SQLite expect
- * one: temporary tables, settings, `changes()` and `last_insert_rowid()` belong to it. When the leader changes, the next
- * statement gets a new connection (`leader-link.ts`). If a transaction was lost with the old one, the program must end it first.
+ * A database that the application has opened. It has a dedicated connection at the leader, because SQLite applications
+ * expect temporary tables, settings, `changes()` and `last_insert_rowid()` to belong to one connection. After a leader
+ * change, the next statement gets a new connection (`leader-link.ts`). If a transaction was lost with the old
+ * connection, the application must end it first.
  */
 
 import { real, type Client, type Parameter, type Value } from '../../client/index.ts';
@@ -39,23 +40,23 @@ import { isLoss, LeaderLink, type LinkHost } from './leader-link.ts';
 import { hasRun, isLocked, mayRepeat, withoutEffect } from './repeats.ts';
 import { TransactionState } from './transaction-state.ts';
 
-/** What a statement has returned. */
+/** The result of a statement. */
 interface Result {
   readonly columns: readonly { readonly name: string }[];
   readonly rows: readonly unknown[];
   readonly rowsAffected: number;
-  /** The end of a script, if it has not run because the leader was lost. */
+  /** The rest of a script that did not run because the leader was lost. */
   readonly rest?: string;
 }
 
 const BACKOFF = { firstMs: 2, maxMs: 200 };
 const BATCH_ROWS = 1000;
-/** A program that stands still for longer says why. */
+/** If a call blocks for longer than this, the driver prints the reason. */
 const REPORT_MS = 3000;
-/** How often the time limit of a statement starts again because its leader was lost while it ran. */
+/** How many times a statement's timeout may restart because the leader was lost. */
 const MAX_RECOVERIES = 3;
 const BEGIN = 'BEGIN IMMEDIATE';
-/** After an error it shows whether the transaction is still open. */
+/** Sent after an error to test whether the transaction is still open. */
 const PROBE = 'BEGIN';
 const COUNTERS = 'SELECT last_insert_rowid(), changes()';
 
@@ -68,39 +69,39 @@ export class DriverSession {
   timeoutMs: number;
   readonly #isReadOnly: boolean;
   readonly #report: (text: string) => void;
-  /** The least that a statement waits for a lock or a leader. */
+  /** The minimum time that a statement waits for a lock or a leader. */
   leastMs = 0;
-  /** The least that it waits for a leader. */
+  /** The minimum time that a statement waits for a leader. */
   leaderMs = 0;
   #lastInsertRowid = 0n;
   #latestChanges = 0;
-  /** The last answer had no counters: it had the rows of RETURNING, or an error. */
+  /** The last response had no counters, because it contained RETURNING rows or an error. */
   #mayHaveCounted = false;
-  /** The connection is new, and has counted nothing. */
+  /** The connection is new, so its counters are zero. */
   #isNew = true;
-  /** Results that the program reads in batches. */
+  /** Results that the application reads in batches. */
   readonly #cursors = new Map<number, AsyncIterator<Value[]>>();
   #lastCursor = 0;
   /** The leader may still be sending the rows of one of them. */
   #isStreaming = false;
-  /** Free the locks that the program has, by their names. */
+  /** Functions that release the application's locks, by lock name. */
   readonly #locks = new Map<string, () => Promise<void>>();
   readonly #transaction = new TransactionState();
-  /** Settings that the program has made. Each new connection gets them. */
+  /** Settings that the application has changed. They are reapplied to each new connection. */
   #settings: string[] = [];
   #isHolding = false;
   /** The connection has temporary tables. */
   #isAltered = false;
   /** Whether the last call may have committed something. */
   hasWritten = false;
-  /** The entry of the log that has what the last call has written, if that is known. */
+  /** The log index of the last call's write, if known. */
   index: number | undefined = undefined;
-  /** The last leader does not take shipped pages. */
+  /** The last known leader does not accept shipped pages. */
   isLeaderOld = false;
-  /** What the last failure has done to the transaction. */
+  /** How the last failure affected the transaction. */
   outcome: 'rolled back' | undefined = undefined;
 
-  /** `report` gets what a statement waits for, if that takes long. */
+  /** `report` is called with the reason when a statement has to wait for long. */
   constructor(
     client: Client,
     host: LinkHost,
@@ -113,7 +114,7 @@ export class DriverSession {
     this.#link = new LeaderLink(client, host, {
       patienceMs: () => this.#patienceMs,
       prepare: connection => this.#prepare(connection),
-      // Results that are still open would seem to end here.
+      // Without this, open results would look complete although rows are missing.
       disconnected: () => this.#cursors.clear(),
       progressed: progress => {
         this.index = progress.index;
@@ -128,7 +129,7 @@ export class DriverSession {
     return Math.max(this.timeoutMs, this.leaderMs);
   }
 
-  /** Whether others are kept out for a read of the program. */
+  /** Whether other writers are blocked for a local read. */
   get isHolding(): boolean {
     return this.#isHolding;
   }
@@ -165,13 +166,15 @@ export class DriverSession {
     return { columns: [], rows: [], rowsAffected };
   }
 
-  /** Gets the counters after a statement that returned so many rows. Outside of a transaction it is committed by now. */
+  /**
+   * Fetches the counters after a statement that returned rows. In autocommit mode, the statement has already committed.
+   */
   async #askCounters({ returning, verb }: StatementText, rowCount: number): Promise<void> {
     const link = this.#link;
     const ask = (connection: Reserved): Promise<Result> => connection.query(COUNTERS, [], STORED_ROWS).result();
     let result: Result | void = undefined;
     if (this.#transaction.isOpen) result = await this.#execute(COUNTERS, ask);
-    // A new connection would not know them.
+    // The counters would be lost with the connection.
     else if (link.connection !== undefined) result = await link.call(ask).catch(() => link.disconnect());
     if (result !== undefined) {
       const [lastInsertId, changes] = result.rows[0] as [bigint, bigint];
@@ -198,7 +201,7 @@ export class DriverSession {
     const result = await this.#execute(sql, connection =>
       connection.query(sql, values.map(parameterOf), STORED_ROWS).result(),
     );
-    // An index comes with the counters.
+    // The response with the counters also contains a log index.
     this.#mayHaveCounted ||= this.index === undefined && scanSql(sql).statements[0]!.returning;
     return result;
   }
@@ -254,7 +257,7 @@ export class DriverSession {
     await source?.return?.();
   }
 
-  /** Runs one statement that returns no rows, or several that also leave the transaction as it is. */
+  /** Runs one statement that returns no rows, or a batch of such statements without transaction control. */
   async script(sql: string): Promise<void> {
     const run = async (text: string): Promise<string> =>
       (await this.#execute(text, connection => this.#exec(connection, text))).rest ?? '';
@@ -269,39 +272,39 @@ export class DriverSession {
   }
 
   /**
-   * Begins a transaction that the program runs itself. Resolves with undefined if the leader must run the statements.
-   * `member`: the node whose replica the application reads.
+   * Begins a transaction that runs in the application's thread. Resolves with undefined if the leader must run the
+   * statements. `member` is the node whose replica the application reads.
    */
   begin(member: bigint | undefined): Promise<OwnTransaction | undefined> {
     return this.#attempt(BEGIN, () => this.#link.call(connection => beginOwn(connection, member)));
   }
 
-  /** Commits such a transaction, which ran on the state after the log entry `base`. */
-  async commit(brought: ShippedPages, base: number): Promise<void> {
+  /** Commits the pages of a local transaction that started from log index `base`. */
+  async commit(shipped: ShippedPages, base: number): Promise<void> {
     this.outcome = undefined;
     this.hasWritten = false;
-    this.#counted(brought);
+    this.#counted(shipped);
     try {
-      await this.#ship(brought, base);
+      await this.#ship(shipped, base);
       this.hasWritten = true;
       this.#transaction.ended();
     } catch (error) {
       if (error instanceof DqliteError && error.committed === false) this.outcome = 'rolled back';
       if (isLoss(error)) await this.#link.disconnect();
       await this.#tidy(connection => connection.exec('ROLLBACK'));
-      // Programs may send ROLLBACK now.
+      // Applications may send ROLLBACK now.
       this.#transaction.failed();
       throw error;
     }
   }
 
-  /** Pages that were lost with a leader go to the next one, which takes them if nobody has written since. */
-  async #ship(brought: ShippedPages, base: number): Promise<void> {
+  /** If the leader is lost, resends the pages to the next one, which accepts them if nobody has written since. */
+  async #ship(shipped: ShippedPages, base: number): Promise<void> {
     const link = this.#link;
     const send = (commit: typeof commitOwn): Promise<void> =>
       link.write(
         'COMMIT',
-        connection => commit(connection, brought, base),
+        connection => commit(connection, shipped, base),
         () => {},
       );
     let lost: DqliteError | undefined;
@@ -319,12 +322,14 @@ export class DriverSession {
     throw lost;
   }
 
-  /** Runs work that leaves no transaction on the connection, if there is one. Closing the connection has the same effect. */
+  /**
+   * Runs `work` to end the transaction on the current connection, if any. Closing the connection has the same effect.
+   */
   async #tidy(work: (connection: Reserved) => Promise<unknown>): Promise<void> {
     if (this.#link.connection !== undefined) await this.#link.call(work).catch(() => this.#link.disconnect());
   }
 
-  /** Ends a transaction that has changed nothing. The program has ended it already, so this cannot fail. */
+  /** Ends a transaction that changed nothing. This must not fail, because the application considers it ended. */
   async rollBack(counters: Omit<ShippedPages, 'size' | 'pages'>): Promise<void> {
     this.outcome = undefined;
     this.hasWritten = false;
@@ -340,12 +345,12 @@ export class DriverSession {
     this.#latestChanges = changes;
   }
 
-  /** Shows the leader that the program still works in its transaction. */
+  /** Tells the leader that the application's transaction is still active. */
   async stay(): Promise<void> {
     await this.#link.connection?.query('SELECT 1').result();
   }
 
-  /** Keeps other writers out. For the program, this is no transaction. */
+  /** Blocks other writers. The application does not see this as a transaction. */
   async hold(): Promise<void> {
     await this.run(BEGIN, []);
     this.#isHolding = true;
@@ -369,7 +374,7 @@ export class DriverSession {
     } finally {
       timer.cancel();
     }
-    // The next read must see what the last owner has written.
+    // The next read must see the writes of the lock's previous owner.
     this.hasWritten = true;
   }
 
@@ -379,7 +384,7 @@ export class DriverSession {
     await free?.();
   }
 
-  /** Returns a database as a file, as it is committed. */
+  /** Returns the committed state of a database as a SQLite file. */
   async file(database: string): Promise<Uint8Array> {
     const [main, log] = await this.#link.client.cluster.dump(database);
     if (main === undefined || log?.content.length !== 0) {
@@ -399,15 +404,15 @@ export class DriverSession {
   }
 
   /**
-   * A transaction takes the lock at its beginning. Otherwise it could fail at its first write because others have written
-   * since its first read, which programs that had the file for themselves never met.
+   * Transactions take the write lock at BEGIN. Otherwise the first write could fail because another client wrote after
+   * the first read, which an application with its own SQLite file does not expect.
    */
   #withLock(sql: string, { kind }: StatementText): string {
     if (kind !== 'begin' || this.#isReadOnly) return sql;
     return /\b(?:IMMEDIATE|EXCLUSIVE|CONCURRENT)\b/i.test(sql) ? sql : BEGIN;
   }
 
-  /** Nothing is left of a transaction that was lost, so there is nothing to undo. Only ROLLBACK ends it. */
+  /** A lost transaction has nothing left to undo, but it stays open until the application sends ROLLBACK. */
   async #undo(sql: string, statement: StatementText): Promise<void> {
     const transaction = this.#transaction;
     const { kind } = statement;
@@ -421,7 +426,7 @@ export class DriverSession {
     if (kind === 'rollback') transaction.ended();
   }
 
-  /** Runs work that sends `sql`. It takes effect at most once. */
+  /** Runs `work`, which sends `sql`, so that it takes effect at most once. */
   #execute(sql: string, work: (connection: Reserved) => Promise<Result>): Promise<Result> {
     const transaction = this.#transaction;
     const commits = (statement: StatementText): boolean =>
@@ -433,7 +438,7 @@ export class DriverSession {
     );
   }
 
-  /** Runs work, and repeats it as long as it certainly had no effect and there is time. */
+  /** Runs `work`, and retries it until the timeout if it is certain that it had no effect. */
   async #attempt<T>(sql: string, work: (statements: readonly StatementText[]) => Promise<T>): Promise<T> {
     const { statements } = scanSql(sql);
     const link = this.#link;
@@ -459,7 +464,7 @@ export class DriverSession {
         return result;
       } catch (error) {
         this.#mayHaveCounted = true;
-        // What ran before the error can be committed: statements of a script, and rows of OR FAIL.
+        // Part of the work may have committed: earlier statements of a script, or rows kept by OR FAIL.
         this.hasWritten = isWrite && hasRun(error);
         if (this.#transaction.isOpen) {
           await this.#examine(error, sql, statements);
@@ -467,7 +472,7 @@ export class DriverSession {
         }
         if (isLoss(error)) await link.disconnect();
         const nowMs = this.#clock.monotonicMs();
-        // It takes longer than the limit to notice a leader that hangs.
+        // Detecting a hung leader takes longer than the timeout.
         if (link.recoveries > recoveries && link.recoveries <= lastRecovery) startMs = nowMs;
         if (!mayRepeat(error, statements)) throw error;
         const limitMs = isLocked(error) ? lockMs : Math.max(lockMs, this.leaderMs);
@@ -481,7 +486,10 @@ export class DriverSession {
     }
   }
 
-  /** Requests without SQL would wait for ever behind unread rows. Any statement makes the client read those into memory. */
+  /**
+   * Requests without SQL would wait forever behind unread rows. Running any statement makes the client buffer those
+   * rows.
+   */
   async #bufferCursors(): Promise<void> {
     if (this.#isStreaming && this.#cursors.size > 0)
       await this.#link.call(connection => connection.query('SELECT 1').result());
@@ -496,10 +504,10 @@ export class DriverSession {
     this.#isNew = !hasReceipts(connection);
   }
 
-  /** Uses another client, which waits for locks for another time, if that is possible now. */
+  /** Switches to a client with a different lock timeout, if that is possible now. */
   async use(client: Client, timeoutMs: number): Promise<void> {
     this.timeoutMs = timeoutMs;
-    // It may have temporary tables, and locks.
+    // The connection may hold temporary tables and locks.
     const isBound = this.#transaction.isOpen || this.#isAltered || this.#locks.size > 0;
     const unused = isBound ? client : this.#link.client;
     if (!isBound) {
@@ -509,7 +517,7 @@ export class DriverSession {
     await unused.close();
   }
 
-  /** Refuses the statements of a transaction that was lost. COMMIT ends it nevertheless. */
+  /** Rejects the statements of a lost transaction. COMMIT fails too, but ends the transaction. */
   #checkNotLost(sql: string, statements: readonly StatementText[]): void {
     const transaction = this.#transaction;
     if (!transaction.isLost) return;
@@ -528,7 +536,7 @@ export class DriverSession {
     // A COMMIT that was not answered may have taken effect.
     if (!isEnd || committed !== 'unknown') this.outcome = 'rolled back';
     if (isEnd) transaction.failed();
-    // The program has asked for it, with OR ROLLBACK.
+    // The application requested this with OR ROLLBACK.
     else if ((sqliteCode & 0xff) === SQLITE_CONSTRAINT) transaction.ended();
     else transaction.lost(messageOf(error));
   }
@@ -538,19 +546,19 @@ export class DriverSession {
     try {
       await this.#link.call(connection => connection.exec(PROBE));
     } catch (error) {
-      // SQLite refuses BEGIN in a transaction.
+      // SQLite rejects BEGIN inside a transaction.
       if (error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR) return false;
     }
-    // After a rollback of its own, the server waits for it too.
+    // A server that has rolled the transaction back still expects a ROLLBACK.
     await this.#tidy(connection => connection.exec('ROLLBACK'));
     return true;
   }
 }
 
-/** What a program does after an error in a transaction. */
+/** The statements that applications send after an error in a transaction. */
 const UNDOES: ReadonlySet<string> = new Set(['rollback', 'rollbackTo', 'release']);
 
-/** Outside of a transaction these statements commit nothing. */
+/** Outside a transaction these statements commit nothing. */
 const WITHOUT_EFFECT: ReadonlySet<string> = new Set(['begin', 'savepoint', 'commit', ...UNDOES]);
 
 function resultOf({ collected: { columns, rows, rowsAffected }, error, rest }: Receipt): Result {
@@ -558,7 +566,7 @@ function resultOf({ collected: { columns, rows, rowsAffected }, error, rest }: R
   return { columns, rows, rowsAffected, rest };
 }
 
-/** A number is a REAL, as in both libraries. SQLite stores NaN as NULL. */
+/** A number is bound as REAL, as in better-sqlite3 and node:sqlite. SQLite stores NaN as NULL. */
 const parameterOf = (value: SqlValue): Parameter => {
   if (typeof value !== 'number') return value;
   return Number.isNaN(value) ? null : real(value);

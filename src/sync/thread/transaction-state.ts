@@ -4,19 +4,19 @@ import type { StatementText } from '../../lib/sql/statements.ts';
 import { Savepoints } from '../cluster/savepoints.ts';
 
 /**
- * `lost`: the cluster has rolled the transaction back, and the application has not ended it yet. Its other statements must
- * fail: each of them would be committed alone. `failed`: COMMIT has failed, and nothing is open any more. Applications send
- * ROLLBACK then.
+ * `lost`: the cluster has rolled the transaction back, but the application has not ended it yet. Further statements
+ * must fail, or each would commit on its own. `failed`: COMMIT failed and ended the transaction, but the application
+ * may still send ROLLBACK.
  */
 type Phase = 'none' | 'open' | 'lost' | 'failed';
 
 export class TransactionState {
   #phase: Phase = 'none';
   readonly #savepoints = new Savepoints();
-  /** Why it was lost. */
+  /** Why the transaction was lost. */
   cause = '';
 
-  /** Whether the program is in a transaction. */
+  /** Whether the application is in a transaction. */
   get isOpen(): boolean {
     return this.#phase === 'open' || this.#phase === 'lost';
   }
