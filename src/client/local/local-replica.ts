@@ -160,9 +160,15 @@ export class LocalReplica {
     return isForeign(token, clusterId) || token.index <= index;
   }
 
-  /** Waits for a log entry and updates the position. Resolves with false if the node has stopped. */
+  /** Waits for a log entry and updates the position. Resolves with false if the node has stopped or does not respond. */
   async #reach(index: number, timeoutMs: number): Promise<boolean> {
-    const position = await this.#node.replica.reach(index, timeoutMs).catch(() => undefined);
+    let timer: Timer | undefined;
+    const position = await new Promise<ReplicaPosition | undefined>(resolve => {
+      // The node enforces `timeoutMs` in its own thread, which may be blocked.
+      timer = this.#host.clock.setTimer(timeoutMs + ANSWER_MS, () => resolve(undefined));
+      this.#node.replica.reach(index, timeoutMs).then(resolve, () => resolve(undefined));
+    });
+    timer?.cancel();
     this.#position = position ?? this.#position;
     return position !== undefined;
   }
