@@ -422,7 +422,7 @@ function segmentsOf(url: string): string[] {
 function checkDatabase(name: string): void {
   if (name === '' || /^v\d(?:-protobuf)?$/.test(name)) {
     const example = 'http://127.0.0.1:8081/app/';
-    const message = `the URL names no database: it is the first part of the path and needs a slash at its end, as in ${example}`;
+    const message = `the URL names no database: it is the first part of the path and needs a trailing slash, as in ${example}`;
     throw new Failure('NO_DATABASE', message, 404);
   }
   const defect = nameDefect(encodeUtf8(name));

@@ -337,7 +337,7 @@ export class SegmentLoader {
 
   #damage(file: string, offset: number | undefined, what: string, first: Index, last?: Index): Error {
     const lost =
-      last === undefined ? `entries from ${first} on are affected` : `entries ${first} to ${last} are affected`;
+      last === undefined ? `entries from ${first} onward are affected` : `entries ${first} to ${last} are affected`;
     return damaged({ directory: this.#directory, file, offset, what, lost });
   }
 }

@@ -71,7 +71,8 @@ export function gatewayNode(
       return replica.accept(connection, peer, cluster);
     },
     httpConnected: connection => {
-      if (!encryption.acceptsMember(connection, 'forwards HTTP as members do')) return refuse(connection);
+      if (!encryption.acceptsMember(connection, 'tried to forward HTTP requests as a member'))
+        return refuse(connection);
       return http.connected(connection);
     },
     administered: ({ user, peer }, request, isRefused) => {

@@ -356,7 +356,7 @@ function checkArchive(value: unknown): void {
   if (texts.to === undefined || texts.to === '') refuse('archive.to must be a directory path or s3://bucket/path');
   if (autoRestore !== undefined) ofType('boolean')('archive.autoRestore', autoRestore);
   if (ignore !== undefined && !(Array.isArray(ignore) && ignore.every(isClusterPrefix))) {
-    refuse('archive.ignore is a list of cluster identities, each with 8 to 32 hexadecimal digits');
+    refuse('archive.ignore must be a list of cluster IDs, each with 8 to 32 hexadecimal digits');
   }
   if (days !== undefined) range(1, 36_500)('archive.days', days);
   if (

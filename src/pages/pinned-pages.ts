@@ -52,7 +52,7 @@ export class PinnedPages implements SqlitePages {
 
   /** SQLite never gets the lock for writes here. */
   begin(): never {
-    throw new Error('a thread for reads has no write lock');
+    throw new Error('a read thread does not hold the write lock');
   }
 
   publish(): never {

@@ -127,7 +127,7 @@ function play(
       const [one = NaN, other = NaN] = values();
       if (pages.isIntact() || !checks) isRight = one + other === TOTAL && one >= complete;
     } catch (error) {
-      if (!/commits have replaced/.test(String(error))) throw error;
+      if (!/commits invalidated this read/.test(String(error))) throw error;
     } finally {
       atomics.load = load;
     }

@@ -36,7 +36,7 @@ export type SqlitePages = Pick<
 /** How often to look whether the node has entered a version completely. That takes it some microseconds. */
 const MAX_LOOKS = 10_000;
 
-const OVERTAKEN = new Error('commits have replaced what this read needs');
+const OVERTAKEN = new Error('concurrent commits invalidated this read');
 
 /** Of a table that has no database. */
 const noCells = (): Int32Array => new Int32Array(placeOf(SIZE) + 2);

@@ -71,7 +71,7 @@ export class CopySender implements Successor {
     const session = engine.open(key, DIALECT, user, peer);
     const { committedBytes } = databaseOf(engine, key);
     if (committedBytes <= maxBytes) return connection => new CopySender(connection, node, key, session);
-    session.forget(new SqliteError(SQLITE_TOOBIG, 'no copy is sent'));
+    session.forget(new SqliteError(SQLITE_TOOBIG, 'the database was not sent to the mirror'));
     throw new SqliteError(SQLITE_TOOBIG, `the database has ${committedBytes} bytes`);
   }
 

@@ -638,7 +638,7 @@ describe('file control', () => {
     run(connection, 'CREATE TABLE t(a); BEGIN; INSERT INTO t VALUES (1)');
     const before = store.newest;
     connection.file.ticket = false;
-    assert.match(failure(connection, 'COMMIT').message, /internal error: .* without the write ticket/);
+    assert.match(failure(connection, 'COMMIT').message, /internal error: .* without the write permit/);
     assert.ok(world.sqlite.vfs.defect instanceof Error);
     world.sqlite.vfs.defect = undefined;
     assert.equal(store.newest, before);

@@ -425,7 +425,7 @@ export class Vfs {
 
   #publish(file: MainFile): number {
     if (file.set === undefined || file.pin === undefined) return SQLITE_NOTFOUND;
-    if (!file.ticket) throw new Error('a transaction was committed without the write ticket');
+    if (!file.ticket) throw new Error('a transaction was committed without the write permit');
     this.hasPublished = true;
     const defect = file.publish(file.set, file.pin);
     if (defect === undefined) return SQLITE_NOTFOUND;

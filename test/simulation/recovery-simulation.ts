@@ -29,7 +29,7 @@ const SURVIVED_MS = 10_000;
 /** Log messages after which the node that wrote them may be killed, and the longest delay before that. */
 const DANGERS: readonly (readonly [message: string, delayMs: number])[] = [
   ['this node restores the archive', 800],
-  ['the archive is restored as a new cluster', 8],
+  ['the archive was restored as a new cluster', 8],
   ['cluster id assigned', 8],
 ];
 

@@ -33,7 +33,7 @@ test('a second file with the same name is refused, in each process and from each
   for (const folder of [adas, bobs]) mkdirSync(folder);
   const [ada, bob] = [adas, bobs].map(folder => path.join(folder, 'store.sqlite')) as [string, string];
   new Database(ada, options).exec("CREATE TABLE secret (t); INSERT INTO secret VALUES ('of Ada')");
-  const isRefused = { code: 'SQLITE_CANTOPEN', message: /belongs to .*ada.store\.sqlite, not to .*option database/ };
+  const isRefused = { code: 'SQLITE_CANTOPEN', message: /belongs to .*ada.store\.sqlite, not to .*"database" option/ };
   assert.throws(() => new Database(bob, options), isRefused);
   assert.throws(() => new Database(bob, { ...options, readonly: true }), isRefused);
   const own = new Database(bob, { ...options, database: 'bob/store.sqlite' });

@@ -51,7 +51,7 @@ export class Plan {
   shape: RowShape | undefined = undefined;
 
   constructor(sql: string, { prepared = false, isAtomic = false, keepsComments = false }: PlanOptions = {}) {
-    if (sql.includes('\0')) throw new DqliteError('USAGE', 'SQL cannot have a NUL character inside', { sql });
+    if (sql.includes('\0')) throw new DqliteError('USAGE', 'SQL must not contain a NUL character', { sql });
     const { statements, end } = scanSql(sql);
     this.sql = sql;
     this.bytes = encodeUtf8(keepsComments ? sql : sql.slice(0, end));

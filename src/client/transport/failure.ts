@@ -56,7 +56,7 @@ const HINTS: Readonly<Partial<Record<ErrorCode, string>>> = {
 };
 
 const KEPT_ROWS_HINT =
-  'rows that the statement changed before the error remain changed, because of a FAIL conflict clause in the statement or the schema';
+  'rows changed before the error remain changed, because the statement or the schema uses a FAIL conflict clause';
 
 /** The right "admin" is for the whole cluster: `grant` refuses a database with it. */
 function noRightHint(message: string): string {

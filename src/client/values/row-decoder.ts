@@ -80,9 +80,10 @@ export class RowDecoder {
     const end = bytes.length - WORD_SIZE;
     if (end < WORD_SIZE) throw new DecodeError('rows end early', 0);
     const marker = bytes[end]!;
-    if (marker !== rowsMarker.done && marker !== rowsMarker.part) throw new DecodeError('rows without end marker', end);
+    if (marker !== rowsMarker.done && marker !== rowsMarker.part)
+      throw new DecodeError('the rows have no end marker', end);
     for (let i = end + 1; i < bytes.length; i++) {
-      if (bytes[i] !== marker) throw new DecodeError('rows without end marker', end);
+      if (bytes[i] !== marker) throw new DecodeError('the rows have no end marker', end);
     }
     let shape = this.#shape;
     if (shape === undefined || shape.schema !== schema || !startsWith(bytes, shape.preamble))
@@ -258,7 +259,7 @@ function readShape(bytes: Buffer, end: number, schema: number): RowShape {
     const texts: string[] = [];
     while (texts.length < count) {
       const stop = bytes.indexOf(0, position);
-      if (stop === -1 || stop >= end) throw new DecodeError('column name without end', position);
+      if (stop === -1 || stop >= end) throw new DecodeError('unterminated column name', position);
       texts.push(bytes.toString('utf8', position, stop));
       position += pad8(stop - position + 1);
       if (position > end) throw new DecodeError('column name ends early', position);

@@ -37,7 +37,7 @@ export async function checkArchive(
     if (archive.autoRestore === true) throw unreadable(error);
     logger.error(
       { place: objects.name, error: messageOf(error) },
-      'AN EMPTY CLUSTER IS BOOTSTRAPPED although the archive cannot be read: if it has your data, stop the nodes and restore it',
+      'BOOTSTRAPPING AN EMPTY CLUSTER although the archive cannot be read: if it has your data, stop the nodes and restore it',
     );
     return undefined;
   }
@@ -49,7 +49,7 @@ export async function checkArchive(
   if (source === undefined && clusters.length > 0) {
     logger.warn(
       { place: objects.name, clusters: clusters.map(describe).join('; ') },
-      'AN EMPTY CLUSTER IS BOOTSTRAPPED although the archive has clusters with other addresses: if one is yours, stop the nodes and restore it',
+      'BOOTSTRAPPING AN EMPTY CLUSTER although the archive has clusters with other addresses: if one is yours, stop the nodes and restore it',
     );
   }
   return source;
@@ -86,7 +86,7 @@ export function chooseCluster(
   }
   if (clusters.length === 0) return undefined;
   if (newest === undefined) {
-    throw refusal(`has data, but only of other addresses: ${clusters.map(describe).join('; ')}`, clusters);
+    throw refusal(`has data only for clusters with other addresses: ${clusters.map(describe).join('; ')}`, clusters);
   }
   // Either the cluster has moved to other addresses, or the times contradict the order of the restores.
   const successor = clusters.find(

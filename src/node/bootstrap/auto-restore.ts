@@ -68,7 +68,7 @@ export async function stageRestore(
     const lastWrite = new Date(source.extent!.toMs).toISOString();
     logger.warn(
       { from: from.cluster, entry: from.entry, lastWrite, cluster },
-      'the archive is restored as a new cluster',
+      'the archive was restored as a new cluster',
     );
   };
   return { snapshot, cluster, writeIdentity };

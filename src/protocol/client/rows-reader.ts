@@ -25,7 +25,7 @@ function readMarker(body: Uint8Array, offset: number): boolean {
   const marker = body[offset];
   const whole = body.subarray(offset).every(byte => byte === marker);
   if (!whole || (marker !== rowsMarker.done && marker !== rowsMarker.part)) {
-    throw new DecodeError('rows without end marker', offset);
+    throw new DecodeError('the rows have no end marker', offset);
   }
   return marker === rowsMarker.done;
 }

@@ -98,7 +98,7 @@ export class ValueCursor {
       case valueType.text:
       case valueType.iso8601: {
         const length = textLength(this.bytes, start, this.end);
-        if (length < 0) throw new DecodeError('text value without end', start);
+        if (length < 0) throw new DecodeError('unterminated text value', start);
         this.#take(start, length, pad8(length + 1));
         break;
       }

@@ -166,7 +166,7 @@ test('refuses what cannot be a snapshot', () => {
     ['WAL page size', patched(wal + 10, 0x20), /WAL page size 8192 at offset 4144/],
     ['WAL header checksum', patched(wal + 15, 1), /WAL header checksum at offset 4160/],
     ['page 0', snapshotOf(databaseOf('demo', [1], pageZero)), /WAL frame of page 0 at offset 4168/],
-    ['salts', patched(frame + 8, 9), /WAL frame with other salts at offset 4176/],
+    ['salts', patched(frame + 8, 9), /WAL frame with mismatched salts at offset 4176/],
     ['page number', patched(frame + 3, 2), /WAL frame checksum at offset 4184/],
     ['page of the WAL', patched(frame + 24 + 4095, 3), /WAL frame checksum at offset 4184/],
     ['no commit', snapshotOf(databaseOf('demo', [1], unfinished)), /WAL ends inside a transaction at offset 8288/],

@@ -451,7 +451,8 @@ export class ClusterConnection implements SyncConnection {
   serialize(schema: string): Uint8Array {
     const bytes = schema === 'main' ? this.#reads.read(() => this.#local.serialize(), true) : undefined;
     if (bytes !== undefined) return bytes;
-    if (schema !== 'main') throw new SqlFailure(`only main can be copied, not ${schema}`, 'SQLITE_ERROR', SQLITE_ERROR);
+    if (schema !== 'main')
+      throw new SqlFailure(`only the main database can be copied, not ${schema}`, 'SQLITE_ERROR', SQLITE_ERROR);
     if (this.inTransaction) {
       throw busy('only committed data can be copied: end the transaction first');
     }

@@ -56,7 +56,7 @@ export function databaseForFile(name: string, file: string, options: ClusterOpen
     throw sqliteFailure(
       SQLITE_CANTOPEN,
       `an earlier version stored ${file} in several databases, because it took file: URIs literally: ` +
-        `${[used, ...others].map(database => `"${database}"`).join(', ')}. Choose one with the option database`,
+        `${[used, ...others].map(database => `"${database}"`).join(', ')}. Choose one with the "database" option`,
     );
   }
   if (used !== baseName) report(name, used, `To choose it explicitly, pass { database: ${JSON.stringify(used)} }`);

@@ -33,9 +33,7 @@ const OLD_LEADER =
 export const behind = (isLeaderOld: boolean): SqlFailure =>
   isLeaderOld
     ? sqliteFailure(SQLITE_ERROR, OLD_LEADER)
-    : busy(
-        "this process's copy of the database is behind, possibly because the process that runs the node is stalled: try again",
-      );
+    : busy('the local replica is behind, possibly because the process that runs the node is stalled: try again');
 
 /** If earlier statements of a script have committed, its error must not claim that nothing was committed. */
 export function afterCommit(error: unknown): unknown {

@@ -54,7 +54,7 @@ export async function leaderFound({ clock, connect, founder, servers, report }: 
       if (sqliteName !== 'SQLITE_BUSY') return;
       silence.cancel();
       endMs = clock.monotonicMs() + START_MS;
-      tell('dqlite-node waits while a node restores the cluster from the archive');
+      tell('dqlite-node is waiting while a node restores the cluster from the archive');
     };
     try {
       client = await connect(Math.max(1, Math.min(leftMs, REPORT_MS)));
