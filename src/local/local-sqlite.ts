@@ -179,7 +179,10 @@ class SharedReplica implements InProcessReplica {
     return undefined;
   }
 
-  /** Returns a function that returns the result, or throws the error. */
+  /**
+   * Runs `work` once. The outcome is wrapped in a function, so that the caller can discard the error of an invalidated
+   * read.
+   */
   #attempt<T>(sqlite: Sqlite, work: (connection: Connection) => T): () => T | undefined {
     const maxStepMs = this.#maxMs === Infinity ? 0 : this.#maxMs;
     try {

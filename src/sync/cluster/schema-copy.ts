@@ -18,8 +18,8 @@ const BUILT_IN = `SELECT 1 FROM (SELECT name FROM pragma_function_list UNION ALL
   WHERE name = ? COLLATE NOCASE`;
 
 /**
- * A virtual table cannot be created once its shadow tables exist, and VACUUM moves it behind them. Temporary objects come
- * last, because they hide those of the same name.
+ * Orders definitions for creation. Virtual tables must precede their shadow tables, but VACUUM reverses that order.
+ * Temporary objects come last, because they hide other objects of the same name.
  */
 const rankOf = ({ sql, isTemporary }: SchemaObject): number =>
   (isTemporary ? 2 : 0) + (sql.startsWith('CREATE VIRTUAL ') ? 0 : 1);
