@@ -121,7 +121,11 @@ export class Workload {
       if (isPlain) return this.#pick(this.#write, this.#write, this.#read)();
       const defers = this.#state !== 'none' && random.chance(0.05);
       return defers ? special('PRAGMA defer_foreign_keys = ON') : this.#step();
-    });
+    }).filter(
+      // SQLite silently ignores this PRAGMA while an R-Tree table keeps a BLOB open, which depends on the savepoints.
+      ({ sql }, i, all) =>
+        !sql.includes('case_sensitive_like') || !all.slice(0, i).some(step => /\bbox\b/.test(step.sql)),
+    );
     const begin = this.#pick('BEGIN', 'BEGIN IMMEDIATE', 'SAVEPOINT outermost');
     const rival = random.chance(0.5)
       ? this.#write()

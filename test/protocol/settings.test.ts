@@ -93,7 +93,10 @@ test('pragmas that are refused', async () => {
   }
   // The table-valued forms.
   for (const call of ["journal_mode('delete')", "page_size('1024')", "locking_mode('exclusive')", "synchronous('2')"]) {
-    await assert.rejects(connection.query(`SELECT * FROM pragma_${call}`));
+    await assert.rejects(
+      connection.query(`SELECT * FROM pragma_${call}`),
+      /not authorized|authorization denied|unknown database|too many arguments/,
+    );
   }
   assert.equal(await connection.value('PRAGMA page_size'), 4096);
   await connection.exec('INSERT INTO t VALUES (1)');
