@@ -13,6 +13,7 @@ const START = String.raw`(?:/\*\*(?:(?!\*/)[^])*\*/\n)?(?:import|export|declare|
 const STATEMENT = new RegExp(`^${START}[^]*?(?:;|^})\\n(?=${START}|/\\*|(?![^]))`, 'gm');
 const DECLARATION = /^(?:export |declare |abstract )*(?:class|const|function|interface|namespace|type) (\w+)/m;
 const LIST = /^(import|export)( type)? (?:\{(.*)\}|\* as (\w+))(?: from ['"](.+)['"])?;$/m;
+const STAR = /^export (?:type )?\* from ['"](.+)['"];$/;
 const ALL = '*';
 
 /** The names that are needed from each file, by its path below `dist/src`. */
@@ -38,7 +39,11 @@ function prune(file: string, names: ReadonlySet<string>): string {
       const code = statement.replaceAll(/\/\*\*[^]*?\*\//g, '').trim();
       const isPublic = used.has(ALL) && code.startsWith('export');
       const [list, keyword, type = '', specifiers = '', namespace, from] = LIST.exec(code) ?? [];
-      if (list === undefined) {
+      const [, starred] = STAR.exec(code) ?? [];
+      if (starred !== undefined) {
+        kept.set(statement, `${code}\n`);
+        for (const name of names) imports.push([starred, name]);
+      } else if (list === undefined) {
         if (!isPublic && !used.has(DECLARATION.exec(code)?.[1] ?? '')) continue;
         kept.set(statement, statement);
         for (const [word] of code.matchAll(/\w+/g)) used.add(word);
