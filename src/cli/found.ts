@@ -1,7 +1,7 @@
-/** `dqlite-node found`: founds a cluster. All its nodes must have been started with the same `--join` list. */
+/** `dqlite-node found`: bootstraps a cluster. All its nodes must have been started with the same `--join` list. */
 
 import { LeaderAccess } from '../client/internal.ts';
-import type { DqliteError } from '../lib/errors.ts';
+import { DqliteError } from '../lib/errors.ts';
 import { connectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
 import { readOptions } from './usage.ts';
 
@@ -47,13 +47,19 @@ export async function found(args: string[], name = 'found'): Promise<number> {
     console.error(`waiting${sqliteName === 'SQLITE_BUSY' ? '' : `, up to ${WAIT_MS / 1000}s`}: ${message}`);
   };
   const { cluster } = new LeaderAccess(host, servers, false, undefined, { acquireTimeoutMs: WAIT_MS });
-  const isNew = await cluster.found({ timeoutMs: ANSWER_MS, onWait });
+  const isNew = await cluster.found({ timeoutMs: ANSWER_MS, onWait }).catch((error: unknown) => {
+    if (!(error instanceof DqliteError) || error.code !== 'TIMEOUT') throw error;
+    throw new DqliteError('TIMEOUT', `${servers[0]} did not answer within ${ANSWER_MS / 1000}s`, {
+      hint: 'check its log and that it can reach the other nodes and the archive, then run this command again',
+      cause: error,
+    });
+  });
   if (isNew) {
     console.log(`${servers[0]} bootstrapped a new cluster; the other nodes in its --join list are joining it`);
     return 0;
   }
   console.log(`${servers.join(' or ')} already belongs to a cluster: nothing was changed`);
-  // A node without --join founds a cluster of its own.
+  // A node without --join bootstraps a cluster of its own.
   const members = await cluster.servers({ timeoutMs: MEMBERS_MS }).catch(() => []);
   if (members.length === 1) {
     console.log(`${members[0]!.address} is its only member so far. To add nodes, start every node with the same

@@ -73,7 +73,7 @@ export async function restoreCommand(args: string[]): Promise<number> {
     const { databases, entry } = past;
     if (dir !== undefined) {
       await past.saveDirectory(dir, address!);
-      console.log(`entry ${entry}: ${databases.length} databases written to ${dir}`);
+      console.log(`entry ${entry}: ${counted(databases.length, 'database')} written to ${dir}`);
       console.log(startText(dir, address!, options.secretFile));
       return 0;
     }

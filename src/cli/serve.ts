@@ -132,6 +132,9 @@ export async function serve(args: string[]): Promise<number> {
   const logger = stderrLogger(level as LogLevel);
   const options = optionsOf(values, logger);
   const protection = protectionOf(values, USAGE);
+  if (process.env['DQLITE_SECRET_FILE'] && Object.values(protection).every(value => value === undefined)) {
+    logger.warn({}, 'serve ignores DQLITE_SECRET_FILE: pass --secret-file to encrypt connections');
+  }
   for (const file of openFiles(values)) {
     logger.warn({ file }, 'every user of this machine can read the key in this file: chmod 600 it');
   }

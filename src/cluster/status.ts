@@ -273,7 +273,9 @@ function writesOf(isLed: boolean, up: number, voters: number): { canWrite: boole
 function withoutLeader(answers: readonly Answer[], members: readonly MemberStatus[], writes: string): string[] {
   if (members.length === 0) {
     const isWaiting = answers.some(({ report }) => report?.waits !== undefined);
-    const next = isWaiting ? ': run "dqlite-node found" to bootstrap a new one' : '';
+    const next = isWaiting
+      ? ': run "dqlite-node bootstrap" to create one, or "dqlite-node restore" if its disks were lost'
+      : '';
     return [`no responding server belongs to a cluster${next}`];
   }
   return [`no server leads; writes are ${writes}`, ...members.map(({ address, answer }) => `${address}: ${answer}`)];

@@ -102,13 +102,13 @@ export class Cluster {
     let endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
     for (;;) {
       if (await isAnyTrue(servers.map(server => this.#hasMembers(server, options)))) return false;
-      // Two nodes that each know only themselves would found two clusters.
+      // Two nodes that each know only themselves would bootstrap two clusters.
       if (isFromDns)
         throw new DqliteError(
           'USAGE',
           'found() requires the addresses of all nodes, and DNS may not list all of them yet',
           {
-            hint: 'bootstrap the cluster once manually: dqlite-node found -s host:port',
+            hint: 'bootstrap the cluster once manually: dqlite-node bootstrap -s host:port',
           },
         );
       try {

@@ -112,7 +112,7 @@ function hintOf(answers: Answers): string {
   if (explained !== undefined) return (explained as DqliteError).hint!;
   const isNew = reached.length > 0 && reached.every(([, answer]) => (answer as LeaderAnswer).isNew === true);
   if (!isNew) return 'check that a majority of the servers is running';
-  return `a new cluster must be bootstrapped: once all of its nodes are running, run: dqlite-node found -s ${reached[0]![0]}`;
+  return `a new cluster must be bootstrapped: once all of its nodes are running, run: dqlite-node bootstrap -s ${reached[0]![0]}`;
 }
 
 function describe(address: string, answer: LeaderAnswer | Error | undefined): string {
