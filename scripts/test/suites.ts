@@ -4,32 +4,21 @@ import path from 'node:path';
 
 type Suite = 'unit' | 'system' | 'interop' | 'stress';
 
-/** Tests of whole systems: processes, clusters, long simulations. New files in these folders belong to them. */
-const SYSTEM = [
-  'src/log/crash',
-  'src/log/fault',
-  'test/cli/',
-  'test/cluster/',
-  'test/differential/',
-  'test/durability/',
-  'test/http/',
-  'test/programs',
-  'test/simulation/',
+/** `npm test` runs the tests in `src` and these. Every other test belongs to `system`, so new directories cannot slow it down. */
+const QUICK = [
+  'test/api.',
+  'test/cli/usage',
+  'test/client/',
+  'test/commands.',
+  'test/docs.',
+  'test/http/plain',
+  'test/layers.',
+  'test/migrations/',
+  'test/raft/',
 ];
 
-/** Files of those places that `npm test` runs: quick ones, at least one for each thing that a system does. */
-const QUICK = [
-  'test/cli/sql.',
-  'test/cli/usage',
-  'test/cluster/failover',
-  'test/cluster/membership',
-  'test/cluster/waiting',
-  'test/durability/damage',
-  'test/http/hrana',
-  'test/http/plain',
-  'test/http/websocket',
-  'test/simulation/simulation',
-];
+/** Exceptions: they take many seconds. */
+const SLOW = ['src/log/crash', 'src/log/fault'];
 
 /** These take longest. They begin first, so that no processor is idle at the end. */
 const LONG = [
@@ -52,7 +41,7 @@ function placeOf(file: string, places: readonly string[]): number | undefined {
 export function suiteOf(file: string): Suite {
   if (isIn(file, ['test/interop/'])) return 'interop';
   if (isIn(file, ['test/stress/'])) return 'stress';
-  return isIn(file, SYSTEM) && !isIn(file, QUICK) ? 'system' : 'unit';
+  return isIn(file, ['src/', ...QUICK]) && !isIn(file, SLOW) ? 'unit' : 'system';
 }
 
 /** Sorts files by when they begin. */
