@@ -64,6 +64,8 @@ class Player {
     this.#other.exec(SCHEMA);
     assert.ok(!hasFailed(await this.#stage.other.script!(SCHEMA, [])));
     for (let i = 0; i < UNITS; i++) await this.#unit(this.#workload.next());
+    // A repeated savepoint name can leave the last transaction open.
+    if (this.#mine.inTransaction) await this.#step(plain('ROLLBACK'));
     const [ours, theirs] = [new Reference(await this.#stage.download()), new Reference(this.#mine.file)];
     assert.deepEqual(ours.dump(), theirs.dump());
     ours.close(true);
