@@ -13,6 +13,7 @@ import { addressOption, clientProtectionOf } from './connection-options.ts';
 import { targetVariable } from './environment.ts';
 import { atOption } from './moment.ts';
 import { onOneLine } from './shell/width.ts';
+import { counted } from './units.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node restore --from <location> --list [--database <name> [--at <time>]]

@@ -9,6 +9,7 @@ import { commandText, withValue } from './command-text.ts';
 import { confirmed } from './confirm.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
 import { momentOption, understoodText } from './moment.ts';
+import { counted } from './units.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node undo -s <host:port,...> <database> --to <time> [--table <name> [--missing]]
@@ -149,5 +150,3 @@ function differenceText({ table, type, state, added, removed, changed }: TableDi
   ];
   return `${table}: ${parts.join(', ')}`;
 }
-
-const counted = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? '' : 's'}`;
