@@ -11,7 +11,7 @@ import { ServerConnection } from '../transport/connection.ts';
 import { Dump } from './dump.ts';
 import { allServersAt, sleep, type ClientHost } from '../host.ts';
 import { whileNobodyLeads, type LeaderFinder } from '../transport/leader.ts';
-import { answersReport } from './report.ts';
+import { answersReport, askReport } from './report.ts';
 import { readRights, type ClusterRights, type Grant } from './rights.ts';
 import type { CallOptions, Server, ServerRole } from '../types.ts';
 
@@ -59,6 +59,9 @@ export interface DatabaseFile {
 
 /** The shortest pause between two attempts to found a cluster. It is random, so that two callers do not collide again. */
 const FOUND_PAUSE_MS = 200;
+/** A verification waits up to 5 s for a follower to catch up. */
+const POLL_MS = 100;
+const MAX_POLLS = 50;
 
 type Answer = Exclude<Response, { kind: 'failure' }>;
 type Connect = () => Promise<ServerConnection>;
@@ -215,13 +218,34 @@ export class Cluster {
 
   /**
    * Verifies the archive against a server's databases, which can take minutes. By default a follower does this, to keep
-   * the load off the leader.
+   * the load off the leader, once it has applied the leader's latest commit.
    */
   async proveArchive(address?: string, options?: CallOptions): Promise<ArchiveProof> {
     const proving = address ?? (await this.#followerOrLeader(options));
-    const answer = await this.#ask(proving, { kind: 'prove' }, options);
+    // A follower learns of the latest commit only with the leader's next message.
+    const latest = address === undefined ? await this.#appliedIndex(undefined, options) : 0;
+    for (
+      let polls = 0;
+      polls < MAX_POLLS && latest > 0 && (await this.#appliedIndex(proving, options)) < latest;
+      polls++
+    ) {
+      await sleep(this.#host.clock, POLL_MS);
+    }
+    const proof = await this.#prove(proving, options);
+    // The request may have joined a verification that was already running.
+    return proof.entry < latest && proof.defect === undefined ? this.#prove(proving, options) : proof;
+  }
+
+  async #prove(address: string, options: CallOptions | undefined): Promise<ArchiveProof> {
+    const answer = await this.#ask(address, { kind: 'prove' }, options);
     if (answer.kind !== 'report') throw unexpected(answer);
     return JSON.parse(answer.json) as ArchiveProof;
+  }
+
+  /** Returns 0 for C dqlite. */
+  async #appliedIndex(address: string | undefined, options: CallOptions | undefined): Promise<number> {
+    const json = await this.#at(address, askReport, options);
+    return json === undefined ? 0 : (JSON.parse(json) as { metrics: { appliedIndex: number } }).metrics.appliedIndex;
   }
 
   async #followerOrLeader(options: CallOptions | undefined): Promise<string> {
