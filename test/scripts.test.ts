@@ -26,6 +26,6 @@ for (const [name, ...words] of SCRIPTS) {
     assert.match(help.stdout, /^npm (run|test)/);
     const wrong = await run(t, process.execPath, [script, ...words, '--frobnicate']);
     assert.deepEqual({ code: wrong.code, stdout: wrong.stdout }, { code: 2, stdout: '' });
-    assert.equal(wrong.stderr, `there is no option --frobnicate\n\n${help.stdout}`);
+    assert.equal(wrong.stderr, `unknown option --frobnicate\n\n${help.stdout}`);
   });
 }

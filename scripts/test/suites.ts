@@ -9,22 +9,35 @@ const QUICK = [
   'test/api.',
   'test/cli/usage',
   'test/client/',
-  'test/commands.',
+  'test/cluster/membership',
   'test/docs.',
   'test/http/plain',
   'test/layers.',
   'test/migrations/',
+  'test/protocol/golden',
   'test/raft/',
+  'test/sync/node-sqlite',
+  'test/sync/pragmas',
 ];
 
 /** Exceptions: they take many seconds. */
-const SLOW = ['src/log/crash', 'src/log/fault'];
+const SLOW = [
+  'src/log/crash',
+  'src/log/damage',
+  'src/log/fault',
+  'src/sqlite/string-functions',
+  'src/sqlite/torture',
+  'test/client/disorder',
+  'test/client/instances',
+];
 
 /** These take longest. They begin first, so that no processor is idle at the end. */
 const LONG = [
   'test/differential/',
   'test/durability/',
   'test/readme',
+  'test/sync/starts',
+  'test/raft/simulation',
   'test/cli/',
   'test/cluster/',
   'test/simulation/',

@@ -118,7 +118,9 @@ test('a program that starts waits for the transaction of another one, and says s
   const db = new Database('app.db', { address, directory });
   db.exec('CREATE TABLE visit (name); BEGIN');
   const second = program(t, env, `db.exec("INSERT INTO visit VALUES ('second')")`);
-  await second.line(new RegExp(`waits up to 60 s: database is locked: the client at ${address} has been in a write`));
+  await second.line(
+    new RegExp(`is waiting up to 60 s: database is locked: the client at ${address} has been in a write`),
+  );
   db.exec('COMMIT');
   assert.equal((await second.end()).code, 0);
   assert.deepEqual(db.prepare('SELECT name FROM visit').all(), [{ name: 'second' }]);

@@ -70,7 +70,7 @@ export async function playDisasters(t: TestContext): Promise<void> {
   await runbook('all disks lost', async () => {
     await loseAll();
     await startAll();
-    assert.match(await book.play('found', 1), /--auto-restore.*--archive-ignore/);
+    assert.match(await book.play('bootstrap', 1), /--auto-restore.*--archive-ignore/);
     await book.stop('SIGTERM');
     await book.play('--list');
     await book.play('--dir data/node1');
