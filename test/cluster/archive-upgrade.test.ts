@@ -189,7 +189,7 @@ test('a rolling upgrade continues the archive, merges it afterwards, and 0.3.0 t
   ]) {
     const { code, stderr } = await cluster.old('restore', '--from', archive, ...words);
     assert.deepEqual([code, existsSync(target)], [1, false]);
-    assert.match(stderr, /format 2, written by a later version/);
+    assert.match(stderr, /format 2, which a later version has written/);
   }
 
   // A member that goes back to 0.3.0 still archives, and does no harm.
