@@ -77,12 +77,11 @@ export class LocalSqlite {
   readonly #limits: SqliteLimits;
   /** Memory for the pages of transactions. */
   readonly spare: SharedArrayBuffer[] = [];
-  #sqlite: Sqlite;
+  #sqlite: Sqlite | undefined = undefined;
 
   constructor(host: ThreadHost, limits: Partial<SqliteLimits> = {}) {
     this.#host = host;
     this.#limits = { ...LIMITS, ...limits };
-    this.#sqlite = this.#start();
   }
 
   #start(): Sqlite {
@@ -98,12 +97,13 @@ export class LocalSqlite {
   }
 
   /**
-   * Returns the instance, after replacing it if it is broken. Returns undefined if that fails, for example when out of
-   * memory. The node then runs the statements.
+   * Returns the instance, after starting it or replacing a broken one. Returns undefined if that fails, for example when
+   * out of memory. The node then runs the statements.
    */
   get sqlite(): Sqlite | undefined {
     try {
-      return this.#sqlite.broken === undefined ? this.#sqlite : (this.#sqlite = this.#start());
+      if (this.#sqlite === undefined || this.#sqlite.broken !== undefined) this.#sqlite = this.#start();
+      return this.#sqlite;
     } catch {
       return undefined;
     }
