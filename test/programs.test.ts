@@ -1,7 +1,7 @@
 /** The programs in docs/guides/lxd.md and docs/guides/embedding.md work as they are printed there. */
 
 import assert from 'node:assert/strict';
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
@@ -22,9 +22,10 @@ const DEADLINE_MS = 60_000;
 const END_OF_HEAD = '\r\n\r\n';
 
 /** GUIDES is the folder of an earlier version, whose programs are run then (test/stress/promises-programs.test.ts). */
-const GUIDES = process.env['GUIDES'];
-const programs = (GUIDES === undefined ? ['guides/lxd.md', 'guides/embedding.md'] : ['HTTPS.md', 'EMBEDDING.md'])
-  .flatMap(name => blocksOf(`docs/${name}`, GUIDES ?? ROOT))
+const GUIDES = process.env['GUIDES'] ?? ROOT;
+const programs = ['guides/lxd.md', 'guides/embedding.md', 'HTTPS.md', 'EMBEDDING.md']
+  .filter(name => existsSync(path.join(GUIDES, 'docs', name)))
+  .flatMap(name => blocksOf(`docs/${name}`, GUIDES))
   .filter(({ language }) => language === 'js');
 
 /** Writes a program of a document to a file, with some of its texts replaced. */

@@ -36,6 +36,8 @@ interface State {
   readonly write: (address: string) => Promise<void>;
   /** What the node is at when it ends. */
   readonly last?: (address: string, directory: string) => Promise<void>;
+  /** Runs after this version has written to the databases. */
+  readonly check?: (address: string) => Promise<void>;
 }
 
 async function run(address: string, database: string, ...statements: readonly string[]): Promise<void> {
@@ -156,7 +158,20 @@ const STATES: readonly State[] = [
     args: folder => ['--secret-file', path.join(folder, 'cluster.secret'), '--plain-text-until', '2100-01-01T00:00Z'],
     write: address => stages(address, 1),
   },
+  {
+    name: 'an archive',
+    end: 'SIGKILL',
+    since: '0.3.0',
+    args: folder => ['--archive', path.join(folder, 'archive')],
+    write: address => stages(address, 2),
+    last: verifyArchive,
+    check: verifyArchive,
+  },
 ];
+
+async function verifyArchive(address: string): Promise<void> {
+  assert.equal((await administer({ servers: [address] }).proveArchive()).defect, undefined);
+}
 
 /** A node of either version, on one directory. */
 class DataNode {
@@ -201,7 +216,7 @@ async function contents(address: string, databases: readonly string[]): Promise<
 
 for (const release of RELEASES) {
   const { version } = release;
-  for (const { name, end, since = version, args = () => [], databases = [], write, last } of STATES) {
+  for (const { name, end, since = version, args = () => [], databases = [], write, last, check } of STATES) {
     if (since > version) continue;
     test(`version ${version}: ${name}`, async t => {
       const folder = temporaryDirectory(t);
@@ -224,6 +239,7 @@ for (const release of RELEASES) {
       await node.end('SIGKILL');
       await node.start(MAIN);
       assert.deepEqual(await contents(address, [...names, 'new.db']), continued);
+      await check?.(address);
       await node.end('SIGTERM');
     });
   }
