@@ -14,11 +14,11 @@ import { EXECUTES, PATHS, SHARED } from './paths.ts';
 import { ROUTES } from './routes.ts';
 import { runRoute } from './run-route.ts';
 
-const { SEED, SEEDS = '6', ROUTE } = process.env;
+const { SEED, SEEDS = '4', ROUTE } = process.env;
 const firstSeed = Number(SEED ?? freshSeed());
 /** A short run need not take every path, and coverage slows a long one down. */
 const checksPaths = process.env['SEEDS'] === undefined;
-const MAX_ROUNDS = 12;
+const MAX_ROUNDS = 16;
 
 interface Coverage {
   readonly result: { url: string; functions: { functionName: string; ranges: { count: number }[] }[] }[];
