@@ -26,6 +26,7 @@ test('a cluster mends itself, and keeps what it has acknowledged', { skip }, asy
 test('lost writes are found', { skip }, async t => {
   const { code, stdout, stderr } = await chaos(t, '--seconds', '1', '--nodes', '3', '--lose-writes');
   assert.equal(code, 1, `${stdout}${stderr}`);
-  assert.match(stderr, /Violation: round-1\.db: .* was seen/);
+  // A read misses a row, or a new write takes the position of a lost one, whichever comes first.
+  assert.match(stderr, /Violation: round-1\.db: (?:.* was seen|\d+ is at \d+, where \d+ was)/);
   rmSync(/^logs and directories: (.+)$/m.exec(stderr)![1]!, { recursive: true });
 });
