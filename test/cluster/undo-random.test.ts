@@ -108,7 +108,9 @@ function assertTablesRestored(schema: RandomSchema, options: UndoOptions, states
   for (const name of named.filter(table => !isIndex(table))) {
     if (options.missing !== true) assert.deepEqual(after.rows[name], then.rows[name], `${name} is restored`);
     const absent = without(then.rows[name]!, after.rows[name]!).length;
-    const counts = notes.filter(note => note.startsWith(`${name}: some rows are skipped`)).map(note => note.split('; ').length);
+    const counts = notes
+      .filter(note => note.startsWith(`${name}: some rows are skipped`))
+      .map(note => note.split('; ').length);
     assert.equal(
       absent,
       counts.reduce((sum, count) => sum + count, 0),
