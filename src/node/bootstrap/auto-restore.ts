@@ -5,7 +5,8 @@ import { DqliteError } from '../../lib/errors.ts';
 import type { Log, ReceivedSnapshot } from '../../log/index.ts';
 import { newClusterId } from '../../replica/index.ts';
 import type { IdFile, Identity } from '../directory/id-file.ts';
-import { restoredNotes, RESTORING } from '../directory/restored-identity.ts';
+import { RESTORING } from '../directory/id-file.ts';
+import { restoredNotes } from '../directory/restored-identity.ts';
 import { checkArchive, type CheckContext } from './archive-check.ts';
 
 export interface RestoreContext extends CheckContext {

@@ -10,6 +10,9 @@ import { DqliteError } from '../../lib/errors.ts';
 import { decodeAscii } from '../../lib/user-text.ts';
 import type { ServerId } from '../../raft/index.ts';
 
+/** The value of the line `state` while a node restores itself. If its log is empty, the restore did not finish. */
+export const RESTORING = 'restoring';
+
 export interface Identity {
   readonly id: ServerId;
   /** The address in the cluster's configuration. It is compared byte by byte. */

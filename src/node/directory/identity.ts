@@ -11,9 +11,8 @@ import type { Logger, Random } from '../../host/types.ts';
 import { uint32At } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { Configuration, ServerId } from '../../raft/index.ts';
-import type { IdFile, Identity } from './id-file.ts';
+import { RESTORING, type IdFile, type Identity } from './id-file.ts';
 import type { Info } from './info-file.ts';
-import { RESTORING } from './restored-identity.ts';
 import type { NodeOptions } from '../options.ts';
 
 /**

@@ -12,11 +12,10 @@ import { Raft } from '../../raft/index.ts';
 import { newClusterId } from '../../replica/index.ts';
 import { restoreAlone } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
-import { IdFile } from './id-file.ts';
+import { RESTORING, IdFile } from './id-file.ts';
 import { beginningOf, knownSelf, newId, warnOfSecondCluster, type Beginning } from './identity.ts';
 import { readInfo, type Info } from './info-file.ts';
 import { formerOf, MOVING, moveIfNeeded } from './moved-directory.ts';
-import { RESTORING } from './restored-identity.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
 
 /** The line of `dqlite-node-id` that says that no lease depends on the last run of the node. */

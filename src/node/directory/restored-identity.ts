@@ -5,9 +5,6 @@ import type { Host } from '../../host/index.ts';
 import { newClusterId } from '../../replica/index.ts';
 import { IdFile, type Identity } from './id-file.ts';
 
-/** The value of the line `state` while a node restores itself. If its log is empty, the restore did not finish. */
-export const RESTORING = 'restoring';
-
 /** Returns the lines for `IdFile.write`. They replace those of a node that has waited in this directory. */
 export function restoredNotes(cluster: string, from: RestoredFrom): Record<string, string | undefined> {
   const origin = `${from.cluster} ${from.entry} ${from.timeline}`;
