@@ -68,7 +68,7 @@ export class LeaderGone extends Failure {
 export class NoHttp extends Failure {
   constructor(address: string) {
     // Short, because the reason for closing a WebSocket has at most 123 bytes.
-    const message = `${address} runs C dqlite or a version without HTTP support: transfer leadership to another node, or upgrade this one`;
+    const message = `${address} runs C dqlite or a version without HTTP: transfer leadership, or upgrade it`;
     super('UNSUPPORTED', message, 501);
   }
 }

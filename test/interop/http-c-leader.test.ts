@@ -8,8 +8,7 @@ import { needPrograms } from '../support/cluster/peers.ts';
 import { within } from '../support/wait.ts';
 import { HranaClient } from '../support/http/websocket.ts';
 
-const REASON =
-  /runs C dqlite or a version without HTTP support: transfer leadership to another node, or upgrade this one/;
+const REASON = /runs C dqlite or a version without HTTP: transfer leadership, or upgrade it/;
 const WRITE = { sql: 'CREATE TABLE t (a)' };
 const BATCH = { batch: { steps: [{ stmt: WRITE }] } };
 const POSTS: Readonly<Record<string, object>> = {
