@@ -64,8 +64,6 @@ class Player {
     this.#other.exec(SCHEMA);
     assert.ok(!hasFailed(await this.#stage.other.script!(SCHEMA, [])));
     for (let i = 0; i < UNITS; i++) await this.#unit(this.#workload.next());
-    // A repeated savepoint name can leave the last transaction open.
-    if (this.#mine.inTransaction) await this.#step(plain('ROLLBACK'));
     const [ours, theirs] = [new Reference(await this.#stage.download()), new Reference(this.#mine.file)];
     assert.deepEqual(ours.dump(), theirs.dump());
     ours.close(true);
@@ -76,6 +74,10 @@ class Player {
 
   async #unit(unit: Unit): Promise<void> {
     const stage = this.#stage;
+    // SQLite's VACUUM loses the indexes of a table that a temporary one hides.
+    if (unit.kind === 'statement' && unit.step.sql === 'VACUUM' && this.#workload.hasTemporary) {
+      await this.#step(plain('DROP TABLE IF EXISTS temp.d'));
+    }
     if (unit.kind === 'statement') await this.#step(unit.step);
     else if (unit.kind === 'other')
       this.#compare(await this.#ask(stage.other.run, unit.step, 'other'), this.#other.run(unit.step));
@@ -140,9 +142,12 @@ class Player {
     const ours = await this.#ask(({ sql, parameters }) => this.#stage.subject.script!(sql, parameters), text);
     let theirs: Answer = {};
     for (const step of all) if (!hasFailed(theirs)) theirs = this.#mine.run(step);
-    if (this.#mine.inTransaction) this.#mine.exec('ROLLBACK');
     this.#counts.statements += all.length - 1;
     this.#compare(ours, theirs);
+    if (!this.#mine.inTransaction) return;
+    // A repeated savepoint name can leave the transaction open without an error.
+    if (hasFailed(theirs)) this.#mine.exec('ROLLBACK');
+    else await this.#step(plain('ROLLBACK'));
   }
 
   /**
@@ -189,7 +194,10 @@ class Player {
       if (isConflict) this.#counts.conflicts++;
       else if (hasWritten) this.#counts.replays++;
     }
-    for (const [i, answer] of ours.entries()) this.#compare(answer, theirs[i]!);
+    // A COMMIT that fails assigns no rowids.
+    const settled = (answer: Answer): Answer =>
+      hasFailed(end) && !readsIds && 'lastInsertId' in answer ? { ...answer, lastInsertId: 0n } : answer;
+    for (const [i, answer] of ours.entries()) this.#compare(settled(answer), settled(theirs[i]!));
     if (!isConflict) this.#compare(end, mine.inTransaction && commits ? mine.run(plain('COMMIT')) : {});
     if (mine.inTransaction) mine.exec('ROLLBACK');
   }
