@@ -8,14 +8,17 @@ type Suite = 'unit' | 'system' | 'interop' | 'stress';
 const QUICK = [
   'test/api.',
   'test/cli/usage',
-  'test/client/',
+  'test/client/failover',
+  'test/client/import',
+  'test/client/prisma',
+  'test/client/types',
   'test/cluster/membership',
   'test/docs.',
-  'test/http/plain',
+  'test/http/tls',
   'test/layers.',
-  'test/migrations/',
+  'test/migrations/records',
   'test/protocol/golden',
-  'test/raft/',
+  'test/raft/scenarios',
   'test/sync/node-sqlite',
   'test/sync/pragmas',
 ];
@@ -27,8 +30,12 @@ const SLOW = [
   'src/log/fault',
   'src/sqlite/string-functions',
   'src/sqlite/torture',
-  'test/client/disorder',
-  'test/client/instances',
+  'src/sqlite/bounded-functions',
+  'src/sqlite/broken',
+  'src/sqlite/fault-sweep',
+  'src/sqlite/limits',
+  'src/host/node-lock',
+  'src/simulation/host',
 ];
 
 /** These take longest. They begin first, so that no processor is idle at the end. */

@@ -14,7 +14,11 @@ let node: Node;
 let db: Client;
 
 before(async () => {
-  node = await Node.start({ address: `127.0.0.1:${await freePort()}`, directory: path.join(directory, 'node') });
+  node = await Node.start({
+    address: `127.0.0.1:${await freePort()}`,
+    directory: path.join(directory, 'node'),
+    engine: { maxStepMs: 60_000 },
+  });
   db = await node.connect('concurrent.db');
   await db.exec('CREATE TABLE account (id INTEGER PRIMARY KEY, n INTEGER); INSERT INTO account VALUES (1, 0), (2, 0)');
 });

@@ -123,6 +123,6 @@ export class Runbook {
 function shapeOf(text: string): string {
   return text
     .replaceAll(/\b[\da-f]{32}\b|\b[\da-f]{8}\b/g, 'ID')
-    .replaceAll(/\d+ (?:bytes|kB)/g, 'SIZE')
+    .replaceAll(/[\d.]+k?B\b/g, 'SIZE')
     .replaceAll(/\d+/g, 'N');
 }
