@@ -78,6 +78,10 @@ class Player {
     if (unit.kind === 'statement' && unit.step.sql === 'VACUUM' && this.#workload.hasTemporary) {
       await this.#step(plain('DROP TABLE IF EXISTS temp.d'));
     }
+    // SQLite rejects DROP COLUMN without noticing that another connection has added the column.
+    if ((unit.kind === 'statement' || unit.kind === 'other') && unit.step.sql.includes('DROP COLUMN')) {
+      await this.#unit({ kind: unit.kind, step: plain('SELECT count(*) FROM main.a') });
+    }
     if (unit.kind === 'statement') await this.#step(unit.step);
     else if (unit.kind === 'other')
       this.#compare(await this.#ask(stage.other.run, unit.step, 'other'), this.#other.run(unit.step));
