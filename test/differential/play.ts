@@ -78,8 +78,8 @@ class Player {
     if (unit.kind === 'statement' && unit.step.sql === 'VACUUM' && this.#workload.hasTemporary) {
       await this.#step(plain('DROP TABLE IF EXISTS temp.d'));
     }
-    // SQLite rejects DROP COLUMN without noticing that another connection has added the column.
-    if ((unit.kind === 'statement' || unit.kind === 'other') && unit.step.sql.includes('DROP COLUMN')) {
+    // SQLite rejects some ALTER TABLE statements without noticing that another connection has changed the schema.
+    if ((unit.kind === 'statement' || unit.kind === 'other') && unit.step.sql.startsWith('ALTER TABLE')) {
       await this.#unit({ kind: unit.kind, step: plain('SELECT count(*) FROM main.a') });
     }
     if (unit.kind === 'statement') await this.#step(unit.step);
