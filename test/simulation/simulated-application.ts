@@ -49,9 +49,11 @@ class Process {
     const host = (this.#host = node === undefined ? world.clientHost : member.host);
     this.#database = database;
     this.#count = count;
+    // A replaced machine repeats its random numbers, but two connections must never have the same tag.
+    const salt = Math.floor(world.scheduler.nowMs);
     this.#databases = new Databases({
       clock: host.clock,
-      random: host.random,
+      random: { uint32: () => (host.random.uint32() ^ salt) >>> 0, fill: bytes => host.random.fill(bytes) },
       node: () => node,
       takeOver: async () => node !== undefined,
       takeOverIfLost: () => () => {},
