@@ -265,7 +265,7 @@ export interface KeyPair {
 export interface CertificateFiles extends KeyPair {
   /** The trusted CA certificates, or the trusted peer certificates themselves. */
   readonly ca: string;
-  /** Like `ca`, but for cluster members. Without it, every trusted certificate is accepted as a member. */
+  /** The CA that signs the certificates of members. By default, every trusted certificate is accepted as a member. */
   readonly memberCa?: string | undefined;
 }
 

@@ -68,7 +68,7 @@ export type RequestId = number;
 export type Input =
   /** Must be the first input: starts the timers. */
   | { readonly kind: 'start' }
-  /** Makes this node the only member of a new cluster. Its log must be empty, but for a snapshot that the host has installed. */
+  /** Makes this node the only member of a new cluster. Its log must be empty or hold only an installed snapshot. */
   | { readonly kind: 'found'; readonly snapshot?: SnapshotInfo }
   /** Comes every heartbeat interval. Beside `hurry` and `announce` the core has no other timer: timeouts take effect at the next tick. */
   | { readonly kind: 'tick' }

@@ -57,7 +57,7 @@ export interface DatabaseFile {
   readonly content: Uint8Array;
 }
 
-/** The shortest pause between two attempts to found a cluster. It is random, so that two callers do not collide again. */
+/** The shortest pause between bootstrap attempts. It is randomized so that two callers do not collide again. */
 const FOUND_PAUSE_MS = 200;
 /** A verification waits up to 5 s for a follower to catch up. */
 const POLL_MS = 100;
@@ -218,7 +218,7 @@ export class Cluster {
 
   /**
    * Verifies the archive against a server's databases, which can take minutes. By default a follower does this, to keep
-   * the load off the leader, once it has applied the leader's latest commit.
+   * the load off the leader. The follower first catches up with the latest commit.
    */
   async proveArchive(address?: string, options?: CallOptions): Promise<ArchiveProof> {
     const proving = address ?? (await this.#followerOrLeader(options));

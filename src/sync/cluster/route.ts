@@ -24,7 +24,7 @@ export interface Routed {
 
 /**
  * Returns the ways to run a statement, in the order in which they are tried. A step after `leader` is tried only if the
- * leader lacks a user function, which a trigger, view or index may call.
+ * leader is missing a user function that a trigger, view or index calls.
  */
 export function route(
   { isQuery, isDrop, place }: Routed,
