@@ -126,6 +126,8 @@ export class Workload {
       ({ sql }, i, all) =>
         !sql.includes('case_sensitive_like') || !all.slice(0, i).some(step => /\bbox\b/.test(step.sql)),
     );
+    // A write that is stopped halfway must not cost the transaction its earlier writes.
+    if (random.chance(0.1)) steps.push(this.#slowWrite(), this.#read(), this.#read());
     const begin = this.#pick('BEGIN', 'BEGIN IMMEDIATE', 'SAVEPOINT outermost');
     const rival = random.chance(0.5)
       ? this.#write()
@@ -153,6 +155,8 @@ export class Workload {
   readonly #table = (): string => this.#pick('a', 'b', 'c', 'd');
   readonly #text = (): string => `${this.#random.pick(WORDS)} ${this.#random.pick(WORDS)}`;
 
+  readonly #slowWrite = (): Step => plain(`UPDATE a SET x = x + iif(id < ?, 1, ${SLOW})`, this.#n());
+
   readonly #write = (): Step => {
     const [n, table] = [this.#n, this.#table];
     const clause = (): string => this.#pick('OR IGNORE', 'OR REPLACE', 'OR FAIL', 'OR ABORT', 'OR ROLLBACK');
@@ -178,7 +182,7 @@ export class Workload {
       () => plain("UPDATE a SET x = x + 1 WHERE y LIKE 'v_'"),
       () => plain(`DELETE FROM ${table()} WHERE id = ?`, n()),
       () => plain('DELETE FROM a WHERE id = ?', n()),
-      () => plain(`UPDATE a SET x = x + iif(id < ?, 1, ${SLOW})`, n()),
+      this.#slowWrite,
       () => plain(`DELETE FROM ${table()} WHERE x > ?`, 3n * n()),
       () => plain(`WITH old AS (SELECT id FROM log WHERE n > ?) DELETE FROM log WHERE id IN old`, n()),
     )();

@@ -237,11 +237,10 @@ class RecoverySimulation {
       for (const member of members) this.#start(member);
     }
     const store = this.#objects.at('checker', clientHost.clock);
-    const cluster = [...this.#clusters].at(-1)!;
-    await this.#until(
-      async () => (await readRecord(store, cluster))?.addresses.length === members.length,
-      'the record',
-    );
+    await this.#until(async () => {
+      const cluster = members[0]!.node?.clusterId;
+      return cluster !== undefined && (await readRecord(store, cluster))?.addresses.length === members.length;
+    }, 'the record');
   }
 
   async #withClient<Result>(work: (db: Client) => Promise<Result>): Promise<Result> {
