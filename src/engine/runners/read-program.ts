@@ -24,19 +24,20 @@ import { Cursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { MORE_TIME } from './time-limit.ts';
-import { whenBegun } from './when-begun.ts';
 import type { FromReadRunner, ReadJob, ReadStart, ToReadRunner } from './read-messages.ts';
 
 /** About how many bytes of rows are sent at a time. */
 const PIECE_SIZE = 64 * 1024;
 
-/** The `main` of `ThreadProgram`. */
-export const main: ThreadMain = (port, host) =>
-  whenBegun((request: ToReadRunner) =>
-    request.kind === 'begin' ? ReadProgram.create(port, host, request) : undefined,
-  );
-
-type Request = Exclude<ToReadRunner, { kind: 'begin' }>;
+/** The thread's entry point. The first message is always `begin`. */
+export const main: ThreadMain = (port, host) => {
+  let program: ReadProgram;
+  return message => {
+    const request = message as ToReadRunner;
+    if (request.kind === 'begin') program = new ReadProgram(port, host, request);
+    else program.receive(request);
+  };
+};
 
 interface RunningRead {
   readonly job: ReadJob;
@@ -53,23 +54,14 @@ class ReadProgram {
   readonly #jobs = new Map<number, RunningRead>();
   readonly #writer = new Writer(PIECE_SIZE);
 
-  static async create(
-    port: ThreadPort,
-    host: ThreadHost,
-    begin: ToReadRunner & { kind: 'begin' },
-  ): Promise<ReadProgram> {
-    const clock = new RunnerClock(host, begin.control);
-    return new ReadProgram(port, await Sqlite.create(clock.environment(), begin.limits), clock, begin.maxRowBytes);
-  }
-
-  private constructor(port: ThreadPort, sqlite: Sqlite, clock: RunnerClock, maxRowBytes: number) {
+  constructor(port: ThreadPort, host: ThreadHost, begin: ToReadRunner & { kind: 'begin' }) {
     this.#port = port;
-    this.#sqlite = sqlite;
-    this.#clock = clock;
-    this.#maxRowBytes = maxRowBytes;
+    this.#clock = new RunnerClock(host, begin.control);
+    this.#sqlite = new Sqlite(this.#clock.environment(), begin.limits);
+    this.#maxRowBytes = begin.maxRowBytes;
   }
 
-  receive(request: Request): void {
+  receive(request: Exclude<ToReadRunner, { kind: 'begin' }>): void {
     const { job } = request;
     try {
       if (request.kind === 'run') {

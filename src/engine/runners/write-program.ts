@@ -35,7 +35,6 @@ import { statementKind } from '../text/sql-text.ts';
 import { wantsKeysOff } from '../text/useless-pragma.ts';
 import type { Failure } from './read-messages.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
-import { whenBegun } from './when-begun.ts';
 import type {
   ChangedPages,
   FromWriteRunner,
@@ -45,40 +44,29 @@ import type {
   WriteStart,
 } from './write-messages.ts';
 
-/** The `main` of `ThreadProgram`. */
-export const main: ThreadMain = (port, host) =>
-  whenBegun((request: ToWriteRunner) =>
-    request.kind === 'begin' ? WriteProgram.create(port, host, request) : undefined,
-  );
+/** The thread's entry point. The first message is always `begin`. */
+export const main: ThreadMain = (port, host) => {
+  let program: WriteProgram;
+  return message => {
+    const request = message as ToWriteRunner;
+    if (request.kind === 'begin') program = new WriteProgram(port, host, request);
+    else program.receive(request);
+  };
+};
 
 class WriteProgram {
   readonly #port: ThreadPort;
-  readonly #sqlite: Sqlite;
+  readonly #settings: ToWriteRunner & { kind: 'begin' };
   readonly #clock: RunnerClock;
-  readonly #maxSpoolBytes: number;
-  readonly #maxSchemaBytes: number;
-  readonly #pagesUsed: Int32Array;
-  readonly #place: number;
+  readonly #sqlite: Sqlite;
 
-  static async create(
-    port: ThreadPort,
-    host: ThreadHost,
-    begin: ToWriteRunner & { kind: 'begin' },
-  ): Promise<WriteProgram> {
-    const clock = new RunnerClock(host, begin.control);
-    const sqlite = await Sqlite.create(clock.environment(), begin.limits);
-    sqlite.tempBudget = new SharedBudget(begin.limits.tempBytes, begin.tempUsed, begin.place);
-    return new WriteProgram(port, sqlite, clock, begin);
-  }
-
-  private constructor(port: ThreadPort, sqlite: Sqlite, clock: RunnerClock, begin: ToWriteRunner & { kind: 'begin' }) {
+  constructor(port: ThreadPort, host: ThreadHost, settings: ToWriteRunner & { kind: 'begin' }) {
+    const { control, limits, tempUsed, place } = settings;
     this.#port = port;
-    this.#sqlite = sqlite;
-    this.#clock = clock;
-    this.#maxSpoolBytes = begin.maxSpoolBytes;
-    this.#maxSchemaBytes = begin.maxSchemaBytes;
-    this.#pagesUsed = begin.pagesUsed;
-    this.#place = begin.place;
+    this.#settings = settings;
+    this.#clock = new RunnerClock(host, control);
+    this.#sqlite = new Sqlite(this.#clock.environment(), limits);
+    this.#sqlite.tempBudget = new SharedBudget(limits.tempBytes, tempUsed, place);
   }
 
   receive({ job, maxMs, start }: ToWriteRunner & { kind: 'run' }): void {
@@ -95,7 +83,7 @@ class WriteProgram {
   }
 
   #run(start: WriteStart, maxMs: number): Omit<WriteResult, 'computedMs'> {
-    const slabs = new PageSlabs(start.memories, this.#pagesUsed, this.#place, start.loan);
+    const slabs = new PageSlabs(start.memories, this.#settings.pagesUsed, this.#settings.place, start.loan);
     slabs.databasePages = start.otherPages;
     slabs.maxDatabasePages = start.maxDatabasePages;
     slabs.maxMemoryBytes = start.maxMemoryBytes;
@@ -156,7 +144,7 @@ class WriteProgram {
         kind,
         inTransaction: !connection.autocommit,
         keepsChildren: progress.wantsKeysOff,
-        maxSpoolBytes: this.#maxSpoolBytes,
+        maxSpoolBytes: this.#settings.maxSpoolBytes,
         maxStepMs: restMs(),
       },
     );
@@ -178,7 +166,7 @@ class WriteProgram {
     const { connection, facts, needsLock } = statement;
     const refusal = needsLock ? rightRefusal(start, statement, kind) : undefined;
     if (refusal !== undefined || (facts & FACT_DEFINES) === 0) return refusal;
-    return new SchemaSize().refusal(connection, length, this.#maxSchemaBytes);
+    return new SchemaSize().refusal(connection, length, this.#settings.maxSchemaBytes);
   }
 
   #send(message: FromWriteRunner): void {
