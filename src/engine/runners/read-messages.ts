@@ -59,7 +59,13 @@ export interface Failure {
   readonly offset: number;
 }
 
-/** Each `run` and each `drop` is answered by one message. */
+/** A runner sends this if its SQLite instance is broken. The node then terminates the thread. */
+export interface Broken {
+  readonly kind: 'broken';
+  readonly message: string;
+}
+
+/** A runner replies to each `run` and each `drop` with one message. */
 export type FromReadRunner =
   | {
       readonly kind: 'piece';
@@ -73,6 +79,4 @@ export type FromReadRunner =
       readonly isRepeatable: boolean;
     }
   | ({ readonly kind: 'failed' } & Failure)
-  /** The runner's SQLite instance is broken, so the node ends the thread. */
-  | { readonly kind: 'broken'; readonly message: string }
   | { readonly kind: 'dropped' };

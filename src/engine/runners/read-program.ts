@@ -24,7 +24,7 @@ import { Cursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { MORE_TIME } from './time-limit.ts';
-import type { FromReadRunner, ReadJob, ReadStart, ToReadRunner } from './read-messages.ts';
+import type { Broken, FromReadRunner, ReadJob, ReadStart, ToReadRunner } from './read-messages.ts';
 
 /** About how many bytes of rows are sent at a time. */
 const PIECE_SIZE = 64 * 1024;
@@ -131,7 +131,7 @@ class ReadProgram {
     if (running !== undefined) this.#sqlite.run(() => running.connection.close());
   }
 
-  #send(message: FromReadRunner, transferred?: readonly ArrayBuffer[]): void {
+  #send(message: FromReadRunner | Broken, transferred?: readonly ArrayBuffer[]): void {
     this.#port.post(message, transferred);
   }
 }

@@ -5,48 +5,30 @@
  */
 
 import type { Clock, Logger, Threads } from '../../host/types.ts';
-import { messageOf } from '../../lib/errors.ts';
 import type { EngineOptions } from '../options.ts';
-import { IdleThreads } from './idle-threads.ts';
 import type { ReadJob } from './read-messages.ts';
 import { RemoteRead, type LongReads, type PinnedVersion, type ResultScheduler } from './remote-read.ts';
-import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
-import { SqliteError } from '../../sqlite/index.ts';
+import { RunnerPool } from './runner-pool.ts';
 import type { UnreadAnswers } from '../unread.ts';
 import { ReadRunner, type ReadRunnerOwner } from './read-runner.ts';
 
 /** Each may use half as much memory as SQL on the node's own thread. So together they at most double it. */
 const MAX_RUNNERS = 2;
 
-export class ReadRunners implements LongReads, ResultScheduler, ReadRunnerOwner {
-  readonly clock: Clock;
-  readonly options: EngineOptions;
+export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, ResultScheduler, ReadRunnerOwner {
   readonly unread: UnreadAnswers;
   readonly #threads: Threads;
-  readonly #logger: Logger;
-  readonly #runners = new Set<ReadRunner>();
-  /** Results that want their next piece, in the order in which they asked. */
+  /** Results that are waiting for their next chunk, in request order. */
   readonly #waiting = new Set<RemoteRead>();
-  #lastNumber = 0;
-  readonly #idle: IdleThreads;
-  #isUnavailable = false;
-  #isClosed = false;
 
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, unread: UnreadAnswers) {
+    super(clock, options, logger);
     this.unread = unread;
     this.#threads = threads;
-    this.clock = clock;
-    this.#idle = new IdleThreads(clock, this.#runners);
-    this.options = options;
-    this.#logger = logger;
-  }
-
-  get isAvailable(): boolean {
-    return !this.#isUnavailable;
   }
 
   start(job: ReadJob, version: PinnedVersion): RemoteRead {
-    const result = new RemoteRead(++this.#lastNumber, job, version, this);
+    const result = new RemoteRead(this.nextNumber(), job, version, this);
     result.want();
     return result;
   }
@@ -63,21 +45,21 @@ export class ReadRunners implements LongReads, ResultScheduler, ReadRunnerOwner 
     else runner.drop(result);
   }
 
-  runnerFree(_runner: ReadRunner): void {
+  runnerFree(): void {
     this.#dispatch();
   }
 
   runnerEnded(runner: ReadRunner, error: Error | undefined): void {
-    if (this.#isClosed) return;
-    this.#runners.delete(runner);
+    if (this.isClosed) return;
+    this.runners.delete(runner);
     if (!runner.hasAnswered && error !== undefined) this.#unavailable(error);
     else if (runner.running !== undefined) {
-      this.#logger.warn({}, 'terminated a worker thread because its statement did not stop');
+      this.logger.warn({}, 'terminated a worker thread because its statement did not stop');
     }
     for (const result of runner.results) {
       if (result.isClosed) {
         result.version.release();
-      } else if (result === runner.running || this.#isUnavailable || (result.rows > 0 && !result.isRepeatable)) {
+      } else if (result === runner.running || !this.isAvailable || (result.rows > 0 && !result.isRepeatable)) {
         result.version.release();
         result.failed(runner.failure(error));
       }
@@ -87,23 +69,13 @@ export class ReadRunners implements LongReads, ResultScheduler, ReadRunnerOwner 
     this.#dispatch();
   }
 
-  endIdle(): void {
-    this.#idle.end();
-  }
-
-  close(): void {
-    this.#isClosed = true;
-    this.#idle.cancel();
-    for (const runner of this.#runners) runner.stop();
-  }
-
   #runnerOf(result: RemoteRead): ReadRunner | undefined {
-    for (const runner of this.#runners) if (runner.results.has(result)) return runner;
+    for (const runner of this.runners) if (runner.results.has(result)) return runner;
     return undefined;
   }
 
   #dispatch(): void {
-    if (this.#isClosed) return;
+    if (this.isClosed) return;
     for (const result of this.#waiting) {
       const runner = this.#runnerOf(result) ?? this.#freeRunner();
       if (runner === undefined) break;
@@ -111,24 +83,24 @@ export class ReadRunners implements LongReads, ResultScheduler, ReadRunnerOwner 
       this.#waiting.delete(result);
       runner.run(result);
     }
-    this.#idle.update([...this.#runners].every(({ results }) => results.size === 0));
+    this.updateIdle(({ results }) => results.size === 0);
   }
 
   /** Returns the runner without work that has the fewest open results. Starts one if all work. */
   #freeRunner(): ReadRunner | undefined {
     let best: ReadRunner | undefined;
-    for (const runner of this.#runners) {
+    for (const runner of this.runners) {
       if (runner.running !== undefined) continue;
       if (best === undefined || runner.results.size < best.results.size) best = runner;
     }
-    if (best !== undefined || this.#runners.size >= MAX_RUNNERS) return best;
+    if (best !== undefined || this.runners.size >= MAX_RUNNERS) return best;
     return this.#start();
   }
 
   #start(): ReadRunner | undefined {
     try {
       const started = new ReadRunner(this.#threads, this);
-      this.#runners.add(started);
+      this.runners.add(started);
       return started;
     } catch (error) {
       this.#unavailable(error);
@@ -137,11 +109,7 @@ export class ReadRunners implements LongReads, ResultScheduler, ReadRunnerOwner 
   }
 
   #unavailable(error: unknown): void {
-    this.#isUnavailable = true;
-    const reason = `cannot start worker threads for long-running statements: ${messageOf(error)}`;
-    this.#logger.error({}, `${reason}. Long-running statements will run on the node's main thread`);
-    // If the client tries again, the statement runs on the node's own thread.
-    for (const result of this.#waiting) result.failed(new SqliteError(SQLITE_ERROR, `${reason}; try again`));
+    this.giveUp(error, 'statements', this.#waiting);
     this.#waiting.clear();
   }
 }

@@ -1,14 +1,7 @@
 /** What a node and the threads for long writes send each other. */
 
-import type { SqliteError, SqliteLimits } from '../../sqlite/index.ts';
+import type { ClientCounters, SqliteError, SqliteLimits } from '../../sqlite/index.ts';
 import type { Failure, ReadJob, ReadStart } from './read-messages.ts';
-
-/** The client's counters, which a statement can read and changes. */
-interface Counters {
-  readonly lastInsertId: bigint;
-  readonly changes: number;
-  readonly totalChanges: number;
-}
 
 /** One autocommit write of a client, or a transaction that is a part of one text. */
 export interface WriteJob extends ReadJob {
@@ -20,7 +13,7 @@ export interface WriteJob extends ReadJob {
   readonly skippedParameters: number;
   /** `ExecutionMode` of the request. */
   readonly mode: 'prepare' | 'exec' | 'script' | 'query';
-  readonly counters: Counters;
+  readonly counters: ClientCounters;
   /** What the client may do, for the statements that were not compiled yet (`refusal.ts`). */
   readonly level: number;
   readonly database: { readonly key: string };
@@ -53,7 +46,7 @@ export interface ChangedPages {
 
 /** How a write has ended. */
 export interface WriteResult {
-  readonly counters: Counters;
+  readonly counters: ClientCounters;
   /** The settings of the client's connection afterwards. */
   readonly flags: number;
   readonly failure: Failure | undefined;
@@ -88,10 +81,7 @@ export type ToWriteRunner =
   /** Runs a write, which may compute for `maxMs`; 0: no limit. It is answered by one message. */
   | { readonly kind: 'run'; readonly job: number; readonly maxMs: number; readonly start: WriteStart };
 
-export type FromWriteRunner =
-  | ({ readonly kind: 'done' } & WriteResult)
-  /** The SQLite instance of the thread is broken, so the node ends the thread. */
-  | { readonly kind: 'broken'; readonly message: string };
+export type FromWriteRunner = { readonly kind: 'done' } & WriteResult;
 
 /** A write on a thread. Exactly one of `done` and `failed` is called, once. */
 export interface RemoteWrite {

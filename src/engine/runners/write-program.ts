@@ -33,7 +33,7 @@ import { countersOf, runRequest } from '../rows/run-statement.ts';
 import { SchemaSize } from '../database/schema-size.ts';
 import { statementKind } from '../text/sql-text.ts';
 import { wantsKeysOff } from '../text/useless-pragma.ts';
-import type { Failure } from './read-messages.ts';
+import type { Broken, Failure } from './read-messages.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import type {
   ChangedPages,
@@ -169,7 +169,7 @@ class WriteProgram {
     return new SchemaSize().refusal(connection, length, this.#settings.maxSchemaBytes);
   }
 
-  #send(message: FromWriteRunner): void {
+  #send(message: FromWriteRunner | Broken): void {
     this.#port.post(message);
   }
 }
