@@ -87,7 +87,8 @@ export class Activities {
   }
 
   #describe(session: Session, key: string): ClientActivity {
-    const { peer, running, transactionSinceMs } = session;
+    const { peer, running } = session;
+    const { transactionSinceMs } = session.client;
     const nowMs = this.#engine.clock.monotonicMs();
     return {
       id: this.#idOf(session),

@@ -66,10 +66,11 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly entryBuffers: EntryBuffers = new EntryBuffers();
   readonly #environment: Environment;
   readonly #logger: Logger;
-  #sqlite: Sqlite;
+  /** Replaced when it breaks, or when it is idle and its heap has grown. */
+  sqlite: Sqlite;
   #replicator: Replicator | undefined = undefined;
   readonly #databases = new Map<string, ReplicatedDatabase>();
-  readonly #proposer: Proposer;
+  readonly proposer: Proposer;
   #state: 'following' | 'starting' | 'leading' = 'following';
   #isRestarting = false;
   #isReplacing = false;
@@ -78,7 +79,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   #waiting: (() => void)[] = [];
   /** Returns the error for writes while the log cannot be written; undefined if it can. */
   #diskRefusal: (() => SqliteError) | undefined = undefined;
-  readonly #streams = new Set<OldReader>();
+  readonly streams: Set<OldReader> = new Set();
   readonly connections: DedicatedConnections = new DedicatedConnections(this);
   readonly #maintenance: Maintenance;
   readRunners: ReadRunners | undefined = undefined;
@@ -102,8 +103,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.pause = new Pause(clock);
     this.#environment = environment;
     this.#logger = logger;
-    this.#sqlite = sqlite;
-    this.#proposer = new Proposer(this);
+    this.sqlite = sqlite;
+    this.proposer = new Proposer(this);
     this.unread = new UnreadAnswers(options.maxUnreadBytes, clock, logger);
     this.heapRoom = new HeapRoom(this, logger);
     this.#maintenance = new Maintenance(this, logger);
@@ -117,13 +118,9 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   start(replicator: Replicator): void {
     this.#replicator = replicator;
-    this.#proposer.replicator = replicator;
+    this.proposer.replicator = replicator;
     this.rights.renew();
     this.#maintenance.start();
-  }
-
-  get sqlite(): Sqlite {
-    return this.#sqlite;
   }
 
   get isLeading(): boolean {
@@ -213,7 +210,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   handoverEnded(): void {
     this.#isHandingOver = false;
     for (const { lock } of this.#databases.values()) lock.resume('handover');
-    this.#proposer.resume();
+    this.proposer.resume();
   }
 
   /**
@@ -229,7 +226,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   writeRecovered(): void {
     this.#diskRefusal = undefined;
     // Propose what was executed since the disk failed, if anything.
-    this.#proposer.resume();
+    this.proposer.resume();
   }
 
   /** Whether requests can run now. */
@@ -327,51 +324,23 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Whether all clients that were served before the last proposal wait for its commit. */
   get allWait(): boolean {
-    return this.#proposer.allWait;
-  }
-
-  answerSent(): void {
-    this.#proposer.answerSent();
-  }
-
-  answerWaitedForCommit(): void {
-    this.#proposer.answerWaitedForCommit();
+    return this.proposer.allWait;
   }
 
   /** Removes a database that is empty and not in use any more (wire spec section 5.12). */
   dropIfUnused(database: ReplicatedDatabase): void {
-    if (database.isUnused && this.#databases.get(database.key) === database) this.#drop(database);
-  }
-
-  #drop(database: ReplicatedDatabase): void {
+    if (!database.isUnused || this.#databases.get(database.key) !== database) return;
     database.close();
-    this.#proposer.remove(database);
+    this.proposer.remove(database);
     this.#databases.delete(database.key);
     database.store.destroy();
   }
 
-  /** Reads under way: results of more than one piece, and downloads of whole databases. */
-  get streams(): ReadonlySet<OldReader> {
-    return this.#streams;
-  }
-
-  streamContinues(stream: OldReader): void {
-    this.#streams.add(stream);
-  }
-
-  streamEnded(stream: OldReader): void {
-    this.#streams.delete(stream);
-  }
-
   // --- Replication ----------------------------------------------------------------------------------------------
-
-  proposeSoon(database: ReplicatedDatabase): void {
-    this.#proposer.add(database);
-  }
 
   /** Allows the next append, because the log has stored the last one. */
   appendStored(): void {
-    this.#proposer.appendStored();
+    this.proposer.appendStored();
   }
 
   /**
@@ -380,7 +349,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    * DecodeError for a command that this program does not know.
    */
   apply(index: number, data: Uint8Array | undefined): Obstacle | undefined {
-    const own = this.#proposer.entryCommitted(index);
+    const own = this.proposer.entryCommitted(index);
     this.#appliedIndex = index;
     if (own !== undefined) {
       own.database.changedIndex = index;
@@ -416,10 +385,9 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   #undo(proposed: () => SqliteError, executed: () => SqliteError, keepsParts: boolean): void {
-    this.#proposer.clear();
+    this.proposer.clear();
     for (const database of this.#databases.values()) {
-      if (!database.hasUncommitted) continue;
-      database.undo(proposed, executed, keepsParts);
+      if (database.hasUncommitted) database.undo(proposed, executed, keepsParts);
     }
   }
 
@@ -472,10 +440,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    * instances").
    */
   instanceBroken(error: InstanceBroken): void {
-    if (this.#isRestarting || this.#sqlite.broken === undefined) return;
+    if (this.#isRestarting || this.sqlite.broken === undefined) return;
     this.#isRestarting = true;
     this.defect('the SQL engine failed and is being restarted', error.cause);
-    const broken = this.#sqlite;
+    const broken = this.sqlite;
     broken.abandon();
     this.connections.clear();
     for (const database of this.#databases.values()) {
@@ -485,7 +453,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     }
     Sqlite.create(this.#environment, this.options.sqlite).then(
       sqlite => {
-        this.#sqlite = sqlite;
+        this.sqlite = sqlite;
         this.#isRestarting = false;
         this.rights.renew();
         this.#wake();
@@ -499,7 +467,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#isReplacing = true;
     Sqlite.create(this.#environment, this.options.sqlite)
       .then(sqlite => {
-        if (!this.#isRestarting && mayReplace()) this.#sqlite = sqlite;
+        if (!this.#isRestarting && mayReplace()) this.sqlite = sqlite;
       })
       .catch((error: unknown) => this.defect('a new SQLite instance could not be created', error))
       .finally(() => (this.#isReplacing = false));
@@ -507,7 +475,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   guard(work: () => void): void {
     try {
-      this.#sqlite.run(work);
+      this.sqlite.run(work);
     } catch (error) {
       if (!(error instanceof InstanceBroken)) throw error;
       this.instanceBroken(error);

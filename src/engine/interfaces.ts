@@ -61,14 +61,11 @@ export interface DatabaseEngine<Database> {
   readonly slabs: PageSlabs;
   readonly options: EngineOptions;
   readonly unfinished: Set<DividedDatabase>;
-  /** Proposes the executed transactions of a database soon. */
-  proposeSoon(database: Database): void;
+  readonly proposer: { add(database: Database): void; answerWaitedForCommit(): void };
   /** Removes the database if it is empty and not in use any more. */
   dropIfUnused(database: Database): void;
   /** Runs work that calls into SQLite outside of any request. If the SQLite instance breaks, the work may stay undone. */
   guard(work: () => void): void;
-  /** Notes that the next answer has waited for a commit. Must be called before that answer is sent. */
-  answerWaitedForCommit(): void;
   /** Calls back, perhaps at once, when an answer that depends on nothing uncommitted may be sent. */
   whenSendable(callback: Callback): void;
 }
@@ -126,9 +123,8 @@ export interface OldReader {
 export interface StreamEngine {
   readonly clock: Clock;
   readonly pause: Pause;
-  /** Registers a result that needs more than one piece. It may be ended if old versions take too much memory. */
-  streamContinues(stream: OldReader): void;
-  streamEnded(stream: OldReader): void;
+  /** Downloads, and results of more than one chunk. They may be canceled if old versions use too much memory. */
+  readonly streams: Set<OldReader>;
   /** Replaces the SQLite instance. */
   instanceBroken(error: InstanceBroken): void;
 }
@@ -141,33 +137,16 @@ export interface StreamResponse {
   end(): void;
 }
 
-export interface RequestEngine extends StreamEngine {
-  /** Undefined: every statement runs on this thread. */
-  readonly readRunners: LongReads | undefined;
-  /** Undefined: every write runs on this thread. */
-  readonly writeRunners: LongWrites | undefined;
-  readonly options: EngineOptions;
-  readonly sqlite: Sqlite;
-  /** Calls back when this node can run or refuse requests: at once, or after an election or a restart of SQLite. */
-  whenReady(ready: () => void): void;
-  /** Returns why a write is refused now, or undefined. */
-  writeRefusal(): SqliteError | undefined;
-}
-
-/** The session as its running request sees it. */
-export interface RequestOwner {
-  /** Called when the request is over, with or without an answer. */
-  requestEnded(): void;
-}
-
 // --- Clients' own connections -----------------------------------------------------------------------------------
 
-/** A session as the engine sees it when too many connections are open, or old versions take too much memory. */
+/** A session, as seen by its requests and by the code that reclaims connections and memory. */
 export interface ConnectionHolder extends OldReader, LockOwner {
   readonly hasConnection: boolean;
   /** Nothing would be lost if the connection were closed and opened again. */
   readonly isDisposable: boolean;
   dispose(): void;
+  /** Called when the session's request ends, with or without a response. */
+  requestEnded(): void;
 }
 
 export interface Connections {
@@ -181,7 +160,17 @@ export interface Connections {
   holderClosed(holder: ConnectionHolder): void;
 }
 
-export interface SessionEngine extends RequestEngine {
+export interface SessionEngine extends StreamEngine {
+  /** Undefined: every statement runs on this thread. */
+  readonly readRunners: LongReads | undefined;
+  /** Undefined: every write runs on this thread. */
+  readonly writeRunners: LongWrites | undefined;
+  readonly options: EngineOptions;
+  readonly sqlite: Sqlite;
+  /** Calls back when this node can run or refuse requests: at once, or after an election or a restart of SQLite. */
+  whenReady(ready: () => void): void;
+  /** Returns why a write is refused now, or undefined. */
+  writeRefusal(): SqliteError | undefined;
   /** What each client may do with each database. */
   readonly rights: { levelOf(client: string, key: string): number };
   readonly observer: Observer | undefined;
@@ -194,7 +183,7 @@ export interface SessionEngine extends RequestEngine {
   readonly heapRoom: { keep(): void };
   /** Runs work that calls into SQLite outside of any request. If the SQLite instance breaks, the work may stay undone. */
   guard(work: () => void): void;
-  answerSent(): void;
+  readonly proposer: { answerSent(): void };
   /** Runs a read of the committed version. Whether this node leads may be asked meanwhile. */
   readCommitted(read: () => void): void;
   /** Logs a violated invariant that was handled. */

@@ -127,7 +127,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   groupBegan(): void {
-    this.#engine.proposeSoon(this);
+    this.#engine.proposer.add(this);
   }
 
   /** Whether something was executed that is not committed. */
@@ -223,7 +223,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
       this.#sealedBytes += batch.pages.length * PAGE_SIZE;
       if (this.#sealedBytes > MAX_SEALED_BYTES) this.lock.pause('backlog');
     }
-    this.#engine.proposeSoon(this);
+    this.#engine.proposer.add(this);
   }
 
   /**
@@ -297,7 +297,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     const answers = this.#waitingAnswers;
     for (let answer = answers.peek(); answer !== undefined && answer.version <= committed; answer = answers.peek()) {
       answers.shift();
-      this.#engine.answerWaitedForCommit();
+      this.#engine.proposer.answerWaitedForCommit();
       if (answer.isOwn) answer.callback(undefined);
       else this.#engine.whenSendable(answer.callback);
     }

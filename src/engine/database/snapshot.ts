@@ -53,7 +53,7 @@ export class DatabaseImage implements OldReader {
     this.#database = database;
     this.#engine = engine;
     this.readsSinceMs = engine?.clock.monotonicMs();
-    engine?.streamContinues(this);
+    engine?.streams.add(this);
     this.#mark = database.store.pin(version);
     database.imageOpened();
     this.pageCount = database.store.sizeAt(this.#mark.version);
@@ -121,7 +121,7 @@ export class DatabaseImage implements OldReader {
   release(): void {
     if (this.#isReleased) return;
     this.#isReleased = true;
-    this.#engine?.streamEnded(this);
+    this.#engine?.streams.delete(this);
     this.#database.store.unpin(this.#mark);
     this.#database.imageClosed();
   }

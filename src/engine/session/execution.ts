@@ -12,7 +12,6 @@ import { SqliteError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { clientLeft, databaseLocked, emptyStatement, needsLeader, statementTail } from '../failure.ts';
 import { GroupWrite } from './group-write.ts';
-import type { RequestOwner } from '../interfaces.ts';
 import { mayCompileElsewhere } from './long-write.ts';
 import { DedicatedStatements } from './dedicated-statements.ts';
 import type { ReadStatement } from '../database/readers.ts';
@@ -27,18 +26,18 @@ const LONG_TEXT_BYTES = 4096;
 export class Execution {
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
-  readonly #response: Response;
+  readonly response: Response;
   /** Runs statements on the client's own connection. Made when the first statement needs that connection. */
   #own: DedicatedStatements | undefined = undefined;
 
-  constructor(client: ClientState, owner: RequestOwner, request: ExecutionRequest, answer: Answer) {
+  constructor(client: ClientState, request: ExecutionRequest, answer: Answer) {
     this.#client = client;
     this.#request = request;
-    this.#response = new Response(client, owner, answer);
+    this.response = new Response(client, answer);
   }
 
   start(): void {
-    this.#response.guard(() => {
+    this.response.guard(() => {
       try {
         this.#run();
       } catch (error) {
@@ -59,7 +58,7 @@ export class Execution {
 
   #runOwn(): void {
     if (this.#client.isLocal) throw needsLeader();
-    this.#own ??= new DedicatedStatements(this.#client, this.#request, this.#response, () => this.start());
+    this.#own ??= new DedicatedStatements(this.#client, this.#request, this.response, () => this.start());
     this.#own.run();
   }
 
@@ -68,7 +67,7 @@ export class Execution {
     const { database, engine } = this.#client;
     const request = this.#request;
     const { mode } = request;
-    const response = this.#response;
+    const response = this.response;
     const isLongText = request.sql.length > LONG_TEXT_BYTES;
     if (isLongText && mayCompileElsewhere(this.#client, request, 0)) return this.#runOwn();
     if (isLongText && engine.pause.isOn) return response.retryAfterPause(() => this.start());
@@ -109,7 +108,7 @@ export class Execution {
   #runRead(read: ReadStatement): void {
     const request = this.#request;
     const { mode } = request;
-    const response = this.#response;
+    const response = this.response;
     if (hasStatement(request.sql, read.tail) && !request.mayHaveTail) {
       read.reader.abandon(read);
       if (mode !== 'script') throw statementTail();
@@ -129,7 +128,7 @@ export class Execution {
   }
 
   #joinGroup(): boolean {
-    return new GroupWrite(this.#client, this.#request, this.#response, () => this.#runOwn()).join();
+    return new GroupWrite(this.#client, this.#request, this.response, () => this.#runOwn()).join();
   }
 
   // --- From the session -----------------------------------------------------------------------------------------
@@ -140,8 +139,8 @@ export class Execution {
    */
   interrupt(): 'stopped' | 'executed' {
     if (this.#isStoppable) this.#own!.stop();
-    else if (this.#response.state !== 'waitingToRetry') return 'executed';
-    this.#response.end();
+    else if (this.response.state !== 'waitingToRetry') return 'executed';
+    this.response.end();
     return 'stopped';
   }
 
@@ -151,10 +150,10 @@ export class Execution {
    */
   withdraw(): void {
     if (!this.#isStoppable) return;
-    const isWaiting = this.#response.state === 'waitingForLock';
+    const isWaiting = this.response.state === 'waitingForLock';
     this.#own!.stop();
-    if (isWaiting) this.#response.fail(databaseLocked());
-    else this.#response.failNow(clientLeft());
+    if (isWaiting) this.response.fail(databaseLocked());
+    else this.response.failNow(clientLeft());
   }
 
   /** Fails a write that runs on another thread. It has changed nothing. */
@@ -163,21 +162,17 @@ export class Execution {
   }
 
   get isInLongWrite(): boolean {
-    return this.#response.state === 'inLongWrite';
+    return this.response.state === 'inLongWrite';
   }
 
   get waitsForLock(): boolean {
-    return this.#response.state === 'waitingForLock';
-  }
-
-  get hasWaitedForLock(): boolean {
-    return this.#response.hasWaitedForLock;
+    return this.response.state === 'waitingForLock';
   }
 
   /** Fails a write that waits for the lock or runs on another thread, or ends the result of a read. */
   endWork(error: SqliteError): void {
     if (this.#isStoppable) this.refuse(error);
-    else this.endStream(error);
+    else this.response.endStream(error);
   }
 
   /** Whether a write waits for the lock, or runs on another thread. */
@@ -190,19 +185,9 @@ export class Execution {
    * answer when its outcome is known.
    */
   refuse(error: SqliteError): void {
-    const { state } = this.#response;
+    const { state } = this.response;
     if (this.#isStoppable) this.#own!.stop();
     else if (state !== 'running' && state !== 'waitingToRetry') return;
-    this.#response.failNow(error);
-  }
-
-  /** Since when, on the monotonic clock, rows wait for the client; undefined while the client waits for this node. */
-  get idleSince(): number | undefined {
-    return this.#response.idleSince;
-  }
-
-  /** Aborts the result that the client is reading. */
-  endStream(error: SqliteError): void {
-    this.#response.endStream(error);
+    this.response.failNow(error);
   }
 }

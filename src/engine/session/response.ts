@@ -15,7 +15,7 @@ import type { ClientState } from './client-state.ts';
 import { PendingReceipt } from '../database/receipts.ts';
 import type { Cursor } from '../rows/cursor.ts';
 import { leadershipLost, resultUnwanted } from '../failure.ts';
-import type { Callback, RequestOwner, StreamResponse } from '../interfaces.ts';
+import type { Callback, StreamResponse } from '../interfaces.ts';
 import type { Answer } from '../request.ts';
 import type { Move } from '../rows/move.ts';
 import { RowProducer } from './row-stream.ts';
@@ -55,7 +55,6 @@ const TRANSITIONS: Readonly<Record<Exclude<RequestState, 'running'>, readonly Re
 
 export class Response implements StreamResponse {
   readonly #client: ClientState;
-  readonly #owner: RequestOwner;
   readonly #answer: Answer;
   #state: RequestState = 'running';
   /** Whether the request has ever been in the queue for the write lock. */
@@ -77,9 +76,8 @@ export class Response implements StreamResponse {
   /** The receipt of the current statement, if it has made a version for a client with a tag. */
   #receipt: PendingReceipt | undefined = undefined;
 
-  constructor(client: ClientState, owner: RequestOwner, answer: Answer) {
+  constructor(client: ClientState, answer: Answer) {
     this.#client = client;
-    this.#owner = owner;
     this.#answer = answer;
     this.#version = client.isLocal ? 0 : client.database.store.newest;
     this.#undoCount = client.database.undoCount;
@@ -102,7 +100,7 @@ export class Response implements StreamResponse {
   end(): void {
     if (this.#state === 'ended') return;
     this.#state = 'ended';
-    this.#owner.requestEnded();
+    this.#client.holder.requestEnded();
   }
 
   /** Runs work of the request. If the work throws SqliteError, the client gets that error. */

@@ -62,7 +62,7 @@ export class RowProducer implements RowSource, OldReader {
     } catch (error) {
       if (error instanceof InstanceBroken) {
         this.#isFinished = true;
-        this.#engine.streamEnded(this);
+        this.#engine.streams.delete(this);
         this.#engine.instanceBroken(error);
         throw new SqliteError(SQLITE_ERROR, error.message);
       }
@@ -130,14 +130,14 @@ export class RowProducer implements RowSource, OldReader {
     this.#lastFillMs = this.#engine.clock.monotonicMs();
     if (this.#firstFillMs === 0) {
       this.#firstFillMs = this.#lastFillMs;
-      this.#engine.streamContinues(this);
+      this.#engine.streams.add(this);
     }
   }
 
   #finish(error: SqliteError | undefined): void {
     if (this.#isFinished) return;
     this.#isFinished = true;
-    if (this.#firstFillMs > 0) this.#engine.streamEnded(this);
+    if (this.#firstFillMs > 0) this.#engine.streams.delete(this);
     const { connection } = this.#cursor.statement;
     const isOpen = this.#rows.close() && !connection.closed && connection.sqlite.broken === undefined;
     if (isOpen) this.#statementEnded(error);

@@ -11,7 +11,7 @@ import { ClientState } from './client-state.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { Execution } from './execution.ts';
 import { noStatement, resultUnwanted } from '../failure.ts';
-import type { ConnectionHolder, DatabaseUser, RequestOwner, SessionEngine } from '../interfaces.ts';
+import type { ConnectionHolder, DatabaseUser, SessionEngine } from '../interfaces.ts';
 import type { Answer, ExecutionRequest } from '../request.ts';
 import { LEVEL, lacksRight } from '../rights.ts';
 import { sqlText, type SqlText } from '../text/sql-text.ts';
@@ -30,7 +30,7 @@ export interface Dialect {
 
 const RIGHTS_CHANGED = "this client's permissions have changed";
 
-export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
+export class Session implements DatabaseUser, ConnectionHolder {
   readonly client: ClientState;
   readonly isUsual = true;
   readonly #engine: SessionEngine;
@@ -39,7 +39,8 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
   readonly #isReader: boolean;
   /** The name under which the client has its rights. */
   readonly #user: string;
-  readonly #peer: string | undefined;
+  /** The client's address, if it is known. */
+  readonly peer: string | undefined;
   /**
    * Texts by statement id; a new one gets the lowest free id (wire spec section 5.1). They are compiled when they run.
    */
@@ -59,7 +60,7 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
     user: string,
     peer?: string,
   ) {
-    this.#peer = peer;
+    this.peer = peer;
     this.#engine = engine;
     this.#database = database;
     this.#strictNames = strictNames;
@@ -110,8 +111,7 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
 
   /** Returns the id of a new prepared statement. */
   addPrepared(prepared: SqlText): number {
-    let id = this.#prepared.indexOf(undefined);
-    if (this.#preparedCount === this.#prepared.length) id = this.#prepared.length;
+    const id = this.#preparedCount === this.#prepared.length ? this.#preparedCount : this.#prepared.indexOf(undefined);
     assert(id >= 0, 'a free statement id');
     this.#prepared[id] = prepared;
     this.#preparedCount++;
@@ -157,7 +157,7 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
       const startMs = this.#engine.clock.monotonicMs();
       this.#observed = { sql: request.sql, startMs, changes: this.client.totalChanges };
     }
-    this.#execution = new Execution(this.client, this, request, answer);
+    this.#execution = new Execution(this.client, request, answer);
     // `keep` may end idle sessions. This one counts as busy now, because its execution is set.
     this.#engine.heapRoom.keep();
     this.#execution.start();
@@ -176,10 +176,10 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
   }
 
   requestEnded(): void {
-    const hasWaited = this.#execution?.hasWaitedForLock === true;
+    const hasWaited = this.#execution?.response.hasWaitedForLock === true;
     this.#execution = undefined;
     const { client } = this;
-    this.#engine.answerSent();
+    this.#engine.proposer.answerSent();
     if (this.#observed !== undefined) {
       const { sql, startMs, changes } = this.#observed;
       this.#observed = undefined;
@@ -225,7 +225,7 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
 
   /** Ends the result that is being read, if there is one, with an error. */
   endResult(): void {
-    this.#execution?.endStream(resultUnwanted());
+    this.#execution?.response.endStream(resultUnwanted());
   }
 
   // --- What the server ends -------------------------------------------------------------------------------------
@@ -235,7 +235,7 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
    * while the client waits for this node. The time is right only if the client holds the write lock.
    */
   get idleSince(): number | undefined {
-    return this.#execution === undefined ? this.#idleSinceMs : this.#execution.idleSince;
+    return this.#execution === undefined ? this.#idleSinceMs : this.#execution.response.idleSince;
   }
 
   get keepsIdleLock(): boolean {
@@ -257,18 +257,9 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
 
   // For operators (`activity.ts`).
 
-  /** The address of the client, if it is known. */
-  get peer(): string | undefined {
-    return this.#peer;
-  }
-
   /** The running request, if it is observed. */
   get running(): { readonly sql: Uint8Array; readonly startMs: number } | undefined {
     return this.#observed;
-  }
-
-  get transactionSinceMs(): number | undefined {
-    return this.client.transactionSinceMs;
   }
 
   /** When the client's transaction or, without one, its running request began, on the monotonic clock. */
@@ -303,7 +294,7 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
     const { client } = this;
     if (client.level < LEVEL.read) {
       const error = lacksRight(this.#database.key, 'read');
-      this.#execution?.endStream(error);
+      this.#execution?.response.endStream(error);
       this.forget(error);
     } else {
       this.#execution?.endLongWrite(new SqliteError(SQLITE_PERM, RIGHTS_CHANGED));
@@ -322,7 +313,7 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
   }
 
   describe(): string {
-    const client = this.#peer === undefined ? 'another client' : `the client at ${this.#peer}`;
+    const client = this.peer === undefined ? 'another client' : `the client at ${this.peer}`;
     return `${client} has been in a write transaction`;
   }
 
@@ -334,7 +325,7 @@ export class Session implements DatabaseUser, ConnectionHolder, RequestOwner {
       return;
     }
     // The connection has temporary tables or settings of the client, so it must stay open.
-    this.#execution?.endStream(new SqliteError(SQLITE_ABORT_ROLLBACK, cause));
+    this.#execution?.response.endStream(new SqliteError(SQLITE_ABORT_ROLLBACK, cause));
     if (!client.rollBack(cause)) this.forget(new SqliteError(SQLITE_ERROR, cause));
   }
 
