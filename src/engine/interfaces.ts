@@ -212,6 +212,8 @@ export interface HeapEngine {
 
 /** A database whose shared connections can be closed while nobody needs them. */
 export interface RestingDatabase {
+  readonly store: PageStore;
+  readonly lock: WriteLock;
   /**
    * Since when, on the monotonic clock, no client has the database open. Undefined if a client has it open, or none
    * ever had.
@@ -234,17 +236,9 @@ export interface CompactionEngine {
   readonly databases: ReadonlyMap<string, MovableDatabase>;
 }
 
-export interface ReclaimingEngine {
+export interface MaintenanceEngine extends HeapEngine {
   readonly clock: Clock;
   readonly databases: ReadonlyMap<string, RestingDatabase>;
-  readonly streams: ReadonlySet<OldReader>;
-  readonly connections: Connections;
-  readonly sqlite: Sqlite;
-  /** Creates another SQLite instance, and uses it from then on if `mayReplace` returns true. */
+  /** Creates a new SQLite instance, and switches to it if `mayReplace` returns true. */
   replaceSqlite(mayReplace: () => boolean): void;
-}
-
-export interface MaintenanceEngine extends ReclaimingEngine {
-  readonly options: EngineOptions;
-  readonly databases: ReadonlyMap<string, RestingDatabase & { readonly store: PageStore; readonly lock: WriteLock }>;
 }

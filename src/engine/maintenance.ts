@@ -8,16 +8,18 @@ import type { Logger, Timer } from '../host/types.ts';
 import { PAGE_SIZE, type PageStore } from '../pages/index.ts';
 import type { MaintenanceEngine, OldReader } from './interfaces.ts';
 import { OLD_READ_MS } from './options.ts';
-import { MemoryReclaim } from './upkeep/memory-reclaim.ts';
 
 const INTERVAL_MS = 1000;
 /** Page images examined in one turn of the loop. */
 const RECYCLE_SLICE = 10_000;
+/** Connections and SQLite instances that were not used for this long are closed. */
+const IDLE_MS = 10_000;
+/** An instance with a smaller heap is kept. */
+const LARGE_HEAP_BYTES = 64 * 1024 * 1024;
 
 export class Maintenance {
   readonly #engine: MaintenanceEngine;
   readonly #logger: Logger;
-  readonly #thrift: MemoryReclaim;
   #timer: Timer | undefined = undefined;
   #isStopped = false;
   /** The databases with pages to recycle. They take turns. */
@@ -28,7 +30,6 @@ export class Maintenance {
   constructor(engine: MaintenanceEngine, logger: Logger) {
     this.#engine = engine;
     this.#logger = logger;
-    this.#thrift = new MemoryReclaim(engine);
   }
 
   start(): void {
@@ -37,7 +38,7 @@ export class Maintenance {
     this.#timer = this.#engine.clock.setTimer(INTERVAL_MS, () => {
       this.#endIdleTransactions();
       this.#endOldReads();
-      this.#thrift.look();
+      this.#reclaimMemory();
       for (const { store } of this.#engine.databases.values()) this.recycle(store);
       this.start();
     });
@@ -87,6 +88,30 @@ export class Maintenance {
     if (oldest === undefined) return;
     this.#logger.warn({ retainedBytes: retained * PAGE_SIZE }, cause);
     oldest.endRead(cause);
+  }
+
+  /**
+   * Closes the shared connections of unused databases. Replaces an idle SQLite instance whose heap has grown, because a
+   * heap never shrinks.
+   */
+  #reclaimMemory(): void {
+    const { clock, databases, sqlite } = this.#engine;
+    const beforeMs = clock.monotonicMs() - IDLE_MS;
+    for (const database of databases.values()) {
+      const { unusedSinceMs } = database;
+      if (unusedSinceMs !== undefined && unusedSinceMs < beforeMs) database.closeShared();
+    }
+    if (sqlite.heap.size > LARGE_HEAP_BYTES && this.#closeAll()) this.#engine.replaceSqlite(() => this.#closeAll());
+  }
+
+  /** Closes all connections of an idle instance. Returns false if it is in use, or a connection holds client state. */
+  #closeAll(): boolean {
+    const { clock, databases, sqlite, streams, connections } = this.#engine;
+    if (streams.size > 0 || sqlite.broken !== undefined) return false;
+    if (clock.monotonicMs() - sqlite.lookedAtMs <= IDLE_MS) return false;
+    connections.disposeIdle();
+    for (const database of databases.values()) database.closeShared();
+    return sqlite.connections.size === 0;
   }
 }
 
