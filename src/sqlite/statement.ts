@@ -1,7 +1,7 @@
 /** A compiled statement. Pointers that its methods return are valid until the next call into SQLite. */
 
 import { FACT_MAY_WRITE, FACT_ONLY_TEMPORARY } from './authorizer.ts';
-import { STMTSTATUS_MEMUSED, STMTSTATUS_REPREPARE } from './constants.ts';
+import { STMTSTATUS_MEMUSED, STMTSTATUS_REPREPARE, TRANSIENT } from './constants.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
 
@@ -60,6 +60,26 @@ export class CompiledStatement<Owner extends StatementOwner> {
 
   clearBindings(): void {
     this.connection.sqlite.exports.sqlite3_clear_bindings(this.pointer);
+  }
+
+  /** Ends the execution. A cached statement is made ready for reuse, and any other is freed. */
+  finish(isCached: boolean): void {
+    if (!isCached) return this.finalize();
+    this.reset();
+    this.clearBindings();
+  }
+
+  /** Binds a copy of a text or blob. Returns SQLite's result code. */
+  bindBytes(index: number, bytes: Uint8Array, isText: boolean): number {
+    const { sqlite } = this.connection;
+    // Allocate a byte even for an empty value: a null pointer would bind NULL.
+    const copy = sqlite.takeScratch(bytes.length + 1);
+    sqlite.heap.bytes.set(bytes, copy);
+    const code = isText
+      ? sqlite.exports.sqlite3_bind_text(this.pointer, index, copy, bytes.length, TRANSIENT)
+      : sqlite.exports.sqlite3_bind_blob(this.pointer, index, copy, bytes.length, TRANSIENT);
+    sqlite.giveScratch(copy);
+    return code;
   }
 
   finalize(): void {

@@ -80,9 +80,7 @@ export class GroupStatements {
       refusal: mayMove ? 'pages' : undefined,
     });
     const { lastInsertId, changes, totalChanges } = connection;
-    statement.reset();
-    if (this.#cache.accepts(request.key)) statement.clearBindings();
-    else statement.finalize();
+    statement.finish(this.#cache.accepts(request.key));
     const isLong = sqlite.wasLate;
     if (isLong) this.#database.longTexts.add(request.key);
     const isDoubtful = isLong || (error !== undefined && (!undoesItself(error) || this.#mayKeepRows(request)));
@@ -104,10 +102,7 @@ export class GroupStatements {
 
   /** Resets a statement that `compile` has returned, and frees it unless it is cached. */
   finish(key: string, own: CompiledSql): void {
-    const { statement } = own;
-    statement.reset();
-    if (this.#transactionCache.holds(key, own)) statement.clearBindings();
-    else statement.finalize();
+    own.statement.finish(this.#transactionCache.holds(key, own));
   }
 
   /** Returns undefined if the statement cannot run in a group. */

@@ -143,12 +143,7 @@ export class ReadConnection {
       this.connection.close();
       return;
     }
-    if (read.cached) {
-      read.statement.reset();
-      read.statement.clearBindings();
-    } else {
-      read.statement.finalize();
-    }
+    read.statement.finish(read.cached);
     // An error may have ended the read transaction. An old version would keep its pages in memory. In both cases begin
     // a new transaction next time.
     if (failed || this.version !== this.connection.file.store.committed) this.release();

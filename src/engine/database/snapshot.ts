@@ -89,11 +89,8 @@ export class DatabaseImage implements OldReader {
 
   /** Returns the pages in order, as views that are valid until `release`. Throws SqliteError if the engine ends the image. */
   *pages(): Generator<Uint8Array> {
-    const { store } = this.#database;
     for (let page = 1; page <= this.pageCount; page++) {
-      const error = this.#terminated ?? this.#refusal();
-      if (error !== undefined) throw error;
-      const view = store.slabs.view(store.imageAt(page, this.#mark.version));
+      const view = this.page(page);
       if (page > 1 || statedSize(view) === this.pageCount) {
         yield view;
         continue;

@@ -5,7 +5,7 @@
 
 import { DecodeError } from '../../lib/bytes.ts';
 import { SQLITE_ERROR, SQLITE_OK, SQLITE_RANGE } from '../../lib/sqlite-codes.ts';
-import { SqliteError, TRANSIENT, type Statement } from '../../sqlite/index.ts';
+import { SqliteError, type Statement } from '../../sqlite/index.ts';
 import { ParameterCursor, valueType, type ParameterTuple } from '../../protocol/client/index.ts';
 import type { JsonForm } from './form.ts';
 import { bindAll } from './json/parameters.ts';
@@ -81,8 +81,7 @@ function refuseLeftovers(cursor: ParameterCursor): void {
 }
 
 function bindValue(statement: Statement, index: number, cursor: ParameterCursor): number {
-  const { sqlite } = statement.connection;
-  const { exports } = sqlite;
+  const { exports } = statement.connection.sqlite;
   const { pointer } = statement;
   switch (cursor.type) {
     case valueType.integer:
@@ -97,18 +96,8 @@ function bindValue(statement: Statement, index: number, cursor: ParameterCursor)
     case valueType.text:
     case valueType.countedText:
     case valueType.iso8601:
-    case valueType.blob: {
-      const { length } = cursor;
-      // Allocate a byte even for an empty value: a null pointer would bind NULL.
-      const copy = sqlite.takeScratch(length + 1);
-      sqlite.heap.bytes.set(cursor.payload(), copy);
-      const code =
-        cursor.type === valueType.blob
-          ? exports.sqlite3_bind_blob(pointer, index, copy, length, TRANSIENT)
-          : exports.sqlite3_bind_text(pointer, index, copy, length, TRANSIENT);
-      sqlite.giveScratch(copy);
-      return code;
-    }
+    case valueType.blob:
+      return statement.bindBytes(index, cursor.payload(), cursor.type !== valueType.blob);
   }
 }
 

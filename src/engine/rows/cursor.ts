@@ -5,7 +5,7 @@
 
 import { Writer } from '../../lib/bytes.ts';
 import { SQLITE_DONE, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
-import { InstanceBroken, SqliteError, type Statement } from '../../sqlite/index.ts';
+import { SqliteError, type Statement } from '../../sqlite/index.ts';
 import { beginMessage, endMessage, responseType, writeColumns, writeRowsEnd } from '../../protocol/client/index.ts';
 import { FAST_BYTES, SLICE_MS } from '../options.ts';
 import type { RowWriter } from './row-encoder.ts';
@@ -55,7 +55,6 @@ export class Cursor {
    */
   fill(writer: Writer, size: number, maxStepMs: number = this.#maxStepMs, grantedMs?: number): boolean {
     const { sqlite } = this.statement.connection;
-    if (sqlite.broken !== undefined) throw new InstanceBroken(sqlite.broken);
     return sqlite.run(() =>
       sqlite.limited({ maxStepMs, grantedMs }, startMs => {
         const sliceEndMs = startMs + SLICE_MS;
@@ -74,7 +73,6 @@ export class Cursor {
    */
   fillAtOnce(writer: Writer, maxMs: number, keepsTransaction: boolean): boolean {
     const { sqlite } = this.statement.connection;
-    if (sqlite.broken !== undefined) throw new InstanceBroken(sqlite.broken);
     const start = writer.offset;
     const refusal = keepsTransaction ? 'nothing' : 'pages';
     const limits = { maxStepMs: this.#maxStepMs, grantedMs: maxMs, refusal } as const;
@@ -118,7 +116,7 @@ export class Cursor {
   #message(writer: Writer, sliceEndMs: number): boolean {
     const { sqlite } = this.statement.connection;
     if (!this.#started) {
-      this.#ahead = this.#step();
+      this.#ahead = this.statement.step();
       this.#started = true;
       this.#encoder.refresh(this.#isStored, this.rows);
     }
@@ -127,7 +125,7 @@ export class Cursor {
     for (; ; rows++) {
       const full = writer.offset - start >= FULL_MESSAGE || sqlite.lookedAtMs > sliceEndMs;
       if (full && rows > 0) break;
-      const code = this.#ahead ?? this.#step();
+      const code = this.#ahead ?? this.statement.step();
       this.#ahead = undefined;
       if (code !== SQLITE_ROW) {
         if (code !== SQLITE_DONE) {
@@ -148,9 +146,5 @@ export class Cursor {
     this.#encoder.end(writer, start, false);
     this.rows += rows;
     return false;
-  }
-
-  #step(): number {
-    return this.statement.step();
   }
 }

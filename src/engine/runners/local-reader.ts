@@ -82,10 +82,7 @@ export class LocalReader {
       const cursor = new Cursor(statement, encoder, MAX_STEP_MS, true);
       return readAtOnce(cursor, writer, { maxMs: MAX_MS, maxValueBytes }) ? 'done' : 'elsewhere';
     } finally {
-      if (connection.sqlite.broken === undefined) {
-        statement.reset();
-        statement.clearBindings();
-      }
+      if (connection.sqlite.broken === undefined) statement.finish(true);
     }
   }
 

@@ -208,13 +208,7 @@ export class ClientState implements ClientCounters {
 
   /** Resets a statement that `compile` has returned, and frees it unless it is cached. */
   finish(key: string, own: CompiledSql): void {
-    const { statement } = own;
-    if (this.#cache.holds(key, own)) {
-      statement.reset();
-      statement.clearBindings();
-    } else {
-      statement.finalize();
-    }
+    own.statement.finish(this.#cache.holds(key, own));
   }
 
   /** Copies the counters of a connection that has run a statement of the client. */

@@ -161,6 +161,11 @@ export class DedicatedStatements {
     this.#client.finish(this.#request.key, compiled);
   }
 
+  #reject(compiled: CompiledSql, error: SqliteError): never {
+    this.#finish(compiled);
+    throw error;
+  }
+
   #prepared(compiled: CompiledSql): Progress {
     const { parameterCount } = compiled.statement;
     this.#request.form?.compiled?.(compiled.statement);
@@ -175,10 +180,7 @@ export class DedicatedStatements {
     const { mode, sql } = this.#request;
     const { statement, tail } = compiled;
     const { connection } = statement;
-    if (mode === 'query' && hasStatement(sql, tail)) {
-      this.#finish(compiled);
-      throw statementTail();
-    }
+    if (mode === 'query' && hasStatement(sql, tail)) this.#reject(compiled, statementTail());
     if ((statement.facts & FACT_DELETE_DATABASE) !== 0) {
       this.#finish(compiled);
       return this.#deleteDatabase(connection, tail);
@@ -193,11 +195,8 @@ export class DedicatedStatements {
     if (!client.inTransaction && (kind === 'begin' || kind === 'savepoint')) connection.readSchema();
     const mayCommit = kind === 'commit' || kind === 'release';
     const refusal = mayCommit && client.ownsWriteLock ? commitRefusal(client) : undefined;
-    if (refusal !== undefined) {
-      // The transaction stays open.
-      this.#finish(compiled);
-      throw refusal;
-    }
+    // The transaction stays open.
+    if (refusal !== undefined) this.#reject(compiled, refusal);
     return stepStatement(this.#running, compiled, kind);
   }
 
@@ -209,14 +208,10 @@ export class DedicatedStatements {
     const { file } = compiled.statement.connection;
     if (file.lock === LOCK_SHARED && file.version !== store.newest && !client.ownsWriteLock) {
       // A transaction that has read an old version can never write: only ROLLBACK helps.
-      this.#finish(compiled);
-      throw new SqliteError(SQLITE_BUSY_SNAPSHOT, 'database is locked');
+      this.#reject(compiled, new SqliteError(SQLITE_BUSY_SNAPSHOT, 'database is locked'));
     }
     const refusal = client.engine.writeRefusal() ?? rightRefusal(client, compiled.statement, kind);
-    if (refusal !== undefined) {
-      this.#finish(compiled);
-      throw refusal;
-    }
+    if (refusal !== undefined) this.#reject(compiled, refusal);
     return this.#takeLock({ compiled, kind });
   }
 

@@ -2,7 +2,7 @@
 
 import { encodeUtf8 } from '../../../lib/bytes.ts';
 import { SQLITE_OK, SQLITE_RANGE } from '../../../lib/sqlite-codes.ts';
-import { SqliteError, TRANSIENT, type Statement } from '../../../sqlite/index.ts';
+import { SqliteError, type Statement } from '../../../sqlite/index.ts';
 
 /** A bigint becomes an INTEGER, a number becomes a REAL. */
 export type SqlValue = null | bigint | number | string | Uint8Array;
@@ -48,12 +48,5 @@ function bind(statement: Statement, index: number, value: SqlValue): number {
     throw invalid(`${value} does not fit in 64 bits`);
   }
   const isText = typeof value === 'string';
-  const bytes = isText ? encodeUtf8(value) : value;
-  const copy = connection.sqlite.takeScratch(bytes.length + 1);
-  connection.sqlite.heap.bytes.set(bytes, copy);
-  const code = isText
-    ? exports.sqlite3_bind_text(pointer, index, copy, bytes.length, TRANSIENT)
-    : exports.sqlite3_bind_blob(pointer, index, copy, bytes.length, TRANSIENT);
-  connection.sqlite.giveScratch(copy);
-  return code;
+  return statement.bindBytes(index, isText ? encodeUtf8(value) : value, isText);
 }
