@@ -31,6 +31,7 @@ import {
 } from '../../sqlite/index.ts';
 import { keysStayOn, rowsFromExec } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
+import type { UnreadAnswers } from '../unread.ts';
 import { bindParameters } from './bind.ts';
 import { Cursor } from './cursor.ts';
 import { rowWriter } from './row-writer.ts';
@@ -64,14 +65,14 @@ export function runStatement<T>(
   counters: ClientCounters,
   rules: StatementRules,
   bind: () => void,
-  step: () => T,
+  step: (statement: Statement) => T,
   isAtomic = false,
 ): Outcome<T> {
   const { connection, facts } = statement;
   const isGuarded = rules.keepsChildren === true && (facts & FACT_KEY_ACTION) !== 0;
   const work = (): T => {
     bind();
-    return isAtomic || isGuarded ? inSavepoint(statement, counters, step, isGuarded) : step();
+    return isAtomic || isGuarded ? inSavepoint(statement, counters, step, isGuarded) : step(statement);
   };
   connection.continueCounting(counters);
   try {
@@ -84,7 +85,7 @@ export function runStatement<T>(
 
 /**
  * Runs one statement of a request, and returns its encoded rows, if any. `parameters` are those that earlier statements
- * did not consume. `admit` throws SqliteError if the rows exceed the memory budget.
+ * did not consume. The statement fails if `unread` has no room for the rows.
  */
 export function runRequest(
   statement: Statement,
@@ -92,25 +93,18 @@ export function runRequest(
   parameters: ParameterCursor | undefined,
   client: RequestClient,
   rules: RequestRules,
-  admit?: (bytes: number) => void,
+  unread?: UnreadAnswers,
 ): Outcome<Writer | undefined> {
   const { form, mode } = request;
-  const { kind, inTransaction, maxSpoolBytes, maxStepMs } = rules;
+  const { kind, inTransaction } = rules;
   const hasColumns = statement.columnCount > 0;
+  const hasRows = form === undefined ? mode === 'query' : hasColumns;
   const bind = (): void => bindParameters(statement, request, parameters);
-  const step = (): Writer | undefined => {
-    if (form === undefined ? mode !== 'query' : !hasColumns) return stepWithoutRows(statement);
-    const rows = spool(
-      new Cursor(statement, rowWriter(statement, maxSpoolBytes, form), maxStepMs, client.storedValues),
-      rules,
-    );
-    admit?.(rows.offset);
-    return rows;
-  };
+  const step = hasRows ? (): Writer => spool(statement, form, client, rules, unread) : stepWithoutRows;
   // A write with RETURNING has made all its changes before its first row. If its rows are rejected, resetting it would
   // commit them. Pragmas return rows too, but some cannot run inside a savepoint.
   const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
-  return runStatement(statement, client, rules, bind, step, isAtomic);
+  return runStatement<Writer | undefined>(statement, client, rules, bind, step, isAtomic);
 }
 
 function stepWithoutRows(statement: Statement): undefined {
@@ -123,8 +117,15 @@ function stepWithoutRows(statement: Statement): undefined {
   }
 }
 
-function spool(cursor: Cursor, { maxSpoolBytes, maxStepMs, grantedMs }: RequestRules): Writer {
-  const { sqlite } = cursor.statement.connection;
+function spool(
+  statement: Statement,
+  form: ExecutionRequest['form'],
+  { storedValues }: RequestClient,
+  { maxSpoolBytes, maxStepMs, grantedMs }: RequestRules,
+  unread: UnreadAnswers | undefined,
+): Writer {
+  const { sqlite } = statement.connection;
+  const cursor = new Cursor(statement, rowWriter(statement, maxSpoolBytes, form), maxStepMs, storedValues);
   const endMs = maxStepMs === 0 ? Infinity : sqlite.lookedAtMs + maxStepMs;
   const rows = new Writer(512);
   while (!cursor.fill(rows, maxSpoolBytes, maxStepMs, grantedMs)) {
@@ -134,13 +135,19 @@ function spool(cursor: Cursor, { maxSpoolBytes, maxStepMs, grantedMs }: RequestR
     // The time limit covers all steps together, because other clients wait until the last one is done.
     if (sqlite.lookedAtMs > endMs) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
   }
+  unread?.admit(rows.offset);
   return rows;
 }
 
 /**
  * Runs a write inside a savepoint, and rolls back to it if SQLite does not undo a failed write itself. Throws SqliteError.
  */
-function inSavepoint<T>(statement: Statement, before: ClientCounters, step: () => T, keepsChildren: boolean): T {
+function inSavepoint<T>(
+  statement: Statement,
+  before: ClientCounters,
+  step: (statement: Statement) => T,
+  keepsChildren: boolean,
+): T {
   const { connection } = statement;
   connection.savepoint('begin');
   // Full-text tables write internal rows when a savepoint begins or ends. Keep those out of the client's counters.
@@ -148,7 +155,7 @@ function inSavepoint<T>(statement: Statement, before: ClientCounters, step: () =
   let result: T | undefined;
   let failure: SqliteError | undefined;
   try {
-    result = step();
+    result = step(statement);
   } catch (error) {
     if (!(error instanceof SqliteError)) throw error;
     failure = error;

@@ -35,7 +35,13 @@ import type { GroupOutcome, GroupStatements } from '../database/group-statements
 import { bindParameters, integersOf, parametersAfter } from '../rows/bind.ts';
 import { Cursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
-import { countersOf, runRequest, runStatement, type Outcome as StatementOutcome } from '../rows/run-statement.ts';
+import {
+  countersOf,
+  runRequest,
+  runStatement,
+  type Outcome as StatementOutcome,
+  type RequestClient,
+} from '../rows/run-statement.ts';
 import { MAX_CONCURRENT_BYTES, SLICE_MS } from '../options.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
 import type { CompiledSql } from '../text/compile.ts';
@@ -142,9 +148,8 @@ export class ConcurrentTransaction {
     if (engine.concurrentBytes >= MAX_CONCURRENT_BYTES) return undefined;
     const moment = engine.sqlite.moment();
     const { version } = connection.file;
-    connection.continueCounting(this.#client);
     const startMs = engine.clock.monotonicMs();
-    const outcome = this.#execute(statement, part, moment, isReadOnly ? maxFastMs : maxFastWriteMs, true);
+    const outcome = this.#execute(statement, part, this.#client, moment, isReadOnly ? maxFastMs : maxFastWriteMs, true);
     this.#computedMs += engine.clock.monotonicMs() - startMs;
     if (outcome === undefined) {
       if (!isReadOnly || connection.autocommit) this.#tear(connection, version);
@@ -274,8 +279,11 @@ export class ConcurrentTransaction {
       return answerOf({ result: undefined, error }, connection) === answer;
     }
     if (own === undefined) return false;
+    const { engine, storedValues } = this.#client;
+    const { lastInsertId, changes, totalChanges } = connection;
+    const client = { lastInsertId, changes, totalChanges, storedValues };
     // A statement that succeeded needs no savepoint: if it fails now, the whole replay is rolled back.
-    const outcome = this.#execute(own.statement, part, moment, this.#client.engine.options.maxStepMs, hasFailed);
+    const outcome = this.#execute(own.statement, part, client, moment, engine.options.maxStepMs, hasFailed);
     const isSame = outcome !== undefined && answerOf(outcome, connection) === answer;
     recorded.replayedRowid = connection.lastInsertId;
     compiler.finish(request.key, own);
@@ -294,30 +302,26 @@ export class ConcurrentTransaction {
   #execute(
     statement: Statement,
     part: Part,
+    client: RequestClient,
     moment: Moment,
     grantedMs: number,
     isAtomic: boolean,
   ): Outcome | undefined {
     const { request, usedParameters, kind } = part;
-    const { engine, storedValues } = this.#client;
-    const { sqlite, options } = engine;
+    const { sqlite, options } = this.#client.engine;
     const { maxStepMs, maxRowBytes, maxSpoolBytes } = options;
-    const { lastInsertId, changes, totalChanges } = statement.connection;
-    const client = { lastInsertId, changes, totalChanges, storedValues };
     const parameters = parametersAfter(request.parameters, usedParameters);
     const rules = { kind, inTransaction: isAtomic, maxSpoolBytes, maxStepMs, grantedMs };
     const isRead = request.mode === 'query' && statement.isReadOnly && statement.columnCount > 0;
-    const bind = (): void => bindParameters(statement, request, parameters);
-    const read = (): Writer | undefined => {
+    const outcome = sqlite.at(moment, () => {
+      if (!isRead) return runRequest(statement, request, parameters, client, rules);
+      const encoder = rowWriter(statement, maxRowBytes, request.form);
+      const cursor = new Cursor(statement, encoder, maxStepMs, client.storedValues);
       const rows = new Writer(512);
-      const cursor = new Cursor(statement, rowWriter(statement, maxRowBytes, request.form), maxStepMs, storedValues);
-      return cursor.fillAtOnce(rows, grantedMs, true) ? rows : undefined;
-    };
-    const outcome = sqlite.at(moment, () =>
-      isRead
-        ? runStatement(statement, client, rules, bind, read)
-        : runRequest(statement, request, parameters, client, rules),
-    );
+      const bind = (): void => bindParameters(statement, request, parameters);
+      const read = (): Writer | undefined => (cursor.fillAtOnce(rows, grantedMs, true) ? rows : undefined);
+      return runStatement(statement, client, rules, bind, read);
+    });
     if (sqlite.wasLate) return undefined;
     const { result, error } = outcome;
     const isRecordable = error === undefined ? !isRead || result !== undefined : REPEATABLE.has(error.code & 0xff);

@@ -25,14 +25,14 @@ import type { CompiledSql } from '../text/compile.ts';
 import { commitRefusal, deletionRefusal, rightRefusal, writeRefusal } from '../text/refusal.ts';
 import { concurrentBegin, hasStatement, mayActWhenCompiled, statementKind } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
-import { LockWait, type LockedWrite } from './lock-wait.ts';
+import { LockWait, type LockedWork, type LockedWrite } from './lock-wait.ts';
 import { MovedWrite } from './moved-write.ts';
 import { OptimisticStatements } from './optimistic-statements.ts';
 import type { Response } from './response.ts';
 import { stepStatement, type Progress, type RunningRequest } from './statement-step.ts';
 import { TextPosition } from './text-position.ts';
 
-export class DedicatedStatements {
+export class DedicatedStatements implements LockedWork {
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
   readonly #response: Response;
@@ -42,7 +42,8 @@ export class DedicatedStatements {
   readonly #lock: LockWait;
   readonly #moved: MovedWrite;
   readonly #running: RunningRequest;
-  readonly #optimistic: OptimisticStatements;
+  /** Created only if the client is in an optimistic transaction. */
+  #optimisticStatements: OptimisticStatements | undefined = undefined;
 
   constructor(client: ClientState, request: ExecutionRequest, response: Response, restart: () => void) {
     this.#client = client;
@@ -52,13 +53,11 @@ export class DedicatedStatements {
     this.#position = new TextPosition(request);
     this.#moved = new MovedWrite(client, request, response, this.#position, () => this.run());
     this.#running = { client, request, response, position: this.#position, moved: this.#moved };
-    this.#optimistic = new OptimisticStatements(this.#running, () => this.run());
-    this.#lock = new LockWait(client, request, response, {
-      run: write => {
-        if (this.#runGranted(write) === 'next') this.run();
-      },
-      startAgain: () => this.#startAgain(),
-    });
+    this.#lock = new LockWait(client, request, response, this);
+  }
+
+  get #optimistic(): OptimisticStatements {
+    return (this.#optimisticStatements ??= new OptimisticStatements(this.#running, () => this.run()));
   }
 
   /** Whether the first statement of a script has run. */
@@ -185,7 +184,8 @@ export class DedicatedStatements {
       this.#finish(compiled);
       return this.#deleteDatabase(connection, tail);
     }
-    const progress = this.#optimistic.run(compiled, kind);
+    const { concurrent } = client;
+    const progress = concurrent === undefined ? 'as usual' : this.#optimistic.run(concurrent, compiled, kind);
     if (progress === 'needs lock') return this.#takeLockEarly(kind);
     if (progress !== 'as usual') return progress;
     if (statement.needsLock) return this.#runWithLock(compiled, kind);
@@ -232,7 +232,11 @@ export class DedicatedStatements {
     return this.#takeLock({ compiled: undefined, kind, isTakeover: true });
   }
 
-  #startAgain(): void {
+  lockGranted(write: LockedWrite): void {
+    if (this.#runGranted(write) === 'next') this.run();
+  }
+
+  startAgain(): void {
     this.#client.releaseLock();
     this.#response.whenReady(this.#restart);
   }
@@ -248,7 +252,7 @@ export class DedicatedStatements {
     const { connection } = compiled.statement;
     if (connection.closed) {
       // An undo or a restart of SQLite has closed the connection while this write waited.
-      this.#startAgain();
+      this.startAgain();
       return 'stop';
     }
     const refusal = writeRefusal(client, compiled.statement, kind, compiled.tail - this.#position.offset);

@@ -19,7 +19,7 @@ export interface LockedWrite {
 /** How a request goes on when it has the lock. */
 export interface LockedWork {
   /** Runs the write. Throws SqliteError. */
-  run(write: LockedWrite): void;
+  lockGranted(write: LockedWrite): void;
   /** The connection is gone: the request starts again from the current statement. */
   startAgain(): void;
 }
@@ -76,7 +76,7 @@ export class LockWait implements Waiter {
     this.#waiting = undefined;
     this.#response.enter('running');
     if (this.#client.engine.sqlite.broken !== undefined) this.#work.startAgain();
-    else this.#response.guard(() => this.#work.run(write));
+    else this.#response.guard(() => this.#work.lockGranted(write));
   }
 
   expired(): void {

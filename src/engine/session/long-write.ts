@@ -12,6 +12,7 @@ import { cannotShrink, notLeader } from '../failure.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import { lacksRight } from '../rights.ts';
 import type { ExecutionRequest } from '../request.ts';
+import { countersOf } from '../rows/run-statement.ts';
 import { readJobOf } from '../runners/read-job.ts';
 import type { ChangedPages, RemoteWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
 import { DatabaseImage } from '../database/snapshot.ts';
@@ -82,14 +83,14 @@ export function writeJobOf(
   skippedParameters: number,
   isTransaction: boolean,
 ): WriteJob {
-  const { engine, database, storedValues, level, lastInsertId, changes, totalChanges } = client;
+  const { engine, database, storedValues, level } = client;
   return {
     ...readJobOf(request, storedValues, engine.clock.wallMs()),
     offset,
     isTransaction,
     skippedParameters,
     mode: request.mode,
-    counters: { lastInsertId, changes, totalChanges },
+    counters: countersOf(client),
     level,
     database: { key: database.key },
     flags: client.connection().flags,

@@ -28,11 +28,13 @@ export class OptimisticStatements {
    * `needs lock` if the statement was discarded, and the caller must take the lock and call `takeOver`. Throws
    * SqliteError.
    */
-  run(compiled: CompiledSql, kind: StatementKind): Progress | 'as usual' | 'needs lock' {
+  run(
+    transaction: ConcurrentTransaction,
+    compiled: CompiledSql,
+    kind: StatementKind,
+  ): Progress | 'as usual' | 'needs lock' {
     const { client, request } = this.#running;
-    const transaction = client.concurrent;
-    if (transaction === undefined || kind === 'rollback') return 'as usual';
-    if (kind === 'commit' && !transaction.hasWritten) return 'as usual';
+    if (kind === 'rollback' || (kind === 'commit' && !transaction.hasWritten)) return 'as usual';
     const { statement, tail } = compiled;
     // Clients send BEGIN after an error to find out whether their transaction is still open. That needs no lock.
     const refusal =

@@ -42,7 +42,7 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   const isRead = onlyReads(running, statement, kind);
   if (client.inTransaction && !isRead) client.mayHaveWritten = true;
   if (isRead && request.mode === 'query' && statement.columnCount > 0) return stream(running, compiled, kind);
-  const outcome = runToEnd(running, statement, kind);
+  const outcome = runUnlessLong(running, statement, kind);
   if (outcome === 'long') {
     client.finish(request.key, compiled);
     moved.begin(kind);
@@ -95,7 +95,7 @@ function stream(
 }
 
 /** Returns `long` if the statement has changed nothing and must restart on a runner. */
-function runToEnd(
+function runUnlessLong(
   { client, request, position, moved }: RunningRequest,
   statement: Statement,
   kind: StatementKind,
@@ -115,7 +115,7 @@ function runToEnd(
     refusal: mayMove ? 'pages' : undefined,
   } as const;
   const startMs = clock.monotonicMs();
-  const outcome = runRequest(statement, request, position.parameters, client, rules, bytes => unread.admit(bytes));
+  const outcome = runRequest(statement, request, position.parameters, client, rules, unread);
   pause.stepped(startMs);
   // In a transaction, SQLite may have continued after the time limit denied it memory or a page.
   const isLate = sqlite.wasLate && (inTransaction || outcome.error !== undefined);
