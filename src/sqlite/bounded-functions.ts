@@ -39,26 +39,24 @@ export interface BoundedFunctionsOptions {
   readonly failed: (error: unknown) => void;
 }
 
-/** Replaces the functions for all connections of an instance. */
-export function boundFunctions(instance: Instance, heap: Heap, options: BoundedFunctionsOptions): void {
-  new BoundedFunctions(instance.exports, heap, options).install(instance);
-}
-
-class BoundedFunctions {
+export class BoundedFunctions {
+  readonly #instance: Instance;
   readonly #exports: Exports;
   readonly #heap: Heap;
   readonly #options: BoundedFunctionsOptions;
 
-  constructor(exports: Exports, heap: Heap, options: BoundedFunctionsOptions) {
-    this.#exports = exports;
-    this.#heap = heap;
+  constructor(instance: Instance, options: BoundedFunctionsOptions) {
+    this.#instance = instance;
+    this.#exports = instance.exports;
+    this.#heap = instance.heap;
     this.#options = options;
   }
 
-  install(instance: Instance): void {
+  /** Replaces the functions for all connections of the instance. */
+  install(): void {
     const replace = (names: readonly string[], call: (original: SqlFunction) => SqlFunction): void =>
-      replaceBuiltIn(instance, this.#heap, names, call);
-    limitFullText(instance, this.#heap, SQLITE_INTERRUPT, this.#options.mayGoOn);
+      replaceBuiltIn(this.#instance, this.#heap, names, call);
+    limitFullText(this.#instance, this.#heap, SQLITE_INTERRUPT, this.#options.mayGoOn);
     replace(['like', 'glob'], original => this.#like(original));
     replace(['json_patch', 'jsonb_patch'], original => this.#patch(original));
     replace(['json_extract', 'jsonb_extract', '->', '->>'], original => this.#paths(original, 1));
@@ -133,8 +131,7 @@ class BoundedFunctions {
       const paths = (count - 1) / argumentsPerPath;
       if (paths > FEW_PATHS && this.#sizeOf(count, values) * paths > MAX_PATH_BYTES) {
         return refuseCall(
-          this.#exports,
-          this.#heap,
+          this.#instance,
           context,
           'evaluating this many paths in a JSON value of this size takes too long',
         );
@@ -161,7 +158,7 @@ class BoundedFunctions {
       const { sqlite3_value_bytes: size } = this.#exports;
       const isLarge = size(target) * size(patch) > MAX_MEMBER_PAIRS;
       if (isLarge && this.#members(target) * this.#members(patch) > MAX_MEMBER_PAIRS) {
-        return refuseCall(this.#exports, this.#heap, context, 'merging this many JSON members takes too long');
+        return refuseCall(this.#instance, context, 'merging this many JSON members takes too long');
       }
       return original(context, count, values);
     };

@@ -4,6 +4,7 @@
  */
 
 import { assert } from '../lib/assert.ts';
+import { encodeUtf8 } from '../lib/bytes.ts';
 import { TOO_SLOW } from '../lib/errors.ts';
 import {
   SQLITE_AUTH,
@@ -46,7 +47,7 @@ import { allowQuotedStrings, findQuoteFlags } from './internals/double-quotes.ts
 import { SqliteError } from './error.ts';
 import { Findings } from './findings.ts';
 import { MainFile, type View } from './main-file.ts';
-import { MAX_PATTERN_LENGTH, type OpenConnection, type Sqlite } from './sqlite.ts';
+import { MAX_PATTERN_LENGTH, PROGRESS_OPCODES, type OpenConnection, type Sqlite } from './sqlite.ts';
 import { CompiledStatement, type StatementOwner } from './statement.ts';
 import { findValueLayout } from './internals/value-layout.ts';
 import { Budget } from './temp-file.ts';
@@ -87,8 +88,6 @@ const SAVEPOINT = {
   release: 'RELEASE dqlite_statement',
 } as const;
 
-const encoder = new TextEncoder();
-
 export type Statement = CompiledStatement<Connection>;
 
 export class Connection implements OpenConnection, StatementOwner {
@@ -127,7 +126,7 @@ export class Connection implements OpenConnection, StatementOwner {
     this.#budget = new Budget(sqlite.limits.tempBytesPerConnection, sqlite.tempBudget);
     const { exports, heap, vfs } = sqlite;
     const name = sqlite.takeScratch(8);
-    heap.bytes.set(encoder.encode('dqlite\0'), name);
+    heap.bytes.set(encodeUtf8('dqlite\0'), name);
     vfs.opening = this.file;
     const code = exports.sqlite3_open_v2(name, sqlite.out, OPEN_READWRITE_CREATE, 0);
     vfs.opening = undefined;
@@ -196,15 +195,10 @@ export class Connection implements OpenConnection, StatementOwner {
     return readCounter(this.sqlite.heap, this.#changes);
   }
 
-  /** Sets the values from which `changes()` and `total_changes()` continue. */
-  countFrom(changes: number, totalChanges: number): void {
-    writeCounter(this.sqlite.heap, this.#changes, changes);
-    writeCounter(this.sqlite.heap, this.#totalChanges, totalChanges);
-  }
-
   /** Continues with a client's counters, because other connections have run some of its statements. */
   continueCounting(client: ClientCounters): void {
-    this.countFrom(client.changes, client.totalChanges);
+    writeCounter(this.sqlite.heap, this.#changes, client.changes);
+    writeCounter(this.sqlite.heap, this.#totalChanges, client.totalChanges);
     this.lastInsertId = client.lastInsertId;
   }
 
@@ -304,7 +298,7 @@ export class Connection implements OpenConnection, StatementOwner {
   }
 
   /** Sets after how many instructions SQLite looks at the clock. Undefined: the usual number. */
-  lookEvery(instructions: number = this.sqlite.progressOpcodes): void {
+  lookEvery(instructions: number = PROGRESS_OPCODES): void {
     const { exports, progressCallback } = this.sqlite;
     exports.sqlite3_progress_handler(this.pointer, instructions, progressCallback, 0);
   }
@@ -319,7 +313,7 @@ export class Connection implements OpenConnection, StatementOwner {
     this.#trusted = true;
     this.activate();
     try {
-      const { statement } = this.prepare(encoder.encode(sql), 0, true);
+      const { statement } = this.prepare(encodeUtf8(sql), 0, true);
       assert(statement !== undefined, 'an empty statement of our own');
       return statement;
     } finally {
@@ -336,7 +330,7 @@ export class Connection implements OpenConnection, StatementOwner {
     const { flags } = this;
     this.flags = ((flags | FLAG_WRITABLE_SCHEMA) & ~FLAG_DEFENSIVE) >>> 0;
     try {
-      const { statement } = this.prepare(encoder.encode(sql));
+      const { statement } = this.prepare(encodeUtf8(sql));
       assert(statement !== undefined, 'an empty statement of our own');
       return statement;
     } finally {
@@ -350,7 +344,7 @@ export class Connection implements OpenConnection, StatementOwner {
     this.activate();
     sqlite.restartClock();
     this.#trusted = true;
-    const text = encoder.encode(`${sql}\0`);
+    const text = encodeUtf8(`${sql}\0`);
     const pointer = sqlite.takeScratch(text.length);
     sqlite.heap.bytes.set(text, pointer);
     const code = sqlite.exports.sqlite3_exec(this.pointer, pointer, 0, 0, 0);

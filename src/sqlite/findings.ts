@@ -1,12 +1,12 @@
 /** What the authorizer finds out about a statement while it is compiled. */
 
 import {
-  type authorize,
   FACT_KEY_ACTION,
   FACT_ONLY_TEMPORARY,
   FACT_SESSION,
   isChange,
   writesDatabase,
+  type Verdict,
 } from './authorizer.ts';
 import { AUTHORIZER_DENY } from './constants.ts';
 import type { Pointer } from './internals/wasm.ts';
@@ -32,7 +32,8 @@ export class Findings {
   #changeCount = 0;
   /** The name of the table that the statement changes. */
   #changedTable: Pointer = 0;
-  #refusal: string | undefined = undefined;
+  /** The error message if the statement has too many triggers. */
+  refusal: string | undefined = undefined;
 
   constructor(sqlite: Sqlite, virtualTables: VirtualTables, isShared: boolean) {
     this.#sqlite = sqlite;
@@ -45,28 +46,17 @@ export class Findings {
     return this.#writesDatabase ? this.#facts & ~FACT_ONLY_TEMPORARY : this.#facts;
   }
 
-  /** Why the statement has too many triggers. */
-  get refusal(): string | undefined {
-    return this.#refusal;
-  }
-
   /** Begins with another statement. */
   clear(): void {
     this.#facts = 0;
     this.#writesDatabase = false;
     this.#changeCount = 0;
     this.#changedTable = 0;
-    this.#refusal = undefined;
+    this.refusal = undefined;
   }
 
   /** Adds what the statement does next. Returns the authorizer's answer. */
-  add(
-    verdict: ReturnType<typeof authorize>,
-    action: number,
-    first: Pointer,
-    schema: Pointer,
-    trigger: Pointer,
-  ): number {
+  add(verdict: Verdict, action: number, first: Pointer, schema: Pointer, trigger: Pointer): number {
     this.#facts |= verdict.facts;
     if (isChange(action)) {
       if (this.#hasTooManyTriggers()) return AUTHORIZER_DENY;
@@ -96,10 +86,10 @@ export class Findings {
   #hasTooManyTriggers(): boolean {
     const { limits, stackBytes } = this.#sqlite;
     if (++this.#changeCount > limits.maxTriggers) {
-      this.#refusal = `the triggers and foreign keys of this statement cause more than ${limits.maxTriggers} changes to tables (maxTriggers)`;
+      this.refusal = `the triggers and foreign keys of this statement cause more than ${limits.maxTriggers} changes to tables (maxTriggers)`;
     } else if (stackBytes > MAX_NESTED_BYTES) {
-      this.#refusal = `the triggers and foreign key actions of this statement are nested more than ${MAX_CHAIN} levels deep`;
+      this.refusal = `the triggers and foreign key actions of this statement are nested more than ${MAX_CHAIN} levels deep`;
     }
-    return this.#refusal !== undefined;
+    return this.refusal !== undefined;
   }
 }

@@ -8,9 +8,10 @@
  */
 
 import { TOO_SLOW } from '../lib/errors.ts';
+import { SQLITE_NOMEM } from '../lib/sqlite-codes.ts';
 import { watchAllocations } from './internals/allocations.ts';
 import { enlargeStack } from './internals/stack.ts';
-import { boundFunctions } from './bounded-functions.ts';
+import { BoundedFunctions } from './bounded-functions.ts';
 import { STATUS_MEMORY_USED } from './constants.ts';
 import type { CounterOffsets } from './internals/counters.ts';
 import type { QuoteFlags } from './internals/double-quotes.ts';
@@ -87,7 +88,7 @@ const REPRIEVES = 4;
 /**
  * SQLite calls the progress handler after this many instructions of its virtual machine. That costs nothing measurable.
  */
-const PROGRESS_OPCODES = 1000;
+export const PROGRESS_OPCODES = 1000;
 
 /** SQLite's random numbers begin with so many random bytes. */
 const SEED_BYTES = 44;
@@ -106,7 +107,6 @@ export class Sqlite {
   readonly progressCallback: Pointer;
   readonly authorizerCallback: Pointer;
   readonly commitCallback: Pointer;
-  readonly progressOpcodes: number = PROGRESS_OPCODES;
   /** The position of the counters in a connection object, found with the first connection. */
   counters: CounterOffsets | undefined = undefined;
   quoteFlags: QuoteFlags | undefined = undefined;
@@ -161,7 +161,7 @@ export class Sqlite {
     this.tempBudget = new Budget(limits.tempBytes);
     this.heap = instance.heap;
     watchAllocations(instance, this.heap, () => this.#mayAllocate());
-    this.vfs = new Vfs(instance, this.heap, environment);
+    this.vfs = new Vfs(instance, environment);
     this.vfs.isLate = () => this.#progress() !== 0;
     this.vfs.maxTransactionPages = Math.floor(limits.maxTransactionBytes / 4096);
     enlargeStack(this.exports);
@@ -176,15 +176,9 @@ export class Sqlite {
     const failed = (error: unknown): void => {
       this.vfs.defect = error;
     };
-    this.stringFunctions = new StringFunctions(
-      ...([instance, this.heap, limits.maxValueBytes, environment, failed] as const),
-      () => this.#progress() === 0,
-    );
-    boundFunctions(instance, this.heap, {
-      maxPatternLength: MAX_PATTERN_LENGTH,
-      mayGoOn: () => this.#progress() === 0,
-      failed,
-    });
+    const mayGoOn = (): boolean => this.#progress() === 0;
+    this.stringFunctions = new StringFunctions(instance, limits.maxValueBytes, environment, failed, mayGoOn);
+    new BoundedFunctions(instance, { maxPatternLength: MAX_PATTERN_LENGTH, mayGoOn, failed }).install();
     this.authorizerCallback = instance.install(
       (_context: Pointer, action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer) =>
         this.#authorize(action, first, second, schema, trigger),
@@ -306,7 +300,7 @@ export class Sqlite {
   takeScratch(size: number): Pointer {
     if (size <= SCRATCH_SIZE) return this.#scratch;
     const pointer = this.exports.sqlite3_malloc(size);
-    if (pointer === 0) throw new SqliteError(7, 'out of memory');
+    if (pointer === 0) throw new SqliteError(SQLITE_NOMEM, 'out of memory');
     return pointer;
   }
 

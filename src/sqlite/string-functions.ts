@@ -23,6 +23,7 @@ const COMPARISONS_PER_LOOK = 2 ** 16;
 type Call = (context: Pointer, values: readonly Pointer[]) => void;
 
 export class StringFunctions {
+  readonly #instance: Instance;
   readonly #exports: Exports;
   readonly #heap: Heap;
   readonly #maxValueBytes: number;
@@ -33,14 +34,14 @@ export class StringFunctions {
   /** `failed` receives errors that should be impossible. */
   constructor(
     instance: Instance,
-    heap: Heap,
     maxValueBytes: number,
     environment: Environment,
     failed: (error: unknown) => void,
     mayGoOn: () => boolean,
   ) {
+    this.#instance = instance;
     this.#exports = instance.exports;
-    this.#heap = heap;
+    this.#heap = instance.heap;
     this.#maxValueBytes = maxValueBytes;
     this.#mayGoOn = mayGoOn;
     const define = (name: string, argumentCount: number, call: Call): readonly [Pointer, number, Pointer, number] => {
@@ -187,8 +188,7 @@ export class StringFunctions {
         }
         if (comparisons > MAX_TRIM_COMPARISONS) {
           return refuseCall(
-            this.#exports,
-            this.#heap,
+            this.#instance,
             context,
             'trimming a string of this size with this many characters takes too long',
           );

@@ -102,7 +102,7 @@ export class Vfs {
   readonly #files = new Map<Pointer, MainFile | TempFile>();
   #lastPointer: Pointer = 0;
   #lastFile: MainFile | TempFile | undefined = undefined;
-  #methods: Pointer = 0;
+  readonly #methods: Pointer;
   readonly pointer: Pointer;
   /** The file for the next xOpen of a main database. */
   opening: MainFile | undefined = undefined;
@@ -121,8 +121,8 @@ export class Vfs {
   /** Only for tests. */
   fault: Fault | undefined = undefined;
 
-  constructor(instance: Instance, heap: Heap, environment: Environment) {
-    this.#heap = heap;
+  constructor(instance: Instance, environment: Environment) {
+    this.#heap = instance.heap;
     this.#environment = environment;
     this.#methods = instance.struct('sqlite3_io_methods', {
       iVersion: 1,
@@ -224,10 +224,8 @@ export class Vfs {
       const file = this.#file(pointer);
       const heap = this.#heap.bytes;
       const offset = Number(offset64);
-      if (this.fault !== undefined) {
-        const fault = this.fault('read', offset, !(file instanceof TempFile));
-        if (fault !== undefined) return fault;
-      }
+      const fault = this.fault?.('read', offset, !(file instanceof TempFile));
+      if (fault !== undefined) return fault;
       if (this.stopsReads && ++this.#reads % READS_PER_LOOK === 0 && this.isLate()) return SQLITE_IOERR_READ;
       if (file instanceof TempFile) {
         return file.read(heap, target, size, offset) ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
@@ -281,10 +279,8 @@ export class Vfs {
       const file = this.#file(pointer);
       const heap = this.#heap.bytes;
       const offset = Number(offset64);
-      if (this.fault !== undefined) {
-        const fault = this.fault('write', offset, !(file instanceof TempFile));
-        if (fault !== undefined) return fault;
-      }
+      const fault = this.fault?.('write', offset, !(file instanceof TempFile));
+      if (fault !== undefined) return fault;
       if (file instanceof TempFile) {
         if (file.write(heap, source, size, offset)) return SQLITE_OK;
         this.cause = 'temporary files have reached the size limit for this connection or for the node';
@@ -299,16 +295,8 @@ export class Vfs {
       const page = offset / PAGE_SIZE + 1;
       if (page === 1) {
         const refusal = file.headerRefusal(heap, source);
-        if (refusal !== undefined) {
-          file.doomed = true;
-          this.cause = refusal;
-          return SQLITE_IOERR_WRITE;
-        }
-        if (!store.mayHave(sizeField(heap, source))) {
-          file.doomed = true;
-          this.cause = databasesFull(store);
-          return SQLITE_FULL;
-        }
+        if (refusal !== undefined) return this.#doom(file, refusal, SQLITE_IOERR_WRITE);
+        if (!store.mayHave(sizeField(heap, source))) return this.#doom(file, databasesFull(store), SQLITE_FULL);
         if (this.#isFirstPageSame(file, set, source)) {
           set.drop(1);
           return SQLITE_OK;
@@ -316,11 +304,7 @@ export class Vfs {
       }
       if (set.imageOf(page) === undefined) {
         const refusal = file.sizeRefusal(set, this.maxTransactionPages);
-        if (refusal !== undefined) {
-          file.doomed = true;
-          this.cause = refusal;
-          return SQLITE_FULL;
-        }
+        if (refusal !== undefined) return this.#doom(file, refusal, SQLITE_FULL);
       }
       const { slabs } = store;
       const image = set.write(page);
@@ -332,6 +316,12 @@ export class Vfs {
     } catch (error) {
       return this.#fail(error, SQLITE_IOERR_WRITE);
     }
+  }
+
+  #doom(file: MainFile, cause: string, code: number): number {
+    file.doomed = true;
+    this.cause = cause;
+    return code;
   }
 
   #truncate(pointer: Pointer, size64: bigint): number {
@@ -411,10 +401,8 @@ export class Vfs {
 
   #control(pointer: Pointer, operation: number): number {
     try {
-      if (this.fault !== undefined) {
-        const fault = this.fault('control', operation, !(this.#file(pointer) instanceof TempFile));
-        if (fault !== undefined) return fault;
-      }
+      const fault = this.fault?.('control', operation, !(this.#file(pointer) instanceof TempFile));
+      if (fault !== undefined) return fault;
       if (operation !== FCNTL_COMMIT_PHASETWO) return SQLITE_NOTFOUND;
       const file = this.#file(pointer);
       return file instanceof TempFile ? SQLITE_NOTFOUND : this.#publish(file);

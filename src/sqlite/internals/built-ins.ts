@@ -8,6 +8,7 @@
  */
 
 import { assert } from '../../lib/assert.ts';
+import { encodeUtf8 } from '../../lib/bytes.ts';
 import type { Heap } from './heap.ts';
 import type { Instance } from './instance.ts';
 import type { Pointer } from './wasm.ts';
@@ -25,8 +26,6 @@ const BUILT_IN = 0x80_0001;
 
 /** After this many calls, less than a millisecond, `mayGoOn` is called. */
 const CALLS = 1000;
-
-const encoder = new TextEncoder();
 
 /** Replaces the implementations of these SQL functions by `replace(original)`. */
 export function replaceBuiltIn(
@@ -87,7 +86,7 @@ export function limitFullText(instance: Instance, heap: Heap, refusal: number, m
 
 /** Returns the implementations of a SQL function, as indexes in the table of functions. */
 function implementations(heap: Heap, name: string): number[] {
-  const text = encoder.encode(`${name}\0`);
+  const text = encodeUtf8(`${name}\0`);
   const bytes = heap.bytes.subarray(0, STATIC_END);
   const words = heap.words.subarray(0, STATIC_END / 4);
   const found: number[] = [];
