@@ -2,6 +2,7 @@
 
 import type { Clock, Connection, ConnectionHandlers, Listener, Net } from '../host/types.ts';
 import { SQLITE_AUTH, SQLITE_BUSY } from '../lib/sqlite-codes.ts';
+import type { Failure } from './gateway-node.ts';
 import { RequestMemory } from './request-memory.ts';
 import { Inbound, type ClientHandler } from './inbound.ts';
 
@@ -17,7 +18,7 @@ export interface AcceptorOptions {
    * Makes the handler for a connection whose client is refused. It answers the first request with the reason. But it
    * accepts CONNECT, because members must reach each other however many clients there are.
    */
-  readonly refuse: (inbound: Inbound, reason: Refusal) => ClientHandler;
+  readonly refuse: (inbound: Inbound, reason: Failure) => ClientHandler;
   /**
    * Returns why the client on this connection must be refused, for instance because of its certificate. Returns
    * undefined for a client that is accepted. The acceptor itself checks `maxConnections`.
@@ -25,12 +26,6 @@ export interface AcceptorOptions {
   readonly refusal: (connection: Connection) => string | undefined;
   /** Called for each connection that is dropped because it does not speak dqlite's protocol. */
   readonly complain: (peer: string, reason: string) => void;
-}
-
-/** The error that a refused client gets. */
-export interface Refusal {
-  readonly code: number;
-  readonly message: string;
 }
 
 /** When the node stops, running requests have this long to end. */
@@ -128,7 +123,7 @@ export class Acceptor {
     return inbound;
   }
 
-  #refusal(connection: Connection): Refusal | undefined {
+  #refusal(connection: Connection): Failure | undefined {
     const message = this.#options.refusal(connection);
     if (message !== undefined) return { code: SQLITE_AUTH, message };
     const { maxConnections } = this.#options;

@@ -26,7 +26,7 @@ import { CopySender } from './copy-sender.ts';
 import { answerDriverRequest } from './driver-requests.ts';
 import { DumpStream, type PieceSource } from './dump.ts';
 import { agree, type Agreement } from './features.ts';
-import type { GatewayNode, Requester } from './gateway-node.ts';
+import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
 import { answerNodeRequest } from './node-requests.ts';
 import { prepareRefusal } from './prepare-refusal.ts';
 import { FileReceiver } from './receiver.ts';
@@ -93,8 +93,7 @@ export class Dispatcher implements Answer {
         if (agreement !== undefined) this.#agreement = agreement;
         if (agreement?.dialect.isLocal === true) this.#readerGone ??= node.readerCame();
         const { features, cluster } = agreement?.granted ?? {};
-        encodeResponse(node.writer, { kind: 'welcome', heartbeatTimeoutMs: HEARTBEAT_TIMEOUT_MS, features, cluster });
-        return this.#responder.sendAnswer();
+        return this.#respond({ kind: 'welcome', heartbeatTimeoutMs: HEARTBEAT_TIMEOUT_MS, features, cluster });
       }
       case 'open':
         return this.#whenServing(() => this.#attempt(() => this.#open(request)));
@@ -137,7 +136,7 @@ export class Dispatcher implements Answer {
         break;
       default:
     }
-    return answerNodeRequest(request, node, this.#requester, this.#legacy, () => this.#responder.sendAnswer());
+    return answerNodeRequest(request, node, this.#requester, this.#legacy, this.#respond);
   }
 
   /**
@@ -152,8 +151,7 @@ export class Dispatcher implements Answer {
     const index = node.commitIndex();
     // Version 0.3.0 does not wait for the index while its own node believes that it leads.
     if (node.knowsThisLeader(member)) session.client.assumedBase = index;
-    encodeResponse(node.writer, { kind: 'readIndex', index });
-    this.#responder.sendAnswer();
+    this.#respond({ kind: 'readIndex', index });
     return true;
   }
 
@@ -208,8 +206,7 @@ export class Dispatcher implements Answer {
     const { user, peer } = this.#requester;
     this.session = this.#node.engine.open(this.#key, this.#agreement.dialect, user, peer);
     if (this.#agreement.hasLockTimeout) this.session.client.lockTimeoutMs = Math.min(Number(flags), MAX_TIME_MS);
-    encodeResponse(this.#node.writer, { kind: 'db', database: 0 });
-    return this.#responder.sendAnswer();
+    return this.#respond({ kind: 'db', database: 0 });
   }
 
   /**
@@ -264,15 +261,11 @@ export class Dispatcher implements Answer {
   #answerDriver(request: Parameters<typeof answerDriverRequest>[0]): void {
     const session = this.#openSession();
     if (session === undefined || session.isLocal) return this.failed(noDatabase());
-    answerDriverRequest(request, session, this.#node, response => {
-      if (response instanceof SqliteError) return this.failed(response);
-      encodeResponse(this.#node.writer, response);
-      this.#responder.sendAnswer();
-    });
+    answerDriverRequest(request, session, this.#node, this.#respond);
   }
 
   #receive(piece: Extract<Request, { kind: 'upload' }>): void {
-    this.#receiver.add(piece, error => (error === undefined ? this.#answerEmpty() : this.failed(error)));
+    this.#receiver.add(piece, error => this.#respond(error ?? { kind: 'empty' }));
   }
 
   prepared(parameterCount: number, tail: number): void {
@@ -284,8 +277,7 @@ export class Dispatcher implements Answer {
     const sql = new Uint8Array(request.sql.subarray(0, tail));
     const statement = session.addPrepared(session.text(sql));
     const tailOffset = request.schema === 1 ? tail : undefined;
-    encodeResponse(this.#node.writer, { kind: 'stmt', database: 0, statement, parameterCount, tailOffset });
-    this.#responder.sendAnswer();
+    this.#respond({ kind: 'stmt', database: 0, statement, parameterCount, tailOffset });
   }
 
   result(lastInsertId: bigint, changes: number, newRowids?: readonly bigint[]): void {
@@ -301,6 +293,12 @@ export class Dispatcher implements Answer {
   rows(source: RowSource): void {
     this.#responder.rows(source);
   }
+
+  readonly #respond: Respond = response => {
+    if (!('kind' in response)) return this.fail(response.code, response.message);
+    encodeResponse(this.#node.writer, response);
+    this.#responder.sendAnswer();
+  };
 
   #answerEmpty(): void {
     writeEmpty(this.#node.writer);

@@ -3,12 +3,11 @@
  * (wire spec sections 3.27 to 3.29).
  */
 
-import { noDatabase, Session, type SqliteError } from '../engine/index.ts';
-import { outcomeState, sessionOption, type Request, type Response } from '../protocol/client/index.ts';
-import type { GatewayNode } from './gateway-node.ts';
+import { noDatabase, Session } from '../engine/index.ts';
+import { outcomeState, sessionOption, type Request } from '../protocol/client/index.ts';
+import type { GatewayNode, Respond } from './gateway-node.ts';
 
 type DriverRequest = Extract<Request, { kind: 'session' | 'tag' | 'outcome' }>;
-type Respond = (response: Response | SqliteError) => void;
 
 /** The node must lead. Calls `respond` once, perhaps later. */
 export function answerDriverRequest(

@@ -5,25 +5,21 @@
 
 import { encodeUtf8, type Writer } from '../lib/bytes.ts';
 import { DQLITE_NOTFOUND } from '../lib/sqlite-codes.ts';
-import { bytesKey, SqliteError, type DatabaseImage, type Engine } from '../engine/index.ts';
+import { bytesKey, SqliteError, type DatabaseImage, type Engine, type RowSource } from '../engine/index.ts';
 import { responseType, writeHeader } from '../protocol/client/index.ts';
 
 /** C dqlite shortens file names to this many bytes. */
 const MAX_FILE_NAME_SIZE = 1019;
 const WAL_SUFFIX = encodeUtf8('-wal');
 
-/** An answer in several pieces: rows, or a dump. */
-export interface PieceSource {
-  /** Whether an INTERRUPT or an error may end it between two pieces. Otherwise only the end of the connection can. */
-  readonly mayStop: boolean;
-  fill(writer: Writer, size: number): boolean;
-  whenMore?(callback: () => void): void;
-  close(): void;
-}
+/** A response that is sent in chunks: rows or a dump. Unless `mayStop` is set, only a disconnect can cut it short. */
+export type PieceSource = Omit<RowSource, 'whenSendable'>;
 
 export class DumpStream implements PieceSource {
   readonly #image: DatabaseImage;
   readonly #pages: Iterator<Uint8Array>;
+  /** A dump is one message, which must be complete. */
+  readonly mayStop = false;
   #started = false;
 
   /** Throws SqliteError if the client may not read the database, or if there is none. */
@@ -37,11 +33,6 @@ export class DumpStream implements PieceSource {
   private constructor(image: DatabaseImage) {
     this.#image = image;
     this.#pages = image.pages();
-  }
-
-  /** A dump is one message, which must be complete. */
-  get mayStop(): boolean {
-    return false;
   }
 
   /** Adds pages until the writer has at least `size` bytes. Returns true at the end of the dump. */

@@ -3,7 +3,7 @@
 import type { Engine } from '../engine/index.ts';
 import type { Clock, Connection } from '../host/types.ts';
 import type { Writer } from '../lib/bytes.ts';
-import type { Request } from '../protocol/client/index.ts';
+import type { Request, Response } from '../protocol/client/index.ts';
 import type { Change, Configuration, RaftErrorCode, ServerId } from '../raft/index.ts';
 import type { Successor } from './stream.ts';
 
@@ -14,6 +14,15 @@ export interface Requester {
   /** The address of the other end, for log messages. */
   readonly peer: string;
 }
+
+/** The content of a FAILURE response. */
+export interface Failure {
+  readonly code: number;
+  readonly message: string;
+}
+
+/** Sends the response to the running request. */
+export type Respond = (response: Response | Failure) => void;
 
 export interface GatewayNode {
   readonly id: ServerId;
@@ -65,7 +74,7 @@ export interface GatewayNode {
    */
   readerCame(): () => void;
   /** Answers FOUND (wire spec section 3.17). */
-  found(question: number, finished: (refusal?: { readonly code: number; readonly message: string }) => void): void;
+  found(question: number, finished: (refusal?: Failure) => void): void;
   /** Returns the state of this node, and what it knows of its cluster, as JSON. */
   report(): string;
   /** Compares the archive with the databases. Calls back with the proof as JSON, or with why there is none. */

@@ -49,7 +49,6 @@ export class Gateway implements Responder {
    * request.
    */
   #setAside: (() => void) | undefined = undefined;
-  #busy = false;
   #processing = false;
   #clientEnded = false;
   isGone = false;
@@ -61,14 +60,14 @@ export class Gateway implements Responder {
     this.#dispatcher = new Dispatcher(this, inbound, node, legacy, requester);
     this.#outlet = new Outlet(inbound, node.engine, node.writer, () => {
       if (this.#outlet.isCongested) this.drained();
-      else if (!this.#busy) this.#process();
+      else if (!this.#inbound.busy) this.#process();
     });
   }
 
   // --- Events of the connection ---------------------------------------------------------------------------------
 
   readable(): void {
-    if (!this.#busy) this.#process();
+    if (!this.#inbound.busy) this.#process();
     else if (!this.#runAhead()) this.#lookForInterrupt();
   }
 
@@ -84,7 +83,7 @@ export class Gateway implements Responder {
     this.#clientEnded = true;
     this.#dispatcher.session?.withdraw();
     this.#process();
-    if (this.#busy && !this.isGone)
+    if (this.#inbound.busy && !this.isGone)
       this.#node.clock.setTimer(HALF_CLOSED_MS, () => this.#dispatcher.session?.endResult());
   }
 
@@ -119,7 +118,11 @@ export class Gateway implements Responder {
   #process(): void {
     if (this.#processing) return;
     this.#processing = true;
-    for (let served = 0; !this.#busy && !this.isGone && (!this.#outlet.holdsAnswers || this.#mayRunAhead()); served++) {
+    for (
+      let served = 0;
+      !this.#inbound.busy && !this.isGone && (!this.#outlet.holdsAnswers || this.#mayRunAhead());
+      served++
+    ) {
       if (served === REQUESTS_PER_TURN) {
         this.#processing = false;
         this.#node.clock.defer(() => this.#process());
@@ -127,11 +130,11 @@ export class Gateway implements Responder {
       }
       const frame = this.#inbound.next();
       if (frame === undefined) break;
-      this.#setBusy(true);
+      this.#inbound.busy = true;
       this.#serve(frame);
     }
     this.#processing = false;
-    if (this.#busy) this.#lookForInterrupt();
+    if (this.#inbound.busy) this.#lookForInterrupt();
     else if (this.isGone || this.#outlet.holdsAnswers) return;
     else if (this.#clientEnded) this.#inbound.finish();
     // If the client has just sent a request, it takes this as the response and knows that the request had no effect. A
@@ -153,11 +156,6 @@ export class Gateway implements Responder {
     this.#setAside();
     this.#next();
     return true;
-  }
-
-  #setBusy(busy: boolean): void {
-    this.#busy = busy;
-    this.#inbound.busy = busy;
   }
 
   #serve(frame: Frame): void {
@@ -275,7 +273,7 @@ export class Gateway implements Responder {
   }
 
   #next(): void {
-    this.#setBusy(false);
+    this.#inbound.busy = false;
     this.#inbound.regulate();
     this.#process();
   }
@@ -294,7 +292,7 @@ export class Gateway implements Responder {
       return;
     }
     // `#process` answers the INTERRUPT with EMPTY. The stopped request gets no other answer.
-    this.#setBusy(false);
+    this.#inbound.busy = false;
     this.#process();
   }
 }

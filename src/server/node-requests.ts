@@ -1,19 +1,12 @@
-/** Answers the requests about the node and its cluster. `gateway.ts` answers those about databases. */
+/** Answers the requests about the node and its cluster. `dispatcher.ts` answers those about databases. */
 
 import { lacksRight } from '../engine/index.ts';
 import { unreachable } from '../lib/assert.ts';
 import { decodeUtf8 } from '../lib/bytes.ts';
 import { DQLITE_PARSE, SQLITE_ERROR, SQLITE_PROTOCOL } from '../lib/sqlite-codes.ts';
-import {
-  clientRole,
-  encodeResponse,
-  writeEmpty,
-  writeFailure,
-  type Request,
-  type Response,
-} from '../protocol/client/index.ts';
+import { clientRole, type Request } from '../protocol/client/index.ts';
 import type { RaftErrorCode } from '../raft/index.ts';
-import type { GatewayNode, Requester } from './gateway-node.ts';
+import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
 import { membershipFailure } from './membership.ts';
 import { answerRights } from './rights-requests.ts';
 
@@ -55,28 +48,23 @@ function isAdministration(request: NodeRequest): boolean {
 
 type NodeRequest = Extract<Request, { kind: NodeRequestKind }>;
 
-/**
- * Writes the answer to the node's writer, perhaps later, and calls `answered` at once after that. `legacy`: the client
- * speaks the first version of the protocol.
- */
+/** Calls `respond` once, possibly later. `legacy` is true if the client uses the first version of the protocol. */
 export function answerNodeRequest(
   request: NodeRequest,
   node: GatewayNode,
   requester: Requester,
   legacy: boolean,
-  answered: () => void,
+  respond: Respond,
 ): void {
-  if (!isAdministration(request)) return answer(request, node, requester, legacy, answered);
+  if (!isAdministration(request)) return answer(request, node, requester, legacy, respond);
   // A new leader must first learn which rights are committed.
   return node.engine.whenReady(() => {
     const isRefused = !node.engine.rights.mayAdminister(requester.user);
     // Clients repeat FOUND until all nodes run, so it is logged only once it has founded the cluster.
     const isToBeLogged = request.kind === 'rights' ? request.change !== '' : request.kind !== 'found';
     if (isRefused || isToBeLogged) node.administered(requester, request, isRefused);
-    if (!isRefused) return answer(request, node, requester, legacy, answered);
-    const { code, message } = lacksRight('', 'admin');
-    writeFailure(node.writer, code, message);
-    return answered();
+    if (!isRefused) return answer(request, node, requester, legacy, respond);
+    return respond(lacksRight('', 'admin'));
   });
 }
 
@@ -86,50 +74,10 @@ function answer(
   node: GatewayNode,
   requester: Requester,
   legacy: boolean,
-  answered: () => void,
+  respond: Respond,
 ): void {
-  const respond = (response: Response): void => {
-    encodeResponse(node.writer, response);
-    answered();
-  };
-  const succeed = (): void => {
-    writeEmpty(node.writer);
-    answered();
-  };
-  const fail = (code: number, message: string): void => {
-    writeFailure(node.writer, code, message);
-    answered();
-  };
-  const finished = (error: RaftErrorCode | undefined): void => {
-    if (error === undefined) return succeed();
-    const { code, message } = membershipFailure(error);
-    fail(code, message);
-  };
-
-  /** A leader that was deposed may lack entries. So it answers only if it leads after it has looked. */
-  const answerReadIndex = (id: bigint): void =>
-    node.engine.whenReady(() => {
-      if (!node.getsData(id)) return fail(SQLITE_ERROR, `the cluster does not replicate data to node ${id}`);
-      const index = node.commitIndex();
-      node.engine.whenSendable(error => {
-        if (error === undefined) respond({ kind: 'readIndex', index });
-        else fail(error.code, error.message);
-      });
-    });
-
-  /** Lists the databases that the client may read, as JSON. */
-  const answerDatabases = (): void =>
-    node.engine.whenReady(() => {
-      const { databases, rights } = node.engine;
-      const readable = [...databases.values()]
-        .filter(({ key }) => rights.refusal(requester.user, key, 'read') === undefined)
-        .map(({ name, committedBytes }) => ({ name: decodeUtf8(name), bytes: committedBytes }))
-        .filter(({ bytes }) => bytes > 0);
-      node.engine.whenSendable(error => {
-        if (error === undefined) respond({ kind: 'report', json: JSON.stringify(readable) });
-        else fail(error.code, error.message);
-      });
-    });
+  const finished = (error: RaftErrorCode | undefined): void =>
+    respond(error === undefined ? { kind: 'empty' } : membershipFailure(error));
 
   switch (request.kind) {
     case 'leader': {
@@ -159,42 +107,60 @@ function answer(
           const withRoles = servers.map(({ id, address, role }) => ({ id, address, role: clientRole[role] }));
           respond({ kind: 'servers', servers: withRoles });
         } else {
-          fail(DQLITE_PARSE, 'unrecognized cluster format');
+          respond({ code: DQLITE_PARSE, message: 'unrecognized cluster format' });
         }
       });
     case 'describe':
-      if (request.format !== 0) return fail(SQLITE_PROTOCOL, 'bad format version');
+      if (request.format !== 0) return respond({ code: SQLITE_PROTOCOL, message: 'bad format version' });
       return respond({ kind: 'metadata', failureDomain: node.failureDomain, weight: node.weight });
     case 'weight':
       node.weight = request.weight;
-      return succeed();
+      return respond({ kind: 'empty' });
     case 'found':
       return node.found(request.isQuestion, refusal => {
-        if (refusal !== undefined) return fail(refusal.code, refusal.message);
+        if (refusal !== undefined) return respond(refusal);
         if (request.isQuestion === 0) node.administered(requester, request, false);
-        succeed();
+        respond({ kind: 'empty' });
       });
     case 'report':
       return respond({ kind: 'report', json: node.report() });
     case 'databases':
-      return answerDatabases();
+      return node.engine.whenReady(() => answerDatabases(node, requester, respond));
     case 'prove':
       return node.prove((json, error) => {
-        if (json === undefined) fail(SQLITE_ERROR, error);
+        if (json === undefined) respond({ code: SQLITE_ERROR, message: error });
         else respond({ kind: 'report', json });
       });
     case 'readIndex':
-      return answerReadIndex(request.id);
+      return node.engine.whenReady(() => answerReadIndex(node, request.id, respond));
     case 'rights':
       // A deposed leader would list outdated grants, and judge a change by them.
       return node.engine.whenSendable(refusal => {
-        if (refusal !== undefined) return fail(refusal.code, refusal.message);
+        if (refusal !== undefined) return respond(refusal);
         return answerRights(request.change, node, requester.user, result => {
           if (typeof result === 'string') respond({ kind: 'report', json: result });
-          else fail(result.code, result.message);
+          else respond(result);
         });
       });
     default:
       return unreachable(request);
   }
+}
+
+/** A deposed leader may be missing entries, so leadership is confirmed after the commit index is read. */
+function answerReadIndex(node: GatewayNode, id: bigint, respond: Respond): void {
+  if (!node.getsData(id)) {
+    return respond({ code: SQLITE_ERROR, message: `the cluster does not replicate data to node ${id}` });
+  }
+  const index = node.commitIndex();
+  node.engine.whenSendable(error => respond(error ?? { kind: 'readIndex', index }));
+}
+
+/** Lists the databases that the client may read, as JSON. */
+function answerDatabases({ engine }: GatewayNode, { user }: Requester, respond: Respond): void {
+  const readable = [...engine.databases.values()]
+    .filter(({ key }) => engine.rights.refusal(user, key, 'read') === undefined)
+    .map(({ name, committedBytes }) => ({ name: decodeUtf8(name), bytes: committedBytes }))
+    .filter(({ bytes }) => bytes > 0);
+  engine.whenSendable(error => respond(error ?? { kind: 'report', json: JSON.stringify(readable) }));
 }

@@ -5,16 +5,15 @@
 
 import { DecodeError, Writer } from '../lib/bytes.ts';
 import { decodeRequest, requestType, writeFailure, type Frame } from '../protocol/client/index.ts';
-import type { Refusal } from './acceptor.ts';
-import type { GatewayNode } from './gateway-node.ts';
+import type { Failure, GatewayNode } from './gateway-node.ts';
 import type { ClientStream } from './stream.ts';
 
 export class RefusingHandler {
   readonly #inbound: ClientStream;
   readonly #node: GatewayNode;
-  readonly #reason: Refusal;
+  readonly #reason: Failure;
 
-  constructor(inbound: ClientStream, node: GatewayNode, reason: Refusal) {
+  constructor(inbound: ClientStream, node: GatewayNode, reason: Failure) {
     this.#inbound = inbound;
     this.#node = node;
     this.#reason = reason;
@@ -58,7 +57,7 @@ export class RefusingHandler {
     this.#refuse({ code: this.#reason.code, message });
   }
 
-  #refuse({ code, message }: Refusal): void {
+  #refuse({ code, message }: Failure): void {
     const writer = new Writer();
     writeFailure(writer, code, message);
     this.#inbound.send(writer);

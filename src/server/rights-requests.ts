@@ -5,8 +5,7 @@ import type { Grant, RightsChange, RightsState } from '../engine/index.ts';
 import { encodeUtf8 } from '../lib/bytes.ts';
 import { messageOf } from '../lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_PERM } from '../lib/sqlite-codes.ts';
-import type { GatewayNode } from './gateway-node.ts';
-import type { Failure } from './membership.ts';
+import type { Failure, GatewayNode } from './gateway-node.ts';
 
 const CLIENT = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
 const MAX_NAME_LENGTH = 100;
