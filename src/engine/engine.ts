@@ -53,7 +53,7 @@ function isWritten({ store }: ReplicatedDatabase): boolean {
 
 export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine, ProposerEngine, MaintenanceEngine {
   readonly clock: Clock;
-  /** Receives the durations of statements, commits and lock waits. Undefined: they are not measured. */
+  /** Receives the durations of statements, commits and lock waits. If undefined, they are not measured. */
   observer: Observer | undefined = undefined;
   preparedBytes = 0;
   concurrentBytes = 0;
@@ -62,7 +62,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly unread: UnreadAnswers;
   readonly heapRoom: HeapRoom;
   readonly pause: Pause;
-  /** Memory of log entries. The replica returns it when neither the log nor the network reads it any more. */
+  /** Buffers for log entries. The replica returns them once the log and the network are done with them. */
   readonly entryBuffers: EntryBuffers = new EntryBuffers();
   readonly #environment: Environment;
   readonly #logger: Logger;
@@ -139,8 +139,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   // --- Leadership -----------------------------------------------------------------------------------------------
 
   /**
-   * Makes requests wait until the entries of earlier terms are applied. Called when this node leads, or certainly will
-   * (design rules, "When a leader may execute").
+   * Makes requests wait until the entries of earlier terms are applied. Called when this node is the leader or is
+   * certain to become it (design rules, "When a leader may execute").
    */
   electionWon(): void {
     this.#state = 'starting';
@@ -153,8 +153,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /**
-   * Undoes everything that is not committed, and ends all sessions, because this node does not lead any more. Clients
-   * must open their databases again. `proposed`: the error for writes that the next leader may still commit.
+   * Undoes everything that is not committed, and ends all sessions, because this node has lost leadership. Clients must
+   * open their databases again. `proposed` returns the error for writes that the next leader may still commit.
    */
   stopLeading(proposed: () => SqliteError): void {
     this.#state = 'following';
@@ -169,9 +169,9 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /**
-   * Prepares for another leader (design rules, "Drain"). No new write gets the lock, and open transactions are rolled
-   * back after `graceMs`. Resolves with whether everything that was executed is committed within `limitMs`. Writes that
-   * wait for the lock go on after `handoverEnded`, or fail when this node stops leading.
+   * Prepares for a leadership transfer (design rules, "Drain"). No new write gets the lock, and open transactions are
+   * rolled back after `graceMs`. Resolves with whether everything that was executed is committed within `limitMs`.
+   * Writes that wait for the lock continue after `handoverEnded`, or fail when this node steps down.
    */
   async drain(graceMs: number, limitMs: number): Promise<boolean> {
     this.#isHandingOver = true;
@@ -184,7 +184,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       if (all.every(({ lock, hasUncommitted }) => lock.owner === undefined && !hasUncommitted)) return true;
       if (elapsedMs > limitMs) return false;
       if (elapsedMs > graceMs) {
-        // With this code, a client repeats an autocommit write on the next leader.
+        // With this code, a client retries an autocommit write on the next leader.
         const cause = new SqliteError(SQLITE_IOERR_NOT_LEADER, 'leadership is being transferred to another node');
         for (const { lock } of all) lock.owner?.abort(cause);
       }
@@ -214,8 +214,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /**
-   * Refuses writes from now on, because the log cannot be written. Undoes everything that is not committed; reads go
-   * on.
+   * Rejects writes from now on, because the log cannot be written. Undoes everything that is not committed; reads
+   * continue.
    */
   writeFailed(refusal: () => SqliteError): void {
     this.#diskRefusal = refusal;
@@ -239,13 +239,13 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     else ready();
   }
 
-  /** Calls back when this node can read its own copy: at once, or after a restart of SQLite. */
+  /** Calls back when this node can read its local replica: at once, or after a restart of SQLite. */
   whenReadable(ready: () => void): void {
     if (this.#isRestarting) this.whenReady(ready);
     else ready();
   }
 
-  /** Returns why requests that need the leader are refused now, or undefined. */
+  /** Returns why requests that need the leader are rejected now, or undefined. */
   refusal(): SqliteError | undefined {
     return this.#state === 'leading' ? undefined : notLeader();
   }
@@ -255,8 +255,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /**
-   * Calls back, perhaps at once, when an answer that depends on nothing uncommitted may be sent: when this node is known
-   * to have led at some time after the call. Otherwise calls back with an error.
+   * Calls back, possibly synchronously, when an answer that depends on nothing uncommitted may be sent: when leadership
+   * has been confirmed after the call. Otherwise calls back with an error.
    */
   whenSendable(callback: Callback): void {
     if (this.#state !== 'leading') callback(notLeader());
@@ -265,8 +265,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /**
-   * Runs a read of the committed version. Whether this node leads may be asked meanwhile (design rules, "When a response
-   * may leave").
+   * Runs a read of the committed version. Leadership may be confirmed in parallel (design rules, "When a response may
+   * leave").
    */
   readCommitted(read: () => void): void {
     if (this.#state === 'leading') this.#replicator!.confirmBeside(read);
@@ -275,9 +275,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   // --- Clients --------------------------------------------------------------------------------------------------
 
-  // `key`: a name as a byte string. `user`: the name under which a client has its rights; SqliteError if it lacks them.
+  // `key` is a database name as a byte string, and `user` identifies the client. A missing permission throws
+  // SqliteError.
 
-  /** Opens a database for a client, and creates it if necessary. `peer`: the address of the client, for messages. */
+  /** Opens a database for a client, and creates it if necessary. `peer` is the client's address, for messages. */
   open(key: string, dialect: Dialect, user: string, peer?: string): Session {
     this.rights.check(user, key, 'read');
     return new Session(this, this.#database(key), dialect, user, peer);
@@ -290,13 +291,13 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return database && new DatabaseImage(database, this, undefined, () => this.rights.refusal(user, key, 'read'));
   }
 
-  /** Returns the threads of this process that read a database by themselves. */
+  /** Returns the threads of this process that read a database directly. */
   sharedReaders(key: string): SharedReaders {
     return this.#database(key).sharedReaders;
   }
 
   /**
-   * Holds the newest committed version for a transaction of a thread that reads the database by itself. Returns undefined
+   * Pins the newest committed version for a transaction in a thread that reads the database directly. Returns undefined
    * if there is no such thread.
    */
   hold(key: string): (HeldVersion & { readonly release: () => void }) | undefined {
@@ -307,7 +308,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return { ...newest, release: () => image.release() };
   }
 
-  /** Begins to write the content of an SQLite file into an empty database, or in place of all that the database has. */
+  /** Starts uploading an SQLite file, either into an empty database or to replace the existing contents. */
   upload(key: string, user: string, replaces: boolean): Upload {
     this.rights.check(user, key, 'owner');
     return new Upload({
@@ -322,7 +323,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     });
   }
 
-  /** Whether all clients that were served before the last proposal wait for its commit. */
+  /** Whether every client served before the last proposal is waiting for its commit. */
   get allWait(): boolean {
     return this.proposer.allWait;
   }
@@ -344,9 +345,9 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /**
-   * Applies a committed command, after a call of `unfinished.enterTerm`. `data` may be undefined if this node has proposed the command as the current leader,
-   * because it has executed it already. Returns why some members could not apply the command, or undefined. Throws
-   * DecodeError for a command that this program does not know.
+   * Applies a committed command, after a call of `unfinished.enterTerm`. `data` may be undefined if this node has
+   * proposed the command as the current leader, because it has executed it already. Returns why some members could not
+   * apply the command, or undefined. Throws DecodeError for an unknown command.
    */
   apply(index: number, data: Uint8Array | undefined): Obstacle | undefined {
     const own = this.proposer.entryCommitted(index);
@@ -410,7 +411,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return new SnapshotRestorer(key => this.#database(key));
   }
 
-  /** Deletes the databases that are not in the snapshot. Called when all of the snapshot is restored. */
+  /** Deletes the databases that are not in the snapshot. Called once the whole snapshot is restored. */
   snapshotInstalled({ keys }: SnapshotRestorer): void {
     for (const database of this.#databases.values()) {
       if (!keys.has(database.key)) database.empty();
@@ -436,7 +437,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   // --- Failures of SQLite ---------------------------------------------------------------------------------------
 
   /**
-   * Replaces a broken SQLite instance. Its connections are gone, the pages are not (design rules, "Broken WASM
+   * Replaces a broken SQLite instance. Its connections are lost, but the pages survive (design rules, "Broken WASM
    * instances").
    */
   instanceBroken(error: InstanceBroken): void {

@@ -17,17 +17,17 @@ import {
 } from '../lib/sqlite-codes.ts';
 import { CANNOT_SHRINK, SqliteError } from '../sqlite/index.ts';
 
-/** This node does not lead, and has done nothing. */
+/** This node is not the leader, and the request had no effect. */
 export const notLeader = (): SqliteError => new SqliteError(SQLITE_IOERR_NOT_LEADER, 'not leader');
 
 /** The write was proposed, and the next leader may still commit it. */
 export const leadershipLost = (): SqliteError => new SqliteError(SQLITE_IOERR_LEADERSHIP_LOST, 'leadership lost');
 
-/** For clients that read this node's own copy. */
+/** For clients that only read the local replica. */
 export const needsLeader = (): SqliteError =>
   new SqliteError(SQLITE_READONLY, 'only the leader can run this statement, because it is not a plain read');
 
-/** `cause`: what the client has waited for, if that is known. */
+/** `cause` describes what the client waited for, if known. */
 export const databaseLocked = (cause?: string): SqliteError =>
   new SqliteError(SQLITE_BUSY, cause === undefined ? 'database is locked' : `database is locked: ${cause}`);
 

@@ -17,7 +17,7 @@ import type { LongWrites } from './runners/write-messages.ts';
 import type { UnreadAnswers } from './unread.ts';
 import type { LockOwner, WriteLock } from './database/write-lock.ts';
 
-/** Called with undefined when the caller may go on, otherwise with the error. */
+/** Called with an error, or with undefined on success. */
 export type Callback = (error: SqliteError | undefined) => void;
 
 // --- Outside the engine -----------------------------------------------------------------------------------------
@@ -41,13 +41,13 @@ export interface Replicator {
   readonly canPropose: boolean;
   /** Appends commands to the log of the leader. Returns the index of the first. */
   propose(commands: readonly Command[]): number;
-  /** Whether a lease proves that this node leads now. */
+  /** Whether a lease proves that this node is the leader. */
   hasLease(): boolean;
-  /** Calls back, perhaps at once, with whether this node led at some time after the call. */
+  /** Reports, possibly synchronously, whether this node was the leader at some point after the call. */
   confirmLeadership(confirmed: (leads: boolean) => void): void;
   /**
-   * Runs a read of what is committed, and may ask other members meanwhile: their answers count for the first
-   * `confirmLeadership` in it.
+   * Runs a read of committed data, and may contact other members in parallel. Their replies count toward the first
+   * `confirmLeadership` call during the read.
    */
   confirmBeside(read: () => void): void;
 }
@@ -64,19 +64,19 @@ export interface DatabaseEngine<Database> {
   readonly proposer: { add(database: Database): void; answerWaitedForCommit(): void };
   /** Removes the database if it is empty and not in use any more. */
   dropIfUnused(database: Database): void;
-  /** Runs work that calls into SQLite outside of any request. If the SQLite instance breaks, the work may stay undone. */
+  /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
   guard(work: () => void): void;
-  /** Calls back, perhaps at once, when an answer that depends on nothing uncommitted may be sent. */
+  /** Calls back, possibly synchronously, when an answer that depends on nothing uncommitted may be sent. */
   whenSendable(callback: Callback): void;
 }
 
-/** A database with a transaction of which some parts are committed, but not the last one. */
+/** A database with a split transaction whose last part is not committed yet. */
 export interface DividedDatabase {
   /** Forgets the parts: the transaction will never be complete. */
   dropParts(): void;
 }
 
-/** The way to a thread that reads a database by itself. */
+/** A channel to a thread that reads a database directly. */
 export interface ReaderPort {
   post(notice: TableNotice): void;
   close(): void;
@@ -84,16 +84,16 @@ export interface ReaderPort {
 
 /** A session as its database sees it. */
 export interface DatabaseUser {
-  /** The client reads this node's own copy, also while another node leads. */
+  /** The client reads the local replica, even while this node is a follower. */
   readonly isLocal: boolean;
   /**
-   * Closes the client's own connection, because it may have seen changes that are undone, or because its SQLite
+   * Closes the client's dedicated connection, because it may have seen changes that are undone, or because its SQLite
    * instance is broken.
    */
   connectionLost(cause: SqliteError): void;
   /** Ends the session. */
   forget(error: SqliteError): void;
-  /** Must be called when the rights of clients have changed. */
+  /** Must be called when the permissions of clients have changed. */
   rightsChanged(): void;
 }
 
@@ -111,11 +111,11 @@ export interface GroupDatabase {
 
 /** A result or transaction that keeps old versions of pages in memory. */
 export interface OldReader {
-  /** When it began on the monotonic clock; undefined: it must not be ended now. */
+  /** Its monotonic start time, or undefined if it must not be canceled now. */
   readonly readsSinceMs: number | undefined;
-  /** The bytes of SQLite's heap that would be free without it; 0 if it must not be ended now. */
+  /** The SQLite heap bytes that canceling it would free, or 0 if it must not be canceled now. */
   readonly heapBytes: number;
-  /** A runner computes its next rows. Until they are there, it needs nothing of the node's own thread. */
+  /** A runner is producing its next rows, so it does not need the main thread for now. */
   readonly waitsForRunner?: boolean;
   endRead(cause: string): void;
 }
@@ -129,9 +129,9 @@ export interface StreamEngine {
   instanceBroken(error: InstanceBroken): void;
 }
 
-/** A response as the rows in it see it. */
+/** The part of a response that its row stream uses. */
 export interface StreamResponse {
-  /** Calls back, perhaps at once, when the first rows may be sent. */
+  /** Calls back, possibly synchronously, when the first rows may be sent. */
   whenSendable(callback: Callback): void;
   /** Ends the request, because the client has all rows or wants no more. */
   end(): void;
@@ -161,30 +161,30 @@ export interface Connections {
 }
 
 export interface SessionEngine extends StreamEngine {
-  /** Undefined: every statement runs on this thread. */
+  /** If undefined, every statement runs on this thread. */
   readonly readRunners: LongReads | undefined;
-  /** Undefined: every write runs on this thread. */
+  /** If undefined, every write runs on this thread. */
   readonly writeRunners: LongWrites | undefined;
   readonly options: EngineOptions;
   readonly sqlite: Sqlite;
-  /** Calls back when this node can run or refuse requests: at once, or after an election or a restart of SQLite. */
+  /** Calls back when this node can run or reject requests: at once, or after an election or a restart of SQLite. */
   whenReady(ready: () => void): void;
-  /** Returns why a write is refused now, or undefined. */
+  /** Returns why a write is rejected now, or undefined. */
   writeRefusal(): SqliteError | undefined;
   /** What each client may do with each database. */
   readonly rights: { levelOf(client: string, key: string): number };
   readonly observer: Observer | undefined;
   readonly unread: UnreadAnswers;
-  /** Bytes of the texts of all prepared statements. */
+  /** The total size of all prepared SQL, in bytes. */
   preparedBytes: number;
-  /** Bytes that concurrent transactions take. */
+  /** The memory used by optimistic transactions, in bytes. */
   concurrentBytes: number;
   readonly connections: Connections;
   readonly heapRoom: { keep(): void };
-  /** Runs work that calls into SQLite outside of any request. If the SQLite instance breaks, the work may stay undone. */
+  /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
   guard(work: () => void): void;
   readonly proposer: { answerSent(): void };
-  /** Runs a read of the committed version. Whether this node leads may be asked meanwhile. */
+  /** Runs a read of the committed version. Leadership may be confirmed in parallel. */
   readCommitted(read: () => void): void;
   /** Logs a violated invariant that was handled. */
   defect(what: string, error: unknown): void;
@@ -214,10 +214,7 @@ export interface HeapEngine {
 export interface RestingDatabase {
   readonly store: PageStore;
   readonly lock: WriteLock;
-  /**
-   * Since when, on the monotonic clock, no client has the database open. Undefined if a client has it open, or none
-   * ever had.
-   */
+  /** The monotonic time when the last client closed the database. Undefined if it is open or has never been opened. */
   readonly unusedSinceMs: number | undefined;
   /** Closes the shared connections, if no write group is open. They are opened again at first use. */
   closeShared(): void;
@@ -226,7 +223,7 @@ export interface RestingDatabase {
 /** A database whose pages can move within the memory. */
 export interface MovableDatabase {
   readonly changes: Pick<Changes, 'moveImages' | 'released'>;
-  /** Whether somebody reads page images by their numbers, perhaps on another thread. */
+  /** Whether page images are being read by number, possibly on another thread. */
   readonly hasImages: boolean;
 }
 

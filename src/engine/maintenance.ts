@@ -1,7 +1,7 @@
 /**
- * The engine's work once a second: rolls back write transactions that clients leave idle, ends old reads if old
- * versions take too much memory (design rules, "Old page versions"), gives back memory after a burst of work, and
- * recycles the pages of versions that nobody reads any more.
+ * Runs once a second. Rolls back write transactions that clients leave idle, ends old reads if old versions take too
+ * much memory (design rules, "Old page versions"), reclaims memory after a burst of work, and recycles the pages of
+ * versions that nobody reads any more.
  */
 
 import type { Logger, Timer } from '../host/types.ts';
@@ -10,7 +10,7 @@ import type { MaintenanceEngine, OldReader } from './interfaces.ts';
 import { OLD_READ_MS } from './options.ts';
 
 const INTERVAL_MS = 1000;
-/** Page images examined in one turn of the loop. */
+/** The number of page images examined per event loop turn. */
 const RECYCLE_SLICE = 10_000;
 /** Connections and SQLite instances that were not used for this long are closed. */
 const IDLE_MS = 10_000;
@@ -24,7 +24,7 @@ export class Maintenance {
   #isStopped = false;
   /** The databases with pages to recycle. They take turns. */
   readonly #recycled = new Set<PageStore>();
-  /** A turn of the loop will recycle the next slice. */
+  /** The next slice is already scheduled. */
   #isScheduled = false;
 
   constructor(engine: MaintenanceEngine, logger: Logger) {
@@ -49,7 +49,7 @@ export class Maintenance {
     this.#timer?.cancel();
   }
 
-  /** Recycles the pages of versions that have no reader any more, in later turns of the loop. */
+  /** Recycles the pages of versions that no longer have readers, in later event loop turns. */
   recycle(store: PageStore): void {
     if (!store.hasPending) return;
     this.#recycled.add(store);

@@ -1,4 +1,4 @@
-/** Settings and limits of the engine. An error that comes from a limit names it. */
+/** Settings and limits of the engine. An error caused by a limit names that limit. */
 
 import type { SqliteLimits } from '../sqlite/index.ts';
 
@@ -82,19 +82,22 @@ export const defaultEngineOptions: EngineOptions = {
   },
 };
 
-/** When a batch has this many bytes of pages, it is sealed: later transactions go into another one. */
+/** A batch is sealed at this many bytes of pages. Later transactions go into the next one. */
 export const BATCH_BYTES: number = 4 * MIB;
-/** Bytes of sealed batches of one database, above which its writes wait for the log. */
+/** When a database's sealed batches exceed this size, its writes wait for the log. */
 export const MAX_SEALED_BYTES: number = 32 * MIB;
 /** When an append has this size, no further database joins it. */
 export const APPEND_BYTES: number = 8 * MIB;
-/** Up to this size all writes to the disk take about the same time. */
+/** Up to this size, all disk writes take about the same time. */
 export const SMALL_APPEND_BYTES: number = 64 * 1024;
-/** Records and private pages of all concurrent transactions, above which further statements of them take the write lock. */
+/**
+ * When the records and private pages of all optimistic transactions exceed this size, further statements take the write
+ * lock.
+ */
 export const MAX_CONCURRENT_BYTES: number = 64 * MIB;
-/** One client's rows or script run for this long, then other clients have their turn. */
+/** A query or script yields to other clients after this time. */
 export const SLICE_MS = 10;
-/** A read younger than this is never ended to free old page versions. */
+/** A read younger than this is never canceled to free old page versions. */
 export const OLD_READ_MS = 10_000;
-/** A read that returns more than this starts again on a runner. */
+/** A read that returns more than this restarts on a runner. */
 export const FAST_BYTES: number = MIB;

@@ -1,8 +1,8 @@
 /**
  * What each client may do. The grants are in a database with a reserved name, so they are replicated, and part of
- * snapshots, like all other data. Each node keeps a parsed copy, which it renews with each commit of that database.
+ * snapshots, like all other data. Each node keeps a parsed copy, which it reloads after each commit of that database.
  *
- * Sessions keep their level, so that a request costs no look-up (`Session.rightsChanged`).
+ * Sessions cache their level, so requests need no lookup (`Session.rightsChanged`).
  */
 
 import { decodeUtf8, encodeUtf8 } from '../lib/bytes.ts';
@@ -15,9 +15,9 @@ import { bytesKey, keyBytes } from './text/sql-text.ts';
 /** The name of the database with the grants. Administrators can read it. Only `changeRights` writes to it. */
 export const RIGHTS_DATABASE = 'dqlite-node-rights';
 
-/** The name of all who may speak as a member. They have all rights. */
+/** The identity of anyone who authenticates as a member. It has all permissions. */
 export const MEMBER = 'member';
-/** A grant to this name is for all clients. It is also the name of clients that show neither a key nor a token. */
+/** A grant to this name applies to all clients. It also identifies clients that present neither a key nor a token. */
 export const EVERYBODY = 'everybody';
 /** This node itself, when it changes the grants. */
 export const NODE = 'node';
@@ -25,7 +25,7 @@ export const NODE = 'node';
 export const RIGHTS = ['read', 'write', 'owner', 'admin'] as const;
 export type Right = (typeof RIGHTS)[number];
 
-/** The rights as numbers. Each includes those before it. */
+/** The permissions as numbers. Each includes those before it. */
 export const LEVEL = { none: 0, read: 1, write: 2, owner: 3, admin: 4 } as const;
 
 /** What the client tries to do, for the error message. */
@@ -39,9 +39,9 @@ const ACTIONS: Readonly<Record<Right, string>> = {
 export interface Grant {
   /** The client: `key:` or `token:` with the SHA-256 of its public key or token, `shared`, or `everybody`. */
   readonly client: string;
-  /** What an administrator calls the client; an empty text if it has no such name. */
+  /** The name that an administrator gave the client, or an empty string. */
   readonly name: string;
-  /** An empty text means all databases. */
+  /** An empty string means all databases. */
   readonly database: string;
   readonly right: Right;
 }
@@ -52,7 +52,7 @@ export interface RightsState {
   readonly grants: readonly Grant[];
 }
 
-/** The engine as the rights see it. */
+/** The part of the engine that `Rights` uses. */
 export interface RightsEngine {
   readonly sqlite: Sqlite;
   readonly databases: ReadonlyMap<string, ReplicatedDatabase>;
@@ -67,7 +67,7 @@ const UNREADABLE: RightsState = { isOn: true, grants: [] };
 export class Rights {
   readonly #engine: RightsEngine;
   #state = OFF;
-  /** The levels of each client, by the keys of databases. */
+  /** Each client's levels, by database key. */
   #levels = new Map<string, Map<string, number>>();
 
   constructor(engine: RightsEngine) {
@@ -78,7 +78,7 @@ export class Rights {
     return this.#state;
   }
 
-  /** Returns the LEVEL of a client on a database. `key`: the name of the database as a byte string. */
+  /** Returns the LEVEL of a client on a database. `key` is the database name as a byte string. */
   levelOf(client: string, key: string): number {
     if (client === NODE) return LEVEL.admin;
     const isFree = !this.#state.isOn || client === MEMBER;
@@ -92,12 +92,12 @@ export class Rights {
     return levels === undefined ? LEVEL.none : Math.max(levels.get(key) ?? 0, levels.get('') ?? 0);
   }
 
-  /** Returns the error for a client that lacks a right on a database, or undefined. */
+  /** Returns the error for a client that lacks a permission on a database, or undefined. */
   refusal(client: string, key: string, right: Right): SqliteError | undefined {
     return this.levelOf(client, key) >= LEVEL[right] ? undefined : lacksRight(key, right);
   }
 
-  /** Throws SqliteError if the client lacks a right on a database. */
+  /** Throws SqliteError if the client lacks a permission on a database. */
   check(client: string, key: string, right: Right): void {
     const refusal = this.refusal(client, key, right);
     if (refusal !== undefined) throw refusal;
@@ -174,7 +174,7 @@ function read(sqlite: Sqlite, { store }: ReplicatedDatabase): RightsState {
   }
 }
 
-/** The error for a client that lacks a right. `key`: the name of the database as a byte string. */
+/** The error for a client that lacks a permission. `key` is the database name as a byte string. */
 export function lacksRight(key: string, right: Right): SqliteError {
   const name = decodeUtf8(keyBytes(key));
   const what = right === 'admin' ? 'the cluster' : `the database ${JSON.stringify(name)}`;

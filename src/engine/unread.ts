@@ -1,21 +1,18 @@
 /**
- * The memory of answers that clients have not read yet, on all connections and in all protocols. One row can have 100
- * MB, and the client decides when it reads.
+ * Limits the memory of unread responses across all connections and protocols. A single row can be 100 MB, and the
+ * client decides when to read it.
  */
 
 import type { Clock, Logger } from '../host/types.ts';
 import { SQLITE_NOMEM } from '../lib/sqlite-codes.ts';
 import { SqliteError } from '../sqlite/index.ts';
 
-/** Answers up to this size are never refused: the number of connections limits their memory. */
+/** Answers up to this size are never rejected: the number of connections limits their memory. */
 const SMALL_BYTES = 256 * 1024;
-/**
- * If others need the memory, a client loses an answer that it has not read to the end this long after the answer was
- * counted.
- */
+/** When other clients need the memory, a response that has been unread for this long is discarded. */
 const PATIENCE_MS = 10_000;
 
-/** What one client has not read. */
+/** One client's unread data. */
 export class UnreadAnswer {
   readonly #all: UnreadAnswers;
   /** Frees the memory: disconnects the client, or ends its result with an error. */
@@ -29,13 +26,13 @@ export class UnreadAnswer {
     this.disconnect = disconnect;
   }
 
-  /** Counts an answer that has now `size` bytes. Throws SqliteError if it must not become so large. */
+  /** Records that a response has grown to `size` bytes. Throws SqliteError if there is no room. */
   grow(size: number): void {
     this.#all.admit(size, this.bytes);
     this.set(size);
   }
 
-  /** Counts `size` bytes in place of those that were counted before. */
+  /** Replaces the recorded size. */
   set(size: number): void {
     this.#all.count(this, size);
   }
@@ -82,7 +79,7 @@ export class UnreadAnswers {
     if (this.#bytes > this.#limit) this.#disconnectIdle(this.#bytes - this.#limit);
   }
 
-  /** Disconnects clients until `excess` bytes are free, first the one that has not read for the longest time. */
+  /** Disconnects clients until `excess` bytes are free, starting with the one that has stalled longest. */
   #disconnectIdle(excess: number): void {
     const beforeMs = this.#clock.monotonicMs() - PATIENCE_MS;
     let left = excess;

@@ -11,16 +11,16 @@ export interface AcceptorOptions {
   readonly clock: Clock;
   readonly maxConnections: number;
   readonly maxRequestBytes: number;
-  /** Bytes of requests that all connections together may hold. */
+  /** The limit for buffered requests across all connections, in bytes. */
   readonly maxBufferedBytes: number;
   readonly handler: (inbound: Inbound, legacy: boolean) => ClientHandler;
   /**
-   * Makes the handler for a connection whose client is refused. It answers the first request with the reason. But it
-   * accepts CONNECT, because members must reach each other however many clients there are.
+   * Creates the handler for a rejected client. It answers the first request with the reason. It still accepts CONNECT,
+   * because members must be able to reach each other regardless of the number of clients.
    */
   readonly refuse: (inbound: Inbound, reason: Failure) => ClientHandler;
   /**
-   * Returns why the client on this connection must be refused, for instance because of its certificate. Returns
+   * Returns why the client on this connection must be rejected, for instance because of its certificate. Returns
    * undefined for a client that is accepted. The acceptor itself checks `maxConnections`.
    */
   readonly refusal: (connection: Connection) => string | undefined;
@@ -28,23 +28,23 @@ export interface AcceptorOptions {
   readonly complain: (peer: string, reason: string) => void;
 }
 
-/** When the node stops, running requests have this long to end. */
+/** When the node stops, running requests have this long to finish. */
 const SERVICE_MS = 500;
 /**
- * After the last answer, clients have this long to close their connections. Clients of other projects may notice only
- * at their next request that the node stops.
+ * After the last answer, clients have this long to close their connections. Third-party clients may not notice the
+ * shutdown until their next request.
  */
 const CLOSING_MS = 50;
 const POLL_MS = 2;
-/** Limit of refused connections that get an answer. Further ones are closed at once. */
+/** At most this many rejected connections get a response. Any others are closed at once. */
 const MAX_REFUSALS = 100;
 
 export class Acceptor {
   readonly #options: AcceptorOptions;
   readonly #connections = new Set<Inbound>();
-  /** The number of connections whose client is refused. */
+  /** The number of connections whose client is rejected. */
   #refusals = 0;
-  /** The number of connections that have changed to raft or HTTP. */
+  /** The number of connections that have switched to raft or HTTP. */
   #peers = 0;
   readonly #memory: RequestMemory;
   readonly #listeners: Listener[] = [];
@@ -70,9 +70,9 @@ export class Acceptor {
   }
 
   /**
-   * Sends all clients to other nodes, without an error for them. Answers the requests that have arrived. Then sends
-   * each client "not leader", which it takes for the answer to its next request. Resolves when all clients have closed
-   * their connections, or after a limited time.
+   * Moves all clients to other nodes without causing errors. Answers the requests that have arrived, then sends "not
+   * leader", which each client reads as the response to its next request. Resolves when all clients have disconnected,
+   * or after a timeout.
    */
   async leave(): Promise<void> {
     const { clock } = this.#options;

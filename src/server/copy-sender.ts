@@ -1,7 +1,7 @@
 /**
- * Sends a database, and from then on what commits change, to another process of this machine that reads it often (wire spec
- * section 3.26). Only the numbers of changed pages are kept, and their newest content is sent when the connection has room.
- * So a process that does not read costs no memory.
+ * Sends a database, and then every committed change, to a mirror in another process on this machine (wire spec section
+ * 3.26). It keeps only the numbers of changed pages, and sends their latest content when the connection has room, so a
+ * stalled mirror costs no memory.
  */
 
 import {
@@ -23,11 +23,11 @@ import type { Successor } from './stream.ts';
 const PAGE_SIZE = 4096;
 /** Pages in one message. */
 const PIECE_PAGES = 64;
-/** After so many messages other clients have their turn. */
+/** Yield to other clients after this many messages. */
 const PIECES_AT_ONCE = 4;
-/** While more bytes wait to be sent, nothing is added. */
+/** Sending pauses while more than this many bytes are pending. */
 const MAX_PENDING_BYTES = 2 ** 20;
-/** Without a session's dialect nothing is run, so it does not matter. */
+/** The session runs no statements, so its dialect does not matter. */
 const DIALECT = { storedValues: false, strictNames: false, isLocal: true };
 
 /** One state of the database, while its pages are being sent. */
@@ -42,7 +42,7 @@ interface Sending {
 export class CopySender implements Successor {
   readonly #connection: Connection;
   readonly #node: GatewayNode;
-  /** Keeps the database open, and is closed when the client loses its right to read. */
+  /** Keeps the database open, and is closed when the client loses read permission. */
   readonly #session: Session;
   readonly #database: ReplicatedDatabase;
   readonly #writer = new Writer();
@@ -51,13 +51,13 @@ export class CopySender implements Successor {
   /** SQLite must parse the schema again, although its cookie may be the same. */
   #forgets = false;
   #sending: Sending | undefined = undefined;
-  /** The client waits until the copy has this entry of the log. */
+  /** The log index that the client is waiting for. */
   #wanted = 0;
   #isScheduled = false;
   #isClosed = false;
   readonly #ends: (() => void)[] = [];
 
-  /** Returns a function that begins to send. Throws SqliteError if the client must not have the copy. */
+  /** Returns a function that starts sending. Throws SqliteError if the client cannot have a mirror. */
   static prepare(
     node: GatewayNode,
     { user, peer }: Requester,
@@ -97,15 +97,15 @@ export class CopySender implements Successor {
     this.#later();
   }
 
-  /** The client sends the numbers of entries that it waits for. */
+  /** The client sends the log indexes that it is waiting for. */
   received(bytes: Uint8Array): void {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
-    // Each one is larger than those before, and the client sends the next one after the answer.
+    // The indexes increase, and the client waits for a response before it sends the next one.
     if (bytes.length >= 8) this.#wanted = Number(view.getBigUint64(bytes.length - 8, true));
     this.#later();
   }
 
-  /** Sends what has changed when the current turn has applied its entries. */
+  /** Sends the changes after the current event loop turn has applied its entries. */
   #later(): void {
     if (this.#isScheduled || this.#sending !== undefined) return;
     this.#isScheduled = true;
@@ -131,13 +131,13 @@ export class CopySender implements Successor {
 
   #send(): void {
     for (let pieces = 0; this.#sending !== undefined && pieces < PIECES_AT_ONCE; pieces++) {
-      // `drained` goes on.
+      // `drained` resumes sending.
       if (this.#connection.pendingBytes > MAX_PENDING_BYTES) return;
       try {
         this.#sendPiece(this.#sending);
       } catch (error) {
         if (!(error instanceof SqliteError)) throw error;
-        // The client reads so slowly that the old version took too much memory, or must not read any more.
+        // The client lost read permission, or read so slowly that the old version used too much memory.
         return this.#connection.destroy();
       }
     }

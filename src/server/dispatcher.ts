@@ -126,7 +126,7 @@ export class Dispatcher implements Answer {
       case 'follow':
         return this.#attempt(() => this.#inbound.takeOver(CopySender.prepare(node, this.#requester, request)));
       case 'heartbeat':
-        // Never reached: `decodeRequest` refuses this request.
+        // Unreachable: `decodeRequest` rejects this request.
         return this.fail(DQLITE_PARSE, 'unrecognized request type');
       case 'readIndex':
         if (this.#answerIndexUnderLock(request.id)) return;
@@ -155,7 +155,7 @@ export class Dispatcher implements Answer {
     return true;
   }
 
-  /** Any member dumps its replica, but a client that expects the leader must not get a deposed leader's data. */
+  /** Any member can dump its replica, but a client that expects the leader must not get a deposed leader's data. */
   #dump(name: Uint8Array): void {
     const { engine } = this.#node;
     const send = (refusal?: SqliteError): void => {
@@ -178,8 +178,8 @@ export class Dispatcher implements Answer {
   }
 
   /**
-   * Runs `work` if this node is the leader, and rejects the request otherwise. A new leader first waits until it is ready. For a
-   * client with local reads, it is enough that this node has data.
+   * Runs `work` if this node is the leader, and rejects the request otherwise. A new leader first waits until it is
+   * ready. For a client with local reads, this node only needs to hold data.
    */
   #whenServing(work: () => void): void {
     const { engine } = this.#node;

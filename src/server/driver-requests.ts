@@ -44,7 +44,7 @@ function answerOutcome(
   }
   engine.guard(() => database.closeGroup());
   database.whenSendable(database.store.newest, false, error => {
-    // An entry that the disk has refused may still be there after a restart.
+    // An entry that the disk has rejected may still be there after a restart.
     const refusal = error ?? engine.writeRefusal();
     if (refusal !== undefined) return respond(refusal);
     const found = engine.receipts.find(database.key, request, request.since);

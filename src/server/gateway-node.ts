@@ -1,4 +1,4 @@
-/** What the connections of clients need from the node. */
+/** What client connections need from the node. */
 
 import type { Engine } from '../engine/index.ts';
 import type { Clock, Connection } from '../host/types.ts';
@@ -7,9 +7,9 @@ import type { Request, Response } from '../protocol/client/index.ts';
 import type { Change, Configuration, RaftErrorCode, ServerId } from '../raft/index.ts';
 import type { Successor } from './stream.ts';
 
-/** Who sends requests on a connection. */
+/** The identity of a connection's client. */
 export interface Requester {
-  /** The name under which the client has its rights. */
+  /** The identity that the client's permissions are granted to. */
   readonly user: string;
   /** The address of the other end, for log messages. */
   readonly peer: string;
@@ -29,8 +29,7 @@ export interface GatewayNode {
   readonly engine: Engine;
   readonly clock: Clock;
   /**
-   * Memory for responses, shared by all connections. A response leaves it in the turn of the event loop in which it was
-   * written.
+   * The response buffer that all connections share. It must be emptied in the event loop turn in which it is written.
    */
   readonly writer: Writer;
   /** Returns the leader, if this node is a voter and knows the leader. */
@@ -48,13 +47,16 @@ export interface GatewayNode {
   whenApplied(listener: () => void): () => void;
   /** Whether the leader sends all data to a member: it is a voter or a standby. */
   getsData(id: ServerId): boolean;
-  /** Whether a member is this leader, or has acknowledged it. Such a member cannot believe that it leads an earlier term. */
+  /**
+   * Whether a member is this leader, or has acknowledged it. Such a member cannot believe that it is still the leader
+   * of an earlier term.
+   */
   knowsThisLeader(id: ServerId): boolean;
   /** Returns the identity of the cluster, if it has one. */
   clusterId(): string | undefined;
   change(change: Change, finished: (error: RaftErrorCode | undefined) => void): void;
   transfer(target: ServerId, finished: (error: RaftErrorCode | undefined) => void): void;
-  /** Takes over the connection of a peer, which now sends raft messages. `cluster`: the identity of its cluster. */
+  /** Takes over the connection of a peer, which now sends raft messages. `cluster` identifies the peer's cluster. */
   peerConnected(
     connection: Connection,
     peer: { readonly id: ServerId; readonly address: string },
@@ -62,25 +64,24 @@ export interface GatewayNode {
   ): Successor;
   /** Takes over a connection that now carries HTTP. */
   httpConnected(connection: Connection): Successor;
-  /** Logs that a client changes the cluster, or that it has no right to: then `isRefused`. */
+  /** Logs a client's administrative request. `isRefused` is true if it lacked permission. */
   administered(by: Requester, request: Request, isRefused: boolean): void;
-  /** Resolves with why rights would protect nothing in this cluster, one sentence for each reason. */
+  /** Resolves with the reasons why permissions would be ineffective in this cluster, one sentence each. */
   rightsObstacles(): Promise<readonly string[]>;
   /** Called when a client has sent CLIENT with this id. */
   greeted(id: bigint): void;
   /**
-   * Called when a client may read this node's own copy from now on. Returns a function that must be called once, when the
-   * client has gone.
+   * Called when a client enables local reads. Returns a function that must be called once, when the client disconnects.
    */
   readerCame(): () => void;
   /** Answers FOUND (wire spec section 3.17). */
   found(question: number, finished: (refusal?: Failure) => void): void;
   /** Returns the state of this node, and what it knows of its cluster, as JSON. */
   report(): string;
-  /** Compares the archive with the databases. Calls back with the proof as JSON, or with why there is none. */
+  /** Compares the archive with the databases. Calls back with the result as JSON, or with an error message. */
   prove(finished: (json: string | undefined, error: string) => void): void;
   weight: bigint;
   readonly failureDomain: bigint;
-  /** Whether a name in double quotes that is no column is a string, for clients that do not choose. */
+  /** Whether a double-quoted name that matches no column is a string, unless the client chooses otherwise. */
   readonly doubleQuotedStrings: boolean;
 }

@@ -1,11 +1,11 @@
 /**
- * Flow control of one client connection: runs its requests in order, one at a time, and streams the responses (wire spec
- * section 1.6). `dispatcher.ts` implements the requests.
+ * Flow control of one client connection: runs its requests in order, one at a time, and streams the responses (wire
+ * spec section 1.6). `dispatcher.ts` implements the requests.
  *
  * Further requests wait in the connection, with two exceptions:
- * - An INTERRUPT directly behind the running request stops rows that are being sent, or a write that waits for the lock.
+ * - An INTERRUPT directly after the running request stops rows that are being sent, or a write that waits for the lock.
  *   Then only the INTERRUPT is answered.
- * - While a complete answer to a read waits for its confirmation, the queries behind it run (`outlet.ts`).
+ * - While a finished read waits for confirmation of leadership, the queries after it run (`outlet.ts`).
  */
 
 import { DecodeError } from '../lib/bytes.ts';
@@ -114,7 +114,7 @@ export class Gateway implements Responder {
 
   // --- Requests -------------------------------------------------------------------------------------------------
 
-  /** Serves requests until one cannot be answered at once. */
+  /** Serves requests until one has to wait. */
   #process(): void {
     if (this.#processing) return;
     this.#processing = true;

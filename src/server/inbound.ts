@@ -1,6 +1,6 @@
 /**
  * Receives the bytes of an accepted connection: the protocol version, then messages (wire spec section 1). A
- * `ClientHandler` takes the messages one by one. When many bytes wait for it, reading is paused.
+ * `ClientHandler` takes the messages one by one. Reading pauses when too many bytes are buffered.
  */
 
 import { ABANDONED, SMALL_REQUEST_BYTES, type RequestMemory, type Sender } from './request-memory.ts';
@@ -21,7 +21,7 @@ export interface ClientHandler {
   readable(): void;
   /** The operating system has accepted all bytes. */
   drained(): void;
-  /** The client sends nothing more. The handler answers what has arrived and then calls `finish`. */
+  /** The client has closed its sending side. The handler answers what has arrived and then calls `finish`. */
   ended(): void;
   /** The connection is closed. */
   closed(): void;
@@ -31,15 +31,15 @@ export interface ClientHandler {
    */
   refused(message: string): void;
   /**
-   * The node stops. The handler answers all requests that have arrived. Then it sends "not leader", which the client
-   * takes for the answer to its next request, and calls `finish`.
+   * The node is shutting down. The handler answers all requests that have arrived. Then it sends "not leader", which
+   * the client reads as the response to its next request, and calls `finish`.
    */
   leave(): void;
 }
 
 export interface InboundOptions {
   readonly clock: Clock;
-  /** Whether clients on this connection are refused. Then the first request must arrive within `GREETING_MS`. */
+  /** Whether the client will be rejected. If so, its first request must arrive within `GREETING_MS`. */
   readonly isRefused: boolean;
   /** Largest request body in bytes. */
   readonly maxRequestBytes: number;
@@ -47,14 +47,14 @@ export interface InboundOptions {
   readonly memory: RequestMemory;
   /** Called when a known protocol version has arrived. Returns the handler. */
   readonly handler: (inbound: Inbound, legacy: boolean) => ClientHandler;
-  /** Called when the first bytes are no known protocol version. The connection is then dropped. */
+  /** Called when the first bytes are not a known protocol version. The connection is then dropped. */
   readonly unknown: (reason: string) => void;
-  /** Called when the connection changes to raft or HTTP. */
+  /** Called when the connection switches to raft or HTTP. */
   readonly takenOver: () => void;
   readonly closed: (inbound: Inbound) => void;
 }
 
-/** If more bytes than this wait, reading is paused, unless the handler needs them to complete a request. */
+/** Reading pauses when more than this many bytes are buffered, unless the handler needs them to complete a request. */
 const READ_AHEAD_BYTES = SMALL_REQUEST_BYTES;
 
 /** The first byte of a TLS connection. */
@@ -70,14 +70,9 @@ const HTTP_ANSWER = encodeUtf8(
     "This port has dqlite's protocol. The node answers HTTP at the address of --http, if it was started with that option.\n",
 );
 
-/**
- * A connection is dropped if no protocol version has arrived after this time. So is a refused one without a request.
- */
+/** A connection is dropped if its protocol version, or a rejected client's first request, takes longer than this. */
 const GREETING_MS = 10_000;
-/**
- * After `finish`, the other end has this long to close the connection. While bytes still wait to be sent, the time
- * starts again.
- */
+/** After `finish`, the other end has this long to close the connection. The timer restarts while output is pending. */
 const LINGER_MS = 30_000;
 
 export class Inbound implements ConnectionHandlers, Sender {
@@ -87,17 +82,19 @@ export class Inbound implements ConnectionHandlers, Sender {
   #handler: ClientHandler | undefined = undefined;
   #paused = false;
   #finished = false;
-  /** Whether the other end sends nothing more. */
+  /** Whether the other end has closed its sending side. */
   #ended = false;
   #counted = 0;
-  /** Bytes of the message that the handler has taken last. It needs them while it is busy. */
+  /** The size of the last message that the handler took. It stays in memory while the handler is busy. */
   #servedBytes = 0;
-  /** The client is in the middle of a large request, or does not read the answer to it: others may need the memory. */
+  /**
+   * The client is still sending a large request, or is not reading its response. Other clients may need that memory.
+   */
   #isSending = false;
   #successor: Successor | undefined = undefined;
-  /** Drops the connection if the client does nothing, because the number of connections is limited. */
+  /** Drops the connection if the client is idle, because the number of connections is limited. */
   #deadline: Timer;
-  /** Whether the handler is busy. Then further messages wait here. */
+  /** Whether the handler is busy. Further messages are buffered while it is. */
   busy = false;
 
   constructor(connection: Connection, options: InboundOptions) {
@@ -107,7 +104,7 @@ export class Inbound implements ConnectionHandlers, Sender {
     this.#deadline = options.clock.setTimer(GREETING_MS, () => this.drop());
   }
 
-  /** Takes the next message. Returns undefined if it has not arrived completely, or is too large and was refused. */
+  /** Takes the next message. Returns undefined if it has not arrived completely, or is too large and was rejected. */
   next(): Frame | undefined {
     try {
       const frame = this.#parser.next();
@@ -148,12 +145,12 @@ export class Inbound implements ConnectionHandlers, Sender {
     if (this.#ended) this.#successor.close();
   }
 
-  /** The node stops. Connections that have changed to raft or HTTP stay open. */
+  /** Called at shutdown. Connections that have switched to raft or HTTP stay open. */
   leave(): void {
     if (this.#successor === undefined && !this.#finished) this.#handler?.leave();
   }
 
-  /** Whether a request may still wait for its answer. */
+  /** Whether a request may still be waiting for its response. */
   get isServing(): boolean {
     return this.#handler !== undefined && !this.#finished;
   }
@@ -176,7 +173,7 @@ export class Inbound implements ConnectionHandlers, Sender {
     if (this.#finished) return;
     this.#parser.push(bytes);
     this.#account();
-    // Refuse only large requests, because they fill the memory. Small ones are still served.
+    // Reject only large requests, because they fill the memory. Small ones are still served.
     if (!this.busy && this.#parser.bufferedBytes > READ_AHEAD_BYTES && !this.#hasRoom()) {
       this.#handler?.refused('pending requests on this node exceed the memory limit');
       return;
@@ -186,7 +183,7 @@ export class Inbound implements ConnectionHandlers, Sender {
     this.regulate();
   }
 
-  /** Pauses or resumes reading, depending on how much waits. Call this when `busy` changes. */
+  /** Pauses or resumes reading, depending on how much is buffered. Call this when `busy` changes. */
   regulate(): void {
     if (!this.busy && this.#servedBytes > 0) {
       this.#servedBytes = 0;
@@ -222,8 +219,8 @@ export class Inbound implements ConnectionHandlers, Sender {
   }
 
   /**
-   * Reads the protocol version, then makes the handler. Returns false if the version has not arrived yet or is unknown.
-   * If it is unknown, the client is dropped.
+   * Reads the protocol version, then creates the handler. Returns false if the version has not arrived yet or is
+   * unknown. If it is unknown, the client is dropped.
    */
   #shakeHands(): boolean {
     const version = this.#parser.handshake();
@@ -277,7 +274,7 @@ export class Inbound implements ConnectionHandlers, Sender {
     if (bytes === 0) this.#stopSending();
   }
 
-  /** The large request is complete or over. */
+  /** Called when the large request has arrived or ended. */
   #stopSending(): void {
     if (this.#isSending) this.#options.memory.ended(this);
     this.#isSending = false;
@@ -292,7 +289,7 @@ export class Inbound implements ConnectionHandlers, Sender {
     return memory.isKept(nowMs);
   }
 
-  /** Notes that the running request goes on only when the client has read more of its answer. */
+  /** Notes that the running request is blocked until the client reads more of its response. */
   waitsForReader(): void {
     if (this.#servedBytes <= SMALL_REQUEST_BYTES || this.#finished) return;
     const { memory, clock } = this.#options;
@@ -300,7 +297,7 @@ export class Inbound implements ConnectionHandlers, Sender {
     memory.continues(this, this.#servedBytes, clock.monotonicMs());
   }
 
-  /** Called if others need the memory of the request that the client does not complete, or whose answer it does not read. */
+  /** Called when other clients need the memory of this client's stalled request. */
   abandon(): void {
     if (this.busy) this.drop();
     else this.#handler?.refused(ABANDONED);

@@ -29,7 +29,7 @@ type NodeRequestKind =
   | 'readIndex'
   | 'rights';
 
-/** Returns whether a request changes the cluster, or shows the rights of all clients. */
+/** Returns whether a request changes the cluster, or lists all clients' permissions. */
 function isAdministration(request: NodeRequest): boolean {
   switch (request.kind) {
     case 'add':
@@ -57,10 +57,10 @@ export function answerNodeRequest(
   respond: Respond,
 ): void {
   if (!isAdministration(request)) return answer(request, node, requester, legacy, respond);
-  // A new leader must first learn which rights are committed.
+  // A new leader must first learn which permissions are committed.
   return node.engine.whenReady(() => {
     const isRefused = !node.engine.rights.mayAdminister(requester.user);
-    // Clients repeat FOUND until all nodes run, so it is logged only once it has founded the cluster.
+    // Clients retry FOUND until all nodes are running, so it is logged only when it bootstraps the cluster.
     const isToBeLogged = request.kind === 'rights' ? request.change !== '' : request.kind !== 'found';
     if (isRefused || isToBeLogged) node.administered(requester, request, isRefused);
     if (!isRefused) return answer(request, node, requester, legacy, respond);
@@ -134,7 +134,7 @@ function answer(
     case 'readIndex':
       return node.engine.whenReady(() => answerReadIndex(node, request.id, respond));
     case 'rights':
-      // A deposed leader would list outdated grants, and judge a change by them.
+      // A deposed leader would list outdated grants, and validate a change against them.
       return node.engine.whenSendable(refusal => {
         if (refusal !== undefined) return respond(refusal);
         return answerRights(request.change, node, requester.user, result => {

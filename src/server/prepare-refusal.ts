@@ -1,9 +1,9 @@
-/** The limits of prepared statements: a client may forget to finalize them. */
+/** Limits prepared statements, because a client may forget to finalize them. */
 
 import type { Engine, Session } from '../engine/index.ts';
 import { ALWAYS_FREE } from './request-memory.ts';
 
-/** Returns why a client cannot prepare one more statement, whose text has `length` bytes, or undefined. */
+/** Returns why the client cannot prepare another statement of `length` bytes, or undefined. */
 export function prepareRefusal(
   { options, preparedBytes }: Engine,
   session: Session,

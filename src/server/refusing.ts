@@ -1,5 +1,5 @@
 /**
- * Refuses a client: answers its first request with the reason, then closes the connection. Peers are accepted all the
+ * Rejects a client: answers its first request with the reason, then closes the connection. Peers are accepted all the
  * same. Otherwise many clients could cut off a follower from its leader.
  */
 

@@ -9,12 +9,12 @@ import type { Failure, GatewayNode } from './gateway-node.ts';
 
 const CLIENT = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
 const MAX_NAME_LENGTH = 100;
-/** Grants of all clients. Each change reads all of them again. */
+/** The limit across all clients, because each change rereads every grant. */
 const MAX_GRANTS = 10_000;
 
 /**
- * Changes the rights if `text` is a change as JSON; an empty text changes nothing. `finished` gets the rights as JSON, or
- * an error. `user`: who asks; it must be an administrator.
+ * Applies the JSON change in `text`, unless `text` is empty. `finished` receives the permissions as JSON, or an error.
+ * `user` must be an administrator.
  */
 export function answerRights(
   text: string,
@@ -50,7 +50,7 @@ export function answerRights(
   );
 }
 
-/** Throws an Error if the value is no valid change. */
+/** Throws an Error if the value is not a valid change. */
 function changeOf({ kind, client, name = '', database, right, isOn }: Record<string, unknown>): RightsChange {
   if (kind === 'enforce' && typeof isOn === 'boolean') return { kind, isOn };
   if (typeof client !== 'string' || !CLIENT.test(client)) {
@@ -75,7 +75,7 @@ function changeOf({ kind, client, name = '', database, right, isOn }: Record<str
   return { kind, client, name, database: database ?? '', right: known };
 }
 
-/** A grant without a name keeps the one that the client has. */
+/** A grant without a name keeps the client's existing name. */
 function withName(change: RightsChange, { grants }: RightsState): RightsChange {
   if (change.kind !== 'grant' || change.name !== '') return change;
   const named = grants.find(({ client, name }) => client === change.client && name !== '');

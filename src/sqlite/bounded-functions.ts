@@ -1,8 +1,8 @@
 /**
  * Limits SQL functions whose time grows with the product of two sizes: LIKE and GLOB with a long pattern and a long
  * text, JSON functions with many paths or members, and `snippet` of full-text search. SQLite cannot interrupt a
- * function. So long calls of LIKE and GLOB run here, under the time limit of the statement, and long calls of JSON
- * functions are refused.
+ * function. Expensive LIKE and GLOB calls therefore run here, under the statement's time limit, and expensive JSON
+ * calls are rejected.
  */
 
 import { SQLITE_INTERRUPT } from '../lib/sqlite-codes.ts';
@@ -16,15 +16,15 @@ import type { Instance } from './internals/instance.ts';
 import type { Exports, Pointer } from './internals/wasm.ts';
 
 /**
- * Limit for calls of SQLite's own LIKE: the size of the pattern times the size of the text, in bytes. Such a call takes
+ * The limit for SQLite's built-in LIKE: the size of the pattern times the size of the text, in bytes. Such a call takes
  * at most a millisecond.
  */
 const MAX_COMPARISONS = 2 ** 18;
-/** Limit for the size of the arguments times the number of paths. Such a call takes about two seconds. */
+/** The limit for the size of the arguments times the number of paths. Such a call takes about two seconds. */
 const MAX_PATH_BYTES = 2 ** 30;
 /** Calls with at most this many paths are always allowed. */
 const FEW_PATHS = 8;
-/** Limit for the comparisons of members in `json_patch`. They take about two seconds. */
+/** The limit for the comparisons of members in `json_patch`. They take about two seconds. */
 const MAX_MEMBER_PAIRS = 2 ** 26;
 /** The smallest size of a member in JSONB: one byte for the key and one for the value. */
 const MEMBER_SIZE = 2;
@@ -112,7 +112,7 @@ export class BoundedFunctions {
   }
 
   /**
-   * Returns values as texts. Converting a value can move the others in memory, so all are converted before the views
+   * Converts values to text. Converting a value can move the others in memory, so all are converted before the views
    * are made.
    */
   #texts(values: readonly Pointer[]): (Uint8Array | undefined)[] {
@@ -164,7 +164,7 @@ export class BoundedFunctions {
     };
   }
 
-  /** Returns an upper limit for the number of members in a JSON value. */
+  /** Returns an upper bound on the number of members in a JSON value. */
   #members(value: Pointer): number {
     const { sqlite3_value_bytes: size, sqlite3_value_type: type, sqlite3_value_text: text } = this.#exports;
     if (type(value) !== TYPE_TEXT) return size(value) / MEMBER_SIZE;

@@ -100,7 +100,7 @@ export class Connection implements OpenConnection, StatementOwner {
   readonly #changes: Pointer;
   readonly #totalChanges: Pointer;
   readonly #findings: Findings;
-  /** SQL of our own is running: no authorization. */
+  /** Internal SQL is running, so the authorizer is bypassed. */
   #trusted = true;
   #compiling = false;
   /** The schema cookie of the schema that SQLite has parsed; -1 if it is unknown. */
@@ -114,7 +114,7 @@ export class Connection implements OpenConnection, StatementOwner {
    * themselves.
    */
   readonly statements: Set<Statement> = new Set();
-  /** Whether the connection is closed. Then its statements are gone. */
+  /** Whether the connection is closed. Its statements are then invalid. */
   closed = false;
 
   constructor(sqlite: Sqlite, store: SqlitePages, role: Role) {
@@ -206,7 +206,7 @@ export class Connection implements OpenConnection, StatementOwner {
     return readCounter(this.sqlite.heap, this.#totalChanges);
   }
 
-  /** Whether foreign keys are violated that will be checked at the commit. */
+  /** Whether any deferred foreign key constraints are violated. */
   get hasDeferredViolations(): boolean {
     return this.#status(DBSTATUS_DEFERRED_FKS) !== 0;
   }
@@ -241,7 +241,7 @@ export class Connection implements OpenConnection, StatementOwner {
 
   /**
    * Chooses the version that the next transaction reads. When a statement starts, SQLite parses a changed schema by
-   * itself. When it compiles, it does not. So `readSchema` must check the schema again.
+   * itself. It does not do so when compiling, so `readSchema` must check the schema again.
    */
   lookAt(view: View): void {
     if (this.file.view === view) return;
@@ -257,8 +257,8 @@ export class Connection implements OpenConnection, StatementOwner {
 
   /**
    * Compiles the first statement of `sql` from `offset` on; undefined if there is none (blanks, comments). Afterwards
-   * `facts` has the facts about the statement, even after an error. `strictNames`: a name in double quotes that is no
-   * column is an error, not a string.
+   * `facts` has the facts about the statement, even after an error. With `strictNames`, a double-quoted name that
+   * matches no column is an error, not a string.
    */
   prepare(
     sql: Uint8Array,
@@ -297,18 +297,18 @@ export class Connection implements OpenConnection, StatementOwner {
     this.sqlite.exports.sqlite3_limit(this.pointer, LIMIT_LENGTH, limit);
   }
 
-  /** Sets after how many instructions SQLite looks at the clock. Undefined: the usual number. */
+  /** Sets how many instructions SQLite runs between clock checks. */
   lookEvery(instructions: number = PROGRESS_OPCODES): void {
     const { exports, progressCallback } = this.sqlite;
     exports.sqlite3_progress_handler(this.pointer, instructions, progressCallback, 0);
   }
 
-  /** What the last compilation was found to touch (FACT_*), even if it failed. */
+  /** The flags (FACT_*) of the last compilation, even if it failed. */
   get facts(): number {
     return this.#findings.facts;
   }
 
-  /** Compiles a statement of this program, without authorization. */
+  /** Compiles an internal statement, without authorization. */
   prepareOwn(sql: string): Statement {
     this.#trusted = true;
     this.activate();
@@ -338,7 +338,7 @@ export class Connection implements OpenConnection, StatementOwner {
     }
   }
 
-  /** Runs SQL of this program, without authorization and without results. */
+  /** Runs internal SQL, without authorization and without results. */
   execute(sql: string): void {
     const { sqlite } = this;
     this.activate();
@@ -383,7 +383,7 @@ export class Connection implements OpenConnection, StatementOwner {
     }
   }
 
-  /** The authorizer's answer for this connection. `trigger`: the name of the trigger that is being compiled, or 0. */
+  /** The authorizer's answer for this connection. `trigger` is the name of the trigger that is being compiled, or 0. */
   authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number {
     if (this.#trusted) return SQLITE_OK;
     const verdict = authorize(this.sqlite.heap, action, first, second, schema);
@@ -439,7 +439,7 @@ export class Connection implements OpenConnection, StatementOwner {
   }
 
   /**
-   * Makes SQLite parse the schema if the version that is read has another schema cookie than the last one. SQLite
+   * Makes SQLite parse the schema if the version that is read has a different schema cookie from the last one. SQLite
    * compiles with the schema that it has parsed, whatever version is read.
    */
   readSchema(): void {
@@ -472,8 +472,8 @@ export class Connection implements OpenConnection, StatementOwner {
   }
 
   /**
-   * Makes full-text tables forget what they have read of an earlier version. They do so themselves when they are read, but
-   * not when the database is checked: then they report damage.
+   * Clears what full-text tables have cached from an earlier version. They do this themselves on a read, but not on an
+   * integrity check, which would then report corruption.
    */
   #renewFullText(): void {
     for (const sql of this.#virtualTables.probes) {

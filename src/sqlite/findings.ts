@@ -14,8 +14,8 @@ import type { Sqlite } from './sqlite.ts';
 import type { VirtualTables } from './virtual-tables.ts';
 
 /**
- * A chain of triggers or foreign keys can be this long. SQLite needs up to 920 bytes of its stack for each of them, and about
- * as much of the native stack. That has room for some 900 where Node.js starts a program.
+ * The maximum nesting depth of triggers and foreign key actions. Each level needs up to 920 bytes of SQLite's stack and
+ * about as much native stack. Node's default stack has room for about 900 levels.
  */
 const MAX_CHAIN = 250;
 const MAX_NESTED_BYTES = 1000 * MAX_CHAIN;
@@ -26,7 +26,7 @@ export class Findings {
   /** Whether statements that use or change the state of a connection are refused. */
   readonly #isShared: boolean;
   #facts = 0;
-  /** The statement may write outside of temporary tables. */
+  /** The statement may write outside temporary tables. */
   #writesDatabase = false;
   /** The number of changes to tables, with those of triggers and foreign keys. */
   #changeCount = 0;
@@ -46,7 +46,7 @@ export class Findings {
     return this.#writesDatabase ? this.#facts & ~FACT_ONLY_TEMPORARY : this.#facts;
   }
 
-  /** Begins with another statement. */
+  /** Resets the findings for the next statement. */
   clear(): void {
     this.#facts = 0;
     this.#writesDatabase = false;
@@ -55,7 +55,7 @@ export class Findings {
     this.refusal = undefined;
   }
 
-  /** Adds what the statement does next. Returns the authorizer's answer. */
+  /** Records the statement's next action. Returns the authorizer's answer. */
   add(verdict: Verdict, action: number, first: Pointer, schema: Pointer, trigger: Pointer): number {
     this.#facts |= verdict.facts;
     if (isChange(action)) {
@@ -71,7 +71,7 @@ export class Findings {
   }
 
   /**
-   * Changes to a second table, outside of triggers, are actions of foreign keys. The tables of SQLite do not count, nor do
+   * Changes to a second table, outside triggers, are actions of foreign keys. The tables of SQLite do not count, nor do
    * those of a virtual table, which compiles its own statements when a connection uses it for the first time.
    */
   #noteChange(table: Pointer): void {
@@ -82,7 +82,7 @@ export class Findings {
     this.#changedTable = table;
   }
 
-  /** SQLite compiles each trigger and each action of a foreign key within the one that sets it off. */
+  /** SQLite compiles each trigger and each action of a foreign key inside the one that fires it. */
   #hasTooManyTriggers(): boolean {
     const { limits, stackBytes } = this.#sqlite;
     if (++this.#changeCount > limits.maxTriggers) {

@@ -1,13 +1,13 @@
 /**
- * One connection's database file, as the VFS sees it: the lock that the connection holds, the version that it reads, and
- * the pages that its transaction has written. All other pages are in the `PageStore`.
+ * One connection's database file, as the VFS sees it: the lock that the connection holds, the version that it reads,
+ * and the pages that its transaction has written. All other pages are in the `PageStore`.
  *
  * Invariants
  * 1. `lock` is at least SHARED exactly if `pin` is set. The connection reads that version until it unlocks.
  * 2. `lock` is at least RESERVED exactly if `set` is set and not yet published. Then `ticket` is set, and `pin` was the
  *    newest version. The engine gives the ticket to one connection of a database at a time.
  * 3. While `isPrivate` is set, 2 does not hold: any number of connections may write, each on the version of its `pin`.
- *    Nothing of it can be published.
+ *    Those writes cannot be published.
  */
 
 import {
@@ -44,8 +44,8 @@ export function databasesFull({ slabs: { maxDatabasePages, maxMemoryBytes } }: S
 }
 
 /**
- * A transaction with more pages, 64 MiB, needs free memory. It changes pages that exist, whose old images stay until it
- * is committed.
+ * A transaction above this size (64 MiB) needs free memory, because the old images of its pages are kept until it
+ * commits.
  */
 const MODEST_PAGES = 16_384;
 
@@ -54,7 +54,7 @@ export class MainFile {
   view: View = 'committed';
   /** Whether the engine owns the database's write lock for this connection. */
   ticket = false;
-  /** Whether the transaction writes without a ticket. */
+  /** Whether the transaction writes without the write permit (`ticket`). */
   isPrivate = false;
   lock = 0;
   pin: Mark | undefined = undefined;
@@ -65,7 +65,7 @@ export class MainFile {
   published = 0;
   /** Whether SQLite has the file open. */
   isOpen = false;
-  /** Whether the connection must be closed, because SQLite cannot go on with it. */
+  /** Whether the connection must be closed, because SQLite can no longer use it. */
   unusable = false;
 
   constructor(store: SqlitePages) {
@@ -95,7 +95,7 @@ export class MainFile {
 
   /**
    * Returns why a transaction must not write this page 1, or undefined. SQLite writes page 1 in the first phase of a
-   * commit, when it still has its journal and can roll back. Clients can cause both defects, so neither is an assertion.
+   * commit, when it still has its journal and can roll back. Clients can cause both errors, so neither is an assertion.
    */
   headerRefusal(heap: Uint8Array, page: number): string | undefined {
     const defect = headerDefect(heap, page);
@@ -156,7 +156,7 @@ export class MainFile {
     this.doomed = false;
   }
 
-  /** Releases all that this file holds. */
+  /** Releases everything that this file holds. */
   drop(): void {
     this.dropSet();
     if (this.pin !== undefined) this.store.unpin(this.pin);

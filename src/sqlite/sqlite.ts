@@ -24,7 +24,7 @@ import { Vfs, type Environment, type Moment } from './vfs.ts';
 import { Instance } from './internals/instance.ts';
 import type { Exports, Pointer } from './internals/wasm.ts';
 
-/** Limit for LIKE and GLOB patterns, in bytes. SQLite processes them recursively, and 24 kB overflow its stack. */
+/** The limit for LIKE and GLOB patterns, in bytes. SQLite processes them recursively, and 24 kB overflow its stack. */
 export const MAX_PATTERN_LENGTH = 1000;
 
 /** These virtual tables compile any text, and pragmas act while they are compiled. So no connection has them. */
@@ -34,7 +34,7 @@ const UNWANTED_MODULES = ['bytecode', 'tables_used'];
 export interface OpenConnection {
   /** Returns the authorizer's answer. */
   authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number;
-  /** Frees the memory that SQLite can do without. */
+  /** Frees SQLite's nonessential memory. */
   shrink(): void;
   /** Releases everything in the page store, without a call into the broken instance. */
   abandon(): void;
@@ -42,11 +42,11 @@ export interface OpenConnection {
 }
 
 export interface SqliteLimits {
-  /** Limit for a value or a row, in bytes. */
+  /** The limit for a value or a row, in bytes. */
   readonly maxValueBytes: number;
-  /** Limit for the pages that one transaction changes, in bytes. */
+  /** The limit for the pages that one transaction changes, in bytes. */
   readonly maxTransactionBytes: number;
-  /** Limit for the memory that SQLite allocates for all connections together, in bytes. */
+  /** The limit for the memory that SQLite allocates for all connections together, in bytes. */
   readonly heapBytes: number;
   /** Limits for temporary files, in bytes: for each connection, and for all together. */
   readonly tempBytesPerConnection: number;
@@ -61,18 +61,18 @@ export interface SqliteLimits {
 }
 
 /**
- * What SQLite is refused after its time, beside the interrupt between two of its instructions. `nothing`: inside a
- * transaction, which an I/O error or a refusal of memory could end. `memory`: the usual one. `pages`: also memory. Nothing
- * else can stop one long instruction, such as `count(*)`.
+ * What SQLite is denied after the time limit, in addition to being interrupted between instructions. `nothing` is for
+ * transactions, which an I/O or memory error could roll back. `memory` is the default. `pages` denies both pages and
+ * memory, which is the only way to stop one long instruction such as `count(*)`.
  */
 export type LateRefusal = 'nothing' | 'memory' | 'pages';
 
 export interface TimeLimits {
-  /** How long each compilation and each step may compute; 0: as long as they want. */
+  /** How long each compilation and each step may run; 0 means no limit. */
   readonly maxStepMs: number;
   /** The time for the first step, if that is less. */
   readonly grantedMs?: number | undefined;
-  /** Undefined: what is refused around this work. */
+  /** If undefined, the enclosing setting applies. */
   readonly refusal?: LateRefusal | undefined;
 }
 
@@ -81,7 +81,7 @@ const SCRATCH_SIZE = 64 * 1024;
 /** SQLite looks at the clock far more often than this, unless the process is stopped. */
 const STOPPED_MS = 200;
 /**
- * After a refused allocation, SQLite gets more time to roll back, or to go on without the memory: its time limit
+ * After a refused allocation, SQLite gets more time to roll back, or to continue without the memory: its time limit
  * divided by this number.
  */
 const REPRIEVES = 4;
@@ -90,9 +90,9 @@ const REPRIEVES = 4;
  */
 export const PROGRESS_OPCODES = 1000;
 
-/** SQLite's random numbers begin with so many random bytes. */
+/** The seed size of SQLite's random number generator. */
 const SEED_BYTES = 44;
-/** Random bytes that are asked for at once: the call takes longer than a short statement. */
+/** Random bytes are fetched in bulk, because one call takes longer than a short statement. */
 const SEEDS_BYTES = 100 * SEED_BYTES;
 
 export class Sqlite {
@@ -129,17 +129,17 @@ export class Sqlite {
   #maxStepMs = 0;
   /** The time limit of the running compilation or step; 0 if there is none. */
   #grantedMs = 0;
-  /** The processor time of this thread when the current read was late for the first time. */
+  /** The CPU time of this thread when the current read first passed its deadline. */
   #computedMs: number | undefined = undefined;
-  /** A statement of a client compiles or steps: it is refused memory after the deadline. */
+  /** A client statement is compiling or running, so allocations fail after the deadline. */
   isLimited: boolean = false;
   /** Allocations fail after the deadline. */
   #refusesMemory = true;
-  /** Something was refused in the last `limited` work because it came too late. SQLite may have gone on without it. */
+  /** The last `limited` call was denied something after its deadline. SQLite may have continued without it. */
   wasLate: boolean = false;
-  /** When the clock was looked at last while a statement ran. */
+  /** The time of the last clock check during a statement. */
   lookedAtMs: number = 0;
-  /** For tests: called at each look at the clock while a statement runs. */
+  /** For tests: called at each clock check while a statement runs. */
   onProgress: () => void = () => {};
   #seeds: Uint8Array = new Uint8Array(0);
   broken: unknown = undefined;
@@ -148,7 +148,7 @@ export class Sqlite {
   #text: Uint8Array | undefined = undefined;
   #textPointer: Pointer = 0;
 
-  /** For callers that replace an instance later, outside of the failed call. */
+  /** For callers that replace an instance later, outside the failed call. */
   static async create(environment: Environment, limits: SqliteLimits): Promise<Sqlite> {
     return new Sqlite(environment, limits);
   }
@@ -171,7 +171,7 @@ export class Sqlite {
     this.mainSchema = instance.text('main');
     this.unwantedModules = UNWANTED_MODULES.map(name => instance.text(name));
     this.progressCallback = instance.install((_context: Pointer) => this.#progress(), 'i(p)');
-    // SQLite may have gone on without something that was refused because it was late. Such a change must not stay.
+    // SQLite may have continued without something that the time limit denied it. Such a change must not commit.
     this.commitCallback = instance.install((_context: Pointer) => (this.wasLate ? 1 : 0), 'i(p)');
     const failed = (error: unknown): void => {
       this.vfs.defect = error;
@@ -192,7 +192,7 @@ export class Sqlite {
    */
   run<T>(work: () => T): T {
     if (this.broken !== undefined) throw new InstanceBroken(this.broken);
-    // The time limit of an earlier statement has no meaning any more.
+    // The time limit of an earlier statement no longer applies.
     this.deadlineMs = Infinity;
     try {
       return work();
@@ -203,7 +203,7 @@ export class Sqlite {
     }
   }
 
-  /** Returns the present moment, with new random numbers. */
+  /** Returns the current time and a new random seed. */
   moment(): Moment {
     const { environment } = this;
     if (this.#seeds.length === 0) {
@@ -218,7 +218,7 @@ export class Sqlite {
   /** Runs `work` so that SQL functions see the time and the random numbers of a moment. */
   at<T>(moment: Moment, work: () => T): T {
     this.vfs.moment = moment;
-    // Without arguments, this makes SQLite ask for new random bytes.
+    // Without arguments, this makes SQLite reseed its generator.
     this.exports.sqlite3_randomness(0, 0);
     try {
       return work();
@@ -247,7 +247,7 @@ export class Sqlite {
 
   /**
    * Runs work that steps statements, with limits for their time. `work` gets the current time on the monotonic clock.
-   * Afterwards `wasLate` tells whether something was refused.
+   * Afterwards, `wasLate` shows whether a limit was hit.
    */
   limited<T>({ maxStepMs, grantedMs = maxStepMs, refusal }: TimeLimits, work: (startMs: number) => T): T {
     const { vfs } = this;
@@ -268,7 +268,7 @@ export class Sqlite {
     }
   }
 
-  /** Runs work of this program within that of a client, whose time limit stays the same. */
+  /** Runs internal work during a client's statement, without changing its deadline. */
   aside<T>(work: () => T): T {
     const { deadlineMs, lookedAtMs } = this;
     const grantedMs = this.#grantedMs;
@@ -357,17 +357,17 @@ export class Sqlite {
   }
 
   /**
-   * Returns whether a statement is late only because this thread had no processor: a quick read also on a busy machine,
-   * others only if the process or its machine was stopped for a while. If so, moves the deadline. `pauseMs`: time since
-   * the last look at the clock.
+   * Extends the deadline and returns true if the statement is late only because this thread was not scheduled. For a
+   * quick read, a busy machine counts. For other statements, only a suspended process or machine does. `pauseMs` is the
+   * time since the last clock check.
    */
   #hasWaited(pauseMs: number): boolean {
     const isQuick = this.#grantedMs !== this.#maxStepMs;
     const mayHaveWaited = isQuick || this.#computedMs !== undefined || pauseMs >= STOPPED_MS;
     if (!mayHaveWaited || this.environment.computedMs === undefined) return false;
     const computedMs = this.environment.computedMs();
-    // Reading the processor time at the start of each read would cost more than most reads. So count it only from here
-    // on, which grants the full time once more.
+    // Reading the CPU time at the start of each read would cost more than most reads. So count it only from here on,
+    // which grants the full time once more.
     this.#computedMs ??= computedMs;
     const restMs = this.#grantedMs - (computedMs - this.#computedMs);
     if (restMs <= 0) return false;
@@ -383,8 +383,7 @@ export class Sqlite {
     if (!this.isLimited || !this.#refusesMemory || !this.#isLate() || this.vfs.hasPublished) return true;
     this.vfs.cause = TOO_SLOW;
     this.wasLate = true;
-    // Allow the next allocations for a while: SQLite needs memory to roll back, or it can do without this allocation
-    // and goes on.
+    // Allow the next allocations for a while: SQLite needs memory to roll back, or to continue without this allocation.
     this.deadlineMs = this.lookedAtMs + this.#grantedMs / REPRIEVES;
     return false;
   }

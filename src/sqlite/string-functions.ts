@@ -15,9 +15,9 @@ import type { Instance } from './internals/instance.ts';
 import type { Exports, Pointer } from './internals/wasm.ts';
 
 const DETERMINISTIC = 0x800;
-/** Limit for the comparisons of one trim. They take about half a second. */
+/** The limit for the comparisons of one trim. They take about half a second. */
 const MAX_TRIM_COMPARISONS = 2 ** 25;
-/** After this many comparisons, about a millisecond, the clock is looked at. */
+/** After this many comparisons, about a millisecond, the clock is checked. */
 const COMPARISONS_PER_LOOK = 2 ** 16;
 
 type Call = (context: Pointer, values: readonly Pointer[]) => void;
@@ -27,7 +27,7 @@ export class StringFunctions {
   readonly #exports: Exports;
   readonly #heap: Heap;
   readonly #maxValueBytes: number;
-  /** Whether the statement may run on. */
+  /** Whether the statement may continue. */
   readonly #mayGoOn: () => boolean;
   readonly #functions: readonly (readonly [name: Pointer, argumentCount: number, callback: Pointer, flags: number])[];
 
@@ -69,7 +69,7 @@ export class StringFunctions {
       define('randomblob', 1, (context, [value]) => {
         const size = Math.max(1, Number(this.#exports.sqlite3_value_int64(value!)));
         this.#give(context, size, false, bytes => {
-          // SQLite's own random numbers can be repeated (`Moment`), but take too long for large values.
+          // SQLite's own random numbers can be replayed (`Moment`), but take too long for large values.
           if (size <= MAX_REPEATED_BYTES) this.#exports.sqlite3_randomness(size, bytes.byteOffset);
           else environment.fillRandom(bytes);
         });
@@ -88,8 +88,8 @@ export class StringFunctions {
   }
 
   /**
-   * Returns values as texts; undefined if SQLite has no memory. Converting a value can move the others in memory, so
-   * all are converted before the views are made.
+   * Converts values to text, or returns undefined if SQLite is out of memory. Converting a value can move the others in
+   * memory, so all are converted before the views are made.
    */
   #texts(context: Pointer, values: readonly Pointer[]): Uint8Array[] | undefined {
     const { sqlite3_value_text: text, sqlite3_value_bytes: size } = this.#exports;
@@ -232,7 +232,7 @@ const MAX_REPEATED_BYTES = 64 * 1024;
 /** Longer sequences of bytes cannot be characters. They are not checked for duplicates. */
 const MAX_CHARACTER_SIZE = 6;
 
-/** Returns the different characters of a text up to its first NUL, in order of their first occurrence. */
+/** Returns the distinct characters of a text up to its first NUL, in order of their first occurrence. */
 function distinctCharacters(text: Uint8Array): Uint8Array[] {
   const characters: Uint8Array[] = [];
   const seen = new Set<string>();

@@ -47,7 +47,7 @@ import type { Pointer } from './internals/wasm.ts';
 
 /** What SQLite needs from outside, apart from files. */
 export interface Environment {
-  /** Returns how long this thread has used a processor. Without it, all time counts. */
+  /** Returns this thread's CPU time. Without it, limits use elapsed time. */
   computedMs?(): number;
   /** Milliseconds since 1970, for SQL functions such as `CURRENT_TIMESTAMP`. */
   wallMs(): number;
@@ -62,7 +62,7 @@ export interface Environment {
   fillRandom(bytes: Uint8Array): void;
 }
 
-/** What a statement that runs a second time must find as it was. */
+/** The time and randomness that a replayed statement must see again. */
 export interface Moment {
   /** Milliseconds since 1970. */
   readonly wallMs: number;
@@ -112,7 +112,7 @@ export class Vfs {
   maxTransactionPages = 0;
   /** Why a callback has failed. The client gets this text instead of SQLite's "disk I/O error". */
   cause: string | undefined = undefined;
-  /** What SQL functions see of the time and of chance; undefined: the present time, and new random numbers. */
+  /** Fixes the time and random numbers that SQL functions see. If undefined, they see real ones. */
   moment: Moment | undefined = undefined;
   /** Whether the running statement has published its transaction, so that it must not be interrupted any more. */
   hasPublished: boolean = false;
@@ -248,7 +248,8 @@ export class Vfs {
       const { slabs } = store;
       const start = slabs.offsetOf(image) + within;
       const slab = slabs.bytesOf(image);
-      // SQLite reads 16 bytes of the header at the start of each transaction. A loop is faster than a view for so few.
+      // SQLite reads 16 bytes of the header at the start of each transaction. A loop is faster than a view for so few
+      // bytes.
       if (size <= SHORT_READ) for (let i = 0; i < size; i++) heap[target + i] = slab[start + i]!;
       else heap.set(slab.subarray(start, start + size), target);
       if (page === 1) {
@@ -260,7 +261,7 @@ export class Vfs {
     }
   }
 
-  /** Whether a transaction writes page 1 only to count itself. `source`: the page in the heap. */
+  /** Whether the write of page 1 only updates its change counters. `source` points to the page. */
   #isFirstPageSame({ store, version }: MainFile, set: WriteSet, source: Pointer): boolean {
     const heap = this.#heap.bytes;
     const base = store.imageAt(1, version);

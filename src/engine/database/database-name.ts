@@ -1,9 +1,9 @@
-/** Database names (wire spec section 6.4). A name is an opaque byte string; few are refused. */
+/** Database names (wire spec section 6.4). A name is an opaque byte string; few are rejected. */
 
 /** dqlite's limit in bytes. */
 const MAX_NAME_SIZE = 511;
 
-/** Returns why a name is refused, or undefined if it is allowed. */
+/** Returns why a name is rejected, or undefined if it is allowed. */
 export function nameDefect(name: Uint8Array): string | undefined {
   if (name.length === 0) return 'the database name must not be empty';
   if (name.length > MAX_NAME_SIZE)

@@ -49,7 +49,7 @@ import { WriteLock } from './write-lock.ts';
 /** An answer that waits until a version is committed. */
 interface WaitingAnswer {
   readonly version: number;
-  /** The request has made the version: its commit also proves that this node led after the execution. */
+  /** The request created the version, so its commit also confirms leadership. */
   readonly isOwn: boolean;
   readonly callback: Callback;
 }
@@ -60,7 +60,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   readonly name: Uint8Array;
   readonly store: PageStore;
   readonly changes: Changes;
-  /** For threads that run long statements. */
+  /** The committed pages, for runners. */
   readonly images: CommittedImages;
   readonly sharedReaders: SharedReaders;
   readonly lock: WriteLock;
@@ -121,7 +121,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     return this.#group;
   }
 
-  /** Commits the open write group. To be called before anything that needs the lock or the newest version. */
+  /** Commits the open write group. Must be called before anything that needs the lock or the newest version. */
   closeGroup(): void {
     this.#group?.close();
   }
@@ -130,7 +130,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.#engine.proposer.add(this);
   }
 
-  /** Whether something was executed that is not committed. */
+  /** Whether any executed change is not committed yet. */
   get hasUncommitted(): boolean {
     return this.store.newest !== this.store.committed || this.hasGroup;
   }
@@ -195,7 +195,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     if (!this.hasGroup && (this.#readers ?? this.#group) !== undefined) this.#dropShared();
   }
 
-  /** Whether somebody reads page images by their numbers, perhaps on another thread. */
+  /** Whether page images are being read by number, possibly on another thread. */
   get hasImages(): boolean {
     return this.#images > 0;
   }
@@ -215,7 +215,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.#engine.dropIfUnused(this);
   }
 
-  /** Lets the newest version be proposed soon. */
+  /** Schedules a proposal of the newest version. */
   #proposeLater(): void {
     if (this.store.openBatchPages * PAGE_SIZE >= BATCH_BYTES) {
       const batch = this.store.seal();
@@ -227,15 +227,15 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   /**
-   * Calls back, perhaps at once, when an answer that could have seen `version` may be sent (design rules, "When a
-   * response may leave"). `isOwn`: the request has made that version.
+   * Calls back, possibly synchronously, when an answer that could have seen `version` may be sent (design rules, "When
+   * a response may leave"). `isOwn` is true if the request created that version.
    */
   whenSendable(version: number, isOwn: boolean, callback: Callback): void {
     if (version <= this.store.committed) this.#engine.whenSendable(callback);
     else this.#waitingAnswers.push({ version, isOwn, callback });
   }
 
-  /** Calls back, perhaps at once, when everything that was executed so far is committed, or with an error. */
+  /** Calls back, possibly synchronously, when everything that was executed so far is committed, or with an error. */
   whenAllCommitted(callback: Callback): void {
     const { newest, committed } = this.store;
     if (newest === committed) callback(undefined);
@@ -279,9 +279,9 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   /**
-   * Commits a piece of the oldest proposed batch. With the last piece, commits the batch in the page store. Then releases
-   * the answers to its writes, in the same turn of the loop (design rules, "Order of a commit"). Other answers that
-   * waited for the batch also need a proof that this node still leads. Returns why some members could not apply the
+   * Commits a piece of the oldest proposed batch. With the last piece, commits the batch in the page store. Then
+   * releases the answers to its writes, in the same turn of the loop (design rules, "Order of a commit"). Other answers
+   * that waited for the batch also need a confirmation of leadership. Returns why some members could not apply the
    * piece, or undefined.
    */
   committed(piece: Piece): Obstacle | undefined {
@@ -305,9 +305,9 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   /**
-   * Applies a committed transaction that this node has not executed (raft and disk spec section 4.4). A part of one has
-   * no effect before the last part. Returns why some members could not apply the command, or undefined. Throws
-   * DecodeError if earlier parts are missing.
+   * Applies a committed transaction that this node has not executed (raft and disk spec section 4.4). A split
+   * transaction has no effect until its last part. Returns why some members could not apply the command, or undefined.
+   * Throws DecodeError if earlier parts are missing.
    */
   apply(command: FramesCommand): Obstacle | undefined {
     const { store } = this;
@@ -411,8 +411,8 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   /**
    * Drops all versions that are not committed, and the connections that could have seen them. The connections for
    * shared reads stay: they see only committed versions. Answers that wait fail with `proposed` if the version was
-   * handed to raft, else with `executed`. `keepsParts`: the log may still get the last part of a transaction whose first
-   * parts are committed.
+   * handed to raft, else with `executed`. With `keepsParts`, the log may still get the last part of a transaction whose
+   * first parts are committed.
    */
   undo(proposed: () => SqliteError, executed: () => SqliteError, keepsParts: boolean): void {
     this.undoCount++;
@@ -434,7 +434,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     for (const waiter of waiters) waiter.expired();
   }
 
-  /** `committed`: the part up to which the pages stay in use, as if this node had applied them as a follower. */
+  /** The pages up to the `committed` part stay in use, as if this node had applied them as a follower. */
   #undoVersions(committed: Piece | undefined): void {
     const { store } = this;
     const kept = new Map<number, number>();
@@ -450,7 +450,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   /**
-   * Drops the shared connections, which are gone with their broken SQLite instance. Writes in the open group fail with
+   * Drops the shared connections, which were lost with the broken SQLite instance. Writes in the open group fail with
    * `error`.
    */
   instanceLost(error: SqliteError): void {

@@ -1,4 +1,4 @@
-/** Lets SQLite check the content of a file on a runner, before the content becomes that of a database. */
+/** Checks an uploaded file's integrity on a runner before it becomes a database. */
 
 import { encodeUtf8, Writer } from '../../lib/bytes.ts';
 import { SQLITE_CORRUPT } from '../../lib/sqlite-codes.ts';
@@ -8,12 +8,12 @@ import type { Callback } from '../interfaces.ts';
 import type { LongReads, PinnedVersion } from '../runners/remote-read.ts';
 
 const CHECK = encodeUtf8('PRAGMA quick_check(20)');
-/** The first line of what SQLite finds in the structure. What it finds in rows, such as a failed CHECK, does no harm. */
+/** The heading of SQLite's structural errors. Errors in rows, such as a failed CHECK, are harmless. */
 const STRUCTURE = '*** in database main ***';
-/** SQLite can go on with a database that has lost some free pages. */
+/** SQLite can still use a database that has leaked free pages. */
 const HARMLESS = /never used$/;
 
-/** Calls back with SqliteError if SQLite cannot use the pages. `wallMs`: see `ReadJob`. */
+/** Calls back with SqliteError if SQLite cannot use the pages. For `wallMs`, see `ReadJob`. */
 export function checkContent(runners: LongReads, version: PinnedVersion, wallMs: number, checked: Callback): void {
   const text = { sql: CHECK, key: '', strictNames: false };
   const job = { ...text, parameters: undefined, form: undefined, storedValues: false, wallMs };
@@ -21,7 +21,7 @@ export function checkContent(runners: LongReads, version: PinnedVersion, wallMs:
   let error: SqliteError | undefined;
   let isOver = false;
   let isReleased = false;
-  // The caller may reuse the pages when no runner reads them any more.
+  // The caller may reuse the pages when no runner is reading them.
   const settle = (): void => {
     if (isOver && isReleased) checked(error);
   };
@@ -48,7 +48,7 @@ export function checkContent(runners: LongReads, version: PinnedVersion, wallMs:
   result.whenFilled(next);
 }
 
-/** Returns the error for the first defect in the rows of the check, which are messages of the client protocol. */
+/** Returns the first corruption error in the check's rows, which are encoded as client protocol messages. */
 function damageIn(bytes: Uint8Array): SqliteError | undefined {
   const parser = new FrameParser(bytes.length);
   parser.push(bytes);

@@ -6,8 +6,8 @@ import { decodeCommand, MAX_UNWRITTEN_PAGES } from '../../protocol/disk/index.ts
 import { bytesKey } from '../text/sql-text.ts';
 
 /**
- * Returns why a command from another node could not be applied, or undefined. To be called before the command is stored.
- * `pendingBytes`: the entries before it that are not applied yet have at most this size.
+ * Returns why a command from another node could not be applied, or undefined. Must be called before the command is
+ * stored. `pendingBytes` is an upper bound on the size of earlier unapplied entries.
  */
 export function commandDefect(
   data: Uint8Array,

@@ -1,6 +1,6 @@
 /**
- * Makes many pages the newest version of a database, in several turns of the event loop, so that others do not wait for
- * the end. Until then nothing has happened: the write can end at any time.
+ * Publishes many pages over several event loop turns, so that other clients are not blocked. The write has no effect
+ * until the end, so it can be canceled at any time.
  */
 
 import type { Clock } from '../../host/types.ts';
@@ -8,7 +8,7 @@ import type { SqliteError } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import type { Callback, DatabaseUser } from '../interfaces.ts';
 
-/** Pages that are taken over in one turn of the event loop: about 5 ms. */
+/** The number of pages adopted in one turn of the event loop: about 5 ms. */
 const PAGES_AT_ONCE = 4096;
 
 export interface GradualWriteOptions {
@@ -36,7 +36,7 @@ export class GradualWrite implements DatabaseUser {
     this.#published = published;
   }
 
-  /** Begins when everything before is committed. The caller owns the write lock. */
+  /** Starts once all earlier writes are committed. The caller owns the write lock. */
   begin(): void {
     const { database } = this.#options;
     database.addSession(this);

@@ -1,11 +1,11 @@
 /**
- * Single autocommit statements in a write group (`write-group.ts`). Each has the outcome that it would have alone: a
- * violated constraint undoes that statement only, and its counters are read right after it. Where SQLite does not
+ * Runs single autocommit statements in a write group (`write-group.ts`). Each has the outcome that it would have alone:
+ * a violated constraint undoes that statement only, and its counters are read right after it. Where SQLite does not
  * guarantee this, the statement must run alone:
- * - after every error that is not in `SELF_UNDOING` (`run-statement.ts`): inside a transaction SQLite may keep the rows that
- *   a failed statement has changed;
+ * - after every error that is not in `SELF_UNDOING` (`run-statement.ts`): inside a transaction SQLite may keep the rows
+ *   that a failed statement has changed;
  * - after a violated constraint with FAIL, which keeps rows: alone, the commit shows whether there were any;
- * - if it takes long: alone, it runs on another thread (`long-write.ts`).
+ * - if it is slow: alone, it runs on another thread (`long-write.ts`).
  */
 
 import { SQLITE_DONE } from '../../lib/sqlite-codes.ts';
@@ -26,7 +26,7 @@ import { StatementCache } from '../text/statement-cache.ts';
 /** The client's counters after a member of a group, and its error. */
 export interface GroupOutcome extends ClientCounters {
   readonly error: SqliteError | undefined;
-  /** Alone, the outcome could be another one. */
+  /** The outcome might differ if the member ran alone. */
   readonly isDoubtful: boolean;
 }
 
@@ -38,14 +38,14 @@ export class GroupStatements {
   readonly #database: GroupDatabase;
   readonly #options: EngineOptions;
   readonly #cache = new StatementCache<Statement>(statement => statement.finalize());
-  /** The statements of concurrent transactions: reads, too, and writes that return rows. */
+  /** The statements of optimistic transactions: including reads, and writes that return rows. */
   readonly #transactionCache = new StatementCache<CompiledSql>(({ statement }) => statement.finalize());
   /** Schema cookie of the version that the group works on. */
   #cookie = 0;
   /** Returns a row if the schema has a FAIL clause. */
   #failProbe: Statement | undefined = undefined;
   #schemaHasFail = false;
-  /** The schema cookie that `#schemaHasFail` is about. */
+  /** The schema cookie that `#schemaHasFail` applies to. */
   #failCookie = -1;
 
   constructor(connection: Connection, database: GroupDatabase, options: EngineOptions) {
@@ -61,8 +61,8 @@ export class GroupStatements {
   }
 
   /**
-   * Runs a statement. Returns undefined if it cannot run in a group, and has changed nothing.
-   * `mayMove`: it can start again on another thread if it takes long.
+   * Runs a statement. Returns undefined if it cannot run in a group, and has changed nothing. `mayMove` is true if a
+   * slow statement can restart on a runner.
    */
   run(request: ExecutionRequest, client: RequestClient, mayMove: boolean): GroupOutcome | undefined {
     const statement = this.#compileAlone(request);
@@ -87,7 +87,7 @@ export class GroupStatements {
     return { error, lastInsertId, changes, totalChanges, isDoubtful };
   }
 
-  /** Compiles a statement of a concurrent transaction. Returns undefined if there is none. Throws SqliteError. */
+  /** Compiles a statement of an optimistic transaction. Returns undefined if there is none. Throws SqliteError. */
   compile(request: ExecutionRequest, offset: number): CompiledSql | undefined {
     const { key } = request;
     const isCached = offset === 0 && this.#transactionCache.accepts(key);
@@ -126,7 +126,7 @@ export class GroupStatements {
     return statement;
   }
 
-  /** Whether the statement or the schema has a FAIL clause. Another cookie means that the schema has changed. */
+  /** Whether the statement or the schema has a FAIL clause. A different cookie means that the schema has changed. */
   #mayKeepRows({ key }: ExecutionRequest): boolean {
     if (/\bFAIL\b/i.test(key)) return true;
     if (this.#failCookie !== this.#cookie) {

@@ -17,7 +17,7 @@ import { PAGE_SIZE } from '../../pages/index.ts';
 import { Pace } from './pace.ts';
 import { isLast, isPartial, type Piece } from './pieces.ts';
 
-/** The largest part, as a share of the largest batch that travels whole. Two parts fit a segment of the log. */
+/** The largest part, as a fraction of the largest unsplit batch. Two parts fit in one log segment. */
 const PART_SHARE = 0.49;
 
 interface Proposal {
@@ -26,7 +26,7 @@ interface Proposal {
   readonly piece: Piece;
   /** When it was proposed, on the monotonic clock. */
   readonly startMs: number;
-  /** The append was small, and no part of a transaction was on its way. */
+  /** The append was small, and no part of a transaction was in flight. */
   readonly isQuick: boolean;
 }
 
@@ -44,14 +44,14 @@ export class Proposer {
   #isProposing = false;
   /** Answers since the last proposal that did not wait for a commit: to reads, and inside transactions. */
   #otherAnswers = 0;
-  /** Whether all clients that were served before the last proposal wait for its commit. */
+  /** Whether every client served before the last proposal is waiting for its commit. */
   allWait = false;
   readonly #pace: Pace;
   /** A part of a transaction is not committed yet. The next one waits for that. */
   #isPartOnWay = false;
   /** The last append was a part. */
   #wasPart = false;
-  /** If others write, the next part waits until this time, on the monotonic clock. */
+  /** If other databases have writes, the next part waits until this time, on the monotonic clock. */
   #othersUntilMs = 0;
   #timer: Timer | undefined = undefined;
 
@@ -97,7 +97,7 @@ export class Proposer {
     this.#timer = undefined;
   }
 
-  /** Notes that an entry is committed. Returns what it has, if this leader has executed it, otherwise undefined. */
+  /** Notes that an entry is committed. Returns its proposal if this leader executed it. */
   entryCommitted(index: number): Proposal | undefined {
     const own = this.#proposals.peek();
     if (own === undefined) return undefined;
@@ -130,7 +130,7 @@ export class Proposer {
   }
 
   /**
-   * Proposes two turns of the loop later: requests that have arrived, and those of clients just answered, go together.
+   * Proposes after two event loop turns, so that pending requests and those of clients just answered share an append.
    */
   #proposeSoon(): void {
     if (this.#isProposing) return;
@@ -181,7 +181,7 @@ export class Proposer {
       bytes += piece.size;
       if (database.hasBatch || database.hasGroup) later.push(database);
     }
-    // One batch of a database goes into each append; its next one waits behind the other databases. A group that began
+    // One batch of a database goes into each append; its next one queues behind the other databases. A group that began
     // while the one before was being closed waits too: it has new requests of clients that were just answered.
     for (const database of later) this.#waiting.add(database);
     if (commands.length === 0) {
@@ -203,9 +203,9 @@ export class Proposer {
   }
 
   /**
-   * Returns the database whose next part is to be proposed now, if there is one. Only one transaction at a time travels
-   * in parts, and one part at a time. Other entries have their turn after each part, so that they wait for one at most. If
-   * there are any, they get as much time as the part took.
+   * Returns the database whose next part is to be proposed now, if there is one. Only one part of one transaction is in
+   * flight at a time. Other entries go after each part, so they wait for at most one part, and they get as much time as
+   * it took.
    */
   #nextPart(): ReplicatedDatabase | undefined {
     if (this.#isPartOnWay) return undefined;

@@ -25,7 +25,7 @@ import { RowEncoder } from '../rows/row-encoder.ts';
 import { hasStatement, statementKind, type SqlText } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
-/** Readers that stay open without a result. */
+/** The number of idle readers that stay open. */
 const IDLE_READERS = 2;
 
 /** After one step this statement is still active, which keeps the read transaction open. */
@@ -39,7 +39,7 @@ export interface ReadStatement {
   /** Offset in the text after the statement. */
   readonly tail: number;
   readonly cached: boolean;
-  /** The statement took long the last time: so it runs on a runner from the beginning. */
+  /** The statement was slow last time, so it starts directly on a runner. */
   isLong: boolean;
   /**
    * The statement reads a full-text table, or checks the whole database. It always runs on a runner, because nothing can
@@ -52,11 +52,13 @@ export interface ReadStatement {
 
 export type Compiled =
   | { readonly kind: 'read'; readonly read: ReadStatement }
-  /** A write. `mayJoin`: the whole text is one INSERT, UPDATE or DELETE without RETURNING, which can run in a group. */
+  /**
+   * A write. `mayJoin` is true if the SQL is one INSERT, UPDATE or DELETE without RETURNING, which can run in a group.
+   */
   | { readonly kind: 'write'; readonly parameterCount: number; readonly tail: number; readonly mayJoin: boolean }
-  /** A statement that needs the client's own connection. */
+  /** A statement that needs the client's dedicated connection. */
   | { readonly kind: 'session' }
-  /** A text without a statement. */
+  /** An SQL string without a statement. */
   | { readonly kind: 'empty' }
   | { readonly kind: 'error'; readonly error: SqliteError };
 
@@ -155,7 +157,7 @@ export class Readers {
   readonly #store: PageStore;
   readonly #maxRowBytes: number;
   readonly #readers: ReadConnection[] = [];
-  /** The kinds of texts that cannot run as shared reads. */
+  /** Caches the kinds of statements that cannot run as shared reads. */
   readonly #others = new StatementCache<Compiled>(() => {});
 
   constructor(sqlite: Sqlite, store: PageStore, maxRowBytes: number) {
@@ -165,8 +167,8 @@ export class Readers {
   }
 
   /**
-   * Returns what kind of statement a text is at the committed version. A read is returned compiled, an error in the
-   * text as `error`. Throws SqliteError only if no reader can be opened or moved to that version.
+   * Classifies a statement at the committed version. A read is returned compiled, and invalid SQL as `error`. Throws
+   * SqliteError only if no reader can be opened or moved to that version.
    */
   compile(text: SqlText): Compiled {
     const { key } = text;
@@ -211,7 +213,7 @@ export class Readers {
     }
   }
 
-  /** Closes all connections; those with a result when it has ended. */
+  /** Closes all connections. Busy ones close when their result ends. */
   retire(): void {
     for (const reader of this.#readers) {
       if (reader.busy) reader.isRetired = true;

@@ -1,6 +1,6 @@
 /**
- * The threads of this process that read a database by themselves (`src/local`). While there are any, a table in shared memory
- * follows the database (`pages/shared-table.ts`). Without any, nothing is done.
+ * Tracks the threads of this process that read a database directly (`src/local`). While there are any, a page table in
+ * shared memory is kept up to date (`pages/shared-table.ts`).
  */
 
 import { SharedTable, type HeldVersion, type PageStore } from '../../pages/index.ts';
@@ -20,7 +20,7 @@ export class SharedReaders {
     released: () => this.#table!.released(),
   };
 
-  /** `left` is called when the last one has gone. */
+  /** `left` is called when the last reader has left. */
   constructor(store: PageStore, changes: Changes, left: () => void) {
     this.#store = store;
     this.#changes = changes;
@@ -58,7 +58,7 @@ export class SharedReaders {
     this.#table = undefined;
   }
 
-  /** Ends the reads: the node closes. */
+  /** Ends all reads, because the node is closing. */
   close(): void {
     if (this.#table === undefined) return;
     this.#table.close();

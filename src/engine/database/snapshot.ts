@@ -1,6 +1,6 @@
 /**
  * The content of a raft snapshot: all databases at one applied index (raft and disk spec section 5.9). Their versions
- * are pinned, so that writing goes on while the snapshot is read.
+ * are pinned, so that writes can continue while the snapshot is read.
  */
 
 import {
@@ -41,7 +41,7 @@ export class DatabaseImage implements OldReader {
 
   /**
    * Pins the committed version, or another one that is readable now. `refusal` returns the error if the reader has lost
-   * its right.
+   * its permission.
    */
   constructor(
     database: ReplicatedDatabase,
@@ -73,12 +73,14 @@ export class DatabaseImage implements OldReader {
     return this.table().share(this.#mark.version);
   }
 
-  /** Returns where the pages are until `release`. */
+  /** Returns the locations of the pages, which are valid until `release`. */
   table(): ImageTable {
     return this.#database.images.at(this.#mark.version);
   }
 
-  /** Returns the pages in order, as a plain file of SQLite has them. Throws SqliteError if the engine ends the image. */
+  /**
+   * Returns the pages in order, as they appear in a plain SQLite file. Throws SqliteError if the engine ends the image.
+   */
   *plainPages(): Generator<Uint8Array> {
     let isFirst = true;
     for (const page of this.pages()) {
@@ -156,7 +158,7 @@ export class SnapshotRestorer implements SnapshotSink {
   #database: ReplicatedDatabase | undefined = undefined;
   #set: WriteSet | undefined = undefined;
 
-  /** `create` returns the database with a name. */
+  /** `create` returns the database with the given name. */
   constructor(create: (key: string) => ReplicatedDatabase) {
     this.#create = create;
   }

@@ -1,12 +1,12 @@
 /**
  * Writes an SQLite file into a database, without SQL. The file comes in pieces. SQLite checks the whole content before
- * anybody sees it.
+ * any client sees it.
  *
- * - An empty database gets each piece in a transaction of its own, so the file can have any size. Until the last piece is
- *   written, the schema is empty, and the pages are in SQLite's list of free pages. So the database is always valid, even
- *   if the upload is interrupted.
- * - With `replaces` the pages are kept aside. The last piece makes them the content of the database in one transaction. Until
- *   then others read and write the old content.
+ * - An empty database gets each piece in a transaction of its own, so the file can have any size. Until the last piece
+ *   is written, the schema is empty, and the pages are in SQLite's list of free pages. So the database is always valid,
+ *   even if the upload is interrupted.
+ * - With `replaces` the pages are kept aside. The last piece makes them the content of the database in one transaction.
+ *   Until then others read and write the old content.
  */
 
 import type { Clock } from '../../host/types.ts';
@@ -40,25 +40,25 @@ import type { LongReads } from '../runners/remote-read.ts';
 import { DatabaseImage } from './snapshot.ts';
 import type { LockOwner, Waiter } from './write-lock.ts';
 
-/** The number of pages in a piece. One page of SQLite's free list has room for 1016 numbers of pages. */
+/** The number of pages in a piece. One page of SQLite's free list holds 1016 page numbers. */
 const PIECE_PAGES = 1000;
 /** All pieces but the last have this size. */
 export const UPLOAD_PIECE_BYTES: number = PIECE_PAGES * PAGE_SIZE;
 
 export interface UploadOptions {
-  /** Whether the file takes the place of all that the database has. Otherwise the database must be empty. */
+  /** Whether the file replaces the database's contents. Otherwise the database must be empty. */
   readonly replaces: boolean;
   /** Returns the database, which is created if it does not exist. */
   readonly database: () => ReplicatedDatabase;
   readonly slabs: PageSlabs;
-  /** Undefined: the content cannot be checked, because this node has no threads. */
+  /** If undefined, the content cannot be checked, because this node has no threads. */
   readonly runners: LongReads | undefined;
   readonly clock: Clock;
   /** Returns why nothing can be written now, or undefined. */
   readonly refusal: () => SqliteError | undefined;
-  /** Returns the error if the client has lost its right to write the file, or undefined. */
+  /** Returns the error if the client has lost its permission to write the file, or undefined. */
   readonly rightRefusal: () => SqliteError | undefined;
-  /** Limit for one transaction, in bytes. */
+  /** The limit for one transaction, in bytes. */
   readonly maxBytes: number;
 }
 
@@ -67,12 +67,12 @@ export class Upload implements LockOwner {
   readonly isUsual = false;
   readonly #options: UploadOptions;
   /**
-   * The images of pages that are not in the database yet. In an empty database that are page 1 and the pages that contain
-   * the free list until the end.
+   * The images of pages that are not in the database yet. In an empty database, these are page 1 and the pages that
+   * contain the free list until the end.
    */
   readonly #held = new Map<number, number>();
   #isWhole = false;
-  /** The number of pages that have arrived, and of all pages, as far as the file states it. */
+  /** The number of pages that have arrived, and the total that the file header specifies. */
   #size = 0;
   #statedSize = 0;
   /** The newest page of the free list, and the number of free pages. */
@@ -90,8 +90,8 @@ export class Upload implements LockOwner {
   }
 
   /**
-   * Writes the next piece. Calls back when it is committed or kept, or with an error. After an error the database has the
-   * content from before the upload.
+   * Writes the next piece. Calls back when it is committed or kept, or with an error. After an error, the database
+   * keeps its previous contents.
    */
   add(piece: Uint8Array, isLast: boolean, finished: Callback): void {
     this.#isBusy = true;
@@ -110,7 +110,7 @@ export class Upload implements LockOwner {
     return this.#check(database, error => (error === undefined ? this.#publishAll(done) : done(error)));
   }
 
-  /** Ends the upload. Deletes the pages of an incomplete one, if nothing else was written meanwhile. */
+  /** Ends the upload. Deletes the pages of an incomplete one, if nothing else was written in the meantime. */
   close(): void {
     this.#isClosed = true;
     if (!this.#isBusy) this.#clean();
@@ -218,7 +218,7 @@ export class Upload implements LockOwner {
     }
   }
 
-  /** Lets SQLite check the whole file, all of which has arrived. */
+  /** Checks the integrity of the complete file. */
   #check(database: ReplicatedDatabase, checked: Callback): void {
     const { runners, slabs, clock } = this.#options;
     const first = slabs.view(this.#held.get(1)!);
@@ -238,7 +238,7 @@ export class Upload implements LockOwner {
 
   /** Calls `write` when this upload owns the write lock, which `write` must release. */
   #whenLocked(size: number, done: Callback, write: (database: ReplicatedDatabase) => void): void {
-    // If the database was empty and unused, it may have been dropped meanwhile.
+    // If the database was empty and unused, it may have been dropped in the meantime.
     const database = this.#options.database();
     const { lock } = database;
     const granted = (): void => {
@@ -271,7 +271,7 @@ export class Upload implements LockOwner {
       const { store } = database;
       const pages = Int32Array.from(this.#held.keys());
       const images = Int32Array.from(this.#held.values());
-      // The new schema needs a new cookie. Otherwise SQLite would go on with the schema that it has cached.
+      // The new schema needs a new cookie. Otherwise SQLite would keep using its cached schema.
       setSchemaCookie(store.slabs.view(this.#held.get(1)!), store.schemaCookieAt(store.newest) + 1);
       const refusal = (): SqliteError | undefined => this.#refusal(database, this.#size);
       const write = { database, clock: this.#options.clock, pages, images, size: this.#size, refusal };

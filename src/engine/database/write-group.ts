@@ -1,10 +1,10 @@
 /**
- * Writes of many clients in one SQLite transaction. Writes that arrive while the log is busy are replicated and answered
- * together anyway. In one transaction they also share its beginning, the page cache, and the writing of pages that several
- * of them change.
+ * Runs writes from many clients in one SQLite transaction. Writes that arrive while the log is busy are replicated and
+ * answered together anyway. In one transaction they also share BEGIN, the page cache, and the cost of writing pages
+ * that several of them change.
  *
  * The group is rolled back before any client is answered, and its members run again, one by one, after
- * - a member whose outcome could be another one alone (`group-statements.ts`);
+ * - a member whose outcome might differ if it ran alone (`group-statements.ts`);
  * - errors that end the whole transaction (OR ROLLBACK, out of space);
  * - a violated deferred foreign key: alone, the statement would have failed at its commit;
  * - a COMMIT that fails.
@@ -21,13 +21,13 @@ import { BATCH_BYTES, type EngineOptions } from '../options.ts';
 import { GroupStatements, type GroupOutcome } from './group-statements.ts';
 import type { LockOwner } from './write-lock.ts';
 
-/** What runs in a group: for example an autocommit write. Exactly one of the last three methods is called, once. */
+/** A member of a group, such as an autocommit write. Exactly one of the last three methods is called, once. */
 export interface GroupMember {
   /** Runs in the open transaction of the group. Returns undefined if it must run alone, and has changed nothing. */
   run(statements: GroupStatements): GroupOutcome | undefined;
   /**
-   * The group was committed. `version`: the newest version that it has seen. `isOwn`: the group has made that version.
-   * Otherwise it has changed nothing.
+   * Called after the commit. `version` is the newest version that the group saw. `isOwn` is true if the group created
+   * it, and false if the group changed nothing.
    */
   groupCommitted(outcome: GroupOutcome, version: number, isOwn: boolean): void;
   /** The member must run again, alone. */
@@ -41,7 +41,7 @@ interface Ran {
   readonly outcome: GroupOutcome;
 }
 
-/** Members of one group. More would make the journal large, and answers late. */
+/** A larger group would grow the journal and delay responses. */
 const MAX_MEMBERS = 1000;
 
 export class WriteGroup implements LockOwner {
@@ -98,7 +98,7 @@ export class WriteGroup implements LockOwner {
     if (!this.isOpen) return;
     const { file } = this.#connection;
     file.published = 0;
-    // Reads may have run since the last member, and been late.
+    // Reset the time limit, which a read since the last member may have exceeded.
     const code = this.#sqlite.limited(this.#options, () => this.#commit.step());
     this.#commit.reset();
     if (code !== SQLITE_DONE) {

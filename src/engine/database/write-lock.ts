@@ -12,20 +12,20 @@ import { SQLITE_ABORT_ROLLBACK } from '../../lib/sqlite-codes.ts';
 import { SqliteError } from '../../sqlite/index.ts';
 import type { Pause } from './pause.ts';
 
-/** Who writes to a database. */
+/** A holder of the write lock. */
 export interface LockOwner {
   /**
-   * Since when, on the monotonic clock, the owner waits for its client to send a request or to read rows. Undefined if
-   * it works.
+   * The monotonic time when the owner began waiting for its client to send a request or read rows. Undefined while it
+   * is working.
    */
   readonly idleSince: number | undefined;
-  /** The owner is a transaction of a client, or as quick as one. C dqlite has no others. */
+  /** The owner is a client transaction or something equally fast. C dqlite has no other kinds. */
   readonly isUsual: boolean;
-  /** The owner may be idle for any time while nobody else wants the lock. */
+  /** The owner may stay idle indefinitely unless another writer wants the lock. */
   readonly keepsIdleLock?: boolean;
   /** Makes the owner release the lock. Owners that soon do so by themselves do nothing. */
   abort(cause: SqliteError): void;
-  /** Returns what the owner does, as a sentence that goes on with "for 5 s". */
+  /** Describes the owner's activity, in a phrase that can be followed by "for 5 s". */
   describe(): string;
 }
 
@@ -40,7 +40,7 @@ export interface Waiter {
   expired(): void;
 }
 
-/** `backlog`: too many bytes wait for the log. `handover`: another node is to lead. */
+/** `backlog`: too many bytes are waiting for the log. `handover`: leadership is being transferred. */
 export type PauseReason = 'backlog' | 'handover';
 
 export class WriteLock {
@@ -52,10 +52,10 @@ export class WriteLock {
   /** When the owner got the lock, on the monotonic clock. */
   #sinceMs = 0;
   #isGranting = false;
-  /** The queue goes on when the pause after a long step is over. */
+  /** The queue continues when the pause after a long step is over. */
   #isPutOff = false;
   #timer: Timer | undefined = undefined;
-  /** While there is any, the lock is not granted. */
+  /** The lock is not granted while this set has entries. */
   readonly #pauseReasons = new Set<PauseReason>();
 
   readonly #observer: () => Observer | undefined;
@@ -71,7 +71,7 @@ export class WriteLock {
     return this.#owner;
   }
 
-  /** Returns who has the lock, and since when, for the errors of those who wait. */
+  /** Describes who holds the lock and for how long, for the waiters' error messages. */
   describeOwner(): string | undefined {
     const owner = this.#owner;
     if (owner === undefined) return undefined;
@@ -107,7 +107,9 @@ export class WriteLock {
     return true;
   }
 
-  /** Aborts an owner that has been idle for more than `limitMs` (0: no limit). `wantedBy`: who is about to request the lock. */
+  /**
+   * Aborts an owner that has been idle for more than `limitMs` (0: no limit). `wantedBy` is about to request the lock.
+   */
   endIdleOwner(limitMs: number, wantedBy?: LockOwner): void {
     const owner = this.#owner;
     if (limitMs === 0 || owner === wantedBy || owner?.idleSince === undefined) return;
@@ -128,7 +130,7 @@ export class WriteLock {
     this.#grant();
   }
 
-  /** Gives the lock to another owner, without a turn for those who wait. */
+  /** Gives the lock to another owner, bypassing the queue. */
   pass(from: LockOwner, to: LockOwner): void {
     assert(this.#owner === from, 'the lock is passed on by its owner');
     this.#setOwner(to);
@@ -177,7 +179,7 @@ export class WriteLock {
     }
   }
 
-  /** Reports how long a waiter was in the queue, also if it did not get the lock. */
+  /** Reports how long a waiter was in the queue, even if it did not get the lock. */
   #waited({ deadlineMs }: Waiter): void {
     this.#observer()?.lockWaited(this.#clock.monotonicMs() - deadlineMs + this.#timeoutMs);
   }
@@ -191,7 +193,7 @@ export class WriteLock {
     });
   }
 
-  /** Sets the timer for the first waiter. One timer is enough, because the queue has the order of the deadlines. */
+  /** Sets the timer for the first waiter. One timer is enough, because the queue is ordered by deadline. */
   #arm(): void {
     const first = this.#queue.peek();
     if (first === undefined || this.#timer !== undefined) return;

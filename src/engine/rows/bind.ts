@@ -13,7 +13,7 @@ import type { ExecutionRequest } from '../request.ts';
 
 /**
  * Binds the parameters of a request to its current statement. In a script, each statement takes as many as it needs,
- * and the next one continues with the rest: `cursor` is that rest, and advances. Throws SqliteError.
+ * and the next one continues with the rest: `cursor` tracks the position. Throws SqliteError.
  */
 export function bindParameters(
   statement: Statement,
@@ -31,7 +31,7 @@ export function bindParameters(
   if (mode === 'query') refuseLeftovers(rest);
 }
 
-/** Returns a cursor behind the first `count` parameters, for the statements that follow those that have taken them. */
+/** Returns a cursor positioned after the first `count` parameters, which earlier statements consumed. */
 export function parametersAfter(tuple: ParameterTuple | undefined, count: number): ParameterCursor | undefined {
   if (tuple === undefined) return undefined;
   const cursor = new ParameterCursor(tuple);

@@ -1,6 +1,6 @@
 /**
- * Steps a statement and writes its rows as messages (wire spec section 4.4), a piece at a time. So a client that reads
- * slowly costs the memory of one piece.
+ * Steps a statement and writes its rows as messages (wire spec section 4.4), a chunk at a time. So a client that reads
+ * slowly costs the memory of one chunk.
  */
 
 import { Writer } from '../../lib/bytes.ts';

@@ -51,19 +51,19 @@ const CONVERTED_FLOAT = -1;
 /** Up to this length a loop is faster than a native copy with its view object. */
 const SHORT_TEXT = 48;
 
-/** Encodes the rows of a running statement in one protocol, piece by piece. */
+/** Encodes the rows of a running statement in one protocol, chunk by chunk. */
 export interface RowWriter {
   readonly columnCount: number;
   /**
-   * To be called after the first step of an execution, when SQLite has noticed changes of the schema. `isStored`: the
-   * client wants values as they are stored. `rows`: how many rows of the result the client has already.
+   * Must be called after the first step, when SQLite has detected any schema change. `isStored` requests values as they
+   * are stored. `rows` is the number of rows that the client already has.
    */
   refresh(isStored: boolean, rows: number): void;
-  /** Begins a piece of the result. Returns its offset. */
+  /** Begins a chunk of the result. Returns its offset. */
   begin(writer: Writer): number;
   /** Writes the current row of the statement. Throws SqliteError if it is too large. */
   writeRow(writer: Writer): void;
-  /** Ends the piece that began at `start`. `isLast`: the result is complete. */
+  /** Ends the chunk that began at `start`. `isLast` marks the end of the result. */
   end(writer: Writer, start: number, isLast: boolean): void;
 }
 
@@ -146,7 +146,7 @@ export class RowEncoder implements RowWriter {
     }
   }
 
-  /** Writes a value and returns its type on the wire. `words`: SQLite's heap. */
+  /** Writes a value and returns its type on the wire. `words` is SQLite's heap. */
   #writeValue(writer: Writer, column: number, words: Int32Array, value: Pointer, kind: number): ValueType {
     const { number, pointer, length } = this.#layout;
     const declared = this.#declared[column]!;
@@ -174,16 +174,13 @@ export class RowEncoder implements RowWriter {
         return valueType.blob;
       case VALUE_NULL:
       default:
-        // NULL in a date column is an empty text, in a BOOLEAN column 0: eight zero bytes like NULL itself.
+        // NULL in a date column is sent as an empty string, and in a BOOLEAN column as 0. All are eight zero bytes.
         writer.words(0, 0);
         return nullType(declared);
     }
   }
 
-  /**
-   * Returns the kind of a value that SQLite has in two forms, or not completely in memory. Makes SQLite complete the
-   * value first.
-   */
+  /** Returns the kind of a value that SQLite holds in two forms or has not fully loaded, and makes SQLite load it. */
   #settle(column: number): number {
     const { exports } = this.#sqlite;
     const { pointer, connection } = this.#statement;
@@ -212,7 +209,7 @@ function isPlain(kind: number): boolean {
   return kind <= VALUE_BLOB && kind > 0 && (kind & (kind - 1)) === 0;
 }
 
-/** Writes text up to its first NUL, which is its end on the wire. Returns whether the whole text was written. */
+/** Writes text up to its first NUL, which terminates it on the wire. Returns whether the whole text was written. */
 function writeText(writer: Writer, heap: Heap, text: Pointer, size: number): boolean {
   const { bytes: source, view } = heap;
   if (size > SHORT_TEXT) {

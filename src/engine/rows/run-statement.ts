@@ -49,7 +49,9 @@ export interface RequestRules extends StatementRules {
   readonly maxSpoolBytes: number;
 }
 
-/** Afterwards the connection has the client's new counters, and `Sqlite.wasLate` shows whether a time limit was hit. */
+/**
+ * After a run, the connection has the client's new counters, and `Sqlite.wasLate` shows whether a time limit was hit.
+ */
 export type Outcome<T> =
   | { readonly result: T; readonly error: undefined }
   | { readonly result: undefined; readonly error: SqliteError };

@@ -47,7 +47,7 @@ export type ToReadRunner =
       readonly maxRowBytes: number;
       readonly control: Int32Array;
     }
-  /** Asks for the next piece of a result. The first time with `start`. */
+  /** Asks for the next chunk of a result. The first time with `start`. */
   | { readonly kind: 'run'; readonly job: number; readonly maxMs: number; readonly start?: ReadStart | undefined }
   /** The client wants no more rows. */
   | { readonly kind: 'drop'; readonly job: number };
@@ -73,7 +73,7 @@ export type FromReadRunner =
       /** Rows of the result so far, those that were skipped included. */
       readonly rows: number;
       readonly isLast: boolean;
-      /** How long the piece took. */
+      /** How long the chunk took. */
       readonly computedMs: number;
       /** Running the statement again at the same version returns the same rows in the same order. */
       readonly isRepeatable: boolean;

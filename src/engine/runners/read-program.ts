@@ -1,7 +1,6 @@
 /**
- * The code of a runner: a thread with an SQLite instance of its own, which runs long reads. It reads the pages where
- * they are, in memory that all threads share. Each result has its own connection, so a runner can serve others while a
- * client reads slowly.
+ * The program of a read runner: a thread that runs long reads on its own SQLite instance. It reads pages in place, from
+ * shared memory. Each result has its own connection, so the runner can serve other clients while one reads slowly.
  */
 
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../host/types.ts';
@@ -136,5 +135,5 @@ class ReadProgram {
   }
 }
 
-/** A check of the database would report refused pages and memory as damage, so only an interrupt may stop it. */
+/** An integrity check would report denied pages or memory as corruption, so only an interrupt may stop it. */
 const refusalOf = ({ facts }: Statement): 'nothing' | 'pages' => ((facts & FACT_CHECK) === 0 ? 'pages' : 'nothing');

@@ -17,19 +17,19 @@ const PROGRAM = { module: new URL('./read-program.js', import.meta.url).href, ma
 export interface ReadRunnerOwner {
   readonly clock: Clock;
   readonly options: EngineOptions;
-  /** The runner has answered, and has time for more. */
+  /** Called when the runner has replied and can take more work. */
   runnerFree(): void;
-  /** The runner has ended. `error`: why, if `stop` was not called. */
+  /** Called when the runner has exited. `error` is undefined if it was stopped. */
   runnerEnded(runner: ReadRunner, error: Error | undefined): void;
 }
 
 export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   readonly #owner: ReadRunnerOwner;
-  /** The results that have their statement open here. */
+  /** The results whose statements are open on this runner. */
   readonly results: Set<RemoteRead> = new Set();
-  /** The result that the runner computes for. */
+  /** The result that the runner is working on. */
   running: RemoteRead | undefined = undefined;
-  /** The results of the messages that the runner has not answered yet, in order. */
+  /** The result that each unanswered message refers to, in order. */
   readonly #asked = new Queue<RemoteRead>();
 
   constructor(threads: Threads, owner: ReadRunnerOwner) {
@@ -40,7 +40,7 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     this.post({ kind: 'begin', limits, maxRowBytes, control: this.control });
   }
 
-  /** Produces the next piece of a result. */
+  /** Produces the next chunk of a result. */
   run(result: RemoteRead): void {
     assert(this.running === undefined, 'a runner computes for one result at a time');
     this.running = result;
@@ -93,7 +93,7 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     this.#owner.runnerFree();
   }
 
-  /** Releases the version of a result, because the runner does not read its pages any more. */
+  /** Releases the version of a result, because the runner no longer reads its pages. */
   #forget(result: RemoteRead): void {
     this.results.delete(result);
     result.version.release();

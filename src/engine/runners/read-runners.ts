@@ -1,7 +1,6 @@
 /**
- * Runners: threads on which long reads run, beside the node's own thread (design rules, "Long statements"). A runner
- * produces one piece of one result at a time. Results take turns in the order in which they ask for their next piece,
- * so a client with a long statement does not keep others waiting for the end of its result.
+ * The pool of threads for long reads (design rules, "Long statements"). A runner produces one chunk of one result at a
+ * time. Results take turns in request order, so other clients never wait for a long result to finish.
  */
 
 import type { Clock, Logger, Threads } from '../../host/types.ts';
@@ -12,7 +11,7 @@ import { RunnerPool } from './runner-pool.ts';
 import type { UnreadAnswers } from '../unread.ts';
 import { ReadRunner, type ReadRunnerOwner } from './read-runner.ts';
 
-/** Each may use half as much memory as SQL on the node's own thread. So together they at most double it. */
+/** Each runner may use half as much memory as SQL on the main thread, so together they at most double it. */
 const MAX_RUNNERS = 2;
 
 export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, ResultScheduler, ReadRunnerOwner {
@@ -63,8 +62,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
         result.version.release();
         result.failed(runner.failure(error));
       }
-      // The other results start again on another runner when they want their next piece, and skip the rows that they
-      // have.
+      // The other results restart on another runner when they need their next chunk, and skip the rows already sent.
     }
     this.#dispatch();
   }
@@ -86,7 +84,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
     this.updateIdle(({ results }) => results.size === 0);
   }
 
-  /** Returns the runner without work that has the fewest open results. Starts one if all work. */
+  /** Returns the idle runner with the fewest open results. Starts a new one if all are busy. */
   #freeRunner(): ReadRunner | undefined {
     let best: ReadRunner | undefined;
     for (const runner of this.runners) {

@@ -8,9 +8,9 @@ import { SqliteError } from '../../sqlite/index.ts';
 import { UnreadAnswer, type UnreadAnswers } from '../unread.ts';
 import type { ReadJob, ReadStart } from './read-messages.ts';
 
-/** Pieces that are kept for a client that reads slowly. */
+/** The number of chunks buffered for a client that reads slowly. */
 const MAX_PIECES = 2;
-/** After a piece larger than this, the next one is produced only when the client has taken it. */
+/** After a chunk larger than this, the next one is produced only when the client has taken it. */
 const LARGE_PIECE = 1024 * 1024;
 
 const UNREAD =
@@ -22,9 +22,9 @@ export interface PinnedVersion {
   release(): void;
 }
 
-/** Runs reads beside the node's own thread. */
+/** Runs reads off the main thread. */
 export interface LongReads {
-  /** False if no thread can be started here: then long reads stay on the node's own thread, with its limits. */
+  /** False if threads cannot be started. Long reads then stay on the main thread, under its limits. */
   readonly isAvailable: boolean;
   /** Runs a read at a version, which is released when the read is over. */
   start(job: ReadJob, version: PinnedVersion): RemoteRead;
@@ -35,7 +35,7 @@ export interface ResultScheduler {
   readonly clock: Clock;
   /** The memory of answers that clients have not read. */
   readonly unread: UnreadAnswers;
-  /** Produces the next piece when a runner has time. */
+  /** Produces the next chunk when a runner is free. */
   wants(result: RemoteRead): void;
   drop(result: RemoteRead): void;
 }
@@ -44,22 +44,22 @@ export class RemoteRead {
   /** Identifies the statement to runners. */
   readonly number: number;
   readonly job: ReadJob;
-  /** Keeps the version readable. Released when no runner reads it any more. */
+  /** Keeps the version readable. Released when no runner is reading it. */
   readonly version: PinnedVersion;
   readonly #scheduler: ResultScheduler;
-  /** Rows in all pieces so far, and the size of these pieces. */
+  /** The number of rows and bytes received so far. */
   rows = 0;
   bytes = 0;
-  /** How long runners have computed for it. */
+  /** The CPU time that runners have spent on it. */
   computedMs = 0;
-  /** Called when the runner has come to the end. */
+  /** Called when the runner has produced the last chunk. */
   completed: () => void = () => {};
   /** Whether another runner would return the same rows in the same order. */
   isRepeatable = true;
   readonly #pieces = new Queue<Uint8Array>();
-  /** Counts the bytes of these pieces. */
+  /** Counts the bytes of these chunks. */
   readonly #unread: UnreadAnswer;
-  /** The next piece was asked for. */
+  /** The next chunk has been requested. */
   #isWanted = false;
   #isComplete = false;
   #failure: SqliteError | undefined = undefined;
@@ -74,7 +74,7 @@ export class RemoteRead {
     this.#unread = new UnreadAnswer(scheduler.unread, () => this.#refuse(new SqliteError(SQLITE_NOMEM, UNREAD)));
   }
 
-  /** The error that ended the result, once the client has taken all pieces before it. */
+  /** The error that ended the result, once the client has taken all chunks before it. */
   get failure(): SqliteError | undefined {
     return this.#pieces.length === 0 ? this.#failure : undefined;
   }
@@ -91,7 +91,7 @@ export class RemoteRead {
     this.want();
   }
 
-  /** Writes the next piece, if it is there. Returns whether the result is complete. Throws SqliteError. */
+  /** Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqliteError. */
   fill(writer: Writer): boolean {
     const piece = this.#pieces.shift();
     if (piece !== undefined) {
@@ -102,7 +102,7 @@ export class RemoteRead {
     return this.#isComplete && this.#pieces.length === 0;
   }
 
-  /** Asks for the next piece, unless enough wait for the client. */
+  /** Requests the next chunk, unless enough are already buffered. */
   want(): void {
     const isOver = this.#isClosed || this.#isComplete || this.#failure !== undefined;
     const isEnough = this.#pieces.length >= MAX_PIECES || this.#unread.bytes > LARGE_PIECE;
@@ -145,7 +145,7 @@ export class RemoteRead {
     this.#wake();
   }
 
-  /** Ends the result with an error in place of the pieces that wait. */
+  /** Discards the buffered chunks and fails the result. */
   #refuse(error: SqliteError): void {
     this.#pieces.drain();
     this.#unread.set(0);

@@ -1,4 +1,4 @@
-/** The clock of a runner: how it measures its computing time, and how the node stops it. */
+/** A runner's clock. It measures CPU time, and lets the node interrupt a job. */
 
 import type { ThreadHost } from '../../host/types.ts';
 import { TOO_SLOW } from '../../lib/errors.ts';
@@ -9,17 +9,18 @@ import { CONTROL, type Failure } from './read-messages.ts';
 const COMPUTED_TOO_LONG = 'the statement exceeded its time limit (maxStatementMs)';
 
 /**
- * Returns an error of SQLite for the node. The time limit has another name on runners. `advice`: what helps against it.
+ * Converts an SqliteError for the node. On runners the time limit is another option, and `advice` explains how to raise
+ * it.
  */
 export function failureOf({ code, message, offset }: SqliteError, advice: string = ''): Failure {
   if (message === TOO_SLOW) return { code: SQLITE_INTERRUPT, message: COMPUTED_TOO_LONG + advice, offset };
   return { code, message, offset };
 }
 
-/** How often the thread's processor time is read from the system. In between, elapsed time is added to it. */
+/** How often the thread's CPU time is read from the system. In between, elapsed time is added to it. */
 const SAMPLE_MS = 100;
 
-/** The clocks for SQLite: processor time as the monotonic one, and the wall clock time of the current job. */
+/** The clocks for SQLite: CPU time as the monotonic one, and the wall clock time of the current job. */
 export class RunnerClock {
   /** The time that SQL sees, for example in `datetime('now')`. */
   wallMs = 0;
@@ -45,7 +46,7 @@ export class RunnerClock {
     };
   }
 
-  /** Begins or continues a job. Returns the processor time so far. */
+  /** Starts or resumes a job. Returns the CPU time so far. */
   begin(job: number): number {
     this.#job = job;
     Atomics.store(this.#control, CONTROL.present, job);
@@ -53,8 +54,8 @@ export class RunnerClock {
   }
 
   /**
-   * Returns the processor time of this thread. Returns Infinity for a job that must stop, so that SQLite finds its time
-   * limit exceeded.
+   * Returns the CPU time of this thread. Returns Infinity for a job that must stop, so that SQLite finds its time limit
+   * exceeded.
    */
   monotonicMs(): number {
     Atomics.add(this.#control, CONTROL.looks, 1);

@@ -52,7 +52,7 @@ export interface WriteResult {
   readonly failure: Failure | undefined;
   /** The failure has left the transaction open. */
   readonly isOpen: boolean;
-  /** The transaction needs the client's own connection, and has changed nothing here. */
+  /** The transaction needs the client's dedicated connection, and has changed nothing here. */
   readonly isRefused: boolean;
   /** Offset in the text after the last statement that has run. */
   readonly tail: number;
@@ -93,9 +93,9 @@ export interface RemoteWrite {
   failed(error: SqliteError): void;
 }
 
-/** Runs writes beside the node's own thread. */
+/** Runs writes beside the main thread. */
 export interface LongWrites {
-  /** False if no thread can be started here: then long writes stay on the node's own thread, with its limits. */
+  /** False if no thread can be started here: then long writes stay on the main thread, with its limits. */
   readonly isAvailable: boolean;
   /** Returns a number for a new write. */
   nextNumber(): number;

@@ -1,7 +1,7 @@
 /**
- * The code of a thread for long writes. It has an SQLite instance of its own, and reads the pages where they are, in
- * memory that all threads share. The pages that it changes are in free slots that the node lends, and in new slabs, which
- * the node takes over. So nothing has happened before the node says so.
+ * The program of a write runner. It has its own SQLite instance and reads pages in place, from shared memory. It writes
+ * changed pages to free slots that the node lends it, and to new slabs that the node later adopts. A write therefore
+ * has no effect until the node publishes it.
  */
 
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../host/types.ts';
@@ -105,7 +105,7 @@ class WriteProgram {
       do {
         isRefused = !this.#runOne(connection, start, progress, endMs);
       } while (!isRefused && !connection.autocommit);
-      // A setting must be changed on the client's own connection, but for the one that SQLite itself switches off.
+      // Settings must be changed on the dedicated connection, except for the one that SQLite resets itself.
       const changed = (connection.flags ^ start.flags) & ~FLAG_DEFER_FOREIGN_KEYS;
       if (start.isTransaction && changed !== 0) isRefused = true;
     } catch (error) {
@@ -122,10 +122,10 @@ class WriteProgram {
     return { counters, flags, failure, isOpen, isRefused, tail, parameterCount, rows: rows?.copy(), changed };
   }
 
-  /** Runs the next statement. Returns false if it needs the client's own connection. Throws SqliteError. */
+  /** Runs the next statement. Returns false if it needs the client's dedicated connection. Throws SqliteError. */
   #runOne(connection: Connection, start: WriteStart, progress: WriteProgress, endMs: number): boolean {
     const { sql, mode, isTransaction } = start;
-    // Each statement has the time that those before it have left.
+    // Each statement gets the time that the earlier ones left over.
     const restMs = (): number => (endMs === Infinity ? 0 : Math.max(1, endMs - this.#clock.monotonicMs()));
     const offset = progress.tail;
     const kind = statementKind(sql, offset);
@@ -152,7 +152,7 @@ class WriteProgram {
     progress.parameterCount += statement.parameterCount;
     progress.rows = result;
     if (error !== undefined) throw error;
-    // In autocommit the commit was refused. In a transaction the next statement must not go on.
+    // In autocommit, SQLite has already rejected the commit. In a transaction, stop before the next statement.
     if (this.#sqlite.wasLate && !connection.autocommit) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
     if (isTransaction && kind === 'pragma' && start.storedValues) {
       progress.wantsKeysOff = wantsKeysOff(sql, offset, tail, progress.wantsKeysOff);
@@ -195,7 +195,7 @@ class WriteProgress {
   }
 }
 
-/** Whether a statement in a transaction leaves something on its connection, or is answered by the node itself. */
+/** Whether a statement in a transaction leaves state on its connection, or is answered by the node itself. */
 function needsClient({ facts }: Statement): boolean {
   const isSetting = (facts & FACT_SETTING) !== 0;
   return (facts & (FACT_DELETE_DATABASE | FACT_JOURNAL_MODE)) !== 0 || ((facts & FACT_STICKY) !== 0 && !isSetting);

@@ -19,7 +19,7 @@ export interface WriteRunnerOwner {
   readonly tempUsed: Int32Array;
   /** The changed pages of each thread (`PageSlabs.usedByThread`). */
   readonly pagesUsed: Int32Array;
-  /** The thread has answered, and has time for more. */
+  /** Called when the thread has replied and can take more work. */
   threadFree(): void;
   threadEnded(thread: WriteRunner, error: Error | undefined): void;
 }
@@ -53,7 +53,7 @@ export class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     const write = this.running!;
     this.running = undefined;
     write.done(message);
-    // The node has taken over the pages, and counts them itself.
+    // The node has adopted the pages and now counts them itself.
     Atomics.store(this.#owner.pagesUsed, this.#place, 0);
     this.#owner.threadFree();
   }

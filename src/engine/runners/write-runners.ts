@@ -1,6 +1,6 @@
 /**
- * Threads for writes that take long (design rules, "Long writes"). They are not those of long reads, because a write
- * runs in one piece: a read would have to wait for its end.
+ * The pool of threads for long writes (design rules, "Long writes"). It is separate from the read pool because a write
+ * cannot yield, so reads would have to wait for it.
  */
 
 import type { Clock, Logger, Threads } from '../../host/types.ts';
@@ -12,7 +12,7 @@ import { RunnerPool } from './runner-pool.ts';
 import type { LongWrites, RemoteWrite } from './write-messages.ts';
 import { WriteRunner, type WriteRunnerOwner } from './write-runner.ts';
 
-/** Together they may use as much memory as SQL on the node's own thread. */
+/** Together they may use as much memory as SQL on the main thread. */
 const MAX_THREADS = 4;
 
 export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites, WriteRunnerOwner {
@@ -23,16 +23,16 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
   readonly #waiting = new Queue<RemoteWrite>();
   #lastPlace = 0;
 
-  /** `pagesUsed`: `PageSlabs.usedByThread`. */
+  /** `pagesUsed` is `PageSlabs.usedByThread`. */
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, pagesUsed: Int32Array) {
     super(clock, options, logger);
     this.pagesUsed = pagesUsed;
     this.#host = threads;
     const { sqlite } = options;
     const heapBytes = sqlite.heapBytes / MAX_THREADS;
-    // A write that changes pages in any order reads and writes each of them often if few fit into the cache.
+    // With a small cache, a write that changes pages in random order would read and write each one many times.
     const cacheKib = Math.max(sqlite.cacheKib, heapBytes / 4 / 1024);
-    // The journal of a write has all pages that it changes.
+    // The journal of a write contains every page that it changes.
     this.limits = { ...sqlite, heapBytes, tempBytesPerConnection: sqlite.tempBytes, cacheKib };
   }
 
@@ -54,7 +54,6 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
     this.runners.delete(thread);
     if (this.isClosed) return;
     if (!thread.hasAnswered && error !== undefined) this.giveUp(error, 'writes', this.#waiting.drain());
-    // A thread without work ends because nobody needed it.
     this.clock.defer(() => this.#dispatch());
   }
 
@@ -71,8 +70,8 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
     for (const thread of this.runners) if (thread.running === undefined) return thread;
     if (this.runners.size >= MAX_THREADS) return undefined;
     try {
-      // There are more places than threads, because a thread that was stopped needs its place until it has ended. Place
-      // 0 is that of the node's own thread.
+      // There are more slots than threads, because a stopped thread keeps its slot until it exits. Slot 0 belongs to
+      // the main thread.
       this.#lastPlace = (this.#lastPlace % (THREAD_PLACES - 1)) + 1;
       const started = new WriteRunner(this.#host, this, this.#lastPlace);
       this.runners.add(started);

@@ -1,9 +1,9 @@
 /**
- * What outlives one request of a client: its counters, its transaction, and its own SQLite connection. The connection
- * is opened when something needs it: a write, a transaction, connection state (`last_insert_rowid()`, temporary tables,
- * pragmas). Autocommit reads run on shared connections (`readers.ts`).
+ * The client state that outlives a request: counters, the transaction, and a dedicated SQLite connection. The
+ * connection is opened on demand, for a write, a transaction or connection state (`last_insert_rowid()`, temporary
+ * tables, pragmas). Autocommit reads run on shared connections (`readers.ts`).
  *
- * After the server has ended a transaction, it refuses the client's statements until the client sends ROLLBACK.
+ * After the server has ended a transaction, it rejects the client's statements until the client sends ROLLBACK.
  * Otherwise the client's next INSERT would commit by itself (design rules, "Aborted transactions").
  */
 
@@ -30,9 +30,9 @@ import type { Callback, ConnectionHolder, SessionEngine } from '../interfaces.ts
 import type { SqlText } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
-/** Statements that one client's connection keeps compiled. */
+/** The size of each client's statement cache. */
 const CACHED_STATEMENTS = 64;
-/** A check of the database begins when it is compiled (`Connection.prepare`). */
+/** Integrity checks cannot be cached, because they start during compilation (`Connection.prepare`). */
 const CACHEABLE_FACTS = (FACT_SESSION | FACT_DEFINES | HARMLESS_FACTS) & ~FACT_CHECK;
 
 export class ClientState implements ClientCounters {
@@ -42,7 +42,7 @@ export class ClientState implements ClientCounters {
   readonly holder: ConnectionHolder;
   /** The client wants values as they are stored, with the declared types of their columns. */
   readonly storedValues: boolean;
-  /** The client reads this node's own copy, which may be old, and does nothing else. */
+  /** The client only reads this node's local replica, which may be stale. */
   readonly isLocal: boolean;
   #connection: Connection | undefined = undefined;
   #cache = newCache();
@@ -50,9 +50,9 @@ export class ClientState implements ClientCounters {
   #schemaChanged = false;
   /** The connection has state that a new one would lack. */
   #isSticky = false;
-  /** Some of that state cannot be had on other threads: temporary objects, or settings beside `Connection.flags`. */
+  /** Part of that state cannot move to another thread: temporary objects, or settings outside `Connection.flags`. */
   #isBound = false;
-  /** Why the server has ended the transaction, until the client sends ROLLBACK. */
+  /** Why the server aborted the transaction. Set until the client sends ROLLBACK. */
   #abortCause: string | undefined = undefined;
   /**
    * `lastInsertId` and `changes` are sent in every RESULT, even after statements that do not set them (wire spec
@@ -65,36 +65,36 @@ export class ClientState implements ClientCounters {
   #transactionSinceMs: number | undefined = undefined;
   /** `PRAGMA delete_database` was run in the open transaction. */
   deleteOnCommit = false;
-  /** The open transaction, as long as it holds no lock. */
+  /** The open optimistic transaction, until it takes the lock. */
   concurrent: ConcurrentTransaction | undefined = undefined;
   /** The open transaction has tried to switch foreign keys off (`useless-pragma.ts`). */
   wantsKeysOff = false;
-  /** The open transaction has pages that the client has changed itself (`brought-pages.ts`). */
+  /** The client has shipped pages in the open transaction (`shipped-pages.ts`). */
   hasPages = false;
-  /** The base of pages that state none: the index that READINDEX returned in the open transaction. */
+  /** The default base of shipped pages: the index that READINDEX returned in the open transaction. */
   assumedBase: number | undefined = undefined;
   /**
-   * They have another schema. SQLite must forget the one that it has parsed: for some statements, such as ALTER TABLE, it
-   * does not look whether that is the newest.
+   * The shipped pages change the schema. SQLite must discard its parsed schema, because some statements, such as ALTER
+   * TABLE, do not check whether it is current.
    */
   hasNewSchema = false;
-  /** Why some of them were refused. The client may have sent COMMIT already. */
+  /** Why shipped pages were rejected. The client may already have sent COMMIT. */
   pagesRefusal: SqliteError | undefined = undefined;
-  /** Statements that wrote in the open transaction. */
+  /** The number of successful writes in the open transaction. */
   transactionWrites = 0;
   /** What the client may do with the database (LEVEL). */
   level: number;
-  /** A statement that is no read was run in the open transaction, whether it succeeded or not. */
+  /** The open transaction has attempted a statement other than a read. */
   mayHaveWritten = false;
-  /** How long a write waits for the lock; undefined: as the options of the engine say. */
+  /** How long a write waits for the lock; undefined means the engine's default. */
   lockTimeoutMs: number | undefined = undefined;
   /** An idle transaction is rolled back only when another writer wants the lock. */
   keepsIdleLock = false;
-  /** Identifies the client's requests in receipts. Undefined: they get none. */
+  /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
   tag: Tag | undefined = undefined;
-  /** The client has closed its sending side: none of its writes waits for the lock any more. */
+  /** The client has closed its sending side: its writes no longer wait for the lock. */
   isLeaving = false;
-  /** The client cannot receive anything any more. */
+  /** The client can no longer receive responses. */
   isGone = false;
   isClosed = false;
 
@@ -115,9 +115,9 @@ export class ClientState implements ClientCounters {
   }
 
   /**
-   * Calls back, perhaps at once, when an answer that could have seen `version` may be sent (`ReplicatedDatabase.whenSendable`).
-   * Local reads see only what is committed, and need no proof that this node leads. A concurrent transaction is proven by
-   * its COMMIT.
+   * Calls back, possibly synchronously, when an answer that could have seen `version` may be sent
+   * (`ReplicatedDatabase.whenSendable`). Local reads see only committed data and need no confirmation of leadership. An
+   * optimistic transaction is confirmed by its COMMIT.
    */
   whenSendable(version: number, isOwn: boolean, callback: Callback): void {
     const isPrivate = this.concurrent !== undefined && version === 0;
@@ -125,14 +125,14 @@ export class ClientState implements ClientCounters {
     else this.database.whenSendable(version, isOwn, callback);
   }
 
-  /** Begins to record the transaction that has just been opened. */
+  /** Starts recording the transaction that was just opened. */
   beginConcurrent(): void {
     const connection = this.#connection!;
     connection.file.isPrivate = true;
     this.concurrent = new ConcurrentTransaction(this, connection);
   }
 
-  /** The open transaction goes on as an ordinary one, or has ended. */
+  /** Stops recording, because the transaction has taken the lock or ended. */
   endConcurrent(): void {
     if (this.concurrent === undefined) return;
     this.concurrent.end();
@@ -153,7 +153,7 @@ export class ClientState implements ClientCounters {
     return this.#isBound;
   }
 
-  /** Whether reads, too, must run on the client's own connection. */
+  /** Whether reads, too, must run on the client's dedicated connection. */
   get needsOwnConnection(): boolean {
     return this.#isSticky || this.inTransaction || this.#abortCause !== undefined;
   }
@@ -171,12 +171,12 @@ export class ClientState implements ClientCounters {
     return this.database.lock.owner === this.holder;
   }
 
-  /** The client's own connection, if it is open. */
+  /** The client's dedicated connection, if it is open. */
   get openConnection(): Connection | undefined {
     return this.#connection;
   }
 
-  /** Returns the client's own connection, and opens it if necessary. Throws SqliteError. */
+  /** Returns the client's dedicated connection, and opens it if necessary. Throws SqliteError. */
   connection(): Connection {
     this.#connection ??= this.engine.connections.open(this.holder, this.database.store);
     return this.#connection;
@@ -219,9 +219,8 @@ export class ClientState implements ClientCounters {
   }
 
   /**
-   * Notes whether the client is in a transaction now, and releases the write lock if it is not needed any more. Must be
-   * called after each statement on the client's own connection. `changesSchema`: the statement may have changed the
-   * schema.
+   * Updates the transaction state, and releases the write lock if it is no longer needed. Must be called after each
+   * statement on the dedicated connection. `changesSchema` is true if the statement may have changed the schema.
    */
   statementEnded(kind: StatementKind, error: SqliteError | undefined, changesSchema = false): void {
     const connection = this.#connection;
@@ -234,8 +233,8 @@ export class ClientState implements ClientCounters {
     if (!connection.autocommit) {
       this.#transactionSinceMs ??= this.engine.clock.monotonicMs();
     } else if (this.inTransaction) {
-      // The client itself ends its transaction by COMMIT, by ROLLBACK, and by a violated constraint with OR ROLLBACK.
-      // After any other end it must first send ROLLBACK.
+      // A client ends its transaction with COMMIT, ROLLBACK, or a constraint violation under OR ROLLBACK. If it ends in
+      // any other way, the client must first send ROLLBACK.
       const isWanted = error === undefined || kind === 'rollback' || (error.code & 0xff) === SQLITE_CONSTRAINT;
       this.#transactionEnded(isWanted ? undefined : error.message);
     }
@@ -257,7 +256,9 @@ export class ClientState implements ClientCounters {
     this.mayHaveWritten = false;
   }
 
-  /** A transaction has failed while none is open here, and the client may have sent more of its statements already. */
+  /**
+   * Rejects statements after a transaction failed without being open here, because the client may have pipelined more.
+   */
   refuseUntilRollback(cause: string): void {
     if (!this.inTransaction) this.#abortCause ??= cause;
   }
@@ -272,7 +273,6 @@ export class ClientState implements ClientCounters {
     this.database.lock.release(this.holder);
   }
 
-  /** Gives the write lock to another owner. */
   passLock(owner: LockOwner): void {
     if (this.#connection !== undefined) this.#connection.file.ticket = false;
     this.database.lock.pass(this.holder, owner);
@@ -292,14 +292,14 @@ export class ClientState implements ClientCounters {
     return true;
   }
 
-  /** Closes the client's own connection, which rolls back an open transaction. Releases the write lock. */
+  /** Closes the client's dedicated connection, which rolls back an open transaction. Releases the write lock. */
   dropConnection(cause: string): void {
     if (this.inTransaction) this.#transactionEnded(cause);
     this.closeConnection();
     this.database.lock.release(this.holder);
   }
 
-  /** Closes the client's own connection. The next request that needs one opens a new one. */
+  /** Closes the client's dedicated connection. The next request that needs one opens a new one. */
   closeConnection(): void {
     const connection = this.#connection;
     this.#connection = undefined;

@@ -65,13 +65,13 @@ export interface Part {
   readonly request: ExecutionRequest;
   /** Its position in the text. */
   readonly offset: number;
-  /** How many parameters the statements before it have taken. */
+  /** The number of parameters that earlier statements consumed. */
   readonly usedParameters: number;
   readonly kind: StatementKind;
 }
 
 interface Recorded {
-  /** Its request outlives the message. */
+  /** Holds a copy of the request, which outlives the message. */
   readonly part: Part;
   /** The time and the random numbers that the statement saw. */
   readonly moment: Moment;
@@ -85,10 +85,10 @@ interface Recorded {
 
 type Outcome = StatementOutcome<Writer | undefined>;
 
-/** Statements with other facts are not recorded. */
+/** Statements with any other flag are not recorded. */
 const PRIVATE_FACTS = FACT_SESSION | FACT_RANDOM | FACT_KEY_ACTION;
 const PRIVATE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
-/** Errors that depend only on the statement and on what is in the database. */
+/** Errors that depend only on the statement and on the database contents. */
 const REPEATABLE: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_RANGE]);
 
 /** The memory for one recorded statement, in addition to its text and parameters. */
@@ -116,9 +116,9 @@ export class ConcurrentTransaction {
   /** The request that was recorded last, and the copy of it that outlives its message. */
   #lastRequest: ExecutionRequest | undefined = undefined;
   #lastCopy: ExecutionRequest | undefined = undefined;
-  /** The time that the statements have taken. */
+  /** The total run time of the statements. */
   #computedMs = 0;
-  /** A statement uses what belongs to one connection, such as `changes()` or a savepoint. */
+  /** A statement uses connection state, such as `changes()` or a savepoint. */
   #needsConnection = false;
   /**
    * The version that the transaction read, if a statement was stopped halfway and has damaged or rolled back the private
@@ -127,7 +127,7 @@ export class ConcurrentTransaction {
   #tornVersion: number | undefined = undefined;
   /** The position in the record during a replay. */
   #position: number | undefined = undefined;
-  /** The client has read something that is not recorded: the version must still be the newest at the COMMIT. */
+  /** The client made a read that was not recorded, so its version must still be the newest at COMMIT. */
   hasReadMore = false;
   hasWritten = false;
 
@@ -137,7 +137,7 @@ export class ConcurrentTransaction {
     this.#flags = connection.flags;
   }
 
-  /** Runs a statement on the private version and records it. Returns undefined if it must run in another way. */
+  /** Runs a statement on the private version and records it. Returns undefined if it cannot be recorded. */
   run(statement: Statement, part: Part): Outcome | undefined {
     const { connection, facts, isReadOnly } = statement;
     if ((facts & FACT_SESSION) !== 0) this.#needsConnection = true;
@@ -182,8 +182,8 @@ export class ConcurrentTransaction {
   }
 
   /**
-   * Takes the parameters of COMMIT, with which a client allows the replay to assign other rowids than those that its
-   * application has not read (wire spec section 3.2.1). Ignores them if the client has counted other results.
+   * Reads the parameters of COMMIT, which let the replay reassign rowids that the application has not read (wire spec
+   * section 3.2.1). They are ignored if the client's count of results differs from the server's.
    */
   allowNewRowids({ parameters }: ExecutionRequest): void {
     const [count, seen] = integersOf(parameters);
@@ -204,8 +204,8 @@ export class ConcurrentTransaction {
   }
 
   /**
-   * Makes this a locked transaction on the newest version. The client must have the write lock. Returns false if other
-   * clients must have their turn first: then call it again. Throws SqliteError if an answer differs.
+   * Makes this a locked transaction on the newest version. The client must have the write lock. Returns false if it
+   * yielded to other clients and must be called again. Throws SqliteError if an answer differs.
    */
   takeOver(connection: Connection): boolean {
     const { engine, database } = this.#client;
@@ -240,8 +240,8 @@ export class ConcurrentTransaction {
   }
 
   /**
-   * Whether the record can be replayed in a write group. Nothing may take long there, and the group's connection has
-   * neither the settings nor the temporary triggers of the client.
+   * Whether the record can be replayed in a write group. Group members must be fast, and the group's connection has
+   * neither the client's settings nor its temporary triggers.
    */
   get mayJoin(): boolean {
     const { engine, isSticky } = this.#client;
@@ -259,7 +259,7 @@ export class ConcurrentTransaction {
     connection.continueCounting(this.#before);
     const isSame = this.#recorded.every((_, position) => this.#replay(connection, position, statements));
     const counters = countersOf(connection);
-    // Without memory or space SQLite has ended the transaction of the whole group.
+    // SQLite rolls back the whole group if it runs out of memory or space.
     if (connection.autocommit) return outcomeOf(counters, conflict(), true);
     if (!isSame) connection.savepoint('rollBack');
     connection.savepoint('release');
@@ -296,8 +296,8 @@ export class ConcurrentTransaction {
   }
 
   /**
-   * Returns undefined if the statement took longer than `grantedMs`, or failed for a reason outside of the database.
-   * `isAtomic`: a write that fails leaves nothing, as in a locked transaction.
+   * Returns undefined if the statement took longer than `grantedMs`, or failed for a reason outside the database. With
+   * `isAtomic`, a failed write leaves no changes, as in a locked transaction.
    */
   #execute(
     statement: Statement,

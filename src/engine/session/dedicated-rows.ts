@@ -1,4 +1,4 @@
-/** The rows of a statement that can only run on the node's own thread, a piece at a time. */
+/** Produces rows, one chunk at a time, for a statement that can only run on the node's main thread. */
 
 import type { Writer } from '../../lib/bytes.ts';
 import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
@@ -19,7 +19,7 @@ export class DedicatedRows {
     this.#cursor = cursor;
   }
 
-  /** Writes the next piece. Returns whether that is the last one. Throws SqliteError or InstanceBroken. */
+  /** Writes the next chunk and returns whether it is the last. Throws SqliteError or InstanceBroken. */
   fill(writer: Writer, size: number): boolean {
     const { connection } = this.#cursor.statement;
     refuseClosed(connection);
@@ -44,7 +44,7 @@ export class DedicatedRows {
     this.#engine.pause.whenOver(callback);
   }
 
-  /** Returns whether the statement is still open here. */
+  /** Returns whether the statement is still open on this thread. */
   close(): boolean {
     return true;
   }

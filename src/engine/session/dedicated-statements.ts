@@ -60,7 +60,7 @@ export class DedicatedStatements implements LockedWork {
     return (this.#optimisticStatements ??= new OptimisticStatements(this.#running, () => this.run()));
   }
 
-  /** Whether the first statement of a script has run. */
+  /** Whether a script has run its first statement. */
   get hasBegun(): boolean {
     return this.#position.offset > 0;
   }
@@ -112,7 +112,7 @@ export class DedicatedStatements implements LockedWork {
     if (client.concurrent !== undefined && mayActWhenCompiled(sql, offset)) return this.#takeLockEarly(kind);
     const connection = client.connection();
     const { inTransaction } = client;
-    // All of a script runs on the newest version, because its first write needs that version.
+    // The whole script runs on the newest version, because its first write needs that version.
     const isConcurrent = kind === 'begin' && concurrentBegin(sql, offset) !== undefined;
     const isBegin = (kind === 'begin' && !isConcurrent) || kind === 'savepoint';
     const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin;
@@ -241,7 +241,7 @@ export class DedicatedStatements implements LockedWork {
     this.#response.whenReady(this.#restart);
   }
 
-  /** Runs a write whose client has the lock. */
+  /** Runs a write once the client holds the lock. */
   #runGranted({ compiled, kind, isTakeover = false }: LockedWrite): Progress {
     if (isTakeover) return this.#optimistic.takeOver(kind);
     if (compiled === undefined) {

@@ -1,11 +1,11 @@
 /**
- * One request that compiles or runs SQL: decides where it runs.
+ * Decides where a request compiles and runs its SQL.
  *
  * 1. An autocommit read compiles and runs on the committed version, on a shared connection (`shared-read.ts`).
- * 2. An autocommit write joins those of other clients in a group, if it can (`group-write.ts`).
- * 3. Everything else runs on the client's own connection (`own-statements.ts`).
+ * 2. An autocommit write joins a write group if it can (`group-write.ts`).
+ * 3. Everything else runs on the client's dedicated connection (`dedicated-statements.ts`).
  *
- * `response.ts` decides when the answer may leave.
+ * `response.ts` decides when the response may be sent.
  */
 
 import { SqliteError } from '../../sqlite/index.ts';
@@ -20,14 +20,14 @@ import { Response } from './response.ts';
 import { stepRead, streamRead } from './shared-read.ts';
 import { concurrentBegin, hasStatement } from '../text/sql-text.ts';
 
-/** Shorter texts compile quickly enough also after a long step. Longer ones wait for the end of the pause. */
+/** Longer SQL strings wait for a pause to end. Shorter ones compile fast enough to run during it. */
 const LONG_TEXT_BYTES = 4096;
 
 export class Execution {
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
   readonly response: Response;
-  /** Runs statements on the client's own connection. Made when the first statement needs that connection. */
+  /** Runs statements on the client's dedicated connection. Created when the first statement needs that connection. */
   #own: DedicatedStatements | undefined = undefined;
 
   constructor(client: ClientState, request: ExecutionRequest, answer: Answer) {
@@ -50,7 +50,7 @@ export class Execution {
 
   #run(): void {
     const { form, mode } = this.#request;
-    // Shared reads serve other protocols than dqlite's (`form`) only for queries.
+    // HTTP requests (`form`) use shared connections only for queries.
     const hasOtherForm = form !== undefined && mode !== 'query';
     if (hasOtherForm || this.#client.needsOwnConnection || this.#own?.hasBegun === true) this.#runOwn();
     else this.#runShared();
@@ -62,7 +62,7 @@ export class Execution {
     this.#own.run();
   }
 
-  /** Compiles the text on the committed version, and decides by its kind where it runs. Throws SqliteError. */
+  /** Compiles the SQL on the committed version, and routes it by its kind. Throws SqliteError. */
   #runShared(): void {
     const { database, engine } = this.#client;
     const request = this.#request;
@@ -97,7 +97,7 @@ export class Execution {
         return;
       case 'error':
         if (this.#client.isLocal) throw compiled.error;
-        // The text may be about a table that another client has just created. Try again when that is committed.
+        // The SQL may refer to a table that another client has just created. Try again when that is committed.
         database.closeGroup();
         if (!response.mayRetry) throw compiled.error;
         response.retryWhenCommitted(() => this.start());
@@ -134,8 +134,8 @@ export class Execution {
   // --- From the session -----------------------------------------------------------------------------------------
 
   /**
-   * Stops a request that waits for the lock or to be compiled again, or that runs on another thread. Returns `executed`
-   * if it is too late to stop it.
+   * Stops a request that is waiting for the lock or a retry, or is running on another thread. Returns `executed` if it
+   * is too late to stop it.
    */
   interrupt(): 'stopped' | 'executed' {
     if (this.#isStoppable) this.#own!.stop();
@@ -146,7 +146,7 @@ export class Execution {
 
   /**
    * Fails a write that waits for the lock or runs on another thread, because the client is leaving. Any other request
-   * that runs is finished (design rules, "Clients that leave").
+   * runs to completion (design rules, "Clients that leave").
    */
   withdraw(): void {
     if (!this.#isStoppable) return;

@@ -1,4 +1,4 @@
-/** How a request gets the write lock of its database, and what happens to its write meanwhile. */
+/** Acquires the write lock for a request, and holds its write while it waits. */
 
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import type { LockOwner, Waiter } from '../database/write-lock.ts';
@@ -9,18 +9,18 @@ import type { ClientState } from './client-state.ts';
 import type { Response } from './response.ts';
 
 export interface LockedWrite {
-  /** Undefined: another thread compiles it, or it is compiled again later. */
+  /** Undefined if another thread compiles the write, or it is recompiled later. */
   readonly compiled: CompiledSql | undefined;
   readonly kind: StatementKind;
-  /** The transaction is concurrent, and must first become an ordinary one. */
+  /** The transaction is optimistic and must first be converted to a locked one. */
   readonly isTakeover?: boolean;
 }
 
-/** How a request goes on when it has the lock. */
+/** How a request continues once it has the lock. */
 export interface LockedWork {
   /** Runs the write. Throws SqliteError. */
   lockGranted(write: LockedWrite): void;
-  /** The connection is gone: the request starts again from the current statement. */
+  /** Restarts the request from the current statement, because its connection was closed. */
   startAgain(): void;
 }
 
@@ -33,7 +33,7 @@ export class LockWait implements Waiter {
   readonly #response: Response;
   readonly #work: LockedWork;
   #waiting: LockedWrite | undefined = undefined;
-  /** For clients that wait as long as they want. */
+  /** The deadline of a client that sets its own lock timeout. */
   #ownEndMs = 0;
   #timer: { cancel(): void } | undefined = undefined;
 
@@ -45,7 +45,7 @@ export class LockWait implements Waiter {
     this.#work = work;
   }
 
-  /** Returns whether the client has the lock now. Otherwise `LockedWork` goes on later. */
+  /** Returns whether the client has the lock now. If not, `LockedWork` is called once it does. */
   take(write: LockedWrite): boolean {
     const { database, engine, isLeaving, lockTimeoutMs } = this.#client;
     database.lock.endIdleOwner(engine.options.transactionIdleTimeoutMs, this.owner);
@@ -82,7 +82,7 @@ export class LockWait implements Waiter {
   expired(): void {
     if (this.#response.state !== 'waitingForLock') return;
     const nowMs = this.#client.engine.clock.monotonicMs();
-    // The lock's time is over, the client's is not. After a reset of the lock, both are not.
+    // Keep waiting if the lock's timeout has expired but the client's has not. After a lock reset, neither has expired.
     const waitsOn = nowMs >= this.deadlineMs && nowMs < this.#ownEndMs;
     if (!waitsOn) this.#fail();
     else if (this.#client.database.lock.request(this)) this.granted();
@@ -92,7 +92,7 @@ export class LockWait implements Waiter {
     this.#forget();
     const { database, engine, storedValues } = this.#client;
     const { lock } = database;
-    // Programs for C dqlite compare the whole text of its error.
+    // Applications written for C dqlite match the exact error message.
     const isPlain = !storedValues && lock.owner?.isUsual === true;
     this.#response.fail(engine.writeRefusal() ?? databaseLocked(isPlain ? undefined : lock.describeOwner()));
   }

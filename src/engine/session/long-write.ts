@@ -1,7 +1,7 @@
 /**
- * An autocommit write that takes long, or a whole transaction from one text. It runs on another thread, and holds the write lock of its database until the
- * pages that it has changed are the newest version here (design rules, "Long writes"). Until then nothing has happened:
- * the write can end at any time, for any reason.
+ * A slow autocommit write, or a whole transaction in one SQL string. It runs on a runner and holds the write lock until
+ * its changed pages are published here (design rules, "Long writes"). Until then it has no effect, so it can be
+ * canceled at any time.
  */
 
 import type { StatementKind } from '../../lib/sql/statements.ts';
@@ -18,14 +18,14 @@ import type { ChangedPages, RemoteWrite, WriteJob, WriteResult, WriteStart } fro
 import { DatabaseImage } from '../database/snapshot.ts';
 import { isLongChange, statementName } from '../text/sql-text.ts';
 
-/** Changed pages that are taken over in one turn of the event loop: about 5 ms. */
+/** The number of pages adopted in one turn of the event loop: about 5 ms. */
 const PAGES_AT_ONCE = 4096;
 
-/** Statements that read whole tables, and so take long in a database with more pages than this. */
+/** Statements that read whole tables, and are therefore slow in a database with more pages than this. */
 const READS_ALL: ReadonlySet<string> = new Set(['ANALYZE', 'CREATE INDEX', 'REINDEX', 'VACUUM']);
 const LARGE_PAGES = 4096;
 
-/** The least memory that a thread is lent, if there is so much: 16 MiB. */
+/** The minimum memory lent to a runner, if available: 16 MiB. */
 const LOAN_PAGES = 4096;
 const NOTHING = new Int32Array(0);
 
@@ -48,10 +48,7 @@ export function mayMove(
   return kind === 'change' || kind === 'vacuum' || kind === 'other';
 }
 
-/**
- * Whether the next statement of a request is to be compiled on another thread too, because its text is so long that all
- * clients would wait for that.
- */
+/** Whether the next statement is so long that a runner must compile it, to avoid blocking other clients. */
 export function mayCompileElsewhere(
   { engine: { writeRunners }, isBound, isLocal, inTransaction }: ClientState,
   { mode, sql }: Pick<WriteJob, 'mode' | 'sql'>,
@@ -61,7 +58,7 @@ export function mayCompileElsewhere(
   return writeRunners?.isAvailable === true && isLongChange(sql, offset);
 }
 
-/** Whether a write takes long for certain, so that it need not be tried on this thread. `offset`: of its text. */
+/** Whether the write at `offset` is known to be slow, so that it need not be tried on this thread. */
 export function isKnownAsLong(
   { database, engine }: ClientState,
   { facts }: Statement,
@@ -104,7 +101,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
   readonly #client: ClientState;
   readonly #job: WriteJob;
   readonly #ended: (outcome: LongWriteOutcome) => void;
-  /** What the client may do since the write began (LEVEL). */
+  /** The client's permission level when the write began. */
   readonly #level: number;
   /** Pins the version that the write starts from, for as long as a thread reads it. */
   #image: DatabaseImage | undefined = undefined;
@@ -200,7 +197,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     this.#take(result, changed, images, 0);
   }
 
-  /** Takes over the changed pages from a position on, some in each turn of the event loop. Then publishes them. */
+  /** Adopts the changed pages starting at `from`, one batch per event loop turn, and then publishes them. */
   #take(result: WriteResult, changed: ChangedPages, images: Int32Array, from: number): void {
     const { database, engine } = this.#client;
     const { store } = database;
@@ -225,7 +222,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     this.#finish(result, refusal, refusal === undefined ? store.newest : 0);
   }
 
-  /** Tells the client, and then releases the lock, so that the answers have the order of their versions. */
+  /** Responds before releasing the lock, so that responses follow the order of their versions. */
   #finish({ failure, ...result }: WriteResult, refusal: SqliteError | undefined, version: number): void {
     this.#isOver = true;
     let error = refusal;
@@ -246,7 +243,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     this.abort(error);
   }
 
-  /** Returns why the changes cannot become a version: things may have changed since the write began. */
+  /** Returns why the changes cannot be published. Conditions may have changed since the write began. */
   #refusal(size: number, rows: Uint8Array | undefined): SqliteError | undefined {
     const { database, engine, level } = this.#client;
     const { store } = database;
@@ -264,7 +261,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     }
   }
 
-  /** Takes back what the thread needed. It does not use it any more. */
+  /** Releases the memory and the version that the runner no longer uses. */
   #release(): void {
     this.#client.database.store.slabs.takeBack(this.#loan);
     this.#loan = NOTHING;

@@ -1,6 +1,6 @@
 /**
- * A write of a request that takes long, and so starts again on another thread (`long-write.ts`). If it is in a
- * transaction that the same text has begun, the whole transaction does.
+ * Restarts a slow write on a runner (`long-write.ts`). If the same SQL string began its transaction, the whole
+ * transaction restarts.
  */
 
 import type { StatementKind } from '../../lib/sql/statements.ts';
@@ -21,13 +21,13 @@ export class MovedWrite {
   readonly #request: ExecutionRequest;
   readonly #response: Response;
   readonly #position: TextPosition;
-  /** Runs the text from the current statement on, on the client's connection. */
+  /** Resumes the request at the current statement, on the client's connection. */
   readonly #goOn: () => void;
   /** The write, while it runs on another thread. */
   #long: LongWrite | undefined = undefined;
-  /** The open transaction, if this text has begun it. */
+  /** The open transaction, if this request began it. */
   #transaction: TextTransaction | undefined = undefined;
-  /** A transaction of this text has turned out to need the client's own connection. It has the write lock already. */
+  /** The request's transaction turned out to need the dedicated connection. It already holds the write lock. */
   staysHere = false;
 
   constructor(
@@ -44,13 +44,13 @@ export class MovedWrite {
     this.#goOn = goOn;
   }
 
-  /** Whether the current statement moves if it takes long. */
+  /** Whether the current statement may move to a runner if it is slow. */
   mayMove(statement: Statement, kind: StatementKind): boolean {
     if (!this.#client.inTransaction) return mayMove(this.#client, statement, kind);
     return this.#transaction?.mayMove(kind, this.#position.offset) === true;
   }
 
-  /** Whether another thread compiles the next statement too, because its text is so long that all clients would wait. */
+  /** Whether the next statement is so long that a runner must compile it, to avoid blocking other clients. */
   get mayCompileElsewhere(): boolean {
     const { offset } = this.#position;
     if (!this.#client.inTransaction) return mayCompileElsewhere(this.#client, this.#request, offset);
@@ -65,7 +65,7 @@ export class MovedWrite {
     this.#transaction = isBegun ? new TextTransaction(this.#client, sql, offset, usedParameters) : undefined;
   }
 
-  /** Runs the current write on another thread, from its start. It has changed nothing here. Throws SqliteError. */
+  /** Restarts the current write on a runner. It must have changed nothing here. Throws SqliteError. */
   begin(kind: StatementKind): void {
     const client = this.#client;
     const position = this.#position;
@@ -91,7 +91,7 @@ export class MovedWrite {
     long.begin();
   }
 
-  /** Ends the write, if there is one. The caller must end the request or fail it. */
+  /** Cancels the write, if any. The caller must end the request or fail it. */
   cancel(): void {
     this.#long?.cancel();
     this.#long = undefined;
@@ -106,8 +106,8 @@ export class MovedWrite {
     this.#long = undefined;
     response.enter('running');
     const { maxStepMs, maxFastWriteMs } = engine.options;
-    // After most errors SQLite leaves a transaction open, and its client goes on. So let it fail here, if it did not take
-    // long. It keeps the lock.
+    // After most errors, SQLite leaves the transaction open and the client continues. So if the statement was fast
+    // enough, rerun it here and let it fail, keeping the lock.
     if (outcome.isRefused || (outcome.isOpen && computedMs < (maxStepMs || Infinity))) {
       this.staysHere = true;
       database.lock.pass(long, holder);
@@ -121,7 +121,7 @@ export class MovedWrite {
     if (error === undefined) return this.#succeeded(outcome);
     // The transaction was rolled back on the client's connection before it moved. An undo may have closed that since.
     if (outcome.isOpen) client.refuseUntilRollback(error.message);
-    // "Not leader" tells the client to repeat the request, unless a part of it is done.
+    // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
     if (error.code === SQLITE_IOERR_NOT_LEADER) response.failNow(error);
     else response.fail(error);
   }

@@ -1,6 +1,6 @@
 /**
- * The rows of a read that the node's own thread answers only if that is quick. Otherwise the read starts again on a
- * runner, from the first row on: the client has none yet.
+ * Produces the rows of a read that stays on the main thread only if it is fast. A slow read restarts on a runner,
+ * before the client has received any rows.
  */
 
 import type { Writer } from '../../lib/bytes.ts';
@@ -22,7 +22,7 @@ export class MovingRows {
   readonly #statementEnded: Callback;
   /** The result on a runner. Undefined while the statement runs on this thread. */
   #remote: RemoteRead | undefined = undefined;
-  /** The last `fill` has had rows of the runner. */
+  /** The last `fill` wrote rows from the runner. */
   #hadRows = false;
   readonly heapBytes = 0;
 
@@ -33,17 +33,20 @@ export class MovingRows {
     this.#statementEnded = statementEnded;
   }
 
-  /** Whether `fill` has something to write or to throw. If not, a runner computes. */
+  /** Whether `fill` has something to write or to throw. If not, a runner is still working. */
   get isFilled(): boolean {
     return this.#remote?.isFilled !== false;
   }
 
-  /** Whether the next thing that `fill` does is to throw the error of the time limit. */
+  /** Whether the next `fill` will throw the time limit error. */
   get isInterrupted(): boolean {
     return this.#remote?.failure?.code === SQLITE_INTERRUPT;
   }
 
-  /** Writes the next piece, if it is there. Returns whether the result is complete. Throws SqliteError or InstanceBroken. */
+  /**
+   * Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqliteError or
+   * InstanceBroken.
+   */
   fill(writer: Writer): boolean {
     if (this.#remote !== undefined) {
       this.#hadRows = this.#remote.isFilled;
@@ -62,13 +65,13 @@ export class MovingRows {
   }
 
   whenMore(callback: () => void): void {
-    // Send the first rows of a runner in the same turn of the event loop in which they are allowed to leave: in a later
-    // turn this node may no longer lead.
+    // Send a runner's first rows in the event loop turn that clears them for sending. In a later turn, this node may no
+    // longer be the leader.
     if (this.isFilled && this.#hadRows) this.#engine.clock.defer(callback);
     else this.whenFilled(callback);
   }
 
-  /** Returns whether the statement is still open here. */
+  /** Returns whether the statement is still open on this thread. */
   close(): boolean {
     this.#remote?.close();
     return this.#remote === undefined;

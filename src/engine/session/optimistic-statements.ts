@@ -58,7 +58,7 @@ export class OptimisticStatements {
     const { client, response } = this.#running;
     const { concurrent } = client;
     if (concurrent === undefined) {
-      // The server has ended the transaction meanwhile.
+      // The server aborted the transaction in the meantime.
       client.releaseLock();
       return 'next';
     }
@@ -123,7 +123,7 @@ export class OptimisticStatements {
     const { client, request, response, position } = this.#running;
     const { lock, store } = client.database;
     const isOnly = position.offset === 0 && !hasStatement(request.sql, tail) && !needsRows(request);
-    // If nobody has written since the transaction began, its private pages can be published as they are.
+    // If no other client has written since the transaction began, its private pages can be published as they are.
     const isNewest = lock.owner === undefined && client.connection().file.version === store.newest;
     if (!isOnly || isNewest || this.#commitsAlone) return false;
     return new ConcurrentCommit(client, transaction, response, () => {

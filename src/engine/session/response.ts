@@ -1,10 +1,10 @@
 /**
- * Decides when the answer to one request may leave, and hands it over.
+ * Decides when the response to a request may be sent, and delivers it.
  *
- * An answer leaves when the newest version that it could have seen is committed, and this node is known to have led
- * after the execution (design rules, "When a response may leave"). That holds for errors too: a UNIQUE violation can be
- * caused by a row that is never committed. Only the error of the time limit leaves at once, because it reveals nothing
- * about the data.
+ * A response is sent once the newest version that it could have seen is committed, and this node is known to have been
+ * the leader after the execution (design rules, "When a response may leave"). This also applies to errors: a UNIQUE
+ * violation can be caused by a row that is never committed. Only the time limit error is sent at once, because it
+ * reveals nothing about the data.
  */
 
 import type { Writer } from '../../lib/bytes.ts';
@@ -31,13 +31,13 @@ export type RequestState =
   | 'ended';
 
 /**
- * The states that may follow each state. After `running`, all others may follow. Each can be followed by `ended`, which is
- * the last one.
+ * The states that may follow each state. Any state may follow `running`, and any state may be followed by the final
+ * state, `ended`.
  */
 const TRANSITIONS: Readonly<Record<Exclude<RequestState, 'running'>, readonly RequestState[]>> = {
   /**
-   * It starts again later: after a pause, or after a commit, because its text failed to compile, perhaps for a table that
-   * is not committed yet.
+   * The request restarts after a pause, or after a commit if it failed to compile and may refer to an uncommitted
+   * table.
    */
   waitingToRetry: ['running'],
   /** Its statement is part of a write group. */
@@ -64,16 +64,16 @@ export class Response implements StreamResponse {
   #stream: RowProducer | undefined = undefined;
   /** The newest version that the answer could depend on. */
   #version: number;
-  /** The last statement has made that version: its commit also proves that this node led after the execution. */
+  /** The last statement created that version, so its commit also confirms leadership. */
   #isOwnVersion = false;
-  /** A statement of the request has made a version. */
+  /** A statement of the request has created a version. */
   #hasPublished = false;
-  /** A statement before the current one has made a version. */
+  /** A statement before the current one has created a version. */
   #isPartial = false;
   /** The database's `undoCount` when `#version` was set. If it has changed, `#version` may have been undone. */
   #undoCount: number;
   #hasRetried = false;
-  /** The receipt of the current statement, if it has made a version for a client with a tag. */
+  /** The receipt of the current statement, if it has created a version for a client with a tag. */
   #receipt: PendingReceipt | undefined = undefined;
 
   constructor(client: ClientState, answer: Answer) {
@@ -103,7 +103,7 @@ export class Response implements StreamResponse {
     this.#client.holder.requestEnded();
   }
 
-  /** Runs work of the request. If the work throws SqliteError, the client gets that error. */
+  /** Runs `work`, and sends any SqliteError that it throws to the client. */
   guard(work: () => void): void {
     const { engine } = this.#client;
     try {
@@ -123,10 +123,7 @@ export class Response implements StreamResponse {
 
   // --- What the answer depends on -------------------------------------------------------------------------------
 
-  /**
-   * Notes that the answer may depend on the newest version from here on. Throws SqliteError if an undo has taken back a
-   * part of the request.
-   */
+  /** Makes the response depend on the newest version. Throws SqliteError if part of the request was undone. */
   seesNewest(): void {
     const { database, engine } = this.#client;
     if (this.#undoCount !== database.undoCount) {
@@ -148,8 +145,8 @@ export class Response implements StreamResponse {
   }
 
   /**
-   * Notes that the current statement, which ends at `tail`, has made `version`. The client must have its counters.
-   * `isQuery`: the client takes the statement for a read, so its tag belongs to the next write.
+   * Notes that the current statement, which ends at `tail`, has made `version`. The client's counters must be up to
+   * date. With `isQuery`, the client treats the statement as a read, so its tag belongs to the next write.
    */
   published(version: number, tail: number, isQuery = false): void {
     this.#version = version;
@@ -158,7 +155,7 @@ export class Response implements StreamResponse {
     if (!isQuery) this.#issueReceipt(version, tail);
   }
 
-  /** Notes that the statement ran in a group that has ended at `version`. `isOwn`: the group has made that version. */
+  /** Notes that the statement ran in a group that has ended at `version`. `isOwn` is true if the group created it. */
   groupPublished(version: number, isOwn: boolean): void {
     this.#version = Math.max(this.#version, version);
     this.#isOwnVersion = isOwn;
@@ -178,7 +175,7 @@ export class Response implements StreamResponse {
     this.#send(() => this.#answer.prepared(parameterCount, tail));
   }
 
-  /** Answers RESULT. `atOnce`: the answer reveals nothing about the database. */
+  /** Sends RESULT. Pass `atOnce` only if the response reveals nothing about the database. */
   succeed(atOnce: boolean): void {
     const { lastInsertId, changes } = this.#client;
     const deliver = (): void => this.#answer.result(lastInsertId, changes, this.newRowids);
@@ -190,7 +187,7 @@ export class Response implements StreamResponse {
     deliver();
   }
 
-  /** Answers with rows that are complete. `atOnce`: they reveal nothing about the database. */
+  /** Sends buffered rows. Pass `atOnce` only if they reveal nothing about the database. */
   deliverRows(rows: Writer, atOnce: boolean): void {
     this.enter('waitingForCommit');
     this.#receipt?.returned(rows.written());
@@ -209,8 +206,8 @@ export class Response implements StreamResponse {
   }
 
   /**
-   * Answers with rows that are produced while the client reads. `statementEnded` must reset the statement. `move`:
-   * how it goes on if it takes long.
+   * Streams rows as the client reads them. `statementEnded` must reset the statement. `move` restarts a slow read on a
+   * runner.
    */
   stream(cursor: Cursor, statementEnded: Callback, move?: Move): void {
     this.enter('streaming');
@@ -219,7 +216,7 @@ export class Response implements StreamResponse {
     this.#answer.rows(this.#stream);
   }
 
-  /** Whether what this request could have seen or done was undone meanwhile. */
+  /** Whether a version that this request may have read or written has been undone. */
   get #isUndone(): boolean {
     const { database } = this.#client;
     return this.#undoCount !== database.undoCount && this.#version > database.store.committed;
@@ -244,7 +241,7 @@ export class Response implements StreamResponse {
     });
   }
 
-  /** Since when, on the monotonic clock, rows wait for the client; undefined while the client waits for this node. */
+  /** The monotonic time when rows began waiting for the client. Undefined while the client waits for this node. */
   get idleSince(): number | undefined {
     return this.#stream?.idleSince;
   }
@@ -256,23 +253,23 @@ export class Response implements StreamResponse {
 
   fail(error: SqliteError): void {
     this.#receipt?.failed(error);
-    // Do not let the error of the time limit wait for a commit. If leadership were lost meanwhile, the client would get
-    // "not leader" instead, and repeat the statement.
+    // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client would
+    // get "not leader" instead and retry the statement.
     if (error.code === SQLITE_INTERRUPT && !this.#isPartial) this.failNow(error);
     else this.#send(() => this.#answer.failed(error));
   }
 
   failNow(error: SqliteError): void {
     this.end();
-    // Clients repeat a request after "not leader", because it means that nothing was done. But the next leader may
-    // still commit earlier statements of this script.
+    // Clients retry a request after "not leader", because it means that nothing was done. But the next leader may still
+    // commit earlier statements of this script.
     const isDoubtful = this.#isPartial && error.code === SQLITE_IOERR_NOT_LEADER;
     this.#answer.failed(isDoubtful ? leadershipLost() : error);
   }
 
   // --- Waiting --------------------------------------------------------------------------------------------------
 
-  /** Hands the answer over when it may leave. */
+  /** Delivers the response once it may be sent. */
   #send(deliver: () => void): void {
     const { engine } = this.#client;
     if (this.#isUndone) {
@@ -291,12 +288,12 @@ export class Response implements StreamResponse {
     });
   }
 
-  /** Whether a failed compilation may succeed once everything is committed: the text may be about a new table. */
+  /** Whether a failed compilation may succeed once everything is committed: the SQL may refer to a new table. */
   get mayRetry(): boolean {
     return !this.#hasRetried && !this.#client.isLocal && this.#client.database.hasUncommitted;
   }
 
-  /** Starts the request again when everything that is executed now is committed. */
+  /** Restarts the request once everything executed so far is committed. */
   retryWhenCommitted(start: () => void): void {
     const { database } = this.#client;
     this.#hasRetried = true;
@@ -309,7 +306,7 @@ export class Response implements StreamResponse {
     });
   }
 
-  /** Starts the request again from the current statement when the pause is over (`pause.ts`). */
+  /** Restarts the request from the current statement when the pause is over (`pause.ts`). */
   retryAfterPause(start: () => void): void {
     this.enter('waitingToRetry');
     this.#client.engine.pause.whenOver(() => {
@@ -319,7 +316,7 @@ export class Response implements StreamResponse {
     });
   }
 
-  /** Goes on when the engine can run requests, unless this one has ended by then. */
+  /** Continues when the engine can run requests, unless this one has ended by then. */
   whenReady(proceed: () => void): void {
     this.#client.engine.whenReady(() => {
       if (this.#state !== 'ended') proceed();

@@ -1,6 +1,6 @@
 /**
- * The rows of a running statement, produced piece by piece while the client reads them: on the node's own thread
- * (`own-rows.ts`), or on a runner if that takes long (`moving-rows.ts`).
+ * Produces a statement's rows chunk by chunk as the client reads them, either on the main thread (`dedicated-rows.ts`)
+ * or, for a slow read, on a runner (`moving-rows.ts`).
  */
 
 import type { Writer } from '../../lib/bytes.ts';
@@ -19,23 +19,23 @@ export class RowProducer implements RowSource, OldReader {
   readonly #response: StreamResponse;
   readonly #cursor: Cursor;
   readonly #rows: DedicatedRows | MovingRows;
-  /** Resets the statement; not called if its connection is gone. */
+  /** Resets the statement; not called if its connection is closed. */
   readonly #statementEnded: Callback;
   /**
-   * When the first and the newest piece were produced, on the monotonic clock; 0 if the first piece was the whole
+   * When the first and the latest chunk were produced, on the monotonic clock; 0 if the first chunk was the whole
    * result.
    */
   #firstFillMs = 0;
   #lastFillMs = 0;
-  /** The first piece waits for a commit, so the client cannot read on. */
+  /** The first chunk waits for a commit, so the client cannot read yet. */
   isHeldBack = false;
   #isFinished = false;
-  /** False if the result is only the error of the time limit. */
+  /** False if the result consists only of the time limit error. */
   #revealsData = true;
   /** Why the server has ended the result. */
   #terminated: SqliteError | undefined = undefined;
 
-  /** `move`: undefined if the statement cannot run on a runner. */
+  /** `move` is undefined if the statement cannot run on a runner. */
   constructor(
     engine: StreamEngine,
     cursor: Cursor,
@@ -80,8 +80,8 @@ export class RowProducer implements RowSource, OldReader {
 
   whenSendable(callback: Callback): void {
     this.#rows.whenFilled(() => {
-      // Do not let the error of the time limit wait for a commit. If leadership were lost meanwhile, the client would get
-      // "not leader" instead, and repeat the statement.
+      // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client
+      // would get "not leader" instead and retry the statement.
       if (this.#revealsData && !this.#rows.isInterrupted) this.#response.whenSendable(callback);
       else callback(undefined);
     });
@@ -92,7 +92,7 @@ export class RowProducer implements RowSource, OldReader {
     this.#response.end();
   }
 
-  /** Since when only the client keeps the result open; undefined while the client waits for this node. */
+  /** When the result began waiting for the client. Undefined while the client waits for this node. */
   get idleSince(): number | undefined {
     const isWaiting = this.isHeldBack || this.#firstFillMs === 0 || this.waitsForRunner;
     return isWaiting ? undefined : this.#lastFillMs;
@@ -106,7 +106,7 @@ export class RowProducer implements RowSource, OldReader {
     return this.#rows.heapBytes;
   }
 
-  /** Notes that the first piece, held back until now, is being sent. */
+  /** Notes that the first chunk, held back until now, is being sent. */
   letGo(): void {
     this.isHeldBack = false;
     if (this.#firstFillMs > 0) this.#lastFillMs = this.#engine.clock.monotonicMs();
@@ -120,7 +120,7 @@ export class RowProducer implements RowSource, OldReader {
     this.terminate(new SqliteError(SQLITE_ERROR, cause));
   }
 
-  /** Aborts the result. The client gets the error instead of its next piece. */
+  /** Aborts the result. The client gets the error instead of its next chunk. */
   terminate(error: SqliteError): void {
     this.#terminated = error;
     this.#finish(error);

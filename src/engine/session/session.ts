@@ -1,6 +1,6 @@
 /**
- * One client's use of one database: its prepared statements, and its requests, one at a time. What a request leaves
- * behind is in `client-state.ts`; how it runs is in `execution.ts`.
+ * A client's session on one database. It keeps the prepared statements and runs one request at a time.
+ * `client-state.ts` has the state between requests, and `execution.ts` runs them.
  */
 
 import { assert } from '../../lib/assert.ts';
@@ -16,15 +16,15 @@ import type { Answer, ExecutionRequest } from '../request.ts';
 import { LEVEL, lacksRight } from '../rights.ts';
 import { sqlText, type SqlText } from '../text/sql-text.ts';
 
-/** What a client has asked for in the handshake. */
+/** The options that a client negotiated in the handshake. */
 export interface Dialect {
   /** Rows hold values as they are stored, with the declared types of their columns. */
   readonly storedValues: boolean;
-  /** A name in double quotes that is no column is an error, not a string. */
+  /** A double-quoted name that matches no column is an error, not a string. */
   readonly strictNames: boolean;
-  /** The client reads this node's own copy, which may be old, and does nothing else. */
+  /** The client only reads this node's local replica, which may be stale. */
   readonly isLocal?: boolean;
-  /** The client may only read, whatever its rights are. */
+  /** The client may only read, regardless of its permissions. */
   readonly isReader?: boolean;
 }
 
@@ -37,12 +37,13 @@ export class Session implements DatabaseUser, ConnectionHolder {
   readonly #database: ReplicatedDatabase;
   readonly #strictNames: boolean;
   readonly #isReader: boolean;
-  /** The name under which the client has its rights. */
+  /** The identity that the client's permissions are granted to. */
   readonly #user: string;
   /** The client's address, if it is known. */
   readonly peer: string | undefined;
   /**
-   * Texts by statement id; a new one gets the lowest free id (wire spec section 5.1). They are compiled when they run.
+   * SQL strings by statement id. A new statement gets the lowest free id (wire spec section 5.1). They are compiled
+   * when they run.
    */
   readonly #prepared: (SqlText | undefined)[] = [];
   #preparedCount = 0;
@@ -104,7 +105,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
 
   // --- Prepared statements --------------------------------------------------------------------------------------
 
-  /** Returns an SQL text with this client's rule for names in double quotes. */
+  /** Wraps an SQL string with this client's rule for double-quoted names. */
   text(sql: Uint8Array): SqlText {
     return sqlText(sql, this.#strictNames);
   }
@@ -124,7 +125,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     this.#engine.preparedBytes += bytes;
   }
 
-  /** Bytes of the texts of this client's prepared statements. */
+  /** The total size of this client's prepared SQL, in bytes. */
   get preparedBytes(): number {
     return this.#preparedBytes;
   }
@@ -149,7 +150,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
 
   // --- Requests -------------------------------------------------------------------------------------------------
 
-  /** Runs a request. The one before must have ended. */
+  /** Runs a request. The previous one must have ended. */
   execute(request: ExecutionRequest, answer: Answer): void {
     assert(this.#execution === undefined, 'a client has one request at a time');
     if (this.client.level < LEVEL.read) return answer.failed(lacksRight(this.#database.key, 'read'));
@@ -163,7 +164,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     this.#execution.start();
   }
 
-  /** Takes pages that the client has changed in its open transaction. Throws SqliteError. */
+  /** Adds shipped pages to the open transaction. Throws SqliteError. */
   shipPages(request: Parameters<typeof shipPages>[1], commitIndex: number): void {
     assert(this.#execution === undefined, 'a client has one request at a time');
     this.#idleSinceMs = this.#engine.clock.monotonicMs();
@@ -216,14 +217,14 @@ export class Session implements DatabaseUser, ConnectionHolder {
     this.#execution?.withdraw();
   }
 
-  /** Must be called if the client cannot receive anything any more. Ends its result, and those of later requests. */
+  /** Must be called when the client disconnects. Cancels the current result and any later ones. */
   disconnected(): void {
     this.client.isGone = true;
     this.withdraw();
     this.endResult();
   }
 
-  /** Ends the result that is being read, if there is one, with an error. */
+  /** Cancels the result that is being streamed, if any. */
   endResult(): void {
     this.#execution?.response.endStream(resultUnwanted());
   }
@@ -231,8 +232,8 @@ export class Session implements DatabaseUser, ConnectionHolder {
   // --- What the server ends -------------------------------------------------------------------------------------
 
   /**
-   * Since when, on the monotonic clock, this node waits for the client to send a request or to read rows. Undefined
-   * while the client waits for this node. The time is right only if the client holds the write lock.
+   * The monotonic time when this node began waiting for the client to send a request or read rows. Undefined while the
+   * client waits for this node. Accurate only if the client holds the write lock.
    */
   get idleSince(): number | undefined {
     return this.#execution === undefined ? this.#idleSinceMs : this.#execution.response.idleSince;
@@ -262,12 +263,12 @@ export class Session implements DatabaseUser, ConnectionHolder {
     return this.#observed;
   }
 
-  /** When the client's transaction or, without one, its running request began, on the monotonic clock. */
+  /** The monotonic start time of the client's transaction or, if there is none, of its running request. */
   get workSinceMs(): number | undefined {
     return this.client.transactionSinceMs ?? this.#observed?.startMs;
   }
 
-  /** Whether the client, or a thread that writes for it, has the write lock. */
+  /** Whether the client, or a runner that writes for it, holds the write lock. */
   get keepsLock(): boolean {
     return this.client.ownsWriteLock || this.#execution?.isInLongWrite === true;
   }
@@ -276,13 +277,16 @@ export class Session implements DatabaseUser, ConnectionHolder {
     return this.#execution?.waitsForLock === true;
   }
 
-  /** Ends the client's transaction, or the request that it waits for. */
+  /** Aborts the client's transaction or its pending request. */
   endWork(cause: string): void {
     if (this.client.inTransaction && this.idleSince !== undefined) this.#abort(cause);
     else this.#execution?.endWork(new SqliteError(SQLITE_INTERRUPT, cause));
   }
 
-  /** From now on refuses what the client may not do any more. What it is doing ends in the next turn of the event loop. */
+  /**
+   * Applies the client's new permissions at once. Work that is no longer allowed is aborted in the next event loop
+   * turn.
+   */
   rightsChanged(): void {
     const { client } = this;
     const former = client.level;
@@ -324,7 +328,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
       client.dropConnection(cause);
       return;
     }
-    // The connection has temporary tables or settings of the client, so it must stay open.
+    // The connection holds the client's temporary tables or settings, so it must stay open.
     this.#execution?.response.endStream(new SqliteError(SQLITE_ABORT_ROLLBACK, cause));
     if (!client.rollBack(cause)) this.forget(new SqliteError(SQLITE_ERROR, cause));
   }

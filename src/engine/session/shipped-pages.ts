@@ -1,7 +1,7 @@
 /**
- * A client can run a transaction itself, on its own copy of the database (wire spec section 3.25). It holds the write lock
- * here meanwhile. Before COMMIT it sends the pages that it has changed, and their base: the last log entry that its copy had
- * applied. They become what its connection here has written, and take effect with the COMMIT.
+ * A client can run a transaction on its local replica while it holds the write lock here (wire spec section 3.25).
+ * Before COMMIT, it ships the changed pages and their base, which is the last log entry that its replica had applied.
+ * The pages become the write set of its connection here and take effect with the COMMIT.
  */
 
 import { Reader } from '../../lib/bytes.ts';
@@ -44,13 +44,13 @@ export function shipPages(
     first === undefined ? undefined : schemaCookie(store.slabs.bytesOf(first), store.slabs.offsetOf(first));
   client.hasNewSchema ||= cookie !== undefined && cookie !== store.schemaCookieAt(store.newest);
   if (!store.mayHave(request.size)) throw new SqliteError(SQLITE_FULL, databasesFull(store));
-  // Without a size, there are only counters.
+  // A request without a size carries only counters.
   if (request.size > 0) file.set.truncate(request.size);
   const { lastInsertId, changes, totalChanges } = request;
   client.takeCounters({ lastInsertId, changes, totalChanges: client.totalChanges + totalChanges });
 }
 
-/** Pages fit only the version that they were built on. On any other they would corrupt the database. Throws SqliteError. */
+/** Pages are valid only on the version that they were built on, and would corrupt any other. Throws SqliteError. */
 function checkBase({ database }: ClientState, base: number | undefined, commitIndex: number): void {
   if (base !== undefined && base >= database.changedIndex && base <= commitIndex && !database.hasUncommitted) return;
   const reason = base === undefined ? 'may not have been' : 'was not';

@@ -68,7 +68,7 @@ function onlyReads({ client, request }: RunningRequest, statement: Statement, ki
   return kind !== 'pragma' || ((facts & FACT_CHECK) !== 0 && moveOf(statement, request, client) !== undefined);
 }
 
-/** Answers with rows that are produced while the client reads them. Throws SqliteError. */
+/** Streams the rows to the client as it reads them. Throws SqliteError. */
 function stream(
   { client, request, response, position }: RunningRequest,
   compiled: CompiledSql,

@@ -1,4 +1,4 @@
-/** How far a request has come in its text, and in the parameters that the statements of a script share. */
+/** A request's position in its SQL string, and in the parameters that a script's statements share. */
 
 import type { ParameterCursor } from '../../protocol/client/index.ts';
 import type { ExecutionRequest } from '../request.ts';
@@ -9,7 +9,7 @@ export class TextPosition {
   readonly #request: ExecutionRequest;
   /** Where the current statement begins. */
   offset = 0;
-  /** How many parameters the statements before it have taken. */
+  /** The number of parameters that earlier statements consumed. */
   usedParameters = 0;
   #parameters: ParameterCursor | undefined = undefined;
 
@@ -22,7 +22,7 @@ export class TextPosition {
     return (this.#parameters ??= parametersAfter(this.#request.parameters, this.usedParameters));
   }
 
-  /** Goes to a statement whose predecessors have taken so many parameters. */
+  /** Jumps to the statement at `offset`, skipping the first `usedParameters` parameters. */
   goTo(offset: number, usedParameters: number): void {
     this.offset = offset;
     this.usedParameters = usedParameters;

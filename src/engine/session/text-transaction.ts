@@ -1,6 +1,6 @@
 /**
- * A transaction that is a part of one text, from its BEGIN to its COMMIT. Nobody has seen anything of it before the
- * COMMIT. So if one of its statements takes long, it can start again on another thread, as a whole.
+ * A transaction whose BEGIN and COMMIT are in the same SQL string. The client sees none of it before the COMMIT, so the
+ * whole transaction can restart on a runner if one statement is slow.
  */
 
 import type { StatementKind } from '../../lib/sql/statements.ts';
@@ -14,13 +14,13 @@ export class TextTransaction {
   readonly #sql: Uint8Array;
   /** Position of its BEGIN in the text. */
   readonly offset: number;
-  /** How many parameters the statements before it have taken. */
+  /** The number of parameters that earlier statements consumed. */
   readonly usedParameters: number;
-  /** The client's counters before it. */
+  /** The client's counters at BEGIN. */
   readonly #counters: ClientCounters;
-  /** The settings of the client's connection before it. */
+  /** The settings of the client's connection at BEGIN. */
   readonly #flags: number;
-  /** Position of the next word that can end it. */
+  /** The offset of the next keyword that could end the transaction. */
   #end: number;
 
   constructor(client: ClientState, sql: Uint8Array, offset: number, usedParameters: number) {
@@ -33,7 +33,7 @@ export class TextTransaction {
     this.#end = offset;
   }
 
-  /** Whether the transaction moves if the statement at `offset` takes long. */
+  /** Whether the transaction may move to a runner if the statement at `offset` is slow. */
   mayMove(kind: StatementKind, offset: number): boolean {
     const { isBound, ownsWriteLock, engine } = this.#client;
     if (isBound || !ownsWriteLock || engine.writeRunners?.isAvailable !== true) return false;

@@ -1,16 +1,16 @@
-/** Compiles statements of clients. Each client decides whether a name in double quotes may be a string. */
+/** Compiles client statements. Each client decides whether a name in double quotes may be a string. */
 
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import { tokenAt, tokensOf } from '../../lib/sql/tokens.ts';
 import { SqliteError, type Connection, type Statement } from '../../sqlite/index.ts';
 import { bytesKey, concurrentBegin, keyBytes, type SqlText } from './sql-text.ts';
 
-/** A statement compiled on the client's own connection. */
+/** A statement compiled on the client's dedicated connection. */
 export interface CompiledSql {
   readonly statement: Statement;
   /** Offset in the text after the statement. */
   readonly tail: number;
-  /** Schema cookie that it was compiled at. */
+  /** The schema cookie at compile time. */
   readonly cookie: number;
 }
 
@@ -18,8 +18,8 @@ export interface CompiledSql {
 const COULD_BE_STRING = 'should this be a string literal in single-quotes?';
 
 /**
- * What sqlite3 writes for the tables that SQLite makes by itself, with which it keeps the counters of AUTOINCREMENT and
- * the statistics of ANALYZE.
+ * The definitions that sqlite3 dumps for SQLite's internal tables, which hold AUTOINCREMENT counters and ANALYZE
+ * statistics.
  */
 const OWN_TABLES: ReadonlySet<string> = new Set([
   'sqlite_sequence ( name , seq )',
@@ -30,7 +30,7 @@ const OWN_TABLES: ReadonlySet<string> = new Set([
 /** How SQLite's message begins if a statement creates one of them. */
 const IS_RESERVED = 'object name reserved for internal use: sqlite_';
 
-/** How SQLite's message begins for a kind of transaction that only this program knows. */
+/** How SQLite's message begins for BEGIN CONCURRENT, which SQLite itself does not support. */
 const IS_CONCURRENT = /^near "concurrent"/i;
 const BEGIN = encodeUtf8('BEGIN');
 
@@ -69,8 +69,8 @@ export function compile(
 }
 
 /**
- * Dumps and schemas of sqlite3 create the tables that SQLite makes by itself. Compiles such a statement so that it makes
- * the table if it is not there yet. Returns undefined for any other statement.
+ * Dumps from sqlite3 create SQLite's internal tables. Compiles such a statement as CREATE TABLE IF NOT EXISTS. Returns
+ * undefined for any other statement.
  */
 function compileOwnTable(
   connection: Connection,

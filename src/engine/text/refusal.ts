@@ -1,4 +1,4 @@
-/** Reasons to refuse a statement that SQLite would run. Each function returns undefined if there is none. */
+/** Reasons to reject a statement that SQLite would run. Each function returns undefined if there is none. */
 
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_MISUSE, SQLITE_TOOBIG } from '../../lib/sqlite-codes.ts';
@@ -9,7 +9,7 @@ import type { ClientState } from '../session/client-state.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { LEVEL, lacksRight } from '../rights.ts';
 
-/** For a write that has the lock. `length`: that of its text. */
+/** Checks a write that holds the lock. `length` is the size of its SQL. */
 export function writeRefusal(
   client: ClientState,
   statement: Statement,
@@ -18,11 +18,11 @@ export function writeRefusal(
 ): SqliteError | undefined {
   const { database, engine, deleteOnCommit, hasPages } = client;
   const { connection, facts } = statement;
-  // The disk may have failed, or the client may have lost its right, while the statement waited for the lock.
+  // The disk may have failed, or the client may have lost its permission, while the statement waited for the lock.
   const refusal = engine.writeRefusal() ?? rightRefusal(client, statement, kind);
   if (refusal !== undefined) return refusal;
   if (deleteOnCommit) return onlyStatement();
-  // SQLite has not read the pages, and would overwrite them with what it knows.
+  // SQLite has not read the shipped pages and would overwrite them from its cache.
   if (hasPages) return new SqliteError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after shipped pages');
   const { maxVacuumBytes, maxSchemaBytes } = engine.options;
   if ((facts & FACT_DEFINES) !== 0) return database.schemaSize.refusal(connection, length, maxSchemaBytes);
@@ -43,8 +43,8 @@ function vacuumRefusal({ store }: ReplicatedDatabase, maxBytes: number): SqliteE
 const TRANSACTION_CONTROL: readonly StatementKind[] = ['begin', 'savepoint', 'commit', 'release'];
 
 /**
- * For a statement that needs the write lock. The right to write is enough to change rows. Everything else is for owners:
- * changes of the schema, pragmas, VACUUM.
+ * Checks a statement that needs the write lock. Changing rows requires the write permission. Schema changes, pragmas
+ * and VACUUM require the owner permission.
  */
 export function rightRefusal(
   { database, level }: { readonly database: { readonly key: string }; readonly level: number },
@@ -57,7 +57,7 @@ export function rightRefusal(
   return changesOnlyRows || TRANSACTION_CONTROL.includes(kind) ? undefined : lacksRight(database.key, 'owner');
 }
 
-/** For the COMMIT of a transaction that has written. */
+/** Checks the COMMIT of a transaction that has written. */
 export function commitRefusal({
   database,
   engine,
@@ -70,7 +70,7 @@ export function commitRefusal({
   return engine.writeRefusal() ?? (deleteOnCommit && !database.store.mayShrink ? cannotShrink() : undefined);
 }
 
-/** For `PRAGMA delete_database` (wire spec section 5.12). `isWriting`: its transaction has the lock. */
+/** Checks `PRAGMA delete_database` (wire spec section 5.12). `isWriting` is true if its transaction holds the lock. */
 export function deletionRefusal(
   { database, transactionWrites, level }: ClientState,
   isWriting: boolean,

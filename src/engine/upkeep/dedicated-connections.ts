@@ -1,10 +1,10 @@
-/** The clients' own connections to SQLite, for statements that cannot run on shared ones. Limits their number. */
+/** Tracks and limits the clients' dedicated SQLite connections, for statements that cannot run on shared ones. */
 
 import type { PageStore } from '../../pages/index.ts';
 import { Connection } from '../../sqlite/index.ts';
 import type { ConnectionHolder, Connections, SessionEngine } from '../interfaces.ts';
 
-/** A new connection above this number closes the oldest one that has no state, if there is one. */
+/** Above this number, opening a connection closes the oldest stateless one, if any. */
 const MAX_IDLE_CONNECTIONS = 256;
 
 export class DedicatedConnections implements Connections {

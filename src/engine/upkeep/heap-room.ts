@@ -7,9 +7,11 @@
 import type { Logger } from '../../host/types.ts';
 import type { HeapEngine, OldReader } from '../interfaces.ts';
 
-/** Above this part of the limit, memory is taken back. The rest is for statements that run. */
+/** Memory is reclaimed above this fraction of the limit. The rest is reserved for running statements. */
 const FULL = 3 / 4;
-/** After an attempt that did not free enough, the next one waits until the heap has grown by this part of the limit. */
+/**
+ * After an attempt that did not free enough, the next one waits until the heap has grown by this fraction of the limit.
+ */
 const STEP = 1 / 64;
 
 export class HeapRoom {
@@ -27,7 +29,7 @@ export class HeapRoom {
     this.#fullBytes = this.#limit * FULL;
   }
 
-  /** To be called before a request. Costs nothing while the heap is small. */
+  /** Must be called before a request. Costs nothing while the heap is small. */
   keep(): void {
     const { sqlite } = this.#engine;
     if (sqlite.heap.size < this.#fullBytes || sqlite.broken !== undefined) return;
@@ -57,7 +59,7 @@ export class HeapRoom {
     this.#leftBytes = sqlite.usedBytes;
   }
 
-  /** Returns everything that can be ended, in the order of the memory that it holds, the largest first. */
+  /** Returns all readers that can be canceled, sorted by memory use, largest first. */
   #largest(): OldReader[] {
     const { streams, connections } = this.#engine;
     const sizes = [...streams, ...connections.holders].map(reader => ({ reader, bytes: reader.heapBytes }));

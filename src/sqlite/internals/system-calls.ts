@@ -54,7 +54,7 @@ function grow(memory: Memory, size: number): number {
       (memory as GrowingMemory).grow(Math.ceil((wanted - have) / PAGE));
       return 1;
     } catch {
-      // SQLite reports that it has no memory.
+      // If no attempt succeeds, SQLite reports that it is out of memory.
     }
   }
   return 0;

@@ -9,7 +9,7 @@ export type SqlValue = null | bigint | number | string | Uint8Array;
 
 export interface Parameters {
   readonly positional: readonly SqlValue[];
-  /** The names may begin with the mark of the parameter (`:`, `@` or `$`) or lack it. */
+  /** The parameter prefix (`:`, `@` or `$`) is optional in these names. */
   readonly named: ReadonlyMap<string, SqlValue>;
 }
 

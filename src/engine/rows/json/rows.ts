@@ -32,12 +32,12 @@ export interface ValueStyle {
 
 export const frame = (before: string, after: string): Frame => [encodeUtf8(before), encodeUtf8(after)];
 
-/** A list with one item for each column: all that is known of it, or one field. */
+/** A list with one item per column: either its full description or a single field. */
 export interface ColumnList {
   readonly columns: 'all' | keyof Column;
 }
 
-/** The JSON around the rows of a result. Only data, because runners get it in a message. */
+/** The JSON around the rows of a result. It must be plain data, because it is sent to runners. */
 export interface RowStyle {
   readonly values: ValueStyle;
   /** What comes before the first row, in order. */
