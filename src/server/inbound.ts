@@ -60,14 +60,14 @@ const READ_AHEAD_BYTES = SMALL_REQUEST_BYTES;
 /** The first byte of a TLS connection. */
 const TLS_HANDSHAKE = 0x16n;
 const SPEAKS_TLS =
-  'the client uses TLS, but this node has no secret or certificate: connect without TLS, or configure it on the node';
+  'the client uses TLS, but this node has no secret or certificate: connect without TLS, or configure TLS on the node';
 
 /** The first four characters of HTTP requests. */
 const HTTP_METHODS: readonly string[] = ['GET ', 'HEAD', 'POST', 'PUT ', 'PATC', 'DELE', 'OPTI'];
 const SPEAKS_HTTP = 'the client sent HTTP to the dqlite protocol port: use the --http address';
 const HTTP_ANSWER = encodeUtf8(
   'HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n' +
-    "This port has dqlite's protocol. The node answers HTTP at the address of --http, if it was started with that option.\n",
+    'This port serves the dqlite protocol. For HTTP, start the node with --http and use that address.\n',
 );
 
 /** A connection is dropped if its protocol version, or a rejected client's first request, takes longer than this. */

@@ -11,10 +11,10 @@ export function prepareRefusal(
 ): string | undefined {
   const { maxStatements, maxPreparedBytes } = options;
   if (session.preparedCount >= maxStatements) {
-    return `this connection has ${maxStatements} prepared statements (maxStatements): finalize some`;
+    return `this connection has ${maxStatements} prepared statements (maxStatements): finalize unused statements`;
   }
   if (preparedBytes + length <= maxPreparedBytes) return undefined;
   // One client must not keep others from preparing theirs.
   if (session.preparedBytes + length <= maxPreparedBytes / ALWAYS_FREE) return undefined;
-  return `the prepared statements of all clients would exceed ${maxPreparedBytes} bytes of SQL (maxPreparedBytes): finalize some`;
+  return `the prepared statements of all clients would exceed ${maxPreparedBytes} bytes of SQL (maxPreparedBytes): finalize unused statements`;
 }

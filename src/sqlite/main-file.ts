@@ -141,7 +141,7 @@ export class MainFile {
         image === undefined ? store.sizeAt(pin.version) : sizeField(slabs.bytesOf(image), slabs.offsetOf(image));
       if (stated !== set.size) {
         this.unusable = true;
-        return `the database header states ${stated} pages, but the transaction leaves ${set.size}`;
+        return `the database header specifies ${stated} pages, but the transaction produced ${set.size}`;
       }
       this.pin = store.publish(set, pin);
       this.published = store.newest;

@@ -419,7 +419,7 @@ describe('truncate and size', () => {
         trusted(connection, `UPDATE sqlite_dbpage SET data = x'${page.toString('hex')}' WHERE pgno = 1`),
       );
       assert.equal(error.code, SQLITE_IOERR);
-      assert.equal(error.message, `the database header states ${stated} pages, but the transaction leaves 2`);
+      assert.equal(error.message, `the database header specifies ${stated} pages, but the transaction produced 2`);
       assert.ok(connection.file.unusable);
       assert.deepEqual(pagesOf(store, store.newest), before);
       connection.file.unusable = false;

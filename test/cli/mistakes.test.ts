@@ -64,10 +64,7 @@ test('the address of --http and that of --address are taken for each other', asy
 
   const response = await fetch(`http://${node.address}/app/query`, { method: 'POST', body: '{"sql":"SELECT 1"}' });
   assert.equal(response.status, 400);
-  assert.match(
-    await response.text(),
-    /^This port has dqlite's protocol\. The node answers HTTP at the address of --http/,
-  );
+  assert.match(await response.text(), /^This port serves the dqlite protocol\. For HTTP, start the node with --http/);
   await node.stop();
   assert.match(node.child.stderr, /msg="a connection was refused" .*the client sent HTTP to the dqlite protocol port/);
 });

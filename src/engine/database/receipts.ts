@@ -17,7 +17,7 @@ const MAX_BYTES = 16 * 2 ** 20;
 /** About what a kept receipt takes in memory without its response. */
 const OVERHEAD_BYTES = 400;
 const ROWS_LOST =
-  'the statement was committed, but its response was lost, and rows of more than 1 MiB cannot be recovered. Do not run it again';
+  'the statement was committed, but its response was lost, and a result larger than 1 MiB cannot be recovered. Do not run it again';
 
 /** Identifies a request. */
 export type Tag = Pick<Receipt, 'writer' | 'sequence'>;

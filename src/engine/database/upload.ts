@@ -135,7 +135,7 @@ export class Upload implements LockOwner {
   abort(): void {}
 
   describe(): string {
-    return 'a file has been written into it';
+    return 'a file upload has been running';
   }
 
   // --- Refusals -------------------------------------------------------------------------------------------------

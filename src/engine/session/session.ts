@@ -195,7 +195,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     if (file.unusable) {
       this.connectionLost(new SqliteError(SQLITE_ERROR, 'its connection became unusable'));
     } else if (!client.inTransaction && (file.lock !== LOCK_NONE || file.set !== undefined)) {
-      this.#engine.defect('a connection was left with a lock after its request', undefined);
+      this.#engine.defect('a connection still held a lock after its request ended', undefined);
       this.connectionLost(new SqliteError(SQLITE_ERROR, 'internal error'));
     }
   }
