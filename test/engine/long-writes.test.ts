@@ -261,10 +261,11 @@ test('long writes at the same time count the memory of each other', async () => 
   const clients = ['x', 'y'].map(name => world.connect(name));
   for (const client of clients) await run(world, client, 'CREATE TABLE t (a)');
   for (const client of clients) client.exec('INSERT INTO t VALUES (zeroblob(80000000))');
-  const [first, second] = [await answerOf(world, clients[0]!), await answerOf(world, clients[1]!)];
-  assert.equal(first.kind, 'result');
+  // Either thread may get the memory first.
+  const answers = [await answerOf(world, clients[0]!), await answerOf(world, clients[1]!)];
+  assert.deepEqual(answers.map(({ kind }) => kind).sort(), ['failure', 'result']);
   assert.match(
-    second.kind === 'failure' ? second.message : '',
+    answers.find(answer => answer.kind === 'failure')!.message,
     /this node already holds 119996416 bytes of pages in memory/,
   );
   const { slabs } = world.engine;
