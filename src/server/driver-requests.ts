@@ -1,6 +1,6 @@
 /**
- * Answers the requests with which a driver keeps up one SQLite connection across changes of the leader: SESSION, TAG and OUTCOME
- * (wire spec sections 3.27 to 3.29).
+ * Answers the requests that let a driver preserve one logical SQLite connection across leader changes: SESSION, TAG and
+ * OUTCOME (wire spec sections 3.27 to 3.29).
  */
 
 import { noDatabase, Session } from '../engine/index.ts';
@@ -9,7 +9,7 @@ import type { GatewayNode, Respond } from './gateway-node.ts';
 
 type DriverRequest = Extract<Request, { kind: 'session' | 'tag' | 'outcome' }>;
 
-/** The node must lead. Calls `respond` once, perhaps later. */
+/** The node must be the leader. Calls `respond` once, possibly later. */
 export function answerDriverRequest(
   request: DriverRequest,
   session: Session,
@@ -28,7 +28,7 @@ export function answerDriverRequest(
   return respond({ kind: 'tagged', index: node.commitIndex(), lastInsertId, changes });
 }
 
-/** "Not committed" must stay true, so first nothing of the request may be left that could still commit. */
+/** "Not committed" must be final, so first make sure that no part of the request can still commit. */
 function answerOutcome(
   request: Extract<Request, { kind: 'outcome' }>,
   session: Session,
@@ -44,7 +44,7 @@ function answerOutcome(
   }
   engine.guard(() => database.closeGroup());
   database.whenSendable(database.store.newest, false, error => {
-    // An entry that the disk has rejected may still be there after a restart.
+    // An entry whose disk write failed may still exist after a restart.
     const refusal = error ?? engine.writeRefusal();
     if (refusal !== undefined) return respond(refusal);
     const found = engine.receipts.find(database.key, request, request.since);

@@ -195,7 +195,7 @@ export class Gateway implements Responder {
       isSendable = true;
       if (held !== undefined) return this.isGone || this.#outlet.release(held, error);
       this.#outlet.countUnread(0);
-      if (this.#source !== source) return; // interrupted, or the client has gone
+      if (this.#source !== source) return; // interrupted, or the client disconnected
       this.#setAside = undefined;
       if (error !== undefined) {
         writer.clear();

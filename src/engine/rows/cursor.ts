@@ -1,6 +1,6 @@
 /**
- * Steps a statement and writes its rows as messages (wire spec section 4.4), a chunk at a time. So a client that reads
- * slowly costs the memory of one chunk.
+ * Steps a statement and writes its rows as messages (wire spec section 4.4), a chunk at a time. A slow client therefore
+ * holds only one chunk in memory.
  */
 
 import { Writer } from '../../lib/bytes.ts';
@@ -40,7 +40,7 @@ export class Cursor {
   /** Rows of the result that were written, or skipped. */
   rows = 0;
 
-  /** `isStored`: the client wants values as they are stored. */
+  /** `isStored` requests values as SQLite stores them. */
   constructor(statement: Statement, encoder: RowWriter, maxStepMs: number, isStored: boolean) {
     this.statement = statement;
     this.#encoder = encoder;
@@ -93,7 +93,7 @@ export class Cursor {
     return isComplete;
   }
 
-  /** Begins again with the first row. */
+  /** Restarts at the first row. */
   restart(): void {
     this.statement.reset();
     this.#started = false;

@@ -11,7 +11,7 @@ export interface ReadJob {
   readonly strictNames: boolean;
   /** The bytes of a `ParameterTuple`, and their schema. */
   readonly parameters: { readonly bytes: Uint8Array; readonly schema: number } | undefined;
-  /** For a client of HTTP; undefined for dqlite's protocol. */
+  /** Set for HTTP clients, and undefined for dqlite's protocol. */
   readonly form: JsonForm | undefined;
   /** The client wants values as they are stored. */
   readonly storedValues: boolean;
@@ -23,19 +23,17 @@ export interface ReadStart extends ReadJob {
   readonly version: VersionImages;
   /** The slabs of the images, by their numbers. */
   readonly memories: readonly (SharedArrayBuffer | undefined)[];
-  /** Rows that the client has already. */
+  /** The number of rows that the client already has. */
   readonly skippedRows: number;
 }
 
-/**
- * Positions in the memory that a runner shares with its node. It carries what cannot wait until a statement has ended.
- */
+/** Slots in the memory that a runner shares with its node, for signals that cannot wait until a statement ends. */
 export const CONTROL = {
   /** From the node: the number of the job that must stop now. */
   stopped: 0,
   /** From the runner: the number of its current job. */
   present: 1,
-  /** From the runner: how often it has looked at the clock. */
+  /** From the runner: how often it has read its clock. */
   looks: 2,
   size: 3,
 } as const;
@@ -47,12 +45,12 @@ export type ToReadRunner =
       readonly maxRowBytes: number;
       readonly control: Int32Array;
     }
-  /** Asks for the next chunk of a result. The first time with `start`. */
+  /** Requests the next chunk of a result. The first request includes `start`. */
   | { readonly kind: 'run'; readonly job: number; readonly maxMs: number; readonly start?: ReadStart | undefined }
   /** The client wants no more rows. */
   | { readonly kind: 'drop'; readonly job: number };
 
-/** An error of SQLite. */
+/** An SqliteError as plain data. */
 export interface Failure {
   readonly code: number;
   readonly message: string;
@@ -70,7 +68,7 @@ export type FromReadRunner =
   | {
       readonly kind: 'piece';
       readonly bytes: Uint8Array;
-      /** Rows of the result so far, those that were skipped included. */
+      /** The number of rows so far, including skipped ones. */
       readonly rows: number;
       readonly isLast: boolean;
       /** How long the chunk took. */

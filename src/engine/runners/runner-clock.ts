@@ -9,7 +9,7 @@ import { CONTROL, type Failure } from './read-messages.ts';
 const COMPUTED_TOO_LONG = 'the statement exceeded its time limit (maxStatementMs)';
 
 /**
- * Converts an SqliteError for the node. On runners the time limit is another option, and `advice` explains how to raise
+ * Converts an SqliteError for the node. Runners have their own time limit option, and `advice` explains how to raise
  * it.
  */
 export function failureOf({ code, message, offset }: SqliteError, advice: string = ''): Failure {

@@ -1,4 +1,7 @@
-/** What the pools of read and write runners share: they start threads on demand and stop them when they are idle. */
+/**
+ * The base class of the read and write runner pools. It stops idle threads, and disables the pool if a thread cannot
+ * start.
+ */
 
 import type { Clock, Logger, Timer } from '../../host/types.ts';
 import { messageOf } from '../../lib/errors.ts';

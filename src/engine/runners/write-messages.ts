@@ -3,13 +3,13 @@
 import type { ClientCounters, SqliteError, SqliteLimits } from '../../sqlite/index.ts';
 import type { Failure, ReadJob, ReadStart } from './read-messages.ts';
 
-/** One autocommit write of a client, or a transaction that is a part of one text. */
+/** One autocommit write of a client, or a whole transaction in one SQL string. */
 export interface WriteJob extends ReadJob {
   /** Position of the statement in the text. */
   readonly offset: number;
-  /** A BEGIN is there: all statements up to the COMMIT run. */
+  /** The statement is a BEGIN, and the job runs through the COMMIT. */
   readonly isTransaction: boolean;
-  /** How many parameters the statements before it have taken. */
+  /** The number of parameters that earlier statements consumed. */
   readonly skippedParameters: number;
   /** `ExecutionMode` of the request. */
   readonly mode: 'prepare' | 'exec' | 'script' | 'query';
@@ -33,7 +33,7 @@ export interface WriteStart extends WriteJob, Pick<ReadStart, 'version' | 'memor
   readonly maxWholePages: number;
 }
 
-/** The pages that a write has changed, in memory that the runner does not use any more. */
+/** The pages that a write has changed, in memory that the runner no longer uses. */
 export interface ChangedPages {
   /** The size of the database, in pages. */
   readonly size: number;
@@ -56,11 +56,11 @@ export interface WriteResult {
   readonly isRefused: boolean;
   /** Offset in the text after the last statement that has run. */
   readonly tail: number;
-  /** How many parameters the statements have taken. */
+  /** The number of parameters that the statements consumed. */
   readonly parameterCount: number;
   /** Undefined if the client gets no rows. */
   readonly rows: Uint8Array | undefined;
-  /** Undefined if nothing was changed. With a FAIL clause there can be changes beside a failure. */
+  /** Undefined if nothing was changed. With a FAIL clause a failed write can still have changes. */
   readonly changed: ChangedPages | undefined;
   readonly computedMs: number;
 }
@@ -78,7 +78,7 @@ export type ToWriteRunner =
       /** `PageSlabs.usedByThread`, with the same place. */
       readonly pagesUsed: Int32Array;
     }
-  /** Runs a write, which may compute for `maxMs`; 0: no limit. It is answered by one message. */
+  /** Runs a write, with a time limit of `maxMs` (0 means none). The runner replies with one message. */
   | { readonly kind: 'run'; readonly job: number; readonly maxMs: number; readonly start: WriteStart };
 
 export type FromWriteRunner = { readonly kind: 'done' } & WriteResult;
@@ -93,14 +93,14 @@ export interface RemoteWrite {
   failed(error: SqliteError): void;
 }
 
-/** Runs writes beside the main thread. */
+/** Runs writes off the main thread. */
 export interface LongWrites {
-  /** False if no thread can be started here: then long writes stay on the main thread, with its limits. */
+  /** False if threads cannot be started. Long writes then stay on the main thread, under its limits. */
   readonly isAvailable: boolean;
   /** Returns a number for a new write. */
   nextNumber(): number;
-  /** Runs a write as soon as a thread has time. */
+  /** Runs a write as soon as a thread is free. */
   start(write: RemoteWrite): void;
-  /** Makes a running write fail soon. Forgets one that has not begun, without a call. */
+  /** Interrupts a running write. A queued write is dropped without a callback. */
   stop(write: RemoteWrite): void;
 }
