@@ -121,22 +121,17 @@ export class SqlFailure extends Error {
   readonly code: string;
   readonly committed: boolean | 'unknown' | undefined;
 
-  constructor(
-    message: string,
-    code: string,
-    sqliteCode: number | undefined,
-    options: { readonly committed?: boolean | 'unknown' | undefined; readonly cause?: unknown } = {},
-  ) {
-    super(message, options.cause === undefined ? undefined : { cause: options.cause });
+  constructor(message: string, code: string, sqliteCode: number | undefined, committed?: boolean | 'unknown') {
+    super(message);
     this.code = code;
     this.sqliteCode = sqliteCode;
-    this.committed = options.committed;
+    this.committed = committed;
   }
 }
 
-/** The error of SQLite with this extended code. */
-export const sqliteFailure = (code: number, message: string): SqlFailure =>
-  new SqlFailure(message, sqliteCodeName(code) ?? `UNKNOWN_SQLITE_ERROR_${code}`, code);
+/** Returns an error with one of SQLite's extended result codes. */
+export const sqliteFailure = (code: number, message: string, committed?: boolean): SqlFailure =>
+  new SqlFailure(message, sqliteCodeName(code) ?? `UNKNOWN_SQLITE_ERROR_${code}`, code, committed);
 
 /** Whether work of the program goes on after its function has returned. */
 export const isPromise = (result: unknown): boolean =>

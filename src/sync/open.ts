@@ -6,7 +6,7 @@ import { ClusterConnection, type ClusterOpening } from './cluster/connection.ts'
 import { checkOwner } from './cluster/files.ts';
 import { createDatabase, hasData, reportUnusedFile } from './cluster/first-use.ts';
 import { databaseForFile, databaseForMemory } from './cluster/literal-uris.ts';
-import { SqlFailure, type SyncConnection } from './connection.ts';
+import { sqliteFailure, type SyncConnection } from './connection.ts';
 import { isUri, locationOf } from './location.ts';
 import { PlainConnection, type PlainOptions } from './plain/connection.ts';
 
@@ -21,7 +21,7 @@ export function openConnection(name: string, plain: PlainOptions, cluster: Clust
     return new PlainConnection({ ...plain, sharedName, isReadOnly: isReadOnly || plain.isReadOnly === true });
   }
   if (existsSync(file) && statSync(file).isDirectory()) {
-    throw new SqlFailure(`unable to open database file: ${file} is a directory`, 'SQLITE_CANTOPEN', SQLITE_CANTOPEN);
+    throw sqliteFailure(SQLITE_CANTOPEN, `unable to open database file: ${file} is a directory`);
   }
   const database = cluster.database ?? databaseForFile(name, file, cluster);
   return openInCluster(file, {

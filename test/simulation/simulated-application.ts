@@ -26,7 +26,7 @@ const ANSWER_MS = 180_000;
 type Method = Exclude<keyof Calls, 'start' | 'end' | 'open'>;
 type Values<M extends Method> = Parameters<Calls[M]> extends [number, ...infer Rest] ? Rest : never;
 
-const failure = (code: string): SqlFailure => new SqlFailure(code, code, undefined, { committed: false });
+const failure = (code: string): SqlFailure => new SqlFailure(code, code, undefined, false);
 
 class Process {
   readonly #host: SimulatedHost;
@@ -84,7 +84,7 @@ class Process {
     const { value, failed, ...state } = await this.#alive(this.#databases.call({ method, values: [id, ...values] }));
     this.#state = state;
     if (failed === undefined) return value as ReturnType<Calls[M]>;
-    throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, { committed: failed.committed });
+    throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, failed.committed);
   }
 
   async execute(order: SyncOrder): Promise<SyncAnswer> {

@@ -4,7 +4,7 @@ import { access, open } from 'node:fs/promises';
 import path from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import { SQLITE_NOTADB } from '../../lib/sqlite-codes.ts';
-import { SqlFailure } from '../connection.ts';
+import { sqliteFailure } from '../connection.ts';
 import { translatedError } from './error.ts';
 import { attachedName, optionsOf } from './options.ts';
 import { checkOpen, type State } from './state.ts';
@@ -53,11 +53,7 @@ async function checkTarget(target: string): Promise<void> {
   await using _closed = file;
   const { buffer, bytesRead } = await file.read(Buffer.alloc(SQLITE_FILE.length));
   if (bytesRead === 0 || buffer.toString() === SQLITE_FILE) return;
-  throw new SqlFailure(
-    `${target} is not a database, so backup() will not overwrite it`,
-    'SQLITE_NOTADB',
-    SQLITE_NOTADB,
-  );
+  throw sqliteFailure(SQLITE_NOTADB, `${target} is not a database, so backup() will not overwrite it`);
 }
 
 /** The file is written after the last step, so that nothing is left of a backup which the program has stopped. */

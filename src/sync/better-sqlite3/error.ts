@@ -10,24 +10,13 @@ export class SqliteError extends Error {
 
   constructor(message: string, code: string) {
     if (typeof code !== 'string') throw new TypeError('the code of an SqliteError must be a string');
-    super();
-    // `super` would leave out undefined, and the original has it as text.
-    Object.defineProperty(this, 'message', {
-      value: `${message}`,
-      writable: true,
-      enumerable: false,
-      configurable: true,
-    });
+    // better-sqlite3 converts any message to a string, even undefined.
+    super(`${message}`);
     this.code = code;
   }
 }
 
-Object.defineProperty(SqliteError.prototype, 'name', {
-  value: 'SqliteError',
-  writable: true,
-  enumerable: false,
-  configurable: true,
-});
+Object.defineProperty(SqliteError.prototype, 'name', { value: 'SqliteError', writable: true, configurable: true });
 
 /** Runs work of the connection, and turns its errors into those of better-sqlite3. */
 export function translated<T>(work: () => T): T {
@@ -42,6 +31,5 @@ export function translatedError(error: unknown): unknown {
   if (!(error instanceof SqlFailure)) return error;
   const own = new SqliteError(error.message, error.code);
   if (error.committed !== undefined) Object.defineProperty(own, 'committed', { value: error.committed });
-  if (error.cause !== undefined) Object.defineProperty(own, 'cause', { value: error.cause });
   return own;
 }

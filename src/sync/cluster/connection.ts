@@ -11,6 +11,7 @@ import { PAGE_SIZE } from '../../pages/index.ts';
 import {
   isPromise,
   SqlFailure,
+  sqliteFailure,
   type Changes,
   type Compiled,
   type Cursor,
@@ -449,10 +450,9 @@ export class ClusterConnection implements SyncConnection {
   }
 
   serialize(schema: string): Uint8Array {
-    const bytes = schema === 'main' ? this.#reads.read(() => this.#local.serialize(), true) : undefined;
+    if (schema !== 'main') throw sqliteFailure(SQLITE_ERROR, `only the main database can be copied, not ${schema}`);
+    const bytes = this.#reads.read(() => this.#local.serialize(), true);
     if (bytes !== undefined) return bytes;
-    if (schema !== 'main')
-      throw new SqlFailure(`only the main database can be copied, not ${schema}`, 'SQLITE_ERROR', SQLITE_ERROR);
     if (this.inTransaction) {
       throw busy('only committed data can be copied: end the transaction first');
     }

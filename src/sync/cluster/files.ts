@@ -6,7 +6,7 @@
 
 import path from 'node:path';
 import { SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
-import { SqlFailure } from '../connection.ts';
+import { sqliteFailure, type SqlFailure } from '../connection.ts';
 import { isUri, locationOf } from '../location.ts';
 import type { ClusterOpening } from './connection.ts';
 import { runningNodeOptions } from './node.ts';
@@ -92,12 +92,11 @@ function fileOfUri(resolved: string): string | undefined {
 }
 
 const refusal = (database: string, file: string, other: string): SqlFailure =>
-  new SqlFailure(
+  sqliteFailure(
+    SQLITE_CANTOPEN,
     `the cluster database ${database} belongs to ${other}, not to ${file}: a database is named after the ` +
       'last part of its path. Choose another name with the "database" option, or pass { database: ' +
       `'${database}' } if both are the same file`,
-    'SQLITE_CANTOPEN',
-    SQLITE_CANTOPEN,
   );
 
 let files: Files | undefined;

@@ -7,7 +7,7 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
-import { SqlFailure } from '../connection.ts';
+import { sqliteFailure, type SqlFailure } from '../connection.ts';
 import type { ClusterConnection, ClusterOpening } from './connection.ts';
 import { importCommand, runningNodeOptions } from './node.ts';
 import { notesOf } from './notes.ts';
@@ -21,7 +21,7 @@ const IS_NEW = 'SELECT count(*) FROM start WHERE at > unixepoch() - 60';
 const OTHERS_MS = 5000;
 const PAUSE_MS = 50;
 
-const refused = (message: string): SqlFailure => new SqlFailure(message, 'SQLITE_CANTOPEN', SQLITE_CANTOPEN);
+const refused = (message: string): SqlFailure => sqliteFailure(SQLITE_CANTOPEN, message);
 
 const clock = new Int32Array(new SharedArrayBuffer(4));
 

@@ -6,7 +6,7 @@
 
 import type { StatementText } from '../../lib/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
-import { SqlFailure, type Changes, type Cursor, type Rows, type SqlValue } from '../connection.ts';
+import { sqliteFailure, type Changes, type Cursor, type Rows, type SqlFailure, type SqlValue } from '../connection.ts';
 import type { LocalConnection } from './local-connection.ts';
 import type { Handle } from './handle.ts';
 import { Savepoints } from './savepoints.ts';
@@ -81,7 +81,7 @@ export class LocalTransaction {
   /** Hands the transaction to the leader, for a statement that only the leader implements. Throws SqlFailure. */
   leave(): void {
     if (this.#hasWritten) {
-      throw new SqlFailure('this statement must be the only one in its transaction', 'SQLITE_ERROR', SQLITE_ERROR);
+      throw sqliteFailure(SQLITE_ERROR, 'this statement must be the only one in its transaction');
     }
     this.#close();
   }
@@ -145,5 +145,5 @@ export class LocalTransaction {
 const lost = (): SqlFailure => {
   const message =
     'the transaction was rolled back because another client took the write lock. Retry it from the beginning';
-  return new SqlFailure(message, 'SQLITE_ABORT_ROLLBACK', SQLITE_ABORT_ROLLBACK, { committed: false });
+  return sqliteFailure(SQLITE_ABORT_ROLLBACK, message, false);
 };

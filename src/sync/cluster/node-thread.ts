@@ -15,7 +15,7 @@ const END_MS = 10_000;
 /** Throws SqlFailure if the call has failed. */
 export function valueOf({ value, failed }: Answer): unknown {
   if (failed === undefined) return value;
-  throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, { committed: failed.committed });
+  throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, failed.committed);
 }
 
 export class NodeThread {
@@ -89,9 +89,7 @@ export class NodeThread {
       silentMs = next === pulse ? silentMs : 0;
       pulse = next;
       if (Atomics.load(this.#signs, ENDED) === 1 || silentMs >= SILENCE_MS) {
-        throw new SqlFailure("the node's thread has exited", 'DQLITE_OUTCOME_UNKNOWN', undefined, {
-          committed: 'unknown',
-        });
+        throw new SqlFailure("the node's thread has exited", 'DQLITE_OUTCOME_UNKNOWN', undefined, 'unknown');
       }
       if (Atomics.wait(this.#signs, ANSWERS, answers, STEP_MS) === 'timed-out') silentMs += STEP_MS;
     }

@@ -13,7 +13,7 @@ const reasonOf = (hasReplica: boolean): string => (hasReplica ? LEADER_TRANSACTI
 /** Adds the reason why a statement that needs a user function ran at the leader. */
 export function explained({ message, code, sqliteCode, committed }: SqlFailure, hasReplica: boolean): SqlFailure {
   const reason = `the leader ran this statement, because ${reasonOf(hasReplica)}`;
-  return new SqlFailure(`${message}: ${reason}`, code, sqliteCode, { committed });
+  return new SqlFailure(`${message}: ${reason}`, code, sqliteCode, committed);
 }
 
 /** The error for a statement that would return a wrong result at the leader. */
@@ -23,7 +23,7 @@ export const onlyLocal = (hasReplica: boolean): SqlFailure =>
     `the statement needs temporary objects or functions that exist only in this thread, but ${reasonOf(hasReplica)}`,
   );
 
-export const busy = (message: string): SqlFailure => new SqlFailure(message, 'SQLITE_BUSY', SQLITE_BUSY);
+export const busy = (message: string): SqlFailure => sqliteFailure(SQLITE_BUSY, message);
 
 const OLD_LEADER =
   'user-defined functions, serialize() and backup() are not supported while the leader runs C dqlite or ' +
@@ -38,7 +38,7 @@ export const behind = (isLeaderOld: boolean): SqlFailure =>
 /** If earlier statements of a script have committed, its error must not claim that nothing was committed. */
 export function afterCommit(error: unknown): unknown {
   if (!(error instanceof SqlFailure) || error.committed !== false) return error;
-  return new SqlFailure(error.message, error.code, error.sqliteCode, { committed: 'unknown' });
+  return new SqlFailure(error.message, error.code, error.sqliteCode, 'unknown');
 }
 
 export const tooManyRows = (limit: number): SqlFailure =>
@@ -47,5 +47,4 @@ export const tooManyRows = (limit: number): SqlFailure =>
     `iterate() returns at most ${limit} rows of a query that the leader cannot run: iterate in a transaction`,
   );
 
-export const readOnly = (): SqlFailure =>
-  new SqlFailure('attempt to write a readonly database', 'SQLITE_READONLY', SQLITE_READONLY);
+export const readOnly = (): SqlFailure => sqliteFailure(SQLITE_READONLY, 'attempt to write a readonly database');

@@ -1,6 +1,7 @@
 /** Checks what a program gives to `function` and `aggregate`. */
 
-import { SqlFailure, type AggregateSteps, type FunctionOptions, type SqlValue } from '../connection.ts';
+import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import { sqliteFailure, type AggregateSteps, type FunctionOptions, type SqlValue } from '../connection.ts';
 import { codedError, wrongType } from './errors.ts';
 
 type Call = (...values: SqlValue[]) => unknown;
@@ -41,7 +42,7 @@ function checkResult(value: unknown, { returned }: FunctionOptions): unknown {
     (typeof value === 'object' && ArrayBuffer.isView(value));
   if (isKnown) return value;
   const what = value instanceof Promise ? 'a promise' : `a ${typeof value}`;
-  throw new SqlFailure(`${returned} ${what}, which SQLite cannot store`, 'SQLITE_ERROR', 1);
+  throw sqliteFailure(SQLITE_ERROR, `${returned} ${what}, which SQLite cannot store`);
 }
 
 export function functionOf(name: unknown, given: readonly unknown[]): [FunctionOptions, Call] {

@@ -23,11 +23,10 @@ export function translated<T>(work: () => T): T {
 
 export function translatedError(error: unknown): unknown {
   if (!(error instanceof SqlFailure)) return error;
-  const { message, code, sqliteCode, committed, cause } = error;
+  const { message, code, sqliteCode, committed } = error;
   const effect = committed === undefined ? {} : { committed };
-  const reason = cause === undefined ? {} : { cause };
-  if (sqliteCode === undefined) return Object.assign(codedError(Error, code, message), effect, reason);
+  if (sqliteCode === undefined) return Object.assign(codedError(Error, code, message), effect);
   const { exports: c, heap } = plainSqlite();
   const errstr = heap.string(c.sqlite3_errstr(sqliteCode));
-  return Object.assign(codedError(Error, 'ERR_SQLITE_ERROR', message), { errcode: sqliteCode, errstr }, effect, reason);
+  return Object.assign(codedError(Error, 'ERR_SQLITE_ERROR', message), { errcode: sqliteCode, errstr }, effect);
 }

@@ -1,10 +1,9 @@
 /** Puts the arguments of a statement into the order of its parameters, as node:sqlite does. */
 
 import { isAnyArrayBuffer } from 'node:util/types';
-import { SqlFailure, type SqlValue } from '../connection.ts';
+import { SQLITE_RANGE } from '../../lib/sqlite-codes.ts';
+import { sqliteFailure, type SqlValue } from '../connection.ts';
 import { codedError, wrongState, wrongType } from './errors.ts';
-
-const SQLITE_RANGE = 25;
 
 export interface NamingRules {
   /** Whether `{ a: 1 }` stands for `:a`, `@a` and `$a`. */
@@ -56,7 +55,7 @@ export function orderParameters(
   for (const [i, value] of rest.entries()) {
     while (isName(names[position])) position++;
     const checked = parameterValue(value, String(i + 1));
-    if (position >= names.length) throw new SqlFailure('column index out of range', 'SQLITE_RANGE', SQLITE_RANGE);
+    if (position >= names.length) throw sqliteFailure(SQLITE_RANGE, 'column index out of range');
     values[position++] = checked;
   }
   return values;

@@ -1,6 +1,6 @@
 /** What a program is told when a statement has failed. */
 
-import { DqliteError, messageOf } from '../../lib/errors.ts';
+import { DqliteError, messageOf, sqliteCodeName } from '../../lib/errors.ts';
 import {
   SQLITE_ABORT_ROLLBACK,
   SQLITE_BUSY,
@@ -10,38 +10,38 @@ import {
 } from '../../lib/sqlite-codes.ts';
 import type { Failed } from '../cluster/messages.ts';
 
-/**
- * `committed`: what the session knows of the effect; undefined: what the error says counts.
- *
- * Programs repeat what has failed with SQLITE_BUSY. So a write gets this code only if it certainly had no effect, and no
- * transaction was lost with it.
- */
+/** `outcome` is what the session knows about the transaction. It takes precedence over the error's `committed`. */
 export function failedOf(error: unknown, outcome: 'rolled back' | undefined): Failed {
-  const isWithoutLeader = error instanceof DqliteError && error.code === 'NO_LEADER';
-  return { ...reasonOf(error, outcome), isWithoutLeader };
+  if (!(error instanceof DqliteError)) {
+    const message = messageOf(error);
+    return { message, code: 'SQLITE_ERROR', sqliteCode: SQLITE_ERROR, committed: undefined, isWithoutLeader: false };
+  }
+  const advice = adviceOf(error, outcome);
+  const sqliteCode = sqliteCodeOf(error, outcome);
+  const name = sqliteCode === undefined ? undefined : sqliteCodeName(sqliteCode);
+  return {
+    message: advice === undefined ? error.message : `${error.message}: ${advice}`,
+    code: name ?? (error.code === 'SQLITE' ? 'SQLITE_ERROR' : 'DQLITE_OUTCOME_UNKNOWN'),
+    sqliteCode,
+    committed: outcome === 'rolled back' ? false : error.committed,
+    isWithoutLeader: error.code === 'NO_LEADER',
+  };
 }
 
-function reasonOf(error: unknown, outcome: 'rolled back' | undefined): Omit<Failed, 'isWithoutLeader'> {
-  if (!(error instanceof DqliteError)) {
-    return { message: messageOf(error), code: 'SQLITE_ERROR', sqliteCode: SQLITE_ERROR, committed: undefined };
-  }
-  const { code, sqliteCode, sqliteName } = error;
-  const advice = adviceOf(error, outcome);
-  const message = advice === undefined ? error.message : `${error.message}: ${advice}`;
-  const committed = outcome === 'rolled back' ? false : error.committed;
-  if (code === 'SQLITE') return { message, code: sqliteName ?? 'SQLITE_ERROR', sqliteCode, committed };
-  if (code === 'USAGE' || code === 'CONFIGURATION' || code === 'LIMIT' || code === 'UNSUPPORTED') {
-    return { message, code: 'SQLITE_MISUSE', sqliteCode: SQLITE_MISUSE, committed };
-  }
-  if (committed === 'unknown') return { message, code: 'DQLITE_OUTCOME_UNKNOWN', sqliteCode: undefined, committed };
-  if (outcome === 'rolled back') {
-    return { message, code: 'SQLITE_ABORT_ROLLBACK', sqliteCode: SQLITE_ABORT_ROLLBACK, committed };
-  }
-  // Programs would repeat the call for ever.
-  if (code === 'IO' || code === 'DAMAGED') {
-    return { message, code: 'SQLITE_CANTOPEN', sqliteCode: SQLITE_CANTOPEN, committed };
-  }
-  return { message, code: 'SQLITE_BUSY', sqliteCode: SQLITE_BUSY, committed };
+/**
+ * Applications retry after SQLITE_BUSY. So a write gets this code only if it certainly had no effect, and no
+ * transaction was lost with it.
+ */
+function sqliteCodeOf(
+  { code, sqliteCode, committed }: DqliteError,
+  outcome: 'rolled back' | undefined,
+): number | undefined {
+  if (code === 'SQLITE') return sqliteCode;
+  if (code === 'USAGE' || code === 'CONFIGURATION' || code === 'LIMIT' || code === 'UNSUPPORTED') return SQLITE_MISUSE;
+  if (outcome === 'rolled back') return SQLITE_ABORT_ROLLBACK;
+  if (committed === 'unknown') return undefined;
+  // With SQLITE_BUSY, applications would retry forever.
+  return code === 'IO' || code === 'DAMAGED' ? SQLITE_CANTOPEN : SQLITE_BUSY;
 }
 
 /** Hints of the client name its own options and methods. */
