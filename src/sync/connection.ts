@@ -66,7 +66,11 @@ export interface FunctionOptions {
   readonly returned: string;
 }
 
-export interface AggregateSteps {
+export interface UserFunction extends FunctionOptions {
+  readonly call: (...values: SqlValue[]) => unknown;
+}
+
+export interface UserAggregate extends FunctionOptions {
   start(): unknown;
   step(state: unknown, ...values: SqlValue[]): unknown;
   readonly inverse: ((state: unknown, ...values: SqlValue[]) => unknown) | undefined;
@@ -84,6 +88,16 @@ export interface TableDefinition {
   rows(...values: SqlValue[]): Iterator<readonly unknown[]>;
 }
 
+/** A virtual table module. */
+export interface UserModule {
+  readonly name: string;
+  /** The table exists without CREATE VIRTUAL TABLE, and cannot be created. */
+  readonly isEponymous: boolean;
+  make(...names: string[]): TableDefinition;
+}
+
+export type Definition = UserFunction | UserAggregate | UserModule;
+
 /**
  * Integers of rows are numbers if these can hold them exactly, otherwise bigints; with `bigints`, all are bigints. Calls
  * throw SqlFailure, or what a function of the program has thrown.
@@ -98,10 +112,7 @@ export interface SyncConnection {
   cursor(statement: Compiled, values: readonly SqlValue[], bigints: boolean): Cursor;
   /** Runs all statements of a text. `log` gets each one before it runs. */
   exec(sql: string, log?: (sql: string) => void): void;
-  defineFunction(options: FunctionOptions, call: (...values: SqlValue[]) => unknown): void;
-  defineAggregate(options: FunctionOptions, steps: AggregateSteps): void;
-  /** `isEponymous`: the table is there without CREATE VIRTUAL TABLE, and cannot be created. */
-  defineTable(name: string, isEponymous: boolean, make: (...names: string[]) => TableDefinition): void;
+  define(definition: Definition): void;
   /** Returns the database as a file. */
   serialize(schema: string): Uint8Array;
   /** Writes the database to a new file. */

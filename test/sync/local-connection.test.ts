@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { mailTo, type MessagePort } from '../../src/host/mailbox.ts';
 import { LocalConnection, INVALIDATED } from '../../src/sync/cluster/local-connection.ts';
 import type { NodeThread } from '../../src/sync/cluster/node-thread.ts';
-import { functionsOf } from '../../src/sync/plain/functions.ts';
+import { register } from '../../src/sync/plain/register.ts';
 import type { Instance } from '../../src/sqlite/index.ts';
 import { EngineWorld } from '../support/engine/engine-world.ts';
 
@@ -41,7 +41,7 @@ test('a read that commits overtake leaves no statement in memory', async t => {
       counts.push(statementsOf(sqlite, db));
       return value;
     };
-    return functionsOf(sqlite).define(db, TOUCH, touch, thrown);
+    return register(sqlite, db, { ...TOUCH, call: touch }, thrown);
   });
   for (let i = 0; i < 5; i++) {
     assert.equal(reads.rows('SELECT touch(a) FROM t', [], false, Infinity), INVALIDATED);

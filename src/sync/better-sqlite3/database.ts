@@ -1,7 +1,7 @@
 /** A database with better-sqlite3's interface. */
 
 import { inspect } from 'node:util';
-import type { SyncConnection } from '../connection.ts';
+import type { Definition, SyncConnection } from '../connection.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction } from '../definition-types.ts';
 import type { LockSignal } from '../lock-signal.ts';
@@ -170,26 +170,23 @@ export class Database {
   function(name: string, options: OwnDefinition, call: ProgramFunction): this;
   function(name: string, ...given: unknown[]): this;
   function(name: string, ...given: unknown[]): this {
-    const [options, call] = functionOf(name, given, this.#state.bigints);
-    return this.#define(connection => connection.defineFunction(options, call));
+    return this.#define(functionOf(name, given, this.#state.bigints));
   }
 
   aggregate(name: string, options: OwnDefinition & ProgramAggregate): this {
-    const [checked, steps] = aggregateOf(name, options, this.#state.bigints);
-    return this.#define(connection => connection.defineAggregate(checked, steps));
+    return this.#define(aggregateOf(name, options, this.#state.bigints));
   }
 
   table(name: string, definition: object): this {
-    const { isEponymous, make } = tableOf(name, definition, this.#state.bigints);
-    return this.#define(connection => connection.defineTable(name, isEponymous, make));
+    return this.#define(tableOf(name, definition, this.#state.bigints));
   }
 
-  #define(work: (connection: SyncConnection) => void): this {
+  #define(definition: Definition): this {
     const state = this.#state;
     checkOpen(state);
     checkIdle(state);
     checkNoIterators(state);
-    whileBusy(state, () => translated(() => work(state.connection)));
+    whileBusy(state, () => translated(() => state.connection.define(definition)));
     return this;
   }
 

@@ -1,9 +1,14 @@
 /** Checks what a program gives to `function`, `aggregate` and `table`. */
 
-import type { AggregateSteps, FunctionOptions, SqlValue, TableDefinition } from '../connection.ts';
+import type {
+  FunctionOptions,
+  SqlValue,
+  TableDefinition,
+  UserAggregate,
+  UserFunction,
+  UserModule,
+} from '../connection.ts';
 import { booleanOption, optionsOf, type Options } from './options.ts';
-
-type Call = (...values: SqlValue[]) => unknown;
 
 const MAX_ARGUMENTS = 100;
 /** SQLite gets one bit for each. */
@@ -38,14 +43,12 @@ function functionOptions(name: string, options: Options, count: () => number, bi
 const passed = (values: readonly SqlValue[], { bigints }: { readonly bigints: boolean }): SqlValue[] =>
   values.map(value => (typeof value === 'bigint' && !bigints ? Number(value) : value));
 
-export function functionOf(name: unknown, given: readonly unknown[], bigints: boolean): [FunctionOptions, Call] {
+export function functionOf(name: unknown, given: readonly unknown[], bigints: boolean): UserFunction {
   const [options, call] = typeof given[0] === 'function' ? [{}, given[0]] : [given[0] ?? {}, given[1]];
-  if (typeof name !== 'string') checkName(name, 'function');
-  if (typeof call !== 'function') throw new TypeError('the last argument of function() must be a function');
-  const checked = optionsOf(options);
   checkName(name, 'function');
-  const own = functionOptions(name, checked, () => lengthOf(call), bigints);
-  return [own, (...values) => (call as Call)(...passed(values, own))];
+  if (typeof call !== 'function') throw new TypeError('the last argument of function() must be a function');
+  const own = functionOptions(name, optionsOf(options), () => lengthOf(call), bigints);
+  return { ...own, call: (...values) => (call as UserFunction['call'])(...passed(values, own)) };
 }
 
 function method(options: Options, name: string): ((...values: unknown[]) => unknown) | undefined {
@@ -55,11 +58,10 @@ function method(options: Options, name: string): ((...values: unknown[]) => unkn
   return value as (...values: unknown[]) => unknown;
 }
 
-export function aggregateOf(name: unknown, given: unknown, bigints: boolean): [FunctionOptions, AggregateSteps] {
-  if (typeof name !== 'string') checkName(name, 'aggregate');
+export function aggregateOf(name: unknown, given: unknown, bigints: boolean): UserAggregate {
+  checkName(name, 'aggregate');
   if (given === null || given === undefined) throw new TypeError('aggregate() needs options');
   const options = optionsOf(given);
-  checkName(name, 'aggregate');
   const step = method(options, 'step');
   if (step === undefined) throw new TypeError('an aggregate requires the "step" option');
   const inverse = method(options, 'inverse');
@@ -68,15 +70,13 @@ export function aggregateOf(name: unknown, given: unknown, bigints: boolean): [F
   // The first argument is the value so far.
   const count = (): number => Math.max(0, Math.max(lengthOf(step), inverse === undefined ? 0 : lengthOf(inverse)) - 1);
   const own = functionOptions(name, options, count, bigints);
-  return [
-    own,
-    {
-      start: () => (typeof start === 'function' ? (start as () => unknown)() : start),
-      step: (state, ...values) => step(state, ...passed(values, own)),
-      inverse: inverse && ((state, ...values) => inverse(state, ...passed(values, own))),
-      result: value => (result === undefined ? value : result(value)),
-    },
-  ];
+  return {
+    ...own,
+    start: () => (typeof start === 'function' ? (start as () => unknown)() : start),
+    step: (state, ...values) => step(state, ...passed(values, own)),
+    inverse: inverse && ((state, ...values) => inverse(state, ...passed(values, own))),
+    result: value => (result === undefined ? value : result(value)),
+  };
 }
 
 const GENERATOR: unknown = Object.getPrototypeOf(function* () {});
@@ -148,14 +148,7 @@ function* checkedRows(rows: Iterable<unknown>, columns: readonly string[], table
   }
 }
 
-export interface NamedTable {
-  readonly name: string;
-  /** The table is there at once. Otherwise CREATE VIRTUAL TABLE makes one from its arguments. */
-  readonly isEponymous: boolean;
-  make(...names: string[]): TableDefinition;
-}
-
-export function tableOf(name: unknown, given: unknown, bigints: boolean): NamedTable {
+export function tableOf(name: unknown, given: unknown, bigints: boolean): UserModule {
   checkName(name, 'virtual table');
   if (typeof given === 'object' && given !== null) {
     const definition = tableDefinition(given, name, bigints);

@@ -15,17 +15,13 @@ import {
   type Changes,
   type Compiled,
   type Cursor,
-  type FunctionOptions,
-  type AggregateSteps,
+  type Definition,
   type Rows,
   type SqlValue,
   type SyncConnection,
-  type TableDefinition,
 } from '../connection.ts';
 import { lockSignal, newExpiry, type LockSignal } from '../lock-signal.ts';
-import type { PlainConnection } from '../plain/connection.ts';
-import { functionsOf } from '../plain/functions.ts';
-import { tablesOf } from '../plain/tables.ts';
+import { register } from '../plain/register.ts';
 import { nodeThread } from './node.ts';
 import { Handle } from './handle.ts';
 import { nodeOptionsOf, readsOf, type ClusterOptions } from './options.ts';
@@ -33,7 +29,7 @@ import { SchemaCopy } from './schema-copy.ts';
 import type { SchemaObject } from './messages.ts';
 import { ClusterStatement } from './cluster-statement.ts';
 import { LocalReads } from './local-reads.ts';
-import { LocalConnection, type Definition, type Thrown } from './local-connection.ts';
+import { LocalConnection, type Thrown } from './local-connection.ts';
 import { cursorOf, leaderCursor, withNumbers } from './cursors.ts';
 import { AT_LEADER, LocalTransaction } from './local-transaction.ts';
 import { createsTemporary, Placement } from './placement.ts';
@@ -393,34 +389,11 @@ export class ClusterConnection implements SyncConnection {
     this.#hasUncommittedSchema = this.inTransaction;
   }
 
-  defineFunction(options: FunctionOptions, call: (...values: SqlValue[]) => unknown): void {
-    this.#define(
-      options.name,
-      connection => connection.defineFunction(options, call),
-      (sqlite, db, thrown) => functionsOf(sqlite).define(db, options, call, thrown),
-    );
-  }
-
-  defineAggregate(options: FunctionOptions, steps: AggregateSteps): void {
-    this.#define(
-      options.name,
-      connection => connection.defineAggregate(options, steps),
-      (sqlite, db, thrown) => functionsOf(sqlite).defineAggregate(db, options, steps, thrown),
-    );
-  }
-
-  defineTable(name: string, isEponymous: boolean, make: (...names: string[]) => TableDefinition): void {
-    this.#define(
-      name,
-      connection => connection.defineTable(name, isEponymous, make),
-      (sqlite, db, thrown) => tablesOf(sqlite).define(db, name, isEponymous, make, thrown),
-    );
-  }
-
   /** User functions and virtual tables exist only in this thread. */
-  #define(name: string, onSchema: (connection: PlainConnection) => void, local: Definition): void {
-    this.#schema.define(onSchema);
-    this.#local.define(local);
+  define(definition: Definition): void {
+    const { name } = definition;
+    this.#schema.define(definition);
+    this.#local.define((sqlite, db, onError) => register(sqlite, db, definition, onError));
     const isFirst = !this.#placement.hasDefinitions;
     this.#placement.define(name, this.#schema.isBuiltIn(name));
     if (isFirst) this.#handle.call('copy');

@@ -18,7 +18,7 @@ import {
   type Statement,
 } from '../../sqlite/index.ts';
 import { sqliteFailure, type Changes, type Cursor, type Rows, type SqlValue } from '../connection.ts';
-import type { Thrown as Catch } from '../plain/functions.ts';
+import type { OnError } from '../plain/functions.ts';
 import { withLatest } from './settings.ts';
 import { LocalCursor, readRows, runToEnd, type Found, type LocalStatement } from './local-statements.ts';
 import type { NodeThread } from './node-thread.ts';
@@ -33,7 +33,7 @@ const LIMITS = { maxTransactionBytes: GIB, tempBytes: 4 * GIB, tempBytesPerConne
 let sqlite: LocalSqlite | undefined;
 
 /** Registers a user function or virtual table on a connection. Returns SQLite's result code. */
-export type Definition = (sqlite: Instance, db: Pointer, thrown: Catch) => number;
+type Registration = (sqlite: Instance, db: Pointer, onError: OnError) => number;
 
 /** An exception thrown by a user function. */
 export interface Thrown {
@@ -43,7 +43,7 @@ export interface Thrown {
 export class LocalConnection {
   readonly #replica: InProcessReplica;
   /** User functions and virtual tables, which every SQLite connection needs. */
-  readonly #additions: ((connection: Connection) => void)[] = [];
+  readonly #additions: Registration[] = [];
   /** How many of `#additions` each connection has. */
   readonly #added = new WeakMap<Connection, number>();
   /** Settings that each SQLite connection needs. */
@@ -183,10 +183,8 @@ export class LocalConnection {
 
   // --- Functions and settings -----------------------------------------------------------------------------------
 
-  define(definition: Definition): void {
-    this.#additions.push(({ sqlite, pointer }) =>
-      definition(sqlite.instance, pointer, error => (this.#thrown ??= { error })),
-    );
+  define(registration: Registration): void {
+    this.#additions.push(registration);
     this.#complete = undefined;
     // Statements may have been compiled with an earlier function of the same name.
     this.#compiled.clear();
@@ -200,10 +198,11 @@ export class LocalConnection {
   }
 
   #prepare(connection: Connection): void {
-    const { length } = this.#additions;
     const added = this.#added.get(connection);
-    for (let i = added ?? 0; i < length; i++) this.#additions[i]!(connection);
-    this.#added.set(connection, length);
+    for (const register of this.#additions.slice(added)) {
+      register(connection.sqlite.instance, connection.pointer, error => (this.#thrown ??= { error }));
+    }
+    this.#added.set(connection, this.#additions.length);
     if (added === undefined) for (const pragma of this.#settings) connection.execute(pragma);
     for (const pragma of this.#newSettings) connection.execute(pragma);
     this.#newSettings = [];

@@ -3,7 +3,7 @@
  * and parameters are known without a round trip, even for tables that the open transaction has just created.
  */
 
-import { SqlFailure } from '../connection.ts';
+import { SqlFailure, type Definition } from '../connection.ts';
 import { PlainConnection } from '../plain/connection.ts';
 import type { SchemaObject } from './messages.ts';
 import { withLatest } from './settings.ts';
@@ -28,7 +28,7 @@ export class SchemaCopy {
   readonly #load: (isNewest: boolean) => SchemaObject[];
   readonly #readsMayBeStale: boolean;
   /** User functions, virtual tables and settings, which are reapplied whenever the copy is rebuilt. */
-  readonly #additions: ((connection: PlainConnection) => void)[] = [];
+  readonly #additions: Definition[] = [];
   #settings: readonly string[] = [];
   #definitions: readonly string[] = [];
   #connection: PlainConnection | undefined = undefined;
@@ -110,8 +110,8 @@ export class SchemaCopy {
     this.#empty?.close();
   }
 
-  define(definition: (connection: PlainConnection) => void): void {
-    definition(this.#current(false));
+  define(definition: Definition): void {
+    this.#current(false).define(definition);
     this.#additions.push(definition);
     // A definition that was rejected earlier may compile now.
     if (this.#isPartial) this.forget();
@@ -128,7 +128,7 @@ export class SchemaCopy {
     this.#isPartial = false;
     const objects = this.#load(isNewest).toSorted((a, b) => rankOf(a) - rankOf(b));
     const connection = new PlainConnection();
-    for (const definition of this.#additions) definition(connection);
+    for (const definition of this.#additions) connection.define(definition);
     connection.restoringSchema(() => {
       for (const { sql, isTemporary } of objects) {
         try {

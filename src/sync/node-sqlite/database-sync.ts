@@ -136,15 +136,11 @@ export class DatabaseSync {
   function(name: string, options: OwnDefinition, call: ProgramFunction): void;
   function(name: string, ...given: unknown[]): void;
   function(name: string, ...given: unknown[]): void {
-    const connection = this.#opened();
-    const [options, call] = functionOf(name, given);
-    translated(() => connection.defineFunction(options, call));
+    translated(() => this.#opened().define(functionOf(name, given)));
   }
 
   aggregate(name: string, options: OwnDefinition & ProgramAggregate): void {
-    const connection = this.#opened();
-    const [checked, steps] = aggregateOf(name, options);
-    translated(() => connection.defineAggregate(checked, steps));
+    translated(() => this.#opened().define(aggregateOf(name, options)));
   }
 
   /** Always returns null, because databases have no file. */

@@ -1,10 +1,16 @@
 /** Checks what a program gives to `function` and `aggregate`. */
 
 import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
-import { sqliteFailure, type AggregateSteps, type FunctionOptions, type SqlValue } from '../connection.ts';
+import {
+  sqliteFailure,
+  type FunctionOptions,
+  type SqlValue,
+  type UserAggregate,
+  type UserFunction,
+} from '../connection.ts';
 import { codedError, wrongType } from './errors.ts';
 
-type Call = (...values: SqlValue[]) => unknown;
+type Call = UserFunction['call'];
 type Options = Readonly<Record<string, unknown>>;
 
 function flag(options: Options, name: string): boolean {
@@ -45,20 +51,20 @@ function checkResult(value: unknown, { returned }: FunctionOptions): unknown {
   throw sqliteFailure(SQLITE_ERROR, `${returned} ${what}, which SQLite cannot store`);
 }
 
-export function functionOf(name: unknown, given: readonly unknown[]): [FunctionOptions, Call] {
+export function functionOf(name: unknown, given: readonly unknown[]): UserFunction {
   const [options, call] = given.length > 1 ? given : [{}, given[0]];
   if (typeof call !== 'function') throw wrongType('the last argument of function() must be a function');
   const checked = optionsFor(name, options, () => call.length);
-  return [
-    checked,
-    (...values) => {
+  return {
+    ...checked,
+    call: (...values) => {
       checkArguments(values, checked);
       return checkResult((call as Call)(...values), checked);
     },
-  ];
+  };
 }
 
-export function aggregateOf(name: unknown, given: unknown): [FunctionOptions, AggregateSteps] {
+export function aggregateOf(name: unknown, given: unknown): UserAggregate {
   if (typeof given !== 'object' || given === null) throw wrongType('options must be an object');
   const { start, step, result, inverse } = given as Options;
   if (start === undefined) throw wrongType('an aggregate requires the "start" option');
@@ -75,14 +81,12 @@ export function aggregateOf(name: unknown, given: unknown): [FunctionOptions, Ag
       checkArguments(values, options);
       return (method as (state: unknown, ...values: SqlValue[]) => unknown)(state, ...values);
     };
-  return [
-    options,
-    {
-      start: () => (typeof start === 'function' ? (start as () => unknown)() : start),
-      step: call(step),
-      inverse: inverse === undefined ? undefined : call(inverse),
-      result: value =>
-        checkResult(result === undefined ? value : (result as (value: unknown) => unknown)(value), options),
-    },
-  ];
+  return {
+    ...options,
+    start: () => (typeof start === 'function' ? (start as () => unknown)() : start),
+    step: call(step),
+    inverse: inverse === undefined ? undefined : call(inverse),
+    result: value =>
+      checkResult(result === undefined ? value : (result as (value: unknown) => unknown)(value), options),
+  };
 }

@@ -8,23 +8,20 @@ import {
   NO_STATEMENT,
   SEVERAL_STATEMENTS,
   sqliteFailure,
-  type AggregateSteps,
   type Changes,
   type ColumnOrigin,
   type Compiled,
   type Cursor,
-  type FunctionOptions,
+  type Definition,
   type Rows,
   type SqlValue,
   type SyncConnection,
-  type TableDefinition,
 } from '../connection.ts';
 import { NEVER_LOST, type LockSignal } from '../lock-signal.ts';
-import { functionsOf, type Thrown } from './functions.ts';
 import type { Instance } from '../../sqlite/index.ts';
 import { plainSqlite } from './instance.ts';
-import { tablesOf } from './tables.ts';
-import { bindValue, columnValue } from './values.ts';
+import { register } from './register.ts';
+import { bindValue, columnValue, withText } from './values.ts';
 
 /** The usual values. This build has others. */
 const DEFAULTS = 'PRAGMA page_size = 4096; PRAGMA cache_size = -16000';
@@ -139,7 +136,7 @@ export class PlainConnection implements SyncConnection {
     const { exports: c, heap, out } = this.#sqlite;
     // This build has no shared cache, but the memdb VFS shares names that begin with a slash.
     const uri = sharedName === undefined ? ':memory:' : `file:/${encodeURIComponent(sharedName)}?vfs=memdb`;
-    const code = this.#with(uri, name => c.sqlite3_open_v2(name, out, READ_WRITE_CREATE | OPEN_URI, 0));
+    const code = withText(this.#sqlite, uri, name => c.sqlite3_open_v2(name, out, READ_WRITE_CREATE | OPEN_URI, 0));
     this.#db = heap.uint32(out);
     this.#check(code);
     c.sqlite3_extended_result_codes(this.#db, 1);
@@ -160,7 +157,7 @@ export class PlainConnection implements SyncConnection {
     const size = BigInt(content.length);
     const flags = FREE_ON_CLOSE | RESIZEABLE | (isReadOnly ? READ_ONLY : 0);
     const data = this.#sqlite.bytes(content);
-    const code = this.#with('main', main => c.sqlite3_deserialize(this.#db, main, data, size, size, flags));
+    const code = withText(this.#sqlite, 'main', main => c.sqlite3_deserialize(this.#db, main, data, size, size, flags));
     if (code === SQLITE_OK) return;
     this.close();
     throw sqliteFailure(code, 'unable to deserialize database');
@@ -184,7 +181,7 @@ export class PlainConnection implements SyncConnection {
 
   /** Compiles the first statement of a text. The pointer is 0 if there is none. */
   #prepare(sql: string): { pointer: Pointer; tail: string } {
-    return this.#with(sql, text => {
+    return withText(this.#sqlite, sql, text => {
       const { pointer, tail } = this.#prepareAt(text);
       return { pointer, tail: this.#sqlite.heap.string(tail)! };
     });
@@ -259,7 +256,7 @@ export class PlainConnection implements SyncConnection {
 
   exec(sql: string, log?: (sql: string) => void): void {
     const { exports: c, heap } = this.#sqlite;
-    this.#with(sql, text => {
+    withText(this.#sqlite, sql, text => {
       for (let rest = text; ;) {
         const { pointer, tail } = this.#prepareAt(rest);
         if (pointer === 0) return;
@@ -277,16 +274,8 @@ export class PlainConnection implements SyncConnection {
     });
   }
 
-  defineFunction(options: FunctionOptions, call: (...values: SqlValue[]) => unknown): void {
-    this.#check(functionsOf(this.#sqlite).define(this.#db, options, call, this.#catch));
-  }
-
-  defineAggregate(options: FunctionOptions, steps: AggregateSteps): void {
-    this.#check(functionsOf(this.#sqlite).defineAggregate(this.#db, options, steps, this.#catch));
-  }
-
-  defineTable(name: string, isEponymous: boolean, make: (...names: string[]) => TableDefinition): void {
-    this.#check(tablesOf(this.#sqlite).define(this.#db, name, isEponymous, make, this.#catch));
+  define(definition: Definition): void {
+    this.#check(register(this.#sqlite, this.#db, definition, error => (this.#thrown ??= { error })));
   }
 
   /** Nobody else has the database. */
@@ -296,7 +285,7 @@ export class PlainConnection implements SyncConnection {
 
   serialize(schema: string): Uint8Array {
     const { exports: c, heap, out } = this.#sqlite;
-    const data = this.#with(schema, name => c.sqlite3_serialize(this.#db, name, out, 0));
+    const data = withText(this.#sqlite, schema, name => c.sqlite3_serialize(this.#db, name, out, 0));
     const size = Number(heap.view.getBigInt64(out, true));
     if (data === 0) {
       if (size > 0) throw new RangeError('SQLite is out of memory');
@@ -351,10 +340,6 @@ export class PlainConnection implements SyncConnection {
     return own;
   }
 
-  readonly #catch: Thrown = error => {
-    this.#thrown ??= { error };
-  };
-
   /** Throws the error of a call that did not succeed. */
   #check(code: number): void {
     const thrown = this.#thrown;
@@ -367,14 +352,5 @@ export class PlainConnection implements SyncConnection {
 
   #configure(option: number, isOn: boolean): void {
     this.#sqlite.exports.sqlite3__wasm_db_config_ip(this.#db, option, Number(isOn), 0);
-  }
-
-  #with<T>(text: string, work: (pointer: Pointer) => T): T {
-    const pointer = this.#sqlite.text(text);
-    try {
-      return work(pointer);
-    } finally {
-      this.#sqlite.exports.sqlite3_free(pointer);
-    }
   }
 }

@@ -1,23 +1,15 @@
 /** Functions and aggregates of the program, which SQLite in this thread calls. */
 
-import type { Pointer } from '../../sqlite/internals/wasm.ts';
-import type { AggregateSteps, FunctionOptions, SqlValue } from '../connection.ts';
-import type { Instance } from '../../sqlite/index.ts';
-import { argumentValue, giveResult } from './values.ts';
+import type { FunctionOptions, SqlValue, UserAggregate, UserFunction } from '../connection.ts';
+import type { Instance, Pointer } from '../../sqlite/index.ts';
+import { argumentValue, giveResult, withText } from './values.ts';
 
 const UTF8 = 1;
 const DETERMINISTIC = 0x800;
 const DIRECT_ONLY = 0x80000;
 
-/** Gets what a function has thrown. SQLite only knows that there was an error. */
-export type Thrown = (error: unknown) => void;
-
-interface Definition {
-  readonly options: FunctionOptions;
-  readonly thrown: Thrown;
-  readonly call: ((...values: SqlValue[]) => unknown) | undefined;
-  readonly steps: AggregateSteps | undefined;
-}
+/** Receives the exception of a user function. SQLite learns only that there was an error. */
+export type OnError = (error: unknown) => void;
 
 /** The state of one aggregation. */
 interface State {
@@ -29,7 +21,7 @@ interface State {
 /** The functions of all connections of an instance, by the numbers under which SQLite knows them. */
 export class Functions {
   readonly #sqlite: Instance;
-  readonly #definitions = new Map<number, Definition>();
+  readonly #definitions = new Map<number, { definition: UserFunction | UserAggregate; onError: OnError }>();
   readonly #states = new Map<number, State>();
   #last = 0;
   readonly #call: Pointer;
@@ -43,15 +35,15 @@ export class Functions {
     this.#sqlite = sqlite;
     type Call = (context: Pointer, count: number, values: Pointer) => void;
     const call: Call = (context, count, values) =>
-      this.#guard(context, definition => {
-        const result = definition.call!(...this.#arguments(definition, count, values));
-        giveResult(sqlite, context, result, definition.options.returned);
+      this.#guard<UserFunction>(context, definition => {
+        const result = definition.call(...this.#arguments(definition, count, values));
+        giveResult(sqlite, context, result, definition.returned);
       });
     const step =
       (name: 'step' | 'inverse'): Call =>
       (context, count, values) =>
         this.#aggregate(context, (definition, state) => {
-          const next = definition.steps![name]!(state.value, ...this.#arguments(definition, count, values));
+          const next = definition[name]!(state.value, ...this.#arguments(definition, count, values));
           if (next !== undefined) state.value = next;
         });
     this.#call = sqlite.install(call, 'v(iii)');
@@ -62,73 +54,42 @@ export class Functions {
     this.#destroy = sqlite.install((id: number) => void this.#definitions.delete(id), 'v(i)');
   }
 
-  /** Returns SQLite's code. */
-  define(db: Pointer, options: FunctionOptions, call: (...values: SqlValue[]) => unknown, thrown: Thrown): number {
-    const id = this.#add({ options, thrown, call, steps: undefined });
-    return this.#named(options, name => {
-      const { exports: c } = this.#sqlite;
-      const { argumentCount } = options;
-      return c.sqlite3_create_function_v2(
-        ...([db, name, argumentCount, flagsOf(options), id, this.#call, 0, 0, this.#destroy] as const),
-      );
+  /** Returns SQLite's result code. */
+  define(db: Pointer, definition: UserFunction | UserAggregate, onError: OnError): number {
+    const { exports: c } = this.#sqlite;
+    const id = ++this.#last;
+    this.#definitions.set(id, { definition, onError });
+    return withText(this.#sqlite, definition.name, name => {
+      const head = [db, name, definition.argumentCount, flagsOf(definition), id] as const;
+      if ('call' in definition) return c.sqlite3_create_function_v2(...head, this.#call, 0, 0, this.#destroy);
+      const [value, inverse] = definition.inverse === undefined ? [0, 0] : [this.#value, this.#inverse];
+      return c.sqlite3_create_window_function(...head, this.#step, this.#final, value, inverse, this.#destroy);
     });
   }
 
-  /** Returns SQLite's code. */
-  defineAggregate(db: Pointer, options: FunctionOptions, steps: AggregateSteps, thrown: Thrown): number {
-    const id = this.#add({ options, thrown, call: undefined, steps });
-    const isWindow = steps.inverse !== undefined;
-    const callbacks = [this.#step, this.#final, isWindow ? this.#value : 0, isWindow ? this.#inverse : 0] as const;
-    return this.#named(options, name => {
-      const { exports: c } = this.#sqlite;
-      const { argumentCount } = options;
-      return c.sqlite3_create_window_function(
-        ...([db, name, argumentCount, flagsOf(options), id, ...callbacks, this.#destroy] as const),
-      );
-    });
-  }
-
-  #add(definition: Definition): number {
-    this.#definitions.set(++this.#last, definition);
-    return this.#last;
-  }
-
-  #named({ name }: FunctionOptions, work: (name: Pointer) => number): number {
-    const pointer = this.#sqlite.text(name);
-    try {
-      return work(pointer);
-    } finally {
-      this.#sqlite.exports.sqlite3_free(pointer);
-    }
-  }
-
-  #arguments({ options }: Definition, count: number, values: Pointer): SqlValue[] {
+  #arguments({ bigints }: FunctionOptions, count: number, values: Pointer): SqlValue[] {
     const { heap } = this.#sqlite;
-    return Array.from({ length: count }, (_, i) =>
-      argumentValue(this.#sqlite, heap.uint32(values + 4 * i), options.bigints),
-    );
+    return Array.from({ length: count }, (_, i) => argumentValue(this.#sqlite, heap.uint32(values + 4 * i), bigints));
   }
 
   /** Errors must not pass through SQLite, which would not clean up. */
-  #guard(context: Pointer, work: (definition: Definition) => void): boolean {
+  #guard<Kind extends FunctionOptions>(context: Pointer, work: (definition: Kind) => void): void {
     const { exports: c, out } = this.#sqlite;
-    const definition = this.#definitions.get(c.sqlite3_user_data(context))!;
+    const { definition, onError } = this.#definitions.get(c.sqlite3_user_data(context))!;
     try {
-      work(definition);
-      return true;
+      work(definition as FunctionOptions as Kind);
     } catch (error) {
-      definition.thrown(error);
+      onError(error);
       c.sqlite3_result_error(context, out, 0);
-      return false;
     }
   }
 
-  #aggregate(context: Pointer, work: (definition: Definition, state: State) => void): void {
+  #aggregate(context: Pointer, work: (definition: UserAggregate, state: State) => void): void {
     const state = this.#stateOf(context);
-    this.#guard(context, definition => {
+    this.#guard<UserAggregate>(context, definition => {
       if (state.hasFailed) return;
       try {
-        if (state.value === NOT_STARTED) state.value = definition.steps!.start();
+        if (state.value === NOT_STARTED) state.value = definition.start();
         work(definition, state);
       } catch (error) {
         state.hasFailed = true;
@@ -150,11 +111,11 @@ export class Functions {
   }
 
   #result(context: Pointer, isFinal: boolean): void {
-    this.#aggregate(context, ({ steps, options }, state) => {
+    this.#aggregate(context, (definition, state) => {
       // After the values of a window, SQLite only wants to free the state.
       if (isFinal && state.isWindow) return;
       state.isWindow ||= !isFinal;
-      giveResult(this.#sqlite, context, steps!.result(state.value), options.returned);
+      giveResult(this.#sqlite, context, definition.result(state.value), definition.returned);
     });
     if (!isFinal) return;
     const { exports: c, heap } = this.#sqlite;
@@ -166,13 +127,3 @@ const NOT_STARTED = Symbol('not started');
 
 const flagsOf = ({ isDeterministic, isDirectOnly }: FunctionOptions): number =>
   UTF8 | (isDeterministic ? DETERMINISTIC : 0) | (isDirectOnly ? DIRECT_ONLY : 0);
-
-const byInstance = new WeakMap<Instance, Functions>();
-
-export function functionsOf(sqlite: Instance): Functions {
-  const known = byInstance.get(sqlite);
-  if (known !== undefined) return known;
-  const functions = new Functions(sqlite);
-  byInstance.set(sqlite, functions);
-  return functions;
-}

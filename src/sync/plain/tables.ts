@@ -4,18 +4,13 @@
  */
 
 import { SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_OK } from '../../lib/sqlite-codes.ts';
-import type { Pointer } from '../../sqlite/internals/wasm.ts';
-import type { SqlValue, TableDefinition } from '../connection.ts';
-import type { Thrown } from './functions.ts';
-import type { Instance } from '../../sqlite/index.ts';
-import { argumentValue, giveResult } from './values.ts';
+import type { SqlValue, TableDefinition, UserModule } from '../connection.ts';
+import type { OnError } from './functions.ts';
+import type { Instance, Pointer } from '../../sqlite/index.ts';
+import { argumentValue, giveResult, withText } from './values.ts';
 
-type Make = (...names: string[]) => TableDefinition;
-
-interface Module {
-  readonly name: string;
-  readonly make: Make;
-  readonly thrown: Thrown;
+interface Module extends UserModule {
+  readonly onError: OnError;
 }
 
 interface Table {
@@ -92,15 +87,15 @@ export class Tables {
     this.#eponymous = this.#structure([0, 0, connecting, ...rest]);
   }
 
-  /** Returns SQLite's code. */
-  define(db: Pointer, name: string, isEponymous: boolean, make: Make, thrown: Thrown): number {
+  /** Returns SQLite's result code. */
+  define(db: Pointer, module: UserModule, onError: OnError): number {
+    const { exports: c } = this.#sqlite;
     const id = ++this.#last;
-    this.#modules.set(id, { name, make, thrown });
-    const text = this.#sqlite.text(name);
-    const methods = isEponymous ? this.#eponymous : this.#ordinary;
-    const code = this.#sqlite.exports.sqlite3_create_module_v2(db, text, methods, id, this.#destroy);
-    this.#sqlite.exports.sqlite3_free(text);
-    return code;
+    this.#modules.set(id, { ...module, onError });
+    const methods = module.isEponymous ? this.#eponymous : this.#ordinary;
+    return withText(this.#sqlite, module.name, name =>
+      c.sqlite3_create_module_v2(db, name, methods, id, this.#destroy),
+    );
   }
 
   #structure(words: readonly number[]): Pointer {
@@ -125,7 +120,7 @@ export class Tables {
       work();
       return SQLITE_OK;
     } catch (error) {
-      module.thrown(error);
+      module.onError(error);
       return SQLITE_ERROR;
     }
   }
@@ -138,9 +133,7 @@ export class Tables {
       const definition = module.make(...texts);
       const { columns, parameters } = definition;
       const all = [...parameters.map(name => `${quoted(name)} HIDDEN`), ...columns.map(quoted)];
-      const sql = this.#sqlite.text(`CREATE TABLE x(${all.join(', ')})`);
-      const code = c.sqlite3_declare_vtab(db, sql);
-      c.sqlite3_free(sql);
+      const code = withText(this.#sqlite, `CREATE TABLE x(${all.join(', ')})`, sql => c.sqlite3_declare_vtab(db, sql));
       if (code !== SQLITE_OK) throw new Error(`SQLite rejected the columns of the virtual table ${module.name}`);
       if (definition.isDirectOnly) c.sqlite3__wasm_vtab_config(db, DIRECT_ONLY);
       const table = this.#allocate(TABLE_SIZE);
@@ -226,14 +219,4 @@ function advance(scan: Scan): void {
   const { done, value } = scan.rows!.next();
   if (done !== true) scan.row = value;
   scan.count++;
-}
-
-const byInstance = new WeakMap<Instance, Tables>();
-
-export function tablesOf(sqlite: Instance): Tables {
-  const known = byInstance.get(sqlite);
-  if (known !== undefined) return known;
-  const tables = new Tables(sqlite);
-  byInstance.set(sqlite, tables);
-  return tables;
 }

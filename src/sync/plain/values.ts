@@ -21,6 +21,16 @@ interface Source {
   readonly heap: Heap;
 }
 
+/** Calls `work` with a temporary copy of `text` in SQLite's heap. */
+export function withText<T>(sqlite: Instance, text: string, work: (pointer: Pointer) => T): T {
+  const pointer = sqlite.text(text);
+  try {
+    return work(pointer);
+  } finally {
+    sqlite.exports.sqlite3_free(pointer);
+  }
+}
+
 /** Text that is no valid UTF-8 gets U+FFFD, as in Node. */
 export function textAt({ heap }: Pick<Source, 'heap'>, pointer: Pointer, size: number): string {
   const { bytes } = heap;
