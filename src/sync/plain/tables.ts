@@ -35,7 +35,6 @@ const OFFSET = 74;
 const TABLE_SIZE = 12;
 const MESSAGE = 8;
 const CURSOR_SIZE = 4;
-const MODULE_WORDS = 25;
 /** More than any real scan costs, so that SQLite does not run the generator in a loop if it can avoid that. */
 const COST = 1e9;
 
@@ -54,37 +53,27 @@ export class Tables {
   constructor(sqlite: Instance) {
     this.#sqlite = sqlite;
     this.#destroy = sqlite.install((id: number) => void this.#modules.delete(id), 'v(i)');
-    const connect = (...values: readonly number[]): number => this.#connect(...(values as [0, 0, 0, 0, 0, 0]));
     const on =
       (work: (scan: Scan, ...values: never[]) => void) =>
       (cursor: Pointer, ...values: never[]): number =>
         this.#guard(this.#scans.get(cursor)!.table.module, () => work(this.#scans.get(cursor)!, ...values));
-    const disconnect = sqlite.install((table: Pointer) => this.#free(this.#tables, table), 'i(i)');
-    const rest = [
-      sqlite.install((table: Pointer, index: Pointer) => this.#plan(table, index), 'i(ii)'),
-      disconnect,
-      disconnect,
-      sqlite.install((table: Pointer, out: Pointer) => this.#open(table, out), 'i(ii)'),
-      sqlite.install((cursor: Pointer) => this.#free(this.#scans, cursor), 'i(i)'),
-      sqlite.install(
-        on((scan, given: number, _text: Pointer, _count: number, values: Pointer) => this.#filter(scan, given, values)),
-        'i(iiiii)',
-      ),
-      sqlite.install(on(advance), 'i(i)'),
-      sqlite.install((cursor: Pointer) => Number(this.#scans.get(cursor)!.row === undefined), 'i(i)'),
-      sqlite.install(
-        on((scan, context: Pointer, column: number) => this.#column(scan, context, column)),
-        'i(iii)',
-      ),
-      sqlite.install(
-        on(({ count }, out: Pointer) => sqlite.heap.view.setBigInt64(out, BigInt(count), true)),
-        'i(ii)',
-      ),
-    ];
-    // SQLite makes a table without CREATE VIRTUAL TABLE if it has no function for that, or the same as for connecting.
-    const connecting = sqlite.install(connect, 'i(iiiiii)');
-    this.#ordinary = this.#structure([0, sqlite.install(connect, 'i(iiiiii)'), connecting, ...rest]);
-    this.#eponymous = this.#structure([0, 0, connecting, ...rest]);
+    const disconnect = (table: Pointer): number => this.#free(this.#tables, table);
+    const methods = {
+      xConnect: this.#connect.bind(this),
+      xBestIndex: this.#plan.bind(this),
+      xDisconnect: disconnect,
+      xDestroy: disconnect,
+      xOpen: this.#open.bind(this),
+      xClose: (cursor: Pointer) => this.#free(this.#scans, cursor),
+      xFilter: on((scan, given: number, _text, _count, values: Pointer) => this.#filter(scan, given, values)),
+      xNext: on(advance),
+      xEof: (cursor: Pointer) => Number(this.#scans.get(cursor)!.row === undefined),
+      xColumn: on(this.#column.bind(this)),
+      xRowid: on(({ count }, out: Pointer) => sqlite.heap.view.setBigInt64(out, BigInt(count), true)),
+    };
+    // A module is eponymous if xCreate is null or equal to xConnect. `struct` gives each member a distinct pointer.
+    this.#eponymous = sqlite.struct('sqlite3_module', methods);
+    this.#ordinary = sqlite.struct('sqlite3_module', { ...methods, xCreate: methods.xConnect });
   }
 
   /** Returns SQLite's result code. */
@@ -96,12 +85,6 @@ export class Tables {
     return withText(this.#sqlite, module.name, name =>
       c.sqlite3_create_module_v2(db, name, methods, id, this.#destroy),
     );
-  }
-
-  #structure(words: readonly number[]): Pointer {
-    const pointer = this.#allocate(4 * MODULE_WORDS);
-    for (const [i, word] of words.entries()) this.#sqlite.heap.setUint32(pointer + 4 * i, word);
-    return pointer;
   }
 
   #allocate(size: number): Pointer {
@@ -125,7 +108,7 @@ export class Tables {
     }
   }
 
-  #connect(db: Pointer, id: number, count: number, names: Pointer, out: Pointer, _error: Pointer): number {
+  #connect(db: Pointer, id: number, count: number, names: Pointer, out: Pointer): number {
     const { exports: c, heap } = this.#sqlite;
     const module = this.#modules.get(id)!;
     return this.#guard(module, () => {
