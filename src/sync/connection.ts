@@ -3,6 +3,7 @@
  * has its database in this thread's memory (`plain`), the other one in the cluster (`cluster`).
  */
 
+import { writeFile } from 'node:fs/promises';
 import { sqliteCodeName } from '../lib/errors.ts';
 import type { LockSignal } from './lock-signal.ts';
 
@@ -115,13 +116,20 @@ export interface SyncConnection {
   define(definition: Definition): void;
   /** Returns the database as a file. */
   serialize(schema: string): Uint8Array;
-  /** Writes the database to a new file. */
-  backup(schema: string, file: string): Promise<number>;
   /** Runs work while no other instance of the program has the lock. */
   locked<T>(name: string, work: (signal: LockSignal) => T): T;
   /** Whether statements may change SQLite's own tables. */
   setDefensive(isOn: boolean): void;
   close(): void;
+}
+
+/** Writes a database to a file. Resolves with the number of pages. */
+export async function writeBackup(connection: SyncConnection, schema: string, file: string): Promise<number> {
+  const bytes = connection.serialize(schema);
+  await writeFile(file, bytes);
+  if (bytes.length < 18) return 0;
+  const pageSize = new DataView(bytes.buffer, bytes.byteOffset).getUint16(16);
+  return bytes.length / (pageSize === 1 ? 65_536 : pageSize);
 }
 
 /** An error of SQLite, or of the cluster. */

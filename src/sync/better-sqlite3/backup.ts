@@ -4,7 +4,7 @@ import { access, open } from 'node:fs/promises';
 import path from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import { SQLITE_NOTADB } from '../../lib/sqlite-codes.ts';
-import { sqliteFailure } from '../connection.ts';
+import { sqliteFailure, writeBackup } from '../connection.ts';
 import { translatedError } from './error.ts';
 import { attachedName, optionsOf } from './options.ts';
 import { checkOpen, type State } from './state.ts';
@@ -40,7 +40,7 @@ export async function backUp(state: State, file: unknown, options: unknown): Pro
     await checkTarget(target);
     if (progress !== null) await report(state, attached, progress as Progress);
     checkOpen(state);
-    return { totalPages: await state.connection.backup(attached, target), remainingPages: 0 };
+    return { totalPages: await writeBackup(state.connection, attached, target), remainingPages: 0 };
   } catch (error) {
     throw translatedError(error);
   }

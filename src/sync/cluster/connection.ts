@@ -3,11 +3,9 @@
  * at the leader. `route.ts` decides which of them runs a statement.
  */
 
-import { writeFile } from 'node:fs/promises';
 import path from 'node:path';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
-import { PAGE_SIZE } from '../../pages/index.ts';
 import {
   isPromise,
   SqlFailure,
@@ -430,12 +428,6 @@ export class ClusterConnection implements SyncConnection {
       throw busy('only committed data can be copied: end the transaction first');
     }
     return this.#handle.call('file', this.#database);
-  }
-
-  async backup(schema: string, file: string): Promise<number> {
-    const bytes = this.serialize(schema);
-    await writeFile(file, bytes);
-    return bytes.length / PAGE_SIZE;
   }
 
   /** Only records the setting: applications can never write to SQLite's internal tables in a cluster. */

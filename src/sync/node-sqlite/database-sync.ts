@@ -4,7 +4,7 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { ClusterOptions } from '../cluster/options.ts';
 import { statementsOf } from '../cluster/script.ts';
-import { NO_STATEMENT, type SyncConnection } from '../connection.ts';
+import { NO_STATEMENT, writeBackup, type SyncConnection } from '../connection.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction } from '../definition-types.ts';
 import { locationOf } from '../location.ts';
 import { openConnection } from '../open.ts';
@@ -197,7 +197,7 @@ export async function backup(
   const connection = connections.get(source);
   if (connection === undefined) throw wrongType('the first argument must be a DatabaseSync');
   try {
-    return await connection().backup(schema, path.resolve(nameOf(file)));
+    return await writeBackup(connection(), schema, path.resolve(nameOf(file)));
   } catch (error) {
     throw translatedError(error);
   }

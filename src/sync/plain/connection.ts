@@ -1,6 +1,5 @@
 /** A database in the memory of this thread: `:memory:`, and files that are given as bytes. */
 
-import { writeFile } from 'node:fs/promises';
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
 import { scanSql } from '../../lib/sql/statements.ts';
 import type { Pointer } from '../../sqlite/internals/wasm.ts';
@@ -294,14 +293,6 @@ export class PlainConnection implements SyncConnection {
     const bytes = heap.bytes.slice(data, data + size);
     c.sqlite3_free(data);
     return bytes;
-  }
-
-  async backup(schema: string, file: string): Promise<number> {
-    const bytes = this.serialize(schema);
-    await writeFile(file, bytes);
-    // The size of a page, as the file says it.
-    const size = new DataView(bytes.buffer).byteLength < 18 ? 4096 : new DataView(bytes.buffer).getUint16(16);
-    return bytes.length / (size === 1 ? 65_536 : size);
   }
 
   /** Runs work that may create what a stored schema can have: SQLite's own tables, and strings in double quotes. */
