@@ -38,6 +38,16 @@ export interface Rows {
   readonly rows: SqlValue[][];
 }
 
+/** An exception thrown by a user function. */
+export interface Thrown {
+  readonly error: unknown;
+}
+
+/** The rows that a read produced before it finished or failed. */
+export interface PartialRows extends Rows {
+  readonly thrown?: Thrown | undefined;
+}
+
 export interface Changes {
   /** By this statement. */
   readonly changes: number;

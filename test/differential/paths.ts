@@ -29,7 +29,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'write on a dedicated connection': path('inline', 'engine/session/dedicated-statements', '#runGranted'),
   'write on a runner': path('runners', 'engine/session/long-write', '#take'),
   'write that is stopped and moves to a runner': path('handover', 'engine/session/long-write', '#take'),
-  'write in the thread of the synchronous driver': path('sync', 'sync/cluster/local-transaction', 'alone'),
+  'write in the thread of the synchronous driver': path('sync', 'sync/cluster/local-transaction', 'autocommit'),
   'file upload': path('inline', 'engine/database/upload', '#publishAll'),
 
   'locked transaction': path('inline', 'engine/rows/run-statement', 'inSavepoint'),

@@ -61,9 +61,9 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string }>> = {
   'a failed synchronous statement leaves its transaction open': {
     route: 'sync',
     file: 'sync/cluster/local-transaction',
-    find: 'return work();\n        }\n        finally {\n            this.#isAlone = false;',
+    find: 'return work();\n        }\n        finally {\n            this.#isAutocommit = false;',
     replace:
-      "this.#local.runEnd('BEGIN'); const result = work(); this.#local.runEnd('COMMIT'); return result; } finally { this.#isAlone = false;",
+      "this.#local.runEnd('BEGIN'); const result = work(); this.#local.runEnd('COMMIT'); return result; } finally { this.#isAutocommit = false;",
   },
 };
 

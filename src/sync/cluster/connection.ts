@@ -14,6 +14,7 @@ import {
   type Compiled,
   type Cursor,
   type Definition,
+  type PartialRows,
   type Rows,
   type SqlValue,
   type SyncConnection,
@@ -27,13 +28,13 @@ import { SchemaCopy } from './schema-copy.ts';
 import type { SchemaObject } from './messages.ts';
 import { ClusterStatement } from './cluster-statement.ts';
 import { LocalReads } from './local-reads.ts';
-import { LocalConnection, type Thrown } from './local-connection.ts';
+import { LocalConnection } from './local-connection.ts';
 import { cursorOf, leaderCursor, withNumbers } from './cursors.ts';
-import { AT_LEADER, LocalTransaction } from './local-transaction.ts';
+import { LocalTransaction } from './local-transaction.ts';
 import { createsTemporary, Placement } from './placement.ts';
 import { CREATE, NO_ROWS, Pragmas, type Execution } from './pragmas.ts';
 import { afterCommit, behind, busy, explained, onlyLocal, readOnly, tooManyRows } from './refusals.ts';
-import { route, type Step } from './route.ts';
+import { route, type ReplicaRead, type Route, type Step } from './route.ts';
 import { joined, statementsOf, type Piece } from './script.ts';
 import { isOn, Settings } from './settings.ts';
 
@@ -42,9 +43,6 @@ export interface ClusterOpening extends ClusterOptions {
   readonly mustExist: boolean;
   readonly timeoutMs: number;
 }
-
-/** The result of a local read, or undefined if the leader must run the read. */
-type Found = (Rows & { readonly thrown?: Thrown }) | undefined;
 
 export class ClusterConnection implements SyncConnection {
   readonly #handle: Handle;
@@ -162,13 +160,9 @@ export class ClusterConnection implements SyncConnection {
     this.#latest = this.#checked(sql, text, this.#unchanged, () =>
       isTransactionControl(text)
         ? this.#control(sql, text)
-        : this.#runOn(this.#route(sql, text), sql, text, this.#forChanges(sql, values)),
+        : this.#runOn(this.#route(sql, text).steps, sql, text, this.#forChanges(sql, values)),
     );
     return this.#latest;
-  }
-
-  #rows({ sql, text }: ClusterStatement, execution: Execution<Rows>): Rows {
-    return this.#checked(sql, text, NO_ROWS, () => this.#runOn(this.#route(sql, text), sql, text, execution));
   }
 
   /** Runs any statement except a lock-free local read. Returns `nothing` if the statement is a no-op. */
@@ -190,8 +184,7 @@ export class ClusterConnection implements SyncConnection {
     if (kind === 'begin' && !PLAIN_BEGIN.test(sql)) this.#schema.compileAlone(sql);
     if (begins) this.#beganBehind = false;
     if (begins && !this.#settings.isReadOnly && !/\bCONCURRENT\b/i.test(sql)) {
-      if (this.#placement.home !== 'leader' && !this.#transaction.begin()) {
-        this.#beganBehind = this.#local.hasReplica;
+      if (this.#placement.home !== 'leader' && !this.#begin()) {
         // The transaction is now open at the leader. For a SAVEPOINT, start over, so that its RELEASE commits.
         if (kind === 'begin') return this.#unchanged;
         this.#handle.call('run', 'ROLLBACK', []);
@@ -201,7 +194,14 @@ export class ClusterConnection implements SyncConnection {
     return this.#handle.call('run', sql, []);
   }
 
-  #route(sql: string, text: StatementText, isQuery = false): Step[] {
+  /** Takes the write lock. Returns false if the transaction is open at the leader and must run there. */
+  #begin(): boolean {
+    const isLocal = this.#transaction.begin();
+    this.#beganBehind = !isLocal && this.#local.hasReplica;
+    return isLocal;
+  }
+
+  #route(sql: string, text: StatementText, isQuery = false): Route {
     const { transaction } = this.#handle;
     const place = transaction === 'local' ? 'local' : this.#placement.placeOf(sql, text);
     return route({ isQuery, isDrop: text.verb === 'DROP', place }, transaction, this.#readMode);
@@ -216,18 +216,21 @@ export class ClusterConnection implements SyncConnection {
     };
     let rejection: SqlFailure | undefined;
     for (const step of steps) {
-      if (step === 'transaction') return on('local', local);
-      if (step === 'autocommit') {
-        const result = this.#alone(() => on('local', local));
-        if (result !== AT_LEADER) return result;
-        continue;
-      }
-      this.#checkFirstTemporary(sql, text);
-      try {
-        return on('leader', atLeader);
-      } catch (error) {
-        if (!this.#placement.lacksDefinition(error)) throw error;
-        rejection = error;
+      switch (step) {
+        case 'transaction':
+          return on('local', local);
+        case 'autocommit':
+          if (this.#begin()) return this.#transaction.autocommit(() => on('local', local));
+          this.#handle.call('run', 'ROLLBACK', []);
+          break;
+        case 'leader':
+          this.#checkFirstTemporary(sql, text);
+          try {
+            return on('leader', atLeader);
+          } catch (error) {
+            if (!this.#placement.lacksDefinition(error)) throw error;
+            rejection = error;
+          }
       }
     }
     throw rejection === undefined || this.#beganBehind
@@ -243,14 +246,6 @@ export class ClusterConnection implements SyncConnection {
     const isBehindForNow = this.#beganBehind && !this.#handle.isLeaderOld && this.#placement.hasDefinitions;
     if (isBehindForNow && createsTemporary(sql) && this.#placement.placeOf(sql, text) === 'rather local')
       throw behind(false);
-  }
-
-  /** Runs a statement in this thread, under the write lock. Leaves no transaction open if that is not possible. */
-  #alone<T>(work: () => T): T | typeof AT_LEADER {
-    const result = this.#transaction.alone(work);
-    this.#beganBehind = result === AT_LEADER && this.#local.hasReplica;
-    if (result === AT_LEADER) this.#handle.call('run', 'ROLLBACK', []);
-    return result;
   }
 
   #notLocal(): SqlFailure {
@@ -279,24 +274,39 @@ export class ClusterConnection implements SyncConnection {
   rows(compiled: Compiled, values: readonly SqlValue[], bigints: boolean, limit: number): Rows {
     const statement = compiled as ClusterStatement;
     const { sql, text } = statement;
-    const found = this.#localRows(statement, values, bigints, limit);
-    if (found?.thrown !== undefined) throw found.thrown.error;
-    if (found !== undefined) return found;
+    if (text.isRead) {
+      const found = this.#query(statement, values, bigints, limit);
+      if (found.thrown !== undefined) throw found.thrown.error;
+      return found;
+    }
     if (!text.givesRows) {
       this.#run(sql, text, values);
       return NO_ROWS;
     }
     const execution = this.#forRows(sql, values, bigints, limit);
-    return this.#pragmas.run(statement, execution, () => this.#rows(statement, execution));
+    return this.#pragmas.run(statement, execution, () =>
+      this.#checked(sql, text, NO_ROWS, () => this.#runOn(this.#route(sql, text).steps, sql, text, execution)),
+    );
   }
 
-  /** Runs a read on the local replica. Returns undefined if the statement needs the leader or a transaction. */
-  #localRows({ sql, text }: ClusterStatement, values: readonly SqlValue[], bigints: boolean, limit: number): Found {
-    if (!text.isRead) return undefined;
-    const [step] = this.#route(sql, text, !COUNTERS.test(sql));
+  #query({ sql, text }: ClusterStatement, values: readonly SqlValue[], bigints: boolean, limit: number): PartialRows {
+    const { read, steps } = this.#route(sql, text, !COUNTERS.test(sql));
+    const found = read && this.#readReplica(read, sql, values, bigints, limit);
+    if (found !== undefined) return found;
+    const execution = this.#forRows(sql, values, bigints, limit);
+    return this.#checked(sql, text, NO_ROWS, () => this.#runOn(steps, sql, text, execution));
+  }
+
+  /** Returns undefined if the read needs the leader or a transaction. */
+  #readReplica(
+    how: ReplicaRead,
+    sql: string,
+    values: readonly SqlValue[],
+    bigints: boolean,
+    limit: number,
+  ): PartialRows | undefined {
     const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(sql, values, bigints, limit);
-    if (step === 'replica' || step === 'replica only') return this.#reads.read(read, step === 'replica only');
-    return step === 'locked replica' ? this.#reads.withoutWriters(read) : undefined;
+    return how === 'locked replica' ? this.#reads.withoutWriters(read) : this.#reads.read(read, how === 'replica only');
   }
 
   cursor(compiled: Compiled, values: readonly SqlValue[], bigints: boolean): Cursor {
@@ -304,28 +314,23 @@ export class ClusterConnection implements SyncConnection {
     if (!statement.text.isRead) return cursorOf(this.rows(compiled, values, bigints, Infinity));
     const { sql, text } = statement;
     if (this.#handle.transaction === 'local') return this.#transaction.cursor(sql, values, bigints);
-    const few = this.#localRows(statement, values, bigints, LOCAL_ROWS);
+    const { read } = this.#route(sql, text, !COUNTERS.test(sql));
+    const few = read && this.#readReplica(read, sql, values, bigints, LOCAL_ROWS);
     if (few !== undefined && few.rows.length < LOCAL_ROWS) return cursorOf(few);
     const place = this.#placement.placeOf(sql, text);
     if (place === 'any' || place === 'leader') {
       try {
-        return this.#cursorOfLeader(statement, values, bigints);
+        this.#pragmas.flush();
+        const names = statement.columns().map(({ name }) => name);
+        return leaderCursor(this.#handle, names, bigints, [sql, values]);
       } catch (error) {
         if (few === undefined && !this.#placement.lacksDefinition(error)) throw error;
       }
     }
     // Limit the row count, because a virtual table can produce rows forever.
-    const many =
-      this.#localRows(statement, values, bigints, MANY_ROWS) ??
-      this.#rows(statement, this.#forRows(sql, values, bigints, MANY_ROWS));
+    const many = this.#query(statement, values, bigints, MANY_ROWS);
     if (many.rows.length < MANY_ROWS) return cursorOf(many);
     return cursorOf({ ...many, thrown: { error: tooManyRows(MANY_ROWS) } });
-  }
-
-  #cursorOfLeader(statement: ClusterStatement, values: readonly SqlValue[], bigints: boolean): Cursor {
-    this.#pragmas.flush();
-    const names = statement.columns().map(({ name }) => name);
-    return leaderCursor(this.#handle, names, bigints, [statement.sql, values]);
   }
 
   exec(sql: string, log?: (sql: string) => void): void {

@@ -1,7 +1,6 @@
 /** Cursors over buffered rows, and over results that the leader streams. */
 
-import type { Cursor, Rows, SqlValue } from '../connection.ts';
-import type { Thrown } from './local-connection.ts';
+import type { Cursor, PartialRows, SqlValue } from '../connection.ts';
 import type { Handle } from './handle.ts';
 
 /** Converts bigints in the safe integer range to numbers, in place. */
@@ -13,7 +12,7 @@ export const withNumbers = (row: SqlValue[]): SqlValue[] => {
   return row;
 };
 
-export function cursorOf({ names, rows, thrown }: Rows & { readonly thrown?: Thrown }): Cursor {
+export function cursorOf({ names, rows, thrown }: PartialRows): Cursor {
   let position = 0;
   const next = (): SqlValue[] | undefined => {
     if (position === rows.length && thrown !== undefined) throw thrown.error;

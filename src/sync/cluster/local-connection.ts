@@ -17,7 +17,15 @@ import {
   type Pointer,
   type Statement,
 } from '../../sqlite/index.ts';
-import { sqliteFailure, type Changes, type Cursor, type Rows, type SqlValue } from '../connection.ts';
+import {
+  sqliteFailure,
+  type Changes,
+  type Cursor,
+  type PartialRows,
+  type Rows,
+  type SqlValue,
+  type Thrown,
+} from '../connection.ts';
 import type { OnError } from '../plain/functions.ts';
 import { withLatest } from './settings.ts';
 import { LocalCursor, readRows, runToEnd, type Found, type LocalStatement } from './local-statements.ts';
@@ -34,11 +42,6 @@ let sqlite: LocalSqlite | undefined;
 
 /** Registers a user function or virtual table on a connection. Returns SQLite's result code. */
 type Registration = (sqlite: Instance, db: Pointer, onError: OnError) => number;
-
-/** An exception thrown by a user function. */
-export interface Thrown {
-  readonly error: unknown;
-}
 
 export class LocalConnection {
   readonly #replica: InProcessReplica;
@@ -104,7 +107,7 @@ export class LocalConnection {
     values: readonly SqlValue[],
     bigints: boolean,
     limit: number,
-  ): (Rows & { readonly thrown?: Thrown }) | typeof INVALIDATED | undefined {
+  ): PartialRows | typeof INVALIDATED | undefined {
     this.#thrown = undefined;
     const read = (compiled: LocalStatement): Found =>
       readRows(compiled, values, bigints, limit, () => this.#thrown !== undefined);

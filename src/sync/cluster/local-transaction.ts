@@ -11,15 +11,12 @@ import type { LocalConnection } from './local-connection.ts';
 import type { Handle } from './handle.ts';
 import { Savepoints } from './savepoints.ts';
 
-/** The transaction holds the write lock, but must run at the leader. */
-export const AT_LEADER: unique symbol = Symbol('at the leader');
-
 export class LocalTransaction {
   readonly #handle: Handle;
   readonly #local: LocalConnection;
   readonly #savepoints = new Savepoints();
   #hasWritten = false;
-  #isAlone = false;
+  #isAutocommit = false;
 
   constructor(handle: Handle, local: LocalConnection) {
     this.#handle = handle;
@@ -86,14 +83,13 @@ export class LocalTransaction {
     this.#close();
   }
 
-  /** Runs one statement in SQLite's autocommit mode, so that SQLite decides what a failed statement leaves behind. */
-  alone<T>(work: () => T): T | typeof AT_LEADER {
-    if (!this.begin()) return AT_LEADER;
-    this.#isAlone = true;
+  /** After `begin`, runs one statement in autocommit mode, so that SQLite decides what a failure leaves behind. */
+  autocommit<T>(work: () => T): T {
+    this.#isAutocommit = true;
     try {
       return work();
     } finally {
-      this.#isAlone = false;
+      this.#isAutocommit = false;
       if (!this.#local.isOpen) this.#end();
     }
   }
@@ -128,7 +124,7 @@ export class LocalTransaction {
   /** Ships the pages if SQLite has committed. Otherwise rolls back at the leader. */
   #end(): void {
     // A user function has ended its own transaction. The statement that called it still needs the lock.
-    if (this.#isAlone) return;
+    if (this.#isAutocommit) return;
     const { written, counters } = this.#close();
     if (written === undefined) this.#handle.call('rollBack', counters);
     else this.#handle.call('commit', { ...written, ...counters });

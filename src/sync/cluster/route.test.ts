@@ -35,9 +35,13 @@ test('routes every kind of statement in every state', () => {
         for (const reads of ['local', 'leader'] as const) {
           const state = [kind, place, transaction, reads];
           const expected = ROWS.filter(row => state.every((value, i) => row[i] === '*' || row[i] === value));
-          const steps = route({ isQuery: kind === 'query', isDrop: kind === 'drop', place }, transaction, reads);
+          const { read, steps } = route(
+            { isQuery: kind === 'query', isDrop: kind === 'drop', place },
+            transaction,
+            reads,
+          );
           assert.deepEqual(
-            [steps.join(', ')],
+            [(read === undefined ? steps : [read, ...steps]).join(', ')],
             expected.map(row => row[4]),
             state.join(' | '),
           );

@@ -6,14 +6,25 @@ import type { Place } from './placement.ts';
 export type TransactionPlace = 'none' | 'local' | 'leader';
 
 /**
- * - `replica`: a lock-free read in this thread, if the replica is up to date.
+ * - `replica`: a lock-free read, if the replica is up to date.
  * - `replica only`: the same, but it waits for the replica, because the leader could not run the read.
- * - `locked replica`: a linearizable read in this thread, while other writers wait.
+ * - `locked replica`: a linearizable read, while other writers wait.
+ */
+export type ReplicaRead = 'replica' | 'replica only' | 'locked replica';
+
+/**
  * - `transaction`: in the transaction that is open in this thread.
  * - `autocommit`: in this thread, under the write lock.
  * - `leader`: on the connection at the leader.
  */
-export type Step = 'replica' | 'replica only' | 'locked replica' | 'transaction' | 'autocommit' | 'leader';
+export type Step = 'transaction' | 'autocommit' | 'leader';
+
+export interface Route {
+  /** How a query is first tried in this thread, without a transaction. */
+  readonly read?: ReplicaRead;
+  /** Tried in order. A step after `leader` runs only if the leader is missing a user function that the schema calls. */
+  readonly steps: readonly Step[];
+}
 
 export interface Routed {
   /** The statement only reads, the caller wants its rows, and it does not use `changes()` or `last_insert_rowid()`. */
@@ -22,21 +33,17 @@ export interface Routed {
   readonly place: Place;
 }
 
-/**
- * Returns the ways to run a statement, in the order in which they are tried. A step after `leader` is tried only if the
- * leader is missing a user function that a trigger, view or index calls.
- */
 export function route(
   { isQuery, isDrop, place }: Routed,
   transaction: TransactionPlace,
   reads: 'local' | 'leader',
-): Step[] {
-  if (transaction === 'local') return ['transaction'];
-  if (transaction === 'leader' || place === 'leader') return place === 'local' ? [] : ['leader'];
+): Route {
+  if (transaction === 'local') return { steps: ['transaction'] };
+  if (transaction === 'leader' || place === 'leader') return { steps: place === 'local' ? [] : ['leader'] };
   // Only the connection that drops a table counts the rows that its foreign keys delete.
   const steps: Step[] = place === 'any' && !isDrop ? ['leader', 'autocommit'] : ['autocommit', 'leader'];
   if (place === 'local') steps.pop();
-  if (!isQuery) return steps;
-  if (reads === 'local') return [place === 'any' ? 'replica' : 'replica only', ...steps];
-  return place === 'any' ? steps : ['locked replica', ...steps];
+  if (!isQuery) return { steps };
+  if (reads === 'local') return { read: place === 'any' ? 'replica' : 'replica only', steps };
+  return place === 'any' ? { steps } : { read: 'locked replica', steps };
 }

@@ -15,6 +15,7 @@ import {
   type Rows,
   type SqlValue,
   type SyncConnection,
+  type Thrown,
 } from '../connection.ts';
 import { NEVER_LOST, type LockSignal } from '../lock-signal.ts';
 import type { Instance } from '../../sqlite/index.ts';
@@ -122,7 +123,7 @@ export class PlainConnection implements SyncConnection {
   readonly #statements = new Set<Pointer>();
   #isOpen = true;
   /** What a function of the program has thrown in the running call. */
-  #thrown: { readonly error: unknown } | undefined = undefined;
+  #thrown: Thrown | undefined = undefined;
 
   constructor({
     content,
