@@ -106,7 +106,7 @@ test('a script waits for the write lock like a single statement', () =>
     const held = hold(scene, 4 * TIMEOUT_MS);
     await scene.world.sleep(100);
     await assert.rejects(session.script(`${INSERT}; ${INSERT}`), { sqliteName: 'SQLITE_BUSY', committed: false });
-    session.leastMs = 60_000;
+    session.minWaitMs = 60_000;
     await Promise.all([held, session.script(`${INSERT}; ${INSERT}`)]);
     assert.equal(await scene.count(), 3);
   }));

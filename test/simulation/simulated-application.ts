@@ -103,9 +103,9 @@ class Process {
     if (!scanSql(sql).statements[0]!.isRead) return this.#atLeader(statement!);
     if (reads !== 'leader') return this.#readHere(sql) ?? this.#atLeader(statement!);
     // The way of a read that uses a function of the application.
-    await this.#call('hold');
+    await this.#call('blockWriters');
     const rows = this.#readHere(sql);
-    await this.#call('resume');
+    await this.#call('unblockWriters');
     return rows ?? this.#atLeader(statement!);
   }
 
@@ -124,7 +124,7 @@ class Process {
   async #transact({ statements, pauseMs = 0 }: SyncOrder): Promise<unknown[]> {
     const near = this.#near;
     if (!near.hasReplica) {
-      await this.#call('copy');
+      await this.#call('ensureReplica');
       near.reopen();
     }
     const begun = await this.#call('begin');

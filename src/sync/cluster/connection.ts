@@ -172,7 +172,7 @@ export class ClusterConnection implements SyncConnection {
     try {
       return work();
     } finally {
-      this.#follow(text);
+      this.#afterStatement(text);
     }
   }
 
@@ -383,7 +383,7 @@ export class ClusterConnection implements SyncConnection {
   }
 
   /** Must be called after every statement except local reads, even if the statement failed. */
-  #follow(text: StatementText): void {
+  #afterStatement(text: StatementText): void {
     if (text.kind !== 'pragma') this.#local.defersKeys = false;
     // An error can end the transaction too, and undo a schema change just as ROLLBACK does.
     const mayBeUndone = this.#hasUncommittedSchema && (text.kind === 'rollbackTo' || !this.inTransaction);
@@ -399,7 +399,7 @@ export class ClusterConnection implements SyncConnection {
     this.#local.define((sqlite, db, onError) => register(sqlite, db, definition, onError));
     const isFirst = !this.#placement.hasDefinitions;
     this.#placement.define(name, this.#schema.isBuiltIn(name));
-    if (isFirst) this.#handle.call('copy');
+    if (isFirst) this.#handle.call('ensureReplica');
   }
 
   locked<T>(name: string, work: (signal: LockSignal) => T): T {

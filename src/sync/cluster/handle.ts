@@ -8,8 +8,7 @@ type Method = Exclude<keyof Calls, 'start' | 'open' | 'end'>;
 type Arguments<M extends Method> = Calls[M] extends (id: number, ...values: infer Values) => unknown ? Values : never;
 
 export class Handle {
-  /** Each response sets this to `none` or `leader`, except while `LocalTransaction` has set it to `local`. */
-  transaction: TransactionPlace = 'none';
+  #transaction: TransactionPlace = 'none';
   /** Whether the leader of the last call runs C dqlite or a version before 0.3.0. */
   isLeaderOld = false;
   isClosed = false;
@@ -24,6 +23,15 @@ export class Handle {
     thread.behind.set(opening.database, true);
   }
 
+  get transaction(): TransactionPlace {
+    return this.#transaction;
+  }
+
+  /** Moves the open transaction into this thread, or back to the leader. Responses do not end a local transaction. */
+  moveTransaction(place: 'local' | 'leader'): void {
+    this.#transaction = place;
+  }
+
   /** Whether the local replica may be missing writes that the application made through any handle. */
   get isBehind(): boolean {
     return this.#thread.behind.get(this.#database)!;
@@ -34,7 +42,7 @@ export class Handle {
     const answer = this.#thread.exchange(method, [this.#id, ...values]);
     const { inTransaction, isBehind, isLeaderOld } = answer;
     this.isLeaderOld = isLeaderOld;
-    if (this.transaction !== 'local') this.transaction = inTransaction ? 'leader' : 'none';
+    if (this.#transaction !== 'local') this.#transaction = inTransaction ? 'leader' : 'none';
     this.#thread.behind.set(this.#database, isBehind);
     return valueOf(answer) as ReturnType<Calls[M]>;
   }
@@ -50,13 +58,13 @@ export class Handle {
   }
 
   /** Must be called before and after each statement that runs in this thread under the write lock. */
-  works(): void {
-    this.#thread.works(this.#id);
+  markActivity(): void {
+    this.#thread.markActivity(this.#id);
   }
 
   close(): void {
     this.isClosed = true;
-    this.transaction = 'none';
+    this.#transaction = 'none';
     this.call('close');
   }
 }

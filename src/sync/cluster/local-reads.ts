@@ -43,11 +43,11 @@ export class LocalReads {
 
   /** Connects this thread to a replica, if this process can have one. */
   #ensureReplica(): void {
-    this.#handle.call('copy');
+    this.#handle.call('ensureReplica');
     if (this.#local.hasReplica) return;
     this.#local.reopen();
     // A response proves that the node's thread has received the new channel.
-    this.#handle.call('copy');
+    this.#handle.call('ensureReplica');
   }
 
   /**
@@ -57,7 +57,7 @@ export class LocalReads {
   withoutWriters<T>(read: () => T | typeof INVALIDATED | undefined): T | undefined {
     if (this.#handle.transaction !== 'none') return undefined;
     if (this.#local.isReading) return unlessInvalidated(read());
-    this.#handle.call('hold');
+    this.#handle.call('blockWriters');
     try {
       // Commits that were already in flight can still invalidate the read.
       for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
@@ -68,7 +68,7 @@ export class LocalReads {
         ? behind(this.#handle.isLeaderOld)
         : busy('this read was repeatedly invalidated by concurrent writes: try again');
     } finally {
-      this.#handle.call('resume');
+      this.#handle.call('unblockWriters');
     }
   }
 }

@@ -24,7 +24,8 @@ test('a COMMIT that notices the loss of the lock ends the transaction', () => {
     calls.push(method);
     return {};
   };
-  const handle = { call, transaction: 'leader', works: () => {} } as unknown as Handle;
+  const places: string[] = [];
+  const handle = { call, moveTransaction: places.push.bind(places), markActivity: () => {} } as unknown as Handle;
   const local = {
     hasReplica: true,
     hasLostLock: false,
@@ -41,6 +42,6 @@ test('a COMMIT that notices the loss of the lock ends the transaction', () => {
   const run = (sql: string): unknown => transaction.control(sql, scanSql(sql).statements[0]!);
   run('BEGIN');
   assert.throws(() => run('COMMIT'), { code: 'SQLITE_ABORT_ROLLBACK', committed: false });
-  assert.notEqual(handle.transaction, 'local');
+  assert.deepEqual(places, ['local', 'leader']);
   assert.deepEqual(calls, ['begin', 'rollBack']);
 });

@@ -37,12 +37,12 @@ export class LocalTransaction {
   #begin(): boolean {
     if (!this.#local.hasReplica) {
       // A secondary process starts its mirror now.
-      this.#handle.call('copy');
+      this.#handle.call('ensureReplica');
       this.#local.reopen();
     }
     const begun = this.#handle.call('begin');
     if (begun === undefined || !this.#local.begin(begun, begun.counters)) return false;
-    this.#handle.transaction = 'local';
+    this.#handle.moveTransaction('local');
     return true;
   }
 
@@ -95,7 +95,7 @@ export class LocalTransaction {
   }
 
   #work<T>(work: () => T): T {
-    this.#handle.works();
+    this.#handle.markActivity();
     try {
       return work();
     } catch (error) {
@@ -104,7 +104,7 @@ export class LocalTransaction {
       if (!this.#local.isOpen) this.#end();
       throw error;
     } finally {
-      this.#handle.works();
+      this.#handle.markActivity();
     }
   }
 
@@ -131,7 +131,7 @@ export class LocalTransaction {
   }
 
   #close(): ReturnType<LocalConnection['end']> {
-    this.#handle.transaction = 'leader';
+    this.#handle.moveTransaction('leader');
     this.#hasWritten = false;
     this.#savepoints.clear();
     return this.#local.end();

@@ -65,9 +65,8 @@ export interface Calls {
   stop(id: number, cursor: number): void;
   script(id: number, sql: string): void;
   /** Makes a replica available in this process, so that statements can call user functions. */
-  copy(id: number): void;
-  /** Sets how long statements wait for locks. */
-  wait(id: number, timeoutMs: number): void;
+  ensureReplica(id: number): void;
+  setLockTimeout(id: number, timeoutMs: number): void;
   /**
    * Takes the write lock for a transaction in the application's thread. Returns undefined if the transaction is open
    * but the leader must run its statements.
@@ -76,9 +75,9 @@ export interface Calls {
   /** Commits a transaction that ran in the application's thread. */
   commit(id: number, shipped: ShippedPages): void;
   rollBack(id: number, counters: Omit<ShippedPages, 'size' | 'pages'>): void;
-  /** Blocks other writers until `resume`, and waits until the local replica has caught up. */
-  hold(id: number): void;
-  resume(id: number): void;
+  /** Blocks other writers and waits until the local replica has caught up. */
+  blockWriters(id: number): void;
+  unblockWriters(id: number): void;
   /** Acquires a distributed lock. */
   lock(id: number, name: string, expiry: Expiry): void;
   unlock(id: number, name: string): void;

@@ -53,7 +53,7 @@ export class NodeThread {
   }
 
   /** Must be called before and after each statement that runs in this thread under the write lock. */
-  works(id: number): void {
+  markActivity(id: number): void {
     Atomics.store(this.#signs, WORKER, id);
     Atomics.add(this.#signs, WORK, 1);
   }

@@ -54,7 +54,7 @@ export class Pragmas {
     if (answered !== undefined) {
       const before = settings.timeoutMs;
       const row = settings.run(pragma);
-      if (settings.timeoutMs !== before) handle.call('wait', settings.timeoutMs);
+      if (settings.timeoutMs !== before) handle.call('setLockTimeout', settings.timeoutMs);
       return execution.answer({ names: answered, rows: answered.length > 0 ? [row] : [] });
     }
     this.flush();

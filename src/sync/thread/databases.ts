@@ -61,14 +61,14 @@ export class Databases {
   /** From now on, others may wait for the program. */
   started(): void {
     this.#isStarting = false;
-    for (const { session } of this.#opened.values()) session.leastMs = 0;
+    for (const { session } of this.#opened.values()) session.minWaitMs = 0;
   }
 
   /** Shows the leader that the application still works in its transaction. */
-  stay(id: number): void {
+  keepAlive(id: number): void {
     const opened = this.#opened.get(id);
     // If that fails, the program hears of it at its COMMIT.
-    if (opened?.held !== undefined) opened.session.stay().catch(() => {});
+    if (opened?.held !== undefined) opened.session.keepAlive().catch(() => {});
   }
 
   /** The port is closed if there is no copy here. Then the program reads by message. */
@@ -97,8 +97,8 @@ export class Databases {
     return this.answer(() => {
       if (method === 'begin') return this.#begin(opened);
       if (method === 'commit') return this.#commit(opened, rest[0]!);
-      if (method === 'copy') return this.#copy(opened);
-      if (method === 'wait') return this.#wait(opened, rest[0]!);
+      if (method === 'ensureReplica') return this.#ensureReplica(opened);
+      if (method === 'setLockTimeout') return this.#setLockTimeout(opened, rest[0]!);
       if (method === 'lock') return session.lock(rest[0]!, rest[1]!).then(() => this.#copies.refresh(CATCH_UP_MS));
       return Reflect.apply(session[method as 'run'] as () => Promise<unknown>, session, rest);
     }, opened);
@@ -124,7 +124,7 @@ export class Databases {
     }
     if (opened === undefined) return { ...answer, inTransaction: false, isBehind: true, isLeaderOld: false };
     const { inTransaction, isLeaderOld } = opened.session;
-    if (!inTransaction) this.#letGo(opened);
+    if (!inTransaction) this.#unpin(opened);
     const copy = this.#copyOf(opened.database);
     if (copy !== undefined && !inTransaction) await this.#catchUp(opened.session, copy, startMs);
     opened.session.index = undefined;
@@ -139,7 +139,7 @@ export class Databases {
     const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + CATCH_UP_MS);
     const caughtUp = copy.catchUp(endMs, session.index);
     // Until a copy of another process has it, the leader runs the reads.
-    if (this.#access.node() !== undefined || session.isHolding) await caughtUp;
+    if (this.#access.node() !== undefined || session.isBlockingWriters) await caughtUp;
   }
 
   #endOfWait({ timeoutMs }: DriverSession): number {
@@ -163,7 +163,7 @@ export class Databases {
   }
 
   /** Makes sure that there is a copy of the database here, if that is possible. */
-  async #copy({ database, session }: Opened): Promise<void> {
+  async #ensureReplica({ database, session }: Opened): Promise<void> {
     if (this.#access.node() !== undefined) return;
     const endMs = this.#endOfWait(session);
     const isDone = async (): Promise<boolean> =>
@@ -177,7 +177,7 @@ export class Databases {
     session.hasWritten = false;
   }
 
-  #letGo(opened: Opened): void {
+  #unpin(opened: Opened): void {
     opened.held?.release();
     opened.held = undefined;
   }
@@ -186,7 +186,7 @@ export class Databases {
     const client = await this.#clientOf(database, timeoutMs);
     const session = new DriverSession(client, this.#access, timeoutMs, isReadOnly, text => this.#access.report(text));
     session.leaderMs = LEADER_MS;
-    if (this.#isStarting && timeoutMs >= PATIENT_MS) session.leastMs = START_MS;
+    if (this.#isStarting && timeoutMs >= PATIENT_MS) session.minWaitMs = START_MS;
     this.#opened.set(++this.#lastId, { session, database, held: undefined });
     return this.#lastId;
   }
@@ -201,14 +201,14 @@ export class Databases {
     });
   }
 
-  async #wait({ session, database }: Opened, timeoutMs: number): Promise<void> {
-    if (timeoutMs < PATIENT_MS) session.leastMs = 0;
+  async #setLockTimeout({ session, database }: Opened, timeoutMs: number): Promise<void> {
+    if (timeoutMs < PATIENT_MS) session.minWaitMs = 0;
     await session.use(await this.#clientOf(database, timeoutMs), timeoutMs);
   }
 
   async #close(id: number, opened: Opened): Promise<void> {
     this.#opened.delete(id);
-    this.#letGo(opened);
+    this.#unpin(opened);
     const { database, session } = opened;
     if (![...this.#opened.values()].some(other => other.database === database)) this.#copies.unused(database);
     await session.close();

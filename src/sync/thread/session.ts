@@ -70,7 +70,7 @@ export class DriverSession {
   readonly #isReadOnly: boolean;
   readonly #report: (text: string) => void;
   /** The minimum time that a statement waits for a lock or a leader. */
-  leastMs = 0;
+  minWaitMs = 0;
   /** The minimum time that a statement waits for a leader. */
   leaderMs = 0;
   #lastInsertRowid = 0n;
@@ -89,7 +89,7 @@ export class DriverSession {
   readonly #transaction = new TransactionState();
   /** Settings that the application has changed. They are reapplied to each new connection. */
   #settings: string[] = [];
-  #isHolding = false;
+  #isBlockingWriters = false;
   /** The connection has temporary tables. */
   #isAltered = false;
   /** Whether the last call may have committed something. */
@@ -130,12 +130,12 @@ export class DriverSession {
   }
 
   /** Whether other writers are blocked for a local read. */
-  get isHolding(): boolean {
-    return this.#isHolding;
+  get isBlockingWriters(): boolean {
+    return this.#isBlockingWriters;
   }
 
   get inTransaction(): boolean {
-    return this.#transaction.isOpen && !this.#isHolding;
+    return this.#transaction.isOpen && !this.#isBlockingWriters;
   }
 
   async schema(): Promise<SchemaObject[]> {
@@ -346,18 +346,18 @@ export class DriverSession {
   }
 
   /** Tells the leader that the application's transaction is still active. */
-  async stay(): Promise<void> {
+  async keepAlive(): Promise<void> {
     await this.#link.connection?.query('SELECT 1').result();
   }
 
   /** Blocks other writers. The application does not see this as a transaction. */
-  async hold(): Promise<void> {
+  async blockWriters(): Promise<void> {
     await this.run(BEGIN, []);
-    this.#isHolding = true;
+    this.#isBlockingWriters = true;
   }
 
-  async resume(): Promise<void> {
-    this.#isHolding = false;
+  async unblockWriters(): Promise<void> {
+    this.#isBlockingWriters = false;
     await this.run('ROLLBACK', []);
     this.hasWritten = false;
   }
@@ -442,7 +442,7 @@ export class DriverSession {
   async #attempt<T>(sql: string, work: (statements: readonly StatementText[]) => Promise<T>): Promise<T> {
     const { statements } = scanSql(sql);
     const link = this.#link;
-    const lockMs = Math.max(this.timeoutMs, this.leastMs);
+    const lockMs = Math.max(this.timeoutMs, this.minWaitMs);
     const lastRecovery = link.recoveries + MAX_RECOVERIES;
     let startMs = this.#clock.monotonicMs();
     let isReported = false;

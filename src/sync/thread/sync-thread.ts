@@ -29,7 +29,7 @@ import { succeedTo } from './succession.ts';
 
 const PULSE_MS = 500;
 /** So often the leader hears of a program that works in a transaction. Otherwise it would end it after a while. */
-const STAY_MS = 5000;
+const KEEP_ALIVE_MS = 5000;
 
 /** Called by the host of the thread. */
 export function main(_port: ThreadPort, host: ThreadHost): (message: unknown) => void {
@@ -55,7 +55,7 @@ class SyncThread implements NodeAccess {
   /** The databases that have worked in transactions since the leaders last heard of them, by their ids. */
   readonly #workers = new Set<number>();
   #work = 0;
-  #stayedMs = 0;
+  #keptAliveMs = 0;
 
   constructor({ options, answers, signs }: Start, { clock, random }: ThreadHost) {
     this.clock = clock;
@@ -79,9 +79,9 @@ class SyncThread implements NodeAccess {
     if (work !== this.#work || work % 2 === 1) this.#workers.add(Atomics.load(this.#signs, WORKER));
     this.#work = work;
     const nowMs = this.clock.monotonicMs();
-    if (nowMs - this.#stayedMs < STAY_MS) return;
-    this.#stayedMs = nowMs;
-    for (const id of this.#workers) this.databases.stay(id);
+    if (nowMs - this.#keptAliveMs < KEEP_ALIVE_MS) return;
+    this.#keptAliveMs = nowMs;
+    for (const id of this.#workers) this.databases.keepAlive(id);
     this.#workers.clear();
   }
 
