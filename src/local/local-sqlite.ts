@@ -23,32 +23,6 @@ import {
   type SqliteLimits,
 } from '../sqlite/index.ts';
 
-/** This thread's view of a database. */
-export interface InProcessReplica {
-  /**
-   * Runs `work` on the newest committed version, possibly twice. Returns undefined if the node must run it, because
-   * commits invalidated it, it took too long, or the replica is unavailable. Throws SqliteError. `work` must not throw
-   * RangeError, which is treated as a stack overflow.
-   */
-  read<T>(work: (connection: Connection) => T): T | undefined;
-  /** Whether another read may succeed. Valid only after the first read. */
-  readonly isOpen: boolean;
-  /**
-   * Begins a transaction on a version that the node has pinned. Returns false if that is not the newest version in this
-   * thread.
-   */
-  begin(held: HeldVersion): boolean;
-  /** Runs `work` in the transaction. Throws SqliteError. */
-  within<T>(work: (connection: Connection) => T): T;
-  /** Whether the transaction has lost the write lock and other clients have written since. */
-  readonly hasLostLock: boolean;
-  /** Ends the transaction. `written`: the pages that SQLite has committed. */
-  end(): { readonly written: WrittenPages | undefined; readonly counters: ClientCounters | undefined };
-  /** Reconnects after the database has moved to a new node or mirror. Keeps temporary tables and settings. */
-  reopen(): void;
-  close(): void;
-}
-
 export interface LocalSqliteOptions {
   /** The time limit of a read in milliseconds, or Infinity for none. Default: 10. */
   readonly maxMs?: number;
@@ -73,21 +47,21 @@ const LIMITS: SqliteLimits = {
 
 /** SQLite in this thread. */
 export class LocalSqlite {
-  readonly #host: ThreadHost;
+  readonly host: ThreadHost;
   readonly #limits: SqliteLimits;
   /** Memory for the pages of transactions. */
   readonly spare: SharedArrayBuffer[] = [];
   #sqlite: Sqlite | undefined = undefined;
 
   constructor(host: ThreadHost, limits: Partial<SqliteLimits> = {}) {
-    this.#host = host;
+    this.host = host;
     this.#limits = { ...LIMITS, ...limits };
   }
 
   #start(): Sqlite {
-    const { clock, random, sameBytes } = this.#host;
+    const { clock, random, sameBytes } = this.host;
     const environment = {
-      computedMs: () => this.#host.computedMs(),
+      computedMs: () => this.host.computedMs(),
       wallMs: () => clock.wallMs(),
       monotonicMs: () => clock.monotonicMs(),
       fillRandom: (bytes: Uint8Array) => random.fill(bytes),
@@ -110,17 +84,14 @@ export class LocalSqlite {
   }
 
   /** Opens a database. `send` must deliver each port to `LocalNode.share` in the node's thread. */
-  open(
-    send: (port: MessagePort) => void,
-    { maxMs = MAX_MS, ownsConnection = false }: LocalSqliteOptions = {},
-  ): InProcessReplica {
-    return new SharedReplica(this, this.#host, send, maxMs, ownsConnection);
+  open(send: (port: MessagePort) => void, options: LocalSqliteOptions = {}): InProcessReplica {
+    return new InProcessReplica(this, send, options);
   }
 }
 
-class SharedReplica implements InProcessReplica {
+/** This thread's view of a database. */
+export class InProcessReplica {
   readonly #owner: LocalSqlite;
-  readonly #host: ThreadHost;
   readonly #send: (port: MessagePort) => void;
   #mailbox: Mailbox;
   readonly #pages: SharedPages;
@@ -128,17 +99,10 @@ class SharedReplica implements InProcessReplica {
   readonly #ownsConnection: boolean;
   #connection: Connection | undefined = undefined;
 
-  constructor(
-    owner: LocalSqlite,
-    host: ThreadHost,
-    send: (port: MessagePort) => void,
-    maxMs: number,
-    ownsConnection: boolean,
-  ) {
+  constructor(owner: LocalSqlite, send: (port: MessagePort) => void, options: LocalSqliteOptions) {
     this.#owner = owner;
-    this.#host = host;
-    this.#maxMs = maxMs;
-    this.#ownsConnection = ownsConnection;
+    this.#maxMs = options.maxMs ?? MAX_MS;
+    this.#ownsConnection = options.ownsConnection ?? false;
     this.#send = send;
     this.#mailbox = this.#openMailbox();
     this.#pages = new SharedPages(() => this.#mailbox.take() as TableNotice | undefined, owner.spare);
@@ -157,53 +121,56 @@ class SharedReplica implements InProcessReplica {
     return mailbox;
   }
 
+  /** Reconnects after the database has moved to a new node or mirror. Keeps temporary tables and settings. */
   reopen(): void {
     this.#mailbox.close();
     this.#pages.restart();
     this.#mailbox = this.#openMailbox();
   }
 
+  /** Whether another read may succeed. Valid only after the first read. */
   get isOpen(): boolean {
     return this.#pages.isOpen;
   }
 
+  /**
+   * Runs `work` on the newest committed version, possibly twice. Returns undefined if the node must run it, because
+   * commits invalidated it, it took too long, or the replica is unavailable. Throws SqliteError. `work` must not throw
+   * RangeError, which is treated as a stack overflow.
+   */
   read<T>(work: (connection: Connection) => T): T | undefined {
-    const { sqlite } = this.#owner;
+    const { sqlite, host } = this.#owner;
     if (sqlite === undefined) return undefined;
-    const endMs = this.#host.clock.monotonicMs() + this.#maxMs;
+    const endMs = host.clock.monotonicMs() + this.#maxMs;
     for (let attempt = 1; attempt <= MAX_ATTEMPTS && this.#pages.start(); attempt++) {
-      const outcome = this.#attempt(sqlite, work);
-      if (this.#pages.isIntact()) return outcome();
-      if (this.#host.clock.monotonicMs() >= endMs) return undefined;
+      try {
+        const result = this.#attempt(sqlite, work);
+        if (this.#pages.isIntact()) return sqlite.wasLate ? undefined : result;
+      } catch (error) {
+        // The error of an invalidated read is discarded too.
+        if (this.#pages.isIntact()) {
+          if (sqlite.wasLate || error instanceof InstanceBroken) return undefined;
+          throw error;
+        }
+      }
+      if (host.clock.monotonicMs() >= endMs) return undefined;
     }
     return undefined;
   }
 
-  /**
-   * Runs `work` once. The outcome is wrapped in a function, so that the caller can discard the error of an invalidated
-   * read.
-   */
-  #attempt<T>(sqlite: Sqlite, work: (connection: Connection) => T): () => T | undefined {
+  #attempt<T>(sqlite: Sqlite, work: (connection: Connection) => T): T {
     const maxStepMs = this.#maxMs === Infinity ? 0 : this.#maxMs;
-    try {
-      const connection = sqlite.run(() => sqlite.limited(NO_LIMIT, () => this.#connectionOf(sqlite)));
-      const result = sqlite.run(() =>
-        sqlite.limited({ maxStepMs, refusal: 'pages' }, () => {
-          try {
-            return work(connection);
-          } finally {
-            // An active statement would keep its version pinned.
-            if (connection.file.pin !== undefined) for (const statement of connection.statements) statement.reset();
-          }
-        }),
-      );
-      return () => (sqlite.wasLate ? undefined : result);
-    } catch (error) {
-      return () => {
-        if (sqlite.wasLate || error instanceof InstanceBroken) return undefined;
-        throw error;
-      };
-    }
+    const connection = sqlite.run(() => sqlite.limited(NO_LIMIT, () => this.#connectionOf(sqlite)));
+    return sqlite.run(() =>
+      sqlite.limited({ maxStepMs, refusal: 'pages' }, () => {
+        try {
+          return work(connection);
+        } finally {
+          // An active statement would keep its version pinned.
+          if (connection.file.pin !== undefined) for (const statement of connection.statements) statement.reset();
+        }
+      }),
+    );
   }
 
   /** Throws SqliteError. */
@@ -223,6 +190,7 @@ class SharedReplica implements InProcessReplica {
     return connection;
   }
 
+  /** Begins a transaction on a version that the node has pinned. Returns false unless it is the newest one here. */
   begin(held: HeldVersion): boolean {
     const { sqlite } = this.#owner;
     if (sqlite === undefined || !this.#pages.hold(held)) return false;
@@ -237,6 +205,7 @@ class SharedReplica implements InProcessReplica {
     }
   }
 
+  /** Runs `work` in the transaction. Throws SqliteError. */
   within<T>(work: (connection: Connection) => T): T {
     const connection = this.#connection!;
     const { sqlite } = connection;
@@ -252,11 +221,13 @@ class SharedReplica implements InProcessReplica {
     }
   }
 
+  /** Whether the transaction has lost the write lock and other clients have written since. */
   get hasLostLock(): boolean {
     return this.#pages.hasLostLock;
   }
 
-  end(): ReturnType<InProcessReplica['end']> {
+  /** Ends the transaction. `written` contains the pages that SQLite has committed. */
+  end(): { readonly written: WrittenPages | undefined; readonly counters: ClientCounters | undefined } {
     const connection = this.#connection!;
     let counters: ClientCounters | undefined;
     if (connection.sqlite.broken === undefined) {
