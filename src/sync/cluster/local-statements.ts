@@ -3,8 +3,9 @@
 import { countersOf, finalize, runStatement } from '../../engine/local.ts';
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
 import { SqliteError, type Connection, type Statement } from '../../sqlite/index.ts';
-import type { Changes, Cursor, Rows, SqlValue } from '../connection.ts';
+import type { Changes, Cursor, Rows, SqlValue, Thrown } from '../connection.ts';
 import { bindValue, columnValue } from '../plain/values.ts';
+import { cursorOf } from './cursors.ts';
 
 export interface LocalStatement {
   readonly connection: Connection;
@@ -68,7 +69,7 @@ export function readRows(
 /**
  * Runs a statement to completion and discards its rows. For `keepsChildren`, see `StatementRules`. Throws SqliteError.
  */
-export function runToEnd(compiled: LocalStatement, values: readonly SqlValue[], keepsChildren = false): Changes {
+export function runToEnd(compiled: LocalStatement, values: readonly SqlValue[], keepsChildren: boolean): Changes {
   const { statement, connection } = compiled;
   const before = countersOf(connection);
   const step = (): void => {
@@ -89,13 +90,8 @@ export function runToEnd(compiled: LocalStatement, values: readonly SqlValue[], 
   } finally {
     statement.reset();
   }
-  return changesOf(connection, before.totalChanges);
-}
-
-/** `before` is the connection's `total_changes()` before the statement. */
-export function changesOf(connection: Connection, before: number): Changes {
   const latestChanges = connection.changes;
-  const changes = connection.totalChanges === before ? 0 : latestChanges;
+  const changes = connection.totalChanges === before.totalChanges ? 0 : latestChanges;
   return { changes, latestChanges, lastInsertRowid: connection.lastInsertId };
 }
 
@@ -106,11 +102,8 @@ export class LocalCursor implements Cursor {
   readonly #bigints: boolean;
   readonly #within: <T>(work: () => T) => T;
   readonly #closed: (cursor: LocalCursor) => void;
-  /** Rows that were read ahead, because the transaction has ended. */
-  #rest: SqlValue[][] | undefined = undefined;
-  /** The error that followed those rows. */
-  #failure: { readonly error: unknown } | undefined = undefined;
-  #position = 0;
+  /** The rows that were read ahead because the transaction ended. */
+  #rest: Cursor | undefined = undefined;
   #isOver = false;
 
   constructor(
@@ -128,10 +121,7 @@ export class LocalCursor implements Cursor {
   }
 
   next(): SqlValue[] | undefined {
-    if (this.#rest !== undefined) {
-      if (this.#position === this.#rest.length && this.#failure !== undefined) throw this.#failure.error;
-      return this.#rest[this.#position++];
-    }
+    if (this.#rest !== undefined) return this.#rest.next();
     if (this.#isOver) return undefined;
     try {
       const row = this.#within(() => this.#step());
@@ -154,14 +144,15 @@ export class LocalCursor implements Cursor {
 
   /** Must be called before the end of the transaction. */
   readAhead(): void {
-    const rest: SqlValue[][] = [];
+    const rows: SqlValue[][] = [];
+    let thrown: Thrown | undefined;
     try {
-      for (let row = this.next(); row !== undefined; row = this.next()) rest.push(row);
+      for (let row = this.next(); row !== undefined; row = this.next()) rows.push(row);
     } catch (error) {
       // The error belongs to the iterator, not to the statement that ends the transaction.
-      this.#failure = { error };
+      thrown = { error };
     }
-    this.#rest = rest;
+    this.#rest = cursorOf({ names: this.names, rows, thrown });
   }
 
   close(): void {

@@ -2,7 +2,6 @@
 
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
 import { scanSql } from '../../lib/sql/statements.ts';
-import type { Pointer } from '../../sqlite/internals/wasm.ts';
 import {
   NO_STATEMENT,
   SEVERAL_STATEMENTS,
@@ -18,7 +17,7 @@ import {
   type Thrown,
 } from '../connection.ts';
 import { NEVER_LOST, type LockSignal } from '../lock-signal.ts';
-import type { Instance } from '../../sqlite/index.ts';
+import type { Instance, Pointer } from '../../sqlite/index.ts';
 import { plainSqlite } from './instance.ts';
 import { register } from './register.ts';
 import { bindValue, columnValue, withText } from './values.ts';
@@ -63,7 +62,6 @@ class PlainStatement implements Compiled {
   readonly returnsRows: boolean;
   readonly parameters: readonly (string | undefined)[];
   readonly #sqlite: Instance;
-  names: readonly string[] = [];
 
   constructor(sqlite: Instance, pointer: Pointer, sql: string) {
     const { exports: c, heap } = sqlite;
@@ -89,11 +87,11 @@ class PlainStatement implements Compiled {
     }));
   }
 
-  /** The names can change when SQLite compiles the statement again. */
-  readNames(): void {
+  /** The names can change when SQLite recompiles the statement. */
+  names(): string[] {
     const { exports: c, heap } = this.#sqlite;
-    const count = c.sqlite3_column_count(this.pointer);
-    this.names = Array.from({ length: count }, (_, i) => heap.string(c.sqlite3_column_name(this.pointer, i))!);
+    const length = c.sqlite3_column_count(this.pointer);
+    return Array.from({ length }, (_, i) => heap.string(c.sqlite3_column_name(this.pointer, i))!);
   }
 
   bind(values: readonly SqlValue[]): void {
@@ -168,9 +166,12 @@ export class PlainConnection implements SyncConnection {
   }
 
   compile(sql: string): PlainStatement {
-    const { pointer, tail } = this.#prepare(sql);
+    const { pointer, rest } = withText(this.#sqlite, sql, text => {
+      const { pointer, tail } = this.#prepare(text);
+      return { pointer, rest: this.#sqlite.heap.string(tail)! };
+    });
     if (pointer === 0) throw new RangeError(NO_STATEMENT);
-    if (tail !== '' && scanSql(tail).statements.length > 0) {
+    if (rest !== '' && scanSql(rest).statements.length > 0) {
       this.finalize(pointer);
       throw new RangeError(SEVERAL_STATEMENTS);
     }
@@ -179,15 +180,8 @@ export class PlainConnection implements SyncConnection {
     return statement;
   }
 
-  /** Compiles the first statement of a text. The pointer is 0 if there is none. */
-  #prepare(sql: string): { pointer: Pointer; tail: string } {
-    return withText(this.#sqlite, sql, text => {
-      const { pointer, tail } = this.#prepareAt(text);
-      return { pointer, tail: this.#sqlite.heap.string(tail)! };
-    });
-  }
-
-  #prepareAt(text: Pointer): { pointer: Pointer; tail: Pointer } {
+  /** Compiles the first statement of a SQL string. The pointer is 0 if there is none. */
+  #prepare(text: Pointer): { pointer: Pointer; tail: Pointer } {
     const { exports: c, heap, out } = this.#sqlite;
     this.#check(c.sqlite3_prepare_v3(this.#db, text, -1, PERSISTENT, out, out + 4));
     const pointer = heap.uint32(out);
@@ -233,9 +227,9 @@ export class PlainConnection implements SyncConnection {
     const next = (): SqlValue[] | undefined => {
       if (!isOpen) return undefined;
       const code = c.sqlite3_step(pointer);
-      if (own.names.length === 0) own.readNames();
+      if (cursor.names.length === 0) cursor.names = own.names();
       if (code === SQLITE_ROW) {
-        const { length } = own.names;
+        const { length } = cursor.names;
         const row: SqlValue[] = [];
         for (let i = 0; i < length; i++) row.push(columnValue(this.#sqlite, pointer, i, bigints));
         return row;
@@ -244,21 +238,15 @@ export class PlainConnection implements SyncConnection {
       this.#check(c.sqlite3_reset(pointer));
       return undefined;
     };
-    own.names = [];
-    return {
-      next,
-      close,
-      get names() {
-        return own.names;
-      },
-    };
+    const cursor = { names: [] as string[], next, close };
+    return cursor;
   }
 
   exec(sql: string, log?: (sql: string) => void): void {
     const { exports: c, heap } = this.#sqlite;
     withText(this.#sqlite, sql, text => {
       for (let rest = text; ;) {
-        const { pointer, tail } = this.#prepareAt(rest);
+        const { pointer, tail } = this.#prepare(rest);
         if (pointer === 0) return;
         rest = tail;
         try {

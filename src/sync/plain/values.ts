@@ -1,10 +1,8 @@
 /** Values between JavaScript and SQLite: parameters, columns, and arguments and results of functions. */
 
-import type { Heap } from '../../sqlite/internals/heap.ts';
-import type { Exports, Pointer } from '../../sqlite/internals/wasm.ts';
 import { SQLITE_NOMEM } from '../../lib/sqlite-codes.ts';
 import type { SqlValue } from '../connection.ts';
-import type { Instance } from '../../sqlite/index.ts';
+import type { Instance, Pointer } from '../../sqlite/index.ts';
 
 const INTEGER = 1;
 const FLOAT = 2;
@@ -15,11 +13,7 @@ const TRANSIENT = -1;
 /** Up to this length, reading a text byte by byte is faster than a call. */
 const SHORT_TEXT = 24;
 
-/** An instance of SQLite. */
-interface Source {
-  readonly exports: Exports;
-  readonly heap: Heap;
-}
+type Source = Pick<Instance, 'exports' | 'heap'>;
 
 /** Calls `work` with a temporary copy of `text` in SQLite's heap. */
 export function withText<T>(sqlite: Instance, text: string, work: (pointer: Pointer) => T): T {
@@ -32,7 +26,7 @@ export function withText<T>(sqlite: Instance, text: string, work: (pointer: Poin
 }
 
 /** Text that is no valid UTF-8 gets U+FFFD, as in Node. */
-export function textAt({ heap }: Pick<Source, 'heap'>, pointer: Pointer, size: number): string {
+function textAt({ heap }: Source, pointer: Pointer, size: number): string {
   const { bytes } = heap;
   if (size <= SHORT_TEXT) {
     let text = '';
@@ -47,21 +41,15 @@ export function textAt({ heap }: Pick<Source, 'heap'>, pointer: Pointer, size: n
   return Buffer.from(bytes.buffer, pointer, size).toString('utf8');
 }
 
-/** An integer as a number, unless that would change it. */
-function integer(value: number, exact: () => bigint, bigints: boolean): number | bigint {
-  return bigints || !Number.isSafeInteger(value) ? exact() : value;
-}
-
 /** Returns a column of the current row. */
 export function columnValue(source: Source, statement: Pointer, i: number, bigints: boolean): SqlValue {
   const { exports: c } = source;
   switch (c.sqlite3_column_type(statement, i)) {
-    case INTEGER:
-      return integer(
-        bigints ? 0 : c.sqlite3_column_double(statement, i),
-        () => c.sqlite3_column_int64(statement, i),
-        bigints,
-      );
+    case INTEGER: {
+      if (bigints) return c.sqlite3_column_int64(statement, i);
+      const number = c.sqlite3_column_double(statement, i);
+      return Number.isSafeInteger(number) ? number : c.sqlite3_column_int64(statement, i);
+    }
     case FLOAT:
       return c.sqlite3_column_double(statement, i);
     case TEXT: {
@@ -81,8 +69,11 @@ export function columnValue(source: Source, statement: Pointer, i: number, bigin
 export function argumentValue(source: Instance, value: Pointer, bigints: boolean): SqlValue {
   const { exports: c } = source;
   switch (c.sqlite3_value_type(value)) {
-    case INTEGER:
-      return integer(bigints ? 0 : c.sqlite3_value_double(value), () => c.sqlite3_value_int64(value), bigints);
+    case INTEGER: {
+      if (bigints) return c.sqlite3_value_int64(value);
+      const number = c.sqlite3_value_double(value);
+      return Number.isSafeInteger(number) ? number : c.sqlite3_value_int64(value);
+    }
     case FLOAT:
       return c.sqlite3_value_double(value);
     case TEXT: {
@@ -114,15 +105,13 @@ export function bindValue({ exports: c, heap }: Source, statement: Pointer, inde
   return code;
 }
 
-const fits = (value: bigint): boolean => BigInt.asIntN(64, value) === value;
-
 /** Returns a function's result. Throws an error that begins with `returned` for a value that SQLite has no type for. */
 export function giveResult(sqlite: Instance, context: Pointer, value: unknown, returned: string): void {
   const { exports: c } = sqlite;
   if (value === null || value === undefined) return c.sqlite3_result_null(context);
   if (typeof value === 'number') return c.sqlite3_result_double(context, value);
   if (typeof value === 'bigint') {
-    if (!fits(value)) throw new RangeError(`${returned} a bigint that was too big`);
+    if (BigInt.asIntN(64, value) !== value) throw new RangeError(`${returned} a bigint that was too big`);
     return c.sqlite3_result_int64(context, value);
   }
   const isText = typeof value === 'string';
