@@ -1,7 +1,7 @@
 /** A database with better-sqlite3's interface. */
 
 import { inspect } from 'node:util';
-import type { Definition, SyncConnection } from '../connection.ts';
+import type { Definition } from '../connection.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction } from '../definition-types.ts';
 import type { LockSignal } from '../lock-signal.ts';
@@ -10,7 +10,7 @@ import { backUp, type BackupOptions, type BackupProgress } from './backup.ts';
 import { aggregateOf, functionOf, tableOf } from './definitions.ts';
 import { SqliteError, translated } from './error.ts';
 import { attachedName, booleanOption, optionsOf } from './options.ts';
-import { checkIdle, checkMayChange, checkNoIterators, checkOpen, whileBusy, type State } from './state.ts';
+import { checkIdle, checkMayChange, checkNoIterators, checkOpen, checkReady, whileBusy, type State } from './state.ts';
 import { INTERNAL, Statement, type Use } from './statement.ts';
 import { transactional, type TransactionFunction } from './transaction.ts';
 
@@ -82,7 +82,7 @@ export class Database {
     const timeoutMs = 'timeout' in checked ? timeoutOf(timeout) : DEFAULT_TIMEOUT_MS;
     if (verbose !== null && typeof verbose !== 'function')
       throw new TypeError('the "verbose" option must be a function');
-    const connection: SyncConnection = translated(() =>
+    const connection = translated(() =>
       openConnection(
         file,
         { content, isReadOnly: readonly, timeoutMs },
@@ -124,10 +124,9 @@ export class Database {
   exec(source: string): this {
     if (typeof source !== 'string') throw new TypeError('the SQL must be a string');
     const state = this.#state;
-    checkOpen(state);
-    checkIdle(state);
+    checkReady(state);
     checkMayChange(state);
-    whileBusy(state, () => translated(() => state.connection.exec(source, state.log)));
+    whileBusy(state, () => state.connection.exec(source, state.log));
     return this;
   }
 
@@ -146,11 +145,9 @@ export class Database {
   lock<T>(name: string, work: (signal: LockSignal) => T): T {
     if (typeof name !== 'string' || name === '') throw new TypeError('lock() requires a name');
     if (typeof work !== 'function') throw new TypeError('lock() requires a function');
-    const { connection } = this.#state;
-    checkOpen(this.#state);
-    checkIdle(this.#state);
+    checkReady(this.#state);
     // A function such as `migrate(folder = 'migrations')` must keep its default.
-    return translated(() => connection.locked(name, work.length > 0 ? work : () => (work as () => T)()));
+    return translated(() => this.#state.connection.locked(name, work.length > 0 ? work : () => (work as () => T)()));
   }
 
   pragma(source: string, options?: PragmaOptions): unknown {
@@ -183,10 +180,9 @@ export class Database {
 
   #define(definition: Definition): this {
     const state = this.#state;
-    checkOpen(state);
-    checkIdle(state);
+    checkReady(state);
     checkNoIterators(state);
-    whileBusy(state, () => translated(() => state.connection.define(definition)));
+    whileBusy(state, () => state.connection.define(definition));
     return this;
   }
 
@@ -194,8 +190,7 @@ export class Database {
   serialize(options?: { readonly attached?: string }): OwnBuffer {
     const attached = attachedName(options);
     const state = this.#state;
-    checkOpen(state);
-    checkIdle(state);
+    checkReady(state);
     checkNoIterators(state);
     const bytes = translated(() => state.connection.serialize(attached));
     return Buffer.from(bytes.buffer as ArrayBuffer, bytes.byteOffset, bytes.length);

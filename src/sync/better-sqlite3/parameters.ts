@@ -2,13 +2,11 @@
 
 import type { SqlValue } from '../connection.ts';
 
-const fits = (value: bigint): boolean => BigInt.asIntN(64, value) === value;
-
-export function parameterValue(value: unknown): SqlValue {
+function parameterValue(value: unknown): SqlValue {
   if (value === null || value === undefined) return null;
   if (typeof value === 'number' || typeof value === 'string') return value;
   if (typeof value === 'bigint') {
-    if (!fits(value)) throw new RangeError(`${value} does not fit in 64 bits`);
+    if (BigInt.asIntN(64, value) !== value) throw new RangeError(`${value} does not fit in 64 bits`);
     return value;
   }
   // The program may change its buffer before SQLite reads it.
@@ -49,11 +47,10 @@ export function orderParameters(names: readonly (string | undefined)[], given: r
     }
   }
   const expected = names.filter(name => name === undefined).length;
-  if (list.length > expected) {
-    throw new RangeError(`${list.length} parameters were given, but the statement has ${expected}`);
+  if (named === undefined && hasNames && list.length <= expected) {
+    throw new TypeError('missing values for the named parameters');
   }
-  if (named === undefined && hasNames) throw new TypeError('the values of named parameters are missing');
-  if (list.length < expected) {
+  if (list.length !== expected) {
     throw new RangeError(`${list.length} parameters were given, but the statement has ${expected}`);
   }
   let next = 0;

@@ -1,18 +1,12 @@
 /** The SQL of a statement with its values, for logs. SQLite could write it only while the tables are as they were. */
 
 import type { SqlValue } from '../connection.ts';
-import { withValues } from '../parameter-text.ts';
 
 /** Of a text or a blob. better-sqlite3 shows as many. */
 const LONGEST_BYTES = 32;
 const DIGITS = 15;
 
-/** `names`: of the parameters, with their marks. */
-export function shownSql(sql: string, names: readonly (string | undefined)[], values: readonly SqlValue[]): string {
-  return withValues(sql, names, values, literal);
-}
-
-function literal(value: SqlValue): string {
+export function shownValue(value: SqlValue): string {
   if (value === null || Number.isNaN(value)) return 'NULL';
   if (typeof value === 'number') return real(value);
   if (typeof value === 'bigint') return String(value);

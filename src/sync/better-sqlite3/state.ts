@@ -1,6 +1,7 @@
 /** What the statements of a `Database` share with it. */
 
 import type { SyncConnection } from '../connection.ts';
+import { translatedError } from './error.ts';
 
 export interface State {
   readonly connection: SyncConnection;
@@ -25,6 +26,11 @@ export function checkIdle({ isBusy }: State): void {
   if (isBusy) throw new TypeError(BUSY);
 }
 
+export function checkReady(state: State): void {
+  checkOpen(state);
+  checkIdle(state);
+}
+
 export function checkNoIterators({ iterators }: State): void {
   if (iterators > 0) throw new TypeError(BUSY);
 }
@@ -34,10 +40,13 @@ export function checkMayChange(state: State): void {
   if (!state.isUnsafe) checkNoIterators(state);
 }
 
+/** Runs `work` on the connection, and converts its errors to those of better-sqlite3. */
 export function whileBusy<T>(state: State, work: () => T): T {
   state.isBusy = true;
   try {
     return work();
+  } catch (error) {
+    throw translatedError(error);
   } finally {
     state.isBusy = false;
   }

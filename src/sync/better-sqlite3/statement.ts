@@ -1,10 +1,11 @@
 /** A statement with better-sqlite3's interface. */
 
-import type { Changes, ColumnOrigin, Compiled, Cursor, SqlValue } from '../connection.ts';
+import type { ColumnOrigin, Compiled, Cursor, SqlValue } from '../connection.ts';
 import { translated } from './error.ts';
 import { orderParameters } from './parameters.ts';
-import { shownSql } from './shown-sql.ts';
-import { checkIdle, checkMayChange, checkOpen, whileBusy, type State } from './state.ts';
+import { withValues } from '../parameter-text.ts';
+import { shownValue } from './shown-sql.ts';
+import { checkIdle, checkMayChange, checkReady, whileBusy, type State } from './state.ts';
 
 /** The form of rows. */
 type Mode = 'flat' | 'pluck' | 'raw' | 'expand';
@@ -49,8 +50,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
   /** @internal */
   constructor(key: unknown, state: State, database: Owner, source: string, use: Use) {
     if (key !== INTERNAL) throw new TypeError('prepare() makes statements');
-    checkOpen(state);
-    checkIdle(state);
+    checkReady(state);
     const isPragma = use === 'pragma';
     if (isPragma) checkMayChange(state);
     this.#state = state;
@@ -82,16 +82,15 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
 
   #log(values: readonly SqlValue[]): void {
     const { log } = this.#state;
-    if (log !== undefined) log(shownSql(this.source, this.#compiled.parameters, values));
+    if (log !== undefined) log(withValues(this.source, this.#compiled.parameters, values, shownValue));
   }
 
   run(...given: Parameters): RunResult {
-    checkOpen(this.#state);
-    checkIdle(this.#state);
+    checkReady(this.#state);
     this.#checkFree();
     checkMayChange(this.#state);
     const values = this.#values(given);
-    const { changes, lastInsertRowid }: Changes = this.#work(() => {
+    const { changes, lastInsertRowid } = whileBusy(this.#state, () => {
       this.#log(values);
       return this.#state.connection.run(this.#compiled, values);
     });
@@ -108,11 +107,10 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
 
   #rows(method: string, given: readonly unknown[], limit: number): Result[] {
     this.#checkReader(method);
-    checkOpen(this.#state);
-    checkIdle(this.#state);
+    checkReady(this.#state);
     this.#checkFree();
     const values = this.#values(given);
-    const { names, rows } = this.#work(() => {
+    const { names, rows } = whileBusy(this.#state, () => {
       this.#log(values);
       return this.#state.connection.rows(this.#compiled, values, this.#bigints, limit);
     });
@@ -121,15 +119,10 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     return rows as Result[];
   }
 
-  #work<T>(work: () => T): T {
-    return whileBusy(this.#state, () => translated(work));
-  }
-
   iterate(...given: Parameters): IterableIterator<Result> {
     this.#checkReader('iterate');
     const state = this.#state;
-    checkOpen(state);
-    checkIdle(state);
+    checkReady(state);
     this.#checkFree();
     const values = this.#values(given);
     let cursor: Cursor | undefined;
@@ -149,7 +142,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
       checkIdle(state);
       if (isOver) return end();
       try {
-        const row = this.#work(() => {
+        const row = whileBusy(this.#state, () => {
           if (cursor === undefined) this.#log(values);
           cursor ??= state.connection.cursor(this.#compiled, values, this.#bigints);
           return cursor.next();
@@ -169,8 +162,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
 
   bind(...given: Parameters): this {
     if (this.#bound !== undefined) throw new TypeError('bind() can be called only once per statement');
-    checkOpen(this.#state);
-    checkIdle(this.#state);
+    checkReady(this.#state);
     this.#checkFree();
     this.#bound = orderParameters(this.#compiled.parameters, given);
     return this;
@@ -206,15 +198,14 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
 
   columns(): ColumnOrigin[] {
     this.#checkReader('columns');
-    checkOpen(this.#state);
-    checkIdle(this.#state);
+    checkReady(this.#state);
     return translated(() => [...this.#compiled.columns()]);
   }
 
   /** Returns the SQL, expanded with the values passed to `bind`. */
   toString(): string {
     if (!this.#state.isOpen || this.#bound === undefined) return this.source;
-    return shownSql(this.source, this.#compiled.parameters, this.#bound);
+    return withValues(this.source, this.#compiled.parameters, this.#bound, shownValue);
   }
 
   /** Returns a function that makes a row of the program from the values of its columns. */

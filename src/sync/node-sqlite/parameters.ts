@@ -5,10 +5,10 @@ import { SQLITE_RANGE } from '../../lib/sqlite-codes.ts';
 import { sqliteFailure, type SqlValue } from '../connection.ts';
 import { codedError, wrongState, wrongType } from './errors.ts';
 
-export interface NamingRules {
+interface NamingRules {
   /** Whether `{ a: 1 }` stands for `:a`, `@a` and `$a`. */
-  readonly allowsBare: boolean;
-  readonly allowsUnknown: boolean;
+  readonly allowBareNamedParameters?: boolean;
+  readonly allowUnknownNamedParameters?: boolean;
 }
 
 function parameterValue(value: unknown, position: string): SqlValue {
@@ -38,16 +38,16 @@ const isName = (name: string | undefined): boolean => name !== undefined && !nam
 export function orderParameters(
   names: readonly (string | undefined)[],
   given: readonly unknown[],
-  rules: NamingRules,
+  { allowBareNamedParameters: allowsBare = true, allowUnknownNamedParameters: allowsUnknown }: NamingRules,
 ): SqlValue[] {
   const values: SqlValue[] = names.map(() => null);
   const [first] = given;
   const rest = isNamed(first) ? given.slice(1) : given;
   if (isNamed(first)) {
-    if (rules.allowsBare) checkBare(names);
+    if (allowsBare) checkBare(names);
     for (const [name, value] of Object.entries(first)) {
-      const positions = positionsOf(names, name, rules.allowsBare);
-      if (positions.length === 0 && !rules.allowsUnknown) throw wrongState(`the statement has no parameter "${name}"`);
+      const positions = positionsOf(names, name, allowsBare);
+      if (positions.length === 0 && !allowsUnknown) throw wrongState(`the statement has no parameter "${name}"`);
       for (const position of positions) values[position] = parameterValue(value, name);
     }
   }

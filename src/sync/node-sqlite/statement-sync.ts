@@ -71,9 +71,7 @@ export class StatementSync {
   }
 
   #values(given: readonly unknown[]): readonly SqlValue[] {
-    const { allowBareNamedParameters = true, allowUnknownNamedParameters = false } = this.#options;
-    const rules = { allowsBare: allowBareNamedParameters, allowsUnknown: allowUnknownNamedParameters };
-    this.#last = orderParameters(this.#compiled.parameters, given, rules);
+    this.#last = orderParameters(this.#compiled.parameters, given, this.#options);
     this.#runs++;
     this.#closeCursor();
     return this.#last;
