@@ -24,11 +24,6 @@ export class Scopes {
     return this.#open.at(-1)?.transaction;
   }
 
-  /** `run` is the client's `transaction`, with its options. */
-  begin(run: (work: (transaction: Transaction) => Promise<void>) => Promise<void>): Promise<void> {
-    return this.#enter('', run);
-  }
-
   /** For a transaction that was begun by hand. */
   begun(transaction: Transaction, commit: () => Promise<void>, rollBack: () => Promise<void>): void {
     this.#open.push({ name: '', transaction, commit, rollBack });
@@ -36,10 +31,11 @@ export class Scopes {
 
   savepoint(name: string): Promise<void> {
     const transaction = this.current!;
-    return this.#enter(name, work => transaction.transaction(work));
+    return this.begin(work => transaction.transaction(work), name);
   }
 
-  async #enter(name: string, run: (work: (transaction: Transaction) => Promise<void>) => Promise<void>): Promise<void> {
+  /** `run` calls the client's `transaction` with its options. A savepoint has a `name`. */
+  async begin(run: (work: (transaction: Transaction) => Promise<void>) => Promise<void>, name = ''): Promise<void> {
     const scope = await new Promise<Scope>((begun, refused) => {
       const over = run(
         transaction =>

@@ -27,15 +27,14 @@ export async function entriesOf(root: string, below = ''): Promise<Entry[]> {
   const entries: Entry[] = [];
   for (const name of names.filter(isVisible).sort()) {
     const target = path.join(directory, name);
+    let children: string[] | undefined;
     try {
-      const children = (await stat(target)).isDirectory() ? (await readdir(target)).filter(isVisible) : undefined;
-      entries.push({ name, file: path.posix.join(below, name), children });
+      if ((await stat(target)).isDirectory()) children = (await readdir(target)).filter(isVisible);
     } catch (cause) {
       // A broken link without a number or an extension could still be a directory with a migration.
-      if (/^\D.*\.(?!sql$)\w+$/i.test(name))
-        entries.push({ name, file: path.posix.join(below, name), children: undefined });
-      else throw unreadable(target, cause);
+      if (!/^\D.*\.(?!sql$)\w+$/i.test(name)) throw unreadable(target, cause);
     }
+    entries.push({ name, file: path.posix.join(below, name), children });
   }
   return entries;
 }

@@ -24,16 +24,12 @@ function majorVersion(): 0 | 1 | undefined {
 
 /** The base of the classes that are written for another version than the installed one. */
 function Unsupported(): never {
-  throw unsupported();
+  throw new DqliteError('UNSUPPORTED', 'dqlite-node/drizzle does not support the installed version of drizzle-orm', {
+    hint: 'install drizzle-orm 0.44 or a later 0.x release, or 1.0.0-rc.5 or later',
+  });
 }
 
 /** Returns the exports of one major version. With any other version installed, each of them throws when it is used. */
 export function exportsOf<Exports extends object>(major: 0 | 1): Exports {
   return (major === MAJOR ? EXPORTS : new Proxy({}, { get: () => Unsupported })) as Exports;
-}
-
-function unsupported(): DqliteError {
-  return new DqliteError('UNSUPPORTED', 'dqlite-node/drizzle does not support the installed version of drizzle-orm', {
-    hint: 'install drizzle-orm 0.44 or a later 0.x release, or 1.0.0-rc.5 or later',
-  });
 }

@@ -25,7 +25,7 @@ import { nodeThread } from './node.ts';
 import { Handle } from './handle.ts';
 import { nodeOptionsOf, readsOf, type ClusterOptions } from './options.ts';
 import { SchemaCopy } from './schema-copy.ts';
-import type { SchemaObject } from './messages.ts';
+import { SCHEMA, type SchemaObject } from './messages.ts';
 import { ClusterStatement } from './cluster-statement.ts';
 import { LocalReads } from './local-reads.ts';
 import { LocalConnection } from './local-connection.ts';
@@ -451,9 +451,6 @@ export class ClusterConnection implements SyncConnection {
 const LOCAL_ROWS = 10_000;
 /** The row limit of an iterator whose statement cannot run at the leader. */
 const MANY_ROWS = 1_000_000;
-
-const SCHEMA = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
-  UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
 
 /** Outside a transaction, only the connection at the leader knows the values of these functions. */
 const COUNTERS = /\b(?:(?:total_)?changes|last_insert_rowid)\s*\(/i;

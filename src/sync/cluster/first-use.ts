@@ -9,8 +9,9 @@ import path from 'node:path';
 import { SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
 import { sqliteFailure, type SqlFailure } from '../connection.ts';
 import type { ClusterConnection, ClusterOpening } from './connection.ts';
-import { importCommand, runningNodeOptions } from './node.ts';
+import { runningNodeOptions } from './node.ts';
 import { notesOf } from './notes.ts';
+import { importCommandOf } from './options.ts';
 import { START_MS } from '../thread/start.ts';
 
 const OPEN = 'INSERT OR REPLACE INTO opening VALUES (?, ?, ?)';
@@ -30,7 +31,9 @@ export const hasData = (file: string): boolean => existsSync(file) && statSync(f
 /** Returns the error for a file that has not been imported into the cluster. */
 export function importFirst(database: string, file: string): SqlFailure {
   const message = `${file} has data, and the cluster has no database ${database} yet`;
-  return refused(`${message}: load it with "${importCommand(database, file)}", or move the file away`);
+  return refused(
+    `${message}: load it with "${importCommandOf(runningNodeOptions(), database, file)}", or move the file away`,
+  );
 }
 
 /**

@@ -3,7 +3,7 @@
 import type { MessagePort } from 'node:worker_threads';
 import type { ShippedPages, OwnTransaction } from '../../client/internal.ts';
 import type { HeldVersion } from '../../local/index.ts';
-import type { Changes, SqlValue } from '../connection.ts';
+import type { Changes, Rows, SqlValue } from '../connection.ts';
 import type { Expiry } from '../lock-signal.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
@@ -42,10 +42,9 @@ export interface SchemaObject {
   readonly isTemporary: boolean;
 }
 
-export interface Found {
-  readonly names: readonly string[];
-  readonly rows: SqlValue[][];
-}
+/** Selects the columns of `SchemaObject`. */
+export const SCHEMA = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
+  UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
 
 export interface Batch {
   readonly rows: SqlValue[][];
@@ -58,7 +57,7 @@ export interface Calls {
   open(opening: Opening): number;
   schema(id: number): SchemaObject[];
   run(id: number, sql: string, values: readonly SqlValue[]): Changes;
-  rows(id: number, sql: string, values: readonly SqlValue[], limit: number): Found;
+  rows(id: number, sql: string, values: readonly SqlValue[], limit: number): Rows;
   /** Begins to read rows in batches. Several results can be open. */
   iterate(id: number, sql: string, values: readonly SqlValue[]): Batch & { readonly cursor: number };
   more(id: number, cursor: number): Batch;

@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import { NodeThread } from './node-thread.ts';
-import { completed, directoryOf, importCommandOf, type ThreadNodeOptions } from './options.ts';
+import { completed, directoryOf, type ThreadNodeOptions } from './options.ts';
 
 let running: { readonly options: ThreadNodeOptions; readonly thread: NodeThread } | undefined;
 
@@ -30,10 +30,6 @@ export const runningNodeOptions = (): ThreadNodeOptions => running!.options;
 export const mayHaveData = (given: Partial<ThreadNodeOptions>): boolean =>
   running !== undefined ||
   (Boolean(given.address ?? process.env['DQLITE_ADDRESS']) && existsSync(directoryOf(given, process.env)));
-
-/** Returns the command that imports a file into a database. It works whether or not the application is running. */
-export const importCommand = (database: string, file: string): string =>
-  importCommandOf(running!.options, database, file);
 
 /**
  * Throws SqlFailure if the node does not start, and TypeError if the options conflict with those of the running node.

@@ -103,7 +103,7 @@ export function completed(given: Partial<ThreadNodeOptions>, env: Environment): 
   return options;
 }
 
-/** The secret is omitted, because the command also reads it from the environment. */
+/** Returns the command that imports a file. It omits the secret, which the command reads from the environment. */
 export function importCommandOf(options: ThreadNodeOptions, database: string, file: string): string {
   const { address, directory, join = [address], secretFile } = options;
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];

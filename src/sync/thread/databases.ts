@@ -4,7 +4,7 @@
  */
 
 import type { Client, ConnectOptions } from '../../client/index.ts';
-import { sleep, type ShippedPages } from '../../client/internal.ts';
+import { sleep } from '../../client/internal.ts';
 import type { MessagePort } from '../../host/mailbox.ts';
 import type { Node } from '../../node/index.ts';
 import type { Answer, Begun, Opening, Request } from '../cluster/messages.ts';
@@ -96,7 +96,7 @@ export class Databases {
     if (this.#access.node() === undefined) this.#copies.used(database);
     return this.answer(() => {
       if (method === 'begin') return this.#begin(opened);
-      if (method === 'commit') return this.#commit(opened, rest[0]!);
+      if (method === 'commit') return session.commit(rest[0]!, opened.held!.index);
       if (method === 'ensureReplica') return this.#ensureReplica(opened);
       if (method === 'setLockTimeout') return this.#setLockTimeout(opened, rest[0]!);
       if (method === 'lock') return session.lock(rest[0]!, rest[1]!).then(() => this.#copies.refresh(CATCH_UP_MS));
@@ -156,10 +156,6 @@ export class Databases {
     await copy.catchUp(Math.max(endMs, this.#clock.monotonicMs() + CATCH_UP_MS), begun.index);
     opened.held = copy.isBehind ? undefined : copy.hold(database);
     return opened.held && { table: opened.held.table, version: opened.held.version, counters: begun.counters };
-  }
-
-  #commit({ session, held }: Opened, shipped: ShippedPages): Promise<void> {
-    return session.commit(shipped, held!.index);
   }
 
   /** Makes sure that there is a copy of the database here, if that is possible. */

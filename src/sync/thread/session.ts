@@ -30,8 +30,8 @@ import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { scanSql, type StatementText } from '../../lib/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
-import type { Changes, SqlValue } from '../connection.ts';
-import type { Batch, Found, SchemaObject } from '../cluster/messages.ts';
+import type { Changes, Rows, SqlValue } from '../connection.ts';
+import { SCHEMA, type Batch, type SchemaObject } from '../cluster/messages.ts';
 import { setExpiry, type Expiry } from '../lock-signal.ts';
 import { changesConnection, withLatest } from '../cluster/settings.ts';
 import { createsTemporary } from '../cluster/placement.ts';
@@ -59,9 +59,6 @@ const BEGIN = 'BEGIN IMMEDIATE';
 /** Sent after an error to test whether the transaction is still open. */
 const PROBE = 'BEGIN';
 const COUNTERS = 'SELECT last_insert_rowid(), changes()';
-
-const SCHEMA = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
-  UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
 
 export class DriverSession {
   readonly #link: LeaderLink;
@@ -192,7 +189,7 @@ export class DriverSession {
     return { changes, latestChanges: this.#latestChanges, lastInsertRowid: this.#lastInsertRowid };
   }
 
-  async rows(sql: string, values: readonly SqlValue[], limit: number): Promise<Found> {
+  async rows(sql: string, values: readonly SqlValue[], limit: number): Promise<Rows> {
     const { columns, rows } = await this.#query(sql, values);
     return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit) as SqlValue[][] };
   }
