@@ -40,7 +40,7 @@ class Files {
       ]);
   }
 
-  /** If `isNamed`, the application chose the database explicitly, so any file is accepted. Throws SqlFailure. */
+  /** `isNamed` means that the application chose the database explicitly, so any file is accepted. */
   check(database: string, file: string, isNamed: boolean): void {
     const absolute = path.resolve(file);
     const key = `${database}\0${absolute}`;

@@ -26,24 +26,20 @@ export class LocalTransaction {
   /** Takes the write lock. Returns false if the transaction is open at the leader and must run there. */
   begin(): boolean {
     try {
-      return this.#begin();
+      if (!this.#local.hasReplica) {
+        // A secondary process starts its mirror now.
+        this.#handle.call('ensureReplica');
+        this.#local.reopen();
+      }
+      const begun = this.#handle.call('begin');
+      if (begun === undefined || !this.#local.begin(begun, begun.counters)) return false;
+      this.#handle.moveTransaction('local');
+      return true;
     } catch (error) {
       // Otherwise later writes would join a transaction that the application never commits.
       if (this.#handle.transaction !== 'none') this.#handle.call('run', 'ROLLBACK', []);
       throw error;
     }
-  }
-
-  #begin(): boolean {
-    if (!this.#local.hasReplica) {
-      // A secondary process starts its mirror now.
-      this.#handle.call('ensureReplica');
-      this.#local.reopen();
-    }
-    const begun = this.#handle.call('begin');
-    if (begun === undefined || !this.#local.begin(begun, begun.counters)) return false;
-    this.#handle.moveTransaction('local');
-    return true;
   }
 
   run(sql: string, values: readonly SqlValue[]): Changes {
