@@ -1,4 +1,4 @@
-/** The parts of a client that this room uses. */
+/** The parts of a client that this module uses. */
 
 export type Value = string | number | bigint | null;
 
@@ -27,7 +27,7 @@ export interface Timer {
   cancel(): void;
 }
 
-/** The time and chance of the client's host. */
+/** The clock and random number generator of the client's host. */
 export interface World {
   readonly clock: {
     monotonicMs(): number;
@@ -36,7 +36,7 @@ export interface World {
   readonly random: { fill(bytes: Uint8Array): void };
 }
 
-/** Resolves after a time; the process does not end meanwhile. */
+/** Resolves after a delay, and keeps the process alive until then. */
 export function sleep(clock: Pick<World['clock'], 'setTimer'>, delayMs: number): Promise<void> {
   return new Promise(resolve => clock.setTimer(delayMs, resolve, true));
 }

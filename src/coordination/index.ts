@@ -1,4 +1,4 @@
-/** What several instances of one program need from their database: things that happen once, or one at a time. */
+/** Coordinates the instances of an application: idempotent transactions, locks and migrations. */
 export { Locks, type LockOptions } from './lock.ts';
 export { followLease } from './lock-lease.ts';
 export { migrate, migrationStatus, type MigrateOptions, type MigrationStatusOptions } from './migrations/migrate.ts';

@@ -8,7 +8,7 @@ const RETRY_MS = 20;
 
 const LEASES = new WeakMap<AbortSignal, Lease>();
 
-/** Calls the listener now, and at each change, with the time for which the lock of this signal is certainly held. */
+/** Calls the listener with the remaining guaranteed time of the signal's lock, now and whenever it changes. */
 export function followLease(signal: AbortSignal, listener: (leftMs: number) => void): void {
   LEASES.get(signal)!.follow(listener);
 }
@@ -20,7 +20,7 @@ export class Lease {
   readonly #leaseMs: number;
   readonly #controller = new AbortController();
   readonly #timers = new Map<'expiry' | 'renewal' | 'read', Timer>();
-  /** Until then, on the monotonic clock, no other instance can acquire the lock. */
+  /** No other instance can acquire the lock before this time on the monotonic clock. */
   #untilMs = -Infinity;
   #renewedMs: number;
   #isOver = false;

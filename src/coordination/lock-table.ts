@@ -51,10 +51,10 @@ export interface LockConnections {
   readonly writes: Statements;
 }
 
-/** Returns the id of an owner, which tells waiters its lease. */
+/** Returns an owner id. It includes the lease duration, which waiters need. */
 export const ownerId = (unique: string, leaseMs: number): string => `${unique}/${Math.ceil(leaseMs)}`;
 
-/** Returns the lease of an owner; undefined if its id does not state one. */
+/** Returns the lease duration in an owner id, or undefined if the id has none. */
 export function leaseOf(owner: string): number | undefined {
   const digits = /\/(\d+)$/.exec(owner)?.[1];
   return digits === undefined ? undefined : Number(digits);
@@ -62,7 +62,7 @@ export function leaseOf(owner: string): number | undefined {
 
 export const claimMs = (leaseMs: number): number => Math.ceil(TIMING.claim * leaseMs);
 
-/** The statements for one lock. Each is a transaction by itself, so a client that is cut off never holds the write lock. */
+/** The statements for one lock. They all autocommit, so a partitioned client never holds the write lock. */
 export class LockRow {
   readonly name: string;
   readonly #connections: LockConnections;
@@ -92,7 +92,7 @@ export class LockRow {
     return this.#change(RENEW, [owner], options);
   }
 
-  /** Stores the silence, unless the owner has renewed or more is stored already. */
+  /** Stores the silence, unless the owner has renewed or a longer silence is already stored. */
   async record({ owner, renewals, silentMs }: LockState, options: CallOptions): Promise<void> {
     await this.#change(RECORD, [owner, renewals, silentMs], options);
   }

@@ -1,7 +1,7 @@
 /**
- * The waiter's side of a lock: measures for how long its owner has not renewed (design rules, "Locks"). All calls of a client
- * share the measurement, and it is stored in the table, so the waits of different calls and processes add up. Only
- * durations are stored, never the time of a clock.
+ * The waiter's side of a lock: measures the time since the owner's last renewal (design rules, "Locks"). All calls of a
+ * client share the measurement, and it is stored in the table, so the waits of different calls and processes add up.
+ * Only durations are stored, never timestamps.
  */
 
 import { DqliteError } from '../lib/errors.ts';
@@ -12,7 +12,7 @@ import { claimMs, leaseOf, TIMING, type LockRow, type LockState } from './lock-t
 /** Node's timers can fire a millisecond early. */
 const TIMER_SLACK_MS = 2;
 
-/** The state of a held lock, as this client has read it last. */
+/** The state of a held lock when this client last read it. */
 interface Seen extends LockState {
   readonly leaseMs: number;
   /** The owner has been silent at least since then, on the monotonic clock. */
@@ -77,7 +77,7 @@ export class LockWatch {
   async #read(defaultLeaseMs: number, options: CallOptions): Promise<Seen | undefined> {
     const state = await this.row.read(options);
     if (state === undefined) return (this.#seen = undefined);
-    // The time after the read: the state may have been written while the read was in flight.
+    // Use the time after the read, because the state may have been written while the read was in flight.
     const sinceMs = this.#clock.monotonicMs() - state.silentMs;
     const leaseMs = leaseOf(state.owner) ?? defaultLeaseMs;
     const last = this.#seen;

@@ -23,7 +23,7 @@ const MAX_LEASE_MS = 86_400_000;
 const BACKOFF = { firstMs: 20, maxMs: 250 };
 /** How long a call that gives up waits for its last writes, in case the process exits next. */
 const LEAVE_MS = 200;
-/** The client remembers this many locks. What it forgets is measured again, starting from the stored silence. */
+/** How many locks the client tracks. For an evicted lock, measuring resumes from the stored silence. */
 const MAX_WATCHES = 1000;
 
 /** The calls of one client that hold a lock or wait for one. */
@@ -52,7 +52,7 @@ export class Locks {
         `leaseMs must be between ${MIN_LEASE_MS} and ${MAX_LEASE_MS} (one day), not ${leaseMs}`,
       );
     }
-    // Not `AbortSignal.any`: on Node 20 it lets the garbage collector take a signal of `AbortSignal.timeout`.
+    // On Node 20, `AbortSignal.any` lets a signal from `AbortSignal.timeout` be garbage-collected.
     const call = new AbortController();
     const abort = (): void => call.abort(signal!.reason instanceof DqliteError ? signal!.reason : abortError(signal!));
     if (signal?.aborted === true) abort();
@@ -93,7 +93,7 @@ export class Locks {
     return watch;
   }
 
-  /** Aborts the signals of all calls, and waits until they have released their locks, at most for `timeoutMs`. */
+  /** Aborts all calls, and waits up to `timeoutMs` for them to release their locks. */
   async close(timeoutMs: number): Promise<void> {
     for (const call of this.#calls.keys()) call.abort(new DqliteError('CLOSED', 'the client was closed'));
     await within(this.#world, timeoutMs, Promise.all(this.#calls.values()));
@@ -101,13 +101,13 @@ export class Locks {
   }
 }
 
-/** The wait of one call for a lock. */
+/** One call's attempt to acquire a lock. */
 class Acquisition {
   readonly #world: World;
   readonly #watch: LockWatch;
   readonly #leaseMs: number;
   readonly #signal: AbortSignal;
-  /** The id under which this call has last tried to take the lock, if that may have succeeded. */
+  /** The owner id of this call's last attempt, if that attempt may have succeeded. */
   #owner: string | undefined = undefined;
 
   constructor(world: World, watch: LockWatch, leaseMs: number, signal: AbortSignal) {
@@ -136,7 +136,7 @@ class Acquisition {
   async #tryOnce(): Promise<Lease | undefined> {
     const { clock } = this.#world;
     const watch = this.#watch;
-    // Read first: a write could wait behind a long write of the owner.
+    // Read first, because a write could be stuck behind one of the owner's long writes.
     const state = await watch.poll(this.#leaseMs, { signal: this.#signal });
     const isOwner = state !== undefined && state.owner === this.#owner;
     if (!isOwner && state !== undefined && !watch.hasExpired(state)) return undefined;
@@ -151,7 +151,7 @@ class Acquisition {
   async #write(state: LockState | undefined, isOwner: boolean): Promise<boolean> {
     const { row } = this.#watch;
     const options = { signal: this.#signal };
-    // A new id each time, so that no state of the row ever comes back: waiters would take that for silence.
+    // Use a new id each time, so that the row never repeats a state. Waiters would mistake that for silence.
     const owner = isOwner ? this.#owner! : ownerId(uniqueId(this.#world), this.#leaseMs);
     this.#owner = owner;
     try {
@@ -170,7 +170,7 @@ function uniqueId({ random }: World): string {
   return encodeHex(bytes);
 }
 
-/** Waits for the work, at most for `limitMs`. */
+/** Waits up to `limitMs` for `work`. */
 async function within({ clock }: World, limitMs: number, work: Promise<unknown>): Promise<void> {
   let timer: Timer | undefined;
   await Promise.race([work, new Promise<void>(resolve => (timer = clock.setTimer(limitMs, resolve, true)))]);

@@ -1,4 +1,4 @@
-/** The type of a result of `once`, which has been stored as JSON. */
+/** The type of a `once` result after a round trip through JSON. */
 
 type Json = string | number | boolean | null | undefined | void | readonly Json[] | { readonly [key: string]: Json };
 /** The values of an untyped row. They stay as they are, because the type promises nothing in particular. */

@@ -37,6 +37,6 @@ export const ONCE: Readonly<Record<Name, string>> = {
   /** Returns the result and the fingerprint. A fingerprint with another expiry belongs to an earlier use of the key. */
   readRequest: `SELECT taken.answer, request.answer FROM ${TABLE} AS taken
   LEFT JOIN ${TABLE} AS request ON request.key = ${REQUEST} AND request.until = taken.until WHERE taken.key = ?1`,
-  /** Makes every transaction fail that has taken the key and not yet committed. */
+  /** Aborts every transaction that has taken the key but has not committed yet. */
   fence: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) VALUES (${FENCE}, unixepoch() + ${KEEP_SECONDS}, hex(randomblob(8)))`,
 };

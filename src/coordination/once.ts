@@ -18,7 +18,7 @@ export interface OnceOptions extends CallOptions {
 const RETRIES = 20;
 /** The pause after an unknown outcome. */
 const PAUSE_MS = 50;
-/** After these errors the caller does not want to wait, or no leader can be asked for the outcome. */
+/** After these errors, either the caller has stopped waiting or no leader is available to report the outcome. */
 const FINAL: readonly ErrorCode[] = ['ABORTED', 'TIMEOUT', 'CLOSED', 'NO_LEADER'];
 const ARRAYS = { rows: 'array' } as const;
 
@@ -99,7 +99,7 @@ class OnceCall<Transaction extends Statements> {
     return answer;
   }
 
-  /** A key that an earlier attempt of this call has stored counts, even if it has expired since. */
+  /** A key stored by an earlier attempt of this call still counts, even if it has since expired. */
   get #graceSeconds(): number {
     return this.#doubt === undefined ? 0 : Math.ceil((this.#clock.monotonicMs() - this.#startMs) / 1000);
   }

@@ -1,6 +1,6 @@
 /**
- * Transactions with a beginning and an end, as ORMs call them, on a client whose transactions are functions. The function
- * that the client calls waits until the ORM ends the transaction. The same goes for savepoints.
+ * Adapts the explicit begin, commit and rollback calls of ORMs to the client's callback transactions. The callback
+ * waits until the ORM ends the transaction. Savepoints work the same way.
  */
 
 import type { Transaction } from '../client/index.ts';
@@ -16,15 +16,15 @@ interface Scope {
 
 /** One transaction at a time, with its savepoints. */
 export class Scopes {
-  /** From the outer to the inner one. */
+  /** Outermost first. */
   #open: Scope[] = [];
 
-  /** Where statements belong. Undefined while no transaction is open. */
+  /** The innermost transaction or savepoint, or undefined if none is open. */
   get current(): Transaction | undefined {
     return this.#open.at(-1)?.transaction;
   }
 
-  /** For a transaction that was begun by hand. */
+  /** Registers a transaction that was started with an explicit BEGIN. */
   begun(transaction: Transaction, commit: () => Promise<void>, rollBack: () => Promise<void>): void {
     this.#open.push({ name: '', transaction, commit, rollBack });
   }

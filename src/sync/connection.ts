@@ -1,6 +1,6 @@
 /**
- * A synchronous connection, as both shapes of the driver see it: that of better-sqlite3 and that of node:sqlite. One kind
- * has its database in this thread's memory (`plain`), the other one in the cluster (`cluster`).
+ * The synchronous connection behind both APIs, better-sqlite3 and node:sqlite. It has two implementations: one for
+ * databases in this thread's memory (`plain`), and one for replicated databases (`cluster`).
  */
 
 import { writeFile } from 'node:fs/promises';
@@ -9,7 +9,7 @@ import type { LockSignal } from './lock-signal.ts';
 
 export type SqlValue = null | number | bigint | string | Uint8Array;
 
-/** Where a column of a result comes from. */
+/** The origin of a result column. */
 export interface ColumnOrigin {
   readonly name: string;
   readonly column: string | null;
@@ -19,17 +19,16 @@ export interface ColumnOrigin {
   readonly type: string | null;
 }
 
-/** A compiled statement. */
 export interface Compiled {
   readonly sql: string;
-  /** Whether it changes nothing in the database itself. BEGIN and COMMIT count as such, as in SQLite. */
+  /** Whether the statement is read-only. As in SQLite, this includes BEGIN and COMMIT. */
   readonly isReadOnly: boolean;
   readonly returnsRows: boolean;
-  /** The parameters' names with their marks, in the order of their indexes. */
+  /** The parameter names, including their prefixes, in index order. */
   readonly parameters: readonly (string | undefined)[];
-  /** As the schema is at this moment. */
+  /** Returns the columns according to the current schema. */
   columns(): readonly ColumnOrigin[];
-  /** The text with values in the place of parameters. */
+  /** Returns the SQL with its parameters replaced by values. */
   expanded(values: readonly SqlValue[]): string;
 }
 
@@ -49,14 +48,14 @@ export interface PartialRows extends Rows {
 }
 
 export interface Changes {
-  /** By this statement. */
+  /** The number of rows that this statement changed. */
   readonly changes: number;
-  /** By the last statement that could change rows. */
+  /** The number of rows that the last INSERT, UPDATE or DELETE changed. */
   readonly latestChanges: number;
   readonly lastInsertRowid: bigint;
 }
 
-/** Rows that are taken one by one. */
+/** Returns rows one at a time. */
 export interface Cursor {
   /** Known after the first call of `next`. */
   readonly names: readonly string[];
@@ -67,13 +66,13 @@ export interface Cursor {
 
 export interface FunctionOptions {
   readonly name: string;
-  /** -1: any number. */
+  /** -1 means any number of arguments. */
   readonly argumentCount: number;
   readonly isDeterministic: boolean;
   readonly isDirectOnly: boolean;
   /** Whether integers arrive as bigints. */
   readonly bigints: boolean;
-  /** Begins the message for a value that SQLite has no type for. */
+  /** The start of the error message for a result that SQLite cannot store. */
   readonly returned: string;
 }
 
@@ -88,7 +87,7 @@ export interface UserAggregate extends FunctionOptions {
   result(state: unknown): unknown;
 }
 
-/** A virtual table that a generator fills. */
+/** A virtual table whose rows come from a generator. */
 export interface TableDefinition {
   readonly columns: readonly string[];
   /** Hidden columns, which are arguments in `table(1, 2)`. */
@@ -110,25 +109,25 @@ export interface UserModule {
 export type Definition = UserFunction | UserAggregate | UserModule;
 
 /**
- * Integers of rows are numbers if these can hold them exactly, otherwise bigints; with `bigints`, all are bigints. Calls
- * throw SqlFailure, or what a function of the program has thrown.
+ * Integers are returned as numbers if that is exact, and otherwise as bigints. With `bigints`, all are bigints. Methods
+ * throw SqlFailure, or the exception of a user function.
  */
 export interface SyncConnection {
   readonly inTransaction: boolean;
-  /** Throws RangeError unless the text is one statement. */
+  /** Throws RangeError unless `sql` is exactly one statement. */
   compile(sql: string): Compiled;
   run(statement: Compiled, values: readonly SqlValue[]): Changes;
-  /** Returns `limit` rows at most. */
+  /** Returns up to `limit` rows. */
   rows(statement: Compiled, values: readonly SqlValue[], bigints: boolean, limit: number): Rows;
   cursor(statement: Compiled, values: readonly SqlValue[], bigints: boolean): Cursor;
-  /** Runs all statements of a text. `log` gets each one before it runs. */
+  /** Runs all statements in `sql`. Calls `log` before each one. */
   exec(sql: string, log?: (sql: string) => void): void;
   define(definition: Definition): void;
   /** Returns the database as a file. */
   serialize(schema: string): Uint8Array;
-  /** Runs work while no other instance of the program has the lock. */
+  /** Runs `work` under a distributed lock. */
   locked<T>(name: string, work: (signal: LockSignal) => T): T;
-  /** Whether statements may change SQLite's own tables. */
+  /** In defensive mode, statements cannot write to SQLite's internal tables. */
   setDefensive(isOn: boolean): void;
   close(): void;
 }
@@ -142,11 +141,11 @@ export async function writeBackup(connection: SyncConnection, schema: string, fi
   return bytes.length / (pageSize === 1 ? 65_536 : pageSize);
 }
 
-/** An error of SQLite, or of the cluster. */
+/** An error from SQLite or from the cluster. */
 export class SqlFailure extends Error {
-  /** The extended result code; undefined if SQLite has none for this. */
+  /** The extended result code, or undefined if SQLite has no code for this error. */
   readonly sqliteCode: number | undefined;
-  /** The name of the code, or one of this driver. */
+  /** The name of the result code, or `DQLITE_OUTCOME_UNKNOWN`. */
   readonly code: string;
   readonly committed: boolean | 'unknown' | undefined;
 
@@ -162,7 +161,6 @@ export class SqlFailure extends Error {
 export const sqliteFailure = (code: number, message: string, committed?: boolean): SqlFailure =>
   new SqlFailure(message, sqliteCodeName(code) ?? `UNKNOWN_SQLITE_ERROR_${code}`, code, committed);
 
-/** Whether work of the program goes on after its function has returned. */
 export const isPromise = (result: unknown): boolean =>
   typeof (result as { readonly then?: unknown } | null | undefined)?.then === 'function';
 

@@ -1,6 +1,5 @@
 /**
- * The types of what programs give to `function` and `aggregate`. With `any`, programs may name the types of their own
- * parameters, and need not.
+ * The argument types of `function` and `aggregate`. They use `any`, so that parameter types in callbacks are optional.
  */
 
 export interface DefinitionOptions {

@@ -20,12 +20,12 @@ type SqliteError = OwnError;
 
 const Database: typeof OwnDatabase = callable(OwnDatabase);
 type Database = OwnDatabase;
-// `require()` returns the class alone, as that of better-sqlite3, so the other exports are properties of it.
+// As with better-sqlite3, `require()` returns the class itself, so the other exports are its properties.
 Object.assign(Database, { SqliteError, DatabaseSync, StatementSync, backup });
 
 type Work = (...values: never[]) => unknown;
 
-/** The types that programs know from `@types/better-sqlite3`. */
+/** The same types as in `@types/better-sqlite3`. */
 declare namespace Database {
   export type Database = OwnDatabase;
   export type Statement<Parameters extends unknown[] | {} = unknown[], Result = unknown> = StatementOf<
@@ -51,5 +51,5 @@ export type RunResult = Database.RunResult;
 export type { LockSignal } from './lock-signal.ts';
 export type { Database };
 export { backup, DatabaseSync, SqliteError, StatementSync, Database as 'module.exports' };
-// oxlint-disable-next-line import/no-default-export -- programs import better-sqlite3 so
+// oxlint-disable-next-line import/no-default-export -- better-sqlite3 has a default export
 export default Database;

@@ -1,13 +1,13 @@
-/** What the name of a database means: a file, memory, or a URI (https://sqlite.org/uri.html) for one of them. */
+/** Parses a database name: a path, `:memory:`, or a URI (https://sqlite.org/uri.html). */
 
 import { unescape } from 'node:querystring';
 import { SQLITE_ERROR } from '../lib/sqlite-codes.ts';
 import { sqliteFailure } from './connection.ts';
 
 export interface Location {
-  /** Undefined for a database in memory. */
+  /** Undefined for an in-memory database. */
   readonly file: string | undefined;
-  /** Connections in this thread share a database in memory that has this name. */
+  /** Connections in this thread that use the same name share one in-memory database. */
   readonly sharedName?: string | undefined;
   readonly isReadOnly?: boolean;
   readonly mustExist?: boolean;
@@ -25,7 +25,7 @@ export function locationOf(name: string): Location {
   if (authority !== '' && authority !== 'localhost') {
     throw sqliteFailure(SQLITE_ERROR, `invalid uri authority: ${authority}`);
   }
-  // The last value of a parameter counts.
+  // If a parameter is repeated, its last value applies.
   const { mode = 'rwc', cache, vfs, immutable = '0' } = Object.fromEntries(new URLSearchParams(query));
   if (!MODES.includes(mode)) throw sqliteFailure(SQLITE_ERROR, `no such access mode: ${mode}`);
   const decoded = unescape(path);

@@ -1,7 +1,7 @@
 /**
- * The check that the function of `db.lock` can poll. A synchronous function blocks its event loop, so the thread that renews
- * the lease stores its expiry in shared memory. The check compares that with the clock, and is therefore right even while
- * that thread is busy, and directly after the process was paused.
+ * The signal that a `db.lock` callback can poll. A synchronous callback blocks its event loop, so the thread that
+ * renews the lease stores the expiry in shared memory. The signal compares it with the clock, so it is correct even
+ * while that thread is busy, and right after the process has been suspended.
  */
 
 import { DqliteError } from '../lib/errors.ts';

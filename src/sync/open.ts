@@ -1,4 +1,4 @@
-/** Opens a database: one of the cluster, or one in this thread's memory. */
+/** Opens a replicated or an in-memory database. */
 
 import { existsSync, statSync } from 'node:fs';
 import { SQLITE_CANTOPEN } from '../lib/sqlite-codes.ts';
@@ -12,7 +12,7 @@ import { PlainConnection, type PlainOptions } from './plain/connection.ts';
 
 /** `name`: a path, `:memory:`, or a `file:` URI. */
 export function openConnection(name: string, plain: PlainOptions, cluster: ClusterOpening): SyncConnection {
-  // By default better-sqlite3 takes a URI literally too, and has then created a file with that name.
+  // By default, better-sqlite3 treats a URI as a path, so it may have created a file with that name.
   const location = isUri(name) && hasData(name) ? { file: name } : locationOf(name);
   const { file, sharedName, isReadOnly = false, mustExist = false } = location;
   if (file === undefined) {

@@ -1,9 +1,9 @@
-/** The parameters of a statement, found in its text. SQLite can report them only while the statement compiles. */
+/** Finds the parameters in a SQL string. SQLite can report them only for a statement that compiles. */
 
 import { tokensOf } from '../lib/sql/tokens.ts';
 import type { SqlValue } from './connection.ts';
 
-/** With their marks, in the order of their indexes. Undefined for `?`. */
+/** Parameter names, including their prefixes, in index order. Undefined for `?`. */
 type Names = readonly (string | undefined)[];
 
 export function parametersOf(sql: string): Names {

@@ -21,7 +21,7 @@ export interface Context {
   readonly db: MigratedDatabase;
   readonly world: World;
   readonly call: CallOptions;
-  /** Returns a new client for the same database that takes an unknown name in double quotes for a string. */
+  /** Returns a new client for the same database that treats an unknown double-quoted name as a string. */
   readonly lenient: () => MigratedDatabase & AsyncDisposable;
   readonly warn: (message: string) => void;
 }
@@ -37,7 +37,7 @@ const COULD_BE_STRING = /no such column: ("[^]*") - should this be a string lite
 /** The tools of all other formats use an SQLite that accepts strings in double quotes. */
 const STRICT_NAMES: ReadonlySet<Format> = new Set(['plain', 'Drizzle']);
 
-/** Returns whether this instance has applied the migration: another one may have been quicker. */
+/** Returns false if another instance applied the migration first. */
 export async function apply(context: Context, recorder: Recorder, migration: Migration): Promise<boolean> {
   const { db, call, warn } = context;
   const { name } = migration;
@@ -77,8 +77,8 @@ async function foreignKeysFor(
 ): Promise<readonly [ForeignKeys, ForeignKeys?]> {
   if (foreignKeys !== undefined) return [foreignKeys];
   if (format === 'plain' || format === 'Prisma') return ['on'];
-  // The other tools leave foreign keys off unless the application turns them on. Running without them costs a check of
-  // the whole database, which is rarely needed if the migration triggers no actions of foreign keys.
+  // The other tools leave foreign keys off unless the application turns them on. Running without them requires a check
+  // of the whole database, which is rarely needed if the migration triggers no foreign key actions.
   const hasUpdateAction = async (): Promise<boolean> =>
     /\bON\s+UPDATE\s+(?:CASCADE|SET)\b/i.test(sql) ||
     (await db.query(UPDATE_ACTION, [], { ...call, rows: 'array' })).length > 0;
@@ -95,7 +95,7 @@ function isAboutForeignKeys(error: unknown): boolean {
   );
 }
 
-/** One SQL string, so that the server can move a long statement of it to another thread. */
+/** Builds a single SQL string, so that the server can move a slow statement to another thread. */
 function transactionOf(recorder: Recorder, migration: Migration, { statements }: Script, keys: ForeignKeys): string {
   const own = `name = ${literal(migration.name)}`;
   const count = (sign: string): string =>

@@ -23,7 +23,7 @@ export interface Ignored {
 }
 
 export interface MigrationDirectory {
-  /** As the caller named it. */
+  /** The path as the caller passed it. */
   readonly path: string;
   /** In the order in which they are applied. */
   readonly migrations: readonly Migration[];
@@ -85,7 +85,7 @@ function orderOf(migrations: readonly Migration[]): MigrationDirectory['compare'
 
 const ignore = ({ file }: Entry, reason: string, isSuspect = false): Ignored => ({ name: file, reason, isSuspect });
 
-/** For an entry that its layout has no use for. */
+/** Classifies an entry that is not part of the layout. */
 function leftOver(entry: Entry, reason: string): Ignored {
   if (entry.children?.some(name => SQL.test(name))) return ignore(entry, 'is a subdirectory with SQL files', true);
   return SQL.test(entry.name) ? ignore(entry, reason, true) : ignore(entry, 'is not an SQL file');

@@ -9,9 +9,9 @@ import { sectionsOf } from './sections.ts';
 
 export interface Entry {
   readonly name: string;
-  /** The path below the migration directory, with slashes. */
+  /** The path relative to the migration directory, with forward slashes. */
   readonly file: string;
-  /** The names in it, if it is a directory. */
+  /** The names of its entries, if it is a directory. */
   readonly children: readonly string[] | undefined;
 }
 
@@ -52,7 +52,7 @@ export async function readText(root: string, file: string): Promise<{ bytes: Uin
   return { bytes, text: decodeText(bytes, { name: target, hint: 'save it as UTF-8' }) };
 }
 
-/** `format` is what the name of the file shows. Markers in a plain file show more. */
+/** `format` is inferred from the file name. Markers in a plain file can refine it. */
 export async function readMigration(root: string, file: string, name: string, format: Format): Promise<Migration> {
   const { bytes, text } = await readText(root, file);
   const checksum = hashOf('sha256', text.replaceAll('\r\n', '\n').trimEnd());
@@ -61,7 +61,7 @@ export async function readMigration(root: string, file: string, name: string, fo
   const sections = sectionsOf(lines);
   const read = { name, file, text, bytes, checksum };
   if (format === 'plain') return { ...read, ...sections, format: sections.format ?? format };
-  // The tool itself runs the whole file, so a comment such as "-- Down" in it is no marker.
+  // The tool itself runs the whole file, so a comment such as "-- Down" is not a marker.
   if (sections.format === undefined || sections.format === 'sqlite') return { ...read, format, sql: lines };
   return { ...read, ...sections, format };
 }

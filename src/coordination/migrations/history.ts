@@ -1,4 +1,4 @@
-/** Reads which migrations a database has: from this program's records, and from the history tables of other tools. */
+/** Reads the applied migrations from dqlite-node's records and from the history tables of other tools. */
 
 import { DqliteError } from '../../lib/errors.ts';
 import type { CallOptions, Statements } from '../database.ts';
@@ -22,7 +22,7 @@ export interface ToolHistory {
 }
 
 export interface History {
-  /** The checksums of this program's records, by name. */
+  /** The checksums in dqlite-node's records, by migration name. */
   readonly records: ReadonlyMap<string, string>;
   readonly tools: readonly ToolHistory[];
   /** Other signs that migrations have run: nonempty tables, and `user_version`. */
@@ -75,7 +75,7 @@ async function readOthers(read: Read, names: readonly string[]): Promise<{ tools
     };
     const tool = TOOLS.find(({ columns }) => columns.test(table.columns.join(' ')));
     if (tool !== undefined) {
-      // As text, so that the options of the client for integers and dates make no difference.
+      // Cast to text, so that the client's integer and date options have no effect.
       const texts = 'CAST(key AS TEXT), state, CAST(checksum AS TEXT), CAST(name AS TEXT)';
       const values = await read(`SELECT ${texts} FROM (${tool.select(table)}) WHERE key IS NOT NULL`);
       const rows = values.map(([key, state, checksum, name]) => ({ key, state, checksum, name }) as Row);

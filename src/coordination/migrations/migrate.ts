@@ -57,7 +57,7 @@ export async function migrate(
   const applied: string[] = [];
   /** Never tried twice, even if a local replica does not show their records yet. */
   const done = new Set<Migration>();
-  // A new plan is needed whenever another instance was quicker.
+  // Plan again whenever another instance has applied a migration first.
   for (let isFirst = true; ; isFirst = false) {
     const history = await readHistory(db, ignoreHistory, call);
     const plan = planOf(directory, history);
@@ -97,14 +97,14 @@ function pendingOf(steps: readonly Step[], done: ReadonlySet<Migration>): Step[]
   return steps.filter(({ state, migration }) => state === 'pending' && !done.has(migration!));
 }
 
-/** A baseline overrides other tools and refusals, but not this program's own records. */
+/** A baseline overrides other tools and refusals, but not dqlite-node's own records. */
 function baselineOf(steps: readonly Step[], last: true | string): Step[] {
   const problem = steps.find(step => isProblem(step) && (step.isRecorded || step.state === 'missing'));
   if (problem !== undefined) refuse(problem);
   const files = steps.filter(({ migration }) => migration !== undefined);
   const end = last === true ? files.length - 1 : indexOf(files, last);
   const marked = files.slice(0, end + 1).filter(({ isRecorded, state }) => !isRecorded && state !== 'ignored');
-  // Equal names are next to each other. Their records would conflict for ever.
+  // Duplicate names are adjacent. Their records would conflict forever.
   const second = marked.findIndex(({ name }, i) => name === marked[i - 1]?.name);
   if (second === -1) return marked;
   const [one, other] = marked.slice(second - 1, second + 1).map(({ migration }) => migration!.file);

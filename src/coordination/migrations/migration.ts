@@ -1,8 +1,8 @@
-/** What the parts of `migrate` share: a migration, the order of names, and the reason for a refusal. */
+/** The types and name orderings that all parts of `migrate` share. */
 
 import { createHash } from 'node:crypto';
 
-/** The tool that a migration was written for, as far as its name and content show. */
+/** The tool that a migration was written for, judging by its name and content. */
 export type Format =
   | 'plain' // also wrangler, and sqlx without down files
   | 'up/down' // golang-migrate and sqlx
@@ -25,13 +25,13 @@ export interface Refusal {
 export interface Migration {
   /** The key of its record: the name of its file or directory, or its tag in Drizzle's journal. */
   readonly name: string;
-  /** The path below the migration directory, with slashes. */
+  /** The path relative to the migration directory, with forward slashes. */
   readonly file: string;
   readonly format: Format;
   /** The whole file. */
   readonly text: string;
   readonly bytes: Uint8Array;
-  /** The up direction. */
+  /** The SQL of the up section. */
   readonly sql: string;
   /** SHA-256 of `text` in hexadecimal, ignoring CRLF and trailing white space. Stored in records, so it must not change. */
   readonly checksum: string;
@@ -39,7 +39,7 @@ export interface Migration {
   readonly when?: number | undefined;
   /** Why it cannot run. That matters only while it is pending. */
   readonly refusal?: Refusal | undefined;
-  /** It is not an SQL migration, so releases up to 0.3.0 went past it. */
+  /** It is not an SQL migration, so releases up to 0.3.0 skipped it. */
   readonly isForeign?: boolean;
 }
 

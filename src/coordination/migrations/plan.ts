@@ -42,13 +42,13 @@ export interface Step extends MigrationStatus {
   readonly migration?: Migration;
   /** Whether `dqlite_migration` has it. */
   readonly isRecorded?: boolean;
-  /** Whether another tool's table decided its state. */
+  /** The history table of another tool, if it determined the state. */
   readonly table?: string;
 }
 
 export interface Plan {
   readonly steps: readonly Step[];
-  /** The tables of other tools that must list what is applied from now on. */
+  /** The other tools' history tables, which must also record newly applied migrations. */
   readonly tools: readonly ToolHistory[];
 }
 
@@ -70,7 +70,7 @@ export function planOf(directory: MigrationDirectory, history: History): Plan {
     ...all.filter(({ isRelated, rows }) => !isRelated && rows.length > 0).map(({ table }) => table.name),
     ...history.unknown,
   ];
-  // Once this program has taken over, the remains of earlier tools no longer matter.
+  // Once dqlite-node has its own records, the leftovers of earlier tools do not matter.
   const isUnexplained = history.records.size === 0 && related.length === 0 && unrelated.length > 0;
   const first = migrations.find(({ isForeign }) => !isForeign)!;
   return {
@@ -102,7 +102,7 @@ export function planOf(directory: MigrationDirectory, history: History): Plan {
   };
 }
 
-/** Returns the states that follow from this program's records. */
+/** Returns the states that follow from dqlite-node's own records. */
 function ownSteps(
   { migrations, ignored, compare, path }: MigrationDirectory,
   records: History['records'],

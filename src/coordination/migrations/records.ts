@@ -67,7 +67,7 @@ export class Recorder {
     return !this.#targets.some(target => mentions(migration, target));
   }
 
-  /** Returns the statements that mark migrations as applied without running them. They conflict as a claim does. */
+  /** Returns the statements that mark migrations as applied without running them. They can conflict like a claim. */
   baseline(steps: readonly Step[]): string {
     const own = steps.map(({ migration }) => ownRecord(migration!, isRepeatable(migration!) ? 'OR REPLACE' : ''));
     const foreign = this.#targets.flatMap(target =>

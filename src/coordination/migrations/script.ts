@@ -7,7 +7,7 @@ import type { Refusal } from './migration.ts';
 export interface Statement {
   /** With its semicolon. */
   readonly text: string;
-  /** The first few tokens in capitals, separated by spaces. */
+  /** The first few tokens in upper case, separated by spaces. */
   readonly head: string;
 }
 
@@ -15,7 +15,7 @@ export interface Script {
   readonly statements: readonly Statement[];
   /** What its PRAGMAs ask for: `off` if any of them turns foreign keys off. */
   readonly foreignKeys: 'on' | 'off' | undefined;
-  /** Whether it may delete rows, so that actions of foreign keys may run. */
+  /** Whether it may delete rows, which can trigger foreign key actions. */
   readonly mayDelete: boolean;
   readonly mayUpdate: boolean;
   /** VACUUM cannot run in a transaction, so it runs after the commit. */

@@ -1,4 +1,4 @@
-/** Finds the up direction in a file that may also contain the down direction. */
+/** Finds the up section in a file that may also contain a down section. */
 
 import { scanSql } from '../../lib/sql/statements.ts';
 import { tokenAt, tokensOf } from '../../lib/sql/tokens.ts';
@@ -30,7 +30,7 @@ const MARKERS: readonly Markers[] = [
   { format: 'dbmate', up: /^--\s*migrate:up\b/, down: /^--\s*migrate:down\b/ },
 ];
 
-/** The npm package `sqlite` cuts at the first comment that begins with "down". Alone, only this form is certain. */
+/** The npm package `sqlite` splits at the first comment that begins with "down". Only these forms are unambiguous. */
 const UP = /^--\s+up(?: migration)?$/i;
 const DOWN = /^--\s+down(?: migration)?$/i;
 const STARTS_WITH_DOWN = /^--\s+down\b/i;
@@ -40,7 +40,7 @@ const OTHER_DOWN =
   /^(?:(?:migrat(?:e|ion) )?(?:downs?|downgrade|undo|rollback|revert)(?: (?:migration|script|section))?|create above drop below)$/i;
 const UNDOES = /^(?:DROP|DELETE|ALTER|UPDATE)$/i;
 
-/** Directives that change what runs, and that this program does not implement. */
+/** Directives that change what runs, and that dqlite-node does not implement. */
 const UNSUPPORTED: readonly (readonly [directive: RegExp, what: string])[] = [
   [/^--+\s*\+goose\s+(?!(?:up|down|statementbegin|statementend|no transaction|envsub off)$)/i, 'goose'],
   [/^--\s*atlas:(?:checkpoint|delimiter|txtar|import|assert)\b/, 'Atlas'],
@@ -73,7 +73,7 @@ function marked(text: string, comments: readonly Comment[], { format, up, down }
     const reason = `has SQL before its first marker, ${quoted(text, first)}`;
     return { ...sections, refusal: { reason, hint: 'move that SQL into the up section, or remove it' } };
   }
-  // sql-migrate takes its sections in any order, and dbmate takes several pairs.
+  // sql-migrate accepts its sections in any order, and dbmate accepts several pairs.
   const isValid = format === 'sql-migrate' || (up.test(first.text) && (format === 'dbmate' || ups.length === 1));
   if (isValid) return sections;
   const reason = `must begin with its ${format === 'goose' ? 'only ' : ''}up section, as ${format} requires`;

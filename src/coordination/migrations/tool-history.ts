@@ -18,7 +18,7 @@ export interface Findings {
   readonly failed: readonly string[];
 }
 
-/** `recorded` are the migrations that this program has records of, and `names` the names in all its records. */
+/** `recorded` holds the migrations that dqlite-node has recorded, and `names` the names in all its records. */
 export function relate(
   history: ToolHistory,
   migrations: readonly Migration[],
@@ -30,7 +30,7 @@ export function relate(
   const matches = match(history, keyed);
   const matched = new Set(matches.values());
   const ownKeys = new Set(keyed.filter(one => recorded.has(one)).map(one => matches.get(one)?.key));
-  // This program applies late arrivals, so only what the tool itself has written can make a migration too old.
+  // dqlite-node applies migrations out of order, so only the tool's own rows can make a migration too old.
   const foreign = rows.filter(({ key, name }) => !ownKeys.has(key) && !names.has(name ?? key));
   const matchedKeys = new Set([...matched].map(({ key }) => key));
   const withoutFile = foreign.filter(row => !matchedKeys.has(row.key));
@@ -70,7 +70,7 @@ const DRIZZLE_KEYS: readonly Keys[] = [
   [({ checksum, name }) => (name === null ? checksum : null), fileHash],
 ];
 
-/** Flyway takes 1, 01 and 1.0 for one version. */
+/** Flyway treats 1, 01 and 1.0 as the same version. */
 const normalized = (key: string | undefined): string | undefined =>
   key !== undefined && /^[\d.]+$/.test(key) ? key.replaceAll(/\b0+(?=\d)|(?:\.0+)+$/g, '') : key;
 

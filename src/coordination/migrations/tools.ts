@@ -37,7 +37,7 @@ export interface Tool {
   readonly skipsOlder?: (migration: Migration) => boolean;
   /** Returns the statements that record a migration, and that clear an earlier failure of it. */
   record(table: Table, migration: Migration, key: string): string;
-  /** Returns a condition that is true if a migration is recorded, where the presence of its key does not show that. */
+  /** Returns a condition that tests whether a migration is recorded, if the presence of its key is not enough. */
   readonly has?: (table: Table, migration: Migration, key: string) => string;
   /** The table is created for migrations of this format. */
   readonly creates?: { readonly format: Format; definition(migration: Migration): string };
@@ -279,6 +279,6 @@ export const TOOLS: readonly Tool[] = [
 /** Only tables with such names are compared with the tools above. */
 export const MAY_BE_HISTORY: RegExp = /migrat|goose|flyway|^(?:schema_?|db_?)?versions?$|schema_history$/i;
 
-/** The tables of further tools, and common homemade ones. Their rows cannot be related to files. */
+/** The history tables of other tools, and common homemade ones. Their rows cannot be matched to files. */
 export const OTHER_HISTORY: RegExp =
   /^(?:_*(?:(?:schema|db|knex|kysely|typeorm|mikro_orm|yoyo|django|seaql|applied)_)?migrations?(?:_history)?|schema_?versions?|SequelizeMeta|alembic_version|atlas_schema_revisions|DATABASECHANGELOG|__EFMigrationsHistory|refinery_schema_history)$/i;

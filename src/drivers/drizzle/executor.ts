@@ -42,7 +42,7 @@ export async function transact<T>(
       // A DrizzleQueryError. Not every version exports that class.
       if (!(error instanceof Error && 'query' in error && error.cause instanceof Error)) throw error;
       failure = error;
-      throw error.cause; // shows the client whether the function can run again
+      throw error.cause; // lets the client decide whether to retry
     }
   };
   const mode = behavior === 'exclusive' ? 'immediate' : behavior;

@@ -22,7 +22,7 @@ function majorVersion(): 0 | 1 | undefined {
   return 'queryWithCache' in core.SQLitePreparedQuery.prototype ? 0 : undefined;
 }
 
-/** The base of the classes that are written for another version than the installed one. */
+/** Stands in for the base classes of the Drizzle version that is not installed. */
 function Unsupported(): never {
   throw new DqliteError('UNSUPPORTED', 'dqlite-node/drizzle does not support the installed version of drizzle-orm', {
     hint: 'install drizzle-orm 0.44 or a later 0.x release, or 1.0.0-rc.5 or later',

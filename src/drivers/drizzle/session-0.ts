@@ -45,7 +45,7 @@ export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> e
     >
   ): Prepared {
     const { logger = new drizzle.NoopLogger(), cache } = this.#shared;
-    // Without fields it is SQL of the program, which gets objects.
+    // A query without fields is raw SQL, whose rows are returned as objects.
     const rows = fields === undefined && mapper === undefined ? 'object' : 'array';
     return new Prepared(this.#executor, rows, [
       query,
@@ -66,7 +66,7 @@ export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> e
       const results: unknown[] = [];
       for (const one of prepared) {
         const query = one.getQuery();
-        // SQL of the program (`db.all(sql...)`) is no `Prepared`.
+        // Raw SQL (`db.all(sql...)`) is not a `Prepared`.
         const result = await answer(transaction, one.rows ?? 'object', query, query.method);
         results.push(one.mapResult(result, true));
       }
@@ -74,7 +74,7 @@ export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> e
     });
   }
 
-  /** Drizzle calls this and the next two for SQL of the program in a batch. */
+  /** Drizzle calls this method and the next two for raw SQL in a batch. */
   extractRawAllValueFromBatchResult({ rows }: Answer): unknown {
     return rows;
   }
@@ -110,7 +110,7 @@ class DqliteTransaction<F extends Full, S extends TablesRelationalConfig> extend
 
 type Rest = ConstructorParameters<typeof RemotePreparedQuery> extends [unknown, ...infer R] ? R : never;
 
-/** Drizzle's own query for drivers of others, with the client behind it. */
+/** Drizzle's prepared query for proxy drivers, backed by the client. */
 class Prepared extends RemotePreparedQuery<PreparedQueryConfig & { type: 'async' }> {
   readonly rows: RowForm;
 
@@ -121,7 +121,7 @@ class Prepared extends RemotePreparedQuery<PreparedQueryConfig & { type: 'async'
 }
 
 interface Answer {
-  /** Of `get`, the first row instead. */
+  /** For `get`, this is the first row instead. */
   readonly rows: unknown[];
 }
 

@@ -1,4 +1,4 @@
-/** What Kysely must know of the database beside the SQL of SQLite. */
+/** Tells Kysely how the database differs from SQLite: it has several connections and a migration lock. */
 
 import { SqliteAdapter, type DatabaseConnection, type Kysely, type MigrationLockOptions } from 'kysely';
 import type { Client } from '../../client/index.ts';
@@ -17,7 +17,7 @@ export class DqliteAdapter extends SqliteAdapter {
     this.#client = client;
   }
 
-  /** Kysely 0.29 runs one query at a time without it, and waits for ever for a query beside a transaction. */
+  /** Without this, Kysely 0.29 runs one query at a time, so a query outside an open transaction waits forever. */
   get supportsMultipleConnections(): boolean {
     return true;
   }
@@ -29,7 +29,7 @@ export class DqliteAdapter extends SqliteAdapter {
     connection.lock = await holdLock(this.#client, lockTable);
   }
 
-  /** Kysely calls it also if `acquireMigrationLock` has failed. */
+  /** Kysely calls this even if `acquireMigrationLock` has failed. */
   // oxlint-disable-next-line typescript/no-explicit-any
   override async releaseMigrationLock(db: Kysely<any>): Promise<void> {
     const connection = await connectionOf(db);

@@ -1,6 +1,6 @@
 /**
- * Kysely on this project's client. It needs no HTTP, and repeats statements that had no effect, as the client does: a
- * program sees no error when the leader changes. Published as `dqlite-node/kysely`.
+ * The Kysely dialect, published as `dqlite-node/kysely`. It needs no HTTP. Like the client, it retries statements that
+ * had no effect, so the application sees no error when the leader changes.
  */
 
 import {
@@ -100,9 +100,8 @@ class DqliteDriver implements Driver {
 }
 
 /**
- * What Kysely takes for a connection. Statements run on any connection of the client, which repeats them if they had no
- * effect. From the first one on that may change its connection, such as a PRAGMA or CREATE, all run on one that is
- * reserved.
+ * A Kysely connection. Statements run on any of the client's connections, and are retried if they had no effect. After
+ * a statement that may change connection state, such as PRAGMA or CREATE, they all run on a reserved one.
  */
 class KyselyConnection implements MigratingConnection {
   lock: HeldLock | undefined = undefined;
@@ -161,7 +160,7 @@ class KyselyConnection implements MigratingConnection {
     const mode = isReadOnly ? 'deferred' : 'immediate';
     const own = this.#reserved;
     if (own !== undefined) {
-      // The settings of this connection hold for its transactions: migrations switch foreign keys off before they begin.
+      // Transactions need this connection's settings: migrations turn foreign keys off before BEGIN.
       await own.exec(`BEGIN ${mode}`);
       const end = async (verb: string): Promise<void> => void (await own.exec(verb));
       // SQLite may have rolled back already.

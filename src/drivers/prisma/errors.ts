@@ -1,4 +1,4 @@
-/** Errors of the client as Prisma's, which have codes that programs look for, such as P2002. */
+/** Converts the client's errors to Prisma's, whose codes applications check for, such as P2002. */
 
 import { DriverAdapterError, type Error as PrismaError, type MappedError } from '@prisma/driver-adapter-utils';
 import { DqliteError } from '../../client/index.ts';
@@ -9,7 +9,7 @@ export function invalidIsolationLevel(level: string): Error {
   return new DriverAdapterError({ kind: 'InvalidIsolationLevel', level });
 }
 
-/** Returns errors that Prisma has no code for as they are: Prisma passes them on to the program. */
+/** Errors without a Prisma code are returned unchanged, and Prisma passes them on to the application. */
 export function prismaError(error: unknown, inTransaction: boolean): unknown {
   if (!(error instanceof DqliteError)) return error;
   const kind = kindOf(error, inTransaction);
@@ -31,7 +31,7 @@ function kindOf(error: DqliteError, inTransaction: boolean): MappedError | undef
     case 'NOT_LEADER':
     case 'LEADERSHIP_LOST':
       if (error.committed === 'unknown') return { kind: 'ConnectionClosed' };
-      // Nothing of it has happened. Programs run a transaction again after this error.
+      // The statement had no effect. Applications retry a transaction after this error.
       return inTransaction ? { kind: 'TransactionWriteConflict' } : { kind: 'DatabaseNotReachable' };
     case 'NO_LEADER':
       return { kind: 'DatabaseNotReachable' };
@@ -56,7 +56,7 @@ function kindOfSqlite({ message, sqliteCode = 1, sqliteName }: DqliteError): Map
       return { kind: 'TransactionWriteConflict' };
     default:
   }
-  // ON DELETE RESTRICT has the code of triggers.
+  // ON DELETE RESTRICT fails with the result code for triggers, so check the message.
   if (message.includes('FOREIGN KEY constraint failed')) {
     return { kind: 'ForeignKeyConstraintViolation', constraint: { foreignKey: {} } };
   }

@@ -1,6 +1,6 @@
 /**
- * Prisma on this project's client. It needs no HTTP, and repeats statements that had no effect, as the client does.
- * Published as `dqlite-node/prisma`.
+ * The Prisma adapter, published as `dqlite-node/prisma`. It needs no HTTP. Like the client, it retries statements that
+ * had no effect.
  */
 
 import type {
@@ -50,7 +50,7 @@ export class PrismaDqlite implements SqlDriverAdapterFactory {
   }
 }
 
-/** Runs a call of the client, and rejects with an error that Prisma has a code for. */
+/** Runs `work`, and converts the client's errors to Prisma's. */
 async function guarded<T>(inTransaction: boolean, work: () => Promise<T>): Promise<T> {
   try {
     return await work();
@@ -108,8 +108,8 @@ class Adapter extends Queryable implements SqlDriverAdapter {
   }
 
   /**
-   * Takes the write lock. Prisma cannot run the program's function again, so a transaction that has read must not fail
-   * because another one has written.
+   * Takes the write lock at BEGIN. Prisma cannot retry the application's callback, so a transaction must not fail
+   * because another one wrote after its first read.
    */
   async startTransaction(isolationLevel?: IsolationLevel): Promise<PrismaTransaction> {
     if (isolationLevel !== undefined && isolationLevel !== 'SERIALIZABLE') throw invalidIsolationLevel(isolationLevel);

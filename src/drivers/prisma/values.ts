@@ -1,17 +1,17 @@
-/** Values between Prisma and the client, and the types that Prisma knows for the columns of SQLite. */
+/** Converts values between Prisma and the client, and maps SQLite's column types to Prisma's. */
 
 import { ColumnTypeEnum, type ArgScalarType, type ColumnType } from '@prisma/driver-adapter-utils';
 import { real, type Column, type Parameter, type Value } from '../../client/index.ts';
 
 export type TimestampFormat = 'iso8601' | 'unixepoch-ms';
 
-/** What a parameter of Prisma is for SQLite. */
+/** Converts a Prisma argument to a SQLite parameter. */
 export function parameterOf(arg: unknown, type: ArgScalarType | undefined, format: TimestampFormat): Parameter {
   if (arg instanceof Date || (type === 'datetime' && typeof arg === 'string')) {
     const date = new Date(arg);
     return format === 'iso8601' ? date.toISOString().replace('Z', '+00:00') : date.getTime();
   }
-  // A whole number would be an INTEGER, and SQLite divides integers without a fraction.
+  // A whole number would be bound as INTEGER, and SQLite would then use integer division.
   if ((type === 'float' || type === 'decimal') && arg !== null) return real(Number(arg));
   if (typeof arg !== 'string') return arg as Parameter;
   if (type === 'int' || type === 'bigint') return BigInt(arg);
@@ -38,14 +38,14 @@ const TYPES: ReadonlyMap<string, ColumnType> = new Map(
   ).flatMap(([type, names]) => names.map(name => [name, type] as const)),
 );
 
-/** The types of the columns: as they are declared, otherwise that of their values. */
+/** Returns the declared type of each column, or else the type of its values. */
 export function columnTypesOf(columns: readonly Column[], rows: readonly Value[][]): ColumnType[] {
   return columns.map(({ declaredType }, i) => {
     const name = declaredType?.replace(/\s*\(.*/, '').toUpperCase();
     const declared = name === undefined ? undefined : TYPES.get(name);
     if (declared !== undefined) return declared;
     const type = typeOfValue(rows.find(row => row[i] !== null)?.[i]);
-    // Of the sums 2 and 2.5, SQLite gives the first one as an INTEGER.
+    // A column can mix types: SQLite returns a sum of 2 as INTEGER, and 2.5 as REAL.
     return type === ColumnTypeEnum.Int64 && rows.some(row => typeof row[i] === 'number') ? ColumnTypeEnum.Double : type;
   });
 }
@@ -67,7 +67,7 @@ function typeOfValue(value: Value | undefined): ColumnType {
   }
 }
 
-/** A value of a row in the form that Prisma reads for its column. */
+/** Converts a value to the form that Prisma expects for its column type. */
 export function valueFor(type: ColumnType, value: Value): unknown {
   if (typeof value !== 'bigint' && typeof value !== 'number') return value;
   const number = Number(value);

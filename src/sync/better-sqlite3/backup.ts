@@ -1,4 +1,4 @@
-/** `db.backup()`: writes the database to a file, while others go on writing. */
+/** Implements `db.backup()`, which writes the database to a file without blocking writers. */
 
 import { access, open } from 'node:fs/promises';
 import path from 'node:path';
@@ -46,7 +46,7 @@ export async function backUp(state: State, file: unknown, options: unknown): Pro
   }
 }
 
-/** Only databases are replaced. */
+/** Throws if the target is an existing file that is not a database. */
 async function checkTarget(target: string): Promise<void> {
   const file = await open(target).catch(() => undefined);
   if (file === undefined) return;
@@ -56,7 +56,7 @@ async function checkTarget(target: string): Promise<void> {
   throw sqliteFailure(SQLITE_NOTADB, `${target} is not a database, so backup() will not overwrite it`);
 }
 
-/** The file is written after the last step, so that nothing is left of a backup which the program has stopped. */
+/** The file is written after the last step, so a canceled backup leaves nothing behind. */
 async function report(state: State, schema: string, progress: Progress): Promise<void> {
   let pages = PAGES_PER_STEP;
   for (let copied = 0; ; copied += pages) {

@@ -1,4 +1,4 @@
-/** Classes that can also be called without `new`, as those of better-sqlite3. */
+/** Makes a class callable without `new`, like the classes of better-sqlite3. */
 
 export function callable<Class extends new (...values: never[]) => object>(original: Class): Class {
   const proxy: Class = new Proxy(original, {

@@ -35,7 +35,7 @@ export interface PragmaOptions {
   readonly simple?: boolean;
 }
 
-/** `Buffer`, in programs that have the types of Node. */
+/** `Buffer` if the application has Node's type declarations. */
 type OwnBuffer = typeof globalThis extends { Buffer: { from(text: string): infer Bytes } } ? Bytes : Uint8Array;
 
 interface OwnDefinition extends DefinitionOptions {
@@ -51,7 +51,7 @@ function timeoutOf(timeout: unknown): number {
   return timeout as number;
 }
 
-/** `Parameters`: of all parameters, or the object with the named ones. */
+/** `Parameters` is a tuple of positional parameters, or an object of named ones. */
 export type StatementOf<Parameters extends unknown[] | {}, Result> = Parameters extends unknown[]
   ? Statement<Parameters, Result, Database>
   : Statement<[Parameters], Result, Database>;
@@ -233,7 +233,7 @@ export class Database {
   }
 }
 
-/** Only for its name in what `inspect` returns. */
+/** Provides the class name in the output of `inspect`. */
 function Inspected(): void {}
 Object.defineProperty(Inspected, 'name', { value: 'Database' });
 

@@ -1,4 +1,4 @@
-/** Checks what a program gives to `function`, `aggregate` and `table`. */
+/** Validates the arguments of `function`, `aggregate` and `table`. */
 
 import type {
   FunctionOptions,
@@ -11,7 +11,7 @@ import type {
 import { booleanOption, optionsOf, type Options } from './options.ts';
 
 const MAX_ARGUMENTS = 100;
-/** SQLite gets one bit for each. */
+/** Each parameter takes one bit of a 32-bit mask. */
 const MAX_PARAMETERS = 32;
 
 function checkName(name: unknown, what: string): asserts name is string {
@@ -39,7 +39,7 @@ function functionOptions(name: string, options: Options, count: () => number, bi
   return { ...own, argumentCount };
 }
 
-/** What functions of the program get: bigints only if they have asked for them, also where a number is not exact. */
+/** User functions receive bigints only if they ask for them, even if a number loses precision. */
 const passed = (values: readonly SqlValue[], { bigints }: { readonly bigints: boolean }): SqlValue[] =>
   values.map(value => (typeof value === 'bigint' && !bigints ? Number(value) : value));
 
@@ -67,7 +67,7 @@ export function aggregateOf(name: unknown, given: unknown, bigints: boolean): Us
   const inverse = method(options, 'inverse');
   const result = method(options, 'result');
   const start = 'start' in options ? options['start'] : null;
-  // The first argument is the value so far.
+  // The first argument is the accumulator.
   const count = (): number => Math.max(0, Math.max(lengthOf(step), inverse === undefined ? 0 : lengthOf(inverse)) - 1);
   const own = functionOptions(name, options, count, bigints);
   return {

@@ -18,7 +18,7 @@ export class SqliteError extends Error {
 
 Object.defineProperty(SqliteError.prototype, 'name', { value: 'SqliteError', writable: true, configurable: true });
 
-/** Runs work of the connection, and turns its errors into those of better-sqlite3. */
+/** Runs `work`, and converts its errors to those of better-sqlite3. */
 export function translated<T>(work: () => T): T {
   try {
     return work();

@@ -1,4 +1,4 @@
-/** Checks of options. */
+/** Validates options. */
 
 export type Options = Readonly<Record<string, unknown>>;
 
@@ -8,14 +8,14 @@ export function optionsOf(given: unknown): Options {
   return given as Options;
 }
 
-/** The option `attached`, which says what is copied. */
+/** Returns the `attached` option, which names the database to copy. */
 export function attachedName(given: unknown): string {
   const { attached = 'main' } = optionsOf(given);
   if (typeof attached === 'string' && attached !== '') return attached;
   throw new TypeError('the "attached" option must be a database name');
 }
 
-/** Absent: false. */
+/** Returns false if the option is omitted. */
 export function booleanOption(options: Options, name: string): boolean {
   if (!(name in options)) return false;
   const value = options[name];

@@ -9,30 +9,30 @@ function parameterValue(value: unknown): SqlValue {
     if (BigInt.asIntN(64, value) !== value) throw new RangeError(`${value} does not fit in 64 bits`);
     return value;
   }
-  // The program may change its buffer before SQLite reads it.
+  // The application may modify its buffer before SQLite reads it.
   if (ArrayBuffer.isView(value)) {
     return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
   }
   throw new TypeError(`cannot bind a value of type ${typeof value}: use a number, string, bigint, buffer or null`);
 }
 
-/** An object literal, or one without a prototype. */
+/** Whether a value is an object literal or has no prototype. */
 function isPlain(value: object): boolean {
   const prototype = Object.getPrototypeOf(value) as object | null;
-  // Objects of other realms, such as those of test runners, have other prototypes.
+  // Objects from other realms, such as a test runner's sandbox, have a different `Object.prototype`.
   return (
     prototype === null || (Object.getPrototypeOf(prototype) === null && Object.hasOwn(prototype, 'hasOwnProperty'))
   );
 }
 
-/** `names`: of the parameters, with their marks; undefined for `?`. Throws TypeError and RangeError. */
+/** `names` include their prefixes, and are undefined for `?`. Throws TypeError or RangeError. */
 export function orderParameters(names: readonly (string | undefined)[], given: readonly unknown[]): SqlValue[] {
   const hasNames = names.some(name => name !== undefined);
   const list: SqlValue[] = [];
   let named: Readonly<Record<string, unknown>> | undefined;
   for (const argument of given) {
     if (Array.isArray(argument)) {
-      // A loop over the indexes, because `map` leaves out what a sparse array lacks.
+      // `map` would skip the holes in a sparse array.
       for (let i = 0; i < argument.length; i++) list.push(parameterValue(argument[i]));
     } else if (typeof argument === 'object' && argument !== null && !ArrayBuffer.isView(argument)) {
       if (!isPlain(argument)) {

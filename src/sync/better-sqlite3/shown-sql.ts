@@ -1,8 +1,8 @@
-/** The SQL of a statement with its values, for logs. SQLite could write it only while the tables are as they were. */
+/** Formats parameter values for logs. SQLite's own expansion would fail after a schema change. */
 
 import type { SqlValue } from '../connection.ts';
 
-/** Of a text or a blob. better-sqlite3 shows as many. */
+/** Strings and blobs are truncated to this length, as in better-sqlite3. */
 const LONGEST_BYTES = 32;
 const DIGITS = 15;
 
@@ -12,7 +12,7 @@ export function shownValue(value: SqlValue): string {
   if (typeof value === 'bigint') return String(value);
   const bytes = Buffer.from(value as string);
   let end = Math.min(LONGEST_BYTES, bytes.length);
-  // A character stays whole.
+  // Do not split a UTF-8 character.
   while (typeof value === 'string' && (bytes[end]! & 0xc0) === 0x80) end++;
   const short = bytes.subarray(0, end);
   const text =
@@ -20,7 +20,7 @@ export function shownValue(value: SqlValue): string {
   return end === bytes.length ? text : `${text}/*+${bytes.length - end} bytes*/`;
 }
 
-/** As SQLite writes it: with a point, so that it is no integer. */
+/** Formats a REAL as SQLite does: always with a decimal point, so that it does not look like an integer. */
 function real(value: number): string {
   if (!Number.isFinite(value)) return value > 0 ? 'Inf' : '-Inf';
   const [digits, exponent] = value.toExponential(DIGITS - 1).split('e') as [string, string];

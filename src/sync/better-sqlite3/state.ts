@@ -1,14 +1,14 @@
-/** What the statements of a `Database` share with it. */
+/** The state that a `Database` shares with its statements. */
 
 import type { SyncConnection } from '../connection.ts';
 import { translatedError } from './error.ts';
 
 export interface State {
   readonly connection: SyncConnection;
-  /** `verbose`. */
+  /** The `verbose` option. */
   readonly log: ((sql: string) => void) | undefined;
   isOpen: boolean;
-  /** A statement runs. Functions of the program, which it calls, must not run others. */
+  /** A statement is running. The user functions that it calls must not run other statements. */
   isBusy: boolean;
   iterators: number;
   isUnsafe: boolean;
@@ -35,7 +35,7 @@ export function checkNoIterators({ iterators }: State): void {
   if (iterators > 0) throw new TypeError(BUSY);
 }
 
-/** While rows are iterated, nothing may change them, unless the program has asked for that. */
+/** Writes are not allowed during iteration, except in unsafe mode. */
 export function checkMayChange(state: State): void {
   if (!state.isUnsafe) checkNoIterators(state);
 }

@@ -7,7 +7,7 @@ import { withValues } from '../parameter-text.ts';
 import { shownValue } from './shown-sql.ts';
 import { checkIdle, checkMayChange, checkReady, whileBusy, type State } from './state.ts';
 
-/** The form of rows. */
+/** The shape of result rows. */
 type Mode = 'flat' | 'pluck' | 'raw' | 'expand';
 
 /** `explain`: the parameters have no values. */
@@ -18,7 +18,7 @@ export interface RunResult {
   readonly lastInsertRowid: number | bigint;
 }
 
-/** Only this package can make statements. */
+/** Prevents applications from calling the constructors. */
 export const INTERNAL: unique symbol = Symbol('internal');
 
 const flag = (given: readonly unknown[]): boolean => {
@@ -208,7 +208,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     return withValues(this.source, this.#compiled.parameters, this.#bound, shownValue);
   }
 
-  /** Returns a function that makes a row of the program from the values of its columns. */
+  /** Returns a function that converts column values to a row in the current mode. */
   #maker(names: readonly string[]): (row: SqlValue[]) => unknown {
     const bigints = this.#bigints;
     const own = (value: SqlValue): unknown => {
@@ -227,7 +227,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     };
   }
 
-  /** Rows as `{ table: { column: value } }`. */
+  /** Builds rows of the form `{ table: { column: value } }`. */
   #expander(names: readonly string[], own: (value: SqlValue) => unknown): (row: SqlValue[]) => unknown {
     // The schema may have changed since the last call.
     if (this.#columns?.length !== names.length) this.#columns = this.#compiled.columns();
@@ -250,7 +250,7 @@ const assign: Setter = (row, name, value) => {
   row[name] = value;
 };
 
-/** For names such as `__proto__`, which an assignment would take for something else. */
+/** For names such as `__proto__`, which an assignment treats specially. */
 const define: Setter = (row, name, value) =>
   void Object.defineProperty(row, name, { value, enumerable: true, configurable: true, writable: true });
 

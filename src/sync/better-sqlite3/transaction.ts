@@ -1,15 +1,14 @@
-/** `db.transaction(fn)`: functions whose calls are transactions. */
+/** Implements `db.transaction(fn)`, which wraps a function in a transaction. */
 
 import { isPromise } from '../connection.ts';
 
-/** What it needs of a `Database`. */
 interface Owner {
   readonly inTransaction: boolean;
 }
 
 type Work = (...values: never[]) => unknown;
 
-/** Not `Parameters`, which TypeScript does not take for the type that `@types/better-sqlite3` has here. */
+/** TypeScript does not accept `Parameters` as compatible with the type that `@types/better-sqlite3` uses here. */
 type ValuesOf<F extends Work> = F extends (...values: infer Values) => unknown ? Values : never;
 
 /**
@@ -26,10 +25,9 @@ export interface TransactionFunction<F extends Work, Database = unknown> {
 }
 
 const MODES = { default: '', deferred: ' DEFERRED', immediate: ' IMMEDIATE', exclusive: ' EXCLUSIVE' } as const;
-/** Savepoints can have the same name: the innermost one counts. */
+/** Nested savepoints can share a name, which then refers to the innermost one. */
 const SAVEPOINT = '"dqlite-node/sync"';
 
-/** `run` runs SQL. */
 export function transactional<F extends Work, Database extends Owner>(
   database: Database,
   run: (sql: string) => void,

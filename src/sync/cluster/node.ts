@@ -39,8 +39,8 @@ export function nodeThread(given: Partial<ThreadNodeOptions>): NodeThread {
     const options = completed(given, process.env);
     const thread = new NodeThread(options);
     running = { options, thread };
-    // Startup may block for long, because no requests are waiting yet. The first turn of the event loop can already
-    // bring one.
+    // During startup, calls may block for a long time because no requests are waiting. The first turn of the event loop
+    // can deliver one.
     process.nextTick(() => thread.started());
     // Transfer leadership before exiting, so that clients see no error.
     afterExitHandlers(() => thread.end());

@@ -45,7 +45,7 @@ function nameOf(location: unknown): string {
   throw wrongType('the first argument must be a database name: a string, a Uint8Array or a file URL');
 }
 
-/** For `backup`, which is a function of its own. */
+/** Lets `backup`, which is not a method, reach the private connection. */
 const connections = new WeakMap<object, () => SyncConnection>();
 
 export class DatabaseSync {

@@ -1,4 +1,4 @@
-/** Checks what a program gives to `function` and `aggregate`. */
+/** Validates the arguments of `function` and `aggregate`. */
 
 import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import {
@@ -33,7 +33,7 @@ function optionsFor(name: unknown, options: unknown, count: () => number): Funct
   };
 }
 
-/** Without `useBigIntArguments`, integers that no number can hold are refused. */
+/** Without `useBigIntArguments`, integers outside the safe range are rejected. */
 function checkArguments(values: readonly unknown[], { bigints, name }: FunctionOptions): void {
   const large = bigints ? undefined : values.find(value => typeof value === 'bigint');
   if (large === undefined) return;
@@ -73,7 +73,7 @@ export function aggregateOf(name: unknown, given: unknown): UserAggregate {
     if (value !== undefined && typeof value !== 'function')
       throw wrongType(`the "${option}" option must be a function`);
   }
-  // The first argument is the value so far.
+  // The first argument is the accumulator.
   const options = optionsFor(name, given, () => Math.max(step.length, (inverse as Call | undefined)?.length ?? 0) - 1);
   const call =
     (method: unknown) =>

@@ -1,4 +1,4 @@
-/** The errors of node:sqlite's interface: classes of JavaScript with a code. */
+/** The errors of the node:sqlite API: built-in error classes with a `code` property. */
 
 import { SqlFailure } from '../connection.ts';
 import { plainSqlite } from '../plain/instance.ts';
@@ -12,7 +12,7 @@ export function codedError(kind: Kind, code: string, message: string): Error {
 export const wrongType = (message: string): Error => codedError(TypeError, 'ERR_INVALID_ARG_TYPE', message);
 export const wrongState = (message: string): Error => codedError(Error, 'ERR_INVALID_STATE', message);
 
-/** Runs work of the connection, and turns its errors into those of node:sqlite. */
+/** Runs `work`, and converts its errors to those of node:sqlite. */
 export function translated<T>(work: () => T): T {
   try {
     return work();

@@ -31,7 +31,7 @@ function parameterValue(value: unknown, position: string): SqlValue {
 const isNamed = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === 'object' && value !== null && !ArrayBuffer.isView(value) && !isAnyArrayBuffer(value);
 
-/** Not a number, as in `?2`. */
+/** Whether a parameter is named, unlike `?` and `?2`. */
 const isName = (name: string | undefined): boolean => name !== undefined && !name.startsWith('?');
 
 /** Parameters without a value are NULL. */
@@ -68,7 +68,7 @@ function positionsOf(names: readonly (string | undefined)[], name: string, allow
   return names.flatMap((marked, i) => (marked?.slice(1) === name ? [i] : []));
 }
 
-/** Without marks, `:a` and `@a` would be the same. */
+/** Without their prefixes, `:a` and `@a` would be ambiguous. */
 function checkBare(names: readonly (string | undefined)[]): void {
   const marked = names.filter(name => name !== undefined);
   const twin = marked.find((name, i) => marked.findIndex(other => other.slice(1) === name.slice(1)) < i);

@@ -22,7 +22,7 @@ export interface StatementResult {
 
 type Row = Record<string, SqlValue> | SqlValue[];
 
-/** Only this package can make statements. */
+/** Prevents applications from calling the constructor. */
 export const INTERNAL: unique symbol = Symbol('internal');
 
 function boolean(value: unknown): boolean {
@@ -42,7 +42,7 @@ export class StatementSync {
   #isClosed = false;
   /** Counts runs: an iterator ends when the statement runs again. */
   #runs = 0;
-  /** Of the latest iterator. */
+  /** The cursor of the latest iterator. */
   #cursor: Cursor | undefined = undefined;
 
   /** @internal */
@@ -90,7 +90,7 @@ export class StatementSync {
       const isBig = this.#options.readBigInts === true;
       if (isBig) return { changes: BigInt(changes), lastInsertRowid };
       const rowid = Number(lastInsertRowid);
-      // The write has taken effect, so it must not throw. And a rounded id would be that of another row.
+      // The write has taken effect, so do not throw. A rounded id would refer to a different row.
       return { changes, lastInsertRowid: Number.isSafeInteger(rowid) ? rowid : lastInsertRowid };
     });
   }

@@ -1,8 +1,7 @@
-/** Statements of templates, the most recently used ones. */
+/** An LRU cache of statements for tagged templates. */
 
 import type { StatementResult, StatementSync } from './statement-sync.ts';
 
-/** What it needs of a `DatabaseSync`. */
 interface Owner {
   prepare(sql: string): StatementSync;
 }
@@ -25,7 +24,7 @@ export class TagStore {
   #of(strings: TemplateStringsArray): StatementSync {
     const sql = strings.join('?');
     const statement = this.#statements.get(sql) ?? this.db.prepare(sql);
-    // A map keeps the order of insertion.
+    // A Map keeps insertion order, so the least recently used entry comes first.
     this.#statements.delete(sql);
     this.#statements.set(sql, statement);
     if (this.#statements.size > this.capacity) this.#statements.delete(this.#statements.keys().next().value!);

@@ -1,4 +1,4 @@
-/** A database in the memory of this thread: `:memory:`, and files that are given as bytes. */
+/** An in-memory database in this thread: `:memory:`, or the contents of a file passed as bytes. */
 
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
 import { scanSql } from '../../lib/sql/statements.ts';
@@ -22,7 +22,7 @@ import { plainSqlite } from './instance.ts';
 import { register } from './register.ts';
 import { bindValue, columnValue, withText } from './values.ts';
 
-/** The usual values. This build has others. */
+/** SQLite's usual defaults. The WebAssembly build has different ones. */
 const DEFAULTS = 'PRAGMA page_size = 4096; PRAGMA cache_size = -16000';
 const READ_WRITE_CREATE = 6;
 const OPEN_URI = 0x40;
@@ -30,7 +30,7 @@ const PERSISTENT = 1;
 const FREE_ON_CLOSE = 1;
 const RESIZEABLE = 2;
 const READ_ONLY = 4;
-/** Settings of a connection. */
+/** Options of `sqlite3_db_config`. */
 const FOREIGN_KEYS = 1002;
 const DEFENSIVE = 1010;
 const WRITABLE_SCHEMA = 1011;
@@ -51,7 +51,7 @@ export interface PlainOptions {
   readonly isReadOnly?: boolean;
   /** Whether `"name"` is a string if there is no such column. */
   readonly doubleQuotedStrings?: boolean;
-  /** By the names that node:sqlite has for them. */
+  /** Uses the same names as node:sqlite. */
   readonly limits?: Readonly<Record<string, number | undefined>> | undefined;
 }
 
@@ -109,7 +109,7 @@ class PlainStatement implements Compiled {
   }
 }
 
-/** Frees statements that the program has forgotten. */
+/** Finalizes statements that have been garbage-collected. */
 const forgotten = new FinalizationRegistry<{ readonly owner: PlainConnection; readonly pointer: Pointer }>(
   ({ owner, pointer }) => owner.finalize(pointer),
 );
@@ -117,10 +117,9 @@ const forgotten = new FinalizationRegistry<{ readonly owner: PlainConnection; re
 export class PlainConnection implements SyncConnection {
   readonly #sqlite = plainSqlite();
   readonly #db: Pointer;
-  /** Pointers of statements. */
   readonly #statements = new Set<Pointer>();
   #isOpen = true;
-  /** What a function of the program has thrown in the running call. */
+  /** The exception that a user function threw during the current call. */
   #thrown: Thrown | undefined = undefined;
 
   constructor({
@@ -266,7 +265,7 @@ export class PlainConnection implements SyncConnection {
     this.#check(register(this.#sqlite, this.#db, definition, error => (this.#thrown ??= { error })));
   }
 
-  /** Nobody else has the database. */
+  /** No other instance can use an in-memory database. */
   locked<T>(_name: string, work: (signal: LockSignal) => T): T {
     return work(NEVER_LOST);
   }
@@ -284,7 +283,7 @@ export class PlainConnection implements SyncConnection {
     return bytes;
   }
 
-  /** Runs work that may create what a stored schema can have: SQLite's own tables, and strings in double quotes. */
+  /** Runs `work` with permission to create everything a stored schema can contain: internal tables, quoted strings. */
   restoringSchema(work: () => void): void {
     const allow = (isOn: boolean): void => {
       this.setDefensive(!isOn);
@@ -320,7 +319,7 @@ export class PlainConnection implements SyncConnection {
     return own;
   }
 
-  /** Throws the error of a call that did not succeed. */
+  /** Throws unless `code` is SQLITE_OK. */
   #check(code: number): void {
     const thrown = this.#thrown;
     this.#thrown = undefined;

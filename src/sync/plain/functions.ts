@@ -1,4 +1,4 @@
-/** Functions and aggregates of the program, which SQLite in this thread calls. */
+/** The callbacks through which SQLite calls user functions and aggregates. */
 
 import type { FunctionOptions, SqlValue, UserAggregate, UserFunction } from '../connection.ts';
 import type { Instance, Pointer } from '../../sqlite/index.ts';
@@ -18,7 +18,7 @@ interface State {
   hasFailed: boolean;
 }
 
-/** The functions of all connections of an instance, by the numbers under which SQLite knows them. */
+/** The user functions of all connections of an instance. SQLite refers to each by its id. */
 export class Functions {
   readonly #sqlite: Instance;
   readonly #definitions = new Map<number, { definition: UserFunction | UserAggregate; onError: OnError }>();
@@ -72,7 +72,7 @@ export class Functions {
     return Array.from({ length: count }, (_, i) => argumentValue(this.#sqlite, heap.uint32(values + 4 * i), bigints));
   }
 
-  /** Errors must not pass through SQLite, which would not clean up. */
+  /** Exceptions must not unwind through SQLite, because it could not clean up. */
   #guard<Kind extends FunctionOptions>(context: Pointer, work: (definition: Kind) => void): void {
     const { exports: c, out } = this.#sqlite;
     const { definition, onError } = this.#definitions.get(c.sqlite3_user_data(context))!;
@@ -98,7 +98,7 @@ export class Functions {
     });
   }
 
-  /** SQLite keeps the number of the state, and frees it after `final`. */
+  /** SQLite stores the id of the state in the aggregate context, which it frees after `final`. */
   #stateOf(context: Pointer): State {
     const { exports: c, heap } = this.#sqlite;
     const pointer = c.sqlite3_aggregate_context(context, 4);
@@ -112,7 +112,7 @@ export class Functions {
 
   #result(context: Pointer, isFinal: boolean): void {
     this.#aggregate(context, (definition, state) => {
-      // After the values of a window, SQLite only wants to free the state.
+      // For a window function, SQLite calls `final` only to free the state.
       if (isFinal && state.isWindow) return;
       state.isWindow ||= !isFinal;
       giveResult(this.#sqlite, context, definition.result(state.value), definition.returned);

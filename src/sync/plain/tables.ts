@@ -1,6 +1,6 @@
 /**
- * Virtual tables that generators of the program fill (https://sqlite.org/vtab.html). SQLite gets structures in its heap,
- * whose layouts are part of its interface.
+ * Virtual tables whose rows come from the application's generators (https://sqlite.org/vtab.html). The offsets in this
+ * file follow the layout of SQLite's public structs.
  */
 
 import { SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_OK } from '../../lib/sqlite-codes.ts';
@@ -27,7 +27,7 @@ interface Scan {
 }
 
 const DIRECT_ONLY = 3;
-/** Kinds of constraints. */
+/** Constraint operators. */
 const EQUAL = 2;
 const LIMIT = 73;
 const OFFSET = 74;
@@ -97,7 +97,7 @@ export class Tables {
     return SQLITE_OK;
   }
 
-  /** Errors must not pass through SQLite. */
+  /** Exceptions must not unwind through SQLite. */
   #guard(module: Module, work: () => void): number {
     try {
       work();
@@ -141,7 +141,7 @@ export class Tables {
         heap.setUint32(pointer + MESSAGE, this.#sqlite.text(message));
         return SQLITE_ERROR;
       }
-      // Without this value the generator would run as if the program had given none.
+      // Reject this plan, or the generator would run as if the argument were missing.
       if (heap.bytes[constraint + 5] === 0) return SQLITE_CONSTRAINT;
       given.push({ parameter, use: heap.uint32(index + 16) + 8 * i });
     }

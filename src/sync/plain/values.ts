@@ -1,4 +1,4 @@
-/** Values between JavaScript and SQLite: parameters, columns, and arguments and results of functions. */
+/** Converts values between JavaScript and SQLite: parameters, columns, and function arguments and results. */
 
 import { SQLITE_NOMEM } from '../../lib/sqlite-codes.ts';
 import type { SqlValue } from '../connection.ts';
@@ -10,7 +10,7 @@ const TEXT = 3;
 const BLOB = 4;
 /** SQLite copies the bytes before the call returns. */
 const TRANSIENT = -1;
-/** Up to this length, reading a text byte by byte is faster than a call. */
+/** Up to this length, decoding a string byte by byte is faster than using Buffer. */
 const SHORT_TEXT = 24;
 
 type Source = Pick<Instance, 'exports' | 'heap'>;
@@ -25,7 +25,7 @@ export function withText<T>(sqlite: Instance, text: string, work: (pointer: Poin
   }
 }
 
-/** Text that is no valid UTF-8 gets U+FFFD, as in Node. */
+/** Replaces invalid UTF-8 with U+FFFD, as Node.js does. */
 function textAt({ heap }: Source, pointer: Pointer, size: number): string {
   const { bytes } = heap;
   if (size <= SHORT_TEXT) {
@@ -41,7 +41,6 @@ function textAt({ heap }: Source, pointer: Pointer, size: number): string {
   return Buffer.from(bytes.buffer, pointer, size).toString('utf8');
 }
 
-/** Returns a column of the current row. */
 export function columnValue(source: Source, statement: Pointer, i: number, bigints: boolean): SqlValue {
   const { exports: c } = source;
   switch (c.sqlite3_column_type(statement, i)) {
@@ -65,7 +64,6 @@ export function columnValue(source: Source, statement: Pointer, i: number, bigin
   }
 }
 
-/** Returns an argument of a function. */
 export function argumentValue(source: Instance, value: Pointer, bigints: boolean): SqlValue {
   const { exports: c } = source;
   switch (c.sqlite3_value_type(value)) {
@@ -89,7 +87,7 @@ export function argumentValue(source: Instance, value: Pointer, bigints: boolean
   }
 }
 
-/** Binds a parameter. Returns SQLite's code. A number is always a REAL, as both libraries have it. */
+/** Returns SQLite's result code. A number is always bound as REAL, as in better-sqlite3 and node:sqlite. */
 export function bindValue({ exports: c, heap }: Source, statement: Pointer, index: number, value: SqlValue): number {
   if (value === null) return c.sqlite3_bind_null(statement, index);
   if (typeof value === 'number') return c.sqlite3_bind_double(statement, index, value);
@@ -105,7 +103,7 @@ export function bindValue({ exports: c, heap }: Source, statement: Pointer, inde
   return code;
 }
 
-/** Returns a function's result. Throws an error that begins with `returned` for a value that SQLite has no type for. */
+/** Sets a function's result. If SQLite cannot store the value, throws an error that begins with `returned`. */
 export function giveResult(sqlite: Instance, context: Pointer, value: unknown, returned: string): void {
   const { exports: c } = sqlite;
   if (value === null || value === undefined) return c.sqlite3_result_null(context);

@@ -1,6 +1,6 @@
 /**
- * Which copy the program reads: that of the node in this process or, without a node, one of each database that the program
- * uses often, or in transactions. For a few reads, messages are quicker.
+ * Chooses the replica that the application reads: the node's, if the node runs in this process, or else a mirror. Only
+ * databases that are used often or in transactions are mirrored, because a few reads are faster as requests.
  */
 
 import type { Client } from '../../client/index.ts';
@@ -13,9 +13,9 @@ import type { OwnCopy } from './local-replica.ts';
 const ENOUGH_CALLS = 20;
 /** A larger database would take too much of the machine's memory in each process. */
 const MAX_BYTES = 128 * 2 ** 20;
-/** How long to wait before the node is asked again for a database that it does not send. */
+/** How long to wait before requesting a database again after the node has refused to send it. */
 const PAUSE_MS = 2000;
-/** A mirror stays so long after its database was closed, for applications that open it for each request. */
+/** How long a mirror outlives its closed database, for applications that open the database for each request. */
 const UNUSED_MS = 60_000;
 
 export interface CopiesAccess extends Omit<CopySource, 'client'> {
@@ -28,23 +28,23 @@ export class Copies {
   #ofNode: NodeCopy | undefined = undefined;
   readonly #followed = new Map<string, Mirror>();
   readonly #calls = new Map<string, number>();
-  /** Databases that the node does not send. */
+  /** Databases that the node has refused to send. */
   readonly #refused = new Set<string>();
-  /** Drop the mirrors of closed databases. */
+  /** Timers that drop the mirrors of closed databases. */
   readonly #expiries = new Map<string, Timer>();
-  /** Asks the leader for all mirrors. A mirror outlives the open database, and so must its client. */
+  /** All mirrors share this client, because they outlive the open databases and their clients. */
   #client: Promise<Client> | undefined = undefined;
   readonly #lost: () => void;
   #isClosed = false;
 
-  /** `lost` is called when there is no copy, or none any more: the process with the node may have ended. */
+  /** `lost` is called when a mirror fails to start or closes: the process that runs the node may have exited. */
   constructor(access: CopiesAccess, lost: () => void) {
     this.#access = access;
     this.#clock = access.clock;
     this.#lost = lost;
   }
 
-  /** Must be called when the node runs in this process. `database`: any that the program uses. */
+  /** Must be called when the node runs in this process. `database` can be any open database. */
   nodeIsHere(node: Node, database: string): void {
     this.#ofNode ??= new NodeCopy(node, this.#clock, database);
     for (const copy of this.#followed.values()) void copy.close();
@@ -59,7 +59,7 @@ export class Copies {
     for (const copy of this.#followed.values()) void copy.catchUp(this.#clock.monotonicMs() + limitMs, undefined);
   }
 
-  /** Must be called for each call that a process without a node makes. */
+  /** Must be called for each call in a secondary process. */
   used(database: string): void {
     this.#expiries.get(database)?.cancel();
     this.#expiries.delete(database);
@@ -68,7 +68,7 @@ export class Copies {
     if (calls >= ENOUGH_CALLS) this.#follow(database);
   }
 
-  /** Must be called when the application has closed a database, and has it open nowhere else. */
+  /** Must be called when the application has closed its last connection to a database. */
   unused(database: string): void {
     if (!this.#calls.has(database)) return;
     const expire = (): void => {
@@ -81,8 +81,8 @@ export class Copies {
   }
 
   /**
-   * Resolves when there is a copy of a database, if there is none, or if the node is silent until a time of the monotonic
-   * clock. Then returns whether another attempt is of no use.
+   * Waits until the mirror is ready or has failed, or the node is silent after `endMs` on the monotonic clock. Resolves
+   * with true if the node has refused to send the database.
    */
   async need(database: string, endMs: number): Promise<boolean> {
     this.#follow(database);

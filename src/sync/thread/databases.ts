@@ -1,6 +1,6 @@
 /**
- * The databases that a synchronous application has opened, and its calls on them. This class has no thread and no node of its
- * own, so the simulator runs it too.
+ * The databases that a synchronous application has opened, and its calls on them. This class owns neither a thread nor
+ * a node, so the simulator can run it too.
  */
 
 import type { Client, ConnectOptions } from '../../client/index.ts';
@@ -17,30 +17,30 @@ import { DriverSession } from './session.ts';
 import { START_MS } from './start.ts';
 
 const PAUSE_MS = 50;
-/** The least that a statement waits for a leader: a program may want to wait for no lock. */
+/** The minimum wait for a leader. It applies even if the application does not want to wait for locks. */
 const LEADER_MS = 5000;
-/** A program that waits for locks for less than this expects them, and deals with them itself. */
+/** An application with a shorter timeout expects lock errors and handles them itself. */
 const PATIENT_MS = 5000;
-/** The least that a call waits for the copy, whatever its `timeout` is. */
+/** The minimum time that a call waits for the replica, regardless of its `timeout`. */
 const CATCH_UP_MS = 1000;
 
-/** The node of this machine, as a primary or a secondary process reaches it. */
+/** Access to this machine's node, from a primary or a secondary process. */
 export interface NodeAccess extends LinkHost, Pick<CopySource, 'follow'> {
-  /** Undefined: the node runs in another process or thread. */
+  /** Returns undefined if the node runs in another process or thread. */
   node(): Node | undefined;
   /** Starts the node here, unless it runs elsewhere. Resolves with whether it runs here. Never rejects. */
   takeOver(): Promise<boolean>;
   /** Calls `takeOver` while no leader answers, until the returned function is called. */
   takeOverIfLost(): () => void;
   connect(database: string, options: Omit<ConnectOptions, 'servers' | 'database'>): Promise<Client>;
-  /** Tells the operator what a call waits for. */
+  /** Prints why a call is waiting. */
   report(text: string): void;
 }
 
 interface Opened {
   readonly session: DriverSession;
   readonly database: string;
-  /** The version that is held for a transaction of the application. */
+  /** The version that is pinned for the application's transaction. */
   held: Held | undefined;
 }
 
@@ -58,27 +58,27 @@ export class Databases {
     this.#copies = new Copies(access, () => void access.takeOver());
   }
 
-  /** From now on, others may wait for the program. */
+  /** Ends the long timeouts of startup, because the application may now be serving requests. */
   started(): void {
     this.#isStarting = false;
     for (const { session } of this.#opened.values()) session.minWaitMs = 0;
   }
 
-  /** Shows the leader that the application still works in its transaction. */
+  /** Tells the leader that the application's transaction is still active. */
   keepAlive(id: number): void {
     const opened = this.#opened.get(id);
-    // If that fails, the program hears of it at its COMMIT.
+    // If this fails, the application gets an error at COMMIT.
     if (opened?.held !== undefined) opened.session.keepAlive().catch(() => {});
   }
 
-  /** The port is closed if there is no copy here. Then the program reads by message. */
+  /** Closes the port if this process has no replica. The application then sends its reads to the leader. */
   share(database: string, port: MessagePort): void {
     const copy = this.#copyOf(database);
     if (copy === undefined) port.close();
     else copy.share(database, port);
   }
 
-  /** The node can start long after the databases were opened, when the process that had it has ended. */
+  /** The node can start long after the databases were opened, if the process that ran it exits. */
   #copyOf(database: string): OwnCopy | undefined {
     const node = this.#access.node();
     if (node !== undefined) this.#copies.nodeIsHere(node, database);
@@ -91,7 +91,7 @@ export class Databases {
     const [id, ...rest] = values as [number, ...never[]];
     const opened = this.#opened.get(id)!;
     const { session, database } = opened;
-    // Nothing will be read, so nothing has to arrive here first.
+    // No read follows, so the replica does not need to catch up.
     if (method === 'close') return this.answer(() => this.#close(id, opened));
     if (this.#access.node() === undefined) this.#copies.used(database);
     return this.answer(() => {
@@ -104,7 +104,7 @@ export class Databases {
     }, opened);
   }
 
-  /** Runs work, and returns its result or its error for the application. Never rejects. */
+  /** Runs `work` and wraps its result or error in a response. Never rejects. */
   async answer(work: () => Promise<unknown>, opened?: Opened): Promise<Answer> {
     const access = this.#access;
     const startMs = this.#clock.monotonicMs();
@@ -115,7 +115,7 @@ export class Databases {
       answer = { value: await work(), failed: undefined };
     } catch (error) {
       const failed = failedOf(error, session?.outcome);
-      // The process that had the node may have ended, and no other one has it.
+      // The process that ran the node may have exited without a successor.
       const isRepeatable = failed.code === 'SQLITE_BUSY' && failed.isWithoutLeader && access.node() === undefined;
       if (isRepeatable && (await access.takeOver())) return this.answer(work, opened);
       answer = { value: undefined, failed };
@@ -131,14 +131,14 @@ export class Databases {
     return { ...answer, inTransaction, isBehind: copy?.isBehind ?? true, isLeaderOld };
   }
 
-  /** Lets the copy catch up with what the call that began at `startMs` has written. */
+  /** Waits for the replica to apply the writes of the call that began at `startMs`. */
   async #catchUp(session: DriverSession, copy: OwnCopy, startMs: number): Promise<void> {
     const { hasWritten } = session;
     session.hasWritten = false;
     if (!hasWritten && (!copy.isBehind || copy.isCatchingUp)) return;
     const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + CATCH_UP_MS);
     const caughtUp = copy.catchUp(endMs, session.index);
-    // Until a copy of another process has it, the leader runs the reads.
+    // A mirror catches up in the background. Until then, the leader runs the reads.
     if (this.#access.node() !== undefined || session.isBlockingWriters) await caughtUp;
   }
 
@@ -146,7 +146,7 @@ export class Databases {
     return this.#clock.monotonicMs() + Math.max(timeoutMs, LEADER_MS);
   }
 
-  /** Lets the program run a transaction on its copy, when that has everything before it. */
+  /** Takes the write lock, waits for the replica to catch up, and pins its version for the transaction. */
   async #begin(opened: Opened): Promise<Begun | undefined> {
     const { session, database } = opened;
     const endMs = this.#endOfWait(session);
@@ -158,13 +158,12 @@ export class Databases {
     return opened.held && { table: opened.held.table, version: opened.held.version, counters: begun.counters };
   }
 
-  /** Makes sure that there is a copy of the database here, if that is possible. */
   async #ensureReplica({ database, session }: Opened): Promise<void> {
     if (this.#access.node() !== undefined) return;
     const endMs = this.#endOfWait(session);
     const isDone = async (): Promise<boolean> =>
       (await this.#copies.need(database, endMs)) || this.#copies.of(database) !== undefined;
-    // The process with the node may have ended. Then this one takes its place, or another one does.
+    // The process that ran the node may have exited. If so, this process or another one takes over.
     while (!(await isDone()) && !(await this.#access.takeOver()) && this.#clock.monotonicMs() < endMs) {
       await sleep(this.#clock, PAUSE_MS);
     }

@@ -1,4 +1,4 @@
-/** What a program is told when a statement has failed. */
+/** Converts the client's errors to the errors that the application sees. */
 
 import { DqliteError, messageOf, sqliteCodeName } from '../../lib/errors.ts';
 import {
@@ -44,7 +44,7 @@ function sqliteCodeOf(
   return code === 'IO' || code === 'DAMAGED' ? SQLITE_CANTOPEN : SQLITE_BUSY;
 }
 
-/** Hints of the client name its own options and methods. */
+/** The client's hints for SQL errors refer to its own API, so they are replaced. */
 function adviceOf({ code, hint, sqliteCode }: DqliteError, outcome: 'rolled back' | undefined): string | undefined {
   if (outcome === 'rolled back' && (code !== 'SQLITE' || sqliteCode === SQLITE_ABORT_ROLLBACK)) {
     return 'the transaction was not committed. Retry it from the beginning';

@@ -1,6 +1,6 @@
 /**
- * The connection of one open database to the leader. It is replaced when the leader changes. If the response to a write is lost
- * with it, the next leader tells whether the write was committed (design rules, "Receipts").
+ * The connection of one open database to the leader. It is replaced when the leader changes. If the response to a write
+ * is lost, the next leader reports whether the write was committed (design rules, "Receipts").
  */
 
 import type { Client } from '../../client/index.ts';
@@ -21,7 +21,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { isLocked } from './repeats.ts';
 import { unlessSilent } from './silence.ts';
 
-/** The next leader needs the receipts from the tag's index on. An older index might lie before its last snapshot. */
+/** The next leader needs all receipts since the tag's index. An older index might precede its last snapshot. */
 const MAX_TAG_AGE_MS = 1000;
 const PAUSE_MS = 20;
 
@@ -30,21 +30,20 @@ export type LinkHost = Pick<ThreadHost, 'clock' | 'random'>;
 export interface LinkOwner {
   /** How long a call waits for a leader. */
   patienceMs(): number;
-  /** Gives a new connection the state of the earlier ones. */
+  /** Restores the settings and counters of earlier connections on a new one. */
   prepare(connection: Reserved): Promise<void>;
-  /** The connection is gone. */
   disconnected(): void;
-  /** A write has ended, perhaps with an error. */
+  /** Called after each write, even a failed one. */
   progressed(progress: Progress): void;
 }
 
 interface CurrentTag extends Tag {
-  /** A log entry that was committed when the tag was set, and that time on the monotonic clock. */
+  /** A log index that was committed when the tag was set, and that time on the monotonic clock. */
   readonly since: number;
   readonly sinceMs: number;
 }
 
-/** Whether the connection is of no use after the error. */
+/** Whether the error leaves the connection unusable. */
 export const isLoss = (error: unknown): boolean =>
   !(error instanceof DqliteError) || !['SQLITE', 'USAGE', 'LIMIT'].includes(error.code);
 
@@ -53,9 +52,9 @@ export class LeaderLink {
   readonly #host: LinkHost;
   readonly #owner: LinkOwner;
   #connection: Reserved | undefined = undefined;
-  /** The tag of the next write. Undefined: the leader has no receipts. */
+  /** The tag of the next write, or undefined if the leader does not support receipts. */
   #tag: CurrentTag | undefined = undefined;
-  /** How often the outcome of a write had to be asked for. */
+  /** How many times the outcome of a write had to be recovered. */
   recoveries = 0;
 
   constructor(client: Client, host: LinkHost, owner: LinkOwner) {
@@ -68,7 +67,7 @@ export class LeaderLink {
     return this.#connection;
   }
 
-  /** Runs work on the connection, and opens one if there is none. Ends the work if no leader will answer it. */
+  /** Runs `work` on the connection, opening one if necessary. Rejects if the leader stops responding. */
   async call<T>(work: (connection: Reserved) => Promise<T>): Promise<T> {
     const connection = this.#connection ?? (await this.#connect());
     return unlessSilent(this.client, this.#host.clock, connection, this.#owner.patienceMs(), () => work(connection));
@@ -106,9 +105,9 @@ export class LeaderLink {
   }
 
   /**
-   * As `call`, for work that sends `sql` and may commit. If the response is lost, resolves with what `recover` makes of the
-   * receipt, or rejects with `committed: false`. The outcome stays unknown only if no leader can tell it.
-   * `lacksCounters`: the response has rows instead of counters.
+   * Like `call`, for work that sends `sql` and may commit. If the response is lost, resolves with the result of
+   * `recover`, or rejects with `committed: false`. The outcome stays unknown only if no leader can report it.
+   * `lacksCounters` means that the response contains rows instead of counters.
    */
   async write<T>(
     sql: string,
@@ -131,14 +130,14 @@ export class LeaderLink {
     }
     await this.#advance();
     if (lacksCounters && this.#connection === undefined) {
-      // They would have come with the next tag. Without a receipt, the new connection has those from before the write.
+      // The counters were lost with the next tag's response. Without a receipt, the new connection has the old ones.
       const lost = new DqliteError('CONNECTION', 'the connection was lost');
       await this.#receiptOf(tag, sql, lost).catch(() => this.disconnect());
     }
     return result;
   }
 
-  /** Finds out how far a script got before a statement did not get the write lock. Rejects if nothing was committed. */
+  /** Finds out how far a script got before it timed out on the write lock. Rejects if nothing was committed. */
   async #receiptOfScript(tag: CurrentTag, sql: string, locked: DqliteError): Promise<Receipt> {
     const outcome = await this.call(connection => askOutcome(connection, tag, sql)).catch(() => 'forgotten' as const);
     await this.#advance();
@@ -154,7 +153,7 @@ export class LeaderLink {
     return this.#tag;
   }
 
-  /** No two writes may have the same tag, so a connection that does not take the next one is closed. */
+  /** No two writes may share a tag, so the connection is closed if the next tag cannot be set. */
   async #advance(): Promise<void> {
     try {
       this.#owner.progressed(await this.call(connection => this.#retag(connection)));
@@ -166,7 +165,7 @@ export class LeaderLink {
   /** Rejects if the write was not committed, or if no leader can tell. */
   async #receiptOf(tag: CurrentTag, sql: string, lost: DqliteError): Promise<Receipt> {
     const { clock } = this.#host;
-    // An election after a leader that hangs takes longer than other calls wait.
+    // Replacing a hung leader takes longer than the normal timeout.
     const endMs = clock.monotonicMs() + 2 * this.#owner.patienceMs();
     const ask = async (connection: Reserved): ReturnType<typeof askOutcome> =>
       hasReceipts(connection) ? askOutcome(connection, tag, sql) : 'forgotten';
@@ -187,7 +186,7 @@ export class LeaderLink {
   }
 }
 
-/** The error of a request that comes before the write. */
+/** Marks the error of a request that precedes the write as having no effect. */
 const unsent = (error: unknown): unknown =>
   error instanceof DqliteError ? withEffect(error, { committed: false }) : error;
 

@@ -1,30 +1,29 @@
-/** A copy of databases in this process, which the program can read by itself. */
+/** A replica in this process, which the application's thread can read directly. */
 
 import type { MessagePort } from '../../host/mailbox.ts';
 import type { HeldVersion } from '../../local/index.ts';
 
-/** A version that stays readable for a transaction of the application, until `release`. */
+/** A version that is pinned for the application's transaction until `release` is called. */
 export interface Held extends HeldVersion {
-  /** The version has the state after this log entry. */
+  /** The last log index that the version includes. */
   readonly index: number;
   readonly release: () => void;
 }
 
 export interface OwnCopy {
-  /** The copy may lack something that the program has written. */
+  /** The replica may be missing some of the application's writes. */
   readonly isBehind: boolean;
-  /** `catchUp` is under way. */
   readonly isCatchingUp: boolean;
-  /** The member whose log the copy follows; undefined until a mirror has arrived. */
+  /** The member whose log the replica follows. Undefined until a mirror's initial transfer is complete. */
   readonly member: bigint | undefined;
   /**
-   * Waits until the copy has an entry of the log, and all that was committed before now if `index` is undefined. Gives up at
-   * a time of the monotonic clock.
+   * Waits until the replica has applied `index`, or everything committed so far if `index` is undefined. Gives up at
+   * `endMs` on the monotonic clock.
    */
   catchUp(endMs: number, index: number | undefined): Promise<void>;
-  /** Lets the program read a database. `port`: that of `LocalSqlite.open`. */
+  /** Gives the application's thread read access to a database. `port` comes from `LocalSqlite.open`. */
   share(database: string, port: MessagePort): void;
-  /** Holds the newest version of a database for a transaction of the program, until `release`. */
+  /** Pins the newest version of a database. */
   hold(database: string): Held | undefined;
   close(): Promise<void>;
 }

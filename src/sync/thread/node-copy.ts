@@ -13,20 +13,20 @@ import type { Node } from '../../node/index.ts';
 import { runningNodeOf } from '../../node/node.ts';
 import type { OwnCopy } from './local-replica.ts';
 
-/** Between two questions when there is no leader. */
+/** The delay between retries while there is no leader. */
 const PAUSE_MS = 50;
 
 export class NodeCopy implements OwnCopy {
   readonly #node: Node;
   readonly #clock: ThreadHost['clock'];
-  /** With local reads the leader tells this node of each commit at once, not with its next heartbeat. */
+  /** With local reads, the leader notifies this node of each commit immediately instead of in its next heartbeat. */
   readonly #client: Promise<Client>;
-  /** The node may lack something that the program has written, also while another process had it. */
+  /** Initially true, because the application may have written while another process ran the node. */
   isBehind = true;
-  /** Each call waits for it. */
+  /** Never observed as true, because each call waits for `catchUp`. */
   readonly isCatchingUp = false;
 
-  /** `database`: any that the program uses. */
+  /** `database` can be any open database. */
   constructor(node: Node, clock: ThreadHost['clock'], database: string) {
     this.#node = node;
     this.#clock = clock;
@@ -39,7 +39,7 @@ export class NodeCopy implements OwnCopy {
     return this.#node.id;
   }
 
-  /** Without a leader, nobody knows how far the write is. */
+  /** Without a leader, the commit index is unknown, so the replica stays marked as behind. */
   async catchUp(endMs: number, index: number | undefined): Promise<void> {
     this.isBehind = true;
     const needed = index ?? (await this.#committedIndex(endMs));

@@ -1,4 +1,4 @@
-/** Decides by its error whether a statement may be sent again. */
+/** Decides whether a failed statement can be retried. */
 
 import { DqliteError, type ErrorCode } from '../../lib/errors.ts';
 import type { StatementText } from '../../lib/sql/statements.ts';
@@ -6,7 +6,7 @@ import { SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT } from '../../lib/sqlite-codes.ts';
 
 const REPEATED: ReadonlySet<ErrorCode> = new Set(['NOT_LEADER', 'NO_LEADER', 'CONNECTION', 'LEADERSHIP_LOST']);
 
-/** The beginning of a transaction has no effect, whether it was answered or not. */
+/** Beginning a transaction changes no data, so it is safe to retry even without a response. */
 const isBeginning = (statements: readonly StatementText[]): boolean =>
   statements.every(({ kind }) => kind === 'begin' || kind === 'savepoint');
 

@@ -40,7 +40,6 @@ import { isLoss, LeaderLink, type LinkHost } from './leader-link.ts';
 import { hasRun, isLocked, mayRepeat, withoutEffect } from './repeats.ts';
 import { TransactionState } from './transaction-state.ts';
 
-/** The result of a statement. */
 interface Result {
   readonly columns: readonly { readonly name: string }[];
   readonly rows: readonly unknown[];
@@ -79,7 +78,7 @@ export class DriverSession {
   /** Results that the application reads in batches. */
   readonly #cursors = new Map<number, AsyncIterator<Value[]>>();
   #lastCursor = 0;
-  /** The leader may still be sending the rows of one of them. */
+  /** The leader may still be sending the rows of a cursor. */
   #isStreaming = false;
   /** Functions that release the application's locks, by lock name. */
   readonly #locks = new Map<string, () => Promise<void>>();
@@ -98,7 +97,7 @@ export class DriverSession {
   /** How the last failure affected the transaction. */
   outcome: 'rolled back' | undefined = undefined;
 
-  /** `report` is called with the reason when a statement has to wait for long. */
+  /** `report` is called with the reason when a statement has been waiting for a long time. */
   constructor(
     client: Client,
     host: LinkHost,

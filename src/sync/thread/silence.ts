@@ -1,6 +1,6 @@
 /**
- * Ends calls whose leader has gone without a word, for instance because the network drops all packets. The program stands
- * still until the call returns. A call can take long for good reasons, so only the silence of the leader counts.
+ * Aborts calls to a leader that has stopped responding, for example because the network drops all packets. The
+ * application is blocked until the call returns. A slow call can be legitimate, so only an unresponsive leader counts.
  */
 
 import type { Client } from '../../client/index.ts';
@@ -8,10 +8,10 @@ import { abandon, memberOf, probe, type Reserved } from '../../client/internal.t
 import type { ThreadHost } from '../../host/index.ts';
 
 const PAUSE_MS = 1000;
-/** A leader that is alive answers this question at once, whatever its threads compute. */
+/** A healthy leader answers this request immediately, however busy its other threads are. */
 const ANSWER_MS = 3000;
 
-/** Calls `work`. If it takes longer than `patienceMs`, closes the connection as soon as its server does not answer as the leader. */
+/** Calls `work`. After `patienceMs`, closes the connection as soon as its server stops responding as the leader. */
 export async function unlessSilent<T>(
   client: Client,
   clock: ThreadHost['clock'],

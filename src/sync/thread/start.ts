@@ -1,6 +1,6 @@
 /**
- * The start of a program in the cluster. After a stop of all instances, a node can only lead when a majority of them runs
- * again, and machines do not start at the same moment. So the program waits, and says for whom.
+ * Waits for a leader at startup. After all instances have stopped, an election needs a majority of them, and machines
+ * do not start at the same time. So the application waits, and prints which nodes it is waiting for.
  */
 
 import type { Client } from '../../client/index.ts';
@@ -8,7 +8,7 @@ import { sleep } from '../../client/internal.ts';
 import type { ThreadHost } from '../../host/index.ts';
 import { DqliteError, type ErrorCode } from '../../lib/errors.ts';
 
-/** How long the start waits for the others. */
+/** How long startup waits for the other nodes. */
 export const START_MS = 60_000;
 const REPORT_MS = 3000;
 const SILENCE_MS = 2 * REPORT_MS;
@@ -25,17 +25,17 @@ const PASSING: ReadonlySet<ErrorCode> = new Set([
 
 export interface Surroundings {
   readonly clock: ThreadHost['clock'];
-  /** Returns a client whose calls wait that long for a leader. */
+  /** Returns a client whose calls wait up to `waitMs` for a leader. */
   connect(waitMs: number): Promise<Client>;
-  /** The node that founds the cluster at its first start. */
+  /** The node that bootstraps the cluster on its first start. */
   readonly founder: string | undefined;
   /** All nodes, for messages. */
   readonly servers: readonly string[];
-  /** Tells the operator what the start waits for. */
+  /** Prints why startup is waiting. */
   report(text: string): void;
 }
 
-/** Resolves when a node leads. Founds the cluster if there is none yet. Rejects with DqliteError. */
+/** Resolves when there is a leader. Bootstraps the cluster if necessary. Rejects with DqliteError. */
 export async function leaderFound({ clock, connect, founder, servers, report }: Surroundings): Promise<void> {
   let endMs = clock.monotonicMs() + START_MS;
   let reported = '';
@@ -63,7 +63,7 @@ export async function leaderFound({ clock, connect, founder, servers, report }: 
       return;
     } catch (error) {
       if (!(error instanceof DqliteError) || !PASSING.has(error.code) || clock.monotonicMs() >= endMs) throw error;
-      // A refusal of the founder does not say whose it is.
+      // An error from the bootstrap node does not include its address.
       const source = error.code === 'SQLITE' && founder !== undefined ? `${founder}: ` : '';
       waitsFor(`${source}${error.message}`);
     } finally {

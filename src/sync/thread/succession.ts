@@ -1,6 +1,6 @@
 /**
- * A process without a node is a client of the one that has it. When that process ends, the next call here waits for a
- * leader, and nobody else would start the node.
+ * A secondary process is a client of the process that runs the node. If that process exits, a secondary process must
+ * start the node, or its calls would wait for a leader in vain.
  */
 
 import { delayOf } from '../../lib/backoff.ts';
@@ -8,12 +8,12 @@ import { hostOfClient, nodeHost, type ThreadHost } from '../../host/index.ts';
 import { LeaderAccess } from '../../client/internal.ts';
 import type { ThreadNodeOptions } from '../cluster/options.ts';
 
-/** Calls that take longer may wait for a leader. */
+/** A call that takes longer than the first delay may be waiting for a leader. */
 const BACKOFF = { firstMs: 30, maxMs: 500 };
 
 /**
- * Calls `takePlace` while no server answers, until it resolves with true. `takePlace` must not reject. Returns a function
- * that ends this.
+ * Calls `takePlace` while no server responds, until it resolves with true. `takePlace` must not reject. Returns a
+ * function that stops the attempts.
  */
 export function succeedTo(
   { address, join = [], secret, secretFile, tls }: ThreadNodeOptions,

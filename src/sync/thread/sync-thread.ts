@@ -1,6 +1,6 @@
 /**
- * The program of the thread in which a synchronous program has its node. The node serves other members whatever the
- * program does, so programs that wait for each other's nodes cannot block each other.
+ * The worker thread that runs the node of a synchronous application. The node serves other members even while the
+ * application is blocked, so applications that wait for each other's nodes cannot deadlock.
  */
 
 import type { MessagePort } from 'node:worker_threads';
@@ -28,10 +28,10 @@ import { leaderFound } from './start.ts';
 import { succeedTo } from './succession.ts';
 
 const PULSE_MS = 500;
-/** So often the leader hears of a program that works in a transaction. Otherwise it would end it after a while. */
+/** How often an active transaction sends a keepalive. Without it, the leader would end the transaction as idle. */
 const KEEP_ALIVE_MS = 5000;
 
-/** Called by the host of the thread. */
+/** The entry point of the thread. */
 export function main(_port: ThreadPort, host: ThreadHost): (message: unknown) => void {
   let thread: SyncThread | undefined;
   return message => {
@@ -52,7 +52,7 @@ class SyncThread implements NodeAccess {
   readonly #options: ThreadNodeOptions;
   #node: Node | undefined = undefined;
   #starting: Promise<boolean> | undefined = undefined;
-  /** The databases that have worked in transactions since the leaders last heard of them, by their ids. */
+  /** The ids of the handles that have run statements in a transaction since the last keepalive. */
   readonly #workers = new Set<number>();
   #work = 0;
   #keptAliveMs = 0;
@@ -95,7 +95,7 @@ class SyncThread implements NodeAccess {
   async #start(): Promise<void> {
     await this.#takeDirectory();
     const connect = async (acquireTimeoutMs: number): Promise<Client> => {
-      // The process that had the node may have ended meanwhile.
+      // The process that ran the node may have exited in the meantime.
       await this.takeOver();
       return this.connect('dqlite-node-sync', { acquireTimeoutMs });
     };
@@ -110,7 +110,7 @@ class SyncThread implements NodeAccess {
     await this.#node?.close();
   }
 
-  /** The program prints it: this thread cannot while that one waits. */
+  /** The application's thread prints the notice, because a worker cannot print while that thread is blocked. */
   report(notice: string): void {
     this.#send({ notice });
   }
@@ -142,7 +142,7 @@ class SyncThread implements NodeAccess {
   async #startNode(): Promise<boolean> {
     if (this.#node !== undefined) return true;
     const onFailure = (error: unknown): void => {
-      // Without its node this thread is of no use. The program hears of it at its next call.
+      // This thread is useless without its node. The application gets an error on its next call.
       console.error('the node has stopped', error);
       process.exit(1);
     };
