@@ -65,7 +65,7 @@ test('no instance begins with an empty database beside the file of another machi
   });
   await refused.line(/load it with/);
   const [, words] = /load it with "npx dqlite-node (import .*)", or move/.exec(refused.stderr)!;
-  await next.line(/is waiting up to 60 s: app.db has to be loaded from /);
+  await next.line(/is waiting up to 60 s: app.db must first be imported from /);
   const load = new Child(t, process.execPath, [path.join(ROOT, 'dist/src/cli/main.js'), ...words!.split(' ')]);
   // Otherwise the import would use the node of a program that ends.
   await load.line(/^waiting up to 5s for the application that is using /);
@@ -107,10 +107,7 @@ test('a file beside the database of the cluster is reported once', async t => {
     assert.equal((await child.end()).code, 0, child.stderr);
     return child.stderr;
   };
-  assert.match(
-    await open(),
-    /uses the database unused.db of the cluster, not the file .*unused.db. Move the file away/,
-  );
+  assert.match(await open(), /is using the cluster database unused.db, not the file .*unused.db. Move the file away/);
   assert.equal(await open(), '');
 });
 

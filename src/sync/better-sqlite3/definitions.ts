@@ -60,7 +60,7 @@ function method(options: Options, name: string): ((...values: unknown[]) => unkn
 
 export function aggregateOf(name: unknown, given: unknown, bigints: boolean): UserAggregate {
   checkName(name, 'aggregate');
-  if (given === null || given === undefined) throw new TypeError('aggregate() needs options');
+  if (given === null || given === undefined) throw new TypeError('aggregate() requires an options object');
   const options = optionsOf(given);
   const step = method(options, 'step');
   if (step === undefined) throw new TypeError('an aggregate requires the "step" option');

@@ -49,7 +49,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
 
   /** @internal */
   constructor(key: unknown, state: State, database: Owner, source: string, use: Use) {
-    if (key !== INTERNAL) throw new TypeError('prepare() makes statements');
+    if (key !== INTERNAL) throw new TypeError('statements can be created only with prepare()');
     checkReady(state);
     const isPragma = use === 'pragma';
     if (isPragma) checkMayChange(state);
@@ -266,7 +266,7 @@ export class StatementIterator implements IterableIterator<unknown> {
     next: () => IteratorResult<unknown>,
     stop: () => IteratorResult<unknown>,
   ) {
-    if (key !== INTERNAL) throw new TypeError('iterate() makes iterators');
+    if (key !== INTERNAL) throw new TypeError('iterators can be created only with iterate()');
     fixed(this, { statement });
     this.#next = next;
     this.#stop = stop;

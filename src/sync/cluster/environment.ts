@@ -34,7 +34,7 @@ export function dataDirectoryOf(env: Environment): string | undefined {
   }
   if (used !== meant) {
     console.error(
-      `dqlite-node uses ${shown(used)} for ${name}, because its data is there. Rename it to ${shown(meant)}`,
+      `dqlite-node uses ${shown(used)} for ${name}, because that directory contains the node's data. Rename it to ${shown(meant)}`,
     );
   }
   return used;

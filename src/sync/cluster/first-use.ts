@@ -30,7 +30,7 @@ export const hasData = (file: string): boolean => existsSync(file) && statSync(f
 
 /** Returns the error for a file that has not been imported into the cluster. */
 export function importFirst(database: string, file: string): SqlFailure {
-  const message = `${file} has data, and the cluster has no database ${database} yet`;
+  const message = `${file} has data, but the cluster has no database ${database} yet`;
   return refused(
     `${message}: load it with "${importCommandOf(runningNodeOptions(), database, file)}", or move the file away`,
   );
@@ -49,7 +49,7 @@ export function reportUnusedFile(file: string, options: ClusterOpening): void {
   if (notes.rows(IS_KNOWN, database, address, absolute).length > 0) return;
   notes.run(OPEN, database, address, absolute);
   const advice = 'Move the file away if its data is already in the cluster; otherwise import it under a new name';
-  console.error(`dqlite-node uses the database ${database} of the cluster, not the file ${absolute}. ${advice}`);
+  console.error(`dqlite-node is using the cluster database ${database}, not the file ${absolute}. ${advice}`);
 }
 
 /** Throws SqlFailure. */
@@ -68,7 +68,7 @@ export function createDatabase(connection: ClusterConnection, file: string, opti
     const full = [...openings].find(([, file]) => file !== null);
     const waitedMs = performance.now() - startMs;
     if (full !== undefined) {
-      const reason = `${database} has to be loaded from ${full[1]} on the machine of ${full[0]}`;
+      const reason = `${database} must first be imported from ${full[1]} on the machine at ${full[0]}`;
       if (waitedMs >= START_MS) throw refused(`${reason}. Start the application on that machine to see the command`);
       if (!isReported) console.error(`dqlite-node is waiting up to ${START_MS / 1000} s: ${reason}`);
       isReported = true;

@@ -18,7 +18,7 @@ function report(name: string, database: string, advice: string): void {
   if (reported.has(database)) return;
   reported.add(database);
   console.error(
-    `dqlite-node opens ${name} as the database "${database}", in which an earlier version stored it. ${advice}`,
+    `dqlite-node opens ${name} as the database "${database}", because an earlier version stored its data there. ${advice}`,
   );
 }
 

@@ -186,7 +186,7 @@ export class DatabaseSync {
 const missing = (name: string, reason: string): Error =>
   codedError(Error, 'ERR_METHOD_NOT_IMPLEMENTED', `${name} is not supported: ${reason}`);
 
-const noExtensions = (): Error => missing('extensions', 'SQLite runs as WebAssembly');
+const noExtensions = (): Error => missing('loading extensions', 'SQLite runs as WebAssembly');
 
 /** Writes a database to a file without blocking writers. Resolves with the number of pages. */
 export async function backup(

@@ -47,7 +47,8 @@ export class StatementSync {
 
   /** @internal */
   constructor(key: unknown, connection: () => SyncConnection, compiled: Compiled, options: StatementOptions) {
-    if (key !== INTERNAL) throw codedError(Error, 'ERR_ILLEGAL_CONSTRUCTOR', 'prepare() makes statements');
+    if (key !== INTERNAL)
+      throw codedError(Error, 'ERR_ILLEGAL_CONSTRUCTOR', 'statements can be created only with prepare()');
     this.#connection = connection;
     this.#compiled = compiled;
     this.#options = options;

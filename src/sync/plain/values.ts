@@ -109,7 +109,7 @@ export function giveResult(sqlite: Instance, context: Pointer, value: unknown, r
   if (value === null || value === undefined) return c.sqlite3_result_null(context);
   if (typeof value === 'number') return c.sqlite3_result_double(context, value);
   if (typeof value === 'bigint') {
-    if (BigInt.asIntN(64, value) !== value) throw new RangeError(`${returned} a bigint that was too big`);
+    if (BigInt.asIntN(64, value) !== value) throw new RangeError(`${returned} a bigint that does not fit in 64 bits`);
     return c.sqlite3_result_int64(context, value);
   }
   const isText = typeof value === 'string';
