@@ -157,17 +157,18 @@ export class ClusterConnection implements SyncConnection {
   }
 
   #run(sql: string, text: StatementText, values: readonly SqlValue[]): Changes {
-    this.#latest = this.#checked(sql, text, this.#unchanged, () =>
+    const changes = this.#checked(sql, text, () =>
       isTransactionControl(text)
         ? this.#control(sql, text)
         : this.#runOn(this.#route(sql, text).steps, sql, text, this.#forChanges(sql, values)),
     );
+    this.#latest = changes ?? this.#unchanged;
     return this.#latest;
   }
 
-  /** Runs any statement except a lock-free local read. Returns `nothing` if the statement is a no-op. */
-  #checked<T>(sql: string, text: StatementText, nothing: T, work: () => T): T {
-    if (!this.#mustRun(sql, text)) return nothing;
+  /** Runs any statement except a lock-free local read. Returns undefined if the statement is a no-op. */
+  #checked<T>(sql: string, text: StatementText, work: () => T): T | undefined {
+    if (!this.#mustRun(sql, text)) return undefined;
     this.#pragmas.flush();
     try {
       return work();
@@ -284,9 +285,8 @@ export class ClusterConnection implements SyncConnection {
       return NO_ROWS;
     }
     const execution = this.#forRows(sql, values, bigints, limit);
-    return this.#pragmas.run(statement, execution, () =>
-      this.#checked(sql, text, NO_ROWS, () => this.#runOn(this.#route(sql, text).steps, sql, text, execution)),
-    );
+    const run = (): Rows => this.#runOn(this.#route(sql, text).steps, sql, text, execution);
+    return this.#pragmas.run(statement, execution, () => this.#checked(sql, text, run) ?? NO_ROWS);
   }
 
   #query({ sql, text }: ClusterStatement, values: readonly SqlValue[], bigints: boolean, limit: number): PartialRows {
@@ -294,7 +294,7 @@ export class ClusterConnection implements SyncConnection {
     const found = read && this.#readReplica(read, sql, values, bigints, limit);
     if (found !== undefined) return found;
     const execution = this.#forRows(sql, values, bigints, limit);
-    return this.#checked(sql, text, NO_ROWS, () => this.#runOn(steps, sql, text, execution));
+    return this.#checked(sql, text, () => this.#runOn(steps, sql, text, execution)) ?? NO_ROWS;
   }
 
   /** Returns undefined if the read needs the leader or a transaction. */
@@ -364,7 +364,7 @@ export class ClusterConnection implements SyncConnection {
       this.#placement.allowsBatch(text)
     ) {
       const definition = statements.find(mayChangeSchema) ?? first;
-      this.#checked(text, definition, undefined, () => this.#handle.call('script', text));
+      this.#checked(text, definition, () => this.#handle.call('script', text));
     } else if (statements.length > 1) for (const single of statementsOf(text)) this.#execute(single, ran);
     // Reads may call user functions.
     else if (first.isRead) this.rows(this.compile(text), [], false, Infinity);
