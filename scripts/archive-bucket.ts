@@ -30,7 +30,7 @@ requests of idle followers.
   --every SECONDS         between two simulated commits (default 60). With 1 the simulation takes half an hour`;
 
 const { values } = scriptArguments({ every: { type: 'string' } }, USAGE);
-const commitEveryMs = 1000 * (orUsage(() => numberOption('every', values.every, [1, 3600], USAGE)) ?? 60);
+const commitEveryMs = 1000 * (orUsage(USAGE, () => numberOption('every', values.every, [1, 3600])) ?? 60);
 
 const LATENCY_MS = 100;
 const RESTORES = 5;

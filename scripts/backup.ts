@@ -52,16 +52,16 @@ const { values } = scriptArguments(
   USAGE,
 );
 const option = (name: 'rounds' | 'rate' | 'seconds' | 'settle', min: number): number | undefined =>
-  orUsage(() => numberOption(name, values[name], [min, 100_000], USAGE));
+  orUsage(USAGE, () => numberOption(name, values[name], [min, 100_000]));
 const [rounds, rate, seconds, settle] = [
   option('rounds', 0) ?? 20,
   option('rate', 1) ?? 1000,
   option('seconds', 1) ?? 10,
   option('settle', 0) ?? 3,
 ];
-const isMixed = orUsage(() => {
+const isMixed = orUsage(USAGE, () => {
   const { workload = 'append' } = values;
-  if (workload !== 'append' && workload !== 'mixed') throw new UsageError('--workload is append or mixed', USAGE);
+  if (workload !== 'append' && workload !== 'mixed') throw new UsageError('--workload is append or mixed');
   return workload === 'mixed';
 });
 

@@ -137,14 +137,14 @@ const { values } = scriptArguments(
   { rounds: TEXT, seconds: TEXT, only: TEXT, 'no-peer': FLAG, dqbench: TEXT, update: FLAG },
   USAGE,
 );
-const rounds = orUsage(() => numberOption('rounds', values.rounds, [1, 1000], USAGE)) ?? 5;
-const seconds = orUsage(secondsOption);
-const only = orUsage(onlyOption);
+const rounds = orUsage(USAGE, () => numberOption('rounds', values.rounds, [1, 1000])) ?? 5;
+const seconds = orUsage(USAGE, secondsOption);
+const only = orUsage(USAGE, onlyOption);
 
 function secondsOption(): number {
   const value = Number(values.seconds ?? '2');
   if (value > 0 && value <= 3600) return value;
-  throw new UsageError(`--seconds must be a number above 0, up to 3600, not "${values.seconds}"`, USAGE);
+  throw new UsageError(`--seconds must be a number above 0, up to 3600, not "${values.seconds}"`);
 }
 
 const run = promisify(execFile);
@@ -153,7 +153,7 @@ function onlyOption(): readonly string[] {
   const names = values.only?.split(',') ?? WORKLOADS;
   const unknown = names.find(name => !WORKLOADS.includes(name));
   if (unknown === undefined) return names;
-  throw new UsageError(`--only: there is no workload "${unknown}"${closestOf(unknown, WORKLOADS)}`, USAGE);
+  throw new UsageError(`--only: there is no workload "${unknown}"${closestOf(unknown, WORKLOADS)}`);
 }
 
 /** What gcc has to say about the file it says itself. */

@@ -26,9 +26,9 @@ directories, new addresses, partitions. In the end all nodes are lost for good, 
 const TEXT = { type: 'string' } as const;
 const options = { seconds: TEXT, seed: TEXT, nodes: TEXT, 'lose-writes': { type: 'boolean' } } as const;
 const { values } = scriptArguments(options, USAGE);
-const seconds = orUsage(() => numberOption('seconds', values.seconds, [1, 1_000_000], USAGE)) ?? 600;
-const seed = orUsage(() => numberOption('seed', values.seed, [0, 2 ** 32], USAGE)) ?? freshSeed();
-const nodes = orUsage(() => numberOption('nodes', values.nodes, [3, 9], USAGE)) ?? 5;
+const seconds = orUsage(USAGE, () => numberOption('seconds', values.seconds, [1, 1_000_000])) ?? 600;
+const seed = orUsage(USAGE, () => numberOption('seed', values.seed, [0, 2 ** 32])) ?? freshSeed();
+const nodes = orUsage(USAGE, () => numberOption('nodes', values.nodes, [3, 9])) ?? 5;
 
 /** Names the folder for the program inside. */
 const FOLDER = 'DQLITE_NODE_CHAOS_FOLDER';

@@ -23,8 +23,8 @@ Measures how long a client cannot write when the leader of three nodes on this m
 
 const TEXT = { type: 'string' } as const;
 const { values } = scriptArguments({ trials: TEXT, 'latency-ms': TEXT }, USAGE);
-const trials = orUsage(() => numberOption('trials', values.trials, [1, 10_000], USAGE)) ?? 20;
-const latencyMs = orUsage(() => numberOption('latency-ms', values['latency-ms'], [1, 10_000], USAGE));
+const trials = orUsage(USAGE, () => numberOption('trials', values.trials, [1, 10_000])) ?? 20;
+const latencyMs = orUsage(USAGE, () => numberOption('latency-ms', values['latency-ms'], [1, 10_000]));
 
 const folder = mkdtempSync(path.join(os.tmpdir(), 'dqlite-node-failover-'));
 const times = await measureFailover(folder, trials, latencyMs);

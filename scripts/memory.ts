@@ -38,17 +38,17 @@ const list = (text: string): number[] =>
   text.split(',').map(part => {
     const number = Number(part);
     if (Number.isSafeInteger(number) && number > 0) return number;
-    throw new UsageError(`"${part}" is not a whole number above 0`, USAGE);
+    throw new UsageError(`"${part}" is not a whole number above 0`);
   });
 const kindList = (text: string): NodeKind[] =>
   text.split(',').map(part => {
     if (part === 'serve' || part === 'embedded') return part;
-    throw new UsageError(`"${part}" is neither serve nor embedded`, USAGE);
+    throw new UsageError(`"${part}" is neither serve nor embedded`);
   });
-const sizes = orUsage(() => list(values.mib ?? '200,500,1000'));
-const count = orUsage(() => list(values.databases ?? '4'))[0]!;
-const seconds = orUsage(() => list(values.seconds ?? '30'))[0]!;
-const kinds = orUsage(() => kindList(values.kinds ?? 'serve,embedded'));
+const sizes = orUsage(USAGE, () => list(values.mib ?? '200,500,1000'));
+const count = orUsage(USAGE, () => list(values.databases ?? '4'))[0]!;
+const seconds = orUsage(USAGE, () => list(values.seconds ?? '30'))[0]!;
+const kinds = orUsage(USAGE, () => kindList(values.kinds ?? 'serve,embedded'));
 
 if (!existsSync('/proc/self/clear_refs')) {
   console.error('this needs /proc, which Linux has');

@@ -1,11 +1,9 @@
 /** Options of the scripts, read and refused as the command line does it. */
 
 import type { ParseArgsConfig } from 'node:util';
-import { readArguments, UsageError } from '../src/cli/usage.ts';
+import { HelpRequest, readArguments, UsageError } from '../src/cli/usage.ts';
 
 type Options = NonNullable<ParseArgsConfig['options']>;
-
-const HELP = { help: { type: 'boolean', short: 'h' } } as const;
 
 export interface ScriptArguments<O extends Options> {
   readonly values: ReturnType<typeof readArguments<O>>['values'];
@@ -18,28 +16,20 @@ export function scriptArguments<O extends Options>(
   usage: string,
   allowPositionals = false,
 ): ScriptArguments<O> {
-  return orUsage(() => {
-    const { values, positionals } = readArguments(
-      process.argv.slice(2),
-      { ...options, ...HELP },
-      usage,
-      allowPositionals,
-    );
-    if ((values as { readonly help?: boolean }).help === true) {
-      console.log(usage);
-      process.exit(0);
-    }
-    return { values, positionals };
-  });
+  return orUsage(usage, () => readArguments(process.argv.slice(2), options, allowPositionals));
 }
 
-/** Gives what `read` gives; a UsageError ends the process with code 2. */
-export function orUsage<T>(read: () => T): T {
+/** Returns what `read` returns. After a HelpRequest or a UsageError, prints the usage and exits with 0 or 2. */
+export function orUsage<T>(usage: string, read: () => T): T {
   try {
     return read();
   } catch (error) {
+    if (error instanceof HelpRequest) {
+      console.log(usage);
+      process.exit(0);
+    }
     if (!(error instanceof UsageError)) throw error;
-    console.error(`${error.message}\n\n${error.usage}`);
+    console.error(`${error.message}\n\n${usage}`);
     process.exit(2);
   }
 }

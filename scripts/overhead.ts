@@ -20,7 +20,7 @@ Needs the packages of test/interop/clients: npm ci --ignore-scripts --prefix tes
   --rounds N   how often each query is measured (default 20); the median counts`;
 
 const { values } = scriptArguments({ rounds: { type: 'string' } }, USAGE);
-const rounds = orUsage(() => numberOption('rounds', values.rounds, [1, 10_000], USAGE)) ?? 20;
+const rounds = orUsage(USAGE, () => numberOption('rounds', values.rounds, [1, 10_000])) ?? 20;
 
 const ROWS = 20_000;
 const WARM_UP_ROUNDS = 5;

@@ -64,17 +64,17 @@ function settings(): Settings {
   const { values } = scriptArguments(options, USAGE);
   const { kind, bail = false, trace = false } = values;
   if (kind !== undefined && !Object.hasOwn(KINDS, kind)) {
-    throw new UsageError(`--kind must be one of ${Object.keys(KINDS).join(', ')}, not "${kind}"`, USAGE);
+    throw new UsageError(`--kind must be one of ${Object.keys(KINDS).join(', ')}, not "${kind}"`);
   }
-  const seed = numberOption('seed', values.seed, ANY_NUMBER, USAGE);
-  const runs = numberOption('runs', values.runs, [1, Number.MAX_SAFE_INTEGER], USAGE);
+  const seed = numberOption('seed', values.seed, ANY_NUMBER);
+  const runs = numberOption('runs', values.runs, [1, Number.MAX_SAFE_INTEGER]);
   return {
     runs: runs ?? 1,
     // A seed alone is one run.
-    seconds: numberOption('seconds', values.seconds, ANY_NUMBER, USAGE) ?? ((seed ?? runs) === undefined ? 10 : 0),
+    seconds: numberOption('seconds', values.seconds, ANY_NUMBER) ?? ((seed ?? runs) === undefined ? 10 : 0),
     firstSeed: seed ?? freshSeed(),
     kinds: kind === undefined ? (Object.keys(KINDS) as Kind[]) : [kind as Kind],
-    steps: numberOption('steps', values.steps, ANY_NUMBER, USAGE),
+    steps: numberOption('steps', values.steps, ANY_NUMBER),
     onRunners: values['on-runners'] === true,
     bail,
     trace,
@@ -86,7 +86,7 @@ function summarize(line: string): void {
   if (file !== undefined) appendFileSync(file, `${line}\n`);
 }
 
-const { seconds, runs, firstSeed, kinds, steps, onRunners, bail, trace } = orUsage(settings);
+const { seconds, runs, firstSeed, kinds, steps, onRunners, bail, trace } = orUsage(USAGE, settings);
 const endMs = performance.now() + seconds * 1000;
 const total: Record<string, Record<string, number>> = {};
 let passed = 0;

@@ -25,7 +25,7 @@ Three nodes under full load, one follower killed and brought back; prints the me
 const TEXT = { type: 'string' } as const;
 const { values } = scriptArguments({ minutes: TEXT, after: TEXT, connections: TEXT }, USAGE);
 const count = (name: 'minutes' | 'after' | 'connections', usual: number): number =>
-  orUsage(() => numberOption(name, values[name], [1, 1000], USAGE)) ?? usual;
+  orUsage(USAGE, () => numberOption(name, values[name], [1, 1000])) ?? usual;
 const minutes = count('minutes', 10);
 const after = count('after', 2);
 const connections = count('connections', 16);

@@ -86,20 +86,16 @@ export function archiveOf(
   values: S3Values & { readonly [Name in 'archive' | 'archive-days' | 'archive-ignore']?: string | undefined } & {
     readonly 'auto-restore'?: boolean | undefined;
   },
-  usage: string,
 ): NodeOptions['archive'] {
   const { archive, 'archive-days': days } = values;
   if (archive !== undefined && archive !== '') {
     const ignore = values['archive-ignore']?.split(',').map(id => id.trim().toLowerCase());
     if (ignore?.some(id => !/^[\da-f]{8,32}$/.test(id)) === true) {
-      throw new UsageError(
-        '--archive-ignore requires comma-separated cluster IDs of 8 to 32 hexadecimal digits',
-        usage,
-      );
+      throw new UsageError('--archive-ignore requires comma-separated cluster IDs of 8 to 32 hexadecimal digits');
     }
     return {
       ...placeOf(archive, values),
-      days: durationOption('archive-days', days, [1, MAX_DAYS], usage),
+      days: durationOption('archive-days', days, [1, MAX_DAYS]),
       autoRestore: values['auto-restore'],
       ignore,
     };
@@ -108,7 +104,6 @@ export function archiveOf(
   if (stray !== undefined)
     throw new UsageError(
       stray === 'archive' ? '--archive requires a directory or an s3:// URL' : `--${stray} requires --archive`,
-      usage,
     );
   return undefined;
 }

@@ -25,15 +25,15 @@ type Values = {
 } & { readonly servers?: readonly string[] | undefined };
 
 /** Rejects with UsageError or DqliteError. The caller must close the past. */
-export async function pastOf(values: Values, at: PastOptions['at'], usage: string): Promise<Past> {
-  return withProgress(pastOptionsOf(values, at, usage));
+export async function pastOf(values: Values, at: PastOptions['at']): Promise<Past> {
+  return withProgress(pastOptionsOf(values, at));
 }
 
 /** Throws UsageError. */
-export function pastOptionsOf(values: Values, at: PastOptions['at'], usage: string): PastOptions {
+export function pastOptionsOf(values: Values, at: PastOptions['at']): PastOptions {
   return {
-    ...clientProtectionOf(values, usage),
-    ...{ servers: serversOf(values, usage), at, cluster: values.cluster },
+    ...clientProtectionOf(values),
+    ...{ servers: serversOf(values), at, cluster: values.cluster },
     archive: placeOf(values.from ?? targetVariable('DQLITE_ARCHIVE'), values),
   };
 }

@@ -21,7 +21,7 @@ import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection
 import { clientNamed, rightNamed, rightsTable, rightsText } from './rights.ts';
 import { closestOf, UsageError, readArguments } from './usage.ts';
 
-const USAGE = `dqlite-node cluster -s <host:port,...> <command> [--json]
+export const USAGE: string = `dqlite-node cluster -s <host:port,...> <command> [--json]
 
 Commands:
   list                     list the members and their roles, and show the leader
@@ -47,7 +47,6 @@ means all clients. The cluster secret always gives full access (docs/operations/
 const OPTIONS = {
   ...CONNECTION_OPTIONS,
   json: { type: 'boolean' },
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
 /** The arguments of each command, as the usage has them. */
@@ -64,36 +63,32 @@ const COMMANDS: Readonly<Record<string, string>> = {
   revoke: 'CLIENT [DATABASE]',
 };
 
-export async function clusterCommand(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
   const words = checkedWords(positionals);
-  const { servers, host } = connectionOf(values, USAGE);
+  const { servers, host } = connectionOf(values);
   const { cluster } = new LeaderAccess(host, servers);
-  await run(words, cluster, values.json === true ? 'json' : process.stdout.isTTY ? 'box' : 'list');
+  await runStep(words, cluster, values.json === true ? 'json' : process.stdout.isTTY ? 'box' : 'list');
   return 0;
 }
 
 /** Returns a command and its words. Throws UsageError if some are missing, or too many. */
 function checkedWords([command, ...rest]: readonly string[]): string[] {
-  if (command === undefined) throw new UsageError('a command is required', USAGE);
+  if (command === undefined) throw new UsageError('a command is required');
   const words = Object.hasOwn(COMMANDS, command) ? COMMANDS[command] : undefined;
   if (words === undefined) {
     const meant = closestOf(command, Object.keys(COMMANDS));
-    throw new UsageError(`unknown command "cluster ${command}"${meant}`, USAGE);
+    throw new UsageError(`unknown command "cluster ${command}"${meant}`);
   }
   const names = words.split(' ').filter(word => word !== '');
   const missing = names.filter(name => !name.startsWith('[')).slice(rest.length);
-  if (missing.length > 0) throw new UsageError(`cluster ${command}: missing ${missing.join(' ')}`, USAGE);
-  if (rest.length > names.length) throw new UsageError(`unexpected argument "${rest[names.length]}"`, USAGE);
+  if (missing.length > 0) throw new UsageError(`cluster ${command}: missing ${missing.join(' ')}`);
+  if (rest.length > names.length) throw new UsageError(`unexpected argument "${rest[names.length]}"`);
   return [command, ...rest];
 }
 
 // oxlint-disable-next-line max-lines-per-function -- a list: one case for each command
-async function run(
+async function runStep(
   [command, first, second, third]: string[],
   cluster: LeaderAccess['cluster'],
   mode: Mode,
@@ -140,7 +135,7 @@ async function run(
     }
     case 'rights': {
       if (first !== undefined && first !== 'on' && first !== 'off') {
-        throw new UsageError(`cluster rights: expected on or off, not "${first}"`, USAGE);
+        throw new UsageError(`cluster rights: expected on or off, not "${first}"`);
       }
       await printRights(mode, await (first === undefined ? cluster.rights() : cluster.enforceRights(first === 'on')));
       break;
@@ -167,7 +162,7 @@ function checked<T>(read: () => T): T {
   try {
     return read();
   } catch (error) {
-    throw error instanceof DqliteError ? new UsageError(error.message, USAGE) : error;
+    throw error instanceof DqliteError ? new UsageError(error.message) : error;
   }
 }
 

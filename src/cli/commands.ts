@@ -6,7 +6,7 @@
 import { FileError } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { VERSION } from '../lib/version.ts';
-import { closestOf, UsageError } from './usage.ts';
+import { closestOf, HelpRequest, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node: dqlite (replicated SQLite) for Node.js
 
@@ -35,31 +35,37 @@ Recover data:
 
 Run "dqlite-node <command> --help" for the options of a command, or "dqlite-node --version" for the version.`;
 
-type Command = (args: string[]) => Promise<number>;
+interface Command {
+  readonly USAGE: string;
+  /** Resolves with the exit code. */
+  readonly run: (args: string[]) => Promise<number>;
+}
 
-/** Each command loads only the modules that it needs. So the shell starts without loading the server. */
+async function bootstrapAs(name: string): Promise<Command> {
+  const { usageOf, run } = await import('./found.ts');
+  return { USAGE: usageOf(name), run };
+}
+
+/** Commands are loaded on demand, so that the shell starts without loading the server. */
 const COMMANDS: Readonly<Record<string, () => Promise<Command>>> = {
-  serve: async () => (await import('./serve.ts')).serve,
-  bootstrap: async () => {
-    const { found } = await import('./found.ts');
-    return args => found(args, 'bootstrap');
-  },
-  found: async () => (await import('./found.ts')).found,
-  demo: async () => (await import('./demo.ts')).demo,
-  sql: async () => (await import('./sql.ts')).sql,
-  status: async () => (await import('./status.ts')).statusCommand,
-  cluster: async () => (await import('./cluster.ts')).clusterCommand,
-  inspect: async () => (await import('./inspect.ts')).inspect,
-  import: async () => (await import('./import.ts')).importCommand,
-  export: async () => (await import('./export.ts')).exportCommand,
-  delete: async () => (await import('./delete.ts')).deleteCommand,
-  migrate: async () => (await import('./migrate.ts')).migrateCommand,
-  restore: async () => (await import('./restore.ts')).restoreCommand,
-  undo: async () => (await import('./undo.ts')).undoCommand,
-  fork: async () => (await import('./fork.ts')).forkCommand,
-  verify: async () => (await import('./verify.ts')).verifyCommand,
-  secret: async () => (await import('./secret.ts')).secretCommand,
-  recover: async () => (await import('./recover.ts')).recoverCommand,
+  serve: () => import('./serve.ts'),
+  bootstrap: () => bootstrapAs('bootstrap'),
+  found: () => bootstrapAs('found'),
+  demo: () => import('./demo.ts'),
+  sql: () => import('./sql.ts'),
+  status: () => import('./status.ts'),
+  cluster: () => import('./cluster.ts'),
+  inspect: () => import('./inspect.ts'),
+  import: () => import('./import.ts'),
+  export: () => import('./export.ts'),
+  delete: () => import('./delete.ts'),
+  migrate: () => import('./migrate.ts'),
+  restore: () => import('./restore.ts'),
+  undo: () => import('./undo.ts'),
+  fork: () => import('./fork.ts'),
+  verify: () => import('./verify.ts'),
+  secret: () => import('./secret.ts'),
+  recover: () => import('./recover.ts'),
 };
 
 async function main(args: string[]): Promise<number> {
@@ -73,20 +79,25 @@ async function main(args: string[]): Promise<number> {
     console.log(VERSION);
     return 0;
   }
-  const load = Object.hasOwn(COMMANDS, name) ? COMMANDS[name] : undefined;
-  if (load === undefined) {
-    throw new UsageError(`unknown command "${name}"${closestOf(name, Object.keys(COMMANDS))}`, USAGE);
+  if (!Object.hasOwn(COMMANDS, name)) {
+    console.error(`unknown command "${name}"${closestOf(name, Object.keys(COMMANDS))}\n`);
+    console.error('dqlite-node <command> [options]\n\nRun "dqlite-node --help" for the list of commands.');
+    return 2;
   }
-  const command = await load();
-  return command(rest);
-}
-
-/** Returns a short usage without the options, which would push the error message off the screen. */
-function briefly(usage: string, name: string | undefined): string {
-  if (name === undefined || !Object.hasOwn(COMMANDS, name)) {
-    return 'dqlite-node <command> [options]\n\nRun "dqlite-node --help" for the list of commands.';
+  const command = await COMMANDS[name]!();
+  try {
+    return await command.run(rest);
+  } catch (error) {
+    if (error instanceof HelpRequest) {
+      console.log(command.USAGE);
+      return 0;
+    }
+    if (!(error instanceof UsageError)) throw error;
+    // The list of options would push the error message off the screen.
+    const [synopsis] = command.USAGE.split('\n\n');
+    console.error(`${error.message}\n\n${synopsis}\n\nRun "dqlite-node ${name} --help" for details.`);
+    return 2;
   }
-  return `${usage.split('\n\n')[0]}\n\nRun "dqlite-node ${name} --help" for details.`;
 }
 
 /** Runs a command, and sets the exit code of the process. */
@@ -97,11 +108,6 @@ export async function runCommandLine(args: string[]): Promise<void> {
   try {
     process.exitCode = await main(args);
   } catch (error) {
-    if (error instanceof UsageError) {
-      console.error(`${error.message}\n\n${briefly(error.usage, args[0])}`);
-      process.exitCode = 2;
-      return;
-    }
     if (error instanceof DqliteError) {
       console.error(`dqlite-node: ${error.message}${error.hint === undefined ? '' : `\n  hint: ${error.hint}`}`);
     } else if (error instanceof FileError) {

@@ -41,21 +41,20 @@ type ClientValues = Values & { readonly servers?: readonly string[] | undefined 
  */
 export function connectionOf(
   values: ClientValues,
-  usage: string,
   mayBePlain?: () => boolean,
 ): { readonly servers: string[]; readonly host: Host } {
-  const servers = serversOf(values, usage);
-  return { servers, host: hostOfClient(nodeHost(), clientProtectionOf(values, usage), mayBePlain) };
+  const servers = serversOf(values);
+  return { servers, host: hostOfClient(nodeHost(), clientProtectionOf(values), mayBePlain) };
 }
 
 /** Reads the files that the options name. Throws UsageError or DqliteError CONFIGURATION. */
-export function protectionOf(values: Values & { readonly 'tls-member-ca'?: string }, usage: string): Protection {
+export function protectionOf(values: Values & { readonly 'tls-member-ca'?: string }): Protection {
   const { 'secret-file': secretFile, 'tls-cert': cert, 'tls-key': key, 'tls-ca': ca } = values;
   const memberCa = values['tls-member-ca'];
   if ([cert, key, ca, memberCa].some(file => file !== undefined)) {
-    if (secretFile !== undefined) throw new UsageError('--secret-file cannot be combined with --tls-cert', usage);
+    if (secretFile !== undefined) throw new UsageError('--secret-file cannot be combined with --tls-cert');
     if (cert === undefined || key === undefined || ca === undefined) {
-      throw new UsageError('--tls-cert, --tls-key and --tls-ca must be used together', usage);
+      throw new UsageError('--tls-cert, --tls-key and --tls-ca must be used together');
     }
     const tls = { cert: fileText(cert), key: fileText(key), ca: fileText(ca) };
     return { tls: { ...tls, memberCa: memberCa === undefined ? undefined : fileText(memberCa) } };
@@ -66,18 +65,18 @@ export function protectionOf(values: Values & { readonly 'tls-member-ca'?: strin
 }
 
 /** Like `protectionOf`, but falls back to DQLITE_SECRET_FILE. `serve` does not, because that would change who can connect. */
-export function clientProtectionOf(values: ClientValues, usage: string): Protection {
-  const protection = protectionOf(values, usage);
+export function clientProtectionOf(values: ClientValues): Protection {
+  const protection = protectionOf(values);
   if (Object.values(protection).some(value => value !== undefined)) return protection;
-  return { secretFile: secretFileVariable(values.servers && serversOption(values.servers, usage)) };
+  return { secretFile: secretFileVariable(values.servers && serversOption(values.servers)) };
 }
 
 /** Returns the servers of `-s`, or else of the environment. Throws UsageError or DqliteError CONFIGURATION. */
-export function serversOf(values: ClientValues, usage: string): string[] {
-  if (values.servers !== undefined) return serversOption(values.servers, usage);
+export function serversOf(values: ClientValues): string[] {
+  if (values.servers !== undefined) return serversOption(values.servers);
   const variable = serversVariable();
-  if (variable === undefined) throw new UsageError('no server address: use -s host:port, or set DQLITE_SERVERS', usage);
-  return serversOption(variable.servers, usage, variable.name);
+  if (variable === undefined) throw new UsageError('no server address: use -s host:port, or set DQLITE_SERVERS');
+  return serversOption(variable.servers, variable.name);
 }
 
 /** Returns the files with a secret or a private key that every user of this machine can read. */
@@ -96,17 +95,17 @@ function isOpen(file: string): boolean {
 }
 
 /** Returns the addresses of `-s host:port,host:port`, which can be given several times. Throws UsageError. */
-export function serversOption(texts: readonly string[] | undefined, usage: string, option = '-s'): string[] {
+export function serversOption(texts: readonly string[] | undefined, option = '-s'): string[] {
   const servers = (texts ?? []).flatMap(text => withoutQuotes(text).split(',')).filter(text => text.trim() !== '');
-  if (servers.length === 0) throw new UsageError(`${option} requires at least one server address`, usage);
-  return servers.map(server => addressOption(server, usage, option));
+  if (servers.length === 0) throw new UsageError(`${option} requires at least one server address`);
+  return servers.map(server => addressOption(server, option));
 }
 
 /** Returns an address without the blanks around it. Refuses a number, such as a port alone. Throws UsageError. */
-export function addressOption(text: string, usage: string, option: string): string {
+export function addressOption(text: string, option: string): string {
   try {
     return serverAddresses([text])[0]!;
   } catch (error) {
-    throw new UsageError(`${option}: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`, usage);
+    throw new UsageError(`${option}: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`);
   }
 }

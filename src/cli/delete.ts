@@ -8,7 +8,7 @@ import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection
 import { SqlSession } from './shell/session.ts';
 import { namedWords, readArguments } from './usage.ts';
 
-const USAGE = `dqlite-node delete -s <host:port,...> <database> [--yes]
+export const USAGE: string = `dqlite-node delete -s <host:port,...> <database> [--yes]
 
 Deletes a database from all nodes, after asking for confirmation. Clients that are still connected see an empty database,
 and their next write creates it again. If the cluster has an archive, the data stays restorable for the retention period.
@@ -19,17 +19,12 @@ ${CONNECTION_USAGE}`;
 const OPTIONS = {
   ...CONNECTION_OPTIONS,
   yes: { type: 'boolean' },
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
-export async function deleteCommand(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
-  const database = namedWords(positionals, ['database'], USAGE)[0]!;
-  const { servers, host } = connectionOf(values, USAGE);
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
+  const database = namedWords(positionals, ['database'])[0]!;
+  const { servers, host } = connectionOf(values);
   const access = new LeaderAccess(host, servers);
   const { address } = await access.cluster.leader();
   const absent = await absentDatabase(access.cluster, database);

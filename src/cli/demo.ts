@@ -16,14 +16,14 @@ import { Visitors } from './demo-visitors.ts';
 import { stopSignal } from './serve.ts';
 import { numberOption, readOptions } from './usage.ts';
 
-const USAGE = `dqlite-node demo [--port N] [--once]
+export const USAGE = `dqlite-node demo [--port N] [--once]
 
 Runs three nodes with sample data in a temporary directory, kills the leader during writes, and opens the web console.
 
   --port N                 port of the first node; the other two use the next two ports (default: 9001)
   --once                   exit after the failover instead of running until Ctrl-C, and do not open a browser`;
 
-const OPTIONS = { port: { type: 'string' }, once: { type: 'boolean' }, help: { type: 'boolean', short: 'h' } } as const;
+const OPTIONS = { port: { type: 'string' }, once: { type: 'boolean' } } as const;
 
 const DEFAULT_PORT = 9001;
 const NODES = 3;
@@ -121,13 +121,9 @@ class DemoNode {
   }
 }
 
-export async function demo(args: string[]): Promise<number> {
-  const values = readOptions(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
-  const port = numberOption('port', values.port, [1, 65535 - NODES + 1], USAGE) ?? DEFAULT_PORT;
+export async function run(args: string[]): Promise<number> {
+  const values = readOptions(args, OPTIONS);
+  const port = numberOption('port', values.port, [1, 65535 - NODES + 1]) ?? DEFAULT_PORT;
   const directory = await mkdtemp(path.join(os.tmpdir(), 'dqlite-demo-'));
   const addresses = Array.from({ length: NODES }, (_, i) => `127.0.0.1:${port + i}`);
   const isOnce = values.once === true;

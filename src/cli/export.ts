@@ -6,7 +6,7 @@ import { ProgressLine } from './progress.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { namedWords, readArguments } from './usage.ts';
 
-const USAGE = `dqlite-node export -s <host:port,...> <database> <file> [--force]
+export const USAGE: string = `dqlite-node export -s <host:port,...> <database> <file> [--force]
 
 Saves a consistent snapshot of a database as a standard SQLite file in rollback-journal mode. Works with dqlite-node and
 C dqlite servers.
@@ -17,17 +17,12 @@ ${CONNECTION_USAGE}`;
 const OPTIONS = {
   ...CONNECTION_OPTIONS,
   force: { type: 'boolean' },
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
-export async function exportCommand(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
-  const { servers, host } = connectionOf(values, USAGE);
-  const [database, path] = namedWords(positionals, ['database', 'file'], USAGE);
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
+  const { servers, host } = connectionOf(values);
+  const [database, path] = namedWords(positionals, ['database', 'file']);
   const progress = new ProgressLine('exporting');
   try {
     const pages = await exportDatabase({

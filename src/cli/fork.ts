@@ -6,7 +6,7 @@ import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection
 import { atOption } from './moment.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node fork -s <host:port,...> <database> --as <name> [--at <time>]
+export const USAGE: string = `dqlite-node fork -s <host:port,...> <database> --as <name> [--at <time>]
 
 Copies a database to a new name in the same cluster, for experiments or to examine an earlier state. The copy is made
 from the archive (serve --archive).
@@ -23,21 +23,16 @@ const OPTIONS = {
   at: { type: 'string' },
   ...PAST_OPTIONS,
   ...CONNECTION_OPTIONS,
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
-export async function forkCommand(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
-  const [database] = namedWords(positionals, ['database'], USAGE);
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
+  const [database] = namedWords(positionals, ['database']);
   const { as } = values;
-  if (as === undefined || as === '') throw new UsageError('--as is required: the name of the copy', USAGE);
-  const at = atOption(values.at, USAGE);
-  await checkForkTarget({ ...connectionOf(values, USAGE), database: as });
-  const past = await pastOf(values, at, USAGE);
+  if (as === undefined || as === '') throw new UsageError('--as is required: the name of the copy');
+  const at = atOption(values.at);
+  await checkForkTarget({ ...connectionOf(values), database: as });
+  const past = await pastOf(values, at);
   try {
     await past.fork(database!, as);
     console.log(`copied ${database} to ${as} as of entry ${past.entry}`);

@@ -5,7 +5,7 @@ import { DqliteError } from '../lib/errors.ts';
 import { connectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
 import { readOptions } from './usage.ts';
 
-const usageOf = (name: string): string => `dqlite-node ${name} -s <host:port,...>
+export const usageOf = (name: string): string => `dqlite-node ${name} -s <host:port,...>
 
 Bootstraps a new cluster. "bootstrap" and "found" are the same command.
 
@@ -26,19 +26,9 @@ const MEMBERS_MS = 3000;
 /** After this time the command prints what it waits for. Nodes that were just started need less. */
 const PATIENCE_MS = 3000;
 
-const OPTIONS = {
-  ...CONNECTION_OPTIONS,
-  help: { type: 'boolean', short: 'h' },
-} as const;
-
-export async function found(args: string[], name = 'found'): Promise<number> {
-  const usage = usageOf(name);
-  const values = readOptions(args, OPTIONS, usage);
-  if (values.help === true) {
-    console.log(usage);
-    return 0;
-  }
-  const { servers, host } = connectionOf(values, usage);
+export async function run(args: string[]): Promise<number> {
+  const values = readOptions(args, CONNECTION_OPTIONS);
+  const { servers, host } = connectionOf(values);
   const startMs = performance.now();
   let printed = '';
   const onWait = ({ message, sqliteName }: DqliteError): void => {

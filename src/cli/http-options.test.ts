@@ -9,7 +9,7 @@ test('a file with tokens is read as people save it, and refused with its line', 
   const file = path.join(temporaryDirectory(t), 'tokens');
   const tokens = (content: string | Uint8Array): readonly string[] | undefined => {
     writeFileSync(file, content);
-    return httpOf({ http: '127.0.0.1:0', 'http-token-file': file }, '')?.tokens;
+    return httpOf({ http: '127.0.0.1:0', 'http-token-file': file })?.tokens;
   };
   const [shop, reports] = ['0123456789abcdef0123456789abcdef', 'reports-0123456789'];
   const text = `# the web shop\r\n${shop}\r\n\r\n ${reports}  # until May\r\n`;

@@ -28,11 +28,11 @@ export const HTTP_USAGE = `HTTP (see docs/reference/http-api.md):
 type Values = { readonly [Name in keyof typeof HTTP_OPTIONS]?: string | undefined };
 
 /** Reads the files that the options name. Throws UsageError or DqliteError CONFIGURATION. */
-export function httpOf(values: Values, usage: string): NodeOptions['http'] {
+export function httpOf(values: Values): NodeOptions['http'] {
   const { http } = values;
   if (http === undefined) {
     const stray = Object.keys(HTTP_OPTIONS).find(name => values[name as keyof Values] !== undefined);
-    if (stray !== undefined) throw new UsageError(`--${stray} requires --http`, usage);
+    if (stray !== undefined) throw new UsageError(`--${stray} requires --http`);
     return undefined;
   }
   const textOf = (name: keyof Values): string | undefined => {
@@ -42,7 +42,7 @@ export function httpOf(values: Values, usage: string): NodeOptions['http'] {
   const tokenFile = values['http-token-file'];
   const cert = textOf('http-cert');
   return {
-    address: addressOption(http, usage, '--http'),
+    address: addressOption(http, '--http'),
     tokens: tokenFile === undefined ? undefined : tokensIn(tokenFile),
     cert,
     key: textOf('http-key'),

@@ -24,7 +24,7 @@ import { startOwnNode } from './own-node.ts';
 import { openSource, type SourceFiles } from './source-file.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node import -s <host:port,...> <database> <file> [--replace | --add | --restart]
+export const USAGE: string = `dqlite-node import -s <host:port,...> <database> <file> [--replace | --add | --restart]
 
 Loads an SQLite file, including its -wal file if there is one, into a new or empty database. The file is not modified.
 Works with dqlite-node and C dqlite servers.
@@ -59,31 +59,26 @@ const OPTIONS = {
   add: { type: 'boolean' },
   replace: { type: 'boolean' },
   restart: { type: 'boolean' },
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
-export async function importCommand(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
-  const { servers, host } = connectionOf(values, USAGE);
-  const [database, file] = namedWords(positionals, ['database', 'file'], USAGE);
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
+  const { servers, host } = connectionOf(values);
+  const [database, file] = namedWords(positionals, ['database', 'file']);
   const ways = { add: values.add === true, restart: values.restart === true, replace: values.replace === true };
   if (Object.values(ways).filter(Boolean).length > 1) {
-    throw new UsageError('use only one of --replace, --add and --restart', USAGE);
+    throw new UsageError('use only one of --replace, --add and --restart');
   }
   const { dir: directory, address } = values;
   if ((directory === undefined) !== (address === undefined)) {
-    throw new UsageError('--dir and --address must be used together', USAGE);
+    throw new UsageError('--dir and --address must be used together');
   }
   const files = openSource(file!);
   let stopNode: (() => Promise<void>) | undefined;
   try {
     if (directory !== undefined) {
-      const own = { directory, address: addressOption(address!, USAGE, '--address') };
-      stopNode = await startOwnNode({ ...clientProtectionOf(values, USAGE), ...own, servers });
+      const own = { directory, address: addressOption(address!, '--address') };
+      stopNode = await startOwnNode({ ...clientProtectionOf(values), ...own, servers });
     }
     const { tables, rows, notes } = await load(files, { host, servers, database: database!, file: file! }, ways);
     console.log(`${database}: ${tables} ${tables === 1 ? 'table' : 'tables'} with ${rows} rows imported from ${file}`);

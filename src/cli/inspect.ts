@@ -10,7 +10,7 @@ import { bytesText } from '../lib/bytes-text.ts';
 import { ProgressLine } from './progress.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node inspect <dir> [--entries] [--json]
+export const USAGE = `dqlite-node inspect <dir> [--entries] [--json]
 dqlite-node inspect --dump <dir> <database> <file> [--force] [--salvage]
 
 Shows the metadata, snapshots, log segments, configuration and databases in a dqlite-node or C dqlite data directory.
@@ -29,26 +29,21 @@ const OPTIONS = {
   dump: { type: 'boolean' },
   force: { type: 'boolean' },
   salvage: { type: 'boolean' },
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
-export async function inspect(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
   if (values.dump === true) {
     for (const name of ['entries', 'json'] as const) {
-      if (values[name] === true) throw new UsageError(`--${name} cannot be combined with --dump`, USAGE);
+      if (values[name] === true) throw new UsageError(`--${name} cannot be combined with --dump`);
     }
-    const [directory, database, file] = namedWords(positionals, ['dir', 'database', 'file'], USAGE);
+    const [directory, database, file] = namedWords(positionals, ['dir', 'database', 'file']);
     return dump(directory!, database!, file!, values.force === true, values.salvage === true);
   }
   for (const name of ['force', 'salvage'] as const) {
-    if (values[name] === true) throw new UsageError(`--${name} requires --dump`, USAGE);
+    if (values[name] === true) throw new UsageError(`--${name} requires --dump`);
   }
-  const [directory] = namedWords(positionals, ['dir'], USAGE);
+  const [directory] = namedWords(positionals, ['dir']);
   return show(directory!, values.entries === true, values.json === true);
 }
 

@@ -47,10 +47,10 @@ const MAX_MS = 3_600_000;
 const MEMORY_SHARE = 0.8;
 
 /** Throws UsageError. */
-export function limitsOf(values: Values, usage: string): NodeOptions['engine'] {
-  const size = (name: keyof Values): number | undefined => sizeOption(name, values[name], usage);
+export function limitsOf(values: Values): NodeOptions['engine'] {
+  const size = (name: keyof Values): number | undefined => sizeOption(name, values[name]);
   const duration = (name: keyof Values & `${string}-ms`): number | undefined =>
-    durationOption(name, values[name], [0, MAX_MS], usage);
+    durationOption(name, values[name], [0, MAX_MS]);
   const maxDatabaseBytes = size('max-database-bytes');
   // Whoever wants no limit for the databases gets none by their memory either.
   const usualMemoryBytes = maxDatabaseBytes === 0 ? 0 : Math.floor(usableMemory() * MEMORY_SHARE);
@@ -65,7 +65,7 @@ export function limitsOf(values: Values, usage: string): NodeOptions['engine'] {
     maxUnreadBytes: size('max-unread-bytes'),
     sqlite: {
       heapBytes: size('sqlite-heap-bytes'),
-      maxTriggers: numberOption('max-triggers', values['max-triggers'], [0, Number.MAX_SAFE_INTEGER], usage),
+      maxTriggers: numberOption('max-triggers', values['max-triggers'], [0, Number.MAX_SAFE_INTEGER]),
     },
   };
 }

@@ -4,7 +4,7 @@ import { connect, type Client, type MigrateOptions, type MigrationState } from '
 import { clientProtectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE, serversOf } from './connection-options.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node migrate -s <host:port,...> [options] <database> <directory>
+export const USAGE: string = `dqlite-node migrate -s <host:port,...> [options] <database> <directory>
 
 Applies the pending migrations in a directory and prints their names. Each runs exactly once, even if several instances
 migrate at the same time. The directory contains numbered .sql files, or migrations from Prisma, Drizzle, dbmate, goose,
@@ -26,27 +26,21 @@ const OPTIONS = {
   to: { type: 'string' },
   'ignore-history': { type: 'string', multiple: true },
   'double-quoted-strings': { type: 'boolean' },
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
 const PROBLEMS: readonly MigrationState[] = ['changed', 'missing', 'failed', 'blocked'];
 
-export async function migrateCommand(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
   const { status = false, baseline = false, to, 'dry-run': dryRun = false, 'ignore-history': ignoreHistory } = values;
-  if (to !== undefined && !baseline) throw new UsageError('--to requires --baseline', USAGE);
-  if (status && (baseline || dryRun))
-    throw new UsageError('--status cannot be combined with --baseline or --dry-run', USAGE);
-  const [database, directory] = namedWords(positionals, ['database', 'directory'], USAGE);
+  if (to !== undefined && !baseline) throw new UsageError('--to requires --baseline');
+  if (status && (baseline || dryRun)) throw new UsageError('--status cannot be combined with --baseline or --dry-run');
+  const [database, directory] = namedWords(positionals, ['database', 'directory']);
   await using db = await connect({
-    servers: serversOf(values, USAGE),
+    servers: serversOf(values),
     database: database!,
     doubleQuotedStrings: values['double-quoted-strings'],
-    ...clientProtectionOf(values, USAGE),
+    ...clientProtectionOf(values),
   });
   if (status) return await printStatus(db, directory!, { ignoreHistory });
   const names = await db.migrate(directory!, {

@@ -8,8 +8,8 @@ import { asUsage } from './usage.ts';
 const LIKE_UNIX_TIME = 1e9;
 
 /** Throws UsageError. */
-export function momentOption(text: string | undefined, nowMs: number, usage: string, option = 'at'): Moment {
-  return text === undefined ? undefined : asUsage(() => parseRestorePoint(text, `--${option}`, nowMs), usage);
+export function momentOption(text: string | undefined, nowMs: number, option = 'at'): Moment {
+  return text === undefined ? undefined : asUsage(() => parseRestorePoint(text, `--${option}`, nowMs));
 }
 
 /** Returns a line that says how a restore point was understood; undefined if there can be no doubt. */
@@ -20,8 +20,8 @@ export function understoodText(moment: Moment): string | undefined {
 }
 
 /** Parses `--at`, and says how it was understood: on standard error, because the output may be data. Throws UsageError. */
-export function atOption(text: string | undefined, usage: string): Moment {
-  const moment = momentOption(text, Date.now(), usage);
+export function atOption(text: string | undefined): Moment {
+  const moment = momentOption(text, Date.now());
   const line = understoodText(moment);
   if (line !== undefined) console.error(line);
   return moment;

@@ -12,7 +12,7 @@ import { inspectRecoverable, recover, type Recoverable } from '../admin/index.ts
 import { confirmed } from './confirm.ts';
 import { idOption, readOptions, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node recover --dir <path> --member <id>,<address>,<role> [--member ...] [--yes]
+export const USAGE = `dqlite-node recover --dir <path> --member <id>,<address>,<role> [--member ...] [--yes]
 
 A cluster that has permanently lost a majority of its voters cannot elect a leader. This command replaces the membership
 in the data directory of a stopped dqlite-node or C dqlite node. Writes that only the lost nodes had are lost.
@@ -33,21 +33,16 @@ const OPTIONS = {
   dir: { type: 'string' },
   member: { type: 'string', multiple: true },
   yes: { type: 'boolean' },
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
 const ROLES = ['voter', 'standby', 'spare'] as const;
 /** Files of go-dqlite that also list members. */
 const GO_FILES = ['cluster.yaml', 'info.yaml'];
 
-export async function recoverCommand(args: string[]): Promise<number> {
-  const values = readOptions(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
+export async function run(args: string[]): Promise<number> {
+  const values = readOptions(args, OPTIONS);
   const { dir, yes = false } = values;
-  if (dir === undefined || dir === '') throw new UsageError('--dir is required', USAGE);
+  if (dir === undefined || dir === '') throw new UsageError('--dir is required');
   const configuration = configurationOf(values.member ?? []);
   const host = nodeHost();
   const present = await inspectRecoverable(host, dir);
@@ -90,30 +85,30 @@ ${commands.join('\n')}`;
 
 /** Throws UsageError if these members cannot form a cluster. */
 function configurationOf(texts: readonly string[]): Configuration {
-  if (texts.length === 0) throw new UsageError('--member is required, once for each member of the new cluster', USAGE);
+  if (texts.length === 0) throw new UsageError('--member is required, once for each member of the new cluster');
   const servers = texts.map(memberOf);
   for (const [position, { id, address }] of servers.entries()) {
     const before = servers.slice(0, position);
-    if (before.some(other => other.id === id)) throw new UsageError(`--member: two members have the id ${id}`, USAGE);
+    if (before.some(other => other.id === id)) throw new UsageError(`--member: two members have the id ${id}`);
     if (before.some(other => other.address === address)) {
-      throw new UsageError(`--member: two members have the address ${address}`, USAGE);
+      throw new UsageError(`--member: two members have the address ${address}`);
     }
   }
   if (servers.some(({ role }) => role === 'voter')) return { servers };
-  throw new UsageError('--member: at least one member must be a voter', USAGE);
+  throw new UsageError('--member: at least one member must be a voter');
 }
 
 function memberOf(text: string): Server {
   const [idText, address, roleText, ...rest] = text.split(',').map(part => part.trim());
   const role = ROLES.find(name => name === roleText);
   if (address === undefined || address === '' || role === undefined || rest.length > 0) {
-    throw new UsageError(`--member must be <id>,<address>,<${ROLES.join('|')}>, not "${text}"`, USAGE);
+    throw new UsageError(`--member must be <id>,<address>,<${ROLES.join('|')}>, not "${text}"`);
   }
-  const id = idOption('member', idText, 1n, USAGE)!;
+  const id = idOption('member', idText, 1n)!;
   try {
     parseAddress(address);
   } catch (error) {
-    throw new UsageError(`--member: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`, USAGE);
+    throw new UsageError(`--member: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`);
   }
   return { id, address, role };
 }

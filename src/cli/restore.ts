@@ -16,7 +16,7 @@ import { onOneLine } from './shell/width.ts';
 import { counted } from './units.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node restore --from <location> --list [--database <name> [--at <time>]]
+export const USAGE: string = `dqlite-node restore --from <location> --list [--database <name> [--at <time>]]
 dqlite-node restore --from <location> [--at <time>] --database <name> <file>
 dqlite-node restore --from <location> [--at <time>] <directory>
 dqlite-node restore --from <location> [--at <time>] --dir <path> --address <host:port>
@@ -48,20 +48,14 @@ const OPTIONS = {
   cluster: { type: 'string' },
   'secret-file': { type: 'string' },
   ...S3_OPTIONS,
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
-export async function restoreCommand(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
   const { from = targetVariable('DQLITE_ARCHIVE'), dir, address, database, force = false } = values;
-  if (from === undefined || from === '')
-    throw new UsageError('no archive location: use --from, or set DQLITE_ARCHIVE', USAGE);
-  const options = { ...clientProtectionOf(values, USAGE), archive: placeOf(from, values), cluster: values.cluster };
-  const at = atOption(values.at, USAGE);
+  if (from === undefined || from === '') throw new UsageError('no archive location: use --from, or set DQLITE_ARCHIVE');
+  const options = { ...clientProtectionOf(values), archive: placeOf(from, values), cluster: values.cluster };
+  const at = atOption(values.at);
   if (values.list === true) {
     return database === undefined ? list(options) : showChanges({ ...options, at }, database, '--at');
   }
@@ -98,12 +92,12 @@ Then start the other nodes with the same options and empty directories.`;
 /** Returns the path to write to. Throws UsageError. */
 function targetOf(dir: string | undefined, address: string | undefined, positionals: readonly string[]): string {
   if (dir === undefined) {
-    if (address !== undefined) throw new UsageError('--address requires --dir', USAGE);
-    return namedWords(positionals, ['file'], USAGE)[0]!;
+    if (address !== undefined) throw new UsageError('--address requires --dir');
+    return namedWords(positionals, ['file'])[0]!;
   }
-  if (positionals.length > 0) throw new UsageError('--dir cannot be combined with an output file', USAGE);
-  if (address === undefined) throw new UsageError('--dir requires --address, the address of the restored node', USAGE);
-  addressOption(address, USAGE, '--address');
+  if (positionals.length > 0) throw new UsageError('--dir cannot be combined with an output file');
+  if (address === undefined) throw new UsageError('--dir requires --address, the address of the restored node');
+  addressOption(address, '--address');
   return dir;
 }
 

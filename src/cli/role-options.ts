@@ -26,11 +26,11 @@ type Values = { readonly [Name in keyof typeof ROLE_OPTIONS]?: string | boolean 
 const MAX_SECONDS = 12_000 * 86_400;
 
 /** Returns undefined if no option concerns roles. Throws UsageError. */
-export function rolesOf(values: Values, usage: string): NodeOptions['roles'] {
+export function rolesOf(values: Values): NodeOptions['roles'] {
   const number = (name: keyof Values, min: number, max: number): number | undefined =>
-    numberOption(name, values[name] as string | undefined, [min, max], usage);
+    numberOption(name, values[name] as string | undefined, [min, max]);
   const seconds = (name: keyof Values & `${string}-seconds`): number | undefined =>
-    durationOption(name, values[name] as string | undefined, [1, MAX_SECONDS], usage);
+    durationOption(name, values[name] as string | undefined, [1, MAX_SECONDS]);
   const replaceAfter = seconds('replace-after-seconds');
   const removeAfter = seconds('remove-after-seconds');
   const roles = {
@@ -41,7 +41,6 @@ export function rolesOf(values: Values, usage: string): NodeOptions['roles'] {
   };
   const isManaged = Object.values(roles).some(value => value !== undefined);
   if (values['manual-roles'] !== true) return isManaged ? roles : undefined;
-  if (isManaged)
-    throw new UsageError('--manual-roles cannot be combined with options for automatic role management', usage);
+  if (isManaged) throw new UsageError('--manual-roles cannot be combined with options for automatic role management');
   return false;
 }

@@ -4,7 +4,7 @@ import { fchmodSync, fstatSync } from 'node:fs';
 import { fileText, clientFile, createSecret, ownClientFile, readSecret, type SecretKeys } from '../host/index.ts';
 import { readArguments, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node secret > cluster.secret
+export const USAGE = `dqlite-node secret > cluster.secret
 dqlite-node secret --client [--name NAME] cluster.secret > client.secret
 
 The first form generates a cluster secret of 256 random bits. Pass the file to every node (serve --secret-file). The
@@ -25,36 +25,31 @@ const OPTIONS = {
   client: { type: 'boolean' },
   name: { type: 'string' },
   former: { type: 'string' },
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
 const NAME = /^[\w.-]{1,60}$/;
 
-export function secretCommand(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-  } else if (values.client === true) {
-    if (positionals.length !== 1) throw new UsageError('--client requires the cluster secret file', USAGE);
-    const keys = readFile(positionals[0]!);
-    const { name, former } = values;
-    if (name === undefined) {
-      if (former !== undefined) throw new UsageError('--former requires --name', USAGE);
-      print(clientFile(keys));
-    } else {
-      if (!NAME.test(name)) throw new UsageError('--name must be 1 to 60 letters, digits, ".", "_" or "-"', USAGE);
-      const { text, client } = ownClientFile(keys, name, former === undefined ? undefined : readFile(former));
-      print(text);
-      console.error(`${name} is ${client}`);
-    }
-  } else {
-    if (values.name !== undefined || values.former !== undefined) {
-      throw new UsageError('--name and --former require --client', USAGE);
-    }
-    if (positionals.length > 0) throw new UsageError(`unexpected argument "${positionals[0]}"`, USAGE);
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
+  const { name, former } = values;
+  if (values.client !== true) {
+    if (name !== undefined || former !== undefined) throw new UsageError('--name and --former require --client');
+    if (positionals.length > 0) throw new UsageError(`unexpected argument "${positionals[0]}"`);
     print(createSecret());
+    return 0;
   }
-  return Promise.resolve(0);
+  if (positionals.length !== 1) throw new UsageError('--client requires the cluster secret file');
+  const keys = readFile(positionals[0]!);
+  if (name === undefined) {
+    if (former !== undefined) throw new UsageError('--former requires --name');
+    print(clientFile(keys));
+    return 0;
+  }
+  if (!NAME.test(name)) throw new UsageError('--name must be 1 to 60 letters, digits, ".", "_" or "-"');
+  const { text, client } = ownClientFile(keys, name, former === undefined ? undefined : readFile(former));
+  print(text);
+  console.error(`${name} is ${client}`);
+  return 0;
 }
 
 const readFile = (file: string): SecretKeys => readSecret(fileText(file), file);

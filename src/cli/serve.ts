@@ -22,7 +22,7 @@ import { ROLE_OPTIONS, ROLE_USAGE, rolesOf } from './role-options.ts';
 import { durationOption } from './units.ts';
 import { idOption, numberOption, readOptions, timeOption, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node serve --address <host:port> --dir <path> [--join <host:port,...>] [options]
+export const USAGE: string = `dqlite-node serve --address <host:port> --dir <path> [--join <host:port,...>] [options]
 
 Example: run a single node.
 
@@ -112,26 +112,21 @@ const OPTIONS = {
   'slow-query-ms': { type: 'string' },
   'no-double-quoted-strings': { type: 'boolean' },
   'log-level': { type: 'string' },
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
 const MAX_MS = 3_600_000;
 /** How often the files of certificates and tokens are read. */
 const RENEWAL_MS = 10_000;
 
-export async function serve(args: string[]): Promise<number> {
-  const values = readOptions(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
+export async function run(args: string[]): Promise<number> {
+  const values = readOptions(args, OPTIONS);
   const level = values['log-level'] ?? 'info';
   if (!LOG_LEVELS.includes(level as LogLevel)) {
-    throw new UsageError(`--log-level must be one of ${LOG_LEVELS.join(', ')}, not "${level}"`, USAGE);
+    throw new UsageError(`--log-level must be one of ${LOG_LEVELS.join(', ')}, not "${level}"`);
   }
   const logger = stderrLogger(level as LogLevel);
   const options = optionsOf(values, logger);
-  const protection = protectionOf(values, USAGE);
+  const protection = protectionOf(values);
   if (process.env['DQLITE_SECRET_FILE'] && Object.values(protection).every(value => value === undefined)) {
     logger.warn({}, 'serve ignores DQLITE_SECRET_FILE: pass --secret-file to encrypt connections');
   }
@@ -158,19 +153,19 @@ type Values = ReturnType<typeof readOptions<typeof OPTIONS>>;
 
 /** Returns the options of the node, without its protection. Throws UsageError. */
 function optionsOf(values: Values, logger: Logger): NodeOptions {
-  const id = idOption('id', values.id, 1n, USAGE);
+  const id = idOption('id', values.id, 1n);
   const address = neededOption('address', values.address).trim();
   const dir = neededOption('dir', values.dir);
-  const bind = values.bind === undefined ? undefined : addressOption(values.bind, USAGE, '--bind');
+  const bind = values.bind === undefined ? undefined : addressOption(values.bind, '--bind');
   if (bind === undefined) checkAddress(address);
-  const join = values.join === undefined ? undefined : serversOption(values.join, USAGE, '--join');
-  if (values.new === true && join !== undefined) throw new UsageError('--new cannot be combined with --join', USAGE);
-  if (values.new === true && id === undefined) throw new UsageError('--new requires --id', USAGE);
+  const join = values.join === undefined ? undefined : serversOption(values.join, '--join');
+  if (values.new === true && join !== undefined) throw new UsageError('--new cannot be combined with --join');
+  if (values.new === true && id === undefined) throw new UsageError('--new requires --id');
   if (values.leases === true && values['no-leases'] === true) {
-    throw new UsageError('--leases cannot be combined with --no-leases', USAGE);
+    throw new UsageError('--leases cannot be combined with --no-leases');
   }
   const number = (name: keyof typeof OPTIONS, min: number, max: number): number | undefined =>
-    numberOption(name, values[name] as string | undefined, [min, max], USAGE);
+    numberOption(name, values[name] as string | undefined, [min, max]);
   warnOfMissingPort('--address', address, logger);
   for (const server of join ?? []) if (!isServiceName(server)) warnOfMissingPort('--join', server, logger);
   return {
@@ -179,25 +174,25 @@ function optionsOf(values: Values, logger: Logger): NodeOptions {
     directory: dir,
     join,
     new: values.new,
-    plainTextUntil: timeOption('plain-text-until', values['plain-text-until'], USAGE),
+    plainTextUntil: timeOption('plain-text-until', values['plain-text-until']),
     insecure: values.insecure,
     bind,
-    http: httpOf(values, USAGE),
-    archive: archiveOf(values, USAGE),
-    slowStatementMs: durationOption('slow-query-ms', values['slow-query-ms'], [0, MAX_MS], USAGE),
+    http: httpOf(values),
+    archive: archiveOf(values),
+    slowStatementMs: durationOption('slow-query-ms', values['slow-query-ms'], [0, MAX_MS]),
     logger,
-    latencyMs: durationOption('latency-ms', values['latency-ms'], [1, MAX_MS], USAGE),
+    latencyMs: durationOption('latency-ms', values['latency-ms'], [1, MAX_MS]),
     leases: values.leases === true,
     // The process has nothing else to do.
     thread: false,
     dedicatedThread: true,
     snapshotThreshold: number('snapshot-threshold', 1, Number.MAX_SAFE_INTEGER),
     snapshotTrailing: number('snapshot-trailing', 4, Number.MAX_SAFE_INTEGER),
-    roles: rolesOf(values, USAGE),
-    weight: idOption('weight', values.weight, 0n, USAGE),
-    failureDomain: idOption('failure-domain', values['failure-domain'], 0n, USAGE),
+    roles: rolesOf(values),
+    weight: idOption('weight', values.weight, 0n),
+    failureDomain: idOption('failure-domain', values['failure-domain'], 0n),
     doubleQuotedStrings: values['no-double-quoted-strings'] !== true,
-    engine: limitsOf(values, USAGE),
+    engine: limitsOf(values),
   };
 }
 
@@ -222,13 +217,13 @@ function keepAllRenewed(values: Values, node: Node, protection: Protection, logg
   const renewals: NodeJS.Timeout[] = [];
   // The node itself reads a secret file again.
   if (protection.tls !== undefined) {
-    const read = (): Protection => protectionOf(values, USAGE);
+    const read = (): Protection => protectionOf(values);
     renewals.push(keepRenewed(read, protection => node.renew(protection), logger));
   }
   if (values.http !== undefined) {
     renewals.push(
       keepRenewed(
-        () => httpOf(values, USAGE)!,
+        () => httpOf(values)!,
         http => node.renewHttp(http),
         logger,
       ),
@@ -255,7 +250,7 @@ function keepRenewed<T>(read: () => T, renew: (read: T) => void, logger: Logger)
 }
 
 function neededOption(name: string, text: string | undefined): string {
-  if (text === undefined || text === '') throw new UsageError(`--${name} is required`, USAGE);
+  if (text === undefined || text === '') throw new UsageError(`--${name} is required`);
   return text;
 }
 
@@ -264,7 +259,7 @@ function checkAddress(address: string): void {
   try {
     parseAddress(address);
   } catch (error) {
-    throw new UsageError(`--address: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`, USAGE);
+    throw new UsageError(`--address: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`);
   }
 }
 

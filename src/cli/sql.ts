@@ -13,7 +13,7 @@ import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection
 import { atOption } from './moment.ts';
 import { UsageError, readArguments } from './usage.ts';
 
-const USAGE = `dqlite-node sql -s <host:port,...> <database> [sql] [options]
+export const USAGE: string = `dqlite-node sql -s <host:port,...> <database> [sql] [options]
 
 Runs the SQL argument. Without one, it opens an interactive shell on a terminal (enter .help for its commands), or runs
 standard input as a script and stops at the first error.
@@ -46,7 +46,6 @@ const OPTIONS = {
   encoding: { type: 'string' },
   at: { type: 'string' },
   ...PAST_OPTIONS,
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
 const INTERRUPTED_EXIT = 130;
@@ -55,28 +54,24 @@ const INTERRUPTED_EXIT = 130;
 const LIKE_SQL =
   /^\s*(?:(?:ALTER|ANALYZE|CREATE|DELETE|DROP|EXPLAIN|INSERT|PRAGMA|REINDEX|REPLACE|SELECT|UPDATE|VACUUM|VALUES|WITH)(?:[\s;(]|$)|\.[a-z]+(?:\s|$))/i;
 
-export async function sql(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
-  const at = atOption(values.at, USAGE);
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
+  const at = atOption(values.at);
   const stray = Object.keys(PAST_OPTIONS).find(name => values[name as keyof typeof PAST_OPTIONS] !== undefined);
-  if (at === undefined && stray !== undefined) throw new UsageError(`--${stray} requires --at`, USAGE);
-  const access = connectionOf(values, USAGE);
+  if (at === undefined && stray !== undefined) throw new UsageError(`--${stray} requires --at`);
+  const access = connectionOf(values);
   const [database, text, ...more] = positionals;
-  if (database === undefined || database === '') throw new UsageError('missing <database>', USAGE);
+  if (database === undefined || database === '') throw new UsageError('missing <database>');
   if (text === undefined && LIKE_SQL.test(database)) {
-    throw new UsageError(`"${database}" looks like SQL: put the database name before it`, USAGE);
+    throw new UsageError(`"${database}" looks like SQL: put the database name before it`);
   }
   if (text !== undefined && /^[^\s;]+\.sql$/i.test(text)) {
-    throw new UsageError(`"${text}" looks like a file name: use < ${text} to run it`, USAGE);
+    throw new UsageError(`"${text}" looks like a file name: use < ${text} to run it`);
   }
-  if (more.length > 0) throw new UsageError(`unexpected argument "${more[0]}": put the SQL in quotes`, USAGE);
+  if (more.length > 0) throw new UsageError(`unexpected argument "${more[0]}": put the SQL in quotes`);
   const output = new Output(process.stdout);
   const isInteractive = text === undefined && process.stdin.isTTY && output.isTerminal;
-  const past = at === undefined ? undefined : await pastOf(values, at, USAGE);
+  const past = at === undefined ? undefined : await pastOf(values, at);
   const shell = new Shell({
     ...(past?.access(database) ?? access),
     database,
@@ -113,16 +108,16 @@ function chosenMode(values: {
 }): Mode | undefined {
   const chosen = [values.mode, values.json === true ? 'json' : undefined, values.csv === true ? 'csv' : undefined];
   const [mode, ...others] = chosen.filter(name => name !== undefined);
-  if (others.length > 0) throw new UsageError('use only one of --mode, --json and --csv', USAGE);
+  if (others.length > 0) throw new UsageError('use only one of --mode, --json and --csv');
   if (mode !== undefined && !(MODES as readonly string[]).includes(mode)) {
-    throw new UsageError(`--mode must be one of ${MODES.join(', ')}, not "${mode}"`, USAGE);
+    throw new UsageError(`--mode must be one of ${MODES.join(', ')}, not "${mode}"`);
   }
   return mode as Mode | undefined;
 }
 
 function onOrOff(name: string, text: string | undefined): boolean | undefined {
   if (text !== undefined && text !== 'on' && text !== 'off') {
-    throw new UsageError(`--${name} must be on or off, not "${text}"`, USAGE);
+    throw new UsageError(`--${name} must be on or off, not "${text}"`);
   }
   return text === undefined ? undefined : text === 'on';
 }

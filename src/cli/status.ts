@@ -7,7 +7,7 @@ import { Output } from './shell/io.ts';
 import { restartCheckText, statusText } from './status-text.ts';
 import { readOptions } from './usage.ts';
 
-const USAGE = `dqlite-node status -s <host:port,...> [--json] [--restart-check]
+export const USAGE: string = `dqlite-node status -s <host:port,...> [--json] [--restart-check]
 
 Shows the leader, the state of each member, and how many more failures the cluster can tolerate. It queries the listed
 servers and all members in parallel, for up to 2s each, and works even if some are down or run C dqlite.
@@ -27,17 +27,12 @@ const OPTIONS = {
   ...CONNECTION_OPTIONS,
   json: { type: 'boolean' },
   'restart-check': { type: 'boolean' },
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
-export async function statusCommand(args: string[]): Promise<number> {
-  const values = readOptions(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
+export async function run(args: string[]): Promise<number> {
+  const values = readOptions(args, OPTIONS);
   let isChangingOver = false;
-  const { servers, host } = connectionOf(values, USAGE, () => isChangingOver);
+  const { servers, host } = connectionOf(values, () => isChangingOver);
   let status = await clusterStatus(host, servers);
   if (!status.isHealthy && status.members.some(({ encryption }) => encryption?.plainTextUntil !== undefined)) {
     // The cluster gets its first secret: a member that has it already says so. The others speak plain text until they

@@ -12,7 +12,7 @@ import { momentOption, understoodText } from './moment.ts';
 import { counted } from './units.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
-const USAGE = `dqlite-node undo -s <host:port,...> <database> --to <time> [--table <name> [--missing]]
+export const USAGE: string = `dqlite-node undo -s <host:port,...> <database> --to <time> [--table <name> [--missing]]
 dqlite-node undo -s <host:port,...> <database> --find [--to <time>]
 
 Rolls back tables in a running cluster to a restore point, including their indexes, triggers and search indexes. Without
@@ -43,28 +43,23 @@ const OPTIONS = {
   yes: { type: 'boolean' },
   ...PAST_OPTIONS,
   ...CONNECTION_OPTIONS,
-  help: { type: 'boolean', short: 'h' },
 } as const;
 
-export async function undoCommand(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS, USAGE);
-  if (values.help === true) {
-    console.log(USAGE);
-    return 0;
-  }
-  const [database] = namedWords(positionals, ['database'], USAGE);
-  const to = momentOption(values.to, Date.now(), USAGE, 'to');
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
+  const [database] = namedWords(positionals, ['database']);
+  const to = momentOption(values.to, Date.now(), 'to');
   const { table: tables, missing, 'trust-keys': trustKeys, force } = values;
   if (values.find !== true) {
-    if (to === undefined) throw new UsageError('--to is required: use --find to list restore points', USAGE);
-    if (missing === true && tables === undefined) throw new UsageError('--missing requires --table', USAGE);
-    if (tables?.includes('') === true) throw new UsageError('--table is empty', USAGE);
+    if (to === undefined) throw new UsageError('--to is required: use --find to list restore points');
+    if (missing === true && tables === undefined) throw new UsageError('--missing requires --table');
+    if (tables?.includes('') === true) throw new UsageError('--table is empty');
   }
   const understood = understoodText(to);
   if (understood !== undefined) console.log(understood);
   try {
-    if (values.find === true) return await showChanges(pastOptionsOf(values, to, USAGE), database!, '--to');
-    const past = await pastOf(values, to, USAGE);
+    if (values.find === true) return await showChanges(pastOptionsOf(values, to), database!, '--to');
+    const past = await pastOf(values, to);
     // A time such as "10 minutes ago" would be another one by then.
     const command = commandText(['undo', ...withValue(args, '--to', String(momentText(past.at))), '--yes']);
     const options = { tables, missing, trustKeys, force };

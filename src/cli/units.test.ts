@@ -17,28 +17,28 @@ test('parses sizes with decimal and binary units, and bare numbers as bytes', ()
     '0.1B': 1,
     '1TB': 1e12,
   };
-  for (const [text, bytes] of Object.entries(sizes)) assert.equal(sizeOption('x', text, ''), bytes, text);
+  for (const [text, bytes] of Object.entries(sizes)) assert.equal(sizeOption('x', text), bytes, text);
   for (const text of ['', '2G', '-1MB', '1.5', '1,5GB', '1e9', 'GB', '30s', '99999TB', '1constructor']) {
-    assert.throws(() => sizeOption('x', text, ''), { name: 'UsageError', message: /^--x must be a size/ }, text);
+    assert.throws(() => sizeOption('x', text), { name: 'UsageError', message: /^--x must be a size/ }, text);
   }
 });
 
 test('converts durations to the unit in the name of the option', () => {
   const range = [1, 3_600_000] as const;
   const durations = { 250: 250, '250ms': 250, '1.1s': 1100, '5m': 300_000, '5 min': 300_000, '1h': 3_600_000 };
-  for (const [text, ms] of Object.entries(durations)) assert.equal(durationOption('x-ms', text, range, ''), ms, text);
+  for (const [text, ms] of Object.entries(durations)) assert.equal(durationOption('x-ms', text, range), ms, text);
   for (const text of ['', '0s', '2h', '1.5', '-1s', '2GB', 's']) {
-    assert.throws(() => durationOption('x-ms', text, range, ''), /--x-ms must be a duration from 1ms to 1h, not/, text);
+    assert.throws(() => durationOption('x-ms', text, range), /--x-ms must be a duration from 1ms to 1h, not/, text);
   }
-  assert.throws(() => durationOption('x-days', '36h', range, ''), /must be a whole number of days, not "36h"/);
+  assert.throws(() => durationOption('x-days', '36h', range), /must be a whole number of days, not "36h"/);
 });
 
 test('serve passes converted values to the node', () => {
-  const engine = limitsOf({ 'busy-timeout-ms': '30s', 'max-step-ms': '7', 'max-database-bytes': '2GB' }, '')!;
+  const engine = limitsOf({ 'busy-timeout-ms': '30s', 'max-step-ms': '7', 'max-database-bytes': '2GB' })!;
   assert.deepEqual([engine.busyTimeoutMs, engine.maxStepMs, engine.maxDatabaseBytes], [30_000, 7, 2e9]);
-  const roles = rolesOf({ 'replace-after-seconds': '5m', 'remove-after-seconds': '1000000000' }, '');
+  const roles = rolesOf({ 'replace-after-seconds': '5m', 'remove-after-seconds': '1000000000' });
   assert.deepEqual(roles, { voters: undefined, standbys: undefined, replaceAfterMs: 300_000, removeAfterMs: 1e12 });
-  assert.equal((archiveOf({ archive: 'a', 'archive-days': '2w' }, '') as { days: number }).days, 14);
+  assert.equal((archiveOf({ archive: 'a', 'archive-days': '2w' }) as { days: number }).days, 14);
 });
 
 test('prints sizes and durations in the form that options accept', () => {

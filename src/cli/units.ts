@@ -18,12 +18,12 @@ function parse(text: string, units: Readonly<Record<string, number>>, bare: numb
 }
 
 /** Returns bytes; undefined if the option is missing. Throws UsageError. */
-export function sizeOption(name: string, text: string | undefined, usage: string): number | undefined {
+export function sizeOption(name: string, text: string | undefined): number | undefined {
   if (text === undefined) return undefined;
   // Rounds up, because 0 turns a limit off.
   const bytes = Math.ceil(parse(text, BYTES, 1));
   if (Number.isSafeInteger(bytes)) return bytes;
-  throw new UsageError(`--${name} must be a size such as 500MB or 2GiB, or a number of bytes, not "${text}"`, usage);
+  throw new UsageError(`--${name} must be a size such as 500MB or 2GiB, or a number of bytes, not "${text}"`);
 }
 
 /** Returns a duration in the unit that ends the option's name; undefined if the option is missing. Throws UsageError. */
@@ -31,7 +31,6 @@ export function durationOption(
   name: `${string}-${keyof typeof BARE_UNITS}`,
   text: string | undefined,
   [min, max]: readonly [min: number, max: number],
-  usage: string,
 ): number | undefined {
   if (text === undefined) return undefined;
   const word = name.slice(name.lastIndexOf('-') + 1) as keyof typeof BARE_UNITS;
@@ -42,7 +41,7 @@ export function durationOption(
     value >= min && value <= max
       ? `a whole number of ${word === 'ms' ? 'milliseconds' : word}`
       : `a duration from ${exactText(min * unitMs)} to ${exactText(max * unitMs)}`;
-  throw new UsageError(`--${name} must be ${rule}, not "${text}"`, usage);
+  throw new UsageError(`--${name} must be ${rule}, not "${text}"`);
 }
 
 function exactText(ms: number): string {

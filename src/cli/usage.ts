@@ -4,43 +4,39 @@ import { parseArgs, type ParseArgsConfig } from 'node:util';
 import { parseTime } from '../host/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 
-/** The command line is wrong. The error also has the usage of the command. */
+/** The command line is invalid. */
 export class UsageError extends Error {
   override readonly name = 'UsageError';
-  readonly usage: string;
-
-  constructor(message: string, usage: string) {
-    super(message);
-    this.usage = usage;
-  }
 }
 
-type Values<Options extends NonNullable<ParseArgsConfig['options']>> = ReturnType<
-  typeof parseArgs<{ args: string[]; options: Options; strict: true }>
->['values'];
+/** The command line contains `--help`: print the usage instead of running the command. */
+export class HelpRequest extends Error {}
 
-/** Returns the options of a command line without other arguments. Throws UsageError. */
-export function readOptions<Options extends NonNullable<ParseArgsConfig['options']>>(
-  args: string[],
-  options: Options,
-  usage: string,
-): Values<Options> {
-  return readArguments(args, options, usage, false).values;
+type Options = NonNullable<ParseArgsConfig['options']>;
+
+/** The parsed values of a set of options. */
+export type Values<O extends Options> = ReturnType<typeof parseArgs<{ options: O; strict: true }>>['values'];
+
+/** Parses a command line that takes only options. Throws UsageError or HelpRequest. */
+export function readOptions<O extends Options>(args: string[], options: O): Values<O> {
+  return readArguments(args, options, false).values;
 }
 
-/** Returns the options and the other arguments of a command line. Throws UsageError. */
-export function readArguments<Options extends NonNullable<ParseArgsConfig['options']>>(
+/** Parses options and positional arguments. Throws UsageError or HelpRequest. */
+export function readArguments<O extends Options>(
   args: string[],
-  options: Options,
-  usage: string,
+  options: O,
   allowPositionals = true,
-): { readonly values: Values<Options>; readonly positionals: readonly string[] } {
+): { readonly values: Values<O>; readonly positionals: readonly string[] } {
+  const all: O = { ...options, help: { type: 'boolean', short: 'h' } };
+  let parsed;
   try {
-    const { values, positionals } = parseArgs({ args, options, strict: true, allowPositionals });
-    return { values, positionals };
+    parsed = parseArgs({ args, options: all, strict: true, allowPositionals });
   } catch (error) {
-    throw new UsageError(inOwnWords(messageOf(error), Object.keys(options)), usage);
+    throw new UsageError(inOwnWords(messageOf(error), Object.keys(all)));
   }
+  if ('help' in parsed.values) throw new HelpRequest();
+  return parsed;
 }
 
 /** Returns a shorter message for an error of Node's parser. */
@@ -87,46 +83,45 @@ export function numberOption(
   name: string,
   text: string | undefined,
   [min, max]: readonly [min: number, max: number],
-  usage: string,
 ): number | undefined {
   if (text === undefined) return undefined;
   const value = Number(text);
   if (!/^\d+$/.test(text) || value < min || value > max) {
-    throw new UsageError(`--${name} must be an integer from ${min} to ${max}, not "${text}"`, usage);
+    throw new UsageError(`--${name} must be an integer from ${min} to ${max}, not "${text}"`);
   }
   return value;
 }
 
 /** Turns the DqliteError USAGE of a parser into a UsageError. */
-export function asUsage<T>(parse: () => T, usage: string): T {
+export function asUsage<T>(parse: () => T): T {
   try {
     return parse();
   } catch (error) {
-    throw error instanceof DqliteError && error.code === 'USAGE' ? new UsageError(error.message, usage) : error;
+    throw error instanceof DqliteError && error.code === 'USAGE' ? new UsageError(error.message) : error;
   }
 }
 
 /** Returns undefined if the option is missing. Throws UsageError. */
-export function timeOption(name: string, text: string | undefined, usage: string): Date | undefined {
-  return text === undefined ? undefined : asUsage(() => parseTime(text, `--${name}`), usage);
+export function timeOption(name: string, text: string | undefined): Date | undefined {
+  return text === undefined ? undefined : asUsage(() => parseTime(text, `--${name}`));
 }
 
 /** Returns a 64-bit id; undefined if the option is missing. Throws UsageError. */
-export function idOption(name: string, text: string | undefined, min: bigint, usage: string): bigint | undefined {
+export function idOption(name: string, text: string | undefined, min: bigint): bigint | undefined {
   if (text === undefined) return undefined;
   const value = /^(\d+|0x[0-9a-fA-F]+)$/.test(text) ? BigInt(text) : -1n;
   if (value < min || value >= 1n << 64n) {
-    throw new UsageError(`--${name} must be a number from ${min} to 2^64 - 1, not "${text}"`, usage);
+    throw new UsageError(`--${name} must be a number from ${min} to 2^64 - 1, not "${text}"`);
   }
   return value;
 }
 
 /** Returns the arguments that the usage names. Throws UsageError if one is missing or there are too many. */
-export function namedWords(words: readonly string[], names: readonly string[], usage: string): readonly string[] {
+export function namedWords(words: readonly string[], names: readonly string[]): readonly string[] {
   const missing = names.slice(words.length);
-  if (missing.length > 0) throw new UsageError(`missing ${missing.map(name => `<${name}>`).join(' ')}`, usage);
-  if (words.length > names.length) throw new UsageError(`unexpected argument "${words[names.length]}"`, usage);
+  if (missing.length > 0) throw new UsageError(`missing ${missing.map(name => `<${name}>`).join(' ')}`);
+  if (words.length > names.length) throw new UsageError(`unexpected argument "${words[names.length]}"`);
   const empty = words.indexOf('');
-  if (empty >= 0) throw new UsageError(`<${names[empty]}> is empty`, usage);
+  if (empty >= 0) throw new UsageError(`<${names[empty]}> is empty`);
   return words;
 }

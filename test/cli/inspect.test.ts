@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { after, test, type TestContext } from 'node:test';
-import { inspect as command } from '../../src/cli/inspect.ts';
+import { run as command } from '../../src/cli/inspect.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { copyOf } from '../support/cluster/copies.ts';
 import { serve } from '../support/cluster/serve.ts';
