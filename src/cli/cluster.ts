@@ -3,7 +3,6 @@
 import type { ClusterRights } from '../client/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
 import { bytesText } from '../lib/bytes-text.ts';
-import { DqliteError } from '../lib/errors.ts';
 import { toJson } from '../lib/json.ts';
 import {
   describeServers,
@@ -19,7 +18,7 @@ import { formatter, type Mode } from './shell/modes.ts';
 import type { SqlValue } from './shell/session.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { clientNamed, rightNamed, rightsTable, rightsText } from './rights.ts';
-import { closestOf, UsageError, readArguments } from './usage.ts';
+import { asUsage, closestOf, readArguments, UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node cluster -s <host:port,...> <command> [--json]
 
@@ -105,13 +104,13 @@ async function runStep(
       break;
     }
     case 'add': {
-      const id = checked(() => serverId(first!));
-      const role = third === undefined ? 'spare' : checked(() => serverRole(third));
-      await cluster.add({ id, address: checked(() => serverAddress(second!)), role });
+      const id = asUsage(() => serverId(first!));
+      const role = third === undefined ? 'spare' : asUsage(() => serverRole(third));
+      await cluster.add({ id, address: asUsage(() => serverAddress(second!)), role });
       break;
     }
     case 'assign': {
-      const role = checked(() => serverRole(second!));
+      const role = asUsage(() => serverRole(second!));
       const { id } = await serverNamed(cluster, first!);
       await cluster.assign(id, role);
       break;
@@ -141,7 +140,7 @@ async function runStep(
       break;
     }
     case 'grant': {
-      const right = checked(() => rightNamed(second!));
+      const right = asUsage(() => rightNamed(second!));
       const client = await clientNamed(first!, cluster);
       const isMissing = third !== undefined && (await cluster.databases()).every(({ name }) => name !== third);
       await printRights(mode, await cluster.grant({ ...client, right, database: third }));
@@ -154,15 +153,6 @@ async function runStep(
       await printRights(mode, await cluster.revoke({ client, database: second }));
       break;
     }
-  }
-}
-
-/** Converts an error about an argument to UsageError. */
-function checked<T>(read: () => T): T {
-  try {
-    return read();
-  } catch (error) {
-    throw error instanceof DqliteError ? new UsageError(error.message) : error;
   }
 }
 

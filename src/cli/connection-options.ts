@@ -1,11 +1,19 @@
 /** The options with which commands connect to a cluster: its servers, and the secret or certificates. */
 
 import { statSync } from 'node:fs';
-import { fileText, hostOfClient, nodeHost, serverAddresses, type Host, type Protection } from '../host/index.ts';
+import {
+  fileText,
+  hostOfClient,
+  nodeHost,
+  parseAddress,
+  serverAddresses,
+  type Host,
+  type Protection,
+} from '../host/index.ts';
 import { messageOf } from '../lib/errors.ts';
 import { withoutQuotes } from '../lib/user-text.ts';
 import { secretFileVariable, serversVariable } from './environment.ts';
-import { UsageError } from './usage.ts';
+import { UsageError, type Values } from './usage.ts';
 
 export const PROTECTION_OPTIONS = {
   'secret-file': { type: 'string' },
@@ -22,18 +30,14 @@ export const CONNECTION_OPTIONS: typeof PROTECTION_OPTIONS & { readonly servers:
   ...PROTECTION_OPTIONS,
 };
 
-/** For the usage of each command that connects. */
-const PROTECTION_USAGE = `  --secret-file FILE       the cluster secret or a client credentials file (or DQLITE_SECRET_FILE; DQLITE_SECRET
+export const CONNECTION_USAGE = `  -s, --servers LIST       comma-separated server addresses; one reachable server is enough (or DQLITE_SERVERS)
+  --secret-file FILE       the cluster secret or a client credentials file (or DQLITE_SECRET_FILE; DQLITE_SECRET
                            holds the contents instead of a path)
   --tls-cert, --tls-key, --tls-ca FILE
                            PEM certificate, key and certificate authority, instead of a secret`;
 
-export const CONNECTION_USAGE: string = `  -s, --servers LIST       comma-separated server addresses; one reachable server is enough (or DQLITE_SERVERS)
-${PROTECTION_USAGE}`;
-
-type Values = { readonly [Name in keyof typeof PROTECTION_OPTIONS]?: string | undefined };
-
-type ClientValues = Values & { readonly servers?: readonly string[] | undefined };
+type ProtectionValues = Values<typeof PROTECTION_OPTIONS>;
+type ClientValues = Values<typeof CONNECTION_OPTIONS>;
 
 /**
  * Returns the servers, and a host that connects to them with the secret or certificates of the options. It uses plain
@@ -48,7 +52,7 @@ export function connectionOf(
 }
 
 /** Reads the files that the options name. Throws UsageError or DqliteError CONFIGURATION. */
-export function protectionOf(values: Values & { readonly 'tls-member-ca'?: string }): Protection {
+export function protectionOf(values: ProtectionValues & { readonly 'tls-member-ca'?: string }): Protection {
   const { 'secret-file': secretFile, 'tls-cert': cert, 'tls-key': key, 'tls-ca': ca } = values;
   const memberCa = values['tls-member-ca'];
   if ([cert, key, ca, memberCa].some(file => file !== undefined)) {
@@ -80,7 +84,7 @@ export function serversOf(values: ClientValues): string[] {
 }
 
 /** Returns the files with a secret or a private key that every user of this machine can read. */
-export function openFiles(values: Values): string[] {
+export function openFiles(values: ProtectionValues): string[] {
   const files = [values['secret-file'], values['tls-key']].filter(file => file !== undefined);
   // On Windows, the mode of a file does not show its permissions.
   return process.platform === 'win32' ? [] : files.filter(isOpen);
@@ -95,8 +99,8 @@ function isOpen(file: string): boolean {
 }
 
 /** Returns the addresses of `-s host:port,host:port`, which can be given several times. Throws UsageError. */
-export function serversOption(texts: readonly string[] | undefined, option = '-s'): string[] {
-  const servers = (texts ?? []).flatMap(text => withoutQuotes(text).split(',')).filter(text => text.trim() !== '');
+export function serversOption(texts: readonly string[], option = '-s'): string[] {
+  const servers = texts.flatMap(text => withoutQuotes(text).split(',')).filter(text => text.trim() !== '');
   if (servers.length === 0) throw new UsageError(`${option} requires at least one server address`);
   return servers.map(server => addressOption(server, option));
 }
@@ -106,6 +110,18 @@ export function addressOption(text: string, option: string): string {
   try {
     return serverAddresses([text])[0]!;
   } catch (error) {
-    throw new UsageError(`${option}: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`);
+    throw invalidAddress(option, error);
   }
 }
+
+/** Checks a member's address. Unlike `addressOption`, it accepts a bare number: LXD uses 1 for an unclustered node. */
+export function checkMemberAddress(address: string, option: string): void {
+  try {
+    parseAddress(address);
+  } catch (error) {
+    throw invalidAddress(option, error);
+  }
+}
+
+const invalidAddress = (option: string, error: unknown): UsageError =>
+  new UsageError(`${option}: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`);

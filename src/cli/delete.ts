@@ -23,7 +23,7 @@ const OPTIONS = {
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = readArguments(args, OPTIONS);
-  const database = namedWords(positionals, ['database'])[0]!;
+  const [database] = namedWords(positionals, ['database']);
   const { servers, host } = connectionOf(values);
   const access = new LeaderAccess(host, servers);
   const { address } = await access.cluster.leader();

@@ -28,8 +28,8 @@ export async function run(args: string[]): Promise<number> {
     const pages = await exportDatabase({
       host,
       servers,
-      database: database!,
-      path: path!,
+      database,
+      path,
       force: values.force === true,
       onProgress: (written, total) => progress.update(written, total, bytesText(written)),
     });

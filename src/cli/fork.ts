@@ -34,7 +34,7 @@ export async function run(args: string[]): Promise<number> {
   await checkForkTarget({ ...connectionOf(values), database: as });
   const past = await pastOf(values, at);
   try {
-    await past.fork(database!, as);
+    await past.fork(database, as);
     console.log(`copied ${database} to ${as} as of entry ${past.entry}`);
     return 0;
   } finally {

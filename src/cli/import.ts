@@ -73,14 +73,14 @@ export async function run(args: string[]): Promise<number> {
   if ((directory === undefined) !== (address === undefined)) {
     throw new UsageError('--dir and --address must be used together');
   }
-  const files = openSource(file!);
+  const files = openSource(file);
   let stopNode: (() => Promise<void>) | undefined;
   try {
     if (directory !== undefined) {
       const own = { directory, address: addressOption(address!, '--address') };
       stopNode = await startOwnNode({ ...clientProtectionOf(values), ...own, servers });
     }
-    const { tables, rows, notes } = await load(files, { host, servers, database: database!, file: file! }, ways);
+    const { tables, rows, notes } = await load(files, { host, servers, database, file }, ways);
     console.log(`${database}: ${tables} ${tables === 1 ? 'table' : 'tables'} with ${rows} rows imported from ${file}`);
     for (const note of notes) console.log(`note: ${note}`);
     return 0;

@@ -38,13 +38,13 @@ export async function run(args: string[]): Promise<number> {
       if (values[name] === true) throw new UsageError(`--${name} cannot be combined with --dump`);
     }
     const [directory, database, file] = namedWords(positionals, ['dir', 'database', 'file']);
-    return dump(directory!, database!, file!, values.force === true, values.salvage === true);
+    return dump(directory, database, file, values.force === true, values.salvage === true);
   }
   for (const name of ['force', 'salvage'] as const) {
     if (values[name] === true) throw new UsageError(`--${name} requires --dump`);
   }
   const [directory] = namedWords(positionals, ['dir']);
-  return show(directory!, values.entries === true, values.json === true);
+  return show(directory, values.entries === true, values.json === true);
 }
 
 async function show(directory: string, withEntries: boolean, asJson: boolean): Promise<number> {

@@ -38,12 +38,12 @@ export async function run(args: string[]): Promise<number> {
   const [database, directory] = namedWords(positionals, ['database', 'directory']);
   await using db = await connect({
     servers: serversOf(values),
-    database: database!,
+    database,
     doubleQuotedStrings: values['double-quoted-strings'],
     ...clientProtectionOf(values),
   });
-  if (status) return await printStatus(db, directory!, { ignoreHistory });
-  const names = await db.migrate(directory!, {
+  if (status) return await printStatus(db, directory, { ignoreHistory });
+  const names = await db.migrate(directory, {
     baseline: to ?? baseline,
     dryRun,
     ignoreHistory,

@@ -4,13 +4,14 @@
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { nodeHost, parseAddress } from '../host/index.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
+import { nodeHost } from '../host/index.ts';
+import { DqliteError } from '../lib/errors.ts';
 import { IdFile } from '../node/directory/id-file.ts';
 import type { Configuration, Server } from '../raft/index.ts';
 import { inspectRecoverable, recover, type Recoverable } from '../admin/index.ts';
 import { confirmed } from './confirm.ts';
-import { idOption, readOptions, UsageError } from './usage.ts';
+import { checkMemberAddress } from './connection-options.ts';
+import { idOption, readOptions, requiredOption, UsageError } from './usage.ts';
 
 export const USAGE = `dqlite-node recover --dir <path> --member <id>,<address>,<role> [--member ...] [--yes]
 
@@ -41,8 +42,7 @@ const GO_FILES = ['cluster.yaml', 'info.yaml'];
 
 export async function run(args: string[]): Promise<number> {
   const values = readOptions(args, OPTIONS);
-  const { dir, yes = false } = values;
-  if (dir === undefined || dir === '') throw new UsageError('--dir is required');
+  const dir = requiredOption('dir', values.dir);
   const configuration = configurationOf(values.member ?? []);
   const host = nodeHost();
   const present = await inspectRecoverable(host, dir);
@@ -53,7 +53,7 @@ export async function run(args: string[]): Promise<number> {
     });
   }
   console.log(plan(dir, present, configuration));
-  if (!yes && !(await confirmed())) {
+  if (values.yes !== true && !(await confirmed())) {
     console.log('Nothing was changed.');
     return 1;
   }
@@ -105,11 +105,7 @@ function memberOf(text: string): Server {
     throw new UsageError(`--member must be <id>,<address>,<${ROLES.join('|')}>, not "${text}"`);
   }
   const id = idOption('member', idText, 1n)!;
-  try {
-    parseAddress(address);
-  } catch (error) {
-    throw new UsageError(`--member: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`);
-  }
+  checkMemberAddress(address, '--member');
   return { id, address, role };
 }
 

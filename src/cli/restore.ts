@@ -93,7 +93,7 @@ Then start the other nodes with the same options and empty directories.`;
 function targetOf(dir: string | undefined, address: string | undefined, positionals: readonly string[]): string {
   if (dir === undefined) {
     if (address !== undefined) throw new UsageError('--address requires --dir');
-    return namedWords(positionals, ['file'])[0]!;
+    return namedWords(positionals, ['file'])[0];
   }
   if (positionals.length > 0) throw new UsageError('--dir cannot be combined with an output file');
   if (address === undefined) throw new UsageError('--dir requires --address, the address of the restored node');

@@ -8,19 +8,33 @@ import {
   parseAddress,
   stderrLogger,
   type Logger,
-  type LogLevel,
   type Protection,
 } from '../host/index.ts';
-import { messageOf } from '../lib/errors.ts';
-import { DqliteError } from '../lib/errors.ts';
+import { DqliteError, messageOf } from '../lib/errors.ts';
 import { Node, type NodeOptions } from '../node/index.ts';
-import { addressOption, openFiles, PROTECTION_OPTIONS, protectionOf, serversOption } from './connection-options.ts';
-import { ARCHIVE_OPTIONS, ARCHIVE_USAGE, archiveOf } from './archive-options.ts';
+import {
+  addressOption,
+  checkMemberAddress,
+  openFiles,
+  PROTECTION_OPTIONS,
+  protectionOf,
+  serversOption,
+} from './connection-options.ts';
+import { ARCHIVE_OPTIONS, ARCHIVE_USAGE, archiveOf, S3_OPTIONS } from './archive-options.ts';
 import { HTTP_OPTIONS, HTTP_USAGE, httpOf } from './http-options.ts';
 import { LIMIT_OPTIONS, LIMIT_USAGE, limitsOf } from './limit-options.ts';
 import { ROLE_OPTIONS, ROLE_USAGE, rolesOf } from './role-options.ts';
 import { durationOption } from './units.ts';
-import { idOption, numberOption, readOptions, timeOption, UsageError } from './usage.ts';
+import {
+  choiceOption,
+  idOption,
+  numberOption,
+  readOptions,
+  requiredOption,
+  timeOption,
+  UsageError,
+  type Values,
+} from './usage.ts';
 
 export const USAGE: string = `dqlite-node serve --address <host:port> --dir <path> [--join <host:port,...>] [options]
 
@@ -99,6 +113,7 @@ const OPTIONS = {
   bind: { type: 'string' },
   ...HTTP_OPTIONS,
   ...ARCHIVE_OPTIONS,
+  ...S3_OPTIONS,
   'latency-ms': { type: 'string' },
   leases: { type: 'boolean' },
   // Has no effect, because leases are off by default. Command lines for earlier versions may have it.
@@ -120,11 +135,7 @@ const RENEWAL_MS = 10_000;
 
 export async function run(args: string[]): Promise<number> {
   const values = readOptions(args, OPTIONS);
-  const level = values['log-level'] ?? 'info';
-  if (!LOG_LEVELS.includes(level as LogLevel)) {
-    throw new UsageError(`--log-level must be one of ${LOG_LEVELS.join(', ')}, not "${level}"`);
-  }
-  const logger = stderrLogger(level as LogLevel);
+  const logger = stderrLogger(choiceOption('log-level', values['log-level'] ?? 'info', LOG_LEVELS));
   const options = optionsOf(values, logger);
   const protection = protectionOf(values);
   if (process.env['DQLITE_SECRET_FILE'] && Object.values(protection).every(value => value === undefined)) {
@@ -149,15 +160,16 @@ export async function run(args: string[]): Promise<number> {
   return 1;
 }
 
-type Values = ReturnType<typeof readOptions<typeof OPTIONS>>;
+type ServeValues = Values<typeof OPTIONS>;
 
 /** Returns the options of the node, without its protection. Throws UsageError. */
-function optionsOf(values: Values, logger: Logger): NodeOptions {
+function optionsOf(values: ServeValues, logger: Logger): NodeOptions {
   const id = idOption('id', values.id, 1n);
-  const address = neededOption('address', values.address).trim();
-  const dir = neededOption('dir', values.dir);
+  const address = requiredOption('address', values.address).trim();
+  const dir = requiredOption('dir', values.dir);
   const bind = values.bind === undefined ? undefined : addressOption(values.bind, '--bind');
-  if (bind === undefined) checkAddress(address);
+  // Reject an invalid address before the data directory is created.
+  if (bind === undefined) checkMemberAddress(address, '--address');
   const join = values.join === undefined ? undefined : serversOption(values.join, '--join');
   if (values.new === true && join !== undefined) throw new UsageError('--new cannot be combined with --join');
   if (values.new === true && id === undefined) throw new UsageError('--new requires --id');
@@ -213,7 +225,7 @@ function warnOfAddress(address: string, boundAddress: string, protection: Protec
 }
 
 /** Reads the files of certificates and tokens again and again. Returns the timers. */
-function keepAllRenewed(values: Values, node: Node, protection: Protection, logger: Logger): NodeJS.Timeout[] {
+function keepAllRenewed(values: ServeValues, node: Node, protection: Protection, logger: Logger): NodeJS.Timeout[] {
   const renewals: NodeJS.Timeout[] = [];
   // The node itself reads a secret file again.
   if (protection.tls !== undefined) {
@@ -247,20 +259,6 @@ function keepRenewed<T>(read: () => T, renew: (read: T) => void, logger: Logger)
       logger.error({ error: messageOf(error) }, 'the certificates or tokens have changed, but cannot be used');
     }
   }, RENEWAL_MS);
-}
-
-function neededOption(name: string, text: string | undefined): string {
-  if (text === undefined || text === '') throw new UsageError(`--${name} is required`);
-  return text;
-}
-
-/** Refuses an invalid address before the data directory is created. LXD calls a node without a cluster 1. */
-function checkAddress(address: string): void {
-  try {
-    parseAddress(address);
-  } catch (error) {
-    throw new UsageError(`--address: ${messageOf(error)}: expected host:port, [ipv6]:port or @name`);
-  }
 }
 
 function warnOfMissingPort(option: string, address: string, logger: Logger): void {

@@ -11,7 +11,7 @@ import { Shell } from './shell/shell.ts';
 import { pastOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { atOption } from './moment.ts';
-import { UsageError, readArguments } from './usage.ts';
+import { choiceOption, readArguments, UsageError, type Values } from './usage.ts';
 
 export const USAGE: string = `dqlite-node sql -s <host:port,...> <database> [sql] [options]
 
@@ -101,18 +101,11 @@ export async function run(args: string[]): Promise<number> {
   }
 }
 
-function chosenMode(values: {
-  readonly mode?: string;
-  readonly json?: boolean;
-  readonly csv?: boolean;
-}): Mode | undefined {
+function chosenMode(values: Values<typeof OPTIONS>): Mode | undefined {
   const chosen = [values.mode, values.json === true ? 'json' : undefined, values.csv === true ? 'csv' : undefined];
   const [mode, ...others] = chosen.filter(name => name !== undefined);
   if (others.length > 0) throw new UsageError('use only one of --mode, --json and --csv');
-  if (mode !== undefined && !(MODES as readonly string[]).includes(mode)) {
-    throw new UsageError(`--mode must be one of ${MODES.join(', ')}, not "${mode}"`);
-  }
-  return mode as Mode | undefined;
+  return mode === undefined ? undefined : choiceOption('mode', mode, MODES);
 }
 
 function onOrOff(name: string, text: string | undefined): boolean | undefined {

@@ -58,12 +58,12 @@ export async function run(args: string[]): Promise<number> {
   const understood = understoodText(to);
   if (understood !== undefined) console.log(understood);
   try {
-    if (values.find === true) return await showChanges(pastOptionsOf(values, to), database!, '--to');
+    if (values.find === true) return await showChanges(pastOptionsOf(values, to), database, '--to');
     const past = await pastOf(values, to);
     // A time such as "10 minutes ago" would be another one by then.
     const command = commandText(['undo', ...withValue(args, '--to', String(momentText(past.at))), '--yes']);
     const options = { tables, missing, trustKeys, force };
-    return await undo(past, database!, options, values.yes === true ? undefined : command).finally(() => past.close());
+    return await undo(past, database, options, values.yes === true ? undefined : command).finally(() => past.close());
   } catch (error) {
     if (!(error instanceof DqliteError)) throw error;
     throw new DqliteError(error.code, withFlags(error.message), {

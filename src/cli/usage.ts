@@ -92,13 +92,25 @@ export function numberOption(
   return value;
 }
 
-/** Turns the DqliteError USAGE of a parser into a UsageError. */
+/** Converts the DqliteError that a parser throws to a UsageError. */
 export function asUsage<T>(parse: () => T): T {
   try {
     return parse();
   } catch (error) {
-    throw error instanceof DqliteError && error.code === 'USAGE' ? new UsageError(error.message) : error;
+    throw error instanceof DqliteError ? new UsageError(error.message) : error;
   }
+}
+
+/** Throws UsageError if the option is missing or empty. */
+export function requiredOption(name: string, text: string | undefined): string {
+  if (text === undefined || text === '') throw new UsageError(`--${name} is required`);
+  return text;
+}
+
+/** Throws UsageError unless the value is one of the choices. */
+export function choiceOption<T extends string>(name: string, text: string, choices: readonly T[]): T {
+  if (choices.includes(text as T)) return text as T;
+  throw new UsageError(`--${name} must be one of ${choices.join(', ')}, not "${text}"`);
 }
 
 /** Returns undefined if the option is missing. Throws UsageError. */
@@ -117,11 +129,14 @@ export function idOption(name: string, text: string | undefined, min: bigint): b
 }
 
 /** Returns the arguments that the usage names. Throws UsageError if one is missing or there are too many. */
-export function namedWords(words: readonly string[], names: readonly string[]): readonly string[] {
+export function namedWords<const Names extends readonly string[]>(
+  words: readonly string[],
+  names: Names,
+): { [Position in keyof Names]: string } {
   const missing = names.slice(words.length);
   if (missing.length > 0) throw new UsageError(`missing ${missing.map(name => `<${name}>`).join(' ')}`);
   if (words.length > names.length) throw new UsageError(`unexpected argument "${words[names.length]}"`);
   const empty = words.indexOf('');
   if (empty >= 0) throw new UsageError(`<${names[empty]}> is empty`);
-  return words;
+  return words as { [Position in keyof Names]: string };
 }
