@@ -5,7 +5,7 @@ import { optional } from '../lib/environment.ts';
 import type { NodeOptions } from '../node/index.ts';
 import { targetVariable } from './environment.ts';
 import { durationOption } from './units.ts';
-import { UsageError } from './usage.ts';
+import { UsageError, type Values } from './usage.ts';
 
 export const S3_OPTIONS = {
   's3-endpoint': { type: 'string' },
@@ -28,18 +28,12 @@ export const S3_USAGE = `S3 (each option also has a variable, such as DQLITE_S3_
   --s3-role ARN            role to assume with the token (or AWS_ROLE_ARN)
   --s3-sts-endpoint URL    STS server that accepts the token (or AWS_ENDPOINT_URL_STS; default: AWS STS)`;
 
-export const ARCHIVE_OPTIONS: typeof S3_OPTIONS & {
-  readonly archive: { readonly type: 'string' };
-  readonly 'archive-days': { readonly type: 'string' };
-  readonly 'auto-restore': { readonly type: 'boolean' };
-  readonly 'archive-ignore': { readonly type: 'string' };
-} = {
+export const ARCHIVE_OPTIONS = {
   archive: { type: 'string' },
   'archive-days': { type: 'string' },
   'auto-restore': { type: 'boolean' },
   'archive-ignore': { type: 'string' },
-  ...S3_OPTIONS,
-};
+} as const;
 
 export const ARCHIVE_USAGE: string = `Backup (use the same options on all nodes; see docs/operations/backup.md):
   --archive LOCATION       archive every commit to a directory or s3://bucket/path, for point-in-time recovery
@@ -50,7 +44,7 @@ export const ARCHIVE_USAGE: string = `Backup (use the same options on all nodes;
 
 ${S3_USAGE}`;
 
-type S3Values = { readonly [Name in keyof typeof S3_OPTIONS]?: string | undefined };
+type S3Values = Values<typeof S3_OPTIONS>;
 
 const MAX_DAYS = 36_500;
 
@@ -82,11 +76,7 @@ export function placeOf<To extends string | undefined>(to: To, values: S3Values)
 }
 
 /** Throws UsageError. */
-export function archiveOf(
-  values: S3Values & { readonly [Name in 'archive' | 'archive-days' | 'archive-ignore']?: string | undefined } & {
-    readonly 'auto-restore'?: boolean | undefined;
-  },
-): NodeOptions['archive'] {
+export function archiveOf(values: S3Values & Values<typeof ARCHIVE_OPTIONS>): NodeOptions['archive'] {
   const { archive, 'archive-days': days } = values;
   if (archive !== undefined && archive !== '') {
     const ignore = values['archive-ignore']?.split(',').map(id => id.trim().toLowerCase());
@@ -100,7 +90,9 @@ export function archiveOf(
       ignore,
     };
   }
-  const stray = Object.keys(ARCHIVE_OPTIONS).find(name => values[name as keyof S3Values] !== undefined);
+  const stray = Object.keys({ ...ARCHIVE_OPTIONS, ...S3_OPTIONS }).find(
+    name => values[name as keyof S3Values] !== undefined,
+  );
   if (stray !== undefined)
     throw new UsageError(
       stray === 'archive' ? '--archive requires a directory or an s3:// URL' : `--${stray} requires --archive`,

@@ -5,6 +5,7 @@ import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { clientProtectionOf, serversOf, type CONNECTION_OPTIONS } from './connection-options.ts';
 import { targetVariable } from './environment.ts';
 import { ProgressLine } from './progress.ts';
+import type { Values } from './usage.ts';
 
 export const PAST_OPTIONS: typeof S3_OPTIONS & Readonly<Record<'from' | 'cluster', { readonly type: 'string' }>> = {
   from: { type: 'string' },
@@ -18,22 +19,20 @@ export const PAST_USAGE: string = `Archive:
 
 ${S3_USAGE}`;
 
-type Values = {
-  readonly [Name in Exclude<keyof typeof PAST_OPTIONS | keyof typeof CONNECTION_OPTIONS, 'servers'>]?:
-    | string
-    | undefined;
-} & { readonly servers?: readonly string[] | undefined };
+type PastValues = Values<typeof PAST_OPTIONS & typeof CONNECTION_OPTIONS>;
 
 /** Rejects with UsageError or DqliteError. The caller must close the past. */
-export async function pastOf(values: Values, at: PastOptions['at']): Promise<Past> {
+export async function pastOf(values: PastValues, at: PastOptions['at']): Promise<Past> {
   return withProgress(pastOptionsOf(values, at));
 }
 
 /** Throws UsageError. */
-export function pastOptionsOf(values: Values, at: PastOptions['at']): PastOptions {
+export function pastOptionsOf(values: PastValues, at: PastOptions['at']): PastOptions {
   return {
     ...clientProtectionOf(values),
-    ...{ servers: serversOf(values), at, cluster: values.cluster },
+    servers: serversOf(values),
+    at,
+    cluster: values.cluster,
     archive: placeOf(values.from ?? targetVariable('DQLITE_ARCHIVE'), values),
   };
 }

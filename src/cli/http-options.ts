@@ -5,7 +5,7 @@ import { DqliteError } from '../lib/errors.ts';
 import { valueLines, withoutQuotes } from '../lib/user-text.ts';
 import type { NodeOptions } from '../node/index.ts';
 import { addressOption } from './connection-options.ts';
-import { UsageError } from './usage.ts';
+import { UsageError, type Values } from './usage.ts';
 
 export const HTTP_OPTIONS = {
   http: { type: 'string' },
@@ -25,17 +25,17 @@ export const HTTP_USAGE = `HTTP (see docs/reference/http-api.md):
   --http-client-ca FILE    accept client certificates from this authority instead of a token
   --http-url URL           public URL of this node, so that all requests of a transaction reach it directly`;
 
-type Values = { readonly [Name in keyof typeof HTTP_OPTIONS]?: string | undefined };
+type HttpValues = Values<typeof HTTP_OPTIONS>;
 
 /** Reads the files that the options name. Throws UsageError or DqliteError CONFIGURATION. */
-export function httpOf(values: Values): NodeOptions['http'] {
+export function httpOf(values: HttpValues): NodeOptions['http'] {
   const { http } = values;
   if (http === undefined) {
-    const stray = Object.keys(HTTP_OPTIONS).find(name => values[name as keyof Values] !== undefined);
+    const stray = Object.keys(HTTP_OPTIONS).find(name => values[name as keyof HttpValues] !== undefined);
     if (stray !== undefined) throw new UsageError(`--${stray} requires --http`);
     return undefined;
   }
-  const textOf = (name: keyof Values): string | undefined => {
+  const textOf = (name: keyof HttpValues): string | undefined => {
     const file = values[name];
     return file === undefined ? undefined : fileText(file);
   };

@@ -3,7 +3,7 @@
 import { usableMemory } from '../host/index.ts';
 import type { NodeOptions } from '../node/index.ts';
 import { durationOption, sizeOption } from './units.ts';
-import { numberOption } from './usage.ts';
+import { numberOption, type Values } from './usage.ts';
 
 export const LIMIT_OPTIONS = {
   'busy-timeout-ms': { type: 'string' },
@@ -39,7 +39,7 @@ export const LIMIT_USAGE = `Limits:
   --max-unread-bytes SIZE  total size of responses that clients have not read yet (default: 256MiB)
   --sqlite-heap-bytes SIZE SQLite heap, shared by all databases (default: 1GiB)`;
 
-type Values = { readonly [Name in keyof typeof LIMIT_OPTIONS]?: string | undefined };
+type LimitValues = Values<typeof LIMIT_OPTIONS>;
 
 const MAX_MS = 3_600_000;
 
@@ -47,9 +47,9 @@ const MAX_MS = 3_600_000;
 const MEMORY_SHARE = 0.8;
 
 /** Throws UsageError. */
-export function limitsOf(values: Values): NodeOptions['engine'] {
-  const size = (name: keyof Values): number | undefined => sizeOption(name, values[name]);
-  const duration = (name: keyof Values & `${string}-ms`): number | undefined =>
+export function limitsOf(values: LimitValues): NodeOptions['engine'] {
+  const size = (name: keyof LimitValues): number | undefined => sizeOption(name, values[name]);
+  const duration = (name: keyof LimitValues & `${string}-ms`): number | undefined =>
     durationOption(name, values[name], [0, MAX_MS]);
   const maxDatabaseBytes = size('max-database-bytes');
   // Whoever wants no limit for the databases gets none by their memory either.

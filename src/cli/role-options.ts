@@ -2,7 +2,7 @@
 
 import type { NodeOptions } from '../node/index.ts';
 import { durationOption } from './units.ts';
-import { numberOption, UsageError } from './usage.ts';
+import { numberOption, UsageError, type Values } from './usage.ts';
 
 export const ROLE_OPTIONS = {
   voters: { type: 'string' },
@@ -21,16 +21,16 @@ export const ROLE_USAGE = `Roles (use the same options on all nodes, because the
                            how long a replaced member can be down before it is removed (default: never)
   --manual-roles           turn off automatic role management; use "cluster assign" instead`;
 
-type Values = { readonly [Name in keyof typeof ROLE_OPTIONS]?: string | boolean | undefined };
+type RoleValues = Values<typeof ROLE_OPTIONS>;
 
 const MAX_SECONDS = 12_000 * 86_400;
 
 /** Returns undefined if no option concerns roles. Throws UsageError. */
-export function rolesOf(values: Values): NodeOptions['roles'] {
-  const number = (name: keyof Values, min: number, max: number): number | undefined =>
-    numberOption(name, values[name] as string | undefined, [min, max]);
-  const seconds = (name: keyof Values & `${string}-seconds`): number | undefined =>
-    durationOption(name, values[name] as string | undefined, [1, MAX_SECONDS]);
+export function rolesOf(values: RoleValues): NodeOptions['roles'] {
+  const number = (name: 'voters' | 'standbys', min: number, max: number): number | undefined =>
+    numberOption(name, values[name], [min, max]);
+  const seconds = (name: keyof RoleValues & `${string}-seconds`): number | undefined =>
+    durationOption(name, values[name], [1, MAX_SECONDS]);
   const replaceAfter = seconds('replace-after-seconds');
   const removeAfter = seconds('remove-after-seconds');
   const roles = {
