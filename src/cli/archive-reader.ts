@@ -4,7 +4,7 @@ import { openPast, type Past, type PastOptions } from '../point-in-time/index.ts
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { clientProtectionOf, serversOf, type CONNECTION_OPTIONS } from './connection-options.ts';
 import { targetVariable } from './environment.ts';
-import { ProgressLine } from './progress.ts';
+import { withProgress } from './progress.ts';
 import type { Values } from './usage.ts';
 
 export const PAST_OPTIONS: typeof S3_OPTIONS & Readonly<Record<'from' | 'cluster', { readonly type: 'string' }>> = {
@@ -21,11 +21,6 @@ ${S3_USAGE}`;
 
 type PastValues = Values<typeof PAST_OPTIONS & typeof CONNECTION_OPTIONS>;
 
-/** Rejects with UsageError or DqliteError. The caller must close the past. */
-export async function pastOf(values: PastValues, at: PastOptions['at']): Promise<Past> {
-  return withProgress(pastOptionsOf(values, at));
-}
-
 /** Throws UsageError. */
 export function pastOptionsOf(values: PastValues, at: PastOptions['at']): PastOptions {
   return {
@@ -37,22 +32,15 @@ export function pastOptionsOf(values: PastValues, at: PastOptions['at']): PastOp
   };
 }
 
-/** Shows how far the archive has been read. */
-export async function withProgress(options: PastOptions): Promise<Past> {
-  const progress = new ProgressLine('restoring');
-  try {
-    const past = await openPast({
-      ...options,
-      onProgress: (entry, last, share) => progress.update(share, 1, `entry ${entry} of ${last}`),
-    });
-    progress.end();
-    if (past.at !== past.entry) {
-      console.error(
-        `this restore point is entry ${past.entry} of an earlier timeline (cluster ${past.cluster}): refer to it by time, not by number`,
-      );
-    }
-    return past;
-  } finally {
-    progress.end();
+/** Opens a restore point while showing a progress bar. The caller must close it. */
+export async function loadPast(options: PastOptions): Promise<Past> {
+  const past = await withProgress('restoring', update =>
+    openPast({ ...options, onProgress: (entry, last, share) => update(share, 1, `entry ${entry} of ${last}`) }),
+  );
+  if (past.at !== past.entry) {
+    console.error(
+      `this restore point is entry ${past.entry} of an earlier timeline (cluster ${past.cluster}): refer to it by time, not by number`,
+    );
   }
+  return past;
 }

@@ -2,7 +2,7 @@
 
 import { exportDatabase } from '../admin/index.ts';
 import { bytesText } from '../lib/bytes-text.ts';
-import { ProgressLine } from './progress.ts';
+import { withProgress } from './progress.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { namedWords, readArguments } from './usage.ts';
 
@@ -23,20 +23,11 @@ export async function run(args: string[]): Promise<number> {
   const { values, positionals } = readArguments(args, OPTIONS);
   const { servers, host } = connectionOf(values);
   const [database, path] = namedWords(positionals, ['database', 'file']);
-  const progress = new ProgressLine('exporting');
-  try {
-    const pages = await exportDatabase({
-      host,
-      servers,
-      database,
-      path,
-      force: values.force === true,
-      onProgress: (written, total) => progress.update(written, total, bytesText(written)),
-    });
-    progress.end();
-    console.log(`${database}: ${pages} pages written to ${path}`);
-    return 0;
-  } finally {
-    progress.end();
-  }
+  const force = values.force === true;
+  const pages = await withProgress('exporting', update => {
+    const onProgress = (written: number, total: number): void => update(written, total, bytesText(written));
+    return exportDatabase({ host, servers, database, path, force, onProgress });
+  });
+  console.log(`${database}: ${pages} pages written to ${path}`);
+  return 0;
 }

@@ -1,7 +1,7 @@
 /** `dqlite-node fork`: copies a database of a running cluster to another name, as it is or as it was. */
 
 import { checkForkTarget } from '../admin/index.ts';
-import { pastOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
+import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
 import { atOption } from './moment.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
@@ -32,7 +32,7 @@ export async function run(args: string[]): Promise<number> {
   if (as === undefined || as === '') throw new UsageError('--as is required: the name of the copy');
   const at = atOption(values.at);
   await checkForkTarget({ ...connectionOf(values), database: as });
-  const past = await pastOf(values, at);
+  const past = await loadPast(pastOptionsOf(values, at));
   try {
     await past.fork(database, as);
     console.log(`copied ${database} to ${as} as of entry ${past.entry}`);

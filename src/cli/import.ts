@@ -12,7 +12,7 @@ import {
   type ImportOptions,
 } from '../admin/index.ts';
 import { bytesText } from '../lib/bytes-text.ts';
-import { ProgressLine } from './progress.ts';
+import { withProgress } from './progress.ts';
 import {
   addressOption,
   CONNECTION_USAGE,
@@ -103,7 +103,6 @@ async function load(
   { host, servers, database, file }: Target,
   ways: Pick<ImportOptions, 'add' | 'restart' | 'replace'>,
 ): Promise<Imported> {
-  const progress = new ProgressLine('importing');
   let isStopped = false;
   const stop = (): void => {
     isStopped = true;
@@ -113,24 +112,25 @@ async function load(
     const source = await SourceDatabase.open({ ...files, onRead: size => (read += size) });
     process.once('SIGINT', stop);
     process.once('SIGTERM', stop);
-    const imported = await importDatabase({
-      ...ways,
-      clock: host.clock,
-      source,
-      connect: () => connectServer(host, servers, database),
-      sourceName: path.basename(file),
-      sendFile: fileSender(host, servers, database),
-      isStopped: () => isStopped,
-      checkSource: () => files.check(),
-      onProgress: ({ bytes, table, rows }) => {
-        if (table === undefined) progress.update(bytes, source.size, bytesText(bytes));
-        else progress.update(read, source.size, `${bytesText(read)}, ${rows} rows, ${table}`);
-      },
-    });
+    const imported = await withProgress('importing', update =>
+      importDatabase({
+        ...ways,
+        clock: host.clock,
+        source,
+        connect: () => connectServer(host, servers, database),
+        sourceName: path.basename(file),
+        sendFile: fileSender(host, servers, database),
+        isStopped: () => isStopped,
+        checkSource: () => files.check(),
+        onProgress: ({ bytes, table, rows }) => {
+          if (table === undefined) update(bytes, source.size, bytesText(bytes));
+          else update(read, source.size, `${bytesText(read)}, ${rows} rows, ${table}`);
+        },
+      }),
+    );
     source.close();
     return imported;
   } finally {
-    progress.end();
     process.removeListener('SIGINT', stop);
     process.removeListener('SIGTERM', stop);
   }

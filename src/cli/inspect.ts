@@ -4,10 +4,10 @@
  */
 
 import { nodeHost, silentLogger } from '../host/index.ts';
-import { assess, dumpDatabase, survey, type EntryReport } from '../admin/index.ts';
+import { assess, dumpDatabase, survey, type DumpOptions, type EntryReport } from '../admin/index.ts';
 import { entryText, inspectText } from './inspect-text.ts';
 import { bytesText } from '../lib/bytes-text.ts';
-import { ProgressLine } from './progress.ts';
+import { withProgress } from './progress.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
 export const USAGE = `dqlite-node inspect <dir> [--entries] [--json]
@@ -37,8 +37,8 @@ export async function run(args: string[]): Promise<number> {
     for (const name of ['entries', 'json'] as const) {
       if (values[name] === true) throw new UsageError(`--${name} cannot be combined with --dump`);
     }
-    const [directory, database, file] = namedWords(positionals, ['dir', 'database', 'file']);
-    return dump(directory, database, file, values.force === true, values.salvage === true);
+    const [directory, database, path] = namedWords(positionals, ['dir', 'database', 'file']);
+    return dump({ directory, database, path, force: values.force === true, salvage: values.salvage === true });
   }
   for (const name of ['force', 'salvage'] as const) {
     if (values[name] === true) throw new UsageError(`--${name} requires --dump`);
@@ -50,51 +50,33 @@ export async function run(args: string[]): Promise<number> {
 async function show(directory: string, withEntries: boolean, asJson: boolean): Promise<number> {
   const host = nodeHost();
   const entries: EntryReport[] = [];
-  const progress = new ProgressLine('reading');
-  try {
+  const { report, state } = await withProgress('reading', async update => {
     const report = await survey({
       ...host,
       directory,
       logger: silentLogger,
-      ...(withEntries ? { onEntry: entry => entries.push(entry) } : {}),
-      onProgress: (done, total) => progress.update(done, total, bytesText(done)),
+      onEntry: withEntries ? entry => entries.push(entry) : undefined,
+      onProgress: (done, total) => update(done, total, bytesText(done)),
     });
-    const state = await assess(host, report);
-    progress.end();
-    if (asJson) {
-      const value = { ...report, ...(withEntries ? { entries } : {}), state };
-      console.log(JSON.stringify(value, (_key, inner: unknown) => (typeof inner === 'bigint' ? `${inner}` : inner), 2));
-    } else {
-      console.log(inspectText(report, state, withEntries ? entries.map(entryText) : undefined));
-    }
-    return state.kind === 'damaged' ? 1 : 0;
-  } finally {
-    progress.end();
+    return { report, state: await assess(host, report) };
+  });
+  if (asJson) {
+    const value = { ...report, ...(withEntries ? { entries } : {}), state };
+    console.log(JSON.stringify(value, (_key, inner: unknown) => (typeof inner === 'bigint' ? `${inner}` : inner), 2));
+  } else {
+    console.log(inspectText(report, state, withEntries ? entries.map(entryText) : undefined));
   }
+  return state.kind === 'damaged' ? 1 : 0;
 }
 
-async function dump(
-  directory: string,
-  database: string,
-  path: string,
-  force: boolean,
-  salvage: boolean,
-): Promise<number> {
-  const progress = new ProgressLine('dumping');
-  try {
-    const { pages, index } = await dumpDatabase({
+async function dump(options: Omit<DumpOptions, 'host' | 'onProgress'>): Promise<number> {
+  const { pages, index } = await withProgress('dumping', update =>
+    dumpDatabase({
+      ...options,
       host: nodeHost(),
-      directory,
-      database,
-      path,
-      force,
-      salvage,
-      onProgress: (work, done, total) => progress.update(done, total, `${work} ${bytesText(done)}`),
-    });
-    progress.end();
-    console.log(`${database} as of entry ${index}: ${pages} pages written to ${path}`);
-    return 0;
-  } finally {
-    progress.end();
-  }
+      onProgress: (work, done, total) => update(done, total, `${work} ${bytesText(done)}`),
+    }),
+  );
+  console.log(`${options.database} as of entry ${index}: ${pages} pages written to ${options.path}`);
+  return 0;
 }

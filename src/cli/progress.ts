@@ -1,36 +1,31 @@
-/** A progress bar on stderr, if that is a terminal. It disappears at the end. */
+/** A progress bar on stderr, if that is a terminal. */
 
 const INTERVAL_MS = 100;
 const BAR_WIDTH = 24;
 
-export class ProgressLine {
-  readonly #title: string;
-  readonly #isShown: boolean = process.stderr.isTTY;
-  #lastMs = performance.now();
-  #drawn = false;
+/** `done` and `total` have the same unit. `detail` is shown after the bar. */
+type Update = (done: number, total: number, detail: string) => void;
 
-  constructor(title: string) {
-    this.#title = title;
-  }
-
-  /** `done` and `total` have the same unit. `detail` is shown after the bar. */
-  update(done: number, total: number, detail = ''): void {
-    if (!this.#isShown) return;
+/** Shows a progress bar while `work` runs, and erases it afterwards. */
+export async function withProgress<T>(title: string, work: (update: Update) => Promise<T>): Promise<T> {
+  let lastMs = performance.now();
+  let isDrawn = false;
+  const update: Update = (done, total, detail) => {
+    if (!process.stderr.isTTY) return;
     const nowMs = performance.now();
-    if (nowMs - this.#lastMs < INTERVAL_MS) return;
-    this.#lastMs = nowMs;
-    this.#drawn = true;
+    if (nowMs - lastMs < INTERVAL_MS) return;
+    lastMs = nowMs;
+    isDrawn = true;
     const part = total > 0 ? Math.min(1, done / total) : 1;
     const filled = Math.round(part * BAR_WIDTH);
     const bar = '#'.repeat(filled) + '.'.repeat(BAR_WIDTH - filled);
     const percent = String(Math.floor(part * 100)).padStart(3);
-    const line = `${this.#title} [${bar}] ${percent}% ${detail}`;
+    const line = `${title} [${bar}] ${percent}% ${detail}`;
     process.stderr.write(`\r${line.slice(0, (process.stderr.columns ?? 80) - 1)}\u001B[K`);
-  }
-
-  /** Removes the bar. */
-  end(): void {
-    if (this.#drawn) process.stderr.write('\r\u001B[K');
-    this.#drawn = false;
+  };
+  try {
+    return await work(update);
+  } finally {
+    if (isDrawn) process.stderr.write('\r\u001B[K');
   }
 }

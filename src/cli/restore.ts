@@ -6,7 +6,7 @@ import { DqliteError } from '../lib/errors.ts';
 import { listClusters, listMoments, type PastOptions, type PlaceOptions, type Span } from '../point-in-time/index.ts';
 import { checkDirectory, checkOutput, clusterListText, shortId } from '../admin/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
-import { withProgress } from './archive-reader.ts';
+import { loadPast } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText } from './command-text.ts';
 import { addressOption, clientProtectionOf } from './connection-options.ts';
@@ -63,7 +63,7 @@ export async function run(args: string[]): Promise<number> {
   if (dir !== undefined) await checkDirectory(nodeHost(), dir);
   else if (database !== undefined) await checkOutput({ files: nodeHost().files, path: target, force });
   else checkFolder(target);
-  const past = await withProgress({ ...options, at });
+  const past = await loadPast({ ...options, at });
   try {
     const { databases, entry } = past;
     if (dir !== undefined) {

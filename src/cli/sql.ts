@@ -8,7 +8,7 @@ import { MODES, type Mode } from './shell/modes.ts';
 import { Script } from './shell/script.ts';
 import { inTurn } from './shell/session.ts';
 import { Shell } from './shell/shell.ts';
-import { pastOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
+import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { atOption } from './moment.ts';
 import { choiceOption, readArguments, UsageError, type Values } from './usage.ts';
@@ -71,7 +71,7 @@ export async function run(args: string[]): Promise<number> {
   if (more.length > 0) throw new UsageError(`unexpected argument "${more[0]}": put the SQL in quotes`);
   const output = new Output(process.stdout);
   const isInteractive = text === undefined && process.stdin.isTTY && output.isTerminal;
-  const past = at === undefined ? undefined : await pastOf(values, at);
+  const past = at === undefined ? undefined : await loadPast(pastOptionsOf(values, at));
   const shell = new Shell({
     ...(past?.access(database) ?? access),
     database,

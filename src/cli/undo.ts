@@ -3,7 +3,7 @@
 import { DqliteError } from '../lib/errors.ts';
 import { momentText } from '../lib/past-question.ts';
 import type { Past, TableDifference, UndoOptions } from '../point-in-time/index.ts';
-import { pastOf, pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
+import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText, withValue } from './command-text.ts';
 import { confirmed } from './confirm.ts';
@@ -59,7 +59,7 @@ export async function run(args: string[]): Promise<number> {
   if (understood !== undefined) console.log(understood);
   try {
     if (values.find === true) return await showChanges(pastOptionsOf(values, to), database, '--to');
-    const past = await pastOf(values, to);
+    const past = await loadPast(pastOptionsOf(values, to));
     // A time such as "10 minutes ago" would be another one by then.
     const command = commandText(['undo', ...withValue(args, '--to', String(momentText(past.at))), '--yes']);
     const options = { tables, missing, trustKeys, force };
