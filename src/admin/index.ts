@@ -3,8 +3,8 @@
 export type { Moment } from '../archive/index.ts';
 export { assess, type State } from './directory/assess.ts';
 export { clusterListText, shortId } from './restore/cluster-list.ts';
-export { dumpDatabase, type Dumped, type DumpOptions } from './directory/dump.ts';
-export { exportDatabase, type ExportOptions } from './transfer/export-database.ts';
+export { dumpDatabase, type DumpOptions } from './directory/dump.ts';
+export { exportDatabase } from './transfer/export-database.ts';
 export {
   importDatabase,
   ONE_TRANSACTION_BYTES,
@@ -17,15 +17,13 @@ export { checkOutput } from './output-file.ts';
 export { inspectRecoverable, recover, type Recoverable } from './directory/recover.ts';
 export { databaseNames, imageOf, openArchive, originOf, restore, sourceOf, type Databases } from './restore/restore.ts';
 export { replay } from './directory/replay.ts';
-export { connectServer, type Server } from './transfer/server.ts';
+export { connectServer } from './transfer/server.ts';
 export { SourceDatabase } from './transfer/source-database.ts';
 export type { TableDifference } from './undo/differences.ts';
 export type { UndoOptions } from './undo/scope.ts';
 export { previewUndo, undo, type UndoPreview } from './undo/undo.ts';
-export { fileSender } from './transfer/upload.ts';
 export {
   survey,
-  type DatabaseReport,
   type EntryReport,
   type MetadataReport,
   type SegmentReport,

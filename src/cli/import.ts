@@ -1,10 +1,7 @@
 /** `dqlite-node import`: loads an SQLite file into a database of a running server. */
 
 import path from 'node:path';
-import type { Host } from '../host/index.ts';
 import {
-  connectServer,
-  fileSender,
   importDatabase,
   ONE_TRANSACTION_BYTES,
   SourceDatabase,
@@ -80,7 +77,8 @@ export async function run(args: string[]): Promise<number> {
       const own = { directory, address: addressOption(address!, '--address') };
       stopNode = await startOwnNode({ ...clientProtectionOf(values), ...own, servers });
     }
-    const { tables, rows, notes } = await load(files, { host, servers, database, file }, ways);
+    const target = { host, servers, database };
+    const { tables, rows, notes } = await load(files, { ...ways, target, sourceName: path.basename(file) });
     console.log(`${database}: ${tables} ${tables === 1 ? 'table' : 'tables'} with ${rows} rows imported from ${file}`);
     for (const note of notes) console.log(`note: ${note}`);
     return 0;
@@ -90,19 +88,8 @@ export async function run(args: string[]): Promise<number> {
   }
 }
 
-interface Target {
-  readonly host: Host;
-  readonly servers: readonly string[];
-  readonly database: string;
-  readonly file: string;
-}
-
 /** Imports a file, and shows the progress. Can be interrupted. */
-async function load(
-  files: SourceFiles,
-  { host, servers, database, file }: Target,
-  ways: Pick<ImportOptions, 'add' | 'restart' | 'replace'>,
-): Promise<Imported> {
+async function load(files: SourceFiles, options: Omit<ImportOptions, 'source'>): Promise<Imported> {
   let isStopped = false;
   const stop = (): void => {
     isStopped = true;
@@ -114,12 +101,8 @@ async function load(
     process.once('SIGTERM', stop);
     const imported = await withProgress('importing', update =>
       importDatabase({
-        ...ways,
-        clock: host.clock,
+        ...options,
         source,
-        connect: () => connectServer(host, servers, database),
-        sourceName: path.basename(file),
-        sendFile: fileSender(host, servers, database),
         isStopped: () => isStopped,
         checkSource: () => files.check(),
         onProgress: ({ bytes, table, rows }) => {

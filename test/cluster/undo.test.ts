@@ -389,7 +389,7 @@ test('finds rows by their keys without scanning the table', async () => {
   for (const key of ['a', 'a COLLATE NOCASE', 'a, b', 'b DESC, a']) {
     const scene = await play(`CREATE TABLE w (a TEXT, b INT, c, PRIMARY KEY (${key})) WITHOUT ROWID`);
     const { database } = scene.target;
-    const server = await connectServer(nodeHost(), cluster.servers, database);
+    const server = await connectServer({ host: nodeHost(), servers: cluster.servers, database: database });
     const table = (await readSchema(serverReader(server))).table('w')!;
     server.close();
     const ids = Array.from({ length: 250 }, (_, i) => idOf(table.key.map(() => BigInt(i))));

@@ -3,25 +3,20 @@
  * main file and its write-ahead log.
  */
 
-import type { Host } from '../../host/index.ts';
-import { absentDatabase, Dump, LeaderAccess, type ServerConnection } from '../../client/internal.ts';
+import { absentDatabase, Dump, LeaderAccess } from '../../client/internal.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { DQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
-import { plainFirstPage } from '../../pages/index.ts';
+import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import { checkOutput, OutputFile, WRITE_BYTES } from '../output-file.ts';
+import type { DatabaseAddress } from './server.ts';
 import { inMemory, readWal } from './wal-overlay.ts';
 
-export interface ExportOptions {
-  readonly host: Host;
-  readonly servers: readonly string[];
-  readonly database: string;
+export interface ExportOptions extends DatabaseAddress {
   readonly path: string;
   /** Whether to replace an existing file. */
   readonly force: boolean;
   readonly onProgress: (written: number, total: number) => void;
 }
-
-const PAGE_SIZE = 4096;
 
 /** Returns the number of pages. Rejects with DqliteError, or with `FileError`. Then no file was created. */
 export async function exportDatabase({ host, servers, database, path, ...options }: ExportOptions): Promise<number> {
@@ -35,7 +30,9 @@ export async function exportDatabase({ host, servers, database, path, ...options
       hint: 'database names are case-sensitive',
     });
   try {
-    const dump = await begin(connection, database, noDatabase);
+    const dump = await Dump.begin(connection, database).catch(async (error: unknown) => {
+      throw error instanceof DqliteError && error.sqliteCode === DQLITE_NOTFOUND ? await noDatabase() : error;
+    });
     let pageCount = 0;
     await OutputFile.create(output, async file => {
       pageCount = await write(dump, file, options.onProgress);
@@ -44,19 +41,6 @@ export async function exportDatabase({ host, servers, database, path, ...options
     return pageCount;
   } finally {
     connection.close();
-  }
-}
-
-async function begin(
-  connection: ServerConnection,
-  database: string,
-  noDatabase: () => Promise<DqliteError>,
-): Promise<Dump> {
-  try {
-    return await Dump.begin(connection, database);
-  } catch (error) {
-    const isUnknown = error instanceof DqliteError && error.sqliteCode === DQLITE_NOTFOUND;
-    throw isUnknown ? await noDatabase() : error;
   }
 }
 

@@ -8,20 +8,17 @@
  * `restart` first removes everything.
  */
 
-import type { Clock } from '../../host/index.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { SQLITE_BUSY } from '../../lib/sqlite-codes.ts';
 import { planImport, quoted, text, type ImportPlan, type RowCopy, type SchemaObject } from './import-plan.ts';
 import { inserts } from './insert.ts';
-import type { Server } from './server.ts';
+import { connectServer, type DatabaseAddress, type Server } from './server.ts';
 import type { SourceDatabase } from './source-database.ts';
-import { isSendable, type SendFile } from './upload.ts';
+import { isSendable, upload } from './upload.ts';
 
 export interface ImportOptions {
-  readonly clock: Clock;
   readonly source: SourceDatabase;
-  /** Opens the database on a new connection to the leader. */
-  readonly connect: () => Promise<Server>;
+  readonly target: DatabaseAddress;
   /** The name of the file, for the mark. */
   readonly sourceName: string;
   /** Whether the database may already have tables, but none with the same names. */
@@ -30,13 +27,12 @@ export interface ImportOptions {
   readonly restart: boolean;
   /** Whether the file takes the place of all that the database has. */
   readonly replace: boolean;
-  readonly sendFile: SendFile;
   /** Returns whether to give up. Called often. */
-  readonly isStopped: () => boolean;
+  readonly isStopped?: () => boolean;
   /** `table` and `rows` are missing if the server gets the file as it is. */
-  readonly onProgress: (progress: Progress) => void;
+  readonly onProgress?: (progress: Progress) => void;
   /** Called after the last row, before the import takes effect. Throws if the file has changed meanwhile. */
-  readonly checkSource: () => void;
+  readonly checkSource?: () => void;
 }
 
 interface Progress {
@@ -75,7 +71,7 @@ const OUTCOME_UNKNOWN = 'the outcome of the import is unknown';
 /** Rejects with DqliteError. Its message describes the state of the database. */
 export async function importDatabase(options: ImportOptions): Promise<Imported> {
   const plan = planImport(options.source);
-  const server = await options.connect();
+  const server = await connectServer(options.target);
   const run = new ImportRun(options, plan, server);
   try {
     return await run.load();
@@ -129,11 +125,14 @@ class ImportRun {
 
   /** Sends the file as it is. Returns false if the server does not accept files. */
   async #send(): Promise<boolean> {
-    const { source, isStopped, checkSource, onProgress, replace } = this.#options;
+    const { source, target, isStopped, checkSource, onProgress, replace } = this.#options;
     try {
-      return await this.#options.sendFile({
-        ...{ source, isStopped, checkSource, replaces: replace },
-        onProgress: bytes => onProgress({ bytes }),
+      return await upload(target, {
+        source,
+        replaces: replace,
+        isStopped,
+        checkSource,
+        onProgress: bytes => onProgress?.({ bytes }),
       });
     } catch (error) {
       const isUnknown = error instanceof DqliteError && error.committed === 'unknown';
@@ -189,20 +188,20 @@ class ImportRun {
     }
     // If the database already has tables, keep its version numbers.
     if (!this.#options.add) for (const pragma of pragmas) await this.server.exec(pragma);
-    this.#options.checkSource();
+    this.#options.checkSource?.();
     if (this.#isMarked) await this.server.exec(`DROP TABLE ${quoted(MARKER)}`);
     await this.#commit();
   }
 
   async #copy(copy: RowCopy): Promise<void> {
     for (const { sql, parameters, bytes, rows } of inserts(copy, this.#options.source.query(copy.select))) {
-      if (this.#options.isStopped()) throw new DqliteError('CLOSED', 'interrupted');
+      if (this.#options.isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');
       await this.#run(sql, copy.table, parameters);
       this.#rows += rows;
       this.#bytes += bytes;
       this.#pendingBytes += bytes;
       this.#pendingRows += rows;
-      this.#options.onProgress({ table: copy.table, rows: this.#rows, bytes: this.#bytes });
+      this.#options.onProgress?.({ table: copy.table, rows: this.#rows, bytes: this.#bytes });
       if (this.#isOneTransaction) continue;
       if (this.#pendingBytes >= TRANSACTION_BYTES || this.#pendingRows >= TRANSACTION_ROWS)
         await this.#commitAndBegin();
@@ -244,7 +243,7 @@ class ImportRun {
 
   /** Servers of C dqlite refuse at once while another client writes. */
   async #begin(): Promise<void> {
-    const { clock } = this.#options;
+    const { clock } = this.#options.target.host;
     const endMs = clock.monotonicMs() + BUSY_MS;
     for (;;) {
       try {
@@ -327,12 +326,13 @@ class ImportRun {
 
   /** Opens a new connection. Waits for a new leader if necessary. */
   async #reconnect(): Promise<void> {
-    const { clock, connect } = this.#options;
+    const { target } = this.#options;
+    const { clock } = target.host;
     this.server.close();
     const endMs = clock.monotonicMs() + LEADER_MS;
     for (;;) {
       try {
-        this.server = await connect();
+        this.server = await connectServer(target);
         return;
       } catch (error) {
         if (!(error instanceof DqliteError) || clock.monotonicMs() > endMs) throw error;

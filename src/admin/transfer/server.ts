@@ -12,17 +12,6 @@ import {
 import type { Value } from '../../client/index.ts';
 import type { Host } from '../../host/index.ts';
 
-/** All methods reject with DqliteError. */
-export interface Server {
-  /** Runs a statement without rows. Text parameters must not contain a NUL. */
-  exec(sql: string, parameters?: readonly Parameter[]): Promise<void>;
-  /** Returns the rows of a query. */
-  rows(sql: string): Promise<Value[][]>;
-  /** Frees the pages of what was removed, for other databases. C servers are left alone: that could ruin old ones. */
-  shrink(): Promise<void>;
-  close(): void;
-}
-
 /** A database of a running cluster. */
 export interface DatabaseAddress {
   readonly host: Host;
@@ -31,12 +20,13 @@ export interface DatabaseAddress {
 }
 
 /** Connects to the leader and opens a database, which is created if it does not exist. */
-export async function connectServer(host: Host, servers: readonly string[], database: string): Promise<Server> {
-  // Old databases have definitions with strings in double quotes.
-  return new ConnectedServer(await new LeaderAccess(host, servers, true).openSession(database));
+export async function connectServer({ host, servers, database }: DatabaseAddress): Promise<Server> {
+  // Old schemas can contain double-quoted strings.
+  return new Server(await new LeaderAccess(host, servers, true).openSession(database));
 }
 
-class ConnectedServer implements Server {
+/** All methods reject with DqliteError. */
+export class Server {
   readonly #session: LeaderSession;
   readonly #plans = new Plans();
 
@@ -44,6 +34,7 @@ class ConnectedServer implements Server {
     this.#session = session;
   }
 
+  /** Runs a statement that returns no rows. Text parameters must not contain a NUL. */
   async exec(sql: string, parameters: readonly Parameter[] = []): Promise<void> {
     const plan = parameters.length === 0 ? new Plan(sql, { keepsComments: true }) : this.#plans.of(sql);
     await this.#session.execute({ plan, parameters }, STORED);
@@ -54,6 +45,7 @@ class ConnectedServer implements Server {
     return rows as Value[][];
   }
 
+  /** Releases free pages for use by other databases. Skips C dqlite, because VACUUM can break its old versions. */
   async shrink(): Promise<void> {
     if (await acceptsFiles(this.#session.connection)) await this.exec('VACUUM');
   }

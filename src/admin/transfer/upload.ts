@@ -5,24 +5,21 @@
 
 import { acceptsFiles, LeaderAccess, sendPiece, type ServerConnection } from '../../client/internal.ts';
 import { UPLOAD_PIECE_BYTES } from '../../engine/index.ts';
-import type { Host } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { headerDefect, PAGE_SIZE } from '../../pages/index.ts';
+import type { DatabaseAddress } from './server.ts';
 import type { SourceDatabase } from './source-database.ts';
 
 export interface UploadOptions {
   readonly source: SourceDatabase;
-  /** Whether the file takes the place of all that the database has. */
+  /** Whether the file replaces the contents of the database. */
   readonly replaces: boolean;
-  /** Returns whether to give up. */
-  readonly isStopped: () => boolean;
-  readonly onProgress: (bytes: number) => void;
-  /** Called before the last piece is sent. Throws if the file has changed meanwhile. */
-  readonly checkSource: () => void;
+  /** Returns true to cancel the upload. */
+  readonly isStopped?: (() => boolean) | undefined;
+  readonly onProgress?: (bytes: number) => void;
+  /** Called before the last chunk is sent. Throws if the file has changed in the meantime. */
+  readonly checkSource?: (() => void) | undefined;
 }
-
-/** Sends a file to a database of the leader. Resolves with false if the leader accepts no files: it is a C server, or older. */
-export type SendFile = (options: UploadOptions) => Promise<boolean>;
 
 /** The attempts if the leader changes. Before the last piece, nothing has happened. */
 const ATTEMPTS = 5;
@@ -37,23 +34,22 @@ export function isSendable(source: SourceDatabase): boolean {
   return source.size > 0 && source.read(first, 0) && headerDefect(first) === undefined && !shrinks;
 }
 
-export function fileSender(host: Host, servers: readonly string[], database: string): SendFile {
+/** Uploads a file. Resolves with false if the leader does not support uploads: it runs C dqlite or an older version. */
+export async function upload({ host, servers, database }: DatabaseAddress, options: UploadOptions): Promise<boolean> {
   const access = new LeaderAccess(host, servers);
-  return async options => {
-    for (let attempt = 1; ; attempt++) {
-      const connection = await access.connect();
-      try {
-        if (!(await acceptsFiles(connection))) return false;
-        await send(connection, database, options);
-        return true;
-      } catch (error) {
-        const isUnchanged = error instanceof DqliteError && error.committed !== 'unknown';
-        if (!isUnchanged || attempt === ATTEMPTS || !LEADER_GONE.includes(error.code)) throw error;
-      } finally {
-        connection.close();
-      }
+  for (let attempt = 1; ; attempt++) {
+    const connection = await access.connect();
+    try {
+      if (!(await acceptsFiles(connection))) return false;
+      await send(connection, database, options);
+      return true;
+    } catch (error) {
+      const isUnchanged = error instanceof DqliteError && error.committed !== 'unknown';
+      if (!isUnchanged || attempt === ATTEMPTS || !LEADER_GONE.includes(error.code)) throw error;
+    } finally {
+      connection.close();
     }
-  };
+  }
 }
 
 /** Rejects with DqliteError. `committed` is `'unknown'` if the file may have become the content of the database. */
@@ -69,12 +65,12 @@ async function send(
     const content = new Uint8Array(Math.min(UPLOAD_PIECE_BYTES, size - offset));
     if (!source.read(content, offset)) throw new DqliteError('DAMAGED', 'the file is truncated');
     await sent;
-    if (isStopped()) throw new DqliteError('CLOSED', 'interrupted');
+    if (isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');
     const isLast = offset + content.length === size;
-    if (isLast) checkSource();
+    if (isLast) checkSource?.();
     sent = sendPiece(connection, { database, content, isLast, replaces });
     sent.catch(() => {}); // reported when the next piece is sent
-    onProgress(offset + content.length);
+    onProgress?.(offset + content.length);
   }
   try {
     await sent;

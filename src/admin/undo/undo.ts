@@ -3,7 +3,7 @@
 import { DqliteError, messageOf, TOO_SLOW } from '../../lib/errors.ts';
 import { connectServer, type DatabaseAddress, type Server } from '../transfer/server.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
-import { fileSender, isSendable } from '../transfer/upload.ts';
+import { isSendable, upload } from '../transfer/upload.ts';
 import { applyPlan } from './apply.ts';
 import { Comparison } from './comparison.ts';
 import { differencesOf, type TableDifference } from './differences.ts';
@@ -69,7 +69,7 @@ async function withServer<T>(
   use: (server: Server) => Promise<T>,
 ): Promise<T> {
   checkUndoOptions(options);
-  const server = await connectServer(target.host, target.servers, target.database);
+  const server = await connectServer(target);
   try {
     return await use(server);
   } finally {
@@ -167,11 +167,10 @@ async function createDeferred(server: Server, indexes: ReadonlyMap<string, strin
 }
 
 /** Returns false, with nothing changed, if the leader does not take the file: it runs C dqlite, or a limit applies. */
-async function replaceFile(source: SourceDatabase, { host, servers, database }: DatabaseAddress): Promise<boolean> {
+async function replaceFile(source: SourceDatabase, target: DatabaseAddress): Promise<boolean> {
   if (!isSendable(source)) return false;
-  const send = fileSender(host, servers, database);
   try {
-    return await send({ source, replaces: true, isStopped: () => false, onProgress() {}, checkSource() {} });
+    return await upload(target, { source, replaces: true });
   } catch (error) {
     const isUnknown = error instanceof DqliteError && error.committed === 'unknown';
     if (!isUnknown && error instanceof DqliteError && error.code === 'SQLITE') return false;
