@@ -241,18 +241,23 @@ class ImportRun {
     this.#pendingRows = 0;
   }
 
-  /** Servers of C dqlite refuse at once while another client writes. */
-  async #begin(): Promise<void> {
+  /** C dqlite returns SQLITE_BUSY immediately while another client is writing. */
+  #begin(): Promise<void> {
+    return this.#retry(BUSY_MS, BUSY_RETRY_MS, () => this.server.exec('BEGIN IMMEDIATE'), SQLITE_BUSY);
+  }
+
+  /** Retries after a DqliteError for up to `limitMs`. If `onlyCode` is set, errors with other codes are final. */
+  async #retry<T>(limitMs: number, pauseMs: number, attempt: () => Promise<T>, onlyCode?: number): Promise<T> {
     const { clock } = this.#options.target.host;
-    const endMs = clock.monotonicMs() + BUSY_MS;
+    const endMs = clock.monotonicMs() + limitMs;
     for (;;) {
       try {
-        return await this.server.exec('BEGIN IMMEDIATE');
+        return await attempt();
       } catch (error) {
-        if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_BUSY || clock.monotonicMs() > endMs)
-          throw error;
+        const isRetryable = error instanceof DqliteError && (onlyCode === undefined || error.sqliteCode === onlyCode);
+        if (!isRetryable || clock.monotonicMs() > endMs) throw error;
       }
-      await new Promise<void>(resolve => clock.setTimer(BUSY_RETRY_MS, resolve, true));
+      await new Promise<void>(resolve => clock.setTimer(pauseMs, resolve, true));
     }
   }
 
@@ -304,13 +309,14 @@ class ImportRun {
   }
 
   async #removeMade(): Promise<void> {
-    await this.#reconnect();
+    this.server.close();
+    this.server = await this.#retry(LEADER_MS, LEADER_RETRY_MS, () => connectServer(this.#options.target));
     await this.server.exec('PRAGMA foreign_keys = OFF');
     await this.#begin();
-    // The mark is first in the list, so it is removed last.
-    for (const { type, name } of this.#made.toReversed())
-      await this.server.exec(`DROP ${type} IF EXISTS ${quoted(name)}`);
-    if (this.#committing) await this.#removeRest();
+    // The marker was created first, so it is dropped last.
+    await this.#drop(this.#made.toReversed());
+    // A transaction with an unknown outcome may have created more objects.
+    if (this.#committing) await this.#drop([...this.#plan.viewsAndTriggers.toReversed(), ...this.#plan.tables]);
     await this.#commit();
     await this.#shrink();
   }
@@ -324,31 +330,6 @@ class ImportRun {
     }
   }
 
-  /** Opens a new connection. Waits for a new leader if necessary. */
-  async #reconnect(): Promise<void> {
-    const { target } = this.#options;
-    const { clock } = target.host;
-    this.server.close();
-    const endMs = clock.monotonicMs() + LEADER_MS;
-    for (;;) {
-      try {
-        this.server = await connectServer(target);
-        return;
-      } catch (error) {
-        if (!(error instanceof DqliteError) || clock.monotonicMs() > endMs) throw error;
-      }
-      await new Promise<void>(resolve => clock.setTimer(LEADER_RETRY_MS, resolve, true));
-    }
-  }
-
-  /** Removes the objects of a transaction with an unknown outcome. */
-  async #removeRest(): Promise<void> {
-    const { tables, viewsAndTriggers } = this.#plan;
-    for (const { type, name } of [...viewsAndTriggers.toReversed(), ...tables]) {
-      await this.server.exec(`DROP ${type} IF EXISTS ${quoted(name)}`);
-    }
-  }
-
   /** Removes everything if the mark shows an unfinished import. */
   async #removeUnfinished(): Promise<void> {
     await this.#begin();
@@ -356,20 +337,18 @@ class ImportRun {
     await this.#commit();
   }
 
+  /** Drops all objects in dependency order, and the marker last. */
   async #removeAll(): Promise<void> {
-    for (const { type, name } of await this.#objects()) {
-      await this.server.exec(`DROP ${type} IF EXISTS ${quoted(name)}`);
-    }
-  }
-
-  /** Returns all objects in an order in which they can be dropped, with the mark at the end. */
-  async #objects(): Promise<{ readonly type: string; readonly name: string }[]> {
     const rows = await this.server.rows(
       `SELECT type, name FROM sqlite_schema
        WHERE type IN ('view', 'trigger', 'table') AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'
        ORDER BY name = ${text(MARKER)}, type <> 'trigger', type <> 'view', sql NOT LIKE 'CREATE VIRTUAL%', rowid`,
     );
-    return rows.map(([type, name]) => ({ type: String(type), name: String(name) }));
+    await this.#drop(rows.map(([type, name]) => ({ type: String(type), name: String(name) })));
+  }
+
+  async #drop(objects: readonly { readonly type: string; readonly name: string }[]): Promise<void> {
+    for (const { type, name } of objects) await this.server.exec(`DROP ${type} IF EXISTS ${quoted(name)}`);
   }
 }
 

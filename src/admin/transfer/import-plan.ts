@@ -27,7 +27,6 @@ export interface RowCopy {
 
 export interface TablePlan extends SchemaObject {
   readonly type: 'table';
-  readonly isVirtual: boolean;
   readonly copies: readonly RowCopy[];
 }
 
@@ -69,15 +68,15 @@ export function planImport(source: SourceDatabase): ImportPlan {
     if (type !== 'table') continue;
     const kind = kinds.get(name);
     if (name.startsWith('sqlite_')) {
-      if (name === 'sqlite_sequence') ownTables.push({ copy: ownCopy(name, ['name', 'seq']) });
+      if (name === 'sqlite_sequence') ownTables.push({ copy: copyOf(name, ['name', 'seq'].map(quoted)) });
       else if (name === 'sqlite_stat1') {
-        ownTables.push({ make: 'ANALYZE sqlite_schema', copy: ownCopy(name, ['tbl', 'idx', 'stat']) });
+        ownTables.push({ make: 'ANALYZE sqlite_schema', copy: copyOf(name, ['tbl', 'idx', 'stat'].map(quoted)) });
       } else notes.push(`${name} is not imported; run ANALYZE if queries need it`);
     } else if (kind?.kind === 'virtual') {
-      tables.push({ type, name, sql, isVirtual: true, copies: virtualCopies(source, name, sql) });
+      tables.push({ type, name, sql, copies: virtualCopies(source, name, sql) });
     } else if (kind?.kind !== 'shadow') {
       const copy = tableCopy(source, name, kind?.withoutRowid === true);
-      tables.push({ type, name, sql, isVirtual: false, copies: [copy] });
+      tables.push({ type, name, sql, copies: [copy] });
     }
   }
   const number = (pragma: string): string => source.texts(`PRAGMA ${pragma}`)[0]?.[0] ?? '0';
@@ -118,17 +117,9 @@ function refuseUnknownModules(objects: readonly SchemaObject[]): void {
   }
 }
 
-interface Column {
-  readonly name: string;
-  /** 0 for an ordinary column. Others are generated, or parameters of a virtual table. */
-  readonly hidden: string;
-}
-
+/** Omits generated columns and the hidden columns of virtual tables. */
 function columnsOf(source: SourceDatabase, table: string): string[] {
-  const columns: Column[] = source
-    .texts(`SELECT name, hidden FROM pragma_table_xinfo(${text(table)})`)
-    .map(([name, hidden]) => ({ name: name!, hidden: hidden! }));
-  return columns.filter(({ hidden }) => hidden === '0').map(({ name }) => name);
+  return source.texts(`SELECT name FROM pragma_table_xinfo(${text(table)}) WHERE hidden = 0`).map(([name]) => name!);
 }
 
 function tableCopy(source: SourceDatabase, table: string, withoutRowid: boolean): RowCopy {
@@ -173,10 +164,6 @@ function copyOf(table: string, columns: readonly string[]): RowCopy {
     insert: `INSERT INTO ${quoted(table)} (${list})`,
     columnCount: columns.length,
   };
-}
-
-function ownCopy(table: string, columns: readonly string[]): RowCopy {
-  return copyOf(table, columns.map(quoted));
 }
 
 export function quoted(name: string): string {
