@@ -52,68 +52,41 @@ export async function checkOutput({ files, path, force }: Omit<OutputOptions, 'r
 
 const directoryOf = (files: Files, path: string): string => files.join(path, '..');
 
-/** A file that has another name until it is complete. */
-export class OutputFile {
-  readonly #options: OutputOptions;
-  readonly #temporary: string;
-  readonly #file: File;
-
-  private constructor(options: OutputOptions, temporary: string, file: File) {
-    this.#options = options;
-    this.#temporary = temporary;
-    this.#file = file;
-  }
-
-  /**
-   * Creates a file, which `write` fills. Rejects with `FileError`, DqliteError CONFIGURATION, or what `write` rejects with. Then
-   * an existing file is unchanged.
-   */
-  static async create(options: OutputOptions, write: (file: OutputFile) => Promise<void>): Promise<void> {
-    const { files, random, path } = options;
-    const temporary = `${path.replace(BASE_NAME, name => name.slice(0, TEMPORARY_CHARACTERS))}.part-${random.uint32().toString(16)}`;
-    const output = new OutputFile(options, temporary, await files.open(temporary, { mode: 'create' }));
+/**
+ * Creates a temporary file, lets `write` fill it, and renames it. Rejects with `FileError`, DqliteError CONFIGURATION or
+ * the error of `write`, and leaves an existing file unchanged in that case.
+ */
+export async function createOutput(options: OutputOptions, write: (file: File) => Promise<void>): Promise<void> {
+  const { files, random, path, force } = options;
+  const temporary = `${path.replace(BASE_NAME, name => name.slice(0, TEMPORARY_CHARACTERS))}.part-${random.uint32().toString(16)}`;
+  const file = await files.open(temporary, { mode: 'create' });
+  try {
     try {
-      await output.#fill(write);
-    } catch (error) {
-      await files.remove(temporary);
-      throw error;
-    }
-    // A directory that may be written but not read cannot be synced.
-    await files.syncDirectory(directoryOf(files, path)).catch(() => {});
-  }
-
-  /** Writes pieces one after the other. They must not change until it resolves. */
-  write(pieces: readonly Uint8Array[], offset: number): Promise<void> {
-    return this.#file.write(pieces, offset);
-  }
-
-  async #fill(write: (file: OutputFile) => Promise<void>): Promise<void> {
-    try {
-      await write(this);
-      await this.#file.sync();
+      await write(file);
+      await file.sync();
     } finally {
-      await this.#file.close();
+      await file.close();
     }
-    // Another program may have created the file meanwhile.
-    await checkOutput(this.#options);
-    const { files, path, force } = this.#options;
+    // Another process may have created the file in the meantime.
+    await checkOutput(options);
     await (force || files.renameToNew === undefined
-      ? files.rename(this.#temporary, path)
-      : files.renameToNew(this.#temporary, path));
+      ? files.rename(temporary, path)
+      : files.renameToNew(temporary, path));
+  } catch (error) {
+    await files.remove(temporary);
+    throw error;
   }
-
-  truncate(size: number): Promise<void> {
-    return this.#file.truncate(size);
-  }
+  // A directory that is writable but not readable cannot be synced.
+  await files.syncDirectory(directoryOf(files, path)).catch(() => {});
 }
 
-/** Writes the pieces one after the other. They must not change until it resolves. Rejects like `OutputFile.create`. */
+/** Writes the pieces one after the other. They must not change until it resolves. Rejects like `createOutput`. */
 export async function writeOutput(
   options: OutputOptions,
   pieces: Iterable<Uint8Array>,
   onProgress: (written: number) => void,
 ): Promise<void> {
-  await OutputFile.create(options, async file => {
+  await createOutput(options, async file => {
     let offset = 0;
     let gathered: Uint8Array[] = [];
     let size = 0;

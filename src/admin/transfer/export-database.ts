@@ -3,11 +3,12 @@
  * main file and its write-ahead log.
  */
 
+import type { File } from '../../host/index.ts';
 import { absentDatabase, Dump, LeaderAccess } from '../../client/internal.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { DQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
-import { checkOutput, OutputFile, WRITE_BYTES } from '../output-file.ts';
+import { checkOutput, createOutput, WRITE_BYTES } from '../output-file.ts';
 import type { DatabaseAddress } from './server.ts';
 import { inMemory, readWal } from './wal-overlay.ts';
 
@@ -34,7 +35,7 @@ export async function exportDatabase({ host, servers, database, path, ...options
       throw error instanceof DqliteError && error.sqliteCode === DQLITE_NOTFOUND ? await noDatabase() : error;
     });
     let pageCount = 0;
-    await OutputFile.create(output, async file => {
+    await createOutput(output, async file => {
       pageCount = await write(dump, file, options.onProgress);
       if (pageCount === 0) throw await noDatabase();
     });
@@ -45,7 +46,7 @@ export async function exportDatabase({ host, servers, database, path, ...options
 }
 
 /** Writes a database while it arrives. Returns its size in pages; 0 if the server does not know it (C dqlite 1.11). */
-async function write(dump: Dump, file: OutputFile, onProgress: ExportOptions['onProgress']): Promise<number> {
+async function write(dump: Dump, file: File, onProgress: ExportOptions['onProgress']): Promise<number> {
   const mainSize = (await dump.nextFile())?.size ?? 0;
   let first: Uint8Array | undefined;
   for (let offset = 0; offset < mainSize;) {
