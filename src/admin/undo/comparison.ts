@@ -1,21 +1,9 @@
-/** The two states that undo compares. How differing rows are found is left to a `RowDiff`. */
+/** The two states that undo compares: the restore point and the live database. */
 
 import type { Reader } from './reader.ts';
-import { allIds, type RowId } from './rows.ts';
-import { hasRows, readSchema, type Schema, type Table } from './schema.ts';
-
-/** What has happened to the rows of a table since the restore point. */
-export interface RowChanges {
-  readonly inserted: readonly RowId[];
-  readonly deleted: readonly RowId[];
-  readonly updated: readonly RowId[];
-}
-
-/**
- * Finds the rows that differ between two versions of a table. Both have the same `key`. Only columns that exist in both
- * are compared.
- */
-export type RowDiff = (past: Table, present: Table) => Promise<RowChanges>;
+import { allIds } from './rows.ts';
+import { hasRows, readSchema, type Schema } from './schema.ts';
+import { diffRows, type RowChanges } from './table-scan.ts';
 
 export interface Side {
   readonly reader: Reader;
@@ -30,23 +18,21 @@ export class Comparison {
   readonly past: Side;
   /** The live database. */
   readonly present: Side;
-  readonly #diff: RowDiff;
   readonly #changes = new Map<string, Promise<RowChanges>>();
 
-  private constructor(past: Side, present: Side, diff: RowDiff) {
+  private constructor(past: Side, present: Side) {
     this.past = past;
     this.present = present;
-    this.#diff = diff;
   }
 
-  static async of(past: Reader, present: Reader, diff: RowDiff): Promise<Comparison> {
+  static async of(past: Reader, present: Reader): Promise<Comparison> {
     const side = async (reader: Reader): Promise<Side> => ({ reader, schema: await readSchema(reader) });
-    return new Comparison(await side(past), await side(present), diff);
+    return new Comparison(await side(past), await side(present));
   }
 
   /** Returns a comparison with the live database after it has changed. */
   renewed(schema: Schema): Comparison {
-    return new Comparison(this.past, { ...this.present, schema }, this.#diff);
+    return new Comparison(this.past, { ...this.present, schema });
   }
 
   /** `name` is folded. A table that one side lacks counts as empty there. Each table is compared at most once. */
@@ -62,7 +48,7 @@ export class Comparison {
       return table !== undefined && hasRows(table) && table.key.length > 0 ? table : undefined;
     });
     if (past !== undefined && JSON.stringify(past.key) === JSON.stringify(present?.key)) {
-      return this.#diff(past, present!);
+      return diffRows(this.past.reader, past, this.present.reader, present!);
     }
     return {
       inserted: present === undefined ? [] : await allIds(this.present.reader, present),

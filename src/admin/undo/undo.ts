@@ -11,7 +11,6 @@ import { planUndo, type Plan } from './plan.ts';
 import { serverReader, sourceReader } from './reader.ts';
 import type { SchemaObject } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
-import { tableScan } from './table-scan.ts';
 
 export interface UndoPreview {
   /** What `undo` would change. */
@@ -88,8 +87,7 @@ function checkUndoOptions({ tables, missing }: UndoOptions): void {
 }
 
 async function planned(source: SourceDatabase, server: Server, options: UndoOptions): Promise<Plan> {
-  const [past, present] = [sourceReader(source), serverReader(server)];
-  return planUndo(await Comparison.of(past, present, tableScan(past, present)), options);
+  return planUndo(await Comparison.of(sourceReader(source), serverReader(server)), options);
 }
 
 function refusalOf({ objections }: Plan, { force }: UndoOptions): DqliteError | undefined {

@@ -100,19 +100,11 @@ async function copyRows(
 async function copyTable(server: Server, { comparison }: Plan, table: Table): Promise<void> {
   const { reader } = comparison.past;
   if (table.key.length === 0) {
-    return insertRows(
-      server,
-      table,
-      'ABORT',
-      await reader.select(table.columns.map(quoted), `FROM ${quoted(table.name)}`),
-    );
+    const rows = await reader.select(table.columns.map(quoted), `FROM ${quoted(table.name)}`);
+    return insertRows(server, table, 'ABORT', rows);
   }
-  for await (const rows of scanRows(reader, table, columnsOf(table))) {
-    await insertRows(
-      server,
-      table,
-      'ABORT',
-      rows.map(({ values }) => values),
-    );
+  for await (const page of scanRows(reader, table, columnsOf(table))) {
+    const rows = page.map(({ values }) => values);
+    await insertRows(server, table, 'ABORT', rows);
   }
 }
