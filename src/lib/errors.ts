@@ -48,7 +48,7 @@ export interface DqliteErrorOptions {
   /** What the user can do, in one sentence. */
   readonly hint?: string | undefined;
   /** SQLite's extended result code, or dqlite's own (10250, 10506, 1001 and up). */
-  readonly sqliteCode?: number;
+  readonly sqliteCode?: number | undefined;
   /** Whether the write took effect. Undefined for errors of reads. */
   readonly committed?: boolean | 'unknown' | undefined;
   /** The SQL text of the failed statement. */

@@ -220,11 +220,7 @@ class ImportRun {
     } catch (error) {
       if (!(error instanceof DqliteError) || error.code !== 'SQLITE') throw error;
       const { message, hint, sqliteCode } = error;
-      throw new DqliteError('SQLITE', `"${about}": ${message}`, {
-        cause: error,
-        hint,
-        ...(sqliteCode === undefined ? {} : { sqliteCode }),
-      });
+      throw new DqliteError('SQLITE', `"${about}": ${message}`, { cause: error, hint, sqliteCode });
     }
   }
 
@@ -359,9 +355,5 @@ function firstColumn(copy: RowCopy): string {
 function withState(error: unknown, state: string): unknown {
   if (!(error instanceof DqliteError)) return error;
   const { code, message, hint, sqliteCode } = error;
-  return new DqliteError(code, `${message}; ${state}`, {
-    cause: error,
-    hint,
-    ...(sqliteCode === undefined ? {} : { sqliteCode }),
-  });
+  return new DqliteError(code, `${message}; ${state}`, { cause: error, hint, sqliteCode });
 }

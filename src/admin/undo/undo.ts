@@ -149,7 +149,9 @@ function withOutcome(error: unknown, committed: false | 'unknown', hint?: string
   const { code, message, sqliteCode } = error;
   const outcome = committed === false ? 'nothing was changed' : 'the outcome of the undo is unknown';
   return new DqliteError(code, `${message}; ${outcome}`, {
-    ...{ cause: error, committed, ...(sqliteCode === undefined ? {} : { sqliteCode }) },
+    cause: error,
+    committed,
+    sqliteCode,
     hint: committed === false ? (hint ?? error.hint) : 'run the undo again to see what still differs',
   });
 }

@@ -1,6 +1,6 @@
 /** `.import`: inserts CSV records into a table. By default all of them are inserted, or none. */
 
-import { DqliteError, messageOf } from '../../lib/errors.ts';
+import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_CONSTRAINT, SQLITE_FULL, SQLITE_MISMATCH } from '../../lib/sqlite-codes.ts';
 import type { SqlSession } from './session.ts';
 import { csvRecords, type CsvOptions, type CsvRecord } from './csv.ts';
@@ -55,7 +55,7 @@ export async function importRecords(
     throw error instanceof DqliteError
       ? new DqliteError(error.code, `${error.message}${undone}`, {
           cause: error,
-          ...(error.sqliteCode === undefined ? {} : { sqliteCode: error.sqliteCode }),
+          sqliteCode: error.sqliteCode,
           hint: error.sqliteCode === SQLITE_FULL ? 'the transaction is too large: use --batch N' : error.hint,
         })
       : error;
@@ -160,13 +160,10 @@ class Importer {
       for (const { line, values } of rows) {
         try {
           await this.#insert([values]);
-        } catch (of) {
-          if (!(of instanceof DqliteError) || this.#session.isLostBy(of)) throw of;
-          throw new DqliteError(of.code, `line ${line}: ${messageOf(of)}`, {
-            cause: of,
-            ...(of.sqliteCode === undefined ? {} : { sqliteCode: of.sqliteCode }),
-            hint: of.hint,
-          });
+        } catch (cause) {
+          if (!(cause instanceof DqliteError) || this.#session.isLostBy(cause)) throw cause;
+          const { code, message, sqliteCode, hint } = cause;
+          throw new DqliteError(code, `line ${line}: ${message}`, { cause, sqliteCode, hint });
         }
       }
     }

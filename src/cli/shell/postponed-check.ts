@@ -110,8 +110,7 @@ export class PostponedCheck {
       const mayCommit = shell.inTransaction && !this.#script.isOpen;
       if (mayCommit && (await newViolations(shell.query, this.#before)) === undefined) return await shell.run('COMMIT');
       const { code, message, sqliteCode } = error;
-      const details = { hint: HINT, ...(sqliteCode === undefined ? {} : { sqliteCode }) };
-      throw new EarlierFailure(new DqliteError(code, message, details), where);
+      throw new EarlierFailure(new DqliteError(code, message, { hint: HINT, sqliteCode }), where);
     } finally {
       await shell.rollback();
       await shell.setForeignKeys(true);
