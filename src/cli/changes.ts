@@ -1,5 +1,6 @@
 /** Shows which log entries changed a database lately, so that users find the one before an accident. */
 
+import { counted } from '../lib/counted.ts';
 import { listChanges, type Change, type PastOptions } from '../point-in-time/index.ts';
 
 /** More do not fit on a screen. */
@@ -19,8 +20,7 @@ export async function showChanges(options: PastOptions, database: string, option
       break;
     }
     count++;
-    const pages = change.pages === 1 ? '1 page' : `${change.pages} pages`;
-    console.log(`  entry ${change.entry}, ${timeOf(change.timeMs)}: ${pages}`);
+    console.log(`  entry ${change.entry}, ${timeOf(change.timeMs)}: ${counted(change.pages, 'page')}`);
   }
   if (newest === undefined) {
     console.log(`the archive has no changes to ${database} up to that point`);

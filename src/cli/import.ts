@@ -9,6 +9,7 @@ import {
   type ImportOptions,
 } from '../admin/index.ts';
 import { bytesText } from '../lib/bytes-text.ts';
+import { counted } from '../lib/counted.ts';
 import { withProgress } from './progress.ts';
 import {
   addressOption,
@@ -79,7 +80,7 @@ export async function run(args: string[]): Promise<number> {
     }
     const target = { host, servers, database };
     const { tables, rows, notes } = await load(files, { ...ways, target, sourceName: path.basename(file) });
-    console.log(`${database}: ${tables} ${tables === 1 ? 'table' : 'tables'} with ${rows} rows imported from ${file}`);
+    console.log(`${database}: ${counted(tables, 'table')} with ${rows} rows imported from ${file}`);
     for (const note of notes) console.log(`note: ${note}`);
     return 0;
   } finally {

@@ -1,5 +1,6 @@
 /** Prints the result of `inspect`. */
 
+import { counted } from '../lib/counted.ts';
 import type { EntryReport, MetadataReport, SegmentReport, SnapshotReport, State, Survey } from '../admin/index.ts';
 
 type Configuration = Survey['configurations'][number]['configuration'];
@@ -151,7 +152,7 @@ function segmentLines(segments: readonly SegmentReport[]): string[] {
       const { file, size, used, firstIndex, lastIndex, batches, terms, damage, end } = segment;
       const isEmpty = lastIndex < firstIndex;
       const entries = isEmpty ? 'no entries' : `entries ${firstIndex} to ${lastIndex}`;
-      const inBatches = isEmpty ? '' : `${batches} ${batches === 1 ? 'batch' : 'batches'}, term ${terms.join(' ')}`;
+      const inBatches = isEmpty ? '' : `${counted(batches, 'batch', 'batches')}, term ${terms.join(' ')}`;
       const bytes = used === size ? `${size} bytes` : `${used} of ${size} bytes`;
       const isGood = damage === undefined && (end === 'complete' || end === 'zeroTail');
       const where = end === 'complete' ? '' : ` at offset ${segment.endOffset}`;
@@ -196,5 +197,5 @@ function contentText({ command, database, pageNumbers, part, configuration, dama
   const shown = pageNumbers.slice(0, MAX_PAGES_SHOWN).join(' ');
   const more = pageNumbers.length > MAX_PAGES_SHOWN ? ' ...' : '';
   const what = part === undefined ? command : part.isLast ? 'last part of a transaction' : 'part of a transaction';
-  return `${what}${name}, ${pageNumbers.length} ${pageNumbers.length === 1 ? 'page' : 'pages'} (${shown}${more}); `;
+  return `${what}${name}, ${counted(pageNumbers.length, 'page')} (${shown}${more}); `;
 }

@@ -3,6 +3,7 @@
 import { statSync } from 'node:fs';
 import { nodeHost } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
+import { counted } from '../lib/counted.ts';
 import { listClusters, listMoments, type PastOptions, type PlaceOptions, type Span } from '../point-in-time/index.ts';
 import { checkDirectory, checkOutput, clusterListText, shortId } from '../admin/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
@@ -13,7 +14,6 @@ import { addressOption, clientProtectionOf } from './connection-options.ts';
 import { targetVariable } from './environment.ts';
 import { atOption } from './moment.ts';
 import { onOneLine } from './shell/width.ts';
-import { counted } from './units.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node restore --from <location> --list [--database <name> [--at <time>]]

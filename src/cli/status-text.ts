@@ -2,6 +2,7 @@
 
 import { REPLACE_AFTER_MS, type ArchiveReport, type ClusterStatus, type MemberStatus } from '../cluster/index.ts';
 import { bytesText } from '../lib/bytes-text.ts';
+import { counted } from '../lib/counted.ts';
 import { onOneLine, padEnd } from './shell/width.ts';
 import { durationText } from './units.ts';
 
@@ -66,7 +67,7 @@ function stateText({ state, lag, silentMs, hasAnswered }: MemberStatus): string 
   const parts = [state === 'gone' && silentMs !== undefined ? `down for ${durationText(silentMs)}` : STATES[state]];
   if (!hasAnswered && state !== 'gone') parts.push('not reachable from here');
   if (lag !== undefined && lag.entries > 0) {
-    const entries = lag.entries === 1 ? '1 entry' : `${lag.entries} entries`;
+    const entries = counted(lag.entries, 'entry', 'entries');
     parts.push(`${entries} behind (${bytesText(lag.bytes)}, ${durationText(lag.ms)})`);
   }
   return parts.join(', ');

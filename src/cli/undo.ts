@@ -2,6 +2,7 @@
 
 import { DqliteError } from '../lib/errors.ts';
 import { momentText } from '../lib/past-question.ts';
+import { counted } from '../lib/counted.ts';
 import type { Past, TableDifference, UndoOptions } from '../point-in-time/index.ts';
 import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
@@ -9,7 +10,6 @@ import { commandText, withValue } from './command-text.ts';
 import { confirmed } from './confirm.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
 import { momentOption, understoodText } from './moment.ts';
-import { counted } from './units.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node undo -s <host:port,...> <database> --to <time> [--table <name> [--missing]]

@@ -55,5 +55,3 @@ export function durationText(ms: number): string {
   const unit = ms < 2 * MS.m ? 's' : ms < 2 * MS.h ? 'm' : ms < 2 * MS.d ? 'h' : 'd';
   return `${Math.round(ms / MS[unit])}${unit}`;
 }
-
-export const counted = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? '' : 's'}`;

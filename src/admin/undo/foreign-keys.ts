@@ -1,9 +1,10 @@
 /** Checks the foreign keys between restored tables and the others (design rules, "Undo"). */
 
 import { DqliteError } from '../../lib/errors.ts';
+import { counted } from '../../lib/counted.ts';
 import { isUnchanged, type Comparison, type Side } from './comparison.ts';
 import { References, type BrokenReference } from './references.ts';
-import { allIds, batches, idOf, lookUp, nameRows, rowCount } from './rows.ts';
+import { allIds, batches, idOf, lookUp, nameRows } from './rows.ts';
 import type { ForeignKey, Table } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
@@ -82,7 +83,7 @@ const declares = (table: Table | undefined, foreignKey: ForeignKey): table is Ta
 
 async function describe(side: Side, child: Table, broken: readonly BrokenReference[], what: string): Promise<string> {
   const ids = broken.map(({ row }) => row);
-  return `${rowCount(ids.length)} of ${child.name} would refer to ${what}: ${await nameRows(side.reader, child, ids)}`;
+  return `${counted(ids.length, 'row')} of ${child.name} would refer to ${what}: ${await nameRows(side.reader, child, ids)}`;
 }
 
 /** A parent that was only edited usually keeps a child. One that was deleted has lost all of them. */
@@ -125,7 +126,7 @@ export async function cascadeNotes(
           if (rows.length === 0) return false;
           const names = await nameRows(past.reader, child, rows);
           notes.push(
-            `${child.name} has ${what} ${rowCount(rows.length)} that referred to ${parent} (${advice}): ${names}`,
+            `${child.name} has ${what} ${counted(rows.length, 'row')} that referred to ${parent} (${advice}): ${names}`,
           );
           return true;
         };

@@ -160,5 +160,3 @@ function shown(value: SourceValue): string {
   const sql = value instanceof SourceText ? text(textOf(value)) : literal(value);
   return sql.length > VALUE_CHARACTERS ? `${sql.slice(0, VALUE_CHARACTERS)}...` : sql;
 }
-
-export const rowCount = (count: number): string => (count === 1 ? '1 row' : `${count} rows`);

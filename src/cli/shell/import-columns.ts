@@ -1,6 +1,7 @@
 /** Which column of a table each field of a CSV record belongs to. */
 
 import { DqliteError } from '../../lib/errors.ts';
+import { counted } from '../../lib/counted.ts';
 import type { CsvOptions, CsvRecord } from './csv.ts';
 import { isForeignNumber, isSqliteNumber, numberText, type DecimalSign } from './import-numbers.ts';
 
@@ -60,7 +61,7 @@ export class ImportColumns {
     if (fields.length !== length && !isLonger) {
       throw new DqliteError(
         'USAGE',
-        `line ${line} has ${fieldCount(fields.length)}, but ${this.#table} expects ${length}`,
+        `line ${line} has ${counted(fields.length, 'field')}, but ${this.#table} expects ${length}`,
         {
           hint: separatorHint(fields, this.#options) ?? this.#hint,
         },
@@ -81,7 +82,7 @@ export class ImportColumns {
   /** Remarks on what a sum would leave out, such as `€ 3.50`, `(12)` or `n/a`. To be called after the last record. */
   end(): void {
     if (this.#texts === 0) return;
-    const values = this.#texts === 1 ? '1 value was' : `${this.#texts} values were`;
+    const values = counted(this.#texts, 'value was', 'values were');
     this.#options.say(`(${values} stored as text in a numeric column; ${this.#firstText})\n`);
   }
 
@@ -198,8 +199,4 @@ function separatorHint([first = '', ...others]: readonly string[], { separator }
 /** Returns whether a column has the affinity INTEGER, REAL or NUMERIC. */
 function isNumeric(type: string): boolean {
   return /INT/i.test(type) || (type !== '' && !/CHAR|CLOB|TEXT|BLOB/i.test(type));
-}
-
-function fieldCount(count: number): string {
-  return count === 1 ? '1 field' : `${count} fields`;
 }

@@ -2,6 +2,7 @@
 
 import { stat } from 'node:fs/promises';
 import { DqliteError } from '../../lib/errors.ts';
+import { counted } from '../../lib/counted.ts';
 import { importRecords, type ImportOptions } from './import.ts';
 import type { DecimalSign } from './import-numbers.ts';
 import { fileText } from './io.ts';
@@ -43,7 +44,7 @@ export async function importFile(shell: Shell, args: readonly string[]): Promise
     () => false,
   );
   await shell.scriptKeys.insert(insert, isFile && options.batch === 0);
-  if (shell.options.isInteractive) shell.say(`(${rows} row${rows === 1 ? '' : 's'} imported)\n`);
+  if (shell.options.isInteractive) shell.say(`(${counted(rows, 'row')} imported)\n`);
 }
 
 /** Returns what `.separator` or `.mode tabs` has set, which sqlite3 uses for files too. Throws DqliteError USAGE. */

@@ -2,6 +2,7 @@
 
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_CONSTRAINT, SQLITE_FULL, SQLITE_MISMATCH } from '../../lib/sqlite-codes.ts';
+import { counted } from '../../lib/counted.ts';
 import type { SqlSession } from './session.ts';
 import { csvRecords, type CsvOptions, type CsvRecord } from './csv.ts';
 import { texts } from './dump.ts';
@@ -128,7 +129,7 @@ class Importer {
     await this.flush();
     this.#columns?.end();
     if (this.#empty > 0) {
-      const rows = this.#empty === 1 ? '1 row has' : `${this.#empty} rows have`;
+      const rows = counted(this.#empty, 'row has', 'rows have');
       this.#options.say(`(${rows} only empty fields, starting on line ${this.#firstEmptyLine})\n`);
     }
   }

@@ -8,6 +8,7 @@ import { absentDatabase, LeaderAccess } from '../../client/internal.ts';
 import type { Host } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT, SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
+import { counted } from '../../lib/counted.ts';
 import { EarlierFailure, hintFor, marked, placeOf } from './error.ts';
 import { Output, OutputClosed } from './io.ts';
 import { formatter, type FormatSettings, type Mode } from './modes.ts';
@@ -300,7 +301,7 @@ export class Shell {
     await this.scriptKeys.restore();
     if (rows !== undefined) await this.show(rows);
     if (changed !== undefined && this.options.reportsChanges && this.depth === 0)
-      this.say(`(${changed} row${changed === 1 ? '' : 's'} changed)\n`);
+      this.say(`(${counted(changed, 'row')} changed)\n`);
   }
 
   async exec(sql: string): Promise<void> {
