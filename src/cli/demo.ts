@@ -14,6 +14,7 @@ import { FailoverWatch } from './demo-failover.ts';
 import { openPage } from './demo-page.ts';
 import { Visitors } from './demo-visitors.ts';
 import { stopSignal } from './serve.ts';
+import { aligned } from './shell/width.ts';
 import { numberOption, readOptions } from './usage.ts';
 
 export const USAGE = `dqlite-node demo [--port N] [--once]
@@ -261,26 +262,6 @@ async function load(client: Client): Promise<void> {
 async function show(client: Client, sql: string): Promise<void> {
   const { columns, rows } = await client.query(sql).result();
   const names = columns.map(({ name }) => name);
-  console.log(`> ${sql}`);
-  console.log(
-    table(
-      names,
-      rows.map(row => names.map(name => String(row[name]))),
-    ),
-  );
-  console.log('');
-}
-
-/** Returns a table with aligned columns. */
-function table(columns: readonly string[], rows: readonly (readonly string[])[]): string {
-  const lines = [columns, ...rows];
-  const widths = columns.map((_, i) => Math.max(...lines.map(line => line[i]!.length)));
-  return lines
-    .map(line =>
-      line
-        .map((text, i) => text.padEnd(widths[i]!))
-        .join('  ')
-        .trimEnd(),
-    )
-    .join('\n');
+  const cells = rows.map(row => names.map(name => String(row[name])));
+  console.log(`> ${sql}\n${aligned([names, ...cells]).join('\n')}\n`);
 }

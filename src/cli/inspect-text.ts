@@ -2,6 +2,7 @@
 
 import { counted } from '../lib/counted.ts';
 import type { EntryReport, MetadataReport, SegmentReport, SnapshotReport, State, Survey } from '../admin/index.ts';
+import { aligned } from './shell/width.ts';
 
 type Configuration = Survey['configurations'][number]['configuration'];
 
@@ -22,7 +23,7 @@ export function inspectText(report: Survey, state: State, entries: readonly stri
     ...(entries === undefined ? [] : [section('entries', entries, 'none')]),
     ...(report.otherFiles.length === 0
       ? []
-      : [section('other files', columns(report.otherFiles.map(({ file, what }) => [file, what])), '')]),
+      : [section('other files', aligned(report.otherFiles.map(({ file, what }) => [file, what])), '')]),
   ]
     .map(lines => lines.join('\n'))
     .join('\n\n');
@@ -30,18 +31,6 @@ export function inspectText(report: Survey, state: State, entries: readonly stri
 
 function section(title: string, lines: readonly string[], otherwise: string): string[] {
   return [title, ...(lines.length === 0 ? [otherwise] : lines).map(line => `  ${line}`)];
-}
-
-/** Returns lines with aligned columns. */
-function columns(rows: readonly (readonly string[])[]): string[] {
-  const widths: number[] = [];
-  for (const row of rows) for (const [i, cell] of row.entries()) widths[i] = Math.max(widths[i] ?? 0, cell.length);
-  return rows.map(row =>
-    row
-      .map((cell, i) => cell.padEnd(widths[i]!))
-      .join('  ')
-      .trimEnd(),
-  );
 }
 
 function stateText(state: State): string {
@@ -133,7 +122,7 @@ function configurationLines({ configurations, snapshots }: Survey): string[] {
 }
 
 function memberLines({ servers }: Configuration): string[] {
-  return columns(servers.map(({ id, address, role }) => ['', String(id), address, role]));
+  return aligned(servers.map(({ id, address, role }) => ['', String(id), address, role]));
 }
 
 function snapshotLines(snapshot: SnapshotReport): string[] {
@@ -142,12 +131,12 @@ function snapshotLines(snapshot: SnapshotReport): string[] {
   if (damage !== undefined) return [`${head}; DAMAGED: ${damage}`];
   return [
     `${head}; readable`,
-    ...columns(databases.map(({ name, pages }) => ['', JSON.stringify(name), `${pages} pages`])),
+    ...aligned(databases.map(({ name, pages }) => ['', JSON.stringify(name), `${pages} pages`])),
   ];
 }
 
 function segmentLines(segments: readonly SegmentReport[]): string[] {
-  return columns(
+  return aligned(
     segments.map(segment => {
       const { file, size, used, firstIndex, lastIndex, batches, terms, damage, end } = segment;
       const isEmpty = lastIndex < firstIndex;
@@ -170,7 +159,7 @@ function segmentLines(segments: readonly SegmentReport[]): string[] {
 }
 
 function databaseLines({ databases }: Survey): string[] {
-  return columns(
+  return aligned(
     databases.map(({ name, transactions, pageImages, snapshotPages }) => [
       JSON.stringify(name),
       snapshotPages === undefined ? 'not in a snapshot' : `${snapshotPages} pages in the snapshot`,

@@ -3,7 +3,7 @@
 import { REPLACE_AFTER_MS, type ArchiveReport, type ClusterStatus, type MemberStatus } from '../cluster/index.ts';
 import { bytesText } from '../lib/bytes-text.ts';
 import { counted } from '../lib/counted.ts';
-import { onOneLine, padEnd } from './shell/width.ts';
+import { aligned, onOneLine } from './shell/width.ts';
 import { durationText } from './units.ts';
 
 const STATES: Readonly<Record<MemberStatus['state'], string>> = {
@@ -34,15 +34,15 @@ export function statusText(status: ClusterStatus): string {
     ['leader', `${leads}${term === undefined ? '' : `, term ${term}`}`],
     ['cluster', cluster ?? 'no ID'],
     ['encryption', encryptionText(members)],
+    ['permissions', rightsText(status)],
   ];
-  facts.push(['permissions', rightsText(status)]);
   // C dqlite does not report this.
   if (members.some(({ state, version }) => state === 'leader' && version !== undefined)) {
     facts.push(['roles', rolesText(status)]);
   }
   if (status.archive !== undefined) facts.push(['archive', archiveText(status.archive)]);
-  lines.push(...table(facts), '');
-  lines.push(...table([['id', 'address', 'role', 'version', 'state'], ...members.map(memberRow)]));
+  lines.push(...aligned(facts), '');
+  lines.push(...aligned([['id', 'address', 'role', 'version', 'state'], ...members.map(memberRow)]));
   return ended(lines);
 }
 
@@ -119,15 +119,4 @@ function rightsText({ rights: { isOn, obstacles }, members }: ClusterStatus): st
   // Without encryption nobody expects rights.
   const isPlain = members.some(({ encryption }) => encryption?.isOn === false);
   return obstacle === undefined || isPlain ? 'not enforced: all clients have full access' : `unavailable: ${obstacle}`;
-}
-
-/** Returns lines with aligned columns. */
-function table(rows: readonly (readonly string[])[]): string[] {
-  const widths = rows[0]!.map((_, column) => Math.max(...rows.map(row => row[column]!.length)));
-  return rows.map(row =>
-    row
-      .map((cell, column) => padEnd(cell, widths[column]!))
-      .join('  ')
-      .trimEnd(),
-  );
 }
