@@ -12,10 +12,10 @@ import {
   serverNamed,
   serverRole,
   transferLeadership,
+  type Table,
 } from './shell/cluster-admin.ts';
 import { Output } from './shell/io.ts';
 import { formatter, type Mode } from './shell/modes.ts';
-import type { SqlValue } from './shell/session.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { clientNamed, rightNamed, rightsTable, rightsText } from './rights.ts';
 import { asUsage, closestOf, readArguments, UsageError } from './usage.ts';
@@ -96,11 +96,13 @@ async function runStep(
     case 'list': {
       const leader = await cluster.leader();
       const servers = await cluster.servers();
-      await print(
-        mode,
-        ['id', 'address', 'role', 'state'],
-        servers.map(({ id, address, role }) => [id, address, role, address === leader.address ? 'leader' : '']),
-      );
+      const rows = servers.map(({ id, address, role }) => [
+        id,
+        address,
+        role,
+        address === leader.address ? 'leader' : '',
+      ]);
+      await print(mode, { columns: ['id', 'address', 'role', 'state'], rows });
       break;
     }
     case 'add': {
@@ -121,15 +123,13 @@ async function runStep(
     case 'transfer':
       await transferLeadership(cluster, first);
       break;
-    case 'describe': {
-      const { columns, rows } = await describeServers(cluster, first);
-      await print(mode, columns, rows);
+    case 'describe':
+      await print(mode, await describeServers(cluster, first));
       break;
-    }
     case 'databases': {
-      const { columns, rows } = await listDatabases(cluster);
-      const sizes = rows.map(([name, bytes]) => [name!, bytesText(Number(bytes))]);
-      await (mode === 'box' ? print(mode, ['name', 'size'], sizes) : print(mode, columns, rows));
+      const table = await listDatabases(cluster);
+      const rows = table.rows.map(([name, bytes]) => [name!, bytesText(Number(bytes))]);
+      await print(mode, mode === 'box' ? { columns: ['name', 'size'], rows } : table);
       break;
     }
     case 'rights': {
@@ -161,12 +161,11 @@ async function printRights(mode: Mode, rights: ClusterRights): Promise<void> {
     console.log(toJson(rights));
     return;
   }
-  const { columns, rows } = rightsTable(rights);
-  if (rows.length > 0) await print(mode, columns, rows);
+  if (rights.grants.length > 0) await print(mode, rightsTable(rights));
   console.log(rightsText(rights));
 }
 
-async function print(mode: Mode, columns: readonly string[], rows: readonly SqlValue[][]): Promise<void> {
+async function print(mode: Mode, { columns, rows }: Table): Promise<void> {
   const format = formatter(columns, { mode, headers: undefined, nullText: undefined });
   await new Output(process.stdout).write(format.rows(rows) + format.end());
 }

@@ -6,7 +6,7 @@ import type { Cluster, ClusterRights, Right } from '../client/index.ts';
 import { clientOfCertificate, fileText } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { valueLines, withoutQuotes } from '../lib/user-text.ts';
-import type { SqlValue } from './shell/session.ts';
+import type { Table } from './shell/cluster-admin.ts';
 
 const RIGHTS: readonly string[] = ['read', 'write', 'owner', 'admin'] satisfies Right[];
 const CLIENT = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
@@ -72,7 +72,7 @@ function tokenIn(text: string, file: string): string {
   throw new DqliteError('CONFIGURATION', `${file} contains ${what}`);
 }
 
-export function rightsTable({ grants }: ClusterRights): { readonly columns: string[]; readonly rows: SqlValue[][] } {
+export function rightsTable({ grants }: ClusterRights): Table {
   return {
     columns: ['client', 'name', 'database', 'right'],
     rows: grants.map(({ client, name = '', database = '(all)', right }) => [client, name, database, right]),

@@ -8,6 +8,11 @@ import { serverAddresses } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { SqlValue } from './session.ts';
 
+export interface Table {
+  readonly columns: readonly string[];
+  readonly rows: SqlValue[][];
+}
+
 const ROLES: readonly string[] = ['voter', 'standby', 'spare'] satisfies ServerRole[];
 
 /** Throws DqliteError USAGE. */
@@ -64,10 +69,7 @@ export async function transferLeadership(
 }
 
 /** Returns the databases of the cluster, as a table. */
-export async function listDatabases(
-  cluster: Cluster,
-  signal?: AbortSignal,
-): Promise<{ readonly columns: readonly string[]; readonly rows: SqlValue[][] }> {
+export async function listDatabases(cluster: Cluster, signal?: AbortSignal): Promise<Table> {
   const databases = await cluster.databases({ signal });
   return { columns: ['name', 'bytes'], rows: databases.map(({ name, bytes }) => [name, BigInt(bytes)]) };
 }
@@ -80,7 +82,7 @@ export async function describeServers(
   cluster: Cluster,
   address: string | undefined,
   signal?: AbortSignal,
-): Promise<{ readonly columns: readonly string[]; readonly rows: SqlValue[][] }> {
+): Promise<Table> {
   const addresses =
     address === undefined ? (await cluster.servers({ signal })).map(server => server.address) : [address];
   const describe = async (one: string): Promise<SqlValue[]> => {

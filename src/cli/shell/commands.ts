@@ -15,12 +15,13 @@ import {
   serverNamed,
   serverRole,
   transferLeadership,
+  type Table,
 } from './cluster-admin.ts';
-import { dumpSql, type DumpOptions, likeAny, statementText, texts } from './dump.ts';
+import { likeAny, SqlDump, type DumpOptions, statementText, texts } from './dump.ts';
 import { IMPORT_HELP, IMPORT_USAGE, importFile } from './import-command.ts';
 import { fileText } from './io.ts';
 import { MODES, type Mode } from './modes.ts';
-import { inTurn, type SqlValue } from './session.ts';
+import { inTurn } from './session.ts';
 import { Script } from './script.ts';
 import { AlreadyReported, type Shell } from './shell.ts';
 import { words } from './words.ts';
@@ -74,30 +75,21 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     count: [0, 0],
     run: async shell => {
       const servers = await shell.cluster.servers({ signal: shell.signal });
-      await showTable(
-        shell,
-        ['id', 'address', 'role'],
-        servers.map(({ id, address, role }) => [id, address, role]),
-      );
+      const rows = servers.map(({ id, address, role }) => [id, address, role]);
+      await showTable(shell, { columns: ['id', 'address', 'role'], rows });
     },
   },
   databases: {
     usage: '',
     help: 'list the databases and their sizes',
     count: [0, 0],
-    run: async shell => {
-      const { columns, rows } = await listDatabases(shell.cluster, shell.signal);
-      await showTable(shell, columns, rows);
-    },
+    run: async shell => showTable(shell, await listDatabases(shell.cluster, shell.signal)),
   },
   describe: {
     usage: '[ADDRESS]',
     help: "show a server's failure domain and weight",
     count: [0, 1],
-    run: async (shell, [address]) => {
-      const { columns, rows } = await describeServers(shell.cluster, address, shell.signal);
-      await showTable(shell, columns, rows);
-    },
+    run: async (shell, [address]) => showTable(shell, await describeServers(shell.cluster, address, shell.signal)),
   },
   dump: {
     usage: '[PATTERN...]',
@@ -364,7 +356,7 @@ function isOn(value: string): boolean {
   throw new DqliteError('USAGE', `expected on or off, not "${value}"`);
 }
 
-async function showTable(shell: Shell, columns: readonly string[], rows: SqlValue[][]): Promise<void> {
+async function showTable(shell: Shell, { columns, rows }: Table): Promise<void> {
   await shell.show({ columns, batches: inTurn(rows) });
 }
 
@@ -396,7 +388,7 @@ async function dumpText(shell: Shell, options: DumpOptions): Promise<void> {
   const session = await shell.session();
   const isOwn = await session.begin();
   try {
-    await dumpSql(shell.query, text => shell.print(text), options);
+    await new SqlDump(shell.query, text => shell.print(text), options).run();
   } finally {
     if (isOwn) await session.rollback();
   }

@@ -5,24 +5,19 @@
  */
 
 import { isUtf8 } from 'node:buffer';
-import type { Rows, SqlValue } from './session.ts';
+import type { Query, SqlValue } from './session.ts';
 import { isPlainName } from '../../lib/sql/keywords.ts';
 import { COPYABLE_MODULES, isContentless, moduleOf } from '../../lib/virtual-table.ts';
 import { StatementSplitter } from './splitter.ts';
 import { quoteName, quoteText } from './values.ts';
 
-type Query = (sql: string) => Promise<Rows>;
 type Write = (text: string) => Promise<void>;
 
-async function all(rows: Rows): Promise<SqlValue[][]> {
-  const collected: SqlValue[][] = [];
-  for await (const batch of rows.batches) collected.push(...batch);
-  return collected;
-}
-
-/** Returns the rows of a query whose columns are texts. */
+/** Returns the rows of a query whose columns all contain text. */
 export async function texts(query: Query, sql: string): Promise<string[][]> {
-  return (await all(await query(sql))).map(row => row.map(value => (typeof value === 'string' ? value : '')));
+  const rows: SqlValue[][] = [];
+  for await (const batch of (await query(sql)).batches) rows.push(...batch);
+  return rows.map(row => row.map(value => (typeof value === 'string' ? value : '')));
 }
 
 /** Returns a condition for any of these `LIKE` patterns. */
@@ -52,12 +47,8 @@ export interface DumpOptions {
   readonly rowids: boolean;
 }
 
-/** Writes a dump. The caller must run this in a transaction, so that all queries see the same state. */
-export async function dumpSql(query: Query, write: Write, options: DumpOptions): Promise<void> {
-  await new SqlDump(query, write, options).run();
-}
-
-class SqlDump {
+/** The caller must call `run` inside a transaction, so that all queries see the same state. */
+export class SqlDump {
   readonly #query: Query;
   readonly #write: Write;
   readonly #options: DumpOptions;

@@ -3,10 +3,8 @@
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_CONSTRAINT_TRIGGER } from '../../lib/sqlite-codes.ts';
 import { texts } from './dump.ts';
-import type { Rows } from './session.ts';
+import type { Query } from './session.ts';
 import { quoteName, quoteText } from './values.ts';
-
-type Query = (sql: string) => Promise<Rows>;
 
 /** The number of violations, by their description. */
 export type Violations = ReadonlyMap<string, number>;

@@ -8,13 +8,13 @@ import { DqliteError } from '../../lib/errors.ts';
 import { texts } from './dump.ts';
 import { EarlierFailure } from './error.ts';
 import { newViolations, violationsIn, type Violations } from './key-violations.ts';
-import type { Rows } from './session.ts';
+import type { Query } from './session.ts';
 import { TransactionWords } from './statement.ts';
 
 /** The parts of the shell that run SQL. */
 export interface SqlRunner {
   readonly inTransaction: boolean;
-  readonly query: (sql: string) => Promise<Rows>;
+  readonly query: Query;
   /** Runs a statement and prints its rows. */
   run(sql: string): Promise<void>;
   /** Runs statements and prints nothing. */
@@ -35,7 +35,7 @@ const MAX_CHECKS = 100;
 const HINT =
   'this statement, its transaction and all later statements were rolled back. --foreign-keys off skips the check';
 
-export const lastRowid = async (query: SqlRunner['query']): Promise<string> =>
+export const lastRowid = async (query: Query): Promise<string> =>
   (await texts(query, 'SELECT CAST(last_insert_rowid() AS TEXT)'))[0]![0]!;
 
 /** SQL can set `last_insert_rowid()` only by an INSERT. */

@@ -27,6 +27,8 @@ export interface Rows {
   readonly batches: AsyncIterable<SqlValue[][]>;
 }
 
+export type Query = (sql: string) => Promise<Rows>;
+
 /** The result of a statement: its rows, or the number of changed rows. */
 export interface Outcome {
   readonly rows?: Rows;

@@ -43,11 +43,6 @@ export class StatementSplitter {
     return this.#stage === 'none' ? '' : [...this.#before, this.#piece.slice(this.#start)].join('');
   }
 
-  /** The line at which the next piece begins, counted from 1. */
-  get line(): number {
-    return this.#line;
-  }
-
   /** Adds a piece: complete lines, or the last line. Before that, `next` must have returned undefined. */
   push(piece: string): void {
     if (this.#stage !== 'none') this.#before.push(this.#piece.slice(this.#start));
