@@ -12,7 +12,7 @@ import { fileURLToPath } from 'node:url';
 import { connect, DqliteError, type Client } from '../client/index.ts';
 import { FailoverWatch } from './demo-failover.ts';
 import { openPage } from './demo-page.ts';
-import { Visitors } from './demo-visitors.ts';
+import { simulateVisitors } from './demo-visitors.ts';
 import { stopSignal } from './serve.ts';
 import { aligned } from './shell/width.ts';
 import { numberOption, readOptions } from './usage.ts';
@@ -168,12 +168,11 @@ async function play(
     const isWatched = !isOnce && (openPage(page) || process.stdout.isTTY);
     await load(client);
     await show(client, QUERY);
-    const visitors = isOnce ? undefined : new Visitors(client);
+    if (!isOnce) void simulateVisitors(client);
     await failOver(client, nodes, isWatched ? WATCHED_MS : 0);
     if (isOnce) return;
     console.log(suggestions(servers));
     await stopped;
-    await visitors?.stop();
   } finally {
     await client.close();
   }
