@@ -10,7 +10,8 @@
 
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { SQLITE_BUSY } from '../../lib/sqlite-codes.ts';
-import { planImport, quoted, text, type ImportPlan, type RowCopy, type SchemaObject } from './import-plan.ts';
+import { quoteName, quoteText } from '../../lib/sql/quote.ts';
+import { planImport, type ImportPlan, type RowCopy, type SchemaObject } from './import-plan.ts';
 import { inserts } from './insert.ts';
 import { connectServer, type DatabaseAddress, type Server } from './server.ts';
 import type { SourceDatabase } from './source-database.ts';
@@ -161,8 +162,8 @@ class ImportRun {
     const large = !this.#isOneTransaction;
     if (large && !this.#options.add) {
       this.#isMarked = true;
-      await this.#make({ type: 'table', name: MARKER, sql: `CREATE TABLE ${quoted(MARKER)} (file TEXT)` });
-      await this.server.exec(`INSERT INTO ${quoted(MARKER)} VALUES (${text(this.#options.sourceName)})`);
+      await this.#make({ type: 'table', name: MARKER, sql: `CREATE TABLE ${quoteName(MARKER)} (file TEXT)` });
+      await this.server.exec(`INSERT INTO ${quoteName(MARKER)} VALUES (${quoteText(this.#options.sourceName)})`);
       await this.#commitAndBegin();
     }
     for (const table of tables) {
@@ -179,17 +180,20 @@ class ImportRun {
       else if (!(await this.#has(copy.table))) continue;
       // Replace only the rows of imported tables. The rows of tables that were there before stay.
       for (const [name] of this.#options.source.query(
-        `SELECT DISTINCT ${firstColumn(copy)} FROM ${quoted(copy.table)}`,
+        `SELECT DISTINCT ${firstColumn(copy)} FROM ${quoteName(copy.table)}`,
       )) {
         const [insert] = inserts({ ...copy, columnCount: 1 }, [[name!]]);
-        await this.server.exec(`DELETE FROM ${quoted(copy.table)} WHERE ${firstColumn(copy)} IS ?`, insert!.parameters);
+        await this.server.exec(
+          `DELETE FROM ${quoteName(copy.table)} WHERE ${firstColumn(copy)} IS ?`,
+          insert!.parameters,
+        );
       }
       await this.#copy(copy);
     }
     // If the database already has tables, keep its version numbers.
     if (!this.#options.add) for (const pragma of pragmas) await this.server.exec(pragma);
     this.#options.checkSource?.();
-    if (this.#isMarked) await this.server.exec(`DROP TABLE ${quoted(MARKER)}`);
+    if (this.#isMarked) await this.server.exec(`DROP TABLE ${quoteName(MARKER)}`);
     await this.#commit();
   }
 
@@ -261,7 +265,7 @@ class ImportRun {
     const sql = "SELECT name FROM sqlite_schema WHERE name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY rowid";
     const names = (await this.server.rows(sql)).map(([name]) => String(name));
     if (names.includes(MARKER)) {
-      const [row] = await this.server.rows(`SELECT file FROM ${quoted(MARKER)}`);
+      const [row] = await this.server.rows(`SELECT file FROM ${quoteName(MARKER)}`);
       throw new DqliteError(
         'CONFIGURATION',
         `an earlier import of ${String(row?.[0])} into this database did not finish`,
@@ -278,7 +282,7 @@ class ImportRun {
   }
 
   async #has(table: string): Promise<boolean> {
-    return (await this.server.rows(`SELECT 1 FROM sqlite_schema WHERE name = ${text(table)}`)).length > 0;
+    return (await this.server.rows(`SELECT 1 FROM sqlite_schema WHERE name = ${quoteText(table)}`)).length > 0;
   }
 
   /** Removes what was created. Returns the error to throw, which describes the state of the database. */
@@ -338,13 +342,13 @@ class ImportRun {
     const rows = await this.server.rows(
       `SELECT type, name FROM sqlite_schema
        WHERE type IN ('view', 'trigger', 'table') AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'
-       ORDER BY name = ${text(MARKER)}, type <> 'trigger', type <> 'view', sql NOT LIKE 'CREATE VIRTUAL%', rowid`,
+       ORDER BY name = ${quoteText(MARKER)}, type <> 'trigger', type <> 'view', sql NOT LIKE 'CREATE VIRTUAL%', rowid`,
     );
     await this.#drop(rows.map(([type, name]) => ({ type: String(type), name: String(name) })));
   }
 
   async #drop(objects: readonly { readonly type: string; readonly name: string }[]): Promise<void> {
-    for (const { type, name } of objects) await this.server.exec(`DROP ${type} IF EXISTS ${quoted(name)}`);
+    for (const { type, name } of objects) await this.server.exec(`DROP ${type} IF EXISTS ${quoteName(name)}`);
   }
 }
 

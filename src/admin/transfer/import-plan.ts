@@ -5,6 +5,7 @@
 
 import { DqliteError } from '../../lib/errors.ts';
 import { COPYABLE_MODULES, isContentless, moduleOf } from '../../lib/virtual-table.ts';
+import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import type { SourceDatabase } from './source-database.ts';
 
 export interface SchemaObject {
@@ -68,9 +69,9 @@ export function planImport(source: SourceDatabase): ImportPlan {
     if (type !== 'table') continue;
     const kind = kinds.get(name);
     if (name.startsWith('sqlite_')) {
-      if (name === 'sqlite_sequence') ownTables.push({ copy: copyOf(name, ['name', 'seq'].map(quoted)) });
+      if (name === 'sqlite_sequence') ownTables.push({ copy: copyOf(name, ['name', 'seq'].map(quoteName)) });
       else if (name === 'sqlite_stat1') {
-        ownTables.push({ make: 'ANALYZE sqlite_schema', copy: copyOf(name, ['tbl', 'idx', 'stat'].map(quoted)) });
+        ownTables.push({ make: 'ANALYZE sqlite_schema', copy: copyOf(name, ['tbl', 'idx', 'stat'].map(quoteName)) });
       } else notes.push(`${name} is not imported; run ANALYZE if queries need it`);
     } else if (kind?.kind === 'virtual') {
       tables.push({ type, name, sql, copies: virtualCopies(source, name, sql) });
@@ -119,19 +120,23 @@ function refuseUnknownModules(objects: readonly SchemaObject[]): void {
 
 /** Omits generated columns and the hidden columns of virtual tables. */
 function columnsOf(source: SourceDatabase, table: string): string[] {
-  return source.texts(`SELECT name FROM pragma_table_xinfo(${text(table)}) WHERE hidden = 0`).map(([name]) => name!);
+  return source
+    .texts(`SELECT name FROM pragma_table_xinfo(${quoteText(table)}) WHERE hidden = 0`)
+    .map(([name]) => name!);
 }
 
 function tableCopy(source: SourceDatabase, table: string, withoutRowid: boolean): RowCopy {
   const columns = columnsOf(source, table);
-  const all = source.texts(`SELECT name FROM pragma_table_xinfo(${text(table)})`).map(([name]) => name!.toLowerCase());
+  const all = source
+    .texts(`SELECT name FROM pragma_table_xinfo(${quoteText(table)})`)
+    .map(([name]) => name!.toLowerCase());
   // Copy the rowid, because other tables can refer to it. That is impossible if columns hide all its three names.
   const rowid = withoutRowid ? undefined : ROWID_NAMES.find(name => !all.includes(name));
-  return copyOf(table, rowid === undefined ? columns.map(quoted) : [rowid, ...columns.map(quoted)]);
+  return copyOf(table, rowid === undefined ? columns.map(quoteName) : [rowid, ...columns.map(quoteName)]);
 }
 
 function virtualCopies(source: SourceDatabase, table: string, sql: string): RowCopy[] {
-  const columns = columnsOf(source, table).map(quoted);
+  const columns = columnsOf(source, table).map(quoteName);
   if (moduleOf(sql) !== 'fts5') return [copyOf(table, columns)];
   if (isContentless(sql)) {
     throw new DqliteError(
@@ -142,14 +147,14 @@ function virtualCopies(source: SourceDatabase, table: string, sql: string): RowC
       },
     );
   }
-  const config = quoted(`${table}_config`);
+  const config = quoteName(`${table}_config`);
   return [
     copyOf(table, ['rowid', ...columns]),
     {
       table,
       select: `SELECT k, v FROM ${config} WHERE k <> 'version'`,
       count: `SELECT count(*) FROM ${config} WHERE k <> 'version'`,
-      insert: `INSERT INTO ${quoted(table)} (${quoted(table)}, rank)`,
+      insert: `INSERT INTO ${quoteName(table)} (${quoteName(table)}, rank)`,
       columnCount: 2,
     },
   ];
@@ -159,18 +164,9 @@ function copyOf(table: string, columns: readonly string[]): RowCopy {
   const list = columns.join(', ');
   return {
     table,
-    select: `SELECT ${list} FROM ${quoted(table)}`,
-    count: `SELECT count(*) FROM ${quoted(table)}`,
-    insert: `INSERT INTO ${quoted(table)} (${list})`,
+    select: `SELECT ${list} FROM ${quoteName(table)}`,
+    count: `SELECT count(*) FROM ${quoteName(table)}`,
+    insert: `INSERT INTO ${quoteName(table)} (${list})`,
     columnCount: columns.length,
   };
-}
-
-export function quoted(name: string): string {
-  return `"${name.replaceAll('"', '""')}"`;
-}
-
-/** Returns a SQL literal for a text. */
-export function text(value: string): string {
-  return `'${value.replaceAll("'", "''")}'`;
 }

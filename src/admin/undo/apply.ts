@@ -1,7 +1,7 @@
 /** Carries out a plan, inside a write transaction with foreign keys off. */
 
 import { DqliteError, messageOf } from '../../lib/errors.ts';
-import { quoted, text } from '../transfer/import-plan.ts';
+import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { inserts } from '../transfer/insert.ts';
 import type { Server } from '../transfer/server.ts';
 import { isUnchanged } from './comparison.ts';
@@ -34,7 +34,7 @@ export async function applyPlan(server: Server, plan: Plan, options: ApplyOption
   const suspended = comparison.present.schema.triggers.filter(({ owner }) => touched.has(owner));
   const isVirtual = (object: SchemaObject): boolean => object.type === 'table' && object.kind !== 'ordinary';
   for (const { type, name } of [...suspended, ...[...dropped].filter(isVirtual), ...dropped]) {
-    await server.exec(`DROP ${type} IF EXISTS ${quoted(name)}`);
+    await server.exec(`DROP ${type} IF EXISTS ${quoteName(name)}`);
   }
   for (const object of created) {
     if (object.type === 'view') await server.exec(object.sql);
@@ -82,7 +82,7 @@ async function createIndexes(server: Server, { scope, notes }: Plan, options: Ap
 
 async function writeCounters(server: Server, { sequences, pragmas }: Plan): Promise<void> {
   for (const [{ name }, value] of sequences) {
-    await server.exec(`DELETE FROM sqlite_sequence WHERE name = ${text(name)} COLLATE NOCASE`);
+    await server.exec(`DELETE FROM sqlite_sequence WHERE name = ${quoteText(name)} COLLATE NOCASE`);
     if (value !== undefined) await server.exec('INSERT INTO sqlite_sequence VALUES (?, ?)', [name, value]);
   }
   for (const [name, value] of pragmas) await server.exec(`PRAGMA ${name} = ${value}`);
@@ -90,7 +90,7 @@ async function writeCounters(server: Server, { sequences, pragmas }: Plan): Prom
 
 /** DROP removes what ANALYZE has found out about a table or index. */
 async function writeStatistics(server: Server, { comparison: { past, present }, scope }: Plan): Promise<void> {
-  const names = [...scope.created].map(({ name }) => text(name)).join(', ');
+  const names = [...scope.created].map(({ name }) => quoteText(name)).join(', ');
   for (const { reader } of [past, present])
     if (names === '' || !(await hasInternalTable(reader, 'sqlite_stat1'))) return;
   const from = `FROM sqlite_stat1 WHERE tbl IN (${names}) OR idx IN (${names})`;

@@ -1,6 +1,6 @@
 /** The numbers that a database keeps outside of its tables: AUTOINCREMENT counters, `user_version`, `application_id`. */
 
-import { text } from '../transfer/import-plan.ts';
+import { quoteText } from '../../lib/sql/quote.ts';
 import { textOf } from '../transfer/source-database.ts';
 import { countOf, type Reader } from './reader.ts';
 import { fold } from './sql-text.ts';
@@ -14,7 +14,7 @@ export interface Counters {
 }
 
 export const hasInternalTable = async (reader: Reader, name: string): Promise<boolean> =>
-  (await countOf(reader, `sqlite_schema WHERE name = ${text(name)}`)) > 0;
+  (await countOf(reader, `sqlite_schema WHERE name = ${quoteText(name)}`)) > 0;
 
 export async function readCounters(reader: Reader): Promise<Counters> {
   const sequences = (await hasInternalTable(reader, 'sqlite_sequence'))

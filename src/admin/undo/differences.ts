@@ -1,6 +1,6 @@
 /** Describes a plan for the user. */
 
-import { quoted } from '../transfer/import-plan.ts';
+import { quoteName } from '../../lib/sql/quote.ts';
 import { isUnchanged } from './comparison.ts';
 import type { Plan } from './plan.ts';
 import { countOf } from './reader.ts';
@@ -35,7 +35,7 @@ export async function differencesOf(plan: Plan): Promise<TableDifference[]> {
   const { past, present } = comparison;
   const found: TableDifference[] = [];
   const rowsOf = async ({ reader }: typeof past, object: SchemaObject | undefined): Promise<number> =>
-    object?.type === 'table' && hasRows(object) ? countOf(reader, quoted(object.name)) : 0;
+    object?.type === 'table' && hasRows(object) ? countOf(reader, quoteName(object.name)) : 0;
   const typeOf = (object: SchemaObject): Pick<TableDifference, 'type'> => {
     if (object.type !== 'table') return { type: object.type };
     return object.kind === 'external' || object.kind === 'contentless' ? { type: 'fts5' } : {};

@@ -1,6 +1,6 @@
 /** FTS5 indexes that do not store their text: compares them, and fills them from their content table. */
 
-import { quoted, text } from '../transfer/import-plan.ts';
+import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal } from '../transfer/insert.ts';
 import type { Server } from '../transfer/server.ts';
 import type { Side } from './comparison.ts';
@@ -18,7 +18,7 @@ const PRIME = 2_147_483_647;
 async function withTerms<T>(readers: readonly Reader[], { name }: Table, use: () => Promise<T>): Promise<T> {
   for (const reader of readers) {
     await reader.exec(`DROP TABLE IF EXISTS ${VOCABULARY}`);
-    await reader.exec(`CREATE VIRTUAL TABLE ${VOCABULARY} USING fts5vocab(main, ${text(name)}, instance)`);
+    await reader.exec(`CREATE VIRTUAL TABLE ${VOCABULARY} USING fts5vocab(main, ${quoteText(name)}, instance)`);
   }
   const result = await use();
   for (const reader of readers) await reader.exec(`DROP TABLE ${VOCABULARY}`);
@@ -27,7 +27,7 @@ async function withTerms<T>(readers: readonly Reader[], { name }: Table, use: ()
 
 /** Compares a checksum of the positions of each term. The shadow tables of equal indexes can differ in every byte. */
 export function isSameIndex(past: Reader, present: Reader, table: Table): Promise<boolean> {
-  const column = `CASE col ${table.columns.map((name, i) => `WHEN ${text(name)} THEN ${i}`).join(' ')} ELSE 0 END`;
+  const column = `CASE col ${table.columns.map((name, i) => `WHEN ${quoteText(name)} THEN ${i}`).join(' ')} ELSE 0 END`;
   const position = `((doc % ${PRIME} * 48271 + coalesce(offset, 0) * 2053 + ${column} + 1) % ${PRIME})`;
   const page = (reader: Reader, after: Row | undefined): Promise<Row[]> =>
     reader.select(
@@ -57,18 +57,18 @@ export function isEmptyIndex(reader: Reader, table: Table): Promise<boolean> {
 export async function isCompleteIndex({ reader, schema }: Side, { name, sql }: Table): Promise<boolean | undefined> {
   const content = optionOf(sql, 'content')!;
   if (optionOf(sql, 'columnsize') === '0' || schema.table(content) === undefined) return undefined;
-  return (await countOf(reader, quoted(`${name}_docsize`))) === (await countOf(reader, quoted(content)));
+  return (await countOf(reader, quoteName(`${name}_docsize`))) === (await countOf(reader, quoteName(content)));
 }
 
 export const clearIndex = (server: Server, { name }: Table): Promise<void> =>
-  server.exec(`INSERT INTO ${quoted(name)} (${quoted(name)}) VALUES ('delete-all')`);
+  server.exec(`INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('delete-all')`);
 
 /** Does what FTS5's `rebuild` does, in statements that stay below the time limit for one step of a transaction. */
 export async function fillFromContent(server: Server, { name, sql, columns }: Table): Promise<void> {
-  const id = `t.${quoted(optionOf(sql, 'content_rowid') ?? 'rowid')}`;
-  const content = `${quoted(optionOf(sql, 'content')!)} AS t`;
-  const insert = `INSERT INTO ${quoted(name)} (rowid, ${columns.map(quoted).join(', ')})`;
-  const values = columns.map(column => `t.${quoted(column)}`).join(', ');
+  const id = `t.${quoteName(optionOf(sql, 'content_rowid') ?? 'rowid')}`;
+  const content = `${quoteName(optionOf(sql, 'content')!)} AS t`;
+  const insert = `INSERT INTO ${quoteName(name)} (rowid, ${columns.map(quoteName).join(', ')})`;
+  const values = columns.map(column => `t.${quoteName(column)}`).join(', ');
   for (let after = '1'; ;) {
     const batch = `FROM ${content} WHERE ${after} ORDER BY ${id} LIMIT ${BATCH_ROWS}`;
     const [row] = await server.rows(`SELECT max(id + 0) FROM (SELECT ${id} AS id ${batch})`);

@@ -1,7 +1,7 @@
 /** Follows foreign keys from rows of one state into the other state: is the parent row still the same one? */
 
+import { quoteName } from '../../lib/sql/quote.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
-import { quoted } from '../transfer/import-plan.ts';
 import type { Comparison, Side } from './comparison.ts';
 import { readCounters } from './counters.ts';
 import { countOf, type Row } from './reader.ts';
@@ -138,8 +138,8 @@ export class References {
   async #findHighestKeptRowid({ name, owner, key }: Table): Promise<bigint | undefined> {
     const { deleted, updated } = await this.#comparison.changes(owner);
     const lost = new Set([...deleted, ...updated]);
-    const rowid = quoted(key[0]!.name);
-    const from = `FROM ${quoted(name)} ORDER BY ${rowid} DESC LIMIT ${lost.size + 1}`;
+    const rowid = quoteName(key[0]!.name);
+    const from = `FROM ${quoteName(name)} ORDER BY ${rowid} DESC LIMIT ${lost.size + 1}`;
     return (await this.#own.reader.select([rowid], from)).find(row => !lost.has(idOf(row)))?.[0] as bigint | undefined;
   }
 
@@ -187,7 +187,7 @@ export class References {
     const now = (await readCounters(present.reader)).sequences.get(parent);
     if (then === undefined || now === undefined || now < then) return false;
     const { deleted, updated } = await this.#comparison.changes(parent);
-    return deleted.length + updated.length < (await countOf(past.reader, quoted(parent)));
+    return deleted.length + updated.length < (await countOf(past.reader, quoteName(parent)));
   }
 }
 

@@ -1,7 +1,7 @@
 /** Reads rows in bounded batches, so that no statement runs long and no table has to fit into memory. */
 
 import { moduleOf } from '../../lib/virtual-table.ts';
-import { quoted, text } from '../transfer/import-plan.ts';
+import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal, sizeOf } from '../transfer/insert.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
 import type { Reader, Row } from './reader.ts';
@@ -29,9 +29,9 @@ export function* batches<T>(items: readonly T[]): Generator<T[]> {
 }
 
 /** All statements call their table `t`. Without the prefix, SQLite would take an unknown column for a string. */
-const column = (name: string): string => `t.${quoted(name)}`;
+const column = (name: string): string => `t.${quoteName(name)}`;
 const collated = (sql: string, { collation }: KeyColumn): string =>
-  collation === undefined ? sql : `${sql} COLLATE ${quoted(collation)}`;
+  collation === undefined ? sql : `${sql} COLLATE ${quoteName(collation)}`;
 
 function keyComparison({ key }: Table, operator: string, id: RowId): string {
   const values = id.split(SEPARATOR).map((value, position) => collated(value, key[position]!));
@@ -40,7 +40,7 @@ function keyComparison({ key }: Table, operator: string, id: RowId): string {
 
 /** Returns `table AS t WHERE ...` for one batch of rows. */
 export function rowsWith({ name, key }: Table, ids: readonly RowId[]): string {
-  const from = `${quoted(name)} AS t WHERE`;
+  const from = `${quoteName(name)} AS t WHERE`;
   if (key.length === 1) return `${from} ${collated(column(key[0]!.name), key[0]!)} IN (${ids.join(', ')})`;
   // SQLite searches the primary key for this form, and scans the table for a chain of ORs.
   const values = key.map((part, position) => collated(`+column${position + 1}`, part)).join(', ');
@@ -99,8 +99,8 @@ export async function* scanRows(
 
 /** An R-Tree would be scanned and sorted for each page. One of its shadow tables has the rowids in order. */
 function orderedSource({ name, sql, key }: Table): string {
-  if (moduleOf(sql)?.startsWith('rtree') !== true) return quoted(name);
-  const tables = `${quoted(`${name}_rowid`)} AS k CROSS JOIN ${quoted(name)} AS r ON r.${key[0]!.name} = k.rowid`;
+  if (moduleOf(sql)?.startsWith('rtree') !== true) return quoteName(name);
+  const tables = `${quoteName(`${name}_rowid`)} AS k CROSS JOIN ${quoteName(name)} AS r ON r.${key[0]!.name} = k.rowid`;
   return `(SELECT k.rowid AS ${key[0]!.name}, r.* FROM ${tables})`;
 }
 
@@ -126,7 +126,7 @@ export async function lookUp(
   const match = key.map((part, position) => `${column(part.name)} = ${collated(`+w.column${position + 2}`, part)}`);
   const rows = await reader.select(
     ['w.column1', ...[...table.key.map(({ name }) => name), ...columns].map(column)],
-    `FROM (VALUES ${wanted}) AS w CROSS JOIN ${quoted(table.name)} AS t ON ${match.join(' AND ')}`,
+    `FROM (VALUES ${wanted}) AS w CROSS JOIN ${quoteName(table.name)} AS t ON ${match.join(' AND ')}`,
   );
   for (const [position, ...row] of rows) {
     found[Number(position)]!.push({ id: idOf(row.slice(0, table.key.length)), values: row.slice(table.key.length) });
@@ -157,6 +157,6 @@ export async function nameRows(reader: Reader, table: Table, ids: readonly RowId
 }
 
 function shown(value: SourceValue): string {
-  const sql = value instanceof SourceText ? text(textOf(value)) : literal(value);
+  const sql = value instanceof SourceText ? quoteText(textOf(value)) : literal(value);
   return sql.length > VALUE_CHARACTERS ? `${sql.slice(0, VALUE_CHARACTERS)}...` : sql;
 }

@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
-import { quoted } from '../transfer/import-plan.ts';
+import { quoteName } from '../../lib/sql/quote.ts';
 import type { Server } from '../transfer/server.ts';
 import type { Findings } from './foreign-keys.ts';
 import type { SchemaObject } from './schema.ts';
@@ -64,13 +64,13 @@ export class SchemaCheck {
 
 function* probesOf({ result }: Scope): Generator<Probe> {
   for (const object of result.objects) {
-    const name = quoted(object.name);
+    const name = quoteName(object.name);
     if (object.type === 'view') yield { object, what: `reading the view ${object.name}`, sql: `SELECT * FROM ${name}` };
     if (object.type !== 'table') continue;
     const what = `writing to ${object.name}`;
     if (object.foreignKeys.length > 0) yield { object, what, sql: `PRAGMA foreign_key_check(${name})` };
     if (!result.triggers.some(({ owner }) => owner === object.owner)) continue;
-    const assignments = object.columns.map(column => `${quoted(column)} = NULL`).join(', ');
+    const assignments = object.columns.map(column => `${quoteName(column)} = NULL`).join(', ');
     for (const sql of [
       `INSERT INTO ${name} DEFAULT VALUES`,
       `UPDATE ${name} SET ${assignments}`,

@@ -1,7 +1,7 @@
 /** The schema of a database, as far as undo needs it: objects, keys, and which table feeds which virtual table. */
 
 import { COPYABLE_MODULES, moduleOf } from '../../lib/virtual-table.ts';
-import { quoted, text } from '../transfer/import-plan.ts';
+import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal } from '../transfer/insert.ts';
 import { textOf } from '../transfer/source-database.ts';
 import { selectTexts, type Reader } from './reader.ts';
@@ -185,7 +185,7 @@ async function readTable(reader: Reader, definition: Definition): Promise<Table>
   const all =
     kind === 'opaque'
       ? []
-      : await selectTexts(reader, ['name', 'hidden', 'pk'], `FROM pragma_table_xinfo(${text(name)}) ORDER BY cid`);
+      : await selectTexts(reader, ['name', 'hidden', 'pk'], `FROM pragma_table_xinfo(${quoteText(name)}) ORDER BY cid`);
   const named = (test: (column: string[]) => boolean): string[] => all.filter(test).map(([column]) => column!);
   const rowid = ROWID_NAMES.find(candidate => !all.some(([column]) => fold(column!) === candidate));
   const columns = named(([, hidden]) => hidden === '0');
@@ -205,9 +205,13 @@ async function readTable(reader: Reader, definition: Definition): Promise<Table>
   if (moduleOf(sql) !== 'fts5') {
     return { ...table, hasHiddenKey: false, primaryKey: columns.slice(0, 1).map(column => ({ name: column })) };
   }
-  const options = await reader.select(['k', 'v'], `FROM ${quoted(`${name}_config`)} WHERE k <> 'version' ORDER BY k`);
+  const options = await reader.select(
+    ['k', 'v'],
+    `FROM ${quoteName(`${name}_config`)} WHERE k <> 'version' ORDER BY k`,
+  );
   const settings = options.map(
-    ([k, v]) => `INSERT INTO ${quoted(name)} (${quoted(name)}, rank) VALUES (${text(textOf(k!))}, ${literal(v!)})`,
+    ([k, v]) =>
+      `INSERT INTO ${quoteName(name)} (${quoteName(name)}, rank) VALUES (${quoteText(textOf(k!))}, ${literal(v!)})`,
   );
   // Applications join FTS5 tables by rowid, so it counts as a primary key.
   return { ...table, hasHiddenKey: false, primaryKey: table.key, settings };
@@ -220,7 +224,7 @@ async function readKeys(
   const rows = await selectTexts(
     reader,
     ['i.name', 'i.origin', 'c.cid', 'c.key', 'c.name', 'c.coll'],
-    `FROM pragma_index_list(${text(table)}) AS i, pragma_index_xinfo(i.name) AS c
+    `FROM pragma_index_list(${quoteText(table)}) AS i, pragma_index_xinfo(i.name) AS c
      WHERE i."unique" AND NOT i.partial ORDER BY i.name, c.seqno`,
   );
   const columnsOf = (parts: string[][]): KeyColumn[] =>
@@ -236,7 +240,7 @@ async function readKeys(
 }
 
 async function readForeignKeys(reader: Reader, table: string): Promise<ForeignKey[]> {
-  const from = `FROM pragma_foreign_key_list(${text(table)}) AS k ORDER BY id, seq`;
+  const from = `FROM pragma_foreign_key_list(${quoteText(table)}) AS k ORDER BY id, seq`;
   return groups(await selectTexts(reader, ['id', 'k."table"', 'k."from"', 'k."to"'], from)).map(parts => ({
     parent: fold(parts[0]![1]!),
     columns: parts.map(part => part[2]!),

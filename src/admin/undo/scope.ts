@@ -1,7 +1,7 @@
 /** Decides, from the two schemas alone, which objects an undo covers and which of them it drops and creates. */
 
 import { DqliteError } from '../../lib/errors.ts';
-import { quoted } from '../transfer/import-plan.ts';
+import { quoteName } from '../../lib/sql/quote.ts';
 import { isSameDefinition, Schema, type SchemaObject, type Table } from './schema.ts';
 
 export interface UndoOptions {
@@ -122,8 +122,8 @@ function checkName(object: SchemaObject, now: SchemaObject, present: Schema): vo
     );
   }
   const other = present.named(now.owner)!.name;
-  const rename = `if the table was renamed, rename it back: ALTER TABLE ${quoted(other)} RENAME TO ${quoted(object.owner)}`;
-  const drop = `DROP ${type.toUpperCase()} ${quoted(name)}`;
+  const rename = `if the table was renamed, rename it back: ALTER TABLE ${quoteName(other)} RENAME TO ${quoteName(object.owner)}`;
+  const drop = `DROP ${type.toUpperCase()} ${quoteName(name)}`;
   throw new DqliteError(
     'CONFIGURATION',
     `cannot restore ${object.owner}: its ${type} ${name} now belongs to ${other}`,

@@ -1,6 +1,7 @@
 /** Extracts from CREATE statements what SQLite's pragmas do not report. */
 
 import { tokensOf } from '../../lib/sql/tokens.ts';
+import { unquoted } from '../../lib/sql/quote.ts';
 
 export interface Word {
   readonly text: string;
@@ -12,12 +13,6 @@ export interface Word {
 
 /** SQLite ignores the case of ASCII letters only. */
 export const fold = (name: string): string => name.replaceAll(/[A-Z]/g, letter => letter.toLowerCase());
-
-function unquoted(text: string): string {
-  const mark = text[0]!;
-  if (mark === '[') return text.slice(1, -1);
-  return `"'\``.includes(mark) ? text.slice(1, -1).replaceAll(mark + mark, mark) : text;
-}
 
 export function wordsOf(sql: string): Word[] {
   return Array.from(tokensOf(sql), ({ kind, start, end }) => {

@@ -3,7 +3,7 @@
  * the only description of what such an index contains, and their other statements must not run a second time.
  */
 
-import { quoted } from '../transfer/import-plan.ts';
+import { quoteName } from '../../lib/sql/quote.ts';
 import { inserts } from '../transfer/insert.ts';
 import type { Server } from '../transfer/server.ts';
 import type { SourceValue } from '../transfer/source-database.ts';
@@ -155,9 +155,9 @@ export class TriggerReplay {
       const statements = body.statements.filter(({ target }) => target === this.index.owner);
       const program = `${sqlOf(body.condition)} BEGIN ${statements.map(({ words }) => `${sqlOf(words)};`).join(' ')} END`;
       // Taken from the table, the columns of the view have its collations.
-      const columns = ['0', ...references.map(([, column]) => `t.${quoted(column)}`)];
+      const columns = ['0', ...references.map(([, column]) => `t.${quoteName(column)}`)];
       const names = columns.map((_column, position) => `c${position}`).join(', ');
-      const select = `SELECT ${columns.join(', ')} FROM ${quoted(this.#source.name)} AS t`;
+      const select = `SELECT ${columns.join(', ')} FROM ${quoteName(this.#source.name)} AS t`;
       await this.#server.exec(`CREATE VIEW ${VIEW} (${names}) AS ${select}`);
       await this.#server.exec(`CREATE TRIGGER ${VIEW} INSTEAD OF INSERT ON ${VIEW} ${program}`);
       const insert = `INSERT ${this.index.kind === 'stored' ? 'OR REPLACE ' : ''}INTO ${VIEW}`;

@@ -1,6 +1,6 @@
 /** Writes the rows of a plan. Triggers and foreign keys are off meanwhile. */
 
-import { quoted } from '../transfer/import-plan.ts';
+import { quoteName } from '../../lib/sql/quote.ts';
 import { inserts } from '../transfer/insert.ts';
 import type { Server } from '../transfer/server.ts';
 import type { Plan } from './plan.ts';
@@ -62,7 +62,7 @@ async function rowidsFor({ comparison }: Plan, table: Table, ids: readonly RowId
   const rowid = table.key[0]!.name;
   const [last] = await comparison.present.reader.select(
     [rowid],
-    `FROM ${quoted(table.name)} ORDER BY ${rowid} DESC LIMIT 1`,
+    `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT 1`,
   );
   const rowids = new Map(ids.map((id, position) => [id, String((last![0] as bigint) + BigInt(position + 1))]));
   return id => rowids.get(id)!;
@@ -77,7 +77,7 @@ function columnsOf({ columns, key, primaryKey, hasHiddenKey }: Table): string[] 
 async function insertRows(server: Server, table: Table, onConflict: string, rows: readonly Row[]): Promise<void> {
   const columns = columnsOf(table);
   // An explicit conflict clause overrides ON CONFLICT REPLACE in the table's definition, which would delete rows.
-  const insert = `INSERT OR ${onConflict} INTO ${quoted(table.name)} (${columns.map(quoted).join(', ')})`;
+  const insert = `INSERT OR ${onConflict} INTO ${quoteName(table.name)} (${columns.map(quoteName).join(', ')})`;
   for (const { sql, parameters } of inserts({ insert, columnCount: columns.length }, rows)) {
     await server.exec(sql, parameters);
   }
@@ -100,7 +100,7 @@ async function copyRows(
 async function copyTable(server: Server, { comparison }: Plan, table: Table): Promise<void> {
   const { reader } = comparison.past;
   if (table.key.length === 0) {
-    const rows = await reader.select(table.columns.map(quoted), `FROM ${quoted(table.name)}`);
+    const rows = await reader.select(table.columns.map(quoteName), `FROM ${quoteName(table.name)}`);
     return insertRows(server, table, 'ABORT', rows);
   }
   for await (const page of scanRows(reader, table, columnsOf(table))) {

@@ -2,11 +2,11 @@
 
 import { isPlainName, KEYWORDS } from '../../lib/sql/keywords.ts';
 import { tokensOf } from '../../lib/sql/tokens.ts';
+import { quoteName } from '../../lib/sql/quote.ts';
 import { COMMAND_NAMES } from './commands.ts';
 import { MODES } from './modes.ts';
 import type { SqlSession } from './session.ts';
 import type { Shell } from './shell.ts';
-import { quoteName } from './values.ts';
 
 /** Tables and views, with their columns. */
 export type Names = ReadonlyMap<string, readonly string[]>;

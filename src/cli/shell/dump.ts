@@ -8,8 +8,8 @@ import { isUtf8 } from 'node:buffer';
 import type { Query, SqlValue } from './session.ts';
 import { isPlainName } from '../../lib/sql/keywords.ts';
 import { COPYABLE_MODULES, isContentless, moduleOf } from '../../lib/virtual-table.ts';
+import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { StatementSplitter } from './splitter.ts';
-import { quoteName, quoteText } from './values.ts';
 
 type Write = (text: string) => Promise<void>;
 

@@ -3,11 +3,11 @@
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_CONSTRAINT, SQLITE_FULL, SQLITE_MISMATCH } from '../../lib/sqlite-codes.ts';
 import { counted } from '../../lib/counted.ts';
+import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import type { SqlSession } from './session.ts';
 import { csvRecords, type CsvOptions, type CsvRecord } from './csv.ts';
 import { texts } from './dump.ts';
 import { existingColumns, newColumns, type Column, type HeaderOptions, type ImportColumns } from './import-columns.ts';
-import { quoteName, quoteText } from './values.ts';
 
 export interface ImportOptions extends CsvOptions, HeaderOptions {
   /** The number of records at the beginning to skip. */

@@ -2,9 +2,9 @@
 
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_CONSTRAINT_TRIGGER } from '../../lib/sqlite-codes.ts';
+import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { texts } from './dump.ts';
 import type { Query } from './session.ts';
-import { quoteName, quoteText } from './values.ts';
 
 /** The number of violations, by their description. */
 export type Violations = ReadonlyMap<string, number>;

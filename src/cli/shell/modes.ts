@@ -6,8 +6,9 @@
 
 import type { SqlValue } from './session.ts';
 import { displayWidth, onOneLine, padEnd, padStart, wrapped } from './width.ts';
-import { quoteName, valueJson, valueSql, valueText } from './values.ts';
+import { valueJson, valueSql, valueText } from './values.ts';
 import { isPlainName } from '../../lib/sql/keywords.ts';
+import { quoteName } from '../../lib/sql/quote.ts';
 
 export const MODES = [
   'box',

@@ -3,6 +3,7 @@
 import type { Plan } from '../../client/internal.ts';
 import { isTransactionControl } from '../../lib/sql/statements.ts';
 import { tokensOf } from '../../lib/sql/tokens.ts';
+import { unquoted } from '../../lib/sql/quote.ts';
 
 /** Keeps track of whether a transaction is open, from the statements that have succeeded. */
 export class TransactionWords {
@@ -106,10 +107,4 @@ function firstWords(sql: string, count: number): string[] {
   const words: string[] = [];
   for (const { start, end } of tokensOf(sql)) if (words.push(sql.slice(start, end)) === count) break;
   return words;
-}
-
-function unquoted(word: string): string {
-  const [mark = ''] = word;
-  if (mark === '[') return word.slice(1, -1);
-  return /["'`]/.test(mark) ? word.slice(1, -1).replaceAll(mark + mark, mark) : word;
 }

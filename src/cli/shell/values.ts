@@ -1,5 +1,6 @@
 /** Converts values to text. */
 
+import { quoteText } from '../../lib/sql/quote.ts';
 import type { SqlValue } from './session.ts';
 
 function hex(bytes: Uint8Array): string {
@@ -31,15 +32,6 @@ export function valueJson(value: SqlValue): string {
   if (typeof value === 'string') return JSON.stringify(value);
   if (typeof value === 'number') return Number.isFinite(value) ? realText(value) : value > 0 ? '1e999' : '-1e999';
   return typeof value === 'bigint' ? String(value) : `"${hex(value)}"`;
-}
-
-export function quoteName(name: string): string {
-  return `"${name.replaceAll('"', '""')}"`;
-}
-
-/** Returns a SQL literal for a text. */
-export function quoteText(text: string): string {
-  return `'${text.replaceAll("'", "''")}'`;
 }
 
 /** Returns a value as SQL. */
