@@ -1,4 +1,4 @@
-/** The parts of the command line that work with data directories and databases. */
+/** Administrative operations on data directories and databases. */
 
 export type { Moment } from '../archive/index.ts';
 export { assess, type State } from './directory/assess.ts';

@@ -1,20 +1,19 @@
 /**
- * Writes a file completely or not at all. The content is written to another name, made durable, and renamed. An
- * existing file is replaced only on request.
+ * Writes a file atomically: the content goes to a temporary file, which is synced and then renamed. An existing file is
+ * replaced only on request.
  */
 
 import { FileError, type File, type Files, type Random } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 
-/** SQLite would apply such a journal to the new database, and so damage it. */
+/** SQLite would apply such a journal to the new database and corrupt it. */
 const JOURNAL_SUFFIXES = ['-wal', '-journal'];
-/** SQLite overwrites and deletes files whose names are that of a database with one of these suffixes. */
+/** SQLite overwrites and deletes any file named after a database plus one of these suffixes. */
 export const SIDE_FILE: RegExp = /-(?:wal|journal|shm)$/i;
-/** The last part of a path. */
 const BASE_NAME = /[^/\\]*$/;
-/** So much of a file's name is kept in its temporary name, which must not exceed 255 bytes either. */
+/** How much of the file name to keep in the temporary name, which is also limited to 255 bytes. */
 const TEMPORARY_CHARACTERS = 60;
-/** Smaller pieces are written together. */
+/** Smaller chunks are batched into one write. */
 export const WRITE_BYTES: number = 1024 * 1024;
 
 export interface OutputOptions {
@@ -29,7 +28,7 @@ export interface OutputOptions {
 export async function checkOutput({ files, path, force }: Omit<OutputOptions, 'random'>): Promise<void> {
   const refusal = (message: string, hint?: string): DqliteError => new DqliteError('CONFIGURATION', message, { hint });
   const directory = directoryOf(files, path);
-  // The final dot makes the system follow a symbolic link, and reject a file.
+  // The trailing dot makes the OS follow a symbolic link and reject a regular file.
   if ((await kindOf(files, `${directory}/.`).catch(() => 'file')) === undefined) {
     throw refusal(`${path} cannot be written: ${directory} does not exist`);
   }
@@ -39,7 +38,7 @@ export async function checkOutput({ files, path, force }: Omit<OutputOptions, 'r
   }
   if (kind !== undefined && !force) throw refusal(`${path} already exists`, 'choose another name, or add --force');
   for (const suffix of JOURNAL_SUFFIXES) {
-    // A name that is too long does not exist.
+    // If the name is too long, no such file can exist.
     if ((await kindOf(files, path + suffix).catch(() => undefined)) === undefined) continue;
     const hint = 'it belongs to another database with that name: remove it, or choose another name';
     throw refusal(`${path}${suffix} exists: SQLite would treat it as part of ${path}`, hint);
@@ -80,7 +79,7 @@ export async function createOutput(options: OutputOptions, write: (file: File) =
   await files.syncDirectory(directoryOf(files, path)).catch(() => {});
 }
 
-/** Writes the pieces one after the other. They must not change until it resolves. Rejects like `createOutput`. */
+/** Writes the chunks in order. They must not change until the promise resolves. Rejects like `createOutput`. */
 export async function writeOutput(
   options: OutputOptions,
   pieces: Iterable<Uint8Array>,

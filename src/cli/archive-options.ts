@@ -1,4 +1,4 @@
-/** The options that name the place of an archive, for `serve` and for the commands that read one. */
+/** The archive location options, for `serve` and for the commands that read an archive. */
 
 import type { S3Options } from '../host/index.ts';
 import { optional } from '../lib/environment.ts';
@@ -48,7 +48,7 @@ type S3Values = Values<typeof S3_OPTIONS>;
 
 const MAX_DAYS = 36_500;
 
-/** These choose the credentials together, so an option overrides the variables of the other method too. */
+/** Two alternative ways to authenticate. An option of one also overrides the variables of the other. */
 const KEYS = ['s3-keys-file', 's3-profile'] as const;
 const WEB_IDENTITY = ['s3-token-file', 's3-role', 's3-sts-endpoint'] as const;
 

@@ -1,4 +1,4 @@
-/** Opens the past of a running cluster, for the commands that go back in time. */
+/** Opens a restore point of a running cluster, for `undo`, `fork` and `sql --at`. */
 
 import { openPast, type Past, type PastOptions } from '../point-in-time/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';

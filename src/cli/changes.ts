@@ -1,12 +1,12 @@
-/** Shows which log entries changed a database lately, so that users find the one before an accident. */
+/** Lists the recent log entries that changed a database, so that users can find the one before an accident. */
 
 import { counted } from '../lib/counted.ts';
 import { listChanges, type Change, type PastOptions } from '../point-in-time/index.ts';
 
-/** More do not fit on a screen. */
+/** Enough to fill one screen. */
 const SHOWN = 20;
 
-/** `option`: the one of this command that shows earlier changes. */
+/** `option` is the flag that selects a restore point in the calling command. */
 export async function showChanges(options: PastOptions, database: string, option: string): Promise<number> {
   let count = 0;
   let newest: Change | undefined;

@@ -48,7 +48,7 @@ const OPTIONS = {
   json: { type: 'boolean' },
 } as const;
 
-/** The arguments of each command, as the usage has them. */
+/** The arguments of each command, as shown in the usage. */
 const COMMANDS: Readonly<Record<string, string>> = {
   list: '',
   add: 'ID ADDRESS [ROLE]',
@@ -71,7 +71,7 @@ export async function run(args: string[]): Promise<number> {
   return 0;
 }
 
-/** Returns a command and its words. Throws UsageError if some are missing, or too many. */
+/** Returns the command and its arguments. Throws UsageError if there are too few or too many. */
 function checkedWords([command, ...rest]: readonly string[]): string[] {
   if (command === undefined) throw new UsageError('a command is required');
   const words = Object.hasOwn(COMMANDS, command) ? COMMANDS[command] : undefined;

@@ -1,4 +1,4 @@
-/** Writes commands for users to copy. */
+/** Formats commands for users to copy. */
 
 /** Returns a command line for a shell, with quotes where they are needed. */
 export function commandText(words: readonly string[]): string {
@@ -8,7 +8,7 @@ export function commandText(words: readonly string[]): string {
   return ['dqlite-node', ...quoted].join(' ');
 }
 
-/** Returns the arguments with another value for an option that they have. */
+/** Returns the arguments with the value of one option replaced. */
 export function withValue(args: readonly string[], option: string, value: string): string[] {
   return args.map((word, position) => {
     if (word.startsWith(`${option}=`)) return `${option}=${value}`;

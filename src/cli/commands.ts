@@ -1,7 +1,4 @@
-/**
- * The command line: runs a subcommand, prints errors, and sets the exit code (1 for a failure, 2 for a wrong command
- * line).
- */
+/** The command line: runs a subcommand, prints errors and sets the exit code (1 for a failure, 2 for a usage error). */
 
 import { FileError } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
@@ -102,7 +99,7 @@ async function main(args: string[]): Promise<number> {
 
 /** Runs a command, and sets the exit code of the process. */
 export async function runCommandLine(args: string[]): Promise<void> {
-  // A node continues if the reader of its output has ended, or if the disk with its log file is full.
+  // A node must keep running if its output pipe is closed or the disk that holds its log file is full.
   process.stdout.on('error', () => {});
   process.stderr.on('error', () => {});
   try {

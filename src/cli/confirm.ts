@@ -1,4 +1,4 @@
-/** Asks on the terminal before something is changed. */
+/** Asks for confirmation on the terminal before making a change. */
 
 import { once } from 'node:events';
 import { createInterface } from 'node:readline/promises';

@@ -1,4 +1,4 @@
-/** The options with which commands connect to a cluster: its servers, and the secret or certificates. */
+/** The options for connecting to a cluster: its servers, and the secret or certificates. */
 
 import { statSync } from 'node:fs';
 import {
@@ -40,8 +40,8 @@ type ProtectionValues = Values<typeof PROTECTION_OPTIONS>;
 type ClientValues = Values<typeof CONNECTION_OPTIONS>;
 
 /**
- * Returns the servers, and a host that connects to them with the secret or certificates of the options. It uses plain
- * text instead only if `mayBePlain` returns true. Throws UsageError or DqliteError CONFIGURATION.
+ * Returns the servers and a host that connects with the given secret or certificates. It falls back to plaintext only
+ * if `mayBePlain` returns true. Throws UsageError or DqliteError CONFIGURATION.
  */
 export function connectionOf(
   values: ClientValues,
@@ -75,7 +75,7 @@ export function clientProtectionOf(values: ClientValues): Protection {
   return { secretFile: secretFileVariable(values.servers && serversOption(values.servers)) };
 }
 
-/** Returns the servers of `-s`, or else of the environment. Throws UsageError or DqliteError CONFIGURATION. */
+/** Returns the servers from `-s`, or else from the environment. Throws UsageError or DqliteError CONFIGURATION. */
 export function serversOf(values: ClientValues): string[] {
   if (values.servers !== undefined) return serversOption(values.servers);
   const variable = serversVariable();
@@ -83,7 +83,7 @@ export function serversOf(values: ClientValues): string[] {
   return serversOption(variable.servers, variable.name);
 }
 
-/** Returns the files with a secret or a private key that every user of this machine can read. */
+/** Returns the secret and private key files that are world-readable. */
 export function openFiles(values: ProtectionValues): string[] {
   const files = [values['secret-file'], values['tls-key']].filter(file => file !== undefined);
   // On Windows, the mode of a file does not show its permissions.
@@ -94,7 +94,7 @@ function isOpen(file: string): boolean {
   try {
     return (statSync(file).mode & 0o004) !== 0;
   } catch {
-    return false; // Whoever reads the file next reports that it cannot be read.
+    return false; // The next attempt to read the file reports the error.
   }
 }
 
@@ -105,7 +105,7 @@ export function serversOption(texts: readonly string[], option = '-s'): string[]
   return servers.map(server => addressOption(server, option));
 }
 
-/** Returns an address without the blanks around it. Refuses a number, such as a port alone. Throws UsageError. */
+/** Returns the trimmed address. Rejects a bare number, such as a port without a host. Throws UsageError. */
 export function addressOption(text: string, option: string): string {
   try {
     return serverAddresses([text])[0]!;

@@ -1,10 +1,10 @@
-/** A client that writes one row after the other, and records the outcome of each write. */
+/** A client that inserts rows one at a time and records the outcome of each write. */
 
 import { DqliteError, type Client } from '../client/index.ts';
 
 export interface FailoverReport {
   readonly acknowledged: number;
-  /** Rows whose answer was lost. They may have been written. */
+  /** Rows whose response was lost. They may have been written. */
   readonly doubtful: number;
   readonly found: number;
   /** Rows that were acknowledged but are missing. */
@@ -73,7 +73,7 @@ export class FailoverWatch {
         await this.#client.exec('INSERT INTO written VALUES (?)', [id], { timeoutMs: WRITE_MS });
       } catch (error) {
         if (!(error instanceof DqliteError) || error.code === 'CLOSED') throw error;
-        // A write that certainly failed does not matter. Only a lost answer leaves a doubt.
+        // Only a lost response leaves the outcome in doubt.
         if (error.committed !== false) this.#doubtful++;
         await new Promise(resolve => setTimeout(resolve, PAUSE_MS));
         continue;

@@ -1,4 +1,4 @@
-/** Opens a page in the browser of the user. */
+/** Opens a page in the user's browser. */
 
 import { spawn } from 'node:child_process';
 
@@ -7,7 +7,7 @@ const OPENERS: Readonly<Partial<Record<NodeJS.Platform, readonly string[]>>> = {
   win32: ['cmd', '/c', 'start', ''],
 };
 
-/** Returns whether there is a screen, and so probably a browser. Over SSH the screen is on another machine. */
+/** Returns whether there is a display, and so probably a browser. Over SSH, the display is on another machine. */
 export function openPage(url: string): boolean {
   const { DISPLAY, WAYLAND_DISPLAY, SSH_CONNECTION } = process.env;
   const hasScreen = Boolean(DISPLAY) || Boolean(WAYLAND_DISPLAY);
@@ -15,7 +15,7 @@ export function openPage(url: string): boolean {
   if (opener === undefined || Boolean(SSH_CONNECTION)) return false;
   const [program, ...args] = opener;
   const child = spawn(program!, [...args, url], { stdio: 'ignore', detached: true });
-  // The address was printed: the user can open it by hand.
+  // The URL was printed, so the user can open it manually.
   child.on('error', () => {});
   child.unref();
   return true;

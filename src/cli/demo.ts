@@ -32,10 +32,9 @@ const DATABASE = 'demo.db';
 const MAIN = fileURLToPath(new URL('main.js', import.meta.url));
 const START_MS = 20_000;
 const POLL_MS = 50;
-/** How long somebody who watches can look at each state of the cluster. */
+/** How long to pause in each cluster state when someone is watching. */
 const WATCHED_MS = 8000;
 
-/** Planets with the year of their discovery, their radius, and the number of their moons. */
 const PLANETS: readonly (readonly [name: string, discovered: number | null, radiusKm: number, moons: number])[] = [
   ['Mercury', null, 2439.7, 0],
   ['Venus', null, 6051.8, 0],
@@ -55,7 +54,7 @@ class DemoNode {
   readonly address: string;
   readonly #args: readonly string[];
   #child: ChildProcess | undefined = undefined;
-  /** Where the node answers HTTP. Port 0: the system chooses one at the first start, which the node then keeps. */
+  /** The HTTP address. With port 0, the OS picks a port at the first start, and restarts reuse it. */
   #http: string | undefined;
   #isOver = false;
 
@@ -106,7 +105,7 @@ class DemoNode {
     await this.#end('SIGKILL');
   }
 
-  /** Ends the node for good. */
+  /** Stops the node permanently. */
   async stop(): Promise<void> {
     this.#isOver = true;
     await this.#end('SIGTERM');
@@ -153,7 +152,7 @@ async function play(
   const servers = nodes.map(({ address }) => address);
   for (const node of nodes) await node.start();
   const client = await connect({ servers, database: DATABASE });
-  // Whatever runs at that moment fails, so that the program can end.
+  // Abort pending requests and background work, so that the process can exit.
   void stopped.then(() => client.close({ timeoutMs: 0 }));
   try {
     await votersBecome(client, nodes.length);
@@ -162,7 +161,7 @@ async function play(
     for (const { number, address } of nodes) {
       console.log(`  node ${number} at ${address}${address === leader.address ? ' (leader)' : ''}`);
     }
-    // Its page goes on while node 1, the leader, is dead.
+    // Use the last node, whose console stays up while node 1, the leader, is down.
     const page = nodes.at(-1)!.console;
     if (!isOnce) console.log(`\nWatch them in a browser: ${page}`);
     const isWatched = !isOnce && (openPage(page) || process.stdout.isTTY);
@@ -178,7 +177,7 @@ async function play(
   }
 }
 
-/** The nodes keep the program alive, not this. */
+/** Does not keep the process alive; the nodes do. */
 const pause = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms).unref());
 
 async function votersBecome(client: Client, count: number): Promise<void> {
@@ -191,7 +190,7 @@ async function votersBecome(client: Client, count: number): Promise<void> {
   }
 }
 
-/** Kills the leader while a client writes, and prints what the client has noticed. `pauseMs`: see `WATCHED_MS`. */
+/** Kills the leader while a client writes, and prints what the client observed. `pauseMs`: see `WATCHED_MS`. */
 async function failOver(client: Client, nodes: readonly DemoNode[], pauseMs: number): Promise<void> {
   const byAddress = (address: string): DemoNode => nodes.find(node => node.address === address)!;
   const watch = await FailoverWatch.start(client);

@@ -25,8 +25,8 @@ export function serversVariable(): { readonly name: string; readonly servers: re
 }
 
 /**
- * Returns DQLITE_SECRET_FILE, unless it belongs to another cluster than `servers`, the addresses of `-s`. A script in an
- * application's environment can address an unencrypted cluster, where the application's secret would make it fail.
+ * Returns DQLITE_SECRET_FILE, unless it belongs to a different cluster than `servers` (from `-s`). A script in an
+ * application's environment may target an unencrypted cluster, and would fail if it used the application's secret.
  */
 export function secretFileVariable(servers: readonly string[] | undefined): string | undefined {
   // Not validated: a malformed variable must not fail a command that does not need it.

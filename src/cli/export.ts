@@ -1,4 +1,4 @@
-/** `dqlite-node export`: writes a database of a running server to a plain SQLite file. */
+/** `dqlite-node export`: saves a database from a running server as a plain SQLite file. */
 
 import { exportDatabase } from '../admin/index.ts';
 import { bytesText } from '../lib/bytes-text.ts';

@@ -17,13 +17,13 @@ archive holds data from an earlier cluster (docs/operations/disaster-recovery.md
 
 ${CONNECTION_USAGE}`;
 
-/** Time limit for each answer. The node first asks all other nodes, and reads its archive. */
+/** The timeout for each response. The node first contacts all other nodes and reads its archive. */
 const ANSWER_MS = 60_000;
 /** How long to wait for nodes that are still starting. */
 const WAIT_MS = 60_000;
-/** How long to ask for the members of a cluster that exists already. It may have no leader. */
+/** How long to wait for the member list of an existing cluster, which may have no leader. */
 const MEMBERS_MS = 3000;
-/** After this time the command prints what it waits for. Nodes that were just started need less. */
+/** How long to wait before printing the reason. Freshly started nodes are ready sooner. */
 const PATIENCE_MS = 3000;
 
 export async function run(args: string[]): Promise<number> {
@@ -49,7 +49,7 @@ export async function run(args: string[]): Promise<number> {
     return 0;
   }
   console.log(`${servers.join(' or ')} already belongs to a cluster: nothing was changed`);
-  // A node without --join bootstraps a cluster of its own.
+  // A node without --join bootstraps its own cluster.
   const members = await cluster.servers({ timeoutMs: MEMBERS_MS }).catch(() => []);
   if (members.length === 1) {
     console.log(`${members[0]!.address} is its only member so far. To add nodes, start every node with the same

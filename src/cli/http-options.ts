@@ -54,7 +54,7 @@ export function httpOf(values: HttpValues): NodeOptions['http'] {
 /** Shorter tokens could be guessed. */
 const MIN_TOKEN_LENGTH = 16;
 
-/** Returns the tokens in a file, one a line. Throws DqliteError CONFIGURATION, which names the line but not its text. */
+/** Reads one token per line. Throws DqliteError CONFIGURATION with the line number, but never the token. */
 function tokensIn(file: string): string[] {
   const lines = valueLines(fileText(file));
   if (lines.length === 0) throw new DqliteError('CONFIGURATION', `${file} contains no tokens`);

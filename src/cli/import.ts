@@ -89,7 +89,7 @@ export async function run(args: string[]): Promise<number> {
   }
 }
 
-/** Imports a file, and shows the progress. Can be interrupted. */
+/** Imports a file with a progress bar. SIGINT and SIGTERM cancel the import. */
 async function load(files: SourceFiles, options: Omit<ImportOptions, 'source'>): Promise<Imported> {
   let isStopped = false;
   const stop = (): void => {

@@ -102,7 +102,7 @@ function metadataText({ file, damage, version, term, vote }: MetadataReport): st
   return `${file}  version ${version}, term ${term}, ${vote === 0n ? 'no vote' : `vote for ${vote}`}`;
 }
 
-/** Describes the configuration that a start would use, and where it is stored. */
+/** Describes the configuration that a node would start with, and where it is stored. */
 function configurationLines({ configurations, snapshots }: Survey): string[] {
   const snapshot = snapshots.findLast(({ configuration }) => configuration !== undefined);
   const all: { index: number; configuration: Configuration }[] = [];

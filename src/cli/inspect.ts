@@ -1,6 +1,5 @@
 /**
- * `dqlite-node inspect`: shows the content of a data directory, and writes its databases to files. Never changes the
- * directory.
+ * `dqlite-node inspect`: shows the contents of a data directory, or extracts a database. Never writes to the directory.
  */
 
 import { nodeHost, silentLogger } from '../host/index.ts';

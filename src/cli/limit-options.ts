@@ -1,4 +1,4 @@
-/** The options of `serve` for the limits of the engine. */
+/** The `serve` options for engine limits. */
 
 import { usableMemory } from '../host/index.ts';
 import type { NodeOptions } from '../node/index.ts';
@@ -43,7 +43,7 @@ type LimitValues = Values<typeof LIMIT_OPTIONS>;
 
 const MAX_MS = 3_600_000;
 
-/** The part of the memory that the process may use by default. The rest is for bursts between two looks at it. */
+/** The default share of memory that the process may use. The rest absorbs spikes between checks. */
 const MEMORY_SHARE = 0.8;
 
 /** Throws UsageError. */
@@ -52,7 +52,7 @@ export function limitsOf(values: LimitValues): NodeOptions['engine'] {
   const duration = (name: keyof LimitValues & `${string}-ms`): number | undefined =>
     durationOption(name, values[name], [0, MAX_MS]);
   const maxDatabaseBytes = size('max-database-bytes');
-  // Whoever wants no limit for the databases gets none by their memory either.
+  // Disabling the database size limit also disables the default memory limit.
   const usualMemoryBytes = maxDatabaseBytes === 0 ? 0 : Math.floor(usableMemory() * MEMORY_SHARE);
   return {
     busyTimeoutMs: duration('busy-timeout-ms'),

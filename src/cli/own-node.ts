@@ -1,4 +1,4 @@
-/** Starts the node of a program that does not run, so that a command can use its databases. */
+/** Starts the embedded node of a stopped application, so that a command can use its databases. */
 
 import { nodeHost, type Protection } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
@@ -7,8 +7,8 @@ import { Node } from '../node/index.ts';
 /** How long to wait for a majority of the cluster. */
 const WAIT_MS = 60_000;
 /**
- * How long to wait for the end of a program that has the node. One that has refused to start ends soon, and a supervisor
- * starts it again. The connection of the command would break then.
+ * How long to wait for an application that is running the node to exit. One that failed to start exits soon and is
+ * restarted by its supervisor, which would break the command's connection.
  */
 const PROGRAM_MS = 5000;
 const PAUSE_MS = 100;
@@ -16,11 +16,11 @@ const PAUSE_MS = 100;
 export interface OwnNodeOptions extends Protection {
   readonly address: string;
   readonly directory: string;
-  /** The servers of the cluster, in the order in which all nodes have them. */
+  /** The cluster's servers, in the same order as on the other nodes. */
   readonly servers: readonly string[];
 }
 
-/** Resolves when the cluster has a leader, with a function that stops the node. If the node goes on to run, leaves it alone. */
+/** Waits for a leader, and returns a function that stops the node. Does nothing if the node is already running. */
 export async function startOwnNode({ servers, ...options }: OwnNodeOptions): Promise<() => Promise<void>> {
   const isAlone = servers.every(server => server === options.address);
   const start = async (): Promise<Node> =>
@@ -38,7 +38,7 @@ export async function startOwnNode({ servers, ...options }: OwnNodeOptions): Pro
   return () => node.close();
 }
 
-/** Returns undefined if another process keeps the directory. */
+/** Returns undefined if another process keeps the directory locked. */
 async function whenFree(directory: string, start: () => Promise<Node>): Promise<Node | undefined> {
   const { clock } = nodeHost();
   const startMs = clock.monotonicMs();

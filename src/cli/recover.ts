@@ -1,6 +1,4 @@
-/**
- * `dqlite-node recover`: gives the remaining nodes a new configuration, after a cluster has lost its majority for good.
- */
+/** `dqlite-node recover`: reconfigures the remaining nodes after a cluster has permanently lost its quorum. */
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';

@@ -1,4 +1,4 @@
-/** `dqlite-node restore`: brings back the databases of a cluster as they were at a moment, from its archive. */
+/** `dqlite-node restore`: restores a cluster's databases from its archive to a point in time. */
 
 import { statSync } from 'node:fs';
 import { nodeHost } from '../host/index.ts';
@@ -81,7 +81,7 @@ export async function run(args: string[]): Promise<number> {
   }
 }
 
-/** With --join, the node founds no second cluster if it loses its disk. */
+/** With --join, the node does not bootstrap a second cluster if it loses its disk. */
 function startText(dir: string, address: string, secretFile: string | undefined): string {
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
   return `Start the node: ${commandText(['serve', ...secret, '--join', address, '--dir', dir, '--address', address])}

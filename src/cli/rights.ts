@@ -1,4 +1,4 @@
-/** What `dqlite-node cluster` needs for the rights of clients: whom its arguments name, and a table of all grants. */
+/** The permission commands of `dqlite-node cluster`: resolves client arguments and formats the grants. */
 
 import { createHash, X509Certificate } from 'node:crypto';
 import { statSync } from 'node:fs';
@@ -26,8 +26,8 @@ export interface NamedClient {
 }
 
 /**
- * Returns the client that an argument names: by its key or name as `cluster rights` prints them, or by a file with the
- * client's key, its certificate, or its token for HTTP. Rejects with DqliteError USAGE or CONFIGURATION.
+ * Resolves a client from its key or name, as `cluster rights` prints them, or from a file with its key, certificate or
+ * HTTP token. Rejects with DqliteError USAGE or CONFIGURATION.
  */
 export async function clientNamed(word: string, cluster: Pick<Cluster, 'rights'>): Promise<NamedClient> {
   if (CLIENT.test(word)) return { client: word };
@@ -51,7 +51,7 @@ export async function clientNamed(word: string, cluster: Pick<Cluster, 'rights'>
 /** Returns the client whose key, certificate or token is in the file. Throws DqliteError CONFIGURATION. */
 function clientIn(word: string): NamedClient {
   const text = fileText(word);
-  // The client's own certificate comes first, in our files as in chains of certificates.
+  // The client's certificate comes first, both in our files and in certificate chains.
   const [block] = CERTIFICATE.exec(text) ?? [];
   if (block === undefined) return { client: `token:${createHash('sha256').update(tokenIn(text, word)).digest('hex')}` };
   const certificate = new X509Certificate(block);
@@ -60,7 +60,7 @@ function clientIn(word: string): NamedClient {
   return { client: clientOfCertificate(block), name: /^CN=(.*)$/m.exec(subject)?.[1] };
 }
 
-/** Returns the token in a file that has one. Throws DqliteError CONFIGURATION. */
+/** Returns the only token in a file. Throws DqliteError CONFIGURATION. */
 function tokenIn(text: string, file: string): string {
   const [token = '', ...others] = valueLines(text).map(line => withoutQuotes(line.text));
   if (token.startsWith('dqlite-secret-')) {

@@ -1,4 +1,4 @@
-/** The options of `serve` for the management of roles. */
+/** The `serve` options for role management. */
 
 import type { NodeOptions } from '../node/index.ts';
 import { durationOption } from './units.ts';
@@ -25,7 +25,7 @@ type RoleValues = Values<typeof ROLE_OPTIONS>;
 
 const MAX_SECONDS = 12_000 * 86_400;
 
-/** Returns undefined if no option concerns roles. Throws UsageError. */
+/** Returns undefined if no role option is given. Throws UsageError. */
 export function rolesOf(values: RoleValues): NodeOptions['roles'] {
   const number = (name: 'voters' | 'standbys', min: number, max: number): number | undefined =>
     numberOption(name, values[name], [min, max]);

@@ -1,4 +1,4 @@
-/** `dqlite-node secret`: creates the secret of a cluster, and the file for its clients. */
+/** `dqlite-node secret`: generates a cluster secret or client credentials. */
 
 import { fchmodSync, fstatSync } from 'node:fs';
 import { fileText, clientFile, createSecret, ownClientFile, readSecret, type SecretKeys } from '../host/index.ts';
@@ -55,8 +55,7 @@ export async function run(args: string[]): Promise<number> {
 const readFile = (file: string): SecretKeys => readSecret(fileText(file), file);
 
 /**
- * Prints the secret. If the shell has redirected the output to a file, usually every user can read the file, so this
- * also changes its permissions.
+ * Prints the secret. A file that the shell redirects to is usually world-readable, so this restricts its permissions.
  */
 function print(secret: string): void {
   if (fstatSync(process.stdout.fd).isFile()) fchmodSync(process.stdout.fd, 0o600);

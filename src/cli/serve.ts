@@ -116,7 +116,7 @@ const OPTIONS = {
   ...S3_OPTIONS,
   'latency-ms': { type: 'string' },
   leases: { type: 'boolean' },
-  // Has no effect, because leases are off by default. Command lines for earlier versions may have it.
+  // Accepted for compatibility. It has no effect, because leases are off by default.
   'no-leases': { type: 'boolean' },
   'snapshot-threshold': { type: 'string' },
   'snapshot-trailing': { type: 'string' },
@@ -130,7 +130,7 @@ const OPTIONS = {
 } as const;
 
 const MAX_MS = 3_600_000;
-/** How often the files of certificates and tokens are read. */
+/** How often certificate and token files are reloaded. */
 const RENEWAL_MS = 10_000;
 
 export async function run(args: string[]): Promise<number> {
@@ -162,7 +162,7 @@ export async function run(args: string[]): Promise<number> {
 
 type ServeValues = Values<typeof OPTIONS>;
 
-/** Returns the options of the node, without its protection. Throws UsageError. */
+/** Returns the node options, except for the secret and certificates. Throws UsageError. */
 function optionsOf(values: ServeValues, logger: Logger): NodeOptions {
   const id = idOption('id', values.id, 1n);
   const address = requiredOption('address', values.address).trim();
@@ -224,10 +224,10 @@ function warnOfAddress(address: string, boundAddress: string, protection: Protec
   }
 }
 
-/** Reads the files of certificates and tokens again and again. Returns the timers. */
+/** Starts reloading certificate and token files periodically. Returns the timers. */
 function keepAllRenewed(values: ServeValues, node: Node, protection: Protection, logger: Logger): NodeJS.Timeout[] {
   const renewals: NodeJS.Timeout[] = [];
-  // The node itself reads a secret file again.
+  // The node reloads a secret file itself.
   if (protection.tls !== undefined) {
     const read = (): Protection => protectionOf(values);
     renewals.push(keepRenewed(read, protection => node.renew(protection), logger));
@@ -244,7 +244,7 @@ function keepAllRenewed(values: ServeValues, node: Node, protection: Protection,
   return renewals;
 }
 
-/** Reads the files of certificates and tokens every 10 s, and uses them if they have changed. */
+/** Calls `renew` whenever the result of `read` changes. */
 function keepRenewed<T>(read: () => T, renew: (read: T) => void, logger: Logger): NodeJS.Timeout {
   let known = JSON.stringify(read());
   return setInterval(() => {

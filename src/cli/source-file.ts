@@ -1,4 +1,4 @@
-/** Opens an SQLite file for an import, without changing the files beside it. */
+/** Opens an SQLite file for an import, without modifying it or its journal files. */
 
 import fs from 'node:fs';
 import { systemText } from '../host/index.ts';
@@ -13,8 +13,8 @@ export interface SourceFiles {
   readonly main: SyncFile;
   readonly wal: SyncFile | undefined;
   /**
-   * Throws DqliteError if the database of the moment in which the files were opened cannot be read any more. A program
-   * that only appends to the write-ahead log does no harm.
+   * Throws DqliteError if the database can no longer be read as it was when the files were opened. Appending to the
+   * write-ahead log is harmless.
    */
   check(): void;
   close(): void;
@@ -40,7 +40,7 @@ class DescriptorFile implements SyncFile {
     return fs.readSync(this.descriptor, target, 0, target.length, offset);
   }
 
-  /** The first bytes. A write-ahead log begins anew with another header. */
+  /** The header changes whenever SQLite resets the write-ahead log. */
   header(): string {
     const header = new Uint8Array(WAL_HEADER_SIZE);
     this.read(header, 0);
@@ -90,7 +90,7 @@ function openFile(path: string): DescriptorFile {
   }
 }
 
-/** Refuses a file with a hot journal. It contains half a transaction, or another program is writing to it. */
+/** Rejects a file with a hot journal: it contains a partial transaction, or another process is writing to it. */
 function refuseJournal(path: string): void {
   const journal = `${path}-journal`;
   if (!fs.existsSync(journal)) return;

@@ -1,4 +1,4 @@
-/** `dqlite-node sql`: a shell for a database. Scripts can use it to run SQL once. */
+/** `dqlite-node sql`: an interactive SQL shell, which can also run a script. */
 
 import { runCommand } from './shell/commands.ts';
 import { Completion } from './shell/completion.ts';
@@ -50,7 +50,7 @@ const OPTIONS = {
 
 const INTERRUPTED_EXIT = 130;
 
-/** SQL, or a command of the shell, in the place of the database's name. A database with such a name needs the SQL too. */
+/** Detects SQL or a dot-command passed as the database name. To open a database with such a name, pass SQL too. */
 const LIKE_SQL =
   /^\s*(?:(?:ALTER|ANALYZE|CREATE|DELETE|DROP|EXPLAIN|INSERT|PRAGMA|REINDEX|REPLACE|SELECT|UPDATE|VACUUM|VALUES|WITH)(?:[\s;(]|$)|\.[a-z]+(?:\s|$))/i;
 
@@ -118,7 +118,7 @@ function onOrOff(name: string, text: string | undefined): boolean | undefined {
 async function runScript(shell: Shell, text: string | undefined): Promise<number> {
   let isInterrupted = false;
   const interrupt = (): void => {
-    // Nothing runs: the command waits for input.
+    // No statement is running: the command is waiting for input.
     if (!shell.interrupt()) process.exit(INTERRUPTED_EXIT);
     isInterrupted = true;
   };

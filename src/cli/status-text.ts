@@ -14,7 +14,7 @@ const STATES: Readonly<Record<MemberStatus['state'], string>> = {
   gone: 'down',
 };
 
-/** A shorter lag of the archive is usual. */
+/** A shorter archive lag is normal. */
 const BEHIND_MS = 5000;
 
 export function statusText(status: ClusterStatus): string {
@@ -22,8 +22,8 @@ export function statusText(status: ClusterStatus): string {
   const lines = [isHealthy ? 'healthy' : 'not healthy:', ...problems.map(problem => `- ${problem}`), ''];
   if (members.length === 0) return ended(lines.slice(0, -1));
   const forMs = leader?.forMs;
-  // A leader without a version does not report for how long it leads. Then `forMs` is how long another node has known
-  // it.
+  // A leader that reports no version does not report its tenure either. `forMs` is then a lower bound from another
+  // node.
   const isLeast = members.some(({ state, version }) => state === 'leader' && version === undefined);
   const leads =
     leader === undefined
@@ -116,7 +116,7 @@ function encryptionText(members: readonly MemberStatus[]): string {
 function rightsText({ rights: { isOn, obstacles }, members }: ClusterStatus): string {
   const [obstacle] = obstacles;
   if (isOn) return obstacle === undefined ? 'enforced' : `enforced, but not secure: ${obstacle}`;
-  // Without encryption nobody expects rights.
+  // Permissions are not expected on an unencrypted cluster.
   const isPlain = members.some(({ encryption }) => encryption?.isOn === false);
   return obstacle === undefined || isPlain ? 'not enforced: all clients have full access' : `unavailable: ${obstacle}`;
 }

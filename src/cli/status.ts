@@ -35,8 +35,7 @@ export async function run(args: string[]): Promise<number> {
   const { servers, host } = connectionOf(values, () => isChangingOver);
   let status = await clusterStatus(host, servers);
   if (!status.isHealthy && status.members.some(({ encryption }) => encryption?.plainTextUntil !== undefined)) {
-    // The cluster gets its first secret: a member that has it already says so. The others speak plain text until they
-    // are restarted.
+    // A member reports that the cluster is switching to encryption. The others use plaintext until they restart.
     isChangingOver = true;
     status = await clusterStatus(host, servers);
   }

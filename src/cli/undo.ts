@@ -60,7 +60,7 @@ export async function run(args: string[]): Promise<number> {
   try {
     if (values.find === true) return await showChanges(pastOptionsOf(values, to), database, '--to');
     const past = await loadPast(pastOptionsOf(values, to));
-    // A time such as "10 minutes ago" would be another one by then.
+    // A relative time such as "10 minutes ago" would mean a different point when the command is rerun.
     const command = commandText(['undo', ...withValue(args, '--to', String(momentText(past.at))), '--yes']);
     const options = { tables, missing, trustKeys, force };
     return await undo(past, database, options, values.yes === true ? undefined : command).finally(() => past.close());
@@ -79,7 +79,7 @@ const withFlags = (text: string): string =>
     .replaceAll(/the option (missing|force|trustKeys)/gi, (_all, name: string) => `--${name.replace('K', '-k')}`)
     .replaceAll(/--at\b/g, '--to');
 
-/** `command`: set if the user has to confirm. It does the same without asking. */
+/** `command` is set if the user must confirm. It is the equivalent command line with `--yes`. */
 async function undo(past: Past, database: string, options: UndoOptions, command: string | undefined): Promise<number> {
   const { tables, missing = false } = options;
   const { differences, notes, refusal } = await past.preview(database, options);

@@ -52,7 +52,7 @@ function inOwnWords(message: string, names: readonly string[]): string {
   return `${option} requires a value${message.includes('ambiguous') && long.includes(option) ? `; if it starts with a dash, write ${option}=VALUE` : ''}`;
 }
 
-/** Returns `: did you mean X?` if a name is similar, otherwise an empty text. */
+/** Returns `: did you mean X?` if a name is similar, or else an empty string. */
 export function closestOf(word: string, names: readonly string[]): string {
   const [closest] = names
     .map(name => ({ name, distance: distance(word, name) }))
@@ -61,7 +61,7 @@ export function closestOf(word: string, names: readonly string[]): string {
   return closest === undefined ? '' : `: did you mean ${closest.name}?`;
 }
 
-/** Letters to add, drop or replace, or pairs to swap, to make one word of the other. */
+/** The edit distance between two words, counting insertions, deletions, substitutions and transpositions. */
 function distance(a: string, b: string): number {
   const rows = [Array.from({ length: b.length + 1 }, (_, j) => j)];
   for (let i = 1; i <= a.length; i++) {
@@ -128,7 +128,7 @@ export function idOption(name: string, text: string | undefined, min: bigint): b
   return value;
 }
 
-/** Returns the arguments that the usage names. Throws UsageError if one is missing or there are too many. */
+/** Returns one positional argument for each name. Throws UsageError if there are too few or too many. */
 export function namedWords<const Names extends readonly string[]>(
   words: readonly string[],
   names: Names,

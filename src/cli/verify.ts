@@ -1,4 +1,4 @@
-/** `dqlite-node verify`: proves that the databases of a running cluster can be restored from its archive. */
+/** `dqlite-node verify`: checks that the databases of a running cluster can be restored from its archive. */
 
 import { LeaderAccess } from '../client/internal.ts';
 import { connectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';

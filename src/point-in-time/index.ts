@@ -1,6 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 /**
- * The past of a cluster, from its archive: to read it, to undo what was done since, to copy and to restore databases.
+ * Point-in-time recovery from a cluster's archive: historical queries, undo, forks and restores.
  *
  *     await using past = await openPast({ servers: ['127.0.0.1:9001'], at: new Date('2026-12-24T09:30') });
  *     await past.undo('app.db', { tables: ['user'] });

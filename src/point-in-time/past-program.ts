@@ -1,4 +1,4 @@
-/** The thread that has the databases as they were, and answers questions about them (`node/past-thread.ts`). */
+/** The worker thread that holds a restore point and answers queries about it (`node/past-thread.ts`). */
 
 import { RemoteKeys, type KeysMessage, type ThreadMain } from '../host/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
@@ -6,9 +6,9 @@ import { momentText, type FromPast, type PastMoment, type PastTask, type ToPast 
 import { firstRows } from '../admin/index.ts';
 import { listChanges, openPast, type Past, type PastOptions, type PastPlace } from './past.ts';
 
-/** Time between two messages on how far the archive is read. */
+/** The minimum interval between progress messages. */
 const PROGRESS_MS = 300;
-/** More changes do not fit on a page. */
+/** Enough to fill one page. */
 const MAX_CHANGES = 30;
 
 export const main: ThreadMain = (port, { clock }) => {

@@ -1,6 +1,5 @@
 /**
- * Serves restored databases to clients of this process, without a log, a port or files. Clients can do everything that
- * they can do with a leader, except write.
+ * Serves restored databases to in-process clients, without a log, a port or files. It behaves like a read-only leader.
  */
 
 import { MEMBER, SqliteError, type Engine, type Replicator } from '../engine/index.ts';
@@ -12,7 +11,7 @@ import type { Configuration } from '../raft/index.ts';
 import { Acceptor, Gateway, RefusingHandler, type GatewayNode, type Successor } from '../server/index.ts';
 import { imageOf, type Databases } from '../admin/index.ts';
 
-/** What clients connect to. It is no real address: the host of the clients knows it. */
+/** A placeholder address that only the clients' host can resolve. */
 const ADDRESS = '@past';
 const ID = 1n;
 const CONFIGURATION: Configuration = { servers: [{ id: ID, address: ADDRESS, role: 'voter' }] };
@@ -21,7 +20,7 @@ const MAX_CONNECTIONS = 1000;
 const MAX_REQUEST_BYTES = 256 * 1024 * 1024;
 const WRITER_BYTES = 64 * 1024;
 
-/** Leads alone, and proposes nothing. */
+/** Acts as a single-node leader that never proposes anything. */
 const REPLICATOR: Replicator = {
   canPropose: false,
   propose: () => 0,
@@ -31,7 +30,7 @@ const REPLICATOR: Replicator = {
 };
 
 export class PastServer {
-  /** The last entry that the databases have. */
+  /** The index of the last entry applied to the databases. */
   readonly index: number;
   /** See `Past.at`. */
   readonly at: number | Date;
@@ -41,7 +40,7 @@ export class PastServer {
   readonly engine: Engine;
   readonly #acceptor: Acceptor;
 
-  /** Takes over the engine: `close` closes it, too. */
+  /** Takes ownership of the engine, which `close` also closes. */
   static async start(host: Host, databases: Databases, at: number | Date): Promise<PastServer> {
     const server = new PastServer(host, databases, at);
     await server.#acceptor.listen(ADDRESS);
@@ -52,7 +51,7 @@ export class PastServer {
     this.at = at;
     this.index = index;
     this.engine = engine;
-    // Nothing else keeps a process that waits for a long read here: there is no socket.
+    // There is no socket, so the threads must keep the process alive during a long read.
     engine.useThreads({
       start: (program, handlers) => host.threads.start({ ...program, keepsProcess: true }, handlers),
     });
@@ -89,7 +88,7 @@ export class PastServer {
   }
 }
 
-/** Answers what clients ask about the node and its cluster. `refusal`: the message for changes of the cluster. */
+/** Answers requests about the node and its cluster. `refusal` is the error message for cluster changes. */
 function pastNode(engine: Engine, clock: Clock, index: number, refusal: string): GatewayNode {
   const refuse = (connection: Connection): Successor => {
     connection.destroy();

@@ -1,4 +1,4 @@
-/** All databases of a cluster as they were at one moment, restored from its archive into the memory of this process. */
+/** All databases of a cluster as of a restore point, loaded from its archive into memory. */
 
 import {
   listClusters as clustersOf,
@@ -71,7 +71,7 @@ export interface PastOptions extends Protection {
 /** The options of `connect` that `Past` does not supply itself. */
 export type PastClientOptions = Omit<ConnectOptions, 'servers' | 'database' | 'dial' | keyof Protection>;
 
-/** An entry is archived within a second. After this time the archive is behind, and the error says so. */
+/** Entries are normally archived within a second. After this long, the archive is reported as lagging. */
 const ARCHIVED_MS = 5000;
 const POLL_MS = 200;
 const RESTORED_ID = 1n;
@@ -120,7 +120,7 @@ export async function listMoments(
  */
 export async function* listChanges(options: PastOptions, database: string): AsyncGenerator<Change> {
   const at = momentOf(options);
-  // Without a moment, the newest change of now has to be in the archive, too.
+  // Without a restore point, wait until the latest change has been archived.
   const { archive } = await archiveOf({ ...options, at: at ?? new Date(nodeHost().clock.wallMs()) });
   yield* archive.changesUpTo(at, database);
 }
@@ -167,7 +167,7 @@ async function checkArchived(options: PastOptions): Promise<void> {
   });
 }
 
-/** Returns the state of the cluster, as soon as the moment is in its archive. */
+/** Returns the cluster status once the restore point has been archived, or after a timeout. */
 async function statusWith(moment: Moment, { host, servers }: Access): Promise<ClusterStatus> {
   const { clock } = host;
   const endMs = clock.monotonicMs() + ARCHIVED_MS;
@@ -219,7 +219,7 @@ export class Past implements AsyncDisposable {
     return Client.create({ ...options, servers, database }, host);
   }
 
-  /** What code inside of this package needs to read a database as it was. @internal */
+  /** Returns what internal code needs to connect to a restored database. @internal */
   access(database: string): Access {
     this.#server.check(database);
     const { host, servers } = this.#server;

@@ -1,5 +1,5 @@
 /**
- * Finds out whether a node would start from a data directory, and if not, how much data can be saved. Changes nothing.
+ * Determines whether a node could start from a data directory and, if not, how much data can be salvaged. Read-only.
  */
 
 import { parseFileName } from '../../protocol/disk/index.ts';
@@ -10,7 +10,7 @@ import { isBadEnd, SalvagedLog } from './salvage.ts';
 import type { Survey } from './survey.ts';
 
 export type State =
-  /** The directory has no log. A node that may found a cluster would found one. */
+  /** The directory has no log, so a node would start as a new one. */
   | { readonly kind: 'empty' }
   | {
       readonly kind: 'opens';
@@ -20,7 +20,7 @@ export type State =
       readonly lastIndex: number;
       /** The index of the snapshot; 0 if there is none. */
       readonly snapshotIndex: number;
-      /** The error of a newer snapshot that is not needed, because the log has its entries. */
+      /** The error from a newer, damaged snapshot. It is not needed, because the log still has its entries. */
       readonly damagedSnapshot?: string;
     }
   | {
@@ -34,7 +34,7 @@ export type State =
       readonly salvageableIndex: number;
       /** The last entry that any file mentions. */
       readonly highestIndex: number;
-      /** Whether an unknown number of entries follows after the damage. */
+      /** Whether an unknown number of entries follow the damage. */
       readonly mayHaveMore: boolean;
     };
 

@@ -1,4 +1,4 @@
-/** Writes a database of a data directory to a plain SQLite file, with its state after the last entry of the log. */
+/** Writes a database from a data directory to a plain SQLite file, as of the last log entry. */
 
 import { bytesKey, keyBytes, NODE } from '../../engine/index.ts';
 import { silentLogger, type Host } from '../../host/index.ts';
@@ -28,7 +28,7 @@ export interface Dumped {
   readonly index: number;
 }
 
-/** Rejects with DqliteError DAMAGED or CONFIGURATION, or with `FileError`. Then no file was created. */
+/** Rejects with DqliteError DAMAGED or CONFIGURATION, or with `FileError`, and creates no file in that case. */
 export async function dumpDatabase({ host, directory, database, path, ...options }: DumpOptions): Promise<Dumped> {
   const output = { files: host.files, random: host.random, path, force: options.force };
   await checkOutput(output);

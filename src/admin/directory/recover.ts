@@ -1,6 +1,6 @@
 /**
- * Gives a cluster that has lost its majority a new configuration, in the directory of a stopped node (raft and disk
- * spec section 6.14). It appends one entry with the remaining members, in its own closed segment.
+ * Reconfigures a cluster that has lost its quorum, in the directory of a stopped node (raft and disk spec section
+ * 6.14). It appends one entry that lists the remaining members, in a separate closed segment.
  */
 
 import { silentLogger, type Host } from '../../host/index.ts';
@@ -16,7 +16,7 @@ export interface Recoverable {
   readonly lastIndex: number;
   /** The term of the last entry. */
   readonly lastTerm: number;
-  /** The members in the directory's present configuration. */
+  /** The members in the directory's current configuration. */
   readonly configuration: Configuration;
 }
 
@@ -39,8 +39,8 @@ export async function inspectRecoverable(host: Host, directory: string): Promise
 }
 
 /**
- * Appends the configuration. Resolves with the index of its entry when that is durable. Rejects with DqliteError
- * LOCKED, DAMAGED or IO. Then nothing has changed, except for leftovers that each start removes.
+ * Appends the configuration, and resolves with its index once the entry is durable. Rejects with DqliteError LOCKED,
+ * DAMAGED or IO. A failure leaves only temporary files, which the next start removes.
  */
 export async function recover(host: Host, directory: string, configuration: Configuration): Promise<number> {
   const log = await Log.open({ ...host, directory, logger: silentLogger });
@@ -48,7 +48,7 @@ export async function recover(host: Host, directory: string, configuration: Conf
     await log.append([{ term: RECOVERY_TERM, type: 'change', data: encodeConfiguration(configuration) }]);
     return log.lastIndex;
   } finally {
-    // This closes the segment, which then has its final name.
+    // This also closes the segment and renames it.
     await log.close();
   }
 }

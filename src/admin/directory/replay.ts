@@ -14,8 +14,8 @@ import type { Entry } from '../../raft/index.ts';
 const READ_BYTES = 1024 * 1024;
 
 /**
- * Returns an engine with the databases after the last entry. The caller must close it. `onProgress` gets the bytes that
- * were applied, and the bytes of all entries. Rejects with DqliteError DAMAGED, or with `FileError`.
+ * Returns an engine with the databases as of the last entry. The caller must close it. `onProgress` receives the
+ * applied and total byte counts. Rejects with DqliteError DAMAGED, or with `FileError`.
  */
 export function replay(
   host: Host,
@@ -37,17 +37,17 @@ export function replay(
   });
 }
 
-/** The same for the logs of an archive, each of which continues the one before. Rejects with DqliteError. */
+/** Like `replay`, for a sequence of consecutive archived logs. Rejects with DqliteError. */
 export function replayArchive(
   host: Host,
   logs: readonly ArchivedLog[],
   onProgress: (progress: Progress) => void,
 ): Promise<Engine> {
   return filledEngine(host, async engine => {
-    // The archive combines entries, so the number of a single one is not known.
+    // The archive merges entries, so their individual indexes are unknown.
     let before = logs[0]!.snapshot?.index ?? 0;
     for (const log of logs) {
-      // A large transaction does not continue in another cluster, whose terms may be the same.
+      // A large transaction cannot span clusters, even if their terms are equal.
       engine.unfinished.enterTerm(0);
       await log.replay(
         () => engine.restorer(),

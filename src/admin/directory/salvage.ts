@@ -1,15 +1,14 @@
 /**
- * Reads what is left of a directory from which no node can start: the newest readable snapshot, and the entries after
- * it, up to the first that is damaged or missing.
+ * Reads what is left of a directory that no node can start from: the newest readable snapshot and the entries after it,
+ * up to the first damaged or missing one.
  */
 
-import type { SnapshotSink } from '../../protocol/disk/index.ts';
+import { parseFileName, type SnapshotSink } from '../../protocol/disk/index.ts';
 import type { Clock, Files, Logger } from '../../host/types.ts';
 import { FrozenFiles, isDirectoryFile, SegmentReader, SnapshotStore } from '../../log/index.ts';
 import type { LogContent, SegmentIndex, Snapshot } from '../../log/index.ts';
 import type { Entry, Index } from '../../raft/index.ts';
 import { surveySegments, type SegmentReport, type Survey } from './survey.ts';
-import { parseFileName } from '../../protocol/disk/index.ts';
 
 export class SalvagedLog implements LogContent {
   readonly snapshot: Snapshot | undefined;
@@ -52,8 +51,7 @@ export class SalvagedLog implements LogContent {
         segments.push(index);
         next = index.lastIndex + 1;
       }
-      // The numbers of entries after damage can be wrong. Damage in a closed segment that the snapshot covers does not
-      // matter.
+      // Entry indexes are unreliable after damage, unless it is in a closed segment that the snapshot covers.
       const isCoveredBySnapshot = index.lastIndex < (snapshot?.index ?? 0);
       if ((report.damage !== undefined || isBadEnd(report.end)) && !isCoveredBySnapshot) break;
     }

@@ -1,6 +1,6 @@
 /**
- * Describes the files of a data directory, even if no node could start from it. A damaged file is described as far as
- * it can be read. Changes nothing, so a node can use the directory meanwhile.
+ * Describes the files in a data directory, even if no node could start from it. Damaged files are described as far as
+ * they can be read. Read-only, so a node can be running.
  */
 
 import {
@@ -23,7 +23,7 @@ export interface MetadataReport {
   readonly file: string;
   readonly version?: number;
   readonly term?: number;
-  /** The server that got this node's vote; 0 if none. */
+  /** The server that this node voted for; 0 if none. */
   readonly vote?: bigint;
   /** Why the file cannot be read. */
   readonly damage?: string;
@@ -44,7 +44,7 @@ export interface SnapshotReport {
 export interface SegmentReport {
   readonly file: string;
   readonly kind: 'closed' | 'open';
-  /** The size of the file in bytes. `used` is the part with entries. */
+  /** The file size in bytes. `used` is the part that holds entries. */
   readonly size: number;
   readonly used: number;
   readonly firstIndex: number;
@@ -74,7 +74,7 @@ export interface EntryReport {
   readonly database?: string;
   /** Only for a FRAMES command. */
   readonly pageNumbers?: readonly number[];
-  /** Set if a FRAMES command is a part of a large transaction. */
+  /** Set if a FRAMES command is part of a large transaction. */
   readonly part?: { readonly pagesBefore: number; readonly isLast: boolean };
   /** Only for a configuration. */
   readonly configuration?: Configuration;
@@ -84,7 +84,7 @@ export interface EntryReport {
 
 export interface DatabaseReport {
   readonly name: string;
-  /** The number of log entries that change the database, large transactions counted once, and of page images in them. */
+  /** The number of transactions in the log that change the database, and of the page images they contain. */
   readonly transactions: number;
   readonly pageImages: number;
   /** The number of pages in the newest readable snapshot. */
@@ -99,19 +99,15 @@ interface ObstacleReport {
 export interface Survey {
   readonly directory: string;
   readonly metadata: readonly MetadataReport[];
-  /** The snapshots, the oldest first. */
+  /** Oldest first. */
   readonly snapshots: readonly SnapshotReport[];
   readonly segments: readonly SegmentReport[];
   readonly configurations: readonly { readonly index: number; readonly configuration: Configuration }[];
   readonly databases: readonly DatabaseReport[];
-  /**
-   * The last log entry that makes a database smaller. While it is in the log, C dqlite 1.11.1 must not use the
-   * directory.
-   */
+  /** The last log entry that shrinks a database. C dqlite 1.11.1 must not use the directory while it is in the log. */
   readonly shrink?: ObstacleReport;
   /**
-   * The last log entry with a part of a large transaction. While it is in the log, C dqlite cannot use
-   * the directory.
+   * The last log entry that is part of a large transaction. C dqlite cannot use the directory while it is in the log.
    */
   readonly part?: ObstacleReport;
   readonly otherFiles: readonly { readonly file: string; readonly what: string }[];
@@ -124,7 +120,7 @@ export interface SurveyOptions {
   readonly directory: string;
   /** Called in order for each entry with valid checksums. */
   readonly onEntry?: ((entry: EntryReport) => void) | undefined;
-  /** `done` and `total`: bytes that were read, and bytes of all files. */
+  /** Called with the number of bytes read so far and the total size of all files. */
   readonly onProgress?: ((done: number, total: number) => void) | undefined;
 }
 
@@ -287,15 +283,13 @@ class Surveyor {
   }
 }
 
-/** Returns whether a file can be long: a snapshot or a segment. */
+/** Returns whether a file can be large: a snapshot or a segment. */
 function isLong(name: string): boolean {
   const kind = parseFileName(name)?.kind;
   return kind === 'closed' || kind === 'open' || kind === 'snapshot';
 }
 
-/**
- * Surveys the closed segments first, and then the open ones, whose entries are numbered from the last closed one on.
- */
+/** Surveys the closed segments, then the open ones, whose indexes continue from the last closed segment. */
 export async function surveySegments(
   files: Files,
   directory: string,

@@ -3,10 +3,10 @@
 import type { ArchivedCluster } from '../../archive/index.ts';
 import { bytesText } from '../../lib/bytes-text.ts';
 
-/** The shortest prefix of an identity that commands suggest. */
+/** The prefix of a cluster ID that commands suggest. */
 export const shortId = (cluster: string): string => cluster.slice(0, 8);
 
-/** Returns some lines for each cluster. `clusters` has the most recently written one first. */
+/** Describes each cluster in a few lines. The most recently written cluster must come first. */
 export function clusterListText(clusters: readonly ArchivedCluster[]): string {
   return clusters.flatMap((cluster, position) => linesOf(cluster, position === 0)).join('\n');
 }

@@ -1,6 +1,6 @@
 /**
  * Chooses a file name for each database in a directory. A database name is any string of up to 511 bytes, so it may be
- * no valid file name, or the same one as that of another database.
+ * invalid as a file name or collide with another.
  */
 
 import { FileError, type Host } from '../../host/index.ts';
@@ -34,7 +34,7 @@ export async function fileNamesFor(
   const isUsable = (name: string): boolean =>
     !/^\.\.?$/.test(name) && !(SIDE_FILE.test(name) && all.has(folded(name.replace(SIDE_FILE, ''))));
   const isUnchanged = (i: number): boolean => Buffer.compare(encodeUtf8(plain[i]!), databases[i]!) === 0;
-  // The order decides who keeps a contested name. It must not depend on the order of the snapshot.
+  // The order decides which database keeps a contested name, so it must not depend on the snapshot's order.
   const order = [...databases.keys()].toSorted(
     (a, b) => Number(isUnchanged(b)) - Number(isUnchanged(a)) || Buffer.compare(databases[a]!, databases[b]!),
   );

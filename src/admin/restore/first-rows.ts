@@ -1,4 +1,4 @@
-/** Reads the first rows of a statement, as JSON for people who look at them. */
+/** Reads the first rows of a query as JSON, for display. */
 
 import type { Value } from '../../client/index.ts';
 import { Cancellation, LeaderAccess, openBatches, Plan, STORED, type ClientHost } from '../../client/internal.ts';
@@ -10,7 +10,7 @@ const MAX_MS = 60_000;
 export interface FirstRows {
   readonly columns: readonly string[];
   readonly rows: readonly unknown[][];
-  /** Whether there are more. */
+  /** Whether the result was truncated. */
   readonly isCut: boolean;
 }
 

@@ -1,4 +1,4 @@
-/** Copies a database of a restore point to a new name in a running cluster. */
+/** Copies a database from a restore point to a new name in a running cluster. */
 
 import { DqliteError } from '../../lib/errors.ts';
 import { importDatabase } from '../transfer/import-database.ts';

@@ -1,4 +1,4 @@
-/** Restores databases from the archive of a cluster, as they were after one entry. */
+/** Restores databases from a cluster's archive, as of a given log entry. */
 
 import {
   Archive,
@@ -24,11 +24,11 @@ import { inMemory } from '../transfer/wal-overlay.ts';
 export interface ArchiveOptions {
   readonly host: Host;
   readonly place: PlaceOptions;
-  /** The identity of the cluster, or its beginning. Needed only if there are archives of several clusters. */
+  /** The cluster ID or a prefix of it. Required only if the location has archives of several clusters. */
   readonly cluster: string | undefined;
   /** See `archiveSecrets`. */
   readonly secrets: readonly Uint8Array[];
-  /** What the running cluster reports. Then `cluster` is its whole identity, and it may have archived nothing yet. */
+  /** Reported by the running cluster. If set, `cluster` is a full ID, and its archive may still be empty. */
   readonly restoredFrom?: RestoredFrom | undefined;
 }
 
@@ -56,7 +56,7 @@ export async function openArchive({ host, place, cluster, secrets, restoredFrom 
   return Archive.open(objects, id, secrets, host.clock);
 }
 
-/** The databases as they were after an entry. */
+/** The databases as of a log entry. */
 export interface Databases {
   readonly engine: Engine;
   readonly index: number;
@@ -85,7 +85,7 @@ export async function restore(
   }
 }
 
-/** Returns what a cluster that is restored to this point records as its origin. */
+/** Returns the origin to record for a cluster that is restored to this point. */
 export function originOf({ timeline, lastIndex }: RestorePoint): RestoredFrom {
   return { cluster: timeline.cluster, entry: lastIndex, timeline: timeline.number };
 }

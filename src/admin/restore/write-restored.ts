@@ -29,7 +29,7 @@ export async function writeDatabase(
   await writeImage(output, imageOf(engine, database));
 }
 
-/** Writes each database to a file of its own. It checks all files before it writes one. Rejects like `writeDatabase`. */
+/** Writes each database to its own file, after checking all paths. Rejects like `writeDatabase`. */
 export async function writeDatabases(
   host: Host,
   engine: Engine,
@@ -97,8 +97,8 @@ export async function writeDirectory(
 }
 
 /**
- * Writes the first snapshot of a cluster of one to a temporary file. The log stays new until the caller installs it. The
- * cluster continues the entry numbers of the restored one, so that earlier numbers keep their meaning.
+ * Writes the first snapshot of a single-node cluster to a temporary file. The log stays empty until the caller installs
+ * it. Log indexes continue from the restored cluster, so that earlier indexes keep their meaning.
  */
 export async function stageSnapshot(log: Log, { engine, index }: Databases, self: Peer): Promise<ReceivedSnapshot> {
   const configuration = { servers: [{ id: self.id, address: self.address, role: 'voter' as const }] };

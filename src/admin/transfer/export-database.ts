@@ -1,6 +1,6 @@
 /**
- * Writes a database of a running server to a plain SQLite file, while it arrives. Merges the files that DUMP sends: the
- * main file and its write-ahead log.
+ * Streams a database from a running server to a plain SQLite file. Merges the two files that DUMP sends: the main file
+ * and its write-ahead log.
  */
 
 import type { File } from '../../host/index.ts';
@@ -19,7 +19,7 @@ export interface ExportOptions extends DatabaseAddress {
   readonly onProgress: (written: number, total: number) => void;
 }
 
-/** Returns the number of pages. Rejects with DqliteError, or with `FileError`. Then no file was created. */
+/** Returns the number of pages. Rejects with DqliteError or `FileError`, and creates no file in that case. */
 export async function exportDatabase({ host, servers, database, path, ...options }: ExportOptions): Promise<number> {
   const output = { files: host.files, random: host.random, path, force: options.force };
   await checkOutput(output);
@@ -45,7 +45,7 @@ export async function exportDatabase({ host, servers, database, path, ...options
   }
 }
 
-/** Writes a database while it arrives. Returns its size in pages; 0 if the server does not know it (C dqlite 1.11). */
+/** Writes a database as it arrives. Returns its page count, or 0 if it does not exist (C dqlite 1.11). */
 async function write(dump: Dump, file: File, onProgress: ExportOptions['onProgress']): Promise<number> {
   const mainSize = (await dump.nextFile())?.size ?? 0;
   let first: Uint8Array | undefined;
@@ -56,7 +56,7 @@ async function write(dump: Dump, file: File, onProgress: ExportOptions['onProgre
     for (const piece of pieces) offset += piece.length;
     onProgress(offset, mainSize);
   }
-  // Only C dqlite 1.11 has a part of the content here. It is small, because the server empties it again and again.
+  // Only C dqlite 1.11 sends a non-empty WAL. It is small, because the server checkpoints regularly.
   const log = Buffer.concat(await piecesOf(dump, (await dump.nextFile())?.size ?? 0));
   const overlay = log.length === 0 ? undefined : readWal(inMemory(log));
   const pageCount = overlay?.pageCount ?? mainSize / PAGE_SIZE;
@@ -79,7 +79,7 @@ async function write(dump: Dump, file: File, onProgress: ExportOptions['onProgre
   return pageCount;
 }
 
-/** Returns the next `size` bytes as they have arrived. */
+/** Returns the next `size` bytes, in the chunks in which they arrived. */
 async function piecesOf(dump: Dump, size: number): Promise<Uint8Array[]> {
   const pieces: Uint8Array[] = [];
   for (let left = size; left > 0;) {

@@ -1,11 +1,11 @@
 /**
- * Loads an SQLite file into a database of a running server.
+ * Loads an SQLite file into a database on a running server.
  *
- * If possible, the server gets the file as it is (`upload.ts`). Otherwise this uses SQL: with C servers, other page
- * sizes, or beside tables that are there. A small file is loaded in one transaction. A larger one needs many transactions, because servers limit their size, and because other clients would have to wait. During
- * such an import, a table with a special name marks the database as unfinished. The last transaction removes it. If the
- * import fails, it removes everything that it has created. If that fails too, the mark remains, and a later import with
- * `restart` first removes everything.
+ * The file is uploaded as is where possible (`upload.ts`). C servers, other page sizes and non-empty databases require
+ * SQL instead. A small file is loaded in one transaction. A larger one takes many, because servers limit their size and
+ * other clients would be blocked. A marker table flags the database as incomplete until the last transaction drops it.
+ * A failed import removes everything it created. If that also fails, the marker remains, and a later import with
+ * `restart` starts by removing everything.
  */
 
 import { DqliteError, messageOf } from '../../lib/errors.ts';
@@ -20,19 +20,19 @@ import { isSendable, upload } from './upload.ts';
 export interface ImportOptions {
   readonly source: SourceDatabase;
   readonly target: DatabaseAddress;
-  /** The name of the file, for the mark. */
+  /** The file name to store in the marker table. */
   readonly sourceName: string;
-  /** Whether the database may already have tables, but none with the same names. */
+  /** Whether the database may already have tables, as long as their names are different. */
   readonly add: boolean;
   /** Whether to remove an unfinished import first. */
   readonly restart: boolean;
-  /** Whether the file takes the place of all that the database has. */
+  /** Whether the file replaces the contents of the database. */
   readonly replace: boolean;
-  /** Returns whether to give up. Called often. */
+  /** Returns true to cancel the import. Called frequently. */
   readonly isStopped?: () => boolean;
-  /** `table` and `rows` are missing if the server gets the file as it is. */
+  /** `table` and `rows` are undefined during an upload. */
   readonly onProgress?: (progress: Progress) => void;
-  /** Called after the last row, before the import takes effect. Throws if the file has changed meanwhile. */
+  /** Called after the last row, before the import takes effect. Throws if the file has changed in the meantime. */
   readonly checkSource?: () => void;
 }
 
@@ -53,17 +53,14 @@ export interface Imported {
  * for one transaction.
  */
 export const ONE_TRANSACTION_BYTES: number = 16 * 1024 * 1024;
-/** The size of the rows in one transaction of a larger file. */
+/** The amount of row data per transaction for larger files. */
 const TRANSACTION_BYTES = 4 * 1024 * 1024;
 const TRANSACTION_ROWS = 50_000;
 export const MARKER = 'dqlite-node import, unfinished';
-/**
- * After this time the import gives up waiting for another client's transaction. Each attempt takes as long as the
- * server itself waits for the lock.
- */
+/** How long to wait for another client's transaction. Each attempt lasts as long as the server's busy timeout. */
 const BUSY_MS = 10_000;
 const BUSY_RETRY_MS = 20;
-/** How long to look for a leader after a failure, to remove what was created. */
+/** How long to look for a leader in order to clean up after a failure. */
 const LEADER_MS = 10_000;
 const LEADER_RETRY_MS = 100;
 const NOTHING_CHANGED = 'nothing was imported';
@@ -86,7 +83,7 @@ class ImportRun {
   readonly #options: ImportOptions;
   readonly #plan: ImportPlan;
   readonly #isOneTransaction: boolean;
-  /** The objects that were created, in this order. The newest ones may not be committed yet. */
+  /** The objects created so far, in order. The newest may not be committed yet. */
   readonly #made: SchemaObject[] = [];
   #rows = 0;
   #bytes = 0;
@@ -124,7 +121,7 @@ class ImportRun {
     }
   }
 
-  /** Sends the file as it is. Returns false if the server does not accept files. */
+  /** Uploads the file. Returns false if the server does not support uploads. */
   async #send(): Promise<boolean> {
     const { source, target, isStopped, checkSource, onProgress, replace } = this.#options;
     try {
@@ -178,7 +175,7 @@ class ImportRun {
     for (const { make, copy } of ownTables) {
       if (make !== undefined) await this.server.exec(make);
       else if (!(await this.#has(copy.table))) continue;
-      // Replace only the rows of imported tables. The rows of tables that were there before stay.
+      // Replace only the rows for imported tables, and keep those for existing tables.
       for (const [name] of this.#options.source.query(
         `SELECT DISTINCT ${firstColumn(copy)} FROM ${quoteName(copy.table)}`,
       )) {
@@ -217,7 +214,7 @@ class ImportRun {
     this.#made.push(object);
   }
 
-  /** Runs a statement. Adds `about` to its error. */
+  /** Runs a statement, and prefixes its error with `about`. */
   async #run(sql: string, about: string, parameters?: Parameters<Server['exec']>[1]): Promise<void> {
     try {
       await this.server.exec(sql, parameters);
@@ -321,7 +318,7 @@ class ImportRun {
     await this.#shrink();
   }
 
-  /** Frees the pages of what was removed. If the server refuses that, they stay free for the next import. */
+  /** Releases the freed pages. If the server refuses, the next import reuses them. */
   async #shrink(): Promise<void> {
     try {
       await this.server.shrink();
@@ -330,7 +327,7 @@ class ImportRun {
     }
   }
 
-  /** Removes everything if the mark shows an unfinished import. */
+  /** Removes everything if the marker shows an unfinished import. */
   async #removeUnfinished(): Promise<void> {
     await this.#begin();
     if (await this.#has(MARKER)) await this.#removeAll();

@@ -1,6 +1,6 @@
 /**
- * Plans an import before anything is written: the tables with their columns, what to create before and after the rows,
- * and reasons why the database cannot be imported.
+ * Plans an import before anything is written: the tables and their columns, what to create before and after copying the
+ * rows, and whether the database can be imported at all.
  */
 
 import { DqliteError } from '../../lib/errors.ts';
@@ -39,13 +39,13 @@ export interface ImportPlan {
   /** SQLite's own tables, which are filled last. */
   readonly ownTables: readonly OwnTable[];
   readonly pragmas: readonly string[];
-  /** What will be different after the import, for the user. */
+  /** Notes for the user on what will differ after the import. */
   readonly notes: readonly string[];
 }
 
-/** A table that SQLite creates by itself, for AUTOINCREMENT or with ANALYZE. */
+/** A table that SQLite creates automatically, for AUTOINCREMENT or ANALYZE. */
 export interface OwnTable {
-  /** The statement that creates the table, if one is needed. After it the table is emptied. */
+  /** The statement that creates the table, if one is needed. */
   readonly make?: string;
   readonly copy: RowCopy;
 }
@@ -130,7 +130,7 @@ function tableCopy(source: SourceDatabase, table: string, withoutRowid: boolean)
   const all = source
     .texts(`SELECT name FROM pragma_table_xinfo(${quoteText(table)})`)
     .map(([name]) => name!.toLowerCase());
-  // Copy the rowid, because other tables can refer to it. That is impossible if columns hide all its three names.
+  // Copy the rowid, because other tables can refer to it, unless columns shadow all three of its names.
   const rowid = withoutRowid ? undefined : ROWID_NAMES.find(name => !all.includes(name));
   return copyOf(table, rowid === undefined ? columns.map(quoteName) : [rowid, ...columns.map(quoteName)]);
 }

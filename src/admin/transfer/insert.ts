@@ -1,13 +1,13 @@
 /**
- * Makes INSERT statements for the rows of a source database, with as many rows as fit into the parameters of one
- * request. A text that contains a NUL or is not UTF-8 is sent as a blob, which the statement converts to a text.
+ * Builds INSERT statements for the rows of a source database, with as many rows as the parameter limit allows. Text
+ * that contains a NUL or is not UTF-8 is sent as a blob and cast back to text.
  */
 
 import { real, type Parameter } from '../../client/internal.ts';
 import type { RowCopy } from './import-plan.ts';
 import { SourceText, type SourceValue } from './source-database.ts';
 
-/** Limit for the parameters of one request. All servers accept this many. */
+/** The maximum number of parameters per request that every server accepts. */
 const MAX_PARAMETERS = 255;
 /** Rows are collected up to about this size. */
 const MAX_STATEMENT_BYTES = 256 * 1024;
@@ -41,7 +41,7 @@ export function* inserts(
   for (const row of rows) {
     const cells = row.map((value, column) => {
       bytes += sizeOf(value);
-      // If a row has more columns than parameters, write the other values into the statement.
+      // If a row exceeds the parameter limit, inline the remaining values.
       if (column >= MAX_PARAMETERS) return literal(value);
       const { parameter, asText } = parameterOf(value);
       parameters.push(parameter);
@@ -65,7 +65,7 @@ function parameterOf(value: SourceValue): { readonly parameter: Parameter; reado
   return text === undefined ? { parameter: value.bytes, asText: true } : { parameter: text, asText: false };
 }
 
-/** Returns undefined if a parameter would change the text. */
+/** Returns undefined if sending the text as a string parameter would alter it. */
 function plainText(bytes: Uint8Array): string | undefined {
   if (bytes.includes(0)) return undefined;
   try {
@@ -86,7 +86,7 @@ export function literal(value: SourceValue): string {
 function realLiteral(value: number): string {
   if (!Number.isFinite(value)) return value > 0 ? '9e999' : '-9e999';
   if (Object.is(value, -0)) return '-0.0';
-  // JavaScript's shortest form has the same value. An exponent makes it a REAL.
+  // JavaScript's shortest representation round-trips. A decimal point or an exponent makes it a REAL.
   const text = String(value);
   return /[.e]/.test(text) ? text : `${text}.0`;
 }

@@ -1,4 +1,4 @@
-/** A session with the leader, as an import uses it. */
+/** A session with the leader, for imports and undo. */
 
 import {
   acceptsFiles,

@@ -1,7 +1,7 @@
 /**
- * Reads an SQLite database file with any page size and journal mode, in UTF-8. SQLite's WebAssembly build reads the
- * file through callbacks that cannot write. They return the newest pages, from the write-ahead log or the file, as if
- * the file were in rollback mode. So no other files are created, and the file can have any size.
+ * Reads a UTF-8 SQLite database with any page size and journal mode. SQLite's WebAssembly build accesses it through a
+ * read-only VFS, which returns the newest pages from the write-ahead log or the main file, as if the database were in
+ * rollback mode. No other files are created, and the file can be of any size.
  */
 
 import { Instance } from '../../sqlite/index.ts';
@@ -20,7 +20,7 @@ import {
 } from '../../lib/sqlite-codes.ts';
 import { readWal, type SyncFile, type WalOverlay } from './wal-overlay.ts';
 
-/** A text as bytes. They may be invalid UTF-8 and contain NULs. */
+/** A TEXT value as raw bytes, which may be invalid UTF-8 or contain NULs. */
 export class SourceText {
   readonly bytes: Uint8Array;
 
@@ -43,14 +43,14 @@ const SECTOR_SIZE = 4096;
 
 export interface SourceOptions {
   readonly main: SyncFile;
-  /** The file with the ending `-wal`, if there is one. */
+  /** The `-wal` file, if there is one. */
   readonly wal?: SyncFile | undefined;
   /** Called after each read with the number of bytes. */
   readonly onRead?: (size: number) => void;
 }
 
 export class SourceDatabase {
-  /** The size of the database in bytes. The file can have another size. */
+  /** The size of the database in bytes, which can differ from the file size. */
   readonly size: number;
   readonly #file: VirtualFile;
   readonly #exports: Exports;
@@ -121,7 +121,7 @@ export class SourceDatabase {
     return [...this.query(sql)].map(row => row.map(value => textOf(value)));
   }
 
-  /** Reads the database as it is: its newest pages, in rollback mode. Returns false if it is shorter. */
+  /** Reads the current pages, as if in rollback mode. Returns false on a short read. */
   read(target: Uint8Array, offset: number): boolean {
     return this.#file.read(target, offset);
   }
@@ -229,7 +229,7 @@ class VirtualFile {
     });
   }
 
-  /** Fills the target from an offset on. Returns false if the file is too short. */
+  /** Fills `target` starting at `offset`. Returns false if the file is too short. */
   read(target: Uint8Array, offset: number): boolean {
     let done = 0;
     while (done < target.length) {
@@ -257,7 +257,7 @@ class VirtualFile {
   }
 }
 
-/** Returns the pointer to the methods of the one file. */
+/** Returns a pointer to the I/O methods of the database file. */
 function fileMethods(instance: Instance, file: VirtualFile): Pointer {
   const { heap } = instance;
   return instance.struct('sqlite3_io_methods', {

@@ -1,6 +1,6 @@
 /**
- * Sends an SQLite file to the leader as it is, page by page (wire spec section 3.23). That is many times faster than
- * SQL. Only servers of this project accept it.
+ * Uploads an SQLite file to the leader page by page (wire spec section 3.23), which is many times faster than SQL. Only
+ * dqlite-node servers support this.
  */
 
 import { acceptsFiles, LeaderAccess, sendPiece, type ServerConnection } from '../../client/internal.ts';
@@ -21,15 +21,15 @@ export interface UploadOptions {
   readonly checkSource?: (() => void) | undefined;
 }
 
-/** The attempts if the leader changes. Before the last piece, nothing has happened. */
+/** How many attempts to make if the leader changes. An upload has no effect until its last chunk. */
 const ATTEMPTS = 5;
 /** These errors show that the leader has changed, or was restarted. */
 const LEADER_GONE: readonly unknown[] = ['NOT_LEADER', 'LEADERSHIP_LOST', 'CONNECTION'];
 
-/** Returns whether the pages of a file can be those of a replicated database. */
+/** Returns whether the pages of a file can be used unchanged in a replicated database. */
 export function isSendable(source: SourceDatabase): boolean {
   const first = new Uint8Array(PAGE_SIZE);
-  // Members of old versions cannot apply a database that shrinks by itself.
+  // Members that run old versions cannot apply the shrinking that auto_vacuum causes.
   const shrinks = source.texts('PRAGMA auto_vacuum')[0]?.[0] !== '0';
   return source.size > 0 && source.read(first, 0) && headerDefect(first) === undefined && !shrinks;
 }
@@ -52,14 +52,14 @@ export async function upload({ host, servers, database }: DatabaseAddress, optio
   }
 }
 
-/** Rejects with DqliteError. `committed` is `'unknown'` if the file may have become the content of the database. */
+/** Rejects with DqliteError. `committed` is `'unknown'` if the upload may have taken effect. */
 async function send(
   connection: ServerConnection,
   database: string,
   { source, replaces, isStopped, onProgress, checkSource }: UploadOptions,
 ): Promise<void> {
   const size = Number(source.texts('PRAGMA page_count')[0]![0]) * PAGE_SIZE;
-  // One piece is on its way while the next one is read.
+  // Read the next chunk while the previous one is in flight.
   let sent: Promise<unknown> = Promise.resolve();
   for (let offset = 0; offset < size; offset += UPLOAD_PIECE_BYTES) {
     const content = new Uint8Array(Math.min(UPLOAD_PIECE_BYTES, size - offset));

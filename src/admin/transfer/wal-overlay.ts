@@ -9,7 +9,7 @@ import { DecodeError } from '../../lib/bytes.ts';
 /** A file with synchronous reads, because SQLite's callbacks cannot wait. */
 export interface SyncFile {
   readonly size: number;
-  /** Reads up to `target.length` bytes, fewer only at the end of the file. Returns their number. */
+  /** Reads up to `target.length` bytes, fewer only at the end of the file. Returns the number of bytes read. */
   read(target: Uint8Array, offset: number): number;
 }
 

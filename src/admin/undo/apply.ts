@@ -1,4 +1,4 @@
-/** Carries out a plan, inside a write transaction with foreign keys off. */
+/** Applies a plan, inside a write transaction with foreign keys off. */
 
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { quoteName, quoteText } from '../../lib/sql/quote.ts';
@@ -18,7 +18,7 @@ export interface ApplyOptions {
   readonly missing: boolean;
   /** Indexes that the caller creates after the commit. */
   readonly deferred: ReadonlySet<string>;
-  /** Called with each index before it is created, and without one afterwards. */
+  /** Called with each index before it is created, and with undefined afterwards. */
   readonly onIndex: (index: SchemaObject | undefined) => void;
 }
 
@@ -29,7 +29,7 @@ export async function applyPlan(server: Server, plan: Plan, options: ApplyOption
   const check = await SchemaCheck.before(server, scope);
   const replays = await prepareReplays(server, plan);
 
-  // All triggers of a table are created again, because their order decides in which order they run.
+  // Recreate all triggers of a table, because creation order determines firing order.
   const touched = new Set([...(await tablesWithWrites(plan)), ...[...created].map(({ owner }) => owner)]);
   const suspended = comparison.present.schema.triggers.filter(({ owner }) => touched.has(owner));
   const isVirtual = (object: SchemaObject): boolean => object.type === 'table' && object.kind !== 'ordinary';
@@ -64,7 +64,7 @@ async function tablesWithWrites({ copied, completed, comparison, missingRows }: 
   return names;
 }
 
-/** Before the rows, so that each statement is short, and so that a unique index keeps conflicting missing rows out. */
+/** Runs before the rows are written, to keep each statement short and let unique indexes reject conflicting rows. */
 async function createIndexes(server: Server, { scope, notes }: Plan, options: ApplyOptions): Promise<void> {
   for (const index of scope.created) {
     if (index.type !== 'index' || options.deferred.has(index.name)) continue;
@@ -88,7 +88,7 @@ async function writeCounters(server: Server, { sequences, pragmas }: Plan): Prom
   for (const [name, value] of pragmas) await server.exec(`PRAGMA ${name} = ${value}`);
 }
 
-/** DROP removes what ANALYZE has found out about a table or index. */
+/** DROP also removes the ANALYZE statistics of a table or index. */
 async function writeStatistics(server: Server, { comparison: { past, present }, scope }: Plan): Promise<void> {
   const names = [...scope.created].map(({ name }) => quoteText(name)).join(', ');
   for (const { reader } of [past, present])
@@ -131,7 +131,7 @@ async function prepareReplays(server: Server, plan: Plan): Promise<[TriggerRepla
   return replays;
 }
 
-/** Brings an index that has the rows of the restore point up to date with tables that do not have them. */
+/** Updates an index that was restored exactly to match source tables that were not. */
 async function catchUp(server: Server, plan: Plan, index: Table): Promise<void> {
   const { past } = plan.comparison;
   const comparison = plan.comparison.renewed(plan.scope.result);

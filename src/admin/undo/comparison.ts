@@ -35,7 +35,7 @@ export class Comparison {
     return new Comparison(this.past, { ...this.present, schema });
   }
 
-  /** `name` is folded. A table that one side lacks counts as empty there. Each table is compared at most once. */
+  /** `name` must be folded. A table that is missing on one side counts as empty. Results are cached. */
   changes(name: string): Promise<RowChanges> {
     let changes = this.#changes.get(name);
     if (changes === undefined) this.#changes.set(name, (changes = this.#compare(name)));

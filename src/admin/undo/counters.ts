@@ -1,4 +1,4 @@
-/** The numbers that a database keeps outside of its tables: AUTOINCREMENT counters, `user_version`, `application_id`. */
+/** Values that a database stores outside its tables: AUTOINCREMENT counters, `user_version` and `application_id`. */
 
 import { quoteText } from '../../lib/sql/quote.ts';
 import { textOf } from '../transfer/source-database.ts';

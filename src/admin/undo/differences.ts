@@ -40,7 +40,7 @@ export async function differencesOf(plan: Plan): Promise<TableDifference[]> {
     if (object.type !== 'table') return { type: object.type };
     return object.kind === 'external' || object.kind === 'contentless' ? { type: 'fts5' } : {};
   };
-  /** Indexes and triggers go without saying if their table is created or dropped. */
+  /** Indexes and triggers are not listed if their table is created or dropped. */
   const isImplied = (object: SchemaObject, all: ReadonlySet<SchemaObject>, { schema }: typeof past): boolean =>
     schema.named(object.owner) !== object && all.has(schema.named(object.owner)!);
 

@@ -14,7 +14,7 @@ export interface Findings {
   readonly objections: DqliteError[];
 }
 
-/** Checks the references into and out of tables that get exactly their earlier rows. */
+/** Checks the references to and from tables that are restored exactly. */
 export async function checkReferences(
   comparison: Comparison,
   restored: ReadonlySet<string>,
@@ -24,7 +24,7 @@ export async function checkReferences(
   const object = (message: string, hint: string): number =>
     objections.push(new DqliteError('CONFIGURATION', message, { hint }));
   for (const state of ['past', 'present'] as const) {
-    // Restored children come from the past and meet present parents. With restored parents it is the other way around.
+    // Restored children are checked against current parents, and current children against restored parents.
     const isChildRestored = state === 'past';
     const side = comparison[state];
     for (const child of side.schema.tables.filter(({ owner }) => restored.has(owner) === isChildRestored)) {
@@ -105,7 +105,7 @@ async function hasLostAllChildren(
   return false;
 }
 
-/** Names what the actions of foreign keys may have deleted or changed along with the rows that are restored. */
+/** Lists the rows that foreign key actions may have deleted or changed along with the restored rows. */
 export async function cascadeNotes(
   comparison: Comparison,
   named: ReadonlySet<string>,

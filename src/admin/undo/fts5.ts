@@ -1,4 +1,4 @@
-/** FTS5 indexes that do not store their text: compares them, and fills them from their content table. */
+/** Compares FTS5 indexes that do not store their text, and rebuilds them from their content table. */
 
 import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal } from '../transfer/insert.ts';

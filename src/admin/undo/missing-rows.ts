@@ -1,4 +1,4 @@
-/** Chooses the rows that `missing` restores: those that a table lacks, whose keys are free and whose parents exist. */
+/** Selects the rows that `missing` restores: those that are absent, whose keys are free and whose parents exist. */
 
 import type { Comparison } from './comparison.ts';
 import { References } from './references.ts';
@@ -9,9 +9,9 @@ import type { UndoOptions } from './scope.ts';
 interface TableRows {
   readonly table: Table;
   readonly restorable: Set<RowId>;
-  /** The rows that are left out, by the reason. */
+  /** The skipped rows, grouped by reason. */
   readonly leftOut: Map<string, RowId[]>;
-  /** For each restorable row, the rows that can only come back with it. */
+  /** For each restorable row, the rows that cannot be restored without it. */
   readonly children: Map<RowId, [TableRows, RowId][]>;
 }
 
@@ -28,7 +28,7 @@ export class MissingRows {
     this.#comparison = comparison;
   }
 
-  /** Each table has the same definition now, or is gone. */
+  /** Each table must either have an unchanged definition or have been dropped. */
   static async find(comparison: Comparison, tables: readonly Table[], options: UndoOptions): Promise<MissingRows> {
     const missing = new MissingRows(comparison);
     await missing.addTables(tables);
@@ -49,7 +49,7 @@ export class MissingRows {
     return [...this.#tables.get(owner)!.leftOut.values()].reduce((sum, ids) => sum + ids.length, 0);
   }
 
-  /** Leaves out a row that a unique index has rejected, and all rows that refer to it. */
+  /** Skips a row that a unique index rejected, and all rows that refer to it. */
   reject({ owner }: Table, id: RowId): void {
     leaveOut(this.#tables.get(owner)!, id, TAKEN);
   }
@@ -72,7 +72,7 @@ export class MissingRows {
     this.#tables.set(table.owner, rows);
     const now = present.schema.table(table.name);
     if (now === undefined) return;
-    // Partial indexes and those on expressions show their conflicts only when the rows are written.
+    // Conflicts in partial and expression indexes are detected only when the rows are written.
     const hasKeyIndex = now.hasHiddenKey || now.key[0]?.collation !== undefined;
     for (const key of hasKeyIndex ? now.uniqueKeys : [now.key, ...now.uniqueKeys]) {
       const columns = key.map(({ name }) => name);
@@ -90,7 +90,7 @@ export class MissingRows {
     const { inserted, deleted, updated } = await this.#comparison.changes(table.owner);
     const ids = [...deleted, ...updated];
     if (!table.hasHiddenKey || ids.length === 0) return ids;
-    // A row may have moved to another rowid, by VACUUM, REPLACE or an earlier undo.
+    // VACUUM, REPLACE or an earlier undo may have changed a row's rowid.
     const moved = new Map<string, number>();
     for await (const rows of readRows(present.reader, table, table.columns, [...inserted, ...updated])) {
       for (const content of rows.map(({ values }) => idOf(values))) moved.set(content, (moved.get(content) ?? 0) + 1);

@@ -1,4 +1,4 @@
-/** Plans an undo without writing anything: schema changes, rows, indexes, counters, and what the user must be told. */
+/** Plans an undo without writing anything: schema changes, rows, indexes, counters and warnings. */
 
 import { isUnchanged, type Comparison } from './comparison.ts';
 import { PRAGMAS, readCounters } from './counters.ts';
@@ -11,9 +11,9 @@ import { planIndexes, type IndexStep } from './virtual-tables.ts';
 export interface Plan extends Findings {
   readonly comparison: Comparison;
   readonly scope: Scope;
-  /** The tables that get exactly the rows of the restore point. */
+  /** The tables that are restored exactly. */
   readonly copied: readonly Table[];
-  /** The tables that get their missing rows, and those rows. */
+  /** The tables in which only missing rows are restored, and those rows. */
   readonly completed: readonly Table[];
   readonly missingRows: MissingRows;
   readonly indexes: readonly IndexStep[];
@@ -86,7 +86,7 @@ async function planCounters(
   const sequences = new Map<Table, bigint | undefined>();
   for (const table of tables) {
     const [before, after] = [then.sequences.get(table.owner), now.sequences.get(table.owner)];
-    // Other tables and other systems may still hold the keys that were given out since, so a counter is not set back.
+    // Other tables or systems may still hold keys assigned since then, so never lower a counter.
     const keepsCounter = !isWhole && after !== undefined && after > (before ?? 0n);
     const wanted = keepsCounter ? after : before;
     if (wanted !== after || (created.has(table) && wanted !== undefined)) sequences.set(table, wanted);

@@ -32,7 +32,7 @@ export function serverReader(server: Server): Reader {
   };
 }
 
-/** The protocol cuts a text at a NUL and the client repairs invalid UTF-8, so texts travel as blobs behind a type tag. */
+/** The protocol truncates text at a NUL and the client replaces invalid UTF-8, so text is sent as a tagged blob. */
 const tagged = (value: string): string =>
   `CASE WHEN typeof(${value}) IN ('text', 'blob') THEN CAST(substr(typeof(${value}), 1, 1) || (${value}) AS BLOB) ELSE ${value} END`;
 

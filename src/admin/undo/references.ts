@@ -1,4 +1,4 @@
-/** Follows foreign keys from rows of one state into the other state: is the parent row still the same one? */
+/** Follows foreign keys from one state into the other, to check whether each parent row is still the same row. */
 
 import { quoteName } from '../../lib/sql/quote.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
@@ -15,9 +15,9 @@ export interface BrokenReference {
   readonly values: Row;
   /** The parent row in the child's own state. */
   readonly parent: RowId | undefined;
-  /** In the other state the key is `absent`, or belongs to a `different` row, as far as the values tell. */
+  /** In the other state, the key is `absent` or appears to belong to a `different` row. */
   readonly parentIs: 'absent' | 'different';
-  /** Whether the other state lacks the child row, or has it with other values in the foreign key. */
+  /** Whether the child row is missing from the other state, or has different foreign key values there. */
   readonly isNew: boolean;
 }
 
@@ -31,7 +31,7 @@ export class References {
   readonly #own: Side;
   readonly #other: Side;
   readonly #verdicts = new Map<string, Verdict>();
-  /** The foreign keys of ancestor tables. All references that one child table leads to share this map. */
+  /** The foreign keys of ancestor tables. All references reachable from one child table share this map. */
   #ancestors = new Map<ForeignKey, References>();
   /** Parent rows that are in doubt only because an ancestor is. */
   readonly #inherited = new Set<RowId>();
@@ -102,8 +102,8 @@ export class References {
   }
 
   /**
-   * Returns those of the parent rows whose own parent may be a new row with a reused rowid. A cascade has then deleted
-   * them too, and a new row can look exactly like them, such as the empty cart of a new customer.
+   * Returns the parent rows whose own parent may be a new row with a reused rowid. In that case a cascade deleted them
+   * too, and a new row can look identical, such as the empty cart of a new customer.
    */
   async #withReplacedAncestor(ids: readonly RowId[]): Promise<RowId[]> {
     if (ids.length === 0 || this.#own !== this.#comparison.past) return [];
@@ -126,7 +126,7 @@ export class References {
     return found;
   }
 
-  /** SQLite assigns a rowid again only if all higher ones are free. `id`: a parent row whose identity is in doubt. */
+  /** SQLite reuses a rowid only if all higher ones are free. `id` is a parent row whose identity is in doubt. */
   async #mayBeReassigned(id: RowId): Promise<boolean> {
     const { table } = this.#parentIn(this.#own)!;
     if (this.#inherited.has(id)) return true;
@@ -155,9 +155,9 @@ export class References {
   }
 
   /**
-   * SQLite gives the rowid of a deleted row to the next one, so an equal key does not prove that two rows are the same. An
-   * edited row is recognized by a UUID or by another unique value. Equal values, or a unique value that is itself a
-   * reference, make it `similar`: the same row, unless an ancestor was replaced.
+   * SQLite can reuse the rowid of a deleted row, so equal keys do not prove that two rows are the same. An edited row
+   * is recognized by a UUID or another unique value. Equal values, or a unique value that is itself a reference, make
+   * it `similar`: the same row, unless an ancestor was replaced.
    */
   #identity(tuple: Row, columns: readonly string[], own: Row, other: Row): 'same' | 'similar' | 'unknown' {
     if (tuple.some(isUuid)) return 'same';

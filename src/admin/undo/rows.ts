@@ -15,7 +15,7 @@ export interface StoredRow {
   readonly values: Row;
 }
 
-/** No literal contains it. */
+/** Never occurs inside a literal. */
 const SEPARATOR = ', ';
 export const idOf = (key: readonly SourceValue[]): RowId => key.map(literal).join(SEPARATOR);
 
@@ -28,7 +28,7 @@ export function* batches<T>(items: readonly T[]): Generator<T[]> {
   for (let start = 0; start < items.length; start += BATCH_ROWS) yield items.slice(start, start + BATCH_ROWS);
 }
 
-/** All statements call their table `t`. Without the prefix, SQLite would take an unknown column for a string. */
+/** All statements alias their table as `t`. Without the prefix, SQLite would treat an unknown column as a string. */
 const column = (name: string): string => `t.${quoteName(name)}`;
 const collated = (sql: string, { collation }: KeyColumn): string =>
   collation === undefined ? sql : `${sql} COLLATE ${quoteName(collation)}`;
@@ -56,7 +56,7 @@ async function select(reader: Reader, table: Table, columns: readonly string[], 
   return rows.map(row => ({ id: idOf(row.slice(0, length)), values: row.slice(length) }));
 }
 
-/** Yields those of the rows that exist. */
+/** Yields the requested rows, skipping any that do not exist. */
 export async function* readRows(
   reader: Reader,
   table: Table,
@@ -134,7 +134,7 @@ export async function lookUp(
   return found;
 }
 
-/** Values of different types differ, also 1 and 1.0. */
+/** Values of different types are never equal, not even 1 and 1.0. */
 export function isSameValue(a: SourceValue, b: SourceValue): boolean {
   if (a instanceof SourceText) return b instanceof SourceText && Buffer.compare(a.bytes, b.bytes) === 0;
   if (a instanceof Uint8Array) return b instanceof Uint8Array && Buffer.compare(a, b) === 0;
@@ -146,7 +146,7 @@ export const isSameRow = (a: Row, b: Row): boolean => a.every((value, position) 
 const NAMED_ROWS = 20;
 const VALUE_CHARACTERS = 60;
 
-/** Names rows for a message: by their primary keys, or by all values without one. */
+/** Identifies rows in a message by their primary key, or by all values if the table has none. */
 export async function nameRows(reader: Reader, table: Table, ids: readonly RowId[]): Promise<string> {
   const columns = table.primaryKey.length > 0 ? table.primaryKey.map(({ name }) => name) : table.columns;
   const names: string[] = [];

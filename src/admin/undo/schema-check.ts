@@ -18,7 +18,7 @@ interface Probe {
 export class SchemaCheck {
   readonly #server: Server;
   readonly #scope: Scope;
-  /** Those that compiled before the change, or whose object did not exist. */
+  /** The probes that compiled before the change, or whose object did not exist. */
   readonly #probes: Probe[] = [];
 
   private constructor(server: Server, scope: Scope) {
@@ -45,7 +45,7 @@ export class SchemaCheck {
       broken.add(object);
       const isBack = created.has(object) && ![...dropped].some(({ owner }) => owner === object.owner);
       const hint = 'also restore or drop the objects named in this error. The option force skips this check';
-      // An object that was missing is better than none, even if it lacks something that it uses.
+      // Restoring a dropped object is better than not restoring it, even if one of its dependencies is missing.
       if (isBack) notes.push(`${what} will fail: ${failure}`);
       else objections.push(new DqliteError('CONFIGURATION', `${what} would fail: ${failure}`, { hint }));
     }

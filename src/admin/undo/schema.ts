@@ -16,7 +16,7 @@ interface Definition {
 
 export interface KeyColumn {
   readonly name: string;
-  /** Set if an index prescribes one. */
+  /** Set if an index specifies one. */
   readonly collation?: string;
 }
 
@@ -38,12 +38,12 @@ export interface Table extends Definition {
   /** The columns that an INSERT can set. */
   readonly columns: readonly string[];
   readonly generatedColumns: readonly string[];
-  /** Identifies a row in storage: the rowid, or the primary key without one. Empty if columns hide all names of the rowid. */
+  /** The rowid, or the primary key of a WITHOUT ROWID table. Empty if columns shadow all names of the rowid. */
   readonly key: readonly KeyColumn[];
-  /** Whether `key` is a rowid that no column holds. Such a rowid says nothing about the identity of a row. */
+  /** Whether `key` is a rowid without an alias column. Such a rowid is not a stable identity. */
   readonly hasHiddenKey: boolean;
   readonly primaryKey: readonly KeyColumn[];
-  /** Unique indexes on plain columns, without partial ones. An INTEGER PRIMARY KEY has none. */
+  /** Unique indexes on plain columns, excluding partial indexes. An INTEGER PRIMARY KEY has none. */
   readonly uniqueKeys: readonly (readonly KeyColumn[])[];
   readonly foreignKeys: readonly ForeignKey[];
   /** The statements that set the options of an FTS5 table, such as `rank`. */
@@ -57,7 +57,7 @@ export interface Trigger extends Definition {
 
 export type SchemaObject = Table | Trigger | (Definition & { readonly type: 'index' | 'view' });
 
-/** Triggers have a namespace of their own. */
+/** Triggers have their own namespace. */
 const keyOf = ({ type, name }: Pick<SchemaObject, 'type' | 'name'>): string =>
   `${type === 'trigger' ? 'trigger' : 'object'} ${fold(name)}`;
 
@@ -90,7 +90,7 @@ export class Schema {
     this.#byKey = new Map(objects.map(object => [keyOf(object), object]));
   }
 
-  /** Returns the object that has the name of `other`. It may be of another type. */
+  /** Returns the object with the same name as `other`. Its type may differ. */
   counterpart(other: Pick<SchemaObject, 'type' | 'name'>): SchemaObject | undefined {
     return this.#byKey.get(keyOf(other));
   }
@@ -117,7 +117,7 @@ export class Schema {
     );
   }
 
-  /** Returns the folded names of what the triggers of a table write to, directly or through the triggers of views. */
+  /** Returns the folded names of everything that a table's triggers write to, directly or through triggers on views. */
   triggerTargets(table: string): string[] {
     const targetsOf = (name: string): string[] =>
       this.triggers.flatMap(({ owner, body }) =>
@@ -233,7 +233,7 @@ async function readKeys(
   const primary = indexes.find(parts => parts[0]![1] === 'pk');
   return {
     primaryIndex: primary && columnsOf(primary),
-    // Every other index ends with the rowid, which has the number -1.
+    // In a rowid table, every index ends with the rowid, whose column number is -1.
     isWithoutRowid: primary?.every(([, , cid]) => cid !== '-1') ?? false,
     uniqueKeys: indexes.map(columnsOf),
   };

@@ -24,9 +24,9 @@ export interface UndoOptions {
 export interface Scope {
   /** The objects that the user has named, as they were. All objects for a whole database. */
   readonly named: ReadonlySet<SchemaObject>;
-  /** Present objects, including those that disappear with their table. */
+  /** Current objects, including those that are dropped with their table. */
   readonly dropped: ReadonlySet<SchemaObject>;
-  /** Past objects, in the order of their creation. */
+  /** Objects from the restore point, in creation order. */
   readonly created: ReadonlySet<SchemaObject>;
   /** The schema after the undo. */
   readonly result: Schema;
@@ -164,7 +164,7 @@ function checkDependencies({ named, dropped, created, result }: Changes, past: S
   }
 }
 
-/** Names the objects around the restored ones that will still differ from the restore point. */
+/** Lists the related objects that will still differ from the restore point. */
 function remainingDifferences({ named, result }: Changes, covered: ReadonlySet<SchemaObject>, past: Schema): string[] {
   const isNamed = (name: string): boolean => named.has(past.named(name)!);
   const isRelated = (object: SchemaObject): boolean => {

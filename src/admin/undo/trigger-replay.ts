@@ -1,6 +1,6 @@
 /**
- * Runs, for given row changes, only those statements of a table's triggers that write to one virtual table. The triggers are
- * the only description of what such an index contains, and their other statements must not run a second time.
+ * Replays a table's triggers for a set of row changes, but only the statements that write to one virtual table. The
+ * triggers are the only description of what such an index contains, and their other statements must not run twice.
  */
 
 import { quoteName } from '../../lib/sql/quote.ts';
@@ -79,12 +79,12 @@ export class TriggerReplay {
     }
   }
 
-  /** Reads the rows that the index has now, and that are deleted or updated for it. Call it before they change. */
+  /** Saves the currently indexed values of rows that will be deleted or updated. Call it before they change. */
   async remember(reader: Reader, table: Table | undefined, ids: readonly RowId[]): Promise<void> {
     if (table !== undefined) for (const [id, values] of await this.#read(reader, table, ids)) this.#old.set(id, values);
   }
 
-  /** Updates the index. `written`: the rows of the table that are new to it, or have other values. */
+  /** Updates the index. `written` lists the rows that were inserted or changed. */
   async run(written: readonly RowId[]): Promise<void> {
     const stays = new Set(written);
     const gone = [...this.#old].filter(([id]) => !stays.has(id)).map(([, old]) => ({ old }));
@@ -108,14 +108,14 @@ export class TriggerReplay {
     }
   }
 
-  /** Adds all rows of the table to an index that has none of them. */
+  /** Adds all rows of the table to an empty index. */
   fill(): Promise<void> {
     return this.#fireForAll('insert');
   }
 
   /**
-   * Like `run`, for an index that may have missed changes, because its table or a trigger was dropped. Only for one that stores
-   * its rows: deleting a row that is not there corrupts the other kinds.
+   * Like `run`, for an index that may have missed changes because its table or a trigger was dropped. The index must
+   * store its rows: deleting a nonexistent row corrupts the other kinds.
    */
   async resync(written: readonly RowId[]): Promise<void> {
     const has = (event: string): boolean => this.#triggers.some(({ body }) => body.event === event);
@@ -154,7 +154,7 @@ export class TriggerReplay {
         rewritten(words, (row, column) => `new.c${references.push([row, column])}`);
       const statements = body.statements.filter(({ target }) => target === this.index.owner);
       const program = `${sqlOf(body.condition)} BEGIN ${statements.map(({ words }) => `${sqlOf(words)};`).join(' ')} END`;
-      // Taken from the table, the columns of the view have its collations.
+      // Selecting from the table makes the view's columns inherit its collations.
       const columns = ['0', ...references.map(([, column]) => `t.${quoteName(column)}`)];
       const names = columns.map((_column, position) => `c${position}`).join(', ');
       const select = `SELECT ${columns.join(', ')} FROM ${quoteName(this.#source.name)} AS t`;

@@ -54,7 +54,7 @@ export async function undo(source: SourceDatabase, target: DatabaseAddress, opti
         const notes = await transaction(source, server, options, new Set(deferred.keys()), index => (building = index));
         return [...notes, ...(await createDeferred(server, deferred))];
       } catch (error) {
-        // Outside of a transaction, a statement may take longer.
+        // The time limit is higher outside a transaction.
         if (building === undefined || !messageOf(error).includes(TOO_SLOW)) throw error;
         deferred.set(building.name, building.sql);
       }
@@ -133,7 +133,7 @@ async function transaction(
   return notes;
 }
 
-/** The rows of the restore point satisfied the indexes of that time. */
+/** The restored rows satisfied the indexes that existed at the restore point. */
 function constraintHint(error: unknown, { scope, comparison }: Plan): string | undefined {
   if (!(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE') return undefined;
   const { schema: past } = comparison.past;
@@ -166,7 +166,7 @@ async function createDeferred(server: Server, indexes: ReadonlyMap<string, strin
   return notes;
 }
 
-/** Returns false, with nothing changed, if the leader does not take the file: it runs C dqlite, or a limit applies. */
+/** Returns false, with nothing changed, if the leader rejects the upload: it runs C dqlite, or a limit applies. */
 async function replaceFile(source: SourceDatabase, target: DatabaseAddress): Promise<boolean> {
   if (!isSendable(source)) return false;
   try {

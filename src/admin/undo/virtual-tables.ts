@@ -10,7 +10,7 @@ import { optionOf } from './sql-text.ts';
 import { needsOtherStatements, tablesRead } from './trigger-replay.ts';
 
 export interface IndexStep {
-  /** As it is after the undo. */
+  /** The definition after the undo. */
   readonly table: Table;
   /**
    * - `copy`: gets the rows of the restore point. Then its triggers run for rows that still differ from the restore point.
@@ -33,7 +33,7 @@ export interface TableEffects {
   readonly changed: ReadonlySet<string>;
 }
 
-/** Returns whether `rebuild` fills an index by its triggers, which know about conditions and computed values. */
+/** Returns whether `rebuild` fills an index through its triggers, which apply conditions and computed values. */
 export function isFilledByTriggers(schema: Schema, table: Table): boolean {
   const owners = schema.feeders(table).flatMap(({ owner, body }) => (body.event === 'insert' ? [owner] : []));
   if (schema.feeders(table).some(trigger => needsOtherStatements(schema, table, trigger))) return false;
@@ -73,7 +73,7 @@ class Index {
   readonly #isCreated: boolean;
   /** Whether the definition after the undo is that of the restore point. */
   readonly #isAsThen: boolean;
-  /** Whether its triggers were there all the time, as far as the two schemas tell. */
+  /** Whether its triggers have existed the whole time, judging by the two schemas. */
   readonly #hasTriggersIntact: boolean;
   readonly #changedSources: readonly string[];
 
@@ -121,7 +121,7 @@ class Index {
     if (this.isExact || this.#isCreated || (this.#isNamed && !this.#missing)) return 'copy';
     const { name } = this.#table;
     const advice = `restore ${name} without the option missing`;
-    // Its triggers cannot remove rows whose values nobody knows any more.
+    // Its triggers cannot remove rows whose old values are no longer known.
     if (!this.#hasTriggersIntact)
       this.notes.push(`${name} may keep rows that were deleted while its triggers were missing: ${advice}`);
     const feeders = this.#scope.result.feeders(this.#table);
@@ -137,7 +137,7 @@ class Index {
     if (this.#hasChangedSource || !this.#hasTriggersIntact) return this.#replay();
     if (!this.#isAsThen) return undefined;
     if (await this.#areSourcesUnchanged()) return 'complete';
-    // Its missing rows may be those of rows that were deleted or edited on purpose.
+    // The missing entries may belong to rows that were deleted or edited on purpose.
     if (this.#isNamed) this.notes.push(`${name} indexes tables that have changed: ${advice}`);
     return undefined;
   }
@@ -147,7 +147,7 @@ class Index {
     return true;
   }
 
-  /** An index without its text is corrupted by deleting what it does not have, or by adding a row twice. */
+  /** Deleting a nonexistent row or adding a row twice corrupts an index that does not store its text. */
   async #isReplayable(): Promise<boolean> {
     const { result } = this.#scope;
     const table = this.#table;

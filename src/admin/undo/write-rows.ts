@@ -1,4 +1,4 @@
-/** Writes the rows of a plan. Triggers and foreign keys are off meanwhile. */
+/** Writes the rows of a plan, with triggers and foreign keys disabled. */
 
 import { quoteName } from '../../lib/sql/quote.ts';
 import { inserts } from '../transfer/insert.ts';
@@ -8,7 +8,7 @@ import type { Row } from './reader.ts';
 import { batches, readRows, rowsWith, scanRows, type RowId } from './rows.ts';
 import type { Table } from './schema.ts';
 
-/** For each table by folded name, the rows that were written, as the table identifies them now. */
+/** The current ids of the written rows, by folded table name. */
 type Written = ReadonlyMap<string, readonly RowId[]>;
 
 async function deleteRows(server: Server, table: Table, ids: readonly RowId[]): Promise<void> {
@@ -55,7 +55,7 @@ export async function writeRows(server: Server, plan: Plan): Promise<Written> {
   return written;
 }
 
-/** Missing rows keep their hidden rowids if all of these are free. Otherwise they are appended in their order. */
+/** Missing rows keep their hidden rowids if all are free. Otherwise they are appended in order. */
 async function rowidsFor({ comparison }: Plan, table: Table, ids: readonly RowId[]): Promise<(id: RowId) => RowId> {
   const taken = new Set((await comparison.changes(table.owner)).updated);
   if (!table.hasHiddenKey || !ids.some(id => taken.has(id))) return id => id;
@@ -68,7 +68,7 @@ async function rowidsFor({ comparison }: Plan, table: Table, ids: readonly RowId
   return id => rowids.get(id)!;
 }
 
-/** The rowid is among them unless a column holds it. */
+/** Includes the rowid unless a column aliases it. */
 function columnsOf({ columns, key, primaryKey, hasHiddenKey }: Table): string[] {
   const needsRowid = hasHiddenKey || primaryKey.some(({ name }) => !columns.includes(name));
   return [...(needsRowid ? key.map(({ name }) => name) : []), ...columns];

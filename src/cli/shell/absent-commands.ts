@@ -1,8 +1,8 @@
-/** Commands of sqlite3 that scripts may have, although there is nothing to do for them here, or another way. */
+/** sqlite3 commands that can appear in scripts, but are ignored or unsupported here. */
 
 import { DqliteError } from '../../lib/errors.ts';
 
-/** They change how sqlite3 waits, or what it prints beside results. */
+/** These only affect sqlite3's timeouts and diagnostic output. */
 const WITHOUT_EFFECT: ReadonlySet<string> = new Set(
   'auth binary changes crlf dbconfig echo eqp explain limit log progress prompt scanstats stats timeout trace width'.split(
     ' ',
@@ -28,7 +28,7 @@ const OTHER_WAYS: Readonly<Record<string, string>> = {
   parameter: 'put the values directly in the SQL',
 };
 
-/** Returns whether a word is a command of sqlite3 that has no effect here. Throws DqliteError if there is another way. */
+/** Returns whether an sqlite3 command is ignored here. Throws DqliteError if it is unsupported. */
 export function isWithoutEffect(command: string): boolean {
   if (Object.hasOwn(OTHER_WAYS, command)) {
     throw new DqliteError('USAGE', `.${command} is not supported`, { hint: OTHER_WAYS[command] });

@@ -31,7 +31,7 @@ export function serverId(text: string): bigint {
   return id;
 }
 
-/** Returns the address of a server to add, without blanks around it. Throws DqliteError CONFIGURATION for a number alone. */
+/** Returns the trimmed address of a server to add. Throws DqliteError CONFIGURATION for a bare number. */
 export function serverAddress(text: string): string {
   return serverAddresses([text])[0]!;
 }
@@ -75,8 +75,8 @@ export async function listDatabases(cluster: Cluster, signal?: AbortSignal): Pro
 }
 
 /**
- * Returns failure domain and weight of one server, or of all members, as a table. If members do not answer, another
- * column has the reasons. Rejects with DqliteError if the one server does not answer, or if no server leads.
+ * Returns the failure domain and weight of one server, or of all members. An extra column shows the errors of members
+ * that do not respond. Rejects with DqliteError if the given server does not respond, or if there is no leader.
  */
 export async function describeServers(
   cluster: Cluster,
@@ -100,5 +100,5 @@ export async function describeServers(
   return { columns, rows: rows.map(row => row.slice(0, 3)) };
 }
 
-/** Time limit for requests that servers answer at once. */
+/** The timeout for requests that servers answer immediately. */
 export const ANSWER_MS = 5000;

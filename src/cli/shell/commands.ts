@@ -32,9 +32,9 @@ interface Command {
   readonly help: string;
   /** More lines of help. */
   readonly more?: readonly string[];
-  /** The least and the largest number of arguments. */
+  /** The minimum and maximum number of arguments. */
   readonly count: readonly [min: number, max: number];
-  /** The names of its options, which have no values. Undefined: every word is an argument. */
+  /** The names of its flags. If undefined, every word is an argument. */
   readonly options?: readonly string[];
   readonly run: (shell: Shell, args: readonly string[], options: ReadonlySet<string>) => Promise<void> | void;
 }
@@ -236,7 +236,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   schema: {
     usage: '[PATTERN]',
     help: 'print the CREATE statements of all tables, or of those LIKE a pattern',
-    // Tables of SQLite itself are left out in any case.
+    // SQLite's internal tables are always omitted.
     options: ['nosys'],
     count: [0, 1],
     run: async (shell, patterns) => {
@@ -297,10 +297,7 @@ const ALIASES: Readonly<Record<string, string>> = {
 
 export const COMMAND_NAMES: readonly string[] = Object.keys(COMMANDS);
 
-/**
- * Runs a line that begins with a dot. A command may be abbreviated if only one begins with these letters. Rejects with
- * DqliteError.
- */
+/** Runs a dot-command, which can be abbreviated to any unique prefix. Rejects with DqliteError. */
 export async function runCommand(shell: Shell, line: string): Promise<void> {
   const [word = '', ...rest] = words(line.slice(1).replace(/(?<=\S);$/, ''));
   const isHere = (name: string): boolean => Object.hasOwn(COMMANDS, name);
@@ -326,7 +323,7 @@ export async function runCommand(shell: Shell, line: string): Promise<void> {
 
 /** Returns whether an argument is an option, and adds its name to `given`. Throws DqliteError USAGE if it is unknown. */
 function isOption(arg: string, command: string, options: readonly string[], given: Set<string>): boolean {
-  // sqlite3 takes one minus or two.
+  // sqlite3 accepts one dash or two.
   const option = /^--?(.+)$/.exec(arg)?.[1];
   if (option === undefined) return false;
   if (!options.includes(option)) {
@@ -383,7 +380,7 @@ async function showNames(shell: Shell, condition: string): Promise<void> {
   }
 }
 
-/** Dumps everything in one read transaction, so that it belongs to one state. */
+/** Dumps everything in one read transaction, so that the dump is consistent. */
 async function dumpText(shell: Shell, options: DumpOptions): Promise<void> {
   const session = await shell.session();
   const isOwn = await session.begin();
@@ -394,7 +391,7 @@ async function dumpText(shell: Shell, options: DumpOptions): Promise<void> {
   }
 }
 
-/** Writes the files of a database into the current folder, as go-dqlite's shell does. */
+/** Writes the files of a database to the current directory, as go-dqlite's shell does. */
 async function dumpFiles(shell: Shell, address: string, database = shell.database): Promise<void> {
   for (const { name, content } of await shell.cluster.dump(database, address, { signal: shell.signal })) {
     // If the WAL is empty, do not write it.

@@ -1,4 +1,4 @@
-/** Completes what a person types: commands, tables, columns and the words of SQL. */
+/** Tab completion for commands, tables, columns and SQL keywords. */
 
 import { isPlainName, KEYWORDS } from '../../lib/sql/keywords.ts';
 import { tokensOf } from '../../lib/sql/tokens.ts';
@@ -11,13 +11,13 @@ import type { Shell } from './shell.ts';
 /** Tables and views, with their columns. */
 export type Names = ReadonlyMap<string, readonly string[]>;
 
-/** What can stand in the place of a word, and the word. */
+/** The candidates, and the word that they complete. */
 export type Completions = [candidates: string[], word: string];
 
 const BEFORE_TABLES = /^(?:FROM|JOIN|INTO|UPDATE|TABLE|VIEW|REFERENCES)$/i;
 /** These commands have tables as arguments. */
 const OF_TABLES = /^(?:dump|import|indexes|schema|tables)$/;
-/** A terminal that waits longer seems to hang. */
+/** A longer wait would make the terminal seem frozen. */
 const PATIENCE_MS = 1000;
 
 const SCHEMA = `SELECT t.name, c.name FROM sqlite_schema AS t LEFT JOIN pragma_table_info(t.name) AS c
@@ -25,7 +25,7 @@ const SCHEMA = `SELECT t.name, c.name FROM sqlite_schema AS t LEFT JOIN pragma_t
 
 const isSame = (a: string, b: string): boolean => a.toLowerCase() === b.toLowerCase();
 
-/** Returns those that begin with the word, without duplicates. Names that need quotes have them. */
+/** Returns the distinct names that start with `word`, quoted where necessary. */
 function beginningWith(word: string, names: Iterable<string>): string[] {
   const isQuoted = word.startsWith('"');
   const start = isQuoted ? word.slice(1).replaceAll('""', '"') : word;
@@ -66,7 +66,7 @@ export function completeSql(before: string, after: string, names: Names): Comple
 
 export class Completion {
   readonly #shell: Shell;
-  /** A session of its own: it disturbs neither a running statement nor a transaction. */
+  /** A separate session, so that completion does not disturb a running statement or a transaction. */
   #session: SqlSession | undefined = undefined;
   #database = '';
 
@@ -105,7 +105,7 @@ export class Completion {
   async #names(): Promise<Names> {
     const shell = this.#shell;
     const names = new Map<string, string[]>();
-    // A transaction that has written may have tables that nobody else sees.
+    // A write transaction may have created tables that other sessions cannot see.
     const isOwn = shell.hasUnsaved && !shell.isRunning;
     const { batches } = isOwn ? await shell.query(SCHEMA) : await (await this.#open()).query(SCHEMA);
     for await (const rows of batches) {

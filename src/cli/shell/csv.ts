@@ -1,13 +1,13 @@
-/** Reads CSV (RFC 4180), also with other separators. */
+/** Reads CSV (RFC 4180) with a configurable separator. */
 
 import { DqliteError } from '../../lib/errors.ts';
 
 export interface CsvOptions {
-  /** Default: the one that a first line `sep=;` names, which Excel understands, otherwise a comma. */
+  /** Default: the separator from an Excel-style `sep=;` first line, or else a comma. */
   readonly separator?: string | undefined;
   /** Whether quotes are ordinary characters. */
   readonly noQuotes?: boolean | undefined;
-  /** Whether blanks around fields are dropped. Those in quotes stay. */
+  /** Whether to trim whitespace around fields. Whitespace inside quotes is kept. */
   readonly trim?: boolean | undefined;
 }
 
@@ -15,19 +15,19 @@ export interface CsvRecord {
   readonly fields: readonly string[];
   /** The number of its first line, from 1. */
   readonly line: number;
-  /** Whether the line has nothing but blanks. */
+  /** Whether the line contains only whitespace. */
   readonly isBlank: boolean;
 }
 
 const SEPARATOR_LINE = /^"?sep=([^"\r\n])"?(?:\r\n|\n|\r)/i;
-/** No line that names the separator is longer. */
+/** The maximum length of a `sep=` line. */
 const SEPARATOR_LINE_LENGTH = '"sep=;"\r\n'.length;
 
 const NO_QUOTES = 'use --no-quotes if the quotes are part of the values';
 
 /**
- * Returns the records of a text. A quoted field may contain separators, line ends and doubled quotes. Throws DqliteError
- * USAGE if a quote is not closed, or if text stands beside a quoted field.
+ * Yields the records of CSV text. A quoted field may contain separators, newlines and doubled quotes. Throws
+ * DqliteError USAGE for an unterminated quote, or for text next to a quoted field.
  */
 // oxlint-disable-next-line max-lines-per-function -- all steps read and change the same state between two characters
 export async function* csvRecords(
@@ -61,7 +61,7 @@ export async function* csvRecords(
     fields = [];
     return record;
   };
-  /** A quote or carriage return at the end of a piece cannot be interpreted without the next piece. */
+  /** A quote or carriage return at the end of a chunk cannot be interpreted without the next chunk. */
   const records = function* (isLast: boolean): Generator<CsvRecord> {
     let position = 0;
     while (position < text.length) {

@@ -1,7 +1,6 @@
 /**
- * Prints a database as SQL, in the same form as `.dump` in `sqlite3`, so that both programs can load it. The server
- * converts the values to SQL, because the protocol ends a text at its first NUL. It returns the SQL as blobs, because
- * texts that are not UTF-8 would be changed.
+ * Prints a database as SQL, in the format of sqlite3's `.dump`, so that both programs can load it. The server quotes
+ * the values, because the protocol truncates text at a NUL. It returns them as blobs, to preserve invalid UTF-8.
  */
 
 import { isUtf8 } from 'node:buffer';
@@ -35,15 +34,15 @@ export function statementText(sql: string): string {
 
 /** The options of sqlite3's `.dump`. */
 export interface DumpOptions {
-  /** `LIKE` patterns for the names of tables. None: everything. */
+  /** `LIKE` patterns for table names. An empty list matches everything. */
   readonly patterns: readonly string[];
   /** Only the INSERT statements. */
   readonly dataOnly: boolean;
-  /** Line ends in texts are written as they are, not as `char(10)`. Programs may change them when they copy a file. */
+  /** Write newlines literally instead of as `char(10)`. Programs that copy the file may then convert them. */
   readonly newlines: boolean;
-  /** Without SQLite's own tables: the counters of AUTOINCREMENT and the statistics of ANALYZE. */
+  /** Omit SQLite's internal tables: AUTOINCREMENT counters and ANALYZE statistics. */
   readonly noSystem: boolean;
-  /** With the rowid of each row. */
+  /** Include the rowid of each row. */
   readonly rowids: boolean;
 }
 
@@ -79,8 +78,8 @@ export class SqlDump {
         await this.#define(statementText(sql));
         await this.#virtual(name, sql);
       } else {
-        // Write the virtual table directly into the schema. Only SQLite's own shell can load that. But CREATE VIRTUAL
-        // TABLE would also create the tables behind it, which are already in this dump.
+        // Insert the virtual table directly into the schema, which only sqlite3 can load. CREATE VIRTUAL TABLE would
+        // also create the shadow tables, which are already in this dump.
         if (!isSchemaWritable) await this.#define('PRAGMA writable_schema=ON;\n');
         isSchemaWritable = true;
         const [type, text] = [quoteText('table'), quoteText(name)];
@@ -104,7 +103,7 @@ export class SqlDump {
     await this.#write('COMMIT;\n');
   }
 
-  /** Writes what is no data. */
+  /** Writes schema statements, unless only data was requested. */
   async #define(text: string): Promise<void> {
     if (!this.#options.dataOnly) await this.#write(text);
   }
@@ -124,7 +123,7 @@ export class SqlDump {
     return names.map(([name = '']) => quoteName(name));
   }
 
-  /** Returns the name under which the rowid of a table can be used, if the rowid is no column of the table. */
+  /** Returns a name for the table's rowid that no column shadows; undefined if there is none. */
   async #rowid(table: string, columns: readonly string[]): Promise<string | undefined> {
     const [found] = await texts(
       this.#query,
@@ -146,7 +145,7 @@ export class SqlDump {
       }
     }
     const values = columns.map(
-      // Older servers quote an infinite number as a word.
+      // Older servers quote infinity as `Inf`.
       column =>
         `CAST(CASE WHEN typeof(${column}) = 'text' AND instr(${column}, char(0)) THEN 'CAST(x''' || hex(${column}) || ''' AS TEXT)'
       WHEN typeof(${column}) = 'real' AND abs(${column}) = 9e999 THEN iif(${column} > 0, '9e999', '-9e999')
@@ -165,7 +164,7 @@ function isCopyable(sql: string): boolean {
   return Object.hasOwn(COPYABLE_MODULES, moduleOf(sql) ?? '') && !isContentless(sql);
 }
 
-/** Returns the tables with the content of a virtual table, if its own rows are dumped instead. */
+/** Returns the shadow tables to omit because the virtual table's own rows are dumped instead. */
 function tablesBehind(name: string, sql: string): string[] {
   return isCopyable(sql) ? COPYABLE_MODULES[moduleOf(sql)!]!.map(part => `${name}_${part}`.toLowerCase()) : [];
 }
@@ -175,15 +174,15 @@ interface RowDump {
   /** The columns as SQL. By default all that can be inserted. */
   readonly columns?: readonly string[];
   readonly where?: string;
-  /** The table to insert the rows into, if it is another one. */
+  /** The table to insert the rows into, if not `table`. */
   readonly target?: string;
   /** The columns of that table. */
   readonly into?: string;
 }
 
 /**
- * Returns the SQL literal that the server's `quote` has returned as a blob. A text that is not UTF-8 is written as
- * bytes, so that the dump itself is UTF-8.
+ * Decodes the SQL literal that the server returned as a blob. Text that is not UTF-8 is written in hexadecimal, so that
+ * the dump itself is valid UTF-8.
  */
 function literalOf(value: SqlValue): string {
   if (!(value instanceof Uint8Array)) return 'NULL';

@@ -7,7 +7,7 @@ import readline from 'node:readline';
 import type { Completions } from './completion.ts';
 
 const HISTORY_LINES = 1000;
-/** The environment variable with the path of the history. If it is empty, no history is kept. */
+/** The environment variable for the path of the history file. An empty value disables the history. */
 const HISTORY_VARIABLE = 'DQLITE_NODE_HISTORY';
 
 function historyFile(): string | undefined {
@@ -35,9 +35,7 @@ export class Editor {
   #isClosed = false;
   #take: ((line: string | undefined) => void) | undefined = undefined;
 
-  /**
-   * `interrupted` is called when the user presses Ctrl-C, and `complete` with the text before and behind the cursor.
-   */
+  /** `interrupted` is called on Ctrl-C, and `complete` with the text before and after the cursor. */
   constructor(interrupted: () => void, complete: (before: string, after: string) => Promise<Completions>) {
     this.#history = historyFile();
     this.#readline = readline.createInterface({
@@ -72,7 +70,7 @@ export class Editor {
     });
   }
 
-  /** Drops the current line and all lines that were typed in advance. */
+  /** Discards the current line and any type-ahead. */
   clear(): void {
     this.#lines.length = 0;
     this.#readline.write(null, { ctrl: true, name: 'e' });

@@ -1,4 +1,4 @@
-/** Finds the place of an error in a statement, and marks it. */
+/** Locates an error in a statement and underlines it. */
 
 import { tokensOf } from '../../lib/sql/tokens.ts';
 import { displayWidth, onOneLine } from './width.ts';
@@ -48,9 +48,8 @@ function placesOf(sql: string, name: string): Place[] {
 }
 
 /**
- * Returns the place that a message refers to, if there is one. The token of a syntax error may occur several times.
- * Then `check` returns the server's message for the text up to each occurrence, and the first one with the same message
- * is the place.
+ * Returns the position that a message refers to, if any. If the token of a syntax error occurs several times, `check`
+ * compiles the statement up to each occurrence, and the first one that produces the same message wins.
  */
 export async function placeOf(
   sql: string,
@@ -80,7 +79,7 @@ export async function placeOf(
   return undefined;
 }
 
-/** What helps against errors of scripts that other programs have written. */
+/** Hints for common errors in scripts that other programs generated. */
 const HINTS: readonly (readonly [message: RegExp, hint: string])[] = [
   [
     /^table sqlite_(?:master|schema) may not be modified$/,
@@ -91,7 +90,7 @@ const HINTS: readonly (readonly [message: RegExp, hint: string])[] = [
     /should this be a string literal in single-quotes\?$/,
     'use single quotes for strings, or pass --double-quoted-strings for an old dump',
   ],
-  // As web pages and word processors have them.
+  // Curly quotes, as pasted from web pages and word processors.
   [/[\u2018-\u201f]/, `use straight quotes: 'text' and "name"`],
   [
     /[\u00a0\u2007\u202f]/,
@@ -99,7 +98,7 @@ const HINTS: readonly (readonly [message: RegExp, hint: string])[] = [
   ],
 ];
 
-/** Returns what the user can do, by SQLite's message. */
+/** Returns the hint for an SQLite error message. */
 export function hintFor(message: string): string | undefined {
   return HINTS.find(([pattern]) => pattern.test(message))?.[1];
 }
@@ -123,7 +122,7 @@ export function marked(sql: string, { start, end }: Place): string {
   return `  ${label}${before}${at}${after}\n  ${indent}${'^'.repeat(Math.max(1, displayWidth(at)))}`;
 }
 
-/** The error of an earlier statement of a script, which has turned out to be final only now. */
+/** An error from an earlier statement of a script, which is reported late because its check was postponed. */
 export class EarlierFailure extends Error {
   override readonly name = 'EarlierFailure';
   readonly where: string;

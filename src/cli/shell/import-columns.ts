@@ -1,4 +1,4 @@
-/** Which column of a table each field of a CSV record belongs to. */
+/** Maps the fields of CSV records to the columns of a table. */
 
 import { DqliteError } from '../../lib/errors.ts';
 import { counted } from '../../lib/counted.ts';
@@ -6,11 +6,11 @@ import type { CsvOptions, CsvRecord } from './csv.ts';
 import { isForeignNumber, isSqliteNumber, numberText, type DecimalSign } from './import-numbers.ts';
 
 export interface HeaderOptions extends Pick<CsvOptions, 'separator'> {
-  /** Whether the first record names the columns of an existing table that the others are for. */
+  /** Whether the first record names the target columns of an existing table. */
   readonly header: boolean;
-  /** The decimal sign of numbers. Without it, numbers that SQLite does not know are refused. */
+  /** The decimal separator. Without it, numbers that SQLite cannot parse are rejected. */
   readonly decimal?: DecimalSign | undefined;
-  /** Prints a remark. */
+  /** Prints a notice. */
   readonly say: (text: string) => void;
 }
 
@@ -20,7 +20,7 @@ export interface Column {
   readonly type: string;
 }
 
-/** What often separates fields, with the option for it. */
+/** Common separators, each with a hint that names its option. */
 const SEPARATORS: ReadonlyMap<string, string> = new Map([
   [';', 'the fields seem to be separated by semicolons: use --separator ";"'],
   ['\t', 'the fields seem to be separated by tabs: use --tsv'],
@@ -32,17 +32,17 @@ export class ImportColumns {
   readonly #table: string;
   readonly #options: HeaderOptions;
   readonly #hint: string | undefined;
-  /** For each column whether SQLite stores texts in it as numbers if they look like one. */
+  /** For each column, whether SQLite converts numeric-looking text to a number. */
   readonly #areNumeric: readonly boolean[];
-  /** For each column whether its declared type is one of numbers. DATE is numeric, but holds texts. */
+  /** For each column, whether it is declared with a number type. DATE has numeric affinity, but holds text. */
   readonly #areForNumbers: readonly boolean[];
-  /** Whether to remark on the next number that SQLite takes for a text. */
+  /** Whether to warn about the next number that SQLite would store as text. */
   #isWatching: boolean;
-  /** Texts in columns for numbers: how many there are, and the first one with its line. */
+  /** The number of non-numeric values in number columns, and a description of the first. */
   #texts = 0;
   #firstText = '';
 
-  /** `hint`: what the user can do if a record has another number of fields. */
+  /** `hint` is shown if a record has the wrong number of fields. */
   constructor(table: string, columns: readonly Column[], options: HeaderOptions, isNew: boolean, hint?: string) {
     this.names = columns.map(({ name }) => name);
     this.#table = table;
@@ -79,7 +79,7 @@ export class ImportColumns {
     );
   }
 
-  /** Remarks on what a sum would leave out, such as `€ 3.50`, `(12)` or `n/a`. To be called after the last record. */
+  /** Warns about values that a sum would ignore, such as `€ 3.50`, `(12)` or `n/a`. Call it after the last record. */
   end(): void {
     if (this.#texts === 0) return;
     const values = counted(this.#texts, 'value was', 'values were');
@@ -101,8 +101,8 @@ export class ImportColumns {
 }
 
 /**
- * Returns the columns of a new table, which the record names. `skipped`: the number of records before it. Throws
- * DqliteError USAGE if it looks like a title.
+ * Returns the columns of a new table from its header record. `skipped` is the number of records before it. Throws
+ * DqliteError USAGE if the record looks like a title.
  */
 export function newColumns(
   table: string,
@@ -125,7 +125,7 @@ export function newColumns(
       hint: `${skip}; for columns without names, create the table first`,
     });
   }
-  // A separator at the end of each line begins no column.
+  // A trailing separator does not start a new column.
   const names = missing === 1 && fields.at(-1)!.trim() === '' ? fields.slice(0, -1) : fields;
   if (names.some(name => name !== name.trim()))
     options.say('(some column names have leading or trailing spaces: see --trim)\n');
@@ -134,8 +134,8 @@ export function newColumns(
 }
 
 /**
- * Returns the columns of an existing table that the records are for. `first`: the first record. `skipped`: the one before
- * it. Throws DqliteError USAGE if a record names the columns in another order than the table.
+ * Returns the target columns in an existing table. `skipped` is the record before `first`. Throws DqliteError USAGE if
+ * either lists the columns in a different order than the table.
  */
 export function existingColumns(
   table: string,
@@ -173,10 +173,10 @@ function columnsNamed(table: string, columns: readonly Column[], { fields, line 
   return named;
 }
 
-/** Returns a name as SQLite compares it, without blanks around it. */
+/** Normalizes a column name for comparison. */
 const plain = (name: string): string => name.trim().toLowerCase();
 
-/** Returns the names, with their positions added to those that are not unique, as sqlite3's `.import` does. */
+/** Makes duplicate names unique by appending their positions, as sqlite3's `.import` does. */
 function uniqueNames(names: readonly string[], say: (text: string) => void): readonly string[] {
   const isUnique = (all: readonly string[]): boolean =>
     new Set(all.map(name => name.toLowerCase())).size === all.length;

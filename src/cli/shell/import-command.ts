@@ -1,4 +1,4 @@
-/** The command `.import`: its arguments, and what it reports. */
+/** The arguments and output of `.import`. */
 
 import { stat } from 'node:fs/promises';
 import { DqliteError } from '../../lib/errors.ts';
@@ -38,7 +38,7 @@ export async function importFile(shell: Shell, args: readonly string[]): Promise
     const text = fileText(file, encoding ?? shell.options.encoding);
     rows = await importRecords(await shell.session(), table, text, settings);
   };
-  // A pipe cannot be read twice, and batches that are committed would be inserted twice.
+  // A pipe cannot be read twice, and committed batches would be inserted twice.
   const isFile = await stat(file).then(
     stats => stats.isFile(),
     () => false,
@@ -47,7 +47,7 @@ export async function importFile(shell: Shell, args: readonly string[]): Promise
   if (shell.options.isInteractive) shell.say(`(${counted(rows, 'row')} imported)\n`);
 }
 
-/** Returns what `.separator` or `.mode tabs` has set, which sqlite3 uses for files too. Throws DqliteError USAGE. */
+/** Like sqlite3, imports also use the separator from `.separator` or `.mode tabs`. Throws DqliteError USAGE. */
 function separatorOfMode({ mode, separator }: FormatSettings): string | undefined {
   if (separator !== undefined) return separatorOf(separator);
   return mode === 'tabs' ? '\t' : undefined;
@@ -75,7 +75,7 @@ function readOptions(args: readonly string[]): Arguments {
   };
   const count = (name: string): number => Number(value(name, 'an integer', /^\d{1,9}$/));
   for (let word = rest.shift(); word !== undefined; word = rest.shift()) {
-    // sqlite3 takes one minus or two.
+    // sqlite3 accepts one dash or two.
     const option = /^--?(.+)$/.exec(word)?.[1];
     if (option === undefined) names.push(word);
     else if (option === 'csv') separator = ',';

@@ -1,4 +1,4 @@
-/** Numbers as spreadsheets write them, for columns that hold numbers: 1.250,75 or 1,250.75. SQLite knows 1250.75 only. */
+/** Converts numbers in spreadsheet formats, such as 1.250,75 or 1,250.75, to the form that SQLite accepts: 1250.75. */
 
 import { DqliteError } from '../../lib/errors.ts';
 
@@ -12,22 +12,22 @@ function pattern(group: string, decimal: string): RegExp {
 
 const WRITTEN: Readonly<Record<DecimalSign, RegExp>> = { ',': pattern('.', ','), '.': pattern(',', String.raw`\.`) };
 
-/** No number that SQLite knows has one of these. */
+/** These characters never occur in a number that SQLite accepts. */
 const FOREIGN = /[,\u00a0\u202f]/;
 
-/** Returns whether SQLite stores the text as a number in a column for numbers. */
+/** Returns whether SQLite converts the text to a number in a numeric column. */
 export function isSqliteNumber(text: string): boolean {
   return /^[ \t\n\v\f\r]*[-+]?(?:\d+\.?\d*|\.\d+)(?:e[-+]?\d+)?[ \t\n\v\f\r]*$/i.test(text);
 }
 
-/** Returns whether a value is a number that SQLite takes for a text, such as 2,50. */
+/** Returns whether a value is a number that SQLite would store as text, such as 2,50. */
 export function isForeignNumber(value: string): boolean {
   return FOREIGN.test(value) && Object.values(WRITTEN).some(written => written.test(value.trim()));
 }
 
 /**
- * Returns the value as SQLite reads it, if it is a number, and others unchanged. `decimal`: the sign that the user has
- * named. Throws DqliteError USAGE for a number that could be misread.
+ * Converts a number to SQLite's format, and returns other values unchanged. `decimal` is the separator that the user
+ * specified. Throws DqliteError USAGE for an ambiguous number.
  */
 export function numberText(value: string, decimal: DecimalSign | undefined): string {
   const text = value.trim();

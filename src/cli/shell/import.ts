@@ -1,4 +1,4 @@
-/** `.import`: inserts CSV records into a table. By default all of them are inserted, or none. */
+/** `.import`: inserts CSV records into a table, atomically by default. */
 
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_CONSTRAINT, SQLITE_FULL, SQLITE_MISMATCH } from '../../lib/sqlite-codes.ts';
@@ -10,7 +10,7 @@ import { texts } from './dump.ts';
 import { existingColumns, newColumns, type Column, type HeaderOptions, type ImportColumns } from './import-columns.ts';
 
 export interface ImportOptions extends CsvOptions, HeaderOptions {
-  /** The number of records at the beginning to skip. */
+  /** The number of leading records to skip. */
   readonly skip: number;
   /** The number of rows in one transaction. 0: all rows. */
   readonly batch: number;
@@ -18,13 +18,12 @@ export interface ImportOptions extends CsvOptions, HeaderOptions {
   readonly checkInterrupt: () => void;
 }
 
-/** Limit for the parameters of one request. All servers accept this many. */
+/** The maximum number of parameters per request that every server accepts. */
 const MAX_PARAMETERS = 255;
 
 /**
- * Inserts the records of a text, and returns their number. If the table does not exist, creates it with TEXT columns,
- * named by the first record. Rejects with DqliteError, which contains the line. Then the current transaction is rolled
- * back.
+ * Inserts CSV records and returns their count. A missing table is created with TEXT columns named after the first
+ * record. On failure, rolls back the current transaction and rejects with a DqliteError that includes the line number.
  */
 export async function importRecords(
   session: SqlSession,
@@ -134,7 +133,7 @@ class Importer {
     }
   }
 
-  /** Finds or creates the table. Returns whether the record has the names of columns, and so is no row. */
+  /** Finds or creates the table. Returns whether the record is a header rather than a row. */
   async #begin(record: CsvRecord): Promise<boolean> {
     const existing = await this.#existing();
     const isNew = existing.length === 0;
@@ -149,7 +148,7 @@ class Importer {
     return isNew || this.#options.header;
   }
 
-  /** Inserts the waiting rows in one statement. If it fails, inserts them one by one to find the wrong one. */
+  /** Inserts the buffered rows in one statement. If that fails, inserts them one by one to find the bad row. */
   async flush(): Promise<void> {
     const rows = this.#waiting;
     if (rows.length === 0) return;

@@ -1,4 +1,4 @@
-/** The shell's input and output: splits streams into lines, and waits until the reader has taken the output. */
+/** The shell's input and output: line splitting, and writing with backpressure. */
 
 import { createReadStream } from 'node:fs';
 import { open } from 'node:fs/promises';
@@ -26,13 +26,13 @@ export class Output {
     });
   }
 
-  /** The width of the terminal. Undefined: the output is none, or it does not know its width. */
+  /** The width of the terminal; undefined if it is unknown or the output is not a terminal. */
   get columns(): number | undefined {
     const { columns = 0 } = this.#stream as { readonly columns?: number };
     return this.isTerminal && columns > 0 ? columns : undefined;
   }
 
-  /** Creates a file, or empties it. Rejects with DqliteError IO. */
+  /** Creates or truncates a file. Rejects with DqliteError IO. */
   static async toFile(path: string): Promise<Output> {
     try {
       return new Output((await open(path, 'w')).createWriteStream());
@@ -41,7 +41,7 @@ export class Output {
     }
   }
 
-  /** Writes the rest, and closes the output. */
+  /** Flushes and closes the output. */
   async end(): Promise<void> {
     if (!this.#isClosed) await new Promise<void>(resolve => void this.#stream.on('close', resolve).end());
   }
@@ -65,7 +65,7 @@ export class Output {
   }
 }
 
-/** Decodes a text of which the user may name the encoding. Rejects with DqliteError USAGE for invalid bytes. */
+/** Decodes text in an encoding that the user can specify. Rejects with DqliteError USAGE for invalid bytes. */
 export async function* textOf(
   bytes: AsyncIterable<Uint8Array>,
   name: string,
@@ -77,7 +77,7 @@ export async function* textOf(
   yield stream.end();
 }
 
-/** Returns the lines of a text with their line ends, in groups as they arrive. The last line may have no line end. */
+/** Yields lines in batches as they arrive. Each includes its newline, except possibly the last. */
 export async function* linesOf(pieces: AsyncIterable<string>): AsyncGenerator<readonly string[]> {
   let rest: string[] = [];
   for await (const piece of pieces) {

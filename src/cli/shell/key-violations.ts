@@ -60,6 +60,6 @@ export function isAboutKeys(error: unknown): error is DqliteError {
   if (sqliteCode === SQLITE_CONSTRAINT_FOREIGNKEY) return true;
   // ON DELETE RESTRICT has the code of a trigger.
   if (sqliteCode === SQLITE_CONSTRAINT_TRIGGER) return message.includes('FOREIGN KEY');
-  // SQLite names the schema of a missing parent table. The server mentions the PRAGMA if it was ignored in a transaction.
+  // SQLite qualifies a missing parent table with its schema. The server mentions a PRAGMA that a transaction ignored.
   return /no such table: main\.|foreign key mismatch|REFERENCES column|foreign_keys=OFF/.test(message);
 }

@@ -1,7 +1,7 @@
 /**
- * Formats results in several modes. A formatter gets the columns, and then the rows as they arrive. It returns text as
- * early as possible. The first rows determine the widths of aligned columns. If a later value is wider, only its own
- * line is moved. Where the width of the screen is known, values are wrapped so that no line is longer.
+ * Formats results in several modes. A formatter receives rows as they arrive and returns text as early as possible. The
+ * first rows determine the column widths, and a wider value later on shifts only its own line. If the screen width is
+ * known, values are wrapped to fit.
  */
 
 import type { SqlValue } from './session.ts';
@@ -31,17 +31,17 @@ export interface FormatSettings {
   readonly headers: boolean | undefined;
   /** The text for NULL. Undefined: the default of the mode. */
   readonly nullText: string | undefined;
-  /** What separates the columns in modes csv and list. Undefined: the default of the mode. */
+  /** The column separator in csv and list modes. Undefined: the default of the mode. */
   readonly separator?: string | undefined;
-  /** The table that mode insert names. */
+  /** The table name for insert mode. */
   readonly table?: string | undefined;
-  /** How many columns the terminal has. Undefined: the output is none. */
+  /** The width of the terminal; undefined if the output is not a terminal. */
   readonly screenWidth?: number | undefined;
 }
 
 export interface Formatter {
   rows(rows: readonly (readonly SqlValue[])[]): string;
-  /** Returns the text that was held back, although more rows may come. */
+  /** Returns any buffered text, although more rows may follow. */
   flush(): string;
   /** Returns the text after the last row. */
   end(): string;
@@ -49,7 +49,7 @@ export interface Formatter {
 
 /** The number of rows that determine the widths of columns. */
 const WIDTH_ROWS = 100;
-/** If the screen has less than this for one of the wide columns, each value gets a line of its own. */
+/** If a wide column would be narrower than this, each value is printed on its own line instead. */
 const LEAST_WIDTH = 8;
 
 export function formatter(columns: readonly string[], settings: FormatSettings): Formatter {
@@ -139,7 +139,7 @@ interface Cell {
   readonly isNumber: boolean;
 }
 
-/** Narrows the widest columns until all fit into the room. Returns undefined if too little would be left for them. */
+/** Narrows the widest columns until all fit into `room`. Returns undefined if they would become too narrow. */
 function fitted(widths: readonly number[], room: number): readonly number[] | undefined {
   let left = room;
   for (const [position, width] of widths.toSorted((a, b) => a - b).entries()) {
@@ -156,7 +156,7 @@ class Grid implements Formatter {
   readonly #columns: readonly string[];
   readonly #settings: FormatSettings;
   readonly #style: Style;
-  /** What the screen has beside the borders. */
+  /** The screen width minus the borders. */
   readonly #room: number;
   #waiting: (readonly SqlValue[])[] = [];
   #widths: readonly number[] | undefined = undefined;
@@ -235,7 +235,7 @@ class Grid implements Formatter {
     return text;
   }
 
-  /** Wraps the values that are wider than their columns. Before that, they take what the table leaves of the screen. */
+  /** Wraps values that are wider than their columns, after letting them use any spare screen width. */
   #wrapped(row: readonly Cell[]): Cell[] {
     const widths = this.#widths!;
     let free = widths.reduce((left, width) => left - width, this.#room);
@@ -248,7 +248,7 @@ class Grid implements Formatter {
   }
 }
 
-/** Returns a formatter that holds nothing back. */
+/** Returns an unbuffered formatter. */
 function direct(header: string, row: (values: readonly SqlValue[]) => string): Formatter {
   let isFirst = true;
   return {
@@ -266,7 +266,7 @@ function csvField(text: string, separator: string): string {
   return /["\r\n]|^$|^\s|\s$/.test(text) || text.includes(separator) ? `"${text.replaceAll('"', '""')}"` : text;
 }
 
-/** CSV (RFC 4180), but with "\n" at the end of lines. NULL is an empty field, an empty text is "". */
+/** CSV (RFC 4180), but with "\n" line endings. NULL is an empty field, and an empty string is "". */
 function csv(
   columns: readonly string[],
   { headers = true, nullText = '', separator = ',' }: FormatSettings,

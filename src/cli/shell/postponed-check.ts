@@ -1,6 +1,6 @@
 /**
- * A part of a script that runs with foreign keys off, inside a transaction of the shell. It is committed only if it leaves no
- * new violations. Transactions of the script become savepoints meanwhile.
+ * Runs part of a script with foreign keys off, inside a transaction that the shell opens. It commits only if there are
+ * no new violations. Until then, the script's own transactions become savepoints.
  */
 
 import { Plan } from '../../client/internal.ts';
@@ -30,7 +30,7 @@ export interface Obstacle {
 }
 
 const SAVEPOINT = 'dqlite_script';
-/** A check reads all child tables. After so many have found violations, the next one is the final one. */
+/** Each check reads all child tables. After this many failed checks, only the final one runs. */
 const MAX_CHECKS = 100;
 const HINT =
   'this statement, its transaction and all later statements were rolled back. --foreign-keys off skips the check';
@@ -46,7 +46,7 @@ export class PostponedCheck {
   readonly #shell: SqlRunner;
   readonly #obstacle: Obstacle;
   readonly #before: Violations;
-  /** The transaction that the script believes to be open. */
+  /** The transaction state as the script sees it. */
   readonly #script = new TransactionWords();
   #checks = 0;
 
@@ -106,7 +106,7 @@ export class PostponedCheck {
     const shell = this.#shell;
     const { error, where } = this.#obstacle;
     try {
-      // The transaction is also gone after a loss of the leader.
+      // Losing the leader also ends the transaction.
       const mayCommit = shell.inTransaction && !this.#script.isOpen;
       if (mayCommit && (await newViolations(shell.query, this.#before)) === undefined) return await shell.run('COMMIT');
       const { code, message, sqliteCode } = error;

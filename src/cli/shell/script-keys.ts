@@ -3,9 +3,9 @@
  *
  * They are on, so ON DELETE actions run and orphans are rejected. But sqlite3 has them off, and many scripts rely on that:
  * they load a child table before its parent, or rebuild a table (create, copy, drop, rename), where DROP TABLE would delete the
- * rows of child tables. So in a script that defines tables, a statement that foreign keys obstruct starts a `PostponedCheck`.
+ * rows of child tables. So in a script that defines tables, a statement blocked by foreign keys starts a `PostponedCheck`.
  *
- * A script that sets `PRAGMA foreign_keys` gets what it asks for, and is told about orphans and lost rows.
+ * A script that sets `PRAGMA foreign_keys` gets that setting, with warnings about orphans and lost rows.
  */
 
 import { DqliteError } from '../../lib/errors.ts';
@@ -19,7 +19,7 @@ import { foreignKeysSetting, tableDefinition, type TableDefinition } from './sta
 interface Runner extends SqlRunner {
   readonly options: { readonly foreignKeys: boolean | undefined };
   readonly stopsAtErrors: boolean;
-  /** Runs changes of rows in one request. Returns false if one has failed: then none has taken effect. */
+  /** Runs several DML statements in one request. Returns false, with nothing changed, if one fails. */
   runTogether(statements: readonly string[]): Promise<boolean>;
   say(text: string): void;
 }
@@ -28,14 +28,14 @@ interface Runner extends SqlRunner {
 interface Scope {
   /** Whether its first change defines a table, as in a dump. Undefined until it changes something. */
   isDump?: boolean;
-  /** The setting before its first `PRAGMA foreign_keys`. That of a dump ends with the dump. */
+  /** The setting before its first `PRAGMA foreign_keys`, which is restored at the end of a dump. */
   before?: { readonly areOn: boolean; readonly wanted: boolean | undefined };
 }
 
 /** Something that the script has run in its open transaction. It runs silently when it is replayed. */
 type Step = (isReplay: boolean) => Promise<unknown>;
 
-/** A transaction with more SQL than this many characters is not kept for a replay. */
+/** A transaction whose SQL exceeds this many characters is not kept for replay. */
 const MAX_REPLAY_LENGTH = 64 * 1024 * 1024;
 const DROP_HINT = 'use --foreign-keys off to keep those rows, as sqlite3 does, or --foreign-keys on to change them';
 
@@ -142,7 +142,7 @@ export class ScriptKeys {
     });
   }
 
-  /** Runs changes of rows in one request. Returns false if one has failed: then none has taken effect. */
+  /** Runs several DML statements in one request. Returns false, with nothing changed, if one fails. */
   async runTogether(statements: readonly string[]): Promise<boolean> {
     const shell = this.#shell;
     if (!this.#isActive) return shell.runTogether(statements);
@@ -197,7 +197,7 @@ export class ScriptKeys {
     return this.#wanted === undefined && this.#postponed === undefined;
   }
 
-  /** Not with `.bail off`, where the later statements must not be lost because of this one. */
+  /** False with `.bail off`, where a failure of this statement must not roll back later ones. */
   get #mayPostpone(): boolean {
     return this.#definesTables && this.#isAutomatic && this.#shell.stopsAtErrors && this.#steps !== undefined;
   }
@@ -210,8 +210,8 @@ export class ScriptKeys {
   }
 
   /**
-   * Takes the write lock, if a transaction is open: one that reads first fails when others write meanwhile. Returns false
-   * if the table is known not to exist.
+   * Takes the write lock if a transaction is open, because one that reads first fails if another client writes in
+   * between. Returns false if the table is known not to exist.
    */
   async #lock(table: string): Promise<boolean> {
     try {
@@ -223,7 +223,7 @@ export class ScriptKeys {
     }
   }
 
-  /** Throws for the statements that would damage child tables without an error. */
+  /** Rejects statements that would silently damage child tables. */
   async #guard({ verb, table }: TableDefinition): Promise<void> {
     const { query } = this.#shell;
     if (verb === 'CREATE' || this.#wanted === false) return;

@@ -1,40 +1,40 @@
-/** Runs a text line by line: what a person types, an argument of the command line, or a file. */
+/** Runs input line by line: interactive input, a command-line argument or a file. */
 
 import { scanSql } from '../../lib/sql/statements.ts';
 import { linesOf } from './io.ts';
 import { StatementSplitter, type Statement } from './splitter.ts';
 import type { Shell } from './shell.ts';
 
-/** What people type who know other shells. None of it is SQL. */
+/** Commands that users know from other shells. None of them is valid SQL. */
 const WORDS: ReadonlyMap<string, string> = new Map([
   ['exit', '.quit'],
   ['quit', '.quit'],
   ['help', '.help'],
 ]);
 
-/** Changes of a file are sent together until their texts have this many characters. Longer ones are sent alone. */
+/** DML statements from a file are batched up to this many characters. Longer ones are sent alone. */
 const MAX_TOGETHER = 64 * 1024;
 
 /**
- * Changes that may be sent together. OR ROLLBACK ends the transaction that they would run in. Outside of a transaction,
- * an UPDATE or DELETE may take long, and others should write before the next one.
+ * Statements that can be batched. OR ROLLBACK would end the batch's transaction. Outside a transaction, an UPDATE or
+ * DELETE can be slow, so other clients should be able to write in between.
  */
 const INSERT = /^(?:INSERT|REPLACE)\b(?!\s+OR\s+ROLLBACK\b)/i;
 const CHANGE = /^(?:INSERT|REPLACE|UPDATE|DELETE)\b(?!\s+OR\s+ROLLBACK\b)/i;
-/** Their values depend on the statement before. It would run twice if one of its group fails. */
+/** These depend on the previous statement, which would run twice if its batch failed. */
 const COUNTERS = /\b(?:last_insert_rowid|changes|total_changes)\s*\(/i;
 
-/** Settings of database files, which other programs write in front of their dumps. Here the server decides. */
+/** File settings that other programs put at the start of a dump. They are skipped, because the server controls them. */
 const FILE_SETTING =
   /^PRAGMA\s+(?:\w+\s*\.\s*)?(?:journal_mode|synchronous|page_size|cache_size|default_cache_size|cache_spill|locking_mode|temp_store|mmap_size|busy_timeout|wal_autocheckpoint|read_uncommitted)\s*[=(]/i;
 
 export class Script {
   readonly #shell: Shell;
-  /** The name for error messages; undefined if a person types, or if the text is an argument of the command line. */
+  /** The name for error messages; undefined for interactive input or a command-line argument. */
   readonly #name: string | undefined;
   #splitter = new StatementSplitter();
   #lineNumber = 0;
-  /** Changes that wait to be sent together. */
+  /** Statements waiting to be sent as a batch. */
   #waiting: Statement[] = [];
   #waitingLength = 0;
 
@@ -63,7 +63,7 @@ export class Script {
   async line(line: string): Promise<boolean> {
     this.#lineNumber++;
     if (this.#splitter.isIdle) {
-      // Skip lines that begin with #, as sqlite3's shell does. So a script can name its interpreter in its first line.
+      // Skip lines that start with #, as sqlite3 does, so that a script can have a shebang line.
       if (line.startsWith('#')) {
         this.reset();
         return true;
@@ -107,8 +107,8 @@ export class Script {
   }
 
   async #lines(pieces: AsyncIterable<string>): Promise<boolean> {
-    // A file whose first line ends with CR LF was saved on Windows. The line ends in its texts were LF before. In other
-    // files, CR LF in a text is a part of that text.
+    // If the first line ends with CR LF, the file was saved on Windows, and newlines in its strings were originally LF.
+    // In other files, a CR LF inside a string is data.
     let hasCrLf = this.#name === undefined ? false : undefined;
     for await (const lines of linesOf(pieces)) {
       for (const line of lines) {
@@ -116,7 +116,7 @@ export class Script {
         if (!(await this.line(hasCrLf && line.endsWith('\r\n') ? `${line.slice(0, -2)}\n` : line))) return false;
         if (this.#shell.isOver) return true;
       }
-      // The program that writes the input may wait for this.
+      // The process that writes the input may be waiting for these statements to run.
       if (!(await this.#flush())) return false;
     }
     return this.end();
@@ -131,13 +131,13 @@ export class Script {
     return /^\s*\./.test(line) ? line.trim() : undefined;
   }
 
-  /** Forgets the other statements of a line after an error. */
+  /** Discards the remaining statements on a line after an error. */
   #skipLine(): false {
     while (this.#splitter.next() !== undefined);
     return false;
   }
 
-  /** Runs a statement, or keeps it to send it with the next ones. */
+  /** Runs a statement, or adds it to the batch. */
   async #take(statement: Statement): Promise<boolean> {
     if (!this.#mayWait(statement.sql)) return (await this.#flush()) && this.#run(statement);
     this.#waiting.push(statement);
@@ -153,7 +153,7 @@ export class Script {
     return !/\bRETURNING\b/i.test(sql) || scanSql(sql).statements[0]?.returning === false;
   }
 
-  /** Runs the statements that wait. */
+  /** Runs the batched statements. */
   async #flush(): Promise<boolean> {
     const statements = this.#waiting;
     if (statements.length === 0) return true;
@@ -166,7 +166,7 @@ export class Script {
       const work = async (): Promise<void> => void (areDone = await this.#shell.scriptKeys.runTogether(texts));
       if (!(await this.#attempt(work, { where }))) return false;
     }
-    // One has failed, and none has taken effect. Now the error names its line, and those before it are done.
+    // If the batch failed, nothing took effect. Run its statements one by one, so that the error has the right line.
     for (const statement of areDone ? [] : statements) {
       if (!(await this.#run(statement))) return false;
     }

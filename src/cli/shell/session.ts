@@ -1,6 +1,6 @@
 /**
  * The shell's session with the leader. It runs one statement at a time, which Ctrl-C interrupts. Users begin and end
- * transactions by hand.
+ * transactions explicitly.
  */
 
 import type { Value } from '../../client/index.ts';
@@ -86,21 +86,21 @@ export class SqlSession {
     return this.#transaction.isOpen;
   }
 
-  /** Whether a transaction is open that has done something else than read. */
+  /** Whether the open transaction, if any, has done anything other than read. */
   get hasUnsaved(): boolean {
     return this.inTransaction && !this.#transaction.hasOnlyRead;
   }
 
   /**
-   * Returns whether the session cannot be used after this error, because its connection broke or its server does not
-   * lead.
+   * Returns whether this error makes the session unusable, because the connection broke or its server is not the
+   * leader.
    */
   isLostBy(error: unknown): boolean {
     if (this.#session.isBroken) return true;
     return error instanceof DqliteError && (error.code === 'NOT_LEADER' || error.code === 'LEADERSHIP_LOST');
   }
 
-  /** Runs a statement of the user. The caller must read all rows, or call `return`. */
+  /** Runs a user's statement. The caller must read all rows, or call `return`. */
   async run(sql: string): Promise<Outcome> {
     const plan = new Plan(sql);
     const { first } = plan;
@@ -116,8 +116,8 @@ export class SqlSession {
   }
 
   /**
-   * Runs changes of rows in one request. Returns false if none of them has taken effect, because one has failed: then the
-   * caller can run them one by one.
+   * Runs several DML statements in one request. Returns false, with nothing changed, if one fails. The caller can then
+   * run them one by one.
    */
   async runTogether(statements: readonly string[]): Promise<boolean> {
     const session = this.#session;
@@ -152,8 +152,8 @@ export class SqlSession {
   /** Runs a statement, and keeps track of the transaction. */
   async #collectFrom(plan: Plan): ReturnType<LeaderSession['execute']> {
     const session = this.#session;
-    // If the connection breaks in a transaction, its statements certainly had no effect. This is not so for COMMIT: if its
-    // answer is lost, the transaction may be committed.
+    // If the connection breaks in a transaction, its statements had no effect. COMMIT is the exception: if its response
+    // is lost, the transaction may have committed.
     session.inTransaction = this.inTransaction && plan.first.kind !== 'commit';
     try {
       const collected = await this.#collect(plan);
@@ -222,7 +222,7 @@ export class SqlSession {
   }
 
   async commit(): Promise<void> {
-    // If the answer to COMMIT is lost, the transaction may be committed.
+    // If the response to COMMIT is lost, the transaction may have committed.
     this.#session.inTransaction = false;
     await this.exec('COMMIT');
     this.#setTransaction(false);
@@ -239,7 +239,7 @@ export class SqlSession {
     this.#session.inTransaction = isOpen;
   }
 
-  /** Returns the server's error for a text, without running it; undefined if there is none. */
+  /** Compiles SQL without running it, and returns the server's error, if any. */
   complaintAbout(sql: string): Promise<string | undefined> {
     return this.#session.complaintAbout(sql);
   }

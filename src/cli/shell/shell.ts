@@ -26,7 +26,7 @@ export interface ShellOptions {
   readonly servers: readonly string[];
   readonly database: string;
   readonly output: Output;
-  /** Prints errors and remarks. */
+  /** Prints errors and notices. */
   readonly say: (text: string) => void;
   readonly mode: Mode;
   readonly headers: boolean | undefined;
@@ -36,7 +36,7 @@ export interface ShellOptions {
   readonly foreignKeys: boolean | undefined;
   /** The encoding of scripts without a byte-order mark. Undefined: UTF-8. */
   readonly encoding: string | undefined;
-  /** Whether a person types. Then the shell continues after errors. */
+  /** Whether the session is interactive. If so, the shell continues after errors. */
   readonly isInteractive: boolean;
   /** Whether to print how many rows each statement changed. Statements from files never do. */
   readonly reportsChanges: boolean;
@@ -47,10 +47,10 @@ export interface ShellOptions {
 /** On a terminal, rows are held back to determine the widths of columns, but for at most this long. */
 const SHOW_AFTER_MS = 300;
 
-/** If a statement still runs this long after Ctrl-C, the shell says so. */
+/** The shell prints a notice if a statement is still running this long after Ctrl-C. */
 const PATIENCE_MS = 1000;
 
-/** Hints for the user, by the code of the error. */
+/** Hints for the user, by error code. */
 const HINTS: ReadonlyMap<number, string> = new Map([
   [SQLITE_BUSY, 'another client is writing'],
   [SQLITE_BUSY_SNAPSHOT, 'another client wrote after this transaction started reading: run ROLLBACK and retry'],
@@ -67,7 +67,7 @@ export class Shell {
   format: FormatSettings;
   /** Where results are printed: the output, or the file of `.output`. */
   output: Output;
-  /** Whether `output` is a file for one statement or command. */
+  /** Whether `output` was set by `.once`. */
   isOutputForOne = false;
   isTimed = false;
   /** Whether `.quit` was run. */
@@ -78,10 +78,10 @@ export class Shell {
   stopsAtErrors = true;
   /** Whether a statement or command of a script has failed. */
   hasFailed = false;
-  /** How deep calls of `.read` are nested. */
+  /** The nesting depth of `.read`. */
   depth = 0;
   readonly scriptKeys: ScriptKeys;
-  /** Whether foreign keys are enforced. Undefined: as the server has it. */
+  /** Whether foreign keys are enforced. Undefined: the server's default. */
   #foreignKeys: boolean | undefined;
   #session: SqlSession | undefined = undefined;
   #lastAddress: string | undefined = undefined;
@@ -113,12 +113,12 @@ export class Shell {
     return this.#session?.inTransaction === true;
   }
 
-  /** Whether a transaction is open that has done something else than read. */
+  /** Whether the open transaction, if any, has done anything other than read. */
   get hasUnsaved(): boolean {
     return this.#session?.hasUnsaved === true;
   }
 
-  /** Its calls use connections of their own, so they do not disturb a transaction. */
+  /** Uses separate connections, so it does not disturb a transaction. */
   get cluster(): Cluster {
     return this.#access.cluster;
   }
@@ -145,7 +145,7 @@ export class Shell {
     return SqlSession.open(this.#access, this.options.host.clock, this.database, signal);
   }
 
-  /** Opens another database of the cluster. If that fails, the one before stays. */
+  /** Switches to another database. If that fails, the current one stays selected. */
   async open(database: string): Promise<void> {
     await this.scriptKeys.finish();
     if (this.inTransaction) {
@@ -168,7 +168,7 @@ export class Shell {
     await this.warnOfNewDatabase();
   }
 
-  /** Tells a user who types if the database is not there yet: its name may be misspelt. */
+  /** Warns an interactive user if the database does not exist yet, since its name may be misspelled. */
   async warnOfNewDatabase(): Promise<void> {
     const absent = this.options.isInteractive ? await this.#absence() : undefined;
     if (absent !== undefined) this.say(`(${absent})\n`);
@@ -190,7 +190,7 @@ export class Shell {
     if (this.#session?.isBroken === false) await this.#session.setForeignKeys(areOn);
   }
 
-  /** Interrupts the running command. At the second call, closes the connection. Returns false if nothing runs. */
+  /** Interrupts the running command; a second call closes the connection. Returns false if nothing is running. */
   interrupt(): boolean {
     if (!this.#isRunning) return false;
     this.#interrupts++;
@@ -220,7 +220,7 @@ export class Shell {
     await this.output.write(text);
   }
 
-  /** Writes results to a file from now on, or to the output again. Rejects with DqliteError IO. */
+  /** Redirects results to a file, or back to standard output. Rejects with DqliteError IO. */
   async writeTo(file: string | undefined, forOne = false): Promise<void> {
     const { output } = this;
     this.output = this.options.output;
@@ -231,7 +231,7 @@ export class Shell {
     this.isOutputForOne = forOne;
   }
 
-  /** Prints an error or a remark. */
+  /** Prints an error or a notice. */
   say(text: string): void {
     this.options.say(withoutControls(text));
   }
@@ -309,7 +309,7 @@ export class Shell {
     await (await this.session()).exec(sql);
   }
 
-  /** Runs changes of rows in one request. Returns false if one has failed: then none of them has taken effect. */
+  /** Runs several DML statements in one request. Returns false, with nothing changed, if one fails. */
   async runTogether(statements: readonly string[]): Promise<boolean> {
     this.checkInterrupt();
     return (await this.session()).runTogether(statements);
@@ -341,7 +341,7 @@ export class Shell {
       const code = error.sqliteCode === undefined || error.sqliteCode <= 1 ? '' : ` (${error.sqliteCode})`;
       this.say(`Error${where}: ${error.message}${code}\n`);
       if (sql !== undefined) await this.#mark(sql, error.message);
-      // The shell connects again by itself.
+      // NOT_LEADER needs no hint, because the shell reconnects automatically.
       const hint =
         error.code === 'NOT_LEADER'
           ? undefined
@@ -365,7 +365,7 @@ export class Shell {
       const place = await placeOf(sql, message, async text => session?.complaintAbout(text));
       if (place !== undefined) this.say(`${marked(sql, place)}\n`);
     } catch {
-      // The mark is only an additional help. If the connection is broken, the next statement reports that.
+      // The underline is optional. If the connection is broken, the next statement reports it.
     }
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Splits a text into statements at the semicolons that end one. Semicolons in strings, names, comments and triggers do
- * not. Each character is examined once, even in very long statements.
+ * Splits SQL into statements, ignoring semicolons in strings, names, comments and triggers. Each character is examined
+ * once, even in very long statements.
  */
 
 import { stageAfter, type Stage } from '../../lib/sql/statements.ts';
@@ -24,7 +24,7 @@ export class StatementSplitter {
   /** The offset where the statement begins in this piece. */
   #start = 0;
   #stage: Stage = 'none';
-  /** The mark that ends the string, name or comment in which the last piece has ended. */
+  /** The closing delimiter of the string, name or comment that the last piece left open. */
   #open: string | undefined = undefined;
   #line: number;
   #startLine = 0;

@@ -1,4 +1,4 @@
-/** What the shell reads from the text of statements. */
+/** Extracts what the shell needs to know from the text of statements. */
 
 import type { Plan } from '../../client/internal.ts';
 import { isTransactionControl } from '../../lib/sql/statements.ts';

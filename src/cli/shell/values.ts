@@ -7,7 +7,7 @@ function hex(bytes: Uint8Array): string {
   return `x'${Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex')}'`;
 }
 
-/** Returns a REAL so that it does not look like an INTEGER, and can be read back without loss. */
+/** Formats a REAL so that it does not look like an INTEGER and round-trips exactly. */
 function realText(value: number): string {
   if (value === Infinity) return 'Inf';
   if (value === -Infinity) return '-Inf';
@@ -16,7 +16,7 @@ function realText(value: number): string {
   return text.includes('.') ? text : text.replace('e', '.0e');
 }
 
-/** Returns a value for people and for CSV. Blobs have the form of SQL literals. */
+/** Formats a value for display or CSV. Blobs are written as SQL literals. */
 export function valueText(value: SqlValue, nullText: string): string {
   if (value === null) return nullText;
   if (typeof value === 'string') return value;

@@ -1,4 +1,4 @@
-/** Determines how many columns a text needs on a terminal, and removes control characters. */
+/** Measures, wraps and pads text for a terminal, and escapes control characters. */
 
 const PLAIN = /^[\x20-\x7e]*$/;
 const WIDE =
@@ -20,7 +20,7 @@ export function displayWidth(text: string): number {
   return width;
 }
 
-/** Splits a line into lines of at most this width, at blanks if that leaves no line half empty. */
+/** Wraps a line to `width`, breaking at spaces unless that would leave a line more than half empty. */
 export function wrapped(text: string, width: number): string[] {
   if (displayWidth(text) <= width) return [text];
   const lines: string[] = [];
@@ -69,12 +69,12 @@ function visible(character: string): string {
   return `\\u${code.toString(16).padStart(4, '0')}`;
 }
 
-/** Makes characters visible that would move the cursor, change colours or reverse the text. Line ends and tabs stay. */
+/** Escapes characters that would move the cursor, change colors or reverse the text. Newlines and tabs are kept. */
 export function withoutControls(text: string): string {
   return text.replaceAll(CONTROL, visible);
 }
 
-/** Does the same for a text that must stay on one line. */
+/** Like `withoutControls`, but also escapes newlines and tabs. */
 export function onOneLine(text: string): string {
   return PLAIN.test(text) ? text : text.replaceAll(CONTROL_AND_LINES, visible);
 }

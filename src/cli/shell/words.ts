@@ -1,6 +1,6 @@
 /** Splits the line of a dot-command into words. */
 
-/** The escapes of C, which sqlite3 knows in double quotes. */
+/** The C escape sequences that sqlite3 accepts inside double quotes. */
 const ESCAPES: Readonly<Record<string, string>> = { a: '\x07', b: '\b', t: '\t', n: '\n', v: '\v', f: '\f', r: '\r' };
 
 /** Returns the words of a command. They are separated by spaces, and can be quoted. */
