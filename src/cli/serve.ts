@@ -219,7 +219,7 @@ function warnOfAddress(address: string, boundAddress: string, protection: Protec
   if (!isEncrypted && !isLoopback(boundAddress)) {
     logger.warn(
       { address: boundAddress },
-      'anybody who reaches this address can read and write: make a secret with "dqlite-node secret", and see docs/operations/security.md',
+      'anybody who reaches this address can read and write: generate a secret with "dqlite-node secret", and see docs/operations/security.md',
     );
   }
 }
@@ -264,7 +264,7 @@ function keepRenewed<T>(read: () => T, renew: (read: T) => void, logger: Logger)
 function warnOfMissingPort(option: string, address: string, logger: Logger): void {
   const target = parseAddress(address);
   if (target.kind !== 'tcp' || address.endsWith(`:${target.port}`)) return;
-  logger.warn({ address }, `${option} has no port, so it means port ${target.port}: write host:port if that is wrong`);
+  logger.warn({ address }, `${option} has no port, so it means port ${target.port}: use host:port for a different one`);
 }
 
 /** Resolves at the first SIGTERM or SIGINT; the second one ends the process as usual. */

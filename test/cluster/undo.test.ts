@@ -82,7 +82,7 @@ test('refuses, or names the search index, if its triggers cannot keep it in step
   await assert.rejects(lastRowid.undo(options), /cannot restore the index search: its trigger added depends on/);
 
   const neverRemoved = await withTriggers(added('INSERT INTO search VALUES (new.body)'));
-  assert.match((await neverRemoved.undo(options)).join(), /^search may have restored rows of note twice/);
+  assert.match((await neverRemoved.undo(options)).join(), /^search may contain the restored rows of note twice/);
 
   const throughView = await withTriggers(`CREATE VIEW feed AS SELECT '' AS body;
     CREATE TRIGGER fed INSTEAD OF INSERT ON feed BEGIN INSERT INTO search VALUES (new.body); END;
@@ -300,7 +300,7 @@ test('names rows that a cascade has deleted or changed', async () => {
 
 test('refuses to leave dangling references unless forced', async () => {
   const scene = await play(shop(), `${SIGN_UP}; INSERT INTO invoice VALUES (8, 3)`);
-  const message = '1 row of invoice would refer to rows that customer would not have: id 8';
+  const message = '1 row of invoice would refer to rows missing from customer: id 8';
   assert.equal((await scene.preview({ tables: ['customer'] })).refusal?.message, message);
   await assert.rejects(scene.undo({ tables: ['customer'] }), { committed: false, hint: /^restore invoice too/ });
   await scene.assertSound();
@@ -312,7 +312,7 @@ test('checks every row if a foreign key is restored whose parent was renamed', a
   const scene = await play(shop(), 'ALTER TABLE customer RENAME TO client');
   await assert.rejects(
     scene.undo({ tables: ['invoice'] }),
-    /1 row of invoice would refer to rows that customer would not have/,
+    /1 row of invoice would refer to rows missing from customer/,
   );
 });
 

@@ -40,7 +40,7 @@ export async function checkReferences(
 
         const dangling = broken.filter(({ parentIs, isNew }) => parentIs === 'absent' && (isNew || !isChildRestored));
         if (dangling.length > 0) {
-          const message = await describe(side, child, dangling, `rows that ${parent} would not have`);
+          const message = await describe(side, child, dangling, `rows missing from ${parent}`);
           object(message, `${way}. The option force skips this check`);
         }
 

@@ -131,7 +131,9 @@ class Index {
         statements.some(({ target, words }) => target === this.#table.owner && words[0]!.keyword === 'insert'),
       );
       if (isAdded && !own.some(({ event }) => event === 'delete')) {
-        this.notes.push(`${name} may have restored rows of ${source} twice, because no trigger removes rows from it`);
+        this.notes.push(
+          `${name} may contain the restored rows of ${source} twice, because no trigger removes rows from it`,
+        );
       }
     }
     if (this.#hasChangedSource || !this.#hasTriggersIntact) return this.#replay();
