@@ -2,6 +2,7 @@
 
 import { DqliteError } from '../../lib/errors.ts';
 import { formatToken } from '../../lib/read-token.ts';
+import { ofKind } from '../transport/connection.ts';
 import type { LeaderSession } from '../transport/session.ts';
 
 /**
@@ -20,7 +21,6 @@ export async function askToken({ connection, mayBeShared }: LeaderSession): Prom
   }
   const leader = await connection.call({ kind: 'leader' });
   if (leader.kind !== 'server' || leader.id === 0n) throw new DqliteError('NOT_LEADER', 'the server reports no leader');
-  const answer = await connection.call({ kind: 'readIndex', id: leader.id });
-  if (answer.kind !== 'readIndex') throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to READINDEX`);
-  return formatToken(connection.clusterId, answer.index);
+  const { index } = ofKind('readIndex', await connection.call({ kind: 'readIndex', id: leader.id }));
+  return formatToken(connection.clusterId, index);
 }

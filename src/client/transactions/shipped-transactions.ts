@@ -5,6 +5,7 @@
 
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import { ofKind } from '../transport/connection.ts';
 import { withEffect } from '../transport/failure.ts';
 import { Plan, type Bound } from '../query/plan.ts';
 import { sessionOf, type Reserved } from '../pool/reserved.ts';
@@ -41,10 +42,7 @@ const COMMIT: Bound = { plan: new Plan('COMMIT'), parameters: [] };
 /** Asks how far the replica of a member must be to have everything that is committed. Undefined: it gets no data. */
 async function askIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
   try {
-    const answer = await connection.call({ kind: 'readIndex', id: member });
-    if (answer.kind !== 'readIndex')
-      throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to READINDEX`);
-    return answer.index;
+    return ofKind('readIndex', await connection.call({ kind: 'readIndex', id: member })).index;
   } catch (error) {
     if (error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR) return undefined;
     throw error;

@@ -15,9 +15,17 @@ import {
   type Frame,
   type Request,
   type Response,
-  type ResponseVariant,
 } from '../../protocol/client/index.ts';
 import { failureError } from './failure.ts';
+
+export type Answer = Exclude<Response, { kind: 'failure' }>;
+export type AnswerOf<Kind> = Extract<Answer, { kind: Kind }>;
+
+/** Returns the response if it has the expected kind. Otherwise throws DqliteError PROTOCOL. */
+export function ofKind<Kind extends Answer['kind']>(kind: Kind, answer: Answer): AnswerOf<Kind> {
+  if (answer.kind === kind) return answer as AnswerOf<Kind>;
+  throw new DqliteError('PROTOCOL', `the server sent a response of type "${answer.kind}" instead of "${kind}"`);
+}
 
 /** Takes the messages that answer one request. */
 export interface Receiver {
@@ -82,7 +90,7 @@ export class ServerConnection implements ConnectionHandlers {
   }
 
   /** Sends a request whose answer is one message. Rejects with DqliteError for a FAILURE or a broken connection. */
-  call(request: Request, variant?: ResponseVariant): Promise<Exclude<Response, { kind: 'failure' }>> {
+  call(request: Request): Promise<Answer> {
     return new Promise((resolve, reject) => {
       if (this.#error !== undefined) throw this.#error;
       try {
@@ -93,7 +101,7 @@ export class ServerConnection implements ConnectionHandlers {
       }
       this.submit({
         message: frame => {
-          const response = decodeResponse(frame.type, frame.schema, frame.body, variant);
+          const response = decodeResponse(frame.type, frame.schema, frame.body);
           if (response.kind === 'failure') reject(failureError(response, undefined));
           else resolve(response);
           return true;
@@ -104,7 +112,7 @@ export class ServerConnection implements ConnectionHandlers {
   }
 
   /** Like `call`, but closes the connection if there is no response within `limitMs`. */
-  async callWithin(clock: Clock, limitMs: number, request: Request): ReturnType<ServerConnection['call']> {
+  async callWithin(clock: Clock, limitMs: number, request: Request): Promise<Answer> {
     const late = (): void => this.close(new DqliteError('CONNECTION', `no response within ${limitMs} ms`));
     const timer = clock.setTimer(limitMs, late);
     try {

@@ -4,9 +4,9 @@
  */
 
 import { decodeUtf8 } from '../../lib/bytes.ts';
-import { DqliteError } from '../../lib/errors.ts';
 import { FrameParser, outcomeState, sessionOption } from '../../protocol/client/index.ts';
 import { Collected } from './call.ts';
+import { ofKind } from './connection.ts';
 import { Plan } from '../query/plan.ts';
 import { sessionOf, type Reserved } from '../pool/reserved.ts';
 import { STORED } from './session.ts';
@@ -52,9 +52,7 @@ export async function resumeSession(connection: Reserved, { lastInsertId, change
 
 /** Tags the requests that follow on a connection. */
 export async function setTag(connection: Reserved, tag: Tag): Promise<Progress> {
-  const answer = await sessionOf(connection).connection.call({ kind: 'tag', ...tag });
-  if (answer.kind !== 'tagged') throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to TAG`);
-  return answer;
+  return ofKind('tagged', await sessionOf(connection).connection.call({ kind: 'tag', ...tag }));
 }
 
 /**
@@ -67,9 +65,10 @@ export async function askOutcome(
   sql: string,
 ): Promise<Receipt | 'absent' | 'forgotten'> {
   const session = sessionOf(connection);
-  const answer = await session.connection.call({ kind: 'outcome', ...tag });
-  if (answer.kind !== 'outcome') throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to OUTCOME`);
-  const { state, index, tail, response } = answer;
+  const { state, index, tail, response } = ofKind(
+    'outcome',
+    await session.connection.call({ kind: 'outcome', ...tag }),
+  );
   if (state !== outcomeState.committed) return state === outcomeState.absent ? 'absent' : 'forgotten';
   const plan = new Plan(sql);
   const messages = new FrameParser(response.length);

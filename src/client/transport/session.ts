@@ -18,7 +18,7 @@ import {
 } from '../../protocol/client/index.ts';
 import { Collected, type Call, type CallEnd } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
-import type { ServerConnection } from './connection.ts';
+import { ofKind, type ServerConnection } from './connection.ts';
 import { committedAfter, failureError, RetryElsewhere, withEffect, type Sent } from './failure.ts';
 import type { ClientHost } from '../host.ts';
 import type { LocalCalls } from '../local/local-calls.ts';
@@ -131,7 +131,7 @@ export class LeaderSession {
         (options.readsLocally === true ? feature.localReads : 0);
       const greeting = { kind: 'client', id: EXTENSION_ID, features } as const;
       const [welcome, answer] = await Promise.all([connection.call(greeting), connection.call(open)]);
-      if (answer.kind !== 'db') throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to OPEN`);
+      ofKind('db', answer);
       if (welcome.kind === 'welcome') granted = welcome.features ?? 0;
     } catch (error) {
       connection.close();
@@ -251,9 +251,8 @@ export class LeaderSession {
    */
   async complaintAbout(sql: string): Promise<string | undefined> {
     try {
-      const answer = await this.connection.call({ kind: 'prepare', schema: 0, database: 0, sql: encodeUtf8(sql) });
-      if (answer.kind !== 'stmt') throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to PREPARE`);
-      await this.connection.call({ kind: 'finalize', database: 0, statement: answer.statement });
+      const statement = await this.#compile(encodeUtf8(sql));
+      await this.connection.call({ kind: 'finalize', database: 0, statement });
       return undefined;
     } catch (error) {
       if (!(error instanceof DqliteError) || error.code !== 'SQLITE') throw error;
@@ -473,14 +472,16 @@ export class LeaderSession {
   }
 
   async #prepareNow(plan: Plan): Promise<void> {
-    if (this.isBroken) throw this.connection.error!;
-    const answer = await this.connection.call({ kind: 'prepare', schema: 0, database: 0, sql: plan.bytes });
-    if (answer.kind !== 'stmt') throw new DqliteError('PROTOCOL', `unexpected ${answer.kind} response to PREPARE`);
-    this.#prepared.set(plan, answer.statement);
+    this.#prepared.set(plan, await this.#compile(plan.bytes));
     if (this.#prepared.size > MAX_PREPARED) {
       const [oldest] = this.#prepared.keys();
       this.finalize(oldest!);
     }
+  }
+
+  /** Sends PREPARE and returns the statement's id. */
+  async #compile(sql: Uint8Array): Promise<number> {
+    return ofKind('stmt', await this.connection.call({ kind: 'prepare', schema: 0, database: 0, sql })).statement;
   }
 
   finalize(plan: Plan): void {
