@@ -5,12 +5,12 @@
 import { DqliteError } from '../../lib/errors.ts';
 import { withTextIds } from '../../lib/json.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
-import { clientRole, type Request, type Response } from '../../protocol/client/index.ts';
+import { clientRole, type Request } from '../../protocol/client/index.ts';
 import { Cancellation, orCancelled } from '../transport/cancellation.ts';
-import { ServerConnection } from '../transport/connection.ts';
+import { ofKind, ServerConnection, type Answer, type AnswerOf } from '../transport/connection.ts';
 import { Dump } from './dump.ts';
 import { allServersAt, sleep, type ClientHost } from '../host.ts';
-import { whileNobodyLeads, type LeaderFinder } from '../transport/leader.ts';
+import type { LeaderFinder, LeaderWait } from '../transport/leader.ts';
 import { answersReport, askReport } from './report.ts';
 import { readRights, type ClusterRights, type Grant } from './rights.ts';
 import type { CallOptions, Server, ServerRole } from '../types.ts';
@@ -25,12 +25,8 @@ export interface ArchiveProof {
   readonly defect?: string | undefined;
 }
 
-export interface ClusterSettings {
+export interface ClusterSettings extends LeaderWait {
   readonly connectTimeoutMs: number;
-  /** How long to look for a leader. */
-  readonly acquireTimeoutMs: number;
-  /** Whether to give up at once if no server answers at all. */
-  readonly endsInSilence?: boolean;
 }
 
 export interface FoundOptions extends CallOptions {
@@ -63,11 +59,6 @@ const FOUND_PAUSE_MS = 200;
 const POLL_MS = 100;
 const MAX_POLLS = 50;
 
-type Answer = Exclude<Response, { kind: 'failure' }>;
-type Connect = () => Promise<ServerConnection>;
-/** Asks one thing on a connection of its own. */
-type Question<T> = (connection: ServerConnection) => Promise<T>;
-
 const ROLES = ['voter', 'standby', 'spare'] as const satisfies readonly ServerRole[];
 
 export class Cluster {
@@ -84,9 +75,8 @@ export class Cluster {
 
   /** Returns the leader's id and address. Rejects with DqliteError NO_LEADER. */
   async leader(options?: CallOptions): Promise<{ readonly id: bigint; readonly address: string }> {
-    const answer = await this.#askLeader({ kind: 'leader' }, options);
-    if (answer.kind !== 'server') throw unexpected(answer);
-    return withTextIds({ id: answer.id, address: answer.address });
+    const { id, address } = await this.#ask(undefined, { kind: 'leader' }, 'server', options);
+    return withTextIds({ id, address });
   }
 
   /**
@@ -115,7 +105,7 @@ export class Cluster {
           },
         );
       try {
-        await this.#ask(servers[0], { kind: 'found', isQuestion: 0 }, options);
+        await this.#at(servers[0], connection => connection.call({ kind: 'found', isQuestion: 0 }), options);
         return true;
       } catch (error) {
         if (!(error instanceof DqliteError) || !['SQLITE', 'CONNECTION'].includes(error.code)) throw error;
@@ -135,7 +125,7 @@ export class Cluster {
   /** Whether a server belongs to a cluster. False if it does not answer. */
   async #hasMembers(server: string, options: CallOptions | undefined): Promise<boolean> {
     try {
-      const ask: Question<Answer> = connection =>
+      const ask = (connection: ServerConnection): Promise<Answer> =>
         connection.callWithin(this.#host.clock, this.#settings.connectTimeoutMs, { kind: 'cluster', format: 1 });
       const answer = await this.#at(server, ask, options);
       return answer.kind === 'servers' && answer.servers.length > 0;
@@ -147,8 +137,7 @@ export class Cluster {
 
   /** Returns all members and their roles, as reported by the leader. `JSON.stringify` writes the ids as strings. */
   async servers(options?: CallOptions): Promise<Server[]> {
-    const answer = await this.#askLeader({ kind: 'cluster', format: 1 }, options);
-    if (answer.kind !== 'servers') throw unexpected(answer);
+    const answer = await this.#ask(undefined, { kind: 'cluster', format: 1 }, 'servers', options);
     return answer.servers.map(({ id, address, role }) => withTextIds({ id, address, role: ROLES[role] ?? 'spare' }));
   }
 
@@ -191,14 +180,13 @@ export class Cluster {
 
   /** Returns a server's failure domain and weight. The default server is the leader. */
   async describe(address?: string, options?: CallOptions): Promise<ServerDescription> {
-    const answer = await this.#ask(address, { kind: 'describe', format: 0 }, options);
-    if (answer.kind !== 'metadata') throw unexpected(answer);
-    return withTextIds({ failureDomain: answer.failureDomain, weight: answer.weight });
+    const { failureDomain, weight } = await this.#ask(address, { kind: 'describe', format: 0 }, 'metadata', options);
+    return withTextIds({ failureDomain, weight });
   }
 
   /** Sets a server's weight until its next restart. */
   async weight(weight: bigint, address?: string, options?: CallOptions): Promise<void> {
-    await this.#ask(address, { kind: 'weight', weight }, options);
+    await this.#at(address, connection => connection.call({ kind: 'weight', weight }), options);
   }
 
   /** Lists the databases that this client may read, by name. */
@@ -224,11 +212,8 @@ export class Cluster {
     const proving = address ?? (await this.#followerOrLeader(options));
     // A follower learns of the latest commit only with the leader's next message.
     const latest = address === undefined ? await this.#appliedIndex(undefined, options) : 0;
-    for (
-      let polls = 0;
-      polls < MAX_POLLS && latest > 0 && (await this.#appliedIndex(proving, options)) < latest;
-      polls++
-    ) {
+    for (let polls = 0; polls < MAX_POLLS && latest > 0; polls++) {
+      if ((await this.#appliedIndex(proving, options)) >= latest) break;
       await sleep(this.#host.clock, POLL_MS);
     }
     const proof = await this.#prove(proving, options);
@@ -237,9 +222,8 @@ export class Cluster {
   }
 
   async #prove(address: string, options: CallOptions | undefined): Promise<ArchiveProof> {
-    const answer = await this.#ask(address, { kind: 'prove' }, options);
-    if (answer.kind !== 'report') throw unexpected(answer);
-    return JSON.parse(answer.json) as ArchiveProof;
+    const { json } = await this.#ask(address, { kind: 'prove' }, 'report', options);
+    return JSON.parse(json) as ArchiveProof;
   }
 
   /** Returns 0 for C dqlite. */
@@ -294,16 +278,12 @@ export class Cluster {
         hint: 'upgrade all members',
         cause,
       });
-    const connect = async (): Promise<ServerConnection> => {
-      const connection = await this.#finder.connect();
-      if (await answersReport(connection)) return connection;
-      connection.close();
-      throw unsupported();
+    const ask = async (connection: ServerConnection): Promise<string> => {
+      if (!(await answersReport(connection))) throw unsupported();
+      return ofKind('report', await connection.call(request)).json;
     };
     try {
-      const answer = await this.#askLeader(request, options, connect);
-      if (answer.kind !== 'report') throw unexpected(answer);
-      return answer.json;
+      return await this.#at(undefined, ask, options);
     } catch (error) {
       if (!(error instanceof DqliteError) || !error.message.startsWith('unrecognized request')) throw error;
       throw unsupported(error);
@@ -311,66 +291,49 @@ export class Cluster {
   }
 
   async #change(request: Request, options: CallOptions | undefined): Promise<void> {
-    const answer = await this.#askLeader(request, options);
-    if (answer.kind !== 'empty') throw unexpected(answer);
+    await this.#ask(undefined, request, 'empty', options);
   }
 
-  #ask(address: string | undefined, request: Request, options: CallOptions | undefined): Promise<Answer> {
-    return this.#at(address, connection => connection.call(request), options);
-  }
-
-  #askLeader(request: Request, options: CallOptions | undefined, connect?: Connect): Promise<Answer> {
-    return this.#atLeader(connection => connection.call(request), options, connect);
-  }
-
-  /** Asks a server; the leader if no address is given. */
-  #at<T>(address: string | undefined, question: Question<T>, options: CallOptions | undefined): Promise<T> {
-    if (address === undefined) return this.#atLeader(question, options);
-    const { net } = this.#host;
-    const connect = (): Promise<ServerConnection> =>
-      ServerConnection.open(net, address, this.#settings.connectTimeoutMs);
-    return this.#cancellable(options, cancellation => this.#call(connect, question, cancellation));
-  }
-
-  /** Asks the leader. While there is none, tries again for up to `acquireTimeoutMs`. */
-  #atLeader<T>(
-    question: Question<T>,
+  /** Sends one request and checks the kind of its response. */
+  async #ask<Kind extends Answer['kind']>(
+    address: string | undefined,
+    request: Request,
+    kind: Kind,
     options: CallOptions | undefined,
-    connect: Connect = () => this.#finder.connect(),
-  ): Promise<T> {
-    const { acquireTimeoutMs: waitMs, endsInSilence } = this.#settings;
-    return this.#cancellable(options, cancellation => {
-      const patience = { waitMs, endsInSilence, isCancelled: () => cancellation?.error !== undefined };
-      return whileNobodyLeads(this.#host.clock, this.#finder, patience, () =>
-        this.#call(connect, question, cancellation),
-      );
-    });
+  ): Promise<AnswerOf<Kind>> {
+    return ofKind(kind, await this.#at(address, connection => connection.call(request), options));
   }
 
   /**
-   * Runs `work`. Rejects as soon as the caller cancels the call or its time limit has passed, even during the search
-   * for a leader.
+   * Runs `work` on a new connection to `address`, or else to the leader, for which it waits up to `acquireTimeoutMs`.
+   * Rejects as soon as the call is canceled or times out, even during the search for a leader.
    */
-  async #cancellable<T>(
+  async #at<T>(
+    address: string | undefined,
+    work: (connection: ServerConnection) => Promise<T>,
     { signal, timeoutMs = 0 }: CallOptions = {},
-    work: (cancellation: Cancellation | undefined) => Promise<T>,
   ): Promise<T> {
-    const cancellation = Cancellation.of(this.#host.clock, signal, timeoutMs);
+    const { clock, net } = this.#host;
+    const cancellation = Cancellation.of(clock, signal, timeoutMs);
+    const isCancelled = (): boolean => cancellation?.error !== undefined;
+    const attempt = async (): Promise<T> => {
+      const connection =
+        address === undefined
+          ? await this.#finder.connect()
+          : await ServerConnection.open(net, address, this.#settings.connectTimeoutMs);
+      // Canceling the call closes the connection, immediately if the call is already canceled.
+      if (cancellation !== undefined) cancellation.handler = error => connection.close(error);
+      try {
+        return await work(connection);
+      } finally {
+        connection.close();
+      }
+    };
     try {
-      return await orCancelled(work(cancellation), cancellation);
+      const running = address === undefined ? this.#finder.retry(this.#settings, attempt, isCancelled) : attempt();
+      return await orCancelled(running, cancellation);
     } finally {
       cancellation?.end();
-    }
-  }
-
-  async #call<T>(connect: Connect, question: Question<T>, cancellation: Cancellation | undefined): Promise<T> {
-    const connection = await connect();
-    // Cancelling the call closes the connection, at once if the call is already cancelled.
-    if (cancellation !== undefined) cancellation.handler = error => connection.close(error);
-    try {
-      return await question(connection);
-    } finally {
-      connection.close();
     }
   }
 }
@@ -397,8 +360,4 @@ async function dumpedFiles(connection: ServerConnection, database: string): Prom
     files.push({ name: file.name, content });
   }
   return files;
-}
-
-function unexpected(answer: Answer): DqliteError {
-  return new DqliteError('PROTOCOL', `unexpected response of kind ${answer.kind}`);
 }

@@ -4,13 +4,13 @@ import type { ClientHost } from '../host.ts';
 import { Cluster, type ClusterSettings } from '../admin/cluster.ts';
 import type { ServerConnection } from './connection.ts';
 import { clientChannels } from '../tracing/events.ts';
-import { LeaderFinder, whileNobodyLeads } from './leader.ts';
+import { LeaderFinder } from './leader.ts';
 import { checkServers } from '../options.ts';
 import { LeaderSession } from './session.ts';
 
 const CONNECT_MS = 5000;
 /** How long to wait for a leader. A crashed one is replaced within a second, one that hangs after 3 to 6 seconds. */
-const WAIT_MS = 10_000;
+const WAIT = { acquireTimeoutMs: 10_000, endsInSilence: true };
 
 export class LeaderAccess {
   readonly cluster: Cluster;
@@ -33,8 +33,7 @@ export class LeaderAccess {
     this.#host = host;
     this.#doubleQuotedStrings = doubleQuotedStrings;
     this.#finder = new LeaderFinder(host, servers, CONNECT_MS, clientChannels(), clusterId);
-    const defaults = { connectTimeoutMs: CONNECT_MS, acquireTimeoutMs: WAIT_MS, endsInSilence: true };
-    this.cluster = new Cluster(host, this.#finder, { ...defaults, ...settings });
+    this.cluster = new Cluster(host, this.#finder, { connectTimeoutMs: CONNECT_MS, ...WAIT, ...settings });
   }
 
   /** The identity of the cluster whose leader was found, if its servers state it. */
@@ -48,14 +47,13 @@ export class LeaderAccess {
    * NO_LEADER lists each server's answer.
    */
   openSession(database: string, signal?: AbortSignal): Promise<LeaderSession> {
-    const patience = { waitMs: WAIT_MS, endsInSilence: true, isCancelled: () => signal?.aborted === true };
-    return whileNobodyLeads(this.#host.clock, this.#finder, patience, () => this.#open(database));
+    const isCancelled = (): boolean => signal?.aborted === true;
+    return this.#finder.retry(WAIT, () => this.#open(database), isCancelled);
   }
 
   /** Resolves with a new connection to the leader, for requests without a session. Waits and rejects like `openSession`. */
   connect(): Promise<ServerConnection> {
-    const patience = { waitMs: WAIT_MS, endsInSilence: true, isCancelled: () => false };
-    return whileNobodyLeads(this.#host.clock, this.#finder, patience, () => this.#finder.connect());
+    return this.#finder.retry(WAIT, () => this.#finder.connect());
   }
 
   async #open(database: string): Promise<LeaderSession> {

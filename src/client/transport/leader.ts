@@ -4,7 +4,6 @@
  * tunnel, clients dial another address than the one that the cluster knows.
  */
 
-import type { Clock } from '../../host/types.ts';
 import { delayOf } from '../../lib/backoff.ts';
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
@@ -21,6 +20,16 @@ const HEAD_START_MS = 250;
 /** Members of the cluster that the client remembers. */
 const MAX_LEARNED = 100;
 
+/** Delays between attempts. A planned leadership transfer takes tens of milliseconds, so the first ones are short. */
+const BACKOFF = { firstMs: 5, maxMs: 100 };
+
+export interface LeaderWait {
+  /** How long to look for a leader. */
+  readonly acquireTimeoutMs: number;
+  /** Whether to give up immediately if no server responds. */
+  readonly endsInSilence?: boolean;
+}
+
 interface Leader {
   /** The address that was dialled. */
   readonly address: string;
@@ -28,10 +37,11 @@ interface Leader {
 }
 
 export class LeaderFinder {
+  /** The configured addresses. */
+  readonly servers: readonly string[];
   readonly #host: ClientHost;
   readonly #timeoutMs: number;
   readonly #channels: Channels;
-  readonly #servers: readonly string[];
   /** The addresses of the members, as the leader returned them. */
   #learned: readonly string[] = [];
   /** When they were asked for. */
@@ -42,6 +52,7 @@ export class LeaderFinder {
   /** The leader that was found last, even after `forget`. */
   #previous: Leader | undefined = undefined;
   #search: Promise<ServerConnection> | undefined = undefined;
+  /** Whether any server responded to the last search, in which case an election may be in progress. */
   #isAnswered = false;
   /** When servers could not be reached last, by the addresses that were dialled. */
   readonly #unreachableMs = new Map<string, number>();
@@ -50,14 +61,9 @@ export class LeaderFinder {
   constructor(host: ClientHost, servers: readonly string[], timeoutMs: number, channels: Channels, clusterId?: string) {
     this.#clusterId = clusterId;
     this.#host = host;
-    this.#servers = servers;
+    this.servers = servers;
     this.#timeoutMs = timeoutMs;
     this.#channels = channels;
-  }
-
-  /** The addresses that the caller has given. */
-  get servers(): readonly string[] {
-    return this.#servers;
   }
 
   /** The address at which the leader was reached, if one is known. */
@@ -73,11 +79,6 @@ export class LeaderFinder {
   /** Returns whether the server at the other end still names itself as the leader. */
   leadsStill({ memberAddress }: Leader, leader: string): boolean {
     return leader === memberAddress;
-  }
-
-  /** Whether a server has answered in the last search: if it did not lead, an election may be under way. */
-  get isAnswered(): boolean {
-    return this.#isAnswered;
   }
 
   /** To be called when a server no longer leads, or is gone. */
@@ -144,6 +145,27 @@ export class LeaderFinder {
     }
   }
 
+  /** Retries `attempt` for up to `acquireTimeoutMs` while there is no leader. Rejects with the last error. */
+  async retry<T>(
+    { acquireTimeoutMs, endsInSilence = false }: LeaderWait,
+    attempt: () => Promise<T>,
+    isCancelled?: () => boolean,
+  ): Promise<T> {
+    const { clock } = this.#host;
+    const endMs = clock.monotonicMs() + acquireTimeoutMs;
+    for (let retries = 0; ; retries++) {
+      try {
+        return await attempt();
+      } catch (error) {
+        if (!(error instanceof DqliteError)) throw error;
+        const isWorthRetrying =
+          error.code === 'NOT_LEADER' || (error.code === 'NO_LEADER' && (this.#isAnswered || !endsInSilence));
+        if (!isWorthRetrying || clock.monotonicMs() > endMs || isCancelled?.() === true) throw error;
+        await sleep(clock, delayOf(BACKOFF, retries));
+      }
+    }
+  }
+
   /** Asks all servers who leads, and resolves with a connection to the leader. Rejects as `connect` does. */
   search(): Promise<ServerConnection> {
     return this.#searchFor(address => this.#ask(address));
@@ -152,7 +174,7 @@ export class LeaderFinder {
   async #searchFor(ask: (address: string) => Promise<LeaderAnswer>): Promise<ServerConnection> {
     this.#isAnswered = false;
     const { clock, serversAt } = this.#host;
-    const search = searchLeader(clock, new Set([...this.#servers, ...this.#learned]), ask, serversAt);
+    const search = searchLeader(clock, new Set([...this.servers, ...this.#learned]), ask, serversAt);
     this.#search = search;
     try {
       const connection = await search;
@@ -307,35 +329,4 @@ function abandon(asked: Promise<LeaderAnswer> | undefined): void {
     ({ connection }) => connection?.close(),
     () => {},
   );
-}
-
-/** Between two attempts. A planned handover takes some 10 ms, so the first pauses are short. */
-const BACKOFF = { firstMs: 5, maxMs: 100 };
-
-export interface Patience {
-  readonly waitMs: number;
-  /** Whether to give up at once if no server answers at all. */
-  readonly endsInSilence: boolean | undefined;
-  readonly isCancelled: () => boolean;
-}
-
-/** Repeats an attempt for up to `waitMs` while no server leads. Rejects as the last attempt does. */
-export async function whileNobodyLeads<T>(
-  clock: Clock,
-  finder: LeaderFinder,
-  { waitMs, endsInSilence = false, isCancelled }: Patience,
-  attempt: () => Promise<T>,
-): Promise<T> {
-  const endMs = clock.monotonicMs() + waitMs;
-  for (let retries = 0; ; retries++) {
-    try {
-      return await attempt();
-    } catch (error) {
-      if (!(error instanceof DqliteError)) throw error;
-      const isWorthRetrying =
-        error.code === 'NOT_LEADER' || (error.code === 'NO_LEADER' && (finder.isAnswered || !endsInSilence));
-      if (!isWorthRetrying || clock.monotonicMs() > endMs || isCancelled()) throw error;
-      await sleep(clock, delayOf(BACKOFF, retries));
-    }
-  }
 }
