@@ -10,7 +10,7 @@ export { CopyStream, type CopiedPages, type CopyReceiver } from './local/mirror-
 export { Dump } from './admin/dump.ts';
 export { withEffect } from './transport/failure.ts';
 export { allServersAt, sleep, type ClientHost } from './host.ts';
-export { clusterOf, leads } from './transport/leader.ts';
+export { clusterOf, leaderNamedBy, leads, membersOf } from './transport/leader.ts';
 export { askReport } from './admin/report.ts';
 export { LeaderAccess } from './transport/leader-access.ts';
 export { Plan, Plans } from './query/plan.ts';

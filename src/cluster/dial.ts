@@ -1,7 +1,9 @@
 /** Requests to one server, whether or not it leads. */
 
-import { allServersAt, ServerConnection, type ClientHost } from '../client/internal.ts';
+import type { Server } from '../client/index.ts';
+import { allServersAt, leaderNamedBy, membersOf, ServerConnection, type ClientHost } from '../client/internal.ts';
 import { DqliteError } from '../lib/errors.ts';
+import type { RoleMember } from './roles.ts';
 
 const CONNECT_MS = 5000;
 const DESCRIBE_MS = 2000;
@@ -30,38 +32,32 @@ export async function dial<Result>(
 }
 
 /** Resolves with the members of a server's cluster, as that server knows them; undefined if it does not answer. */
-export async function membersAt(
-  host: ClientHost,
-  address: string,
-): Promise<readonly { readonly id: bigint; readonly address: string }[] | undefined> {
-  const answer = await tryDial(host, address, connection => connection.call({ kind: 'cluster', format: 1 }));
-  return answer?.kind === 'servers' ? answer.servers : undefined;
-}
-
-/** Resolves with the address of the leader that a server knows; undefined if it knows none or does not answer. */
-async function leaderOf(host: ClientHost, address: string): Promise<string | undefined> {
-  const answer = await tryDial(host, address, connection => connection.call({ kind: 'leader' }));
-  return answer?.kind === 'server' && answer.address !== '' ? answer.address : undefined;
+export function membersAt(host: ClientHost, address: string): Promise<readonly Server[] | undefined> {
+  return tryDial(host, address, membersOf);
 }
 
 /** Resolves with whether one of these servers knows a leader. */
 export async function haveLeader(host: ClientHost, servers: readonly string[]): Promise<boolean> {
   const all = await allServersAt(host, servers);
-  return (await Promise.all(all.map(server => leaderOf(host, server)))).some(leader => leader !== undefined);
+  const leaders = await Promise.all(all.map(server => tryDial(host, server, leaderNamedBy)));
+  return leaders.some(leader => leader !== undefined && leader !== '');
 }
 
-/** Resolves with a server's failure domain and weight; undefined if it does not answer within 2 s. */
-export async function describe(
-  host: ClientHost,
-  address: string,
-): Promise<{ readonly failureDomain: bigint; readonly weight: bigint } | undefined> {
+/** Returns a member in the form that `roles.ts` needs, before it has responded. Only the leader knows who is away. */
+export function undescribed({ id, role }: Server): RoleMember {
+  return { id, role, isUp: false, isAway: false, failureDomain: 0n, weight: 0n };
+}
+
+/** Asks a member for its failure domain and weight. It counts as down if it does not respond within 2 s. */
+export async function describe(host: ClientHost, member: Server): Promise<RoleMember> {
   const answer = await tryDial(
     host,
-    address,
+    member.address,
     connection => connection.call({ kind: 'describe', format: 0 }),
     DESCRIBE_MS,
   );
-  return answer?.kind === 'metadata' ? answer : undefined;
+  if (answer?.kind !== 'metadata') return undescribed(member);
+  return { ...undescribed(member), isUp: true, failureDomain: answer.failureDomain, weight: answer.weight };
 }
 
 /** Resolves with undefined if the server cannot be reached, refuses, or does not answer. */

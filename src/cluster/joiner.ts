@@ -194,12 +194,7 @@ export class Joiner {
   async #nextChange(members: readonly Server[]): Promise<RoleChange | undefined> {
     const { id: self } = this.#options.node;
     if (members.find(({ id }) => id === self)?.role === 'voter') return undefined;
-    const described = members.map(async ({ id, address, role }) => {
-      const description = await describe(this.#options.host, address);
-      const { failureDomain = 0n, weight = 0n } = description ?? {};
-      // Only the leader knows which members are away.
-      return { id, role, isUp: description !== undefined, isAway: false, failureDomain, weight };
-    });
+    const described = members.map(member => describe(this.#options.host, member));
     return roleChangeFor(self, await Promise.all(described));
   }
 

@@ -3,7 +3,7 @@
  * it. Nodes send it to each other and to clients as JSON.
  */
 
-import type { ArchiveProof, ServerRole } from '../client/index.ts';
+import type { ArchiveProof, Server } from '../client/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 import type { RoleOptions } from './role-keeper.ts';
 
@@ -62,10 +62,7 @@ export interface ArchiveReport {
   readonly proof?: ArchiveProof | undefined;
 }
 
-export interface MemberReport {
-  readonly id: bigint;
-  readonly address: string;
-  readonly role: ServerRole;
+export interface MemberReport extends Server {
   /**
    * The state of the member's replication. Only the leader knows it, and not for spares, which do not receive the log.
    */

@@ -4,11 +4,11 @@
  * the same while they lead.
  */
 
-import type { ServerRole } from '../client/index.ts';
+import type { Server, ServerRole } from '../client/index.ts';
 import { LeaderAccess, type ClientHost } from '../client/internal.ts';
 import type { Logger, Timer } from '../host/types.ts';
 import { DqliteError } from '../lib/errors.ts';
-import { describe } from './dial.ts';
+import { describe, undescribed } from './dial.ts';
 import { nextRoleChange, successorOf, type RoleMember } from './roles.ts';
 
 /** Settings for automatic role management. Only the leader's settings apply, so use the same on all nodes. */
@@ -41,10 +41,7 @@ export interface LeadingNode {
   change(id: bigint, role: ServerRole | undefined): Promise<string | undefined>;
 }
 
-export interface LedMember {
-  readonly id: bigint;
-  readonly address: string;
-  readonly role: ServerRole;
+export interface LedMember extends Server {
   /**
    * Whether the leader has received nothing from the member for an election timeout, but at least 3 s. Undefined for
    * the leader itself, and for spares: they do not get the log, so they send no answers.
@@ -99,11 +96,9 @@ export class RoleKeeper {
     const addresses = members.map(({ address }) => address);
     try {
       const { cluster } = new LeaderAccess(host, addresses);
-      const described = (await cluster.servers(options)).map(async ({ id, address, role }) => {
-        const description = id === node.id ? undefined : await describe(host, address);
-        const { failureDomain = 0n, weight = 0n } = description ?? {};
-        return { id, role, isUp: description !== undefined, isAway: false, failureDomain, weight };
-      });
+      const described = (await cluster.servers(options)).map(async member =>
+        member.id === node.id ? undescribed(member) : describe(host, member),
+      );
       const successor = successorOf(node.id, await Promise.all(described));
       if (successor === undefined) return;
       await cluster.assign(successor, 'voter', options);
@@ -155,14 +150,13 @@ export class RoleKeeper {
     const members = node.members ?? [];
     for (const id of this.#silentMs.keys()) if (!members.some(member => member.id === id)) this.#silentMs.delete(id);
     return Promise.all(
-      members.map(async ({ id, address, role, isSilent }) => {
-        const description = await describe(host, address);
-        const isUp = description !== undefined && isSilent !== true;
+      members.map(async member => {
+        const { id, address, isSilent } = member;
+        const described = await describe(host, member);
+        const isUp = described.isUp && isSilent !== true;
         const silentMs = (isSilent ?? !isUp) ? (this.#silentMs.get(id) ?? 0) + elapsedMs : 0;
         this.#silentMs.set(id, silentMs);
-        const { failureDomain = 0n, weight = 0n } = description ?? {};
-        const times = { isAway: silentMs >= replaceAfterMs, isLost: silentMs >= removeAfterMs };
-        return { id, address, role, isUp, ...times, failureDomain, weight };
+        return { ...described, address, isUp, isAway: silentMs >= replaceAfterMs, isLost: silentMs >= removeAfterMs };
       }),
     );
   }

@@ -3,7 +3,14 @@
  * which only sends the leader and the members that it knows.
  */
 
-import { askReport, leads, type ClientHost, type ServerConnection } from '../client/internal.ts';
+import {
+  askReport,
+  leaderNamedBy,
+  leads,
+  membersOf,
+  type ClientHost,
+  type ServerConnection,
+} from '../client/internal.ts';
 import type { Server } from '../client/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { dial } from './dial.ts';
@@ -23,13 +30,12 @@ export interface Answer {
   readonly leader?: string | undefined;
   /** Whether the server leads. Then `leader` is its own address in the configuration. */
   readonly isLeader?: boolean | undefined;
-  readonly members?: readonly Pick<Server, 'id' | 'address' | 'role'>[] | undefined;
+  readonly members?: readonly Server[] | undefined;
 }
 
 const ANSWER_MS = 2000;
 /** Limit of servers, in case a server names more and more of them. */
 const MAX_SERVERS = 100;
-const ROLES = ['voter', 'standby', 'spare'] as const;
 
 /**
  * Asks these servers and those that they name. `own`: the report of the calling node. Then `servers` count as named,
@@ -95,17 +101,10 @@ async function askServer(host: ClientHost, address: string): Promise<Answer> {
 }
 
 async function leaderOf(connection: ServerConnection): Promise<Pick<Answer, 'leader' | 'isLeader'>> {
-  const answer = await connection.call({ kind: 'leader' });
-  if (answer.kind !== 'server' || answer.address === '') return {};
-  // The leader may be behind a published port, so that its own address differs from the dialled one.
-  const isLeader = answer.address === connection.address || (await leads(connection));
-  return { leader: answer.address, isLeader };
-}
-
-async function membersOf(connection: ServerConnection): Promise<Answer['members']> {
-  const answer = await connection.call({ kind: 'cluster', format: 1 });
-  if (answer.kind !== 'servers') return undefined;
-  return answer.servers.map(({ id, address, role }) => ({ id, address, role: ROLES[role] ?? 'spare' }));
+  const leader = await leaderNamedBy(connection);
+  if (leader === '') return {};
+  // Behind a published port, the leader's address in the cluster differs from the one that was dialed.
+  return { leader, isLeader: leader === connection.address || (await leads(connection)) };
 }
 
 /** Removes the address from an error message, because it is shown before the message. */

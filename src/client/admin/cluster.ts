@@ -10,7 +10,7 @@ import { Cancellation, orCancelled } from '../transport/cancellation.ts';
 import { ofKind, ServerConnection, type Answer, type AnswerOf } from '../transport/connection.ts';
 import { Dump } from './dump.ts';
 import { allServersAt, sleep, type ClientHost } from '../host.ts';
-import type { LeaderFinder, LeaderWait } from '../transport/leader.ts';
+import { ROLES, type LeaderFinder, type LeaderWait } from '../transport/leader.ts';
 import { answersReport, askReport } from './report.ts';
 import { readRights, type ClusterRights, type Grant } from './rights.ts';
 import type { CallOptions, Server, ServerRole } from '../types.ts';
@@ -58,8 +58,6 @@ const FOUND_PAUSE_MS = 200;
 /** A verification waits up to 5 s for a follower to catch up. */
 const POLL_MS = 100;
 const MAX_POLLS = 50;
-
-const ROLES = ['voter', 'standby', 'spare'] as const satisfies readonly ServerRole[];
 
 export class Cluster {
   readonly #host: ClientHost;

@@ -12,6 +12,7 @@ import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/client/ind
 import { sleep, type ClientHost } from '../host.ts';
 import { ServerConnection } from './connection.ts';
 import type { Channels } from '../tracing/events.ts';
+import type { Server, ServerRole } from '../types.ts';
 import { searchLeader, type LeaderAnswer } from './leader-search.ts';
 
 /** The last leader has this long to answer. Then the other servers are asked too. */
@@ -292,16 +293,24 @@ export async function clusterOf(connection: ServerConnection): Promise<string | 
 }
 
 /** The leader's address in the cluster; empty if the server knows none. */
-async function leaderNamedBy(connection: ServerConnection): Promise<string> {
+export async function leaderNamedBy(connection: ServerConnection): Promise<string> {
   const answer = await connection.call({ kind: 'leader' });
   return answer.kind === 'server' ? answer.address : '';
+}
+
+export const ROLES: readonly ServerRole[] = ['voter', 'standby', 'spare'];
+
+/** Returns the members that the server knows. */
+export async function membersOf(connection: ServerConnection): Promise<Server[] | undefined> {
+  const answer = await connection.call({ kind: 'cluster', format: 1 });
+  if (answer.kind !== 'servers') return undefined;
+  return answer.servers.map(({ id, address, role }) => ({ id, address, role: ROLES[role] ?? 'spare' }));
 }
 
 /** Whether a server waits to become a member of a cluster: it knows no members. */
 async function belongsToNone(connection: ServerConnection): Promise<boolean> {
   try {
-    const answer = await connection.call({ kind: 'cluster', format: 1 });
-    return answer.kind === 'servers' && answer.servers.length === 0;
+    return (await membersOf(connection))?.length === 0;
   } catch (error) {
     if (error instanceof DqliteError && error.sqliteCode !== undefined) return false;
     throw error;
