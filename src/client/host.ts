@@ -11,6 +11,14 @@ export interface ClientHost {
   readonly serversAt: Host['serversAt'];
 }
 
+/** Settles like `work`, or resolves with `late` after `limitMs`. The work itself continues. */
+export function within<T>(clock: Clock, limitMs: number, work: Promise<T>, keepsProcess = false): Promise<T | 'late'> {
+  return new Promise((resolve, reject) => {
+    const timer = clock.setTimer(limitMs, () => resolve('late'), keepsProcess);
+    work.finally(() => timer.cancel()).then(resolve, reject);
+  });
+}
+
 /** Resolves with all servers that these addresses stand for. */
 export async function allServersAt({ serversAt }: ClientHost, addresses: readonly string[]): Promise<string[]> {
   const servers = await Promise.all(addresses.map(async address => (await serversAt(address)) ?? [address]));

@@ -15,7 +15,7 @@ import { EXTENSION_ID, feature } from '../../protocol/client/index.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { ServerConnection } from '../transport/connection.ts';
 import type { Channels } from '../tracing/events.ts';
-import type { ClientHost } from '../host.ts';
+import { within, type ClientHost } from '../host.ts';
 import type { LeaderFinder } from '../transport/leader.ts';
 import type { Settings } from '../options.ts';
 import type { Plan } from '../query/plan.ts';
@@ -162,15 +162,12 @@ export class LocalReplica {
 
   /** Waits for a log entry and updates the position. Resolves with false if the node has stopped or does not respond. */
   async #reach(index: number, timeoutMs: number): Promise<boolean> {
-    let timer: Timer | undefined;
-    const position = await new Promise<ReplicaPosition | undefined>(resolve => {
-      // The node enforces `timeoutMs` in its own thread, which may be blocked.
-      timer = this.#host.clock.setTimer(timeoutMs + ANSWER_MS, () => resolve(undefined));
-      this.#node.replica.reach(index, timeoutMs).then(resolve, () => resolve(undefined));
-    });
-    timer?.cancel();
-    this.#position = position ?? this.#position;
-    return position !== undefined;
+    const reached = this.#node.replica.reach(index, timeoutMs).catch(() => undefined);
+    // The node enforces `timeoutMs` in its own thread, which may be blocked.
+    const position = await within(this.#host.clock, timeoutMs + ANSWER_MS, reached);
+    if (position === undefined || position === 'late') return false;
+    this.#position = position;
+    return true;
   }
 
   /** Must be called when a statement of this client may have written. `isDone` is true if it succeeded. */

@@ -12,7 +12,7 @@ import type { Cancellation } from '../transport/cancellation.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 import type { Channels } from '../tracing/events.ts';
 import { withEffect } from '../transport/failure.ts';
-import { sleep, type ClientHost } from '../host.ts';
+import { sleep, within, type ClientHost } from '../host.ts';
 import type { Plan } from '../query/plan.ts';
 import { LeaderSession } from '../transport/session.ts';
 import { Sharing } from './sharing.ts';
@@ -503,14 +503,9 @@ export class Pool {
     this.#checkTimer?.cancel();
     this.#leftover?.close();
     for (const session of this.#idle.splice(0)) this.#remove(session);
-    await new Promise<void>(resolve => {
-      const timer = this.#settings.host.clock.setTimer(timeoutMs, resolve, true);
-      this.#drained = () => {
-        timer.cancel();
-        resolve();
-      };
-      this.#settleClose();
-    });
+    const drained = new Promise<void>(resolve => (this.#drained = resolve));
+    this.#settleClose();
+    await within(this.#settings.host.clock, timeoutMs, drained, true);
     this.#phase = 'closed';
     for (const waiter of this.#waiters.drain()) waiter.fail(closedError());
     for (const session of this.#all) session.close();

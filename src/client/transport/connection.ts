@@ -2,7 +2,7 @@
  * One connection to one server. Requests may be pipelined. Each has a receiver, which takes the messages of its answer.
  */
 
-import type { Clock, Connection, ConnectionHandlers, Net } from '../../host/types.ts';
+import type { Clock, Connection, ConnectionHandlers, Net, Timer } from '../../host/types.ts';
 import { assert } from '../../lib/assert.ts';
 import { DecodeError, Writer } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
@@ -113,13 +113,17 @@ export class ServerConnection implements ConnectionHandlers {
 
   /** Like `call`, but closes the connection if there is no response within `limitMs`. */
   async callWithin(clock: Clock, limitMs: number, request: Request): Promise<Answer> {
-    const late = (): void => this.close(new DqliteError('CONNECTION', `no response within ${limitMs} ms`));
-    const timer = clock.setTimer(limitMs, late);
+    const timer = this.closeAfter(clock, limitMs);
     try {
       return await this.call(request);
     } finally {
       timer.cancel();
     }
+  }
+
+  /** Closes the connection with DqliteError CONNECTION after `limitMs`, unless the returned timer is canceled. */
+  closeAfter(clock: Clock, limitMs: number, message = `no response within ${limitMs} ms`, keepsProcess = false): Timer {
+    return clock.setTimer(limitMs, () => this.close(new DqliteError('CONNECTION', message)), keepsProcess);
   }
 
   /** Sends the request in `writer`. The connection must not be broken. */

@@ -9,7 +9,7 @@ import { encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
 import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/client/index.ts';
-import { sleep, type ClientHost } from '../host.ts';
+import { sleep, within, type ClientHost } from '../host.ts';
 import { ServerConnection } from './connection.ts';
 import type { Channels } from '../tracing/events.ts';
 import type { Server, ServerRole } from '../types.ts';
@@ -115,7 +115,8 @@ export class LeaderFinder {
     let late: Promise<LeaderAnswer> | undefined;
     if (leader !== undefined) {
       const asked = this.#ask(leader.address);
-      const answer = await this.#headStart(asked);
+      // After an error, the search that follows asks this server again and reports its response.
+      const answer = await within(this.#host.clock, HEAD_START_MS, asked).catch(() => undefined);
       if (answer === 'late') late = asked;
       else if (answer?.connection !== undefined) {
         // A cluster of C dqlite gets its identity when all servers are upgraded.
@@ -193,21 +194,6 @@ export class LeaderFinder {
     }
   }
 
-  /**
-   * Resolves with the last leader's answer; undefined if that server could not be asked; `late` if it takes too long.
-   */
-  #headStart(asked: Promise<LeaderAnswer>): Promise<LeaderAnswer | 'late' | undefined> {
-    return new Promise(resolve => {
-      const timer = this.#host.clock.setTimer(HEAD_START_MS, () => resolve('late'));
-      const answered = (answer: LeaderAnswer | undefined): void => {
-        timer.cancel();
-        resolve(answer);
-      };
-      // The search that follows will ask it again, and list its answer.
-      asked.then(answered, () => answered(undefined));
-    });
-  }
-
   /** Returns when connecting to a server failed last; -Infinity if it never did. */
   unreachableMs(address: string): number {
     return this.#unreachableMs.get(address) ?? -Infinity;
@@ -224,11 +210,8 @@ export class LeaderFinder {
 
   /** Opens a connection and asks who leads. The connection stays open if this server does. */
   async #ask(address: string): Promise<LeaderAnswer> {
-    const { clock } = this.#host;
     const connection = await this.#dial(address);
-    const timer = clock.setTimer(this.#timeoutMs, () =>
-      connection.close(new DqliteError('CONNECTION', `no response within ${this.#timeoutMs} ms`)),
-    );
+    const timer = connection.closeAfter(this.#host.clock, this.#timeoutMs);
     try {
       const [named, clusterId] = await Promise.all([leaderNamedBy(connection), clusterOf(connection)]);
       connection.clusterId = clusterId;

@@ -3,6 +3,7 @@
  * server's answer is complete, so that the next caller can use the session at once.
  */
 
+import type { Timer } from '../../host/types.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { Queue } from '../../lib/queue.ts';
 import { encodeUtf8 } from '../../lib/bytes.ts';
@@ -114,9 +115,8 @@ export class LeaderSession {
     const { lockTimeoutMs } = options;
     const flags = BigInt(lockTimeoutMs ?? 0);
     const open = { kind: 'open', name: encodeUtf8(database), flags, vfs: encodeUtf8('volatile') } as const;
-    const timer = options.host.clock.setTimer(options.openTimeoutMs, () =>
-      connection.close(new DqliteError('CONNECTION', `${connection.address} did not open the database in time`)),
-    );
+    const message = `${connection.address} did not open the database in time`;
+    const timer = connection.closeAfter(options.host.clock, options.openTimeoutMs, message);
     try {
       const features =
         feature.storedValues |
@@ -340,7 +340,7 @@ export class LeaderSession {
    * ends this.
    */
   watch(call: Call, cancellation: Cancellation): () => void {
-    let timer: { cancel(): void } | undefined;
+    let timer: Timer | undefined;
     cancellation.handler = () => {
       call.interrupt(this.connection);
       timer ??= this.closeLater();
@@ -352,14 +352,10 @@ export class LeaderSession {
   }
 
   /** Closes the connection after `limitMs`, unless the returned timer is cancelled before. */
-  closeLater(limitMs: number = this.#options.cancelGraceMs): { cancel(): void } {
+  closeLater(limitMs: number = this.#options.cancelGraceMs): Timer {
     if (limitMs === Infinity) return NO_TIMER;
     const message = `${this.address} did not stop a cancelled statement within ${limitMs} ms`;
-    return this.#options.host.clock.setTimer(
-      limitMs,
-      () => this.connection.close(new DqliteError('CONNECTION', message)),
-      true,
-    );
+    return this.connection.closeAfter(this.#options.host.clock, limitMs, message, true);
   }
 
   #start(call: Call, { plan, parameters, trace }: Bound, wantsRows: boolean): void {
@@ -416,7 +412,7 @@ export class LeaderSession {
   async #withCare(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected | undefined> {
     const { plan, parameters } = bound;
     if (cancellation?.error !== undefined) throw notRun(cancellation.error, plan);
-    let timer: { cancel(): void } | undefined;
+    let timer: Timer | undefined;
     if (cancellation !== undefined) cancellation.handler = () => (timer ??= this.closeLater());
     try {
       if (plan.prepared && !this.#prepared.has(plan)) await this.#prepare(plan);
