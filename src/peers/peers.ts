@@ -2,16 +2,14 @@
 
 import type { Connection, Logger } from '../host/types.ts';
 import { DecodeError } from '../lib/bytes.ts';
-import type { InstallSnapshot, Message, Peer, Sender, ServerId } from '../raft/index.ts';
+import type { InstallSnapshot, Message, Peer, ServerId } from '../raft/index.ts';
 import { encodeInstallSnapshot, encodeMessage } from '../protocol/peer/index.ts';
-import { PeerInbound, type SnapshotReceiver } from './peer-inbound.ts';
+import { PeerInbound, type PeerHandler } from './peer-inbound.ts';
 import { encodeConnect, PeerLink, type PeerLinkOptions } from './peer-link.ts';
 import { sendSnapshot } from './snapshot-sender.ts';
 
 /** Handles what the other members send. */
-export interface PeerEvents {
-  message(from: Sender, message: Exclude<Message, InstallSnapshot>): void;
-  snapshot(from: Sender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined;
+export interface PeerEvents extends Pick<PeerHandler, 'message' | 'snapshot'> {
   /** Messages that were sent to this peer lately may not have arrived. */
   unreachable(peer: ServerId): void;
   /** Returns whether a peer must not connect, because it belongs to another cluster or has the id of this node. */

@@ -10,7 +10,7 @@ import { Collected } from '../transport/call.ts';
 import { MAX_SCHEMA_0_PARAMETERS, writeParameters } from '../values/parameters.ts';
 import type { Bound } from '../query/plan.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
-import type { DateParameters } from '../types.ts';
+import type { Settings } from '../options.ts';
 
 /** Reads the pages (`engine/runners/local-reader.ts`). */
 export interface LocalReader {
@@ -22,24 +22,19 @@ export interface LocalReader {
   close(): void;
 }
 
-interface LocalSettings {
-  readonly doubleQuotedStrings: boolean;
-  readonly dateParameters: DateParameters;
-}
-
 /** The total time that reads may take in one turn of the event loop. */
 const TURN_MS = 10;
 
 export class LocalCalls {
   readonly #reads: LocalReader;
   readonly #clock: Clock;
-  readonly #settings: LocalSettings;
+  readonly #settings: Settings;
   readonly #writer = new Writer();
   /** When the first read of this turn of the event loop began; undefined if there was none. */
   #turnMs: number | undefined = undefined;
   #nextTurn: Promise<void> = Promise.resolve();
 
-  constructor(reads: LocalReader, clock: Clock, settings: LocalSettings) {
+  constructor(reads: LocalReader, clock: Clock, settings: Settings) {
     this.#reads = reads;
     this.#clock = clock;
     this.#settings = settings;

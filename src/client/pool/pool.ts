@@ -12,14 +12,13 @@ import type { Cancellation } from '../transport/cancellation.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 import type { Channels } from '../tracing/events.ts';
 import { withEffect } from '../transport/failure.ts';
-import { sleep, within, type ClientHost } from '../host.ts';
+import { sleep, within } from '../host.ts';
+import type { Settings } from '../options.ts';
 import type { Plan } from '../query/plan.ts';
-import { LeaderSession } from '../transport/session.ts';
+import { LeaderSession, type SessionOptions } from '../transport/session.ts';
 import { Sharing } from './sharing.ts';
-import type { SoleCaller } from './sole-caller.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import { Traces } from '../tracing/traces.ts';
-import type { DateParameters } from '../types.ts';
 
 /** Finds the server that a pool connects to. */
 export interface Finder {
@@ -40,23 +39,7 @@ export interface Finder {
   learn(connection: ServerConnection, maxAgeMs: number): void;
 }
 
-export interface PoolSettings {
-  readonly host: ClientHost;
-  readonly database: string;
-  readonly minConnections: number;
-  readonly maxConnections: number;
-  readonly idleTimeoutMs: number;
-  readonly acquireTimeoutMs: number;
-  readonly checkIntervalMs: number;
-  readonly connectTimeoutMs: number;
-  readonly cancelGraceMs: number;
-  readonly doubleQuotedStrings: boolean;
-  readonly dateParameters: DateParameters;
-  readonly lockTimeoutMs?: number | undefined;
-  readonly soleCaller?: SoleCaller | undefined;
-  /** The servers read their own copies (`SessionOptions`). */
-  readonly readsLocally?: boolean;
-}
+type PoolSettings = Settings & SessionOptions;
 
 /** A snapshot of the connection pool's counters. */
 export interface PoolState {
@@ -349,16 +332,13 @@ export class Pool {
   }
 
   async #openOnce(trace: CallTrace | undefined): Promise<LeaderSession> {
-    const { database, connectTimeoutMs } = this.#settings;
-    const startMs = this.#settings.host.clock.monotonicMs();
+    const { database, host } = this.#settings;
+    const startMs = host.clock.monotonicMs();
     let connection: ServerConnection | undefined;
     try {
       connection = await this.#finder.connect();
       trace?.sentTo(connection.address);
-      const session = await LeaderSession.open(connection, database, {
-        ...this.#settings,
-        openTimeoutMs: connectTimeoutMs,
-      });
+      const session = await LeaderSession.open(connection, database, this.#settings);
       this.#publish(connection.address, startMs, undefined);
       this.#finder.learn(connection, FRESH_MS);
       return session;

@@ -3,7 +3,7 @@
 import { DqliteError } from '../../lib/errors.ts';
 import type { Collected } from '../transport/call.ts';
 import { withHelpers, type Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
-import { checkCallOptions } from '../options.ts';
+import { checkCallOptions, type Settings } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
 import type { Bound, Plan, Plans } from './plan.ts';
 import { Query, refusedQuery } from './query.ts';
@@ -12,11 +12,8 @@ import { RowIterator, type OpenedStream } from './row-iterator.ts';
 import { Statement } from './statement.ts';
 import type {
   BatchStatement,
-  Blobs,
   CallOptions,
-  DateParameters,
   ExecResult,
-  Integers,
   NamedParameters,
   Parameter,
   QueryOptions,
@@ -30,13 +27,7 @@ export interface QueryTag extends SqlHelpers {
   <R = Row>(strings: TemplateStringsArray, ...values: readonly TemplateValue[]): Query<R>;
 }
 
-export interface Defaults {
-  readonly integers: Integers;
-  readonly dates: 'stored' | 'date';
-  readonly dateParameters: DateParameters;
-  readonly blobs: Blobs;
-  readonly timeoutMs: number;
-}
+export type Defaults = Pick<Settings, 'integers' | 'dates' | 'dateParameters' | 'blobs' | 'timeoutMs'>;
 
 export abstract class Executor {
   readonly #plans: Plans;

@@ -50,13 +50,7 @@ export interface FailoverEvent {
   readonly to: string;
 }
 
-export interface Channels {
-  readonly connect: DiagnosticsChannel;
-  readonly query: DiagnosticsChannel;
-  readonly transaction: DiagnosticsChannel;
-  readonly retry: DiagnosticsChannel;
-  readonly failover: DiagnosticsChannel;
-}
+export type Channels = Readonly<Record<'connect' | 'query' | 'transaction' | 'retry' | 'failover', DiagnosticsChannel>>;
 
 export function clientChannels(): Channels {
   const channel = (name: string): DiagnosticsChannel => diagnosticsChannel(`dqlite-node:client:${name}`);

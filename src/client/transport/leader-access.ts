@@ -59,7 +59,7 @@ export class LeaderAccess {
   async #open(database: string): Promise<LeaderSession> {
     const connection = await this.#finder.connect();
     const doubleQuotedStrings = this.#doubleQuotedStrings;
-    const options = { host: this.#host, openTimeoutMs: CONNECT_MS, cancelGraceMs: Infinity, doubleQuotedStrings };
+    const options = { host: this.#host, connectTimeoutMs: CONNECT_MS, cancelGraceMs: Infinity, doubleQuotedStrings };
     try {
       return await LeaderSession.open(connection, database, options);
     } catch (error) {

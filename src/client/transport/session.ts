@@ -47,7 +47,7 @@ const MODERN_PROBE = 'SELECT 1 WHERE ? IS NOT 7; SELECT 1 WHERE ? IS NOT 8';
 
 export interface SessionOptions {
   readonly host: ClientHost;
-  readonly openTimeoutMs: number;
+  readonly connectTimeoutMs: number;
   /** How long a cancelled call waits for the server before the connection is closed. Infinity: for ever. */
   readonly cancelGraceMs: number;
   /** See `ConnectOptions`. */
@@ -116,7 +116,7 @@ export class LeaderSession {
     const flags = BigInt(lockTimeoutMs ?? 0);
     const open = { kind: 'open', name: encodeUtf8(database), flags, vfs: encodeUtf8('volatile') } as const;
     const message = `${connection.address} did not open the database in time`;
-    const timer = connection.closeAfter(options.host.clock, options.openTimeoutMs, message);
+    const timer = connection.closeAfter(options.host.clock, options.connectTimeoutMs, message);
     try {
       const features =
         feature.storedValues |
