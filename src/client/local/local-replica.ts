@@ -54,38 +54,18 @@ const CHECK_MS = 25;
 const ANSWER_MS = 2000;
 
 /** Always connects to the embedded node, whether or not it is the leader. */
-class EmbeddedNodeFinder implements Finder {
-  readonly leader: string;
-  readonly #host: ClientHost;
-
-  constructor(host: ClientHost, address: string) {
-    this.#host = host;
-    this.leader = address;
-  }
-
-  connect(): Promise<ServerConnection> {
-    return ServerConnection.open(this.#host.net, this.leader, ANSWER_MS);
-  }
-
-  search(): Promise<ServerConnection> {
-    return this.connect();
-  }
-
-  isLeader(): boolean {
-    return true;
-  }
-
-  leadsStill(): boolean {
-    return true;
-  }
-
-  unreachableMs(): number {
-    return -Infinity;
-  }
-
-  forget(): void {}
-
-  learn(): void {}
+function nodeFinder({ net }: ClientHost, address: string): Finder {
+  const connect = (): Promise<ServerConnection> => ServerConnection.open(net, address, ANSWER_MS);
+  return {
+    leader: address,
+    connect,
+    search: connect,
+    isLeader: () => true,
+    leadsStill: () => true,
+    unreachableMs: () => -Infinity,
+    forget() {},
+    learn() {},
+  };
 }
 
 export class LocalReplica {
@@ -93,7 +73,6 @@ export class LocalReplica {
   readonly pool: Pool;
   readonly #host: ClientHost;
   readonly #node: EmbeddedNode;
-  readonly #nodeFinder: EmbeddedNodeFinder;
   readonly #finder: LeaderFinder;
   readonly #removeReader: () => void;
   readonly #calls: LocalCalls | undefined;
@@ -118,11 +97,10 @@ export class LocalReplica {
     this.#host = host;
     this.#node = node;
     this.#finder = finder;
-    this.#nodeFinder = new EmbeddedNodeFinder(host, node.address);
     this.#removeReader = node.replica.addReader();
     this.#calls = node.localReader && new LocalCalls(node.localReader, host.clock, settings);
     const isLocal = { minConnections: 0, acquireTimeoutMs: ACQUIRE_MS, readsLocally: true, localCalls: this.#calls };
-    this.pool = new Pool({ ...settings, ...isLocal, host }, this.#nodeFinder, channels);
+    this.pool = new Pool({ ...settings, ...isLocal, host }, nodeFinder(host, node.address), channels);
     void this.#poll();
   }
 
@@ -254,8 +232,7 @@ export class LocalReplica {
     } catch (error) {
       // The leader rejects the request if the node no longer replicates data.
       if (error instanceof DqliteError && error.code === 'SQLITE') this.#forget();
-      this.#leader?.close();
-      this.#leader = undefined;
+      this.#disconnect();
     }
   }
 
