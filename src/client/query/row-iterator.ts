@@ -38,7 +38,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
         const value = opened.stream.take();
         if (value !== undefined) return Promise.resolve({ done: false, value });
       } catch (error) {
-        return this.#failed(opened, error);
+        return this.#failed(error);
       }
     }
     return this.#inTurn();
@@ -74,7 +74,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
       try {
         value = stream.take();
       } catch (error) {
-        return this.#failed(opened, error);
+        return this.#failed(error);
       }
       if (value !== undefined) return { done: false, value };
       if (stream.end !== undefined) break;
@@ -86,10 +86,8 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
   }
 
   /** Ends the stream because a row cannot be decoded. */
-  async #failed(opened: OpenedStream, error: unknown): Promise<never> {
-    this.#isOver = true;
-    opened.stream.stop();
-    await opened.end().catch(() => {});
+  async #failed(error: unknown): Promise<never> {
+    await this.#stop();
     if (error instanceof RangeError) throw error;
     throw new DqliteError('PROTOCOL', 'the server sent invalid rows', { cause: error });
   }
@@ -97,14 +95,13 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
   /** Called when the loop is left. Resolves when the connection is free again. */
   async return(): Promise<IteratorResult<unknown>> {
     await this.#tail;
-    const opened = this.#opened;
-    if (this.#isOver || opened === undefined) {
-      this.#isOver = true;
-      return DONE;
-    }
-    this.#isOver = true;
-    opened.stream.stop();
-    await opened.end().catch(() => {});
+    if (!this.#isOver) await this.#stop();
     return DONE;
+  }
+
+  async #stop(): Promise<void> {
+    this.#isOver = true;
+    this.#opened?.stream.stop();
+    await this.#opened?.end().catch(() => {});
   }
 }

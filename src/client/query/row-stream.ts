@@ -28,10 +28,6 @@ export class RowStream extends Call {
   #isSpooling = false;
   #isStopped = false;
   #tooMuch: DqliteError | undefined = undefined;
-  #resolve!: (end: CallEnd) => void;
-  readonly ended: Promise<CallEnd> = new Promise<CallEnd>(resolve => {
-    this.#resolve = resolve;
-  });
 
   constructor(plan: Plan, format: RowFormat, connection: ServerConnection) {
     super(plan, format);
@@ -47,7 +43,7 @@ export class RowStream extends Call {
     } else if (this.#waitingBytes > HIGH_WATER_BYTES) {
       this.#connection.pause();
     }
-    this.#wakeUp();
+    this.#wake?.();
   }
 
   /** After a cancellation, or when the loop was left, no row is read any more. */
@@ -58,14 +54,8 @@ export class RowStream extends Call {
   protected override over(end: CallEnd): void {
     this.#end = end;
     this.#connection.resume();
-    this.#wakeUp();
-    this.#resolve(end);
-  }
-
-  #wakeUp(): void {
-    const wake = this.#wake;
-    this.#wake = undefined;
-    wake?.();
+    this.#wake?.();
+    super.over(end);
   }
 
   #giveUp(): void {

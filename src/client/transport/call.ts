@@ -6,7 +6,7 @@
 
 import { DecodeError } from '../../lib/bytes.ts';
 import type { DqliteError } from '../../lib/errors.ts';
-import { decodeFailure, responseType, type Failure, type Frame } from '../../protocol/client/index.ts';
+import { decodeFailure, encodeRequest, responseType, type Failure, type Frame } from '../../protocol/client/index.ts';
 import type { Receiver, ServerConnection } from './connection.ts';
 import type { Plan } from '../query/plan.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
@@ -51,11 +51,17 @@ export abstract class Call implements Receiver {
   protected readonly decoder: RowDecoder;
   /** How the call ended. After an INTERRUPT the connection still has to receive the EMPTY that answers it. */
   #end: CallEnd | undefined = undefined;
-  #interrupted = false;
+  /** The connection on which INTERRUPT was sent, if it was. */
+  #interrupted: ServerConnection | undefined = undefined;
   /** Rows that came after the INTERRUPT were dropped: the answer is incomplete. */
   #hasDropped = false;
   /** Called when the session can send the next statement. */
-  onOver: ((call: Call, end: CallEnd) => void) | undefined = undefined;
+  onOver: ((call: Call) => void) | undefined = undefined;
+  #resolve!: (end: CallEnd) => void;
+  /** Resolves when the connection is ready for the next statement. */
+  readonly ended: Promise<CallEnd> = new Promise<CallEnd>(resolve => {
+    this.#resolve = resolve;
+  });
 
   constructor(plan: Plan, format: RowFormat) {
     this.plan = plan;
@@ -67,7 +73,9 @@ export abstract class Call implements Receiver {
   protected abstract rowsArrived(frame: Frame): void;
 
   /** The call has ended: no more rows will come. */
-  protected abstract over(end: CallEnd): void;
+  protected over(end: CallEnd): void {
+    this.#resolve(end);
+  }
 
   /** Whether to drop rows that come after an INTERRUPT. */
   protected get dropsWhenInterrupted(): boolean {
@@ -99,13 +107,17 @@ export abstract class Call implements Receiver {
   /** Sends INTERRUPT behind the statement. */
   interrupt(connection: ServerConnection): void {
     if (this.#interrupted || this.#end !== undefined) return;
-    this.#interrupted = true;
-    this.#connection = connection;
-    const { writer } = connection;
-    writer.uint32(1);
-    writer.uint32(INTERRUPT_TYPE);
-    writer.zeros(8);
-    connection.submit(this.#afterwards);
+    this.#interrupted = connection;
+    encodeRequest(connection.writer, { kind: 'interrupt', database: 0 });
+    connection.submit({
+      // The EMPTY arrives after the statement's complete response.
+      message: ({ type }) => {
+        if (type !== responseType.empty) throw new DecodeError(`unexpected response type ${type} to an INTERRUPT`, 0);
+        this.#finish(this.#end ?? STOPPED);
+        return true;
+      },
+      broken: error => this.#finish(this.#end ?? { kind: 'broken', error }),
+    });
   }
 
   /** Ends the call for its caller, who runs the statement elsewhere. The answer is dropped when it comes. */
@@ -114,19 +126,6 @@ export abstract class Call implements Receiver {
     this.#end = OVERTAKEN;
     this.over(OVERTAKEN);
   }
-
-  #connection: ServerConnection | undefined = undefined;
-
-  /** Waits for the EMPTY that comes after the whole answer. */
-  readonly #afterwards: Receiver = {
-    message: frame => {
-      if (frame.type !== responseType.empty)
-        throw new DecodeError(`unexpected response type ${frame.type} to an INTERRUPT`, 0);
-      this.#finish(this.#end ?? STOPPED);
-      return true;
-    },
-    broken: error => this.#finish(this.#end ?? { kind: 'broken', error }),
-  };
 
   message(frame: Frame): boolean {
     const { type, body } = frame;
@@ -163,7 +162,7 @@ export abstract class Call implements Receiver {
       case responseType.empty:
         if (!this.#interrupted) break;
         // One EMPTY answers both the statement and the INTERRUPT.
-        this.#connection!.withdrawLast();
+        this.#interrupted.withdrawLast();
         this.#finish(STOPPED);
         return true;
     }
@@ -194,21 +193,14 @@ export abstract class Call implements Receiver {
     this.#end = end;
     const onOver = this.onOver;
     this.onOver = undefined;
-    onOver?.(this, end);
+    onOver?.(this);
     this.over(end);
   }
 }
 
-const INTERRUPT_TYPE = 10;
-
 /** Collects all rows. */
 export class Collected extends Call {
   readonly rows: unknown[] = [];
-  #resolve!: (end: CallEnd) => void;
-  /** Resolves when the connection is ready for the next statement. */
-  readonly ended: Promise<CallEnd> = new Promise<CallEnd>(resolve => {
-    this.#resolve = resolve;
-  });
 
   protected override rowsArrived(): void {
     const { decoder, rows } = this;
@@ -216,9 +208,5 @@ export class Collected extends Call {
     this.rowCount = rows.length;
     // The server sends no count beside rows. RETURNING returns one row for each row that was changed.
     if (this.plan.first.returning) this.rowsAffected = rows.length;
-  }
-
-  protected override over(end: CallEnd): void {
-    this.#resolve(end);
   }
 }
