@@ -5,7 +5,7 @@ import { delayOf } from '../../lib/backoff.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { Channels } from '../tracing/events.ts';
-import { isBusy, mayRunElsewhere, RetryElsewhere, withEffect } from '../transport/failure.ts';
+import { isBusy, mayRunElsewhere, notRun, RetryElsewhere } from '../transport/failure.ts';
 import { sleep, type ClientHost } from '../host.ts';
 import type { LocalReplica } from '../local/local-replica.ts';
 import type { Settings } from '../options.ts';
@@ -170,8 +170,4 @@ export class Retries {
     if (retry.hasSubscribers) retry.publish({ database: this.#settings.database, attempt, delayMs, error });
     await sleep(this.#host.clock, delayMs);
   }
-}
-
-function notRun(error: DqliteError, { sql, isRead }: Plan): DqliteError {
-  return withEffect(error, { sql, committed: isRead ? undefined : false });
 }

@@ -47,16 +47,8 @@ export class StatementRunner {
 
   async collect(bound: Bound, options: QueryOptions): Promise<Collected> {
     const cancellation = this.#cancellationOf(options);
-    const { clock } = this.#parts;
-    const run = async (session: LeaderSession, pool: Pool): Promise<Collected> => {
-      const { plan } = bound;
-      const isAlone = session.sharers === 0;
-      const startMs = isAlone && plan.isRead ? clock.monotonicMs() : 0;
-      const collected = await this.#execute(session, bound, options, cancellation);
-      if (startMs > 0) plan.isQuick = collected.rowCount <= QUICK_ROWS && clock.monotonicMs() - startMs < QUICK_MS;
-      pool.release(session);
-      return collected;
-    };
+    const run = (session: LeaderSession, pool: Pool): Promise<Collected> =>
+      this.#execute(session, pool, bound, options, cancellation);
     try {
       return await this.#parts.retries.run(bound.plan, cancellation, run, undefined, options.after ?? undefined);
     } finally {
@@ -66,25 +58,31 @@ export class StatementRunner {
 
   async #execute(
     session: LeaderSession,
+    pool: Pool,
     bound: Bound,
     options: QueryOptions,
     cancellation: Cancellation | undefined,
   ): Promise<Collected> {
     const { plan } = bound;
-    const startMs = this.#parts.channels.query.hasSubscribers ? this.#parts.clock.monotonicMs() : 0;
-    this.#parts.soleCaller?.admit(session, plan);
+    const { clock, channels, soleCaller, replica, format } = this.#parts;
+    const isTimed = plan.isRead && session.sharers === 0;
+    const startMs = isTimed || channels.query.hasSubscribers ? clock.monotonicMs() : 0;
+    soleCaller?.admit(session, plan);
+    let collected: Collected;
     try {
-      const collected = await session.execute(bound, this.#parts.format(options), cancellation);
-      this.observe(session, plan, startMs, collected.rowCount, undefined);
-      if (!plan.isRead) this.#parts.replica?.written(session, true);
-      return collected;
+      collected = await session.execute(bound, format(options), cancellation);
     } catch (error) {
-      if (!plan.isRead) this.#parts.replica?.written(session, false);
+      if (!plan.isRead) replica?.written(session, false);
       if (plan.statements.length === 1) this.#checkLeftover(error);
       if (!(error instanceof RetryElsewhere)) this.observe(session, plan, startMs, 0, error);
       if (plan.statements.length > 1 && plan.statements.some(isTransactionControl)) await session.rollback();
       throw error;
     }
+    this.observe(session, plan, startMs, collected.rowCount, undefined);
+    if (!plan.isRead) replica?.written(session, true);
+    if (isTimed) plan.isQuick = collected.rowCount <= QUICK_ROWS && clock.monotonicMs() - startMs < QUICK_MS;
+    pool.release(session);
+    return collected;
   }
 
   /** Triggers a retry if the statement needs a temporary table that an earlier script or transaction created. */

@@ -7,9 +7,8 @@ import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { ofKind } from '../transport/connection.ts';
 import { withEffect } from '../transport/failure.ts';
-import { Plan, type Bound } from '../query/plan.ts';
 import { sessionOf, type Reserved } from '../pool/reserved.ts';
-import { BEGIN_IMMEDIATE, STORED, type LeaderSession } from '../transport/session.ts';
+import { bare, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED, type LeaderSession } from '../transport/session.ts';
 
 /** What the copy must have. */
 export interface OwnTransaction {
@@ -35,9 +34,7 @@ const PAGE_SIZE = 4096;
 const PAGES_AT_ONCE = 256;
 
 /** Its answer waits until everything before the transaction is committed. */
-const COUNT: Bound = { plan: new Plan('SELECT last_insert_rowid(), changes(), total_changes()'), parameters: [] };
-const ROLLBACK: Bound = { plan: new Plan('ROLLBACK'), parameters: [] };
-const COMMIT: Bound = { plan: new Plan('COMMIT'), parameters: [] };
+const COUNT = bare('SELECT last_insert_rowid(), changes(), total_changes()');
 
 /** Asks how far the replica of a member must be to have everything that is committed. Undefined: it gets no data. */
 async function askIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {

@@ -192,3 +192,8 @@ export function withEffect(
     ...(sqliteCode === undefined ? {} : { sqliteCode }),
   });
 }
+
+/** Returns the error for a statement that was not sent. */
+export function notRun(error: DqliteError, { sql, isRead }: Pick<Sent, 'sql' | 'isRead'>): DqliteError {
+  return withEffect(error, { sql, committed: isRead ? undefined : false });
+}

@@ -20,7 +20,7 @@ import {
 import { Collected, type Call, type CallEnd } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
 import { ofKind, type ServerConnection } from './connection.ts';
-import { committedAfter, failureError, RetryElsewhere, withEffect, type Sent } from './failure.ts';
+import { committedAfter, failureError, notRun, RetryElsewhere, withEffect, type Sent } from './failure.ts';
 import type { ClientHost } from '../host.ts';
 import type { LocalCalls } from '../local/local-calls.ts';
 import type { ConnectionUse } from '../pool/connection-state.ts';
@@ -30,7 +30,7 @@ import { ProvisionalIds } from '../values/provisional-ids.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import { RowStream } from '../query/row-stream.ts';
 import type { SoleCaller } from '../pool/sole-caller.ts';
-import type { DateParameters, Parameter, TransactionOptions } from '../types.ts';
+import type { DateParameters, TransactionOptions } from '../types.ts';
 
 /** Limit of prepared statements per connection. Beyond it, the oldest one is freed. */
 const MAX_PREPARED = 100;
@@ -205,15 +205,13 @@ export class LeaderSession {
       const collected = await this.#withCare(bound, format, cancellation);
       if (collected !== undefined) return collected;
     }
-    const call = new Collected(plan, format);
-    const end = await this.#run(call, bound, plan.givesRows, cancellation);
-    if (end.kind === 'done') return call;
+    let call = new Collected(plan, format);
+    let end = await this.#run(call, bound, plan.givesRows, cancellation);
     if (plan.first.verb === 'PRAGMA' && isIgnored(end)) {
-      const again = new Collected(plan, format);
-      const endAgain = await this.#run(again, bound, false, cancellation);
-      if (endAgain.kind === 'done') return again;
-      throw this.errorOf(plan, endAgain, cancellation);
+      call = new Collected(plan, format);
+      end = await this.#run(call, bound, false, cancellation);
     }
+    if (end.kind === 'done') return call;
     throw this.errorOf(plan, end, cancellation);
   }
 
@@ -278,15 +276,7 @@ export class LeaderSession {
       return withEffect(cause, { sql, committed: committedAfter(sent, end.failure) });
     }
     if (end.kind === 'stopped') {
-      const committed = sent.isRead
-        ? undefined
-        : sent.inTransaction
-          ? false
-          : end.tookEffect
-            ? true
-            : sent.isSingle
-              ? false
-              : 'unknown';
+      const committed = committedWhenStopped(sent, end.tookEffect);
       return withEffect(cause ?? new DqliteError('ABORTED', 'the statement was stopped'), { sql, committed });
     }
     return withEffect(cause ?? end.error, { sql, committed: committedAfter(sent, undefined) });
@@ -322,17 +312,10 @@ export class LeaderSession {
 
   // --- The usual way --------------------------------------------------------------------------------------------
 
-  async #run(call: Collected, bound: Bound, wantsRows: boolean, cancellation?: Cancellation): Promise<CallEnd> {
-    if (cancellation === undefined) {
-      this.#start(call, bound, wantsRows);
-      return call.ended;
-    }
-    if (cancellation.error !== undefined) throw notRun(cancellation.error, bound.plan);
+  #run(call: Collected, bound: Bound, wantsRows: boolean, cancellation?: Cancellation): Promise<CallEnd> {
+    if (cancellation?.error !== undefined) throw notRun(cancellation.error, bound.plan);
     this.#start(call, bound, wantsRows);
-    const unwatch = this.watch(call, cancellation);
-    const end = await call.ended;
-    unwatch();
-    return end;
+    return cancellation === undefined ? call.ended : call.ended.finally(this.watch(call, cancellation));
   }
 
   /**
@@ -574,24 +557,25 @@ export class LeaderSession {
   }
 }
 
-function bare(sql: string): Bound {
-  return { plan: new Plan(sql), parameters: [] as readonly Parameter[] };
+export function bare(sql: string): Bound {
+  return { plan: new Plan(sql), parameters: [] };
 }
 
 export const BEGIN: Bound = bare('BEGIN');
 export const BEGIN_IMMEDIATE: Bound = bare('BEGIN IMMEDIATE');
 const BEGIN_CONCURRENT: Bound = bare('BEGIN CONCURRENT');
-const COMMIT: Bound = bare('COMMIT');
-const ROLLBACK: Bound = bare('ROLLBACK');
+export const COMMIT: Bound = bare('COMMIT');
+export const ROLLBACK: Bound = bare('ROLLBACK');
+
+function committedWhenStopped(sent: Sent, tookEffect: boolean): boolean | 'unknown' | undefined {
+  if (sent.isRead) return undefined;
+  if (sent.inTransaction) return false;
+  return tookEffect || sent.isSingle ? tookEffect : 'unknown';
+}
 
 const NO_TIMER = { cancel(): void {} };
 
 /** Returns whether an old server has refused to run a statement as a query because it has no columns. */
 function isIgnored(end: CallEnd): boolean {
   return end.kind === 'failed' && end.failure.code === SQLITE_ERROR && end.failure.message === 'not an error';
-}
-
-/** The error for a statement that was not sent. */
-function notRun(error: DqliteError, { sql, isRead }: Plan): DqliteError {
-  return withEffect(error, { sql, committed: isRead ? undefined : false });
 }

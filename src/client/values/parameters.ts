@@ -157,7 +157,8 @@ function isInteger(value: number): boolean {
 function writeValue(writer: Writer, value: Parameter, type: number, dates: DateParameters): void {
   switch (typeof value) {
     case 'number':
-      if (isInteger(value)) writeInteger(writer, value);
+      // Two's complement, without a bigint.
+      if (isInteger(value)) writer.words(value >>> 0, Math.floor(value / 2 ** 32));
       else writer.double(value);
       break;
     case 'string':
@@ -176,12 +177,6 @@ function writeValue(writer: Writer, value: Parameter, type: number, dates: DateP
       else if (value instanceof Date) writeText(writer, dates === 'iso' ? value.toISOString() : sqliteText(value));
       else writer.double(value.value);
   }
-}
-
-/** Two's complement, without a bigint. */
-function writeInteger(writer: Writer, value: number): void {
-  writer.uint32(value >>> 0);
-  writer.uint32(Math.floor(value / 4294967296) >>> 0);
 }
 
 /** Up to this length of a text, a loop is faster than a call of the encoder. */
