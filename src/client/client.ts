@@ -39,7 +39,7 @@ import { rejection, SoleCaller } from './pool/sole-caller.ts';
 import { isTransactionControl } from '../lib/sql/statements.ts';
 import { resultOf, withJson } from './values/result.ts';
 import { runTransaction, type TransactionOwner } from './transactions/transaction-runner.ts';
-import type { Pinned, Transaction } from './transactions/transaction.ts';
+import type { Transaction } from './transactions/transaction.ts';
 import type {
   BatchStatement,
   CallOptions,
@@ -69,7 +69,6 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #replica: LocalReplica | undefined;
   readonly #statements: StatementRunner;
   readonly #owner: TransactionOwner;
-  readonly #plans: Plans;
   readonly #closed: () => void;
   #locks: Locks | undefined = undefined;
   /** Locks use dedicated connections, which the application cannot occupy. */
@@ -97,7 +96,6 @@ export class Client extends Executor implements AsyncDisposable {
     const channels = clientChannels();
     const { servers, connectTimeoutMs } = settings;
     const finder = new LeaderFinder(host, servers, connectTimeoutMs, channels);
-    this.#plans = plans;
     this.#settings = settings;
     this.#host = host;
     this.#channels = channels;
@@ -119,8 +117,11 @@ export class Client extends Executor implements AsyncDisposable {
     this.#owner = {
       host,
       retries,
-      timeoutMs: settings.timeoutMs,
-      pinned: session => this.#pinned(session),
+      plans,
+      defaults: settings,
+      observe: this.#statements.observe,
+      traces: this.#pool.traces,
+      finalize: plan => this.finalize(plan),
       ended: (session, startMs, failure) => {
         this.#replica?.written(session, failure === undefined);
         this.#pool.release(session, failure);
@@ -238,21 +239,6 @@ export class Client extends Executor implements AsyncDisposable {
     transaction.publish({ database, outcome, durationMs, ...(error === undefined ? {} : { error }) });
   }
 
-  #pinned(session: LeaderSession): Pinned {
-    const finalize = (plan: Plan): void => this.finalize(plan);
-    const { defaults } = this;
-    const { traces } = this.#pool;
-    return {
-      session,
-      plans: this.#plans,
-      defaults,
-      host: this.#host,
-      observe: this.#statements.observe,
-      traces,
-      finalize,
-    };
-  }
-
   /**
    * Returns a dedicated connection for manual BEGIN and COMMIT, temporary tables and PRAGMAs. Statements on it are
    * never retried. Releasing it rolls back any open transaction. It returns to the pool if it was used only for reads,
@@ -270,7 +256,7 @@ export class Client extends Executor implements AsyncDisposable {
     try {
       const session = this.#pool.takeIdle() ?? (await this.#pool.acquire(cancellation));
       session.isAltered = false;
-      return new Reserved(this.#pinned(session), () => this.#takeBack(session));
+      return new Reserved(this.#owner, session, () => this.#takeBack(session));
     } finally {
       cancellation?.end();
     }

@@ -1,21 +1,15 @@
 /** A connection that `reserve` lends to one caller. The caller begins and ends transactions by hand. */
 
 import type { LeaderSession } from '../transport/session.ts';
-import { Transaction, type Pinned } from '../transactions/transaction.ts';
-
-const sessions = new WeakMap<Reserved, LeaderSession>();
-
-/** Only for this package. */
-export const sessionOf = (reserved: Reserved): LeaderSession => sessions.get(reserved)!;
+import { Transaction, type ClientParts } from '../transactions/transaction.ts';
 
 export class Reserved extends Transaction implements AsyncDisposable {
   readonly #release: () => Promise<void>;
   #isOpen = true;
 
   /** @internal */
-  constructor(pinned: Pinned, release: () => Promise<void>) {
-    super(pinned, undefined);
-    sessions.set(this, pinned.session);
+  constructor(client: ClientParts, session: LeaderSession, release: () => Promise<void>) {
+    super(client, session, undefined);
     this.#release = release;
   }
 

@@ -7,7 +7,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { ofKind } from '../transport/connection.ts';
 import { withEffect } from '../transport/failure.ts';
-import { sessionOf, type Reserved } from '../pool/reserved.ts';
+import type { Reserved } from '../pool/reserved.ts';
 import { bare, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED, type LeaderSession } from '../transport/session.ts';
 
 /** What the copy must have. */
@@ -56,7 +56,7 @@ async function together<T extends readonly unknown[]>(calls: { readonly [I in ke
 
 /** Closes a connection, which makes its running call fail. */
 export function abandon(connection: Reserved, reason: string): void {
-  const server = sessionOf(connection).connection;
+  const server = connection.session.connection;
   server.close(new DqliteError('CONNECTION', `${server.address}: ${reason}`));
 }
 
@@ -65,26 +65,24 @@ export function abandon(connection: Reserved, reason: string): void {
  * connection on which the client only waits would stay open for ever.
  */
 export function probe(connection: Reserved): void {
-  sessionOf(connection)
-    .connection.call({ kind: 'leader' })
-    .catch(() => {});
+  connection.session.connection.call({ kind: 'leader' }).catch(() => {});
 }
 
 /** Returns what the server has said last of the counters of a connection. */
-export const countersOf = (connection: Reserved): LeaderSession['counters'] => sessionOf(connection)?.counters;
+export const countersOf = (connection: Reserved): LeaderSession['counters'] => connection.session?.counters;
 
 /** Returns the address that the server of a connection has in its cluster. */
-export const memberOf = (connection: Reserved): string | undefined => sessionOf(connection)?.connection.memberAddress;
+export const memberOf = (connection: Reserved): string | undefined => connection.session?.connection.memberAddress;
 
 /** Whether the server of a connection takes shipped pages. */
-export const takesPages = (connection: Reserved): boolean => sessionOf(connection)?.takesPages === true;
+export const takesPages = (connection: Reserved): boolean => connection.session?.takesPages === true;
 
 /**
  * Gets the write lock. `member`: the node whose replica the application reads, if there is one. Resolves with undefined if
  * the leader must run the transaction: it runs C dqlite or an earlier version, or sends no data to that node.
  */
 export async function beginOwn(connection: Reserved, member: bigint | undefined): Promise<OwnTransaction | undefined> {
-  const session = sessionOf(connection);
+  const { session } = connection;
   if (!session.takesPages || member === undefined) {
     await session.execute(BEGIN_IMMEDIATE, STORED);
     return undefined;
@@ -104,7 +102,7 @@ export async function beginOwn(connection: Reserved, member: bigint | undefined)
 
 /** Ends the transaction without changes. The program's own connection may have counted. */
 export async function leaveOwn(connection: Reserved, counters: Omit<ShippedPages, 'size' | 'pages'>): Promise<void> {
-  const session = sessionOf(connection);
+  const { session } = connection;
   const counted = {
     kind: 'changes',
     database: 0,
@@ -121,7 +119,7 @@ export async function leaveOwn(connection: Reserved, counters: Omit<ShippedPages
  * transaction was committed.
  */
 export async function commitOwn(connection: Reserved, brought: ShippedPages, baseIndex: number): Promise<void> {
-  const session = sessionOf(connection);
+  const { session } = connection;
   const { pages, totalChanges, ...rest } = brought;
   const base = session.checksBase ? baseIndex : undefined;
   const step = PAGES_AT_ONCE * (8 + PAGE_SIZE);
@@ -158,7 +156,7 @@ export async function commitOwn(connection: Reserved, brought: ShippedPages, bas
  * since. The caller must send ROLLBACK after an error.
  */
 export async function recommitOwn(connection: Reserved, brought: ShippedPages, baseIndex: number): Promise<void> {
-  const session = sessionOf(connection);
+  const { session } = connection;
   try {
     if (!session.checksBase) throw new DqliteError('UNSUPPORTED', 'the new leader cannot validate shipped pages');
     await together([session.execute(BEGIN_IMMEDIATE, STORED), session.execute(COUNT, STORED)]);

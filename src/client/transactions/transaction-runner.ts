@@ -4,21 +4,17 @@ import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../lib/sqlite-codes.ts';
 import { Cancellation, orCancelled } from '../transport/cancellation.ts';
 import { isBusy, mayRunElsewhere } from '../transport/failure.ts';
-import type { ClientHost } from '../host.ts';
-import type { Patience, Retries } from '../pool/retries.ts';
+import type { Retries } from '../pool/retries.ts';
 import { BEGIN, type Mode, type LeaderSession } from '../transport/session.ts';
 import type { CallTrace } from '../tracing/trace.ts';
-import { Transaction, type Pinned } from './transaction.ts';
+import { Transaction, type ClientParts } from './transaction.ts';
 import type { TransactionOptions } from '../types.ts';
 
 const MODES: readonly Mode[] = ['immediate', 'concurrent', 'deferred'];
 
 /** What a transaction needs from its client. */
-export interface TransactionOwner {
-  readonly host: ClientHost;
+export interface TransactionOwner extends ClientParts {
   readonly retries: Retries;
-  readonly timeoutMs: number;
-  pinned(session: LeaderSession): Pinned;
   /** Called after each attempt, with its error if it failed. Must release the session. */
   ended(session: LeaderSession, startMs: number, failure: unknown): void;
 }
@@ -33,18 +29,23 @@ export async function runTransaction<T>(
   options: TransactionOptions,
   trace: CallTrace | undefined,
 ): Promise<T> {
-  const { retries = 0, signal, timeoutMs = owner.timeoutMs } = options;
+  const { retries = 0, signal, timeoutMs = owner.defaults.timeoutMs } = options;
   let { mode = retries > 0 ? 'concurrent' : 'immediate' } = options;
   if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode must be one of ${MODES.join(', ')}, not ${mode}`);
   const { clock } = owner.host;
   const cancellation = Cancellation.of(clock, signal, timeoutMs);
   const patience = owner.retries.patience();
+  const begin = async (session: LeaderSession): Promise<LeaderSession> => {
+    await session.begin(mode, cancellation);
+    return session;
+  };
   try {
     for (let count = 1; ; count++) {
       const startMs = clock.monotonicMs();
-      const session = await begin(owner.retries, mode, cancellation, patience);
+      // BEGIN is always retried, because the function has not run yet.
+      const session = await owner.retries.run(BEGIN.plan, cancellation, begin, patience);
       trace?.sentTo(session.address);
-      const attempt = await runAttempt(owner.pinned(session), work, cancellation);
+      const attempt = await runAttempt(owner, session, work, cancellation);
       owner.ended(session, startMs, attempt.isCommitted ? undefined : attempt.failure);
       if (attempt.isCommitted) return attempt.result;
       if (count > retries || cancellation?.error !== undefined || !attempt.mayRetry) throw attempt.failure;
@@ -57,29 +58,15 @@ export async function runTransaction<T>(
   }
 }
 
-/** BEGIN has retries of its own, because the function has not run yet. */
-function begin(
-  retries: Retries,
-  mode: Mode,
-  cancellation: Cancellation | undefined,
-  patience: Patience,
-): Promise<LeaderSession> {
-  const run = async (session: LeaderSession): Promise<LeaderSession> => {
-    await session.begin(mode, cancellation);
-    return session;
-  };
-  return retries.run(BEGIN.plan, cancellation, run, patience);
-}
-
 /** Runs the function once in the transaction that is open on the session, and ends it. Never rejects. */
 async function runAttempt<T>(
-  pinned: Pinned,
+  client: ClientParts,
+  session: LeaderSession,
   work: (transaction: Transaction) => Promise<T>,
   cancellation: Cancellation | undefined,
 ): Promise<Attempt<T>> {
-  const { session } = pinned;
   const ids = session.provisionalIds;
-  const transaction = new Transaction(pinned, cancellation);
+  const transaction = new Transaction(client, session, cancellation);
   try {
     const result = await orCancelled(work(transaction), cancellation, false);
     // The callbacks of a statement that the function did not await may run after COMMIT is sent.

@@ -27,9 +27,8 @@ const DRAIN_MS = 30_000;
 /** Called for each statement that has ended. */
 export type Observer = (session: LeaderSession, plan: Plan, startMs: number, rowCount: number, error: unknown) => void;
 
-/** What a transaction shares with its savepoints. */
-export interface Pinned {
-  readonly session: LeaderSession;
+/** The parts of a client that all its transactions share. */
+export interface ClientParts {
   readonly plans: Plans;
   readonly defaults: Defaults;
   readonly host: ClientHost;
@@ -97,7 +96,8 @@ function errorOf(closed: DqliteError | Ended | undefined): DqliteError | undefin
 }
 
 export class Transaction extends Executor {
-  readonly #pinned: Pinned;
+  readonly #client: ClientParts;
+  readonly #session: LeaderSession;
   readonly #line: Line;
   readonly #depth: number;
   readonly #outer: Transaction | undefined;
@@ -110,9 +110,15 @@ export class Transaction extends Executor {
   #inner: Promise<unknown> | undefined = undefined;
 
   /** `outer`: the transaction around this savepoint. @internal */
-  constructor(pinned: Pinned, cancellation: Cancellation | undefined, outer?: Transaction) {
-    super(pinned.plans, pinned.defaults);
-    this.#pinned = pinned;
+  constructor(
+    client: ClientParts,
+    session: LeaderSession,
+    cancellation: Cancellation | undefined,
+    outer?: Transaction,
+  ) {
+    super(client.plans, client.defaults);
+    this.#client = client;
+    this.#session = session;
     this.#cancellation = cancellation;
     this.#outer = outer;
     this.#line = outer === undefined ? new Line() : outer.#line;
@@ -121,7 +127,12 @@ export class Transaction extends Executor {
 
   /** The address of the server that runs the transaction. */
   get server(): string {
-    return this.#pinned.session.address;
+    return this.#session.address;
+  }
+
+  /** @internal */
+  get session(): LeaderSession {
+    return this.#session;
   }
 
   /** Whether a statement is still running. @internal */
@@ -131,12 +142,12 @@ export class Transaction extends Executor {
 
   /** @internal */
   override collect(bound: Bound, options: QueryOptions): Promise<Collected> {
-    return this.#track(() => this.#pinned.traces.query(bound, traced => this.#collect(traced, options)));
+    return this.#track(() => this.#client.traces.query(bound, traced => this.#collect(traced, options)));
   }
 
   async #collect(bound: Bound, options: QueryOptions): Promise<Collected> {
     this.#checkUsable();
-    const { host } = this.#pinned;
+    const { host } = this.#client;
     const own = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
       return await this.#line.run(() => this.#runNow(bound, options, own));
@@ -148,7 +159,8 @@ export class Transaction extends Executor {
   /** Runs a statement when its turn has come. */
   async #runNow(bound: Bound, options: QueryOptions, own: Cancellation | undefined): Promise<Collected> {
     this.#checkOpen(bound.plan);
-    const { session, host, observe } = this.#pinned;
+    const { host, observe } = this.#client;
+    const session = this.#session;
     const startMs = host.clock.monotonicMs();
     try {
       const collected = await session.execute(bound, this.format(options), own ?? this.#cancellation);
@@ -166,8 +178,7 @@ export class Transaction extends Executor {
    */
   protected async examine(error: unknown): Promise<void> {
     if (!(error instanceof DqliteError) || error.sqliteCode === SQLITE_ERROR) return;
-    const { session } = this.#pinned;
-    if (session.isBroken) {
+    if (this.#session.isBroken) {
       this.#closed ??= new DqliteError(
         error.code,
         `the transaction ended because its connection closed: ${error.message}`,
@@ -176,7 +187,7 @@ export class Transaction extends Executor {
           committed: false,
         },
       );
-    } else if (!(await session.isTransactionOpen(this.#cancellation))) {
+    } else if (!(await this.#session.isTransactionOpen(this.#cancellation))) {
       this.#closed ??= new DqliteError(error.code, `the transaction was rolled back: ${error.message}`, {
         cause: error,
         committed: false,
@@ -229,12 +240,13 @@ export class Transaction extends Executor {
 
   /** @internal */
   protected override openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
-    return this.#pinned.traces.stream(bound, traced => this.#openStream(traced, options));
+    return this.#client.traces.stream(bound, traced => this.#openStream(traced, options));
   }
 
   async #openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
     this.#checkUsable();
-    const { session, host, observe } = this.#pinned;
+    const { host, observe } = this.#client;
+    const session = this.#session;
     const own = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     const cancellation = own ?? this.#cancellation;
     return new Promise((resolve, reject) => {
@@ -289,7 +301,7 @@ export class Transaction extends Executor {
    */
   async transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
     while (this.#inner !== undefined) await this.#inner.catch(() => {});
-    const inner = new Transaction(this.#pinned, this.#cancellation, this);
+    const inner = new Transaction(this.#client, this.#session, this.#cancellation, this);
     const name = `dqlite_node_${this.#depth + 1}`;
     const nested = this.#nest(inner, name, work);
     this.#inner = nested;
@@ -302,7 +314,7 @@ export class Transaction extends Executor {
 
   async #nest<T>(inner: Transaction, name: string, work: (transaction: Transaction) => Promise<T>): Promise<T> {
     const run = (sql: string): Promise<unknown> =>
-      this.#line.run(() => this.#runNow({ plan: this.#pinned.plans.of(sql), parameters: [] }, {}, undefined));
+      this.#line.run(() => this.#runNow({ plan: this.#client.plans.of(sql), parameters: [] }, {}, undefined));
     await run(`SAVEPOINT ${name}`);
     let result: T;
     try {
@@ -353,7 +365,7 @@ export class Transaction extends Executor {
    * takes longer than `DRAIN_MS`.
    */
   async #drained(over: Promise<void>): Promise<void> {
-    const timer = this.#pinned.session.closeLater(DRAIN_MS);
+    const timer = this.#session.closeLater(DRAIN_MS);
     try {
       await over;
     } finally {
@@ -364,7 +376,7 @@ export class Transaction extends Executor {
   /** Rejects new statements and waits for running ones. Closes the connection if a stream does not stop promptly. */
   async leave(cause: unknown): Promise<void> {
     this.close(cause);
-    const timer = this.#line.abandon() ? this.#pinned.session.closeLater() : undefined;
+    const timer = this.#line.abandon() ? this.#session.closeLater() : undefined;
     await this.idle();
     timer?.cancel();
   }
@@ -376,7 +388,7 @@ export class Transaction extends Executor {
 
   /** @internal */
   protected override finalize(plan: Plan): void {
-    this.#pinned.finalize(plan);
+    this.#client.finalize(plan);
   }
 
   /** @internal */

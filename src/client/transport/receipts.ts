@@ -8,7 +8,7 @@ import { FrameParser, outcomeState, sessionOption } from '../../protocol/client/
 import { Collected } from './call.ts';
 import { ofKind } from './connection.ts';
 import { Plan } from '../query/plan.ts';
-import { sessionOf, type Reserved } from '../pool/reserved.ts';
+import type { Reserved } from '../pool/reserved.ts';
 import { STORED } from './session.ts';
 
 export interface Tag {
@@ -37,14 +37,14 @@ export interface Receipt extends Progress {
   readonly rest: string;
 }
 
-export const hasReceipts = (connection: Reserved): boolean => sessionOf(connection)?.hasReceipts === true;
+export const hasReceipts = (connection: Reserved): boolean => connection.session?.hasReceipts === true;
 
 /**
  * Makes a connection the successor of an earlier one. A statement that needs temporary objects of that one is rejected. If the
  * server has receipts, it continues the counters, and idle transactions keep the write lock until another writer wants it.
  */
 export async function resumeSession(connection: Reserved, { lastInsertId, changes }: Counters): Promise<void> {
-  const session = sessionOf(connection);
+  const { session } = connection;
   if (session !== undefined) session.isResumed = true;
   if (!hasReceipts(connection)) return;
   await session.connection.call({ kind: 'session', options: sessionOption.keepsIdleLock, lastInsertId, changes });
@@ -52,7 +52,7 @@ export async function resumeSession(connection: Reserved, { lastInsertId, change
 
 /** Tags the requests that follow on a connection. */
 export async function setTag(connection: Reserved, tag: Tag): Promise<Progress> {
-  return ofKind('tagged', await sessionOf(connection).connection.call({ kind: 'tag', ...tag }));
+  return ofKind('tagged', await connection.session.connection.call({ kind: 'tag', ...tag }));
 }
 
 /**
@@ -64,7 +64,7 @@ export async function askOutcome(
   tag: Tag & { readonly since: number },
   sql: string,
 ): Promise<Receipt | 'absent' | 'forgotten'> {
-  const session = sessionOf(connection);
+  const { session } = connection;
   const { state, index, tail, response } = ofKind(
     'outcome',
     await session.connection.call({ kind: 'outcome', ...tag }),
