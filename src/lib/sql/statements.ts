@@ -26,7 +26,7 @@ export function stageAfter(stage: Stage, text: string, token: Token): Stage | 'e
   return afterWord(stage, token.kind === 'word' ? text.slice(token.start, token.end).toUpperCase() : '');
 }
 
-function afterWord(stage: Stage, word: string): Stage {
+function afterWord(stage: Exclude<Stage, 'other' | 'trigger'>, word: string): Stage {
   switch (stage) {
     case 'none':
       if (word === 'EXPLAIN') return 'explain';
@@ -42,9 +42,6 @@ function afterWord(stage: Stage, word: string): Stage {
       return word === 'END' ? 'trigger;end' : 'trigger';
     case 'trigger;end':
       return 'trigger';
-    case 'trigger':
-    case 'other':
-      return stage;
   }
 }
 
@@ -66,34 +63,31 @@ export type StatementKind =
  * follows.
  */
 export function kindOfVerb(verb: string): StatementKind {
-  switch (verb) {
-    case 'INSERT':
-    case 'REPLACE':
-    case 'UPDATE':
-    case 'DELETE':
-      return 'change';
-    case 'BEGIN':
-      return 'begin';
-    case 'COMMIT':
-    case 'END':
-      return 'commit';
-    case 'ROLLBACK':
-      return 'rollback';
-    case 'SAVEPOINT':
-      return 'savepoint';
-    case 'RELEASE':
-      return 'release';
-    case 'VACUUM':
-      return 'vacuum';
-    case 'PRAGMA':
-      return 'pragma';
-    default:
-      return 'other';
-  }
+  return KINDS.get(verb) ?? 'other';
 }
 
-const TRANSACTION_CONTROL: ReadonlySet<StatementKind> = new Set([
-  ...(['begin', 'commit', 'rollback', 'rollbackTo', 'savepoint', 'release'] as const),
+const KINDS: ReadonlyMap<string, StatementKind> = new Map([
+  ['INSERT', 'change'],
+  ['REPLACE', 'change'],
+  ['UPDATE', 'change'],
+  ['DELETE', 'change'],
+  ['BEGIN', 'begin'],
+  ['COMMIT', 'commit'],
+  ['END', 'commit'],
+  ['ROLLBACK', 'rollback'],
+  ['SAVEPOINT', 'savepoint'],
+  ['RELEASE', 'release'],
+  ['VACUUM', 'vacuum'],
+  ['PRAGMA', 'pragma'],
+]);
+
+const TRANSACTION_CONTROL = new Set<StatementKind>([
+  'begin',
+  'commit',
+  'rollback',
+  'rollbackTo',
+  'savepoint',
+  'release',
 ]);
 
 /** Returns whether a statement begins, ends or marks a transaction. */
@@ -191,19 +185,15 @@ class Scan {
   }
 
   result(): StatementText {
-    const verb = this.#verb;
-    const kind = this.#kind;
-    const returning = this.#returning;
-    const isRead = READS.has(verb);
-    const givesRows = returning || isRead || kind === 'pragma';
+    const isRead = READS.has(this.#verb);
     return {
-      verb,
-      kind,
-      givesRows,
+      verb: this.#verb,
+      kind: this.#kind,
+      givesRows: this.#returning || isRead || this.#kind === 'pragma',
       isRead,
       parameterCount: this.#parameters,
       parameterNames: this.#names ?? NO_NAMES,
-      returning,
+      returning: this.#returning,
     };
   }
 }
