@@ -122,7 +122,6 @@ export class Joiner {
     if (node.isNew) logger.info({ id: String(node.id), servers: servers.join(',') }, 'asking to become a member');
     this.#startMs = host.clock.monotonicMs();
     for (;;) {
-      let pauseMs = 0;
       try {
         const role = await this.#step(signal);
         this.#obstacle = undefined;
@@ -140,9 +139,8 @@ export class Joiner {
         const isLeaderless = error.code === 'NO_LEADER' && node.isNew;
         if (isLeaderless) void this.#bootstrap.restoreIfDue();
         this.#report((isLeaderless ? this.#bootstrap.obstacle : undefined) ?? error);
-        pauseMs = PAUSE_MS + (host.random.uint32() % (MAX_PAUSE_MS - PAUSE_MS));
+        await sleep(host.clock, PAUSE_MS + (host.random.uint32() % (MAX_PAUSE_MS - PAUSE_MS)));
       }
-      if (pauseMs > 0) await sleep(host.clock, pauseMs);
     }
   }
 
