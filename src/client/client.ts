@@ -69,7 +69,7 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #replica: LocalReplica | undefined;
   readonly #statements: StatementRunner;
   readonly #owner: TransactionOwner;
-  readonly #closed: () => void;
+  readonly #closed: (() => void) | undefined;
   #locks: Locks | undefined = undefined;
   /** Locks use dedicated connections, which the application cannot occupy. */
   readonly #keepers: Client[] = [];
@@ -81,16 +81,11 @@ export class Client extends Executor implements AsyncDisposable {
    *
    * @internal
    */
-  static create(
-    options: ConnectOptions,
-    host: ClientHost,
-    closed: () => void = () => {},
-    embedded?: EmbeddedNode,
-  ): Client {
+  static create(options: ConnectOptions, host: ClientHost, closed?: () => void, embedded?: EmbeddedNode): Client {
     return new Client(settingsOf(options), host, closed, embedded);
   }
 
-  private constructor(settings: Settings, host: ClientHost, closed: () => void, embedded: EmbeddedNode | undefined) {
+  private constructor(settings: Settings, host: ClientHost, closed?: () => void, embedded?: EmbeddedNode) {
     const plans = new Plans();
     super(plans, settings);
     const channels = clientChannels();
@@ -133,7 +128,7 @@ export class Client extends Executor implements AsyncDisposable {
 
   /** Rejects with DqliteError USAGE, NO_LEADER, or SQLITE if the database cannot be opened. @internal */
   static async connect(options: ConnectOptions, host: ClientHost): Promise<Client> {
-    const client = new Client(settingsOf(options, true), host, () => {}, undefined);
+    const client = new Client(settingsOf(options, true), host);
     try {
       await client.#pool.run(async () => client.#pool.release(await client.#pool.acquire()));
     } catch (error) {
@@ -305,7 +300,7 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   #addKeeper(): Client {
-    const keeper = new Client({ ...this.#settings, ...KEEPER }, this.#host, () => {}, undefined);
+    const keeper = new Client({ ...this.#settings, ...KEEPER }, this.#host);
     this.#keepers.push(keeper);
     return keeper;
   }
@@ -319,7 +314,7 @@ export class Client extends Executor implements AsyncDisposable {
    */
   migrate(folder: string, options?: MigrateOptions): Promise<string[]> {
     const settings = { ...this.#settings, minConnections: 0, doubleQuotedStrings: true };
-    const lenient = (): Client => new Client(settings, this.#host, () => {}, undefined);
+    const lenient = (): Client => new Client(settings, this.#host);
     return migrate({ db: this, lenient }, this.#host, folder, options);
   }
 
@@ -376,7 +371,7 @@ export class Client extends Executor implements AsyncDisposable {
     await Promise.all(this.#keepers.map(keeper => keeper.close({ timeoutMs })));
     await this.#pool.close(timeoutMs);
     this.#replica?.close();
-    this.#closed();
+    this.#closed?.();
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -1,15 +1,10 @@
 /** The parts of the host that the client uses. */
 
-import type { Clock, Host, Net, Random } from '../host/types.ts';
+import type { Clock, Host } from '../host/types.ts';
 
 export { sleep } from '../coordination/index.ts';
 
-export interface ClientHost {
-  readonly net: Net;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly serversAt: Host['serversAt'];
-}
+export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'>;
 
 /** Settles like `work`, or resolves with `late` after `limitMs`. The work itself continues. */
 export function within<T>(clock: Clock, limitMs: number, work: Promise<T>, keepsProcess = false): Promise<T | 'late'> {

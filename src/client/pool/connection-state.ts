@@ -37,21 +37,18 @@ const OBJECT =
   /\b(TABLE|VIEW|INDEX|TRIGGER) (?:IF (?:NOT )?EXISTS )?(?:temp \. )?("(?:[^"]|"")*"|`[^`]*`|\[[^\]]*\]|\S+)/i;
 
 const NONE: ConnectionUse = { defect: undefined, created: [], dropped: undefined };
-const OWN = 'use reserve() for a dedicated connection';
+const RESERVE = 'reserve() for a dedicated connection';
+export const TEMPORARY_HINT: string = `use ${RESERVE}, or transaction()`;
 
 export function connectionUse(sql: string, statements: readonly StatementText[]): ConnectionUse {
   const setting = statements.some(({ kind }) => kind === 'pragma') ? SETTING.exec(sql)?.[1] : undefined;
-  if (setting !== undefined) return { ...NONE, defect: defect('setting', `PRAGMA ${setting} changes`, OWN) };
+  if (setting !== undefined)
+    return { ...NONE, defect: defect('setting', `PRAGMA ${setting} changes`, `use ${RESERVE}`) };
   if (statements.length === 1 && statements[0]!.verb === 'DROP') {
     return { ...NONE, dropped: objectOf(plainStatements(sql)[0]!).name };
   }
   if (!SUSPICIOUS.test(sql)) return NONE;
   const created: ReturnType<typeof objectOf>[] = [];
-  const use = (found: Defect | undefined): ConnectionUse => ({
-    ...NONE,
-    defect: found,
-    created,
-  });
   let hasInserted = false;
   let hasChanged = false;
   let isUnused = false;
@@ -64,13 +61,14 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
     const counter = COUNTER.exec(text)?.[1]!.toLowerCase();
     if (counter !== undefined && !(counter === 'last_insert_rowid' ? hasInserted : hasChanged)) {
       const result = counter === 'last_insert_rowid' ? 'lastInsertId' : 'rowsAffected';
-      const hint = `use the result's ${result}, RETURNING, transaction(), or ${OWN.slice(4)}`;
-      return use(defect('counters', `${counter}() reads the state of`, hint));
+      const hint = `use the result's ${result}, RETURNING, transaction(), or ${RESERVE}`;
+      return { ...NONE, created, defect: defect('counters', `${counter}() reads the state of`, hint) };
     }
     hasChanged ||= statement.kind === 'change';
     hasInserted ||= statement.verb === 'INSERT' || statement.verb === 'REPLACE';
   }
-  return use(isUnused ? defect('temporary', 'temporary objects belong to', `${OWN}, or transaction()`) : undefined);
+  if (!isUnused) return { ...NONE, created };
+  return { ...NONE, created, defect: defect('temporary', 'temporary objects belong to', TEMPORARY_HINT) };
 }
 
 /** Returns whether the text has this name, which is in lower case, outside of strings and comments. */

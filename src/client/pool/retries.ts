@@ -57,15 +57,15 @@ export class Retries {
   readonly #host: ClientHost;
   readonly #channels: Channels;
   readonly #pool: Pool;
-  readonly #copy: LocalReplica | undefined;
+  readonly #replica: LocalReplica | undefined;
 
-  /** `copy`: the copy of the program's own node, if reads may use it. */
-  constructor(settings: Settings, host: ClientHost, channels: Channels, pool: Pool, copy: LocalReplica | undefined) {
+  /** `replica` is the local replica, if reads may use it. */
+  constructor(settings: Settings, host: ClientHost, channels: Channels, pool: Pool, replica: LocalReplica | undefined) {
     this.#settings = settings;
     this.#host = host;
     this.#channels = channels;
     this.#pool = pool;
-    this.#copy = copy;
+    this.#replica = replica;
   }
 
   /** For one call, which may run several works. */
@@ -85,13 +85,16 @@ export class Retries {
     after?: string,
   ): Promise<T> {
     const { clock } = this.#host;
-    const mayBeLocal = plan.isRead && !plan.needsLeader && this.#copy?.isFresh === true;
-    const copy = mayBeLocal && !this.#pool.hasConnectionState ? this.#copy : undefined;
-    if (copy !== undefined && (after === undefined || (await copy.hasWrite(after, cancellation)))) {
+    const mayBeLocal = plan.isRead && !plan.needsLeader && this.#replica?.isFresh === true;
+    const replica = mayBeLocal && !this.#pool.hasConnectionState ? this.#replica : undefined;
+    if (replica !== undefined && (after === undefined || (await replica.hasWrite(after, cancellation)))) {
+      let session: LeaderSession | undefined;
       try {
-        return await this.#once(copy.pool, cancellation, work);
+        session = replica.pool.takeIdle() ?? (await replica.pool.acquire(cancellation));
+        return await work(session, replica.pool);
       } catch (error) {
-        if (!(error instanceof DqliteError) || cancellation?.error !== undefined || !copy.refused(plan, error))
+        if (session !== undefined) replica.pool.release(session, error);
+        if (!(error instanceof DqliteError) || cancellation?.error !== undefined || !replica.refused(plan, error))
           throw error;
       }
     }
@@ -133,7 +136,7 @@ export class Retries {
     }
   }
 
-  /** Waits for a connection. Returns undefined if the own node's copy is to be read instead. */
+  /** Waits for a connection. Returns undefined if the own node's replica is to be read instead. */
   async #acquire(
     plan: Plan,
     cancellation: Cancellation | undefined,
@@ -147,19 +150,8 @@ export class Retries {
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       const mayBeLocal = error.code === 'NO_LEADER' && !this.#pool.hasConnectionState;
-      if (mayBeLocal && this.#copy?.isBetterThanNothing(plan, after) === true) return undefined;
-      throw notRun(this.#copy?.explained(plan, error) ?? error, plan);
-    }
-  }
-
-  /** Runs work on a connection, which it must release after a success. */
-  async #once<T>(pool: Pool, cancellation: Cancellation | undefined, work: Work<T>): Promise<T> {
-    const session = pool.takeIdle() ?? (await pool.acquire(cancellation));
-    try {
-      return await work(session, pool);
-    } catch (error) {
-      pool.release(session, error);
-      throw error;
+      if (mayBeLocal && this.#replica?.isBetterThanNothing(plan, after) === true) return undefined;
+      throw notRun(this.#replica?.explained(plan, error) ?? error, plan);
     }
   }
 

@@ -5,7 +5,7 @@
  */
 
 import { DqliteError } from '../../lib/errors.ts';
-import { mentions, type ConnectionUse, type Defect } from './connection-state.ts';
+import { mentions, TEMPORARY_HINT, type ConnectionUse, type Defect } from './connection-state.ts';
 import type { Plan } from '../query/plan.ts';
 
 /** The parts of a session that matter here. */
@@ -15,8 +15,6 @@ interface Connection {
   readonly temporary: ConnectionUse['created'];
   readonly isResumed: boolean;
 }
-
-const TEMPORARY_HINT = 'use reserve() for a dedicated connection, or transaction()';
 
 export class SoleCaller {
   #isOverlapping = false;

@@ -135,7 +135,7 @@ export class LeaderFinder {
       this.forget(found);
     }
     try {
-      return await this.#searchFor(address => {
+      return await this.search(address => {
         // The last leader was asked already, but has not answered yet. Wait for that answer instead of asking again.
         const asked = address === leader?.address ? late : undefined;
         if (asked === undefined) return this.#ask(address);
@@ -169,24 +169,15 @@ export class LeaderFinder {
   }
 
   /** Asks all servers who leads, and resolves with a connection to the leader. Rejects as `connect` does. */
-  search(): Promise<ServerConnection> {
-    return this.#searchFor(address => this.#ask(address));
-  }
-
-  async #searchFor(ask: (address: string) => Promise<LeaderAnswer>): Promise<ServerConnection> {
+  async search(ask = (address: string): Promise<LeaderAnswer> => this.#ask(address)): Promise<ServerConnection> {
     this.#isAnswered = false;
     const { clock, serversAt } = this.#host;
     const search = searchLeader(clock, new Set([...this.servers, ...this.#learned]), ask, serversAt);
     this.#search = search;
     try {
       const connection = await search;
-      try {
-        // Another search may have found the leader of another cluster meanwhile.
-        this.#checkCluster(connection);
-      } catch (error) {
-        connection.close();
-        throw error;
-      }
+      // A concurrent search may have found the leader of another cluster.
+      this.#checkCluster(connection);
       this.#found(connection);
       return connection;
     } finally {
@@ -244,10 +235,12 @@ export class LeaderFinder {
     return this.#clusterId;
   }
 
-  /** Throws DqliteError CONFIGURATION for a server of another cluster than the client has used. */
-  #checkCluster({ clusterId }: ServerConnection): void {
+  /** Closes the connection and throws DqliteError CONFIGURATION if the server belongs to a different cluster. */
+  #checkCluster(connection: ServerConnection): void {
+    const { clusterId } = connection;
     const known = this.#clusterId;
     if (clusterId === undefined || known === undefined || clusterId === known) return;
+    connection.close();
     throw new DqliteError(
       'CONFIGURATION',
       `belongs to cluster ${clusterId}, but this client has been using cluster ${known}`,
