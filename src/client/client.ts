@@ -265,7 +265,7 @@ export class Client extends Executor implements AsyncDisposable {
     this.#pool.release(session);
   }
 
-  // --- For several instances of an application ------------------------------------------------------------------
+  // --- Coordination ---------------------------------------------------------------------------------------------
 
   /**
    * Commits a transaction exactly once per idempotency key, across retries and failovers. A later call with the same

@@ -14,7 +14,7 @@ export function within<T>(clock: Clock, limitMs: number, work: Promise<T>, keeps
   });
 }
 
-/** Resolves with all servers that these addresses stand for. */
+/** Expands DNS names and returns the addresses of all servers. */
 export async function allServersAt({ serversAt }: ClientHost, addresses: readonly string[]): Promise<string[]> {
   const servers = await Promise.all(addresses.map(async address => (await serversAt(address)) ?? [address]));
   return [...new Set(servers.flat())];

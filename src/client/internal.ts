@@ -1,7 +1,4 @@
-/**
- * Exports for the command line and the tools of this project: single sessions, and rows as they arrive. Not published:
- * users import `index.ts`.
- */
+/** Internal exports for the CLI and the other modules of this package. Users import `index.ts`. */
 
 export { absentDatabase } from './query/absent-database.ts';
 export { Cancellation } from './transport/cancellation.ts';

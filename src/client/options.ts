@@ -1,4 +1,4 @@
-/** The client's options and their checks. The error for a wrong name or value lists what is allowed. */
+/** Validates the client's options. The error for an invalid name or value lists what is allowed. */
 
 import { parseAddress, serverAddresses, type Protection } from '../host/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
@@ -31,7 +31,7 @@ const DEFAULTS: Omit<Settings, 'servers' | 'database'> = {
 const MAX_TIME_MS = 2 ** 31 - 1;
 const MAX_CONNECTIONS = 10_000;
 
-/** The lowest and the highest value allowed. */
+/** The minimum and maximum of each option. */
 const RANGES: Readonly<Partial<Record<keyof ConnectOptions, readonly [number, number]>>> = {
   minConnections: [0, MAX_CONNECTIONS],
   maxConnections: [1, MAX_CONNECTIONS],
@@ -57,7 +57,7 @@ function refuse(message: string, hint?: string): never {
   throw new DqliteError('USAGE', message, { hint });
 }
 
-/** `areDialled`: see `checkServers`. Throws DqliteError USAGE. */
+/** See `checkServers` for `areDialled`. Throws DqliteError USAGE. */
 export function settingsOf(options: ConnectOptions, areDialled = false): Settings {
   if (typeof options !== 'object' || options === null)
     refuse('connect requires an options object', 'pass { servers, database }');
@@ -105,10 +105,10 @@ const CALL_OPTIONS: readonly string[] = [
   'after',
 ] satisfies (keyof QueryOptions)[];
 
-/** Programs may use one object of options for all their calls. */
+/** Applications may reuse one options object for all their calls. */
 const OTHER_OPTIONS: readonly string[] = ['mode', 'retries', 'lockTimeoutMs', ...Object.keys(DEFAULTS)];
 
-/** Throws DqliteError USAGE for a name that no call has, and for a token that is no text. */
+/** Throws DqliteError USAGE for an unknown option, or a token that is not a string. */
 export function checkCallOptions(options: QueryOptions): void {
   for (const name in options) {
     const isKnown = CALL_OPTIONS.includes(name) || OTHER_OPTIONS.includes(name);
@@ -120,8 +120,8 @@ export function checkCallOptions(options: QueryOptions): void {
 }
 
 /**
- * Returns the addresses without blanks around them. `areDialled`: this machine connects to them, so none may be a
- * number. Members of a cluster and programs with `dial` may have such names. Throws DqliteError USAGE.
+ * Returns the trimmed addresses. If `areDialled`, this machine connects to them directly, so a bare number is invalid.
+ * Cluster members and applications with `dial` may use such names. Throws DqliteError USAGE.
  */
 export function checkServers(servers: readonly string[], areDialled = false): readonly string[] {
   if (!Array.isArray(servers) || servers.length === 0 || !servers.every(server => typeof server === 'string')) {

@@ -1,9 +1,9 @@
 /**
- * Makes a waiting node the first member of a cluster: of an empty one on request, or of one that it restores from the
- * archive (design rules, "Bootstrap").
+ * Makes a waiting node the first member of a cluster, which is either empty or restored from the archive (design rules,
+ * "Bootstrap").
  *
- * Several nodes may try at the same time. Each one leaves the state `idle` before it asks the others, and answers yes
- * only in that state. So at most one of them gets a yes from all.
+ * Several nodes may try at the same time. Each leaves the `idle` state before it asks the others, and consents only
+ * while idle, so at most one node gets everyone's consent.
  */
 
 import { allServersAt, type ClientHost, type ServerConnection } from '../client/internal.ts';
@@ -12,7 +12,7 @@ import { DqliteError, messageOf } from '../lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_ERROR } from '../lib/sqlite-codes.ts';
 import { dial } from './dial.ts';
 
-/** The node's archive location, as a bootstrap sees it. */
+/** The parts of the node's archive that a bootstrap needs. */
 export interface BootstrapArchive {
   readonly autoRestore: boolean;
   /**
@@ -35,18 +35,18 @@ export interface BootstrapOptions {
   readonly address: string;
   readonly servers: readonly string[];
   readonly archive: BootstrapArchive | undefined;
-  /** Returns why the node does not wait for a cluster; undefined if it does. */
+  /** Returns why the node cannot be bootstrapped, or undefined if it can. */
   membership(): string | undefined;
   isSelf(connection: ServerConnection): Promise<boolean>;
   found(): Promise<void>;
 }
 
-/** The values of FOUND's field besides 0 (wire spec section 3.17). */
+/** The nonzero values of FOUND's `isQuestion` field (wire spec section 3.17). */
 const QUESTION = 1;
 const QUESTION_WITH_ARCHIVE = 2;
-/** Less than the time that the asking node waits. */
+/** Shorter than the requesting node's timeout. */
 const QUESTION_REACH_MS = 3000;
-/** The pause between two automatic attempts. It doubles after each one that has read the archive. */
+/** The delay between automatic attempts. It doubles after each attempt that reads the archive. */
 const MIN_PAUSE_MS = 1000;
 const MAX_PAUSE_MS = 60_000;
 
@@ -55,7 +55,7 @@ const notNow = (reason: string, sqliteCode = SQLITE_ERROR): DqliteError =>
 const restoring = (): DqliteError => notNow('it is restoring the cluster from the archive', SQLITE_BUSY);
 
 export class Bootstrap {
-  /** Why the last attempt has failed, or that a restore is running. */
+  /** Why the last attempt failed, or an error saying that a restore is in progress. */
   obstacle: DqliteError | undefined = undefined;
   readonly #options: BootstrapOptions;
   readonly #stopping = new AbortController();
@@ -73,7 +73,7 @@ export class Bootstrap {
     return this.#state !== 'idle';
   }
 
-  /** Answers FOUND. Rejects with a DqliteError whose `sqliteCode` is that of the response. */
+  /** Handles FOUND. Rejects with a DqliteError whose `sqliteCode` is sent in the response. */
   async requested(question: number): Promise<void> {
     const { host, servers, archive } = this.#options;
     try {
@@ -91,7 +91,7 @@ export class Bootstrap {
     }
   }
 
-  /** Must be called regularly while no server leads. Never rejects. */
+  /** Must be called periodically while there is no leader. Never rejects. */
   async restoreIfDue(): Promise<void> {
     const { host, archive, membership } = this.#options;
     if (archive?.autoRestore !== true || this.isActive || membership() !== undefined) return;
@@ -122,9 +122,9 @@ export class Bootstrap {
       this.#pauseMs = Math.min(MAX_PAUSE_MS, 2 * this.#pauseMs);
       backup = await archive?.check(servers);
       if (backup !== undefined) {
-        // The other nodes ask only these, so they would not notice a second restore on any other node.
+        // The other nodes query only these addresses, so they would not notice a second restore elsewhere.
         const isAsked = [...this.#options.servers, ...backup.members].includes(address);
-        // They also look for the new cluster only at the servers of their list.
+        // They also look for the new cluster only at the servers in their list.
         if (!isListed || (!isAsked && !mayBeEmpty))
           throw notNow('another node will restore the cluster from the archive');
         await this.#askAll(backup.members.filter(member => !servers.includes(member)));
@@ -146,7 +146,7 @@ export class Bootstrap {
     const isWait = error instanceof DqliteError && error.code === 'SQLITE';
     const previous = this.obstacle;
     this.#state = 'idle';
-    // Random, so that two nodes do not collide again.
+    // Add jitter, so that two nodes do not collide again.
     this.#nextMs = host.clock.monotonicMs() + this.#pauseMs / 2 + (host.random.uint32() % this.#pauseMs);
     this.obstacle = undefined;
     if (error === undefined || this.#stopping.signal.aborted || (isWait && archive?.autoRestore !== true)) return;

@@ -1,4 +1,4 @@
-/** Requests to one server, whether or not it leads. */
+/** Requests to a specific server, which need not be the leader. */
 
 import type { Server } from '../client/index.ts';
 import { allServersAt, leaderNamedBy, membersOf, ServerConnection, type ClientHost } from '../client/internal.ts';
@@ -31,7 +31,7 @@ export async function dial<Result>(
   }
 }
 
-/** Resolves with the members of a server's cluster, as that server knows them; undefined if it does not answer. */
+/** Resolves with the members that a server knows, or undefined if it does not respond. */
 export function membersAt(host: ClientHost, address: string): Promise<readonly Server[] | undefined> {
   return tryDial(host, address, membersOf);
 }
@@ -60,7 +60,7 @@ export async function describe(host: ClientHost, member: Server): Promise<RoleMe
   return { ...undescribed(member), isUp: true, failureDomain: answer.failureDomain, weight: answer.weight };
 }
 
-/** Resolves with undefined if the server cannot be reached, refuses, or does not answer. */
+/** Resolves with undefined if the server is unreachable, rejects the request, or times out. */
 async function tryDial<Result>(
   host: ClientHost,
   address: string,

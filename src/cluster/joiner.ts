@@ -1,11 +1,11 @@
 /**
- * Makes a node a member of a cluster, with requests that every dqlite server understands. Each attempt asks the leader
- * for the members, and then for one change at most. So it does not matter how far an earlier attempt came.
+ * Joins a node to a cluster, using only requests that every dqlite server supports. Each attempt fetches the members
+ * and makes at most one change, so it does not matter how far an earlier attempt got.
  *
- * If the node's directory is empty, its address may still belong to the member that it was before. That member must be
- * removed first (design rules, "Empty directories"). But an address, or a mistyped id, can also belong to a healthy
- * member. So the joiner connects to that member's address and sends a random number in the CLIENT request, which every
- * dqlite server accepts and ignores. Only if this node receives the number does the address lead to this process.
+ * A node with an empty directory may still be listed under its old membership, which must be removed first (design
+ * rules, "Empty directories"). But the address, or a mistyped id, could also belong to a healthy member. To tell the
+ * cases apart, the joiner connects to that member and sends a random number in a CLIENT request, which every dqlite
+ * server ignores. The address belongs to this process only if this node receives the number.
  */
 
 import {
@@ -25,22 +25,21 @@ import { describe, dial } from './dial.ts';
 import { readReport } from './report.ts';
 import { roleChangeFor, type RoleChange } from './roles.ts';
 
-/** The node that joins, as the joiner sees it. */
+/** The parts of the node that the joiner needs. */
 export interface JoiningNode {
   readonly id: bigint;
   readonly address: string;
-  /** Whether the node belongs to no cluster yet. Until then it answers no member. */
+  /** Whether the node has yet to join a cluster. Until it does, it ignores other members. */
   readonly isNew: boolean;
-  /** The member that this node was before it moved to another address; undefined if it has not moved. */
+  /** The node's previous membership, if it has moved to a new address. */
   readonly former: { readonly id: bigint; readonly address: string } | undefined;
-  /** The identity of the node's cluster, if it is known. */
+  /** The node's cluster id, if known. */
   readonly clusterId: string | undefined;
-  /** Whether the node is a voter and knows a leader. Then it still belongs to the cluster. */
+  /** Whether the node is a voter and knows a leader, which implies that it is still a member. */
   readonly isLed: boolean;
   /**
-   * Must be called when the node's ADD is committed. From then on the node answers members, even after a restart. With
-   * `clusterId` it does not follow the leader of another cluster, even if its address belonged to a member of that
-   * cluster.
+   * Must be called when the node's ADD is committed. From then on the node responds to members, even after a restart.
+   * With `clusterId`, it never follows another cluster's leader, even if that cluster once used its address.
    */
   admitted(clusterId: string | undefined): Promise<void>;
   /** Makes the node the first member of a new cluster. */
@@ -57,21 +56,18 @@ export interface JoinerOptions {
 }
 
 /**
- * The pause between two attempts is random, from `PAUSE_MS` to `MAX_PAUSE_MS`. So nodes that start at the same moment
- * do not disturb each other again.
+ * The delay between attempts is random, from `PAUSE_MS` to `MAX_PAUSE_MS`, so that nodes that start together do not
+ * keep colliding.
  */
 const PAUSE_MS = 100;
 const MAX_PAUSE_MS = 500;
-/** Time limit for the answer to a change. The next attempt sees in the list of members whether the change was made. */
+/** The timeout for a membership change. The next attempt checks the member list to see whether it took effect. */
 const CHANGE_MS = 10_000;
-/**
- * Time limit for the list of members. It is longer than the search for a leader, so that the error has the answer of
- * each server.
- */
+/** The timeout for fetching the members. It outlasts the leader search, so that the error lists each response. */
 const MEMBERS_MS = 20_000;
-/** How often a member that knows no leader asks whether it is still a member. */
+/** How often a member without a leader checks whether it was removed. */
 const WATCH_MS = 10_000;
-/** Time between two log messages that say why the node still waits. */
+/** The interval between log messages that explain why the node is still waiting. */
 const REPORT_MS = 10_000;
 
 export class Joiner {
@@ -79,10 +75,7 @@ export class Joiner {
   readonly #leader: LeaderAccess;
   readonly #cluster: Cluster;
   readonly #bootstrap: Bootstrap;
-  /**
-   * The random numbers that were sent to find out whether an address leads to this process, and whether this node has
-   * received them.
-   */
+  /** Maps each random number sent by `#isSelf` to whether this node has received it. */
   readonly #sent = new Map<bigint, boolean>();
   /** Whether an ADD may have been committed. */
   #isAdding = false;
@@ -91,7 +84,7 @@ export class Joiner {
   #startMs = 0;
   #obstacle: string | undefined = undefined;
   #reportMs = -Infinity;
-  /** An error after which another attempt would be useless. */
+  /** A fatal error, which ends the retries. */
   #refusal: DqliteError | undefined = undefined;
 
   /** Throws DqliteError USAGE if `servers` is not a list of addresses. */
@@ -114,8 +107,8 @@ export class Joiner {
   }
 
   /**
-   * Resolves when the node is a member and has its role. Repeats failed attempts without limit. Rejects with
-   * DqliteError if the node's id belongs to another server, or if the signal aborts.
+   * Resolves when the node is a member and has its role. Retries indefinitely. Rejects with DqliteError if the node's
+   * id belongs to another server, or if the signal aborts.
    */
   async run(signal: AbortSignal): Promise<void> {
     const { host, logger, servers, node } = this.#options;
@@ -159,7 +152,7 @@ export class Joiner {
     return this.#bootstrap.requested(question);
   }
 
-  /** Brings the node one change further. Resolves with its role when there is nothing left to do. */
+  /** Makes the next membership change. Resolves with the node's role when no change is left. */
   async #step(signal: AbortSignal): Promise<string | undefined> {
     const { node } = this.#options;
     const options = { signal, timeoutMs: CHANGE_MS };
@@ -188,7 +181,7 @@ export class Joiner {
     return undefined;
   }
 
-  /** Returns the next role change that is needed before this node has its own role; undefined if there is none. */
+  /** Returns the next role change that is needed for this node to get its role; undefined if there is none. */
   async #nextChange(members: readonly Server[]): Promise<RoleChange | undefined> {
     const { id: self } = this.#options.node;
     if (members.find(({ id }) => id === self)?.role === 'voter') return undefined;
@@ -196,7 +189,7 @@ export class Joiner {
     return roleChangeFor(self, await Promise.all(described));
   }
 
-  /** Removes the member that this node was at its former address, unless the leader still hears from it. */
+  /** Removes this node's membership at its former address, unless the leader still hears from that address. */
   async #replace({ id, address }: Server, signal: AbortSignal): Promise<void> {
     const { host, logger, node } = this.#options;
     if (!(await dial(host, node.address, connection => this.#isSelf(connection)))) {
@@ -221,7 +214,7 @@ export class Joiner {
     await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_MS });
   }
 
-  /** Removes the member that has this node's address or id, if it is what this node was before it lost its data. */
+  /** Removes the member with this node's address or id, if it is this node's membership from before a data loss. */
   async #remove(rival: Server, signal: AbortSignal): Promise<void> {
     const { host, logger, node } = this.#options;
     const { id, address } = rival;
@@ -244,7 +237,7 @@ export class Joiner {
     await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_MS });
   }
 
-  /** Whether a connection leads to this very process. */
+  /** Whether a connection reaches this process. */
   async #isSelf(connection: ServerConnection): Promise<boolean> {
     const { random } = this.#options.host;
     const number = (BigInt(random.uint32()) << 32n) | BigInt(random.uint32());
@@ -257,10 +250,7 @@ export class Joiner {
     }
   }
 
-  /**
-   * Waits until this node is removed from its cluster, and logs it. The leader does not tell a removed member, so the
-   * node asks.
-   */
+  /** Polls for this node's removal and logs it, because the leader does not notify a removed member. */
   #watch(signal: AbortSignal): void {
     const timer = this.#options.host.clock.setTimer(WATCH_MS, () => {
       signal.removeEventListener('abort', cancel);
@@ -289,8 +279,8 @@ export class Joiner {
   }
 
   /**
-   * Logs an error if servers of the list belong to another cluster. One of the two clusters was founded by mistake: by
-   * a node that was started without `--join` on an empty directory.
+   * Logs an error if listed servers belong to another cluster. In that case one of the two was bootstrapped by mistake,
+   * by a node that started on an empty directory without `--join`.
    */
   async #findStrangers(signal: AbortSignal): Promise<void> {
     const { host, logger, node, servers } = this.#options;
@@ -300,7 +290,7 @@ export class Joiner {
         const cluster = await dial(host, server, clusterOf);
         if (cluster !== undefined && node.clusterId !== undefined && cluster !== node.clusterId) strangers.push(server);
       } catch {
-        // The server is down or refuses this node. Other log messages say so.
+        // The server is down or rejects this node, which other log messages report.
       }
     };
     await Promise.all((await allServersAt(host, servers)).map(ask));
@@ -318,8 +308,8 @@ export class Joiner {
     this.#obstacle = error.message;
     if (nowMs - this.#reportMs < REPORT_MS) return;
     const isEarly = nowMs - this.#startMs < REPORT_MS;
-    // At first the leader may refuse a change, because another node joins, or because it has just given this node a role
-    // itself.
+    // At first the leader may reject a change, because another node is joining or because it has just assigned this
+    // node a role.
     if (error.code === 'SQLITE' && isEarly) return;
     this.#reportMs = nowMs;
     const message = node.isNew

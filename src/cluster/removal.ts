@@ -1,26 +1,26 @@
-/** Removes a member whose data is damaged from its cluster. The node calls this before it moves its data away. */
+/** Removes a member with damaged data from its cluster. The node calls this before it moves the data aside. */
 
 import { LeaderAccess, type ClientHost } from '../client/internal.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { dial } from './dial.ts';
 
-/** Time limit for each request to the cluster. */
+/** The timeout for each request. */
 const TIMEOUT_MS = 20_000;
 
 export interface DamagedNode {
-  /** The node's id; undefined if the directory does not have it any more. */
+  /** The node's id; undefined if it is missing from the directory. */
   readonly id: bigint | undefined;
   readonly address: string;
-  /** Whether an earlier attempt has asked for the removal. Then the member may already be removed. */
+  /** Whether an earlier attempt requested the removal, which may therefore have happened already. */
   readonly hasAsked: boolean;
-  /** Must be called before the removal is requested, so that the directory remembers it. */
+  /** Must be called before the removal is requested, to record the request in the directory. */
   asking(id: bigint): Promise<void>;
 }
 
 /**
  * Resolves when the other members have committed the removal. Rejects with DqliteError if they have no majority, or if
- * the member may be another server. This node must not be listening: a server that answers at its address is another
- * one.
+ * the member may be another server. This node must not be listening, so that any server at its address is known to be a
+ * different one.
  */
 export async function removeMember(host: ClientHost, servers: readonly string[], node: DamagedNode): Promise<void> {
   const { id, address } = node;

@@ -1,6 +1,6 @@
 /**
- * The state of one node, and what it knows of its cluster. `dqlite-node status`, `Node.status` and `Node.metrics` show
- * it. Nodes send it to each other and to clients as JSON.
+ * A node's state and its view of the cluster, as shown by `dqlite-node status`, `Node.status` and `Node.metrics`. Nodes
+ * send it to each other and to clients as JSON.
  */
 
 import type { ArchiveProof, Server } from '../client/index.ts';
@@ -12,25 +12,25 @@ export interface NodeReport {
   readonly version: string;
   readonly id: bigint;
   readonly address: string;
-  /** The identity of the node's cluster. */
+  /** The node's cluster id. */
   readonly cluster?: string | undefined;
-  /** Why the node belongs to no cluster yet; undefined if it belongs to one. */
+  /** Why the node has not joined a cluster yet, or undefined if it has. */
   readonly waits?: string | undefined;
   readonly state: 'follower' | 'candidate' | 'leader';
-  /** The leader that the node knows, and for how long the node has known it. */
+  /** The current leader, and how long the node has known about it. */
   readonly leader?: { readonly id: bigint; readonly address: string; readonly forMs: number } | undefined;
   /** The members in the newest configuration of the node's log. */
   readonly members: readonly MemberReport[];
-  /** The addresses from the option `join`. */
+  /** The addresses from the `join` option. */
   readonly servers?: readonly string[] | undefined;
-  /** How the node manages the roles of members while it leads; undefined if it does not. */
+  /** The node's role management settings, or undefined if it does not manage roles. */
   readonly roles?: RoleOptions | undefined;
   readonly encryption: EncryptionReport;
-  /** Whether clients may only do what is granted. Undefined for versions that do not check rights. */
+  /** Whether permissions are enforced. Undefined for versions that do not support them. */
   readonly rights?: { readonly isOn: boolean } | undefined;
   /** Undefined if the node has no archive. */
   readonly archive?: ArchiveReport | undefined;
-  /** The newest archive format that the node can read and write. Undefined: 1 at most. */
+  /** The newest archive format that the node can read and write. Undefined means 1 or older. */
   readonly archiveFormat?: number | undefined;
   readonly metrics: NodeMetrics;
 }
@@ -63,9 +63,7 @@ export interface ArchiveReport {
 }
 
 export interface MemberReport extends Server {
-  /**
-   * The state of the member's replication. Only the leader knows it, and not for spares, which do not receive the log.
-   */
+  /** The member's replication state. Only the leader reports it, and never for spares, which do not receive the log. */
   readonly following?: Following | undefined;
 }
 
@@ -118,7 +116,7 @@ export interface NodeMetrics {
   readonly tempBytes: number;
 }
 
-/** Parses a report and keeps fields of later versions. Throws DqliteError PROTOCOL. */
+/** Parses a report and preserves fields added by later versions. Throws DqliteError PROTOCOL. */
 export function readReport(json: string): NodeReport {
   try {
     const report = JSON.parse(json, (key, value: unknown) =>
@@ -132,7 +130,7 @@ export function readReport(json: string): NodeReport {
       members.every(member => typeof member.address === 'string');
     if (isWhole) return report;
   } catch {
-    // This is no report, for whatever reason.
+    // Fall through to the error below.
   }
   throw new DqliteError('PROTOCOL', 'its status report is invalid');
 }

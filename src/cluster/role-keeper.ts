@@ -1,7 +1,6 @@
 /**
- * Manages the roles of the members while this node leads: checks them every few seconds, and makes the changes that
- * `roles.ts` returns. It runs on all members, but only the leader acts. Programs with go-dqlite's application layer do
- * the same while they lead.
+ * Checks the members' roles every few seconds and makes the changes that `roles.ts` returns. It runs on every member,
+ * but only the leader acts. go-dqlite's application layer works the same way.
  */
 
 import type { Server, ServerRole } from '../client/index.ts';
@@ -35,16 +34,16 @@ export interface RoleOptions {
 /** What the role keeper needs from the node. */
 export interface LeadingNode {
   readonly id: bigint;
-  /** The members; undefined unless this node leads. */
+  /** The members; undefined unless this node is the leader. */
   readonly members: readonly LedMember[] | undefined;
-  /** Makes a membership change. Resolves with undefined, or with the reason if it was refused. */
+  /** Makes a membership change. Resolves with undefined, or with the reason if it was rejected. */
   change(id: bigint, role: ServerRole | undefined): Promise<string | undefined>;
 }
 
 export interface LedMember extends Server {
   /**
    * Whether the leader has received nothing from the member for an election timeout, but at least 3 s. Undefined for
-   * the leader itself, and for spares: they do not get the log, so they send no answers.
+   * the leader itself, and for spares, which do not receive the log and so send no responses.
    */
   readonly isSilent: boolean | undefined;
 }
@@ -57,11 +56,11 @@ export interface RoleKeeperOptions {
 }
 
 export const REPLACE_AFTER_MS = 60_000;
-/** The interval of the checks. */
+/** The longest interval between checks. */
 const LOOK_MS = 10_000;
-/** The time limit of each request with which a node that stops gives its vote away. */
+/** The timeout for each request in `handOver`. */
 const HANDOVER_MS = 5000;
-/** The checks are so frequent that a member usually counts as away only after this many of them. */
+/** The minimum number of checks within `replaceAfterMs`. */
 const LOOKS = 4;
 
 export class RoleKeeper {
@@ -87,8 +86,8 @@ export class RoleKeeper {
   }
 
   /**
-   * Gives this node's vote to a standby, before a planned stop. The node must not lead any more. If there is no standby, or
-   * the requests fail, the node keeps its vote.
+   * Hands this node's vote to a standby before a planned stop. The node must no longer be the leader. If there is no
+   * standby, or a request fails, the node remains a voter.
    */
   async handOver(members: readonly { readonly address: string }[]): Promise<void> {
     const { host, node, logger } = this.#options;
@@ -115,7 +114,7 @@ export class RoleKeeper {
     this.#timer = this.#options.host.clock.setTimer(this.#lookMs, () => void this.#look().then(() => this.#wait()));
   }
 
-  /** Makes changes until none is needed or one is refused. */
+  /** Makes changes until none is needed or one is rejected. */
   async #look(): Promise<void> {
     const { node, roles, logger } = this.#options;
     for (;;) {
@@ -144,7 +143,7 @@ export class RoleKeeper {
     const { host, node, roles } = this.#options;
     const { replaceAfterMs = REPLACE_AFTER_MS, removeAfterMs = Infinity } = roles;
     const nowMs = host.clock.monotonicMs();
-    // If this process was paused, it does not know whether the others were silent meanwhile.
+    // If this process was paused, it cannot tell whether the others were silent during the pause.
     const elapsedMs = Math.min(nowMs - this.#lastLookMs, 2 * this.#lookMs);
     this.#lastLookMs = nowMs;
     const members = node.members ?? [];

@@ -11,14 +11,11 @@
 
 import type { ServerRole } from '../client/index.ts';
 
-/** The fewest voters that survive the loss of one. */
+/** The minimum number of voters that tolerates one failure. */
 const MIN_VOTERS = 3;
 const MIN_STANDBYS = 3;
 
-/**
- * The wanted number of members with each role. Undefined: three, but further members that have the role already keep
- * it.
- */
+/** The target number of members in each role. The default is three, but surplus members then keep their role. */
 export interface RoleTargets {
   readonly voters?: number | undefined;
   readonly standbys?: number | undefined;
@@ -27,7 +24,7 @@ export interface RoleTargets {
 export interface RoleMember {
   readonly id: bigint;
   readonly role: ServerRole;
-  /** Whether the member answers now, so that it can get a role. */
+  /** Whether the member is responding, so that it can be given a role. */
   readonly isUp: boolean;
   /** Whether the member has been silent for so long that another one must take over its role. */
   readonly isAway: boolean;
@@ -35,7 +32,7 @@ export interface RoleMember {
   readonly isLost?: boolean | undefined;
   /** Voters are spread over as many failure domains as possible. */
   readonly failureDomain: bigint;
-  /** If members are equal otherwise, the one with the lowest weight gets the role. */
+  /** Breaks ties: the member with the lowest weight gets the role. */
   readonly weight: bigint;
 }
 
@@ -74,7 +71,7 @@ export function roleChangeFor(self: bigint, members: readonly RoleMember[]): Rol
   return missingVoter(members, {}) ?? standbyChange(others, {});
 }
 
-/** Returns the standby that should vote in place of a voter that stops; undefined if there is none, or no need. */
+/** Returns the standby that should replace a stopping voter, or undefined if none is available or needed. */
 export function successorOf(self: bigint, members: readonly RoleMember[]): bigint | undefined {
   const voters = withRole(members, 'voter');
   if (voters.length < MIN_VOTERS || !voters.some(({ id }) => id === self)) return undefined;
@@ -82,9 +79,7 @@ export function successorOf(self: bigint, members: readonly RoleMember[]): bigin
   return candidatesFor('voter', withRole(members, 'standby'), others)[0]?.id;
 }
 
-/**
- * Takes the vote from a member that is away, if the number of voters is even. Then that vote only raises the majority.
- */
+/** Demotes an offline voter if the number of voters is even, because its vote then only raises the quorum. */
 function replacedVoter(members: readonly RoleMember[]): RoleChange | undefined {
   const voters = withRole(members, 'voter');
   const away = voters.find(({ isAway }) => isAway);
@@ -128,8 +123,7 @@ function surplusVoter(
 }
 
 /**
- * Makes a member of a failure domain without a voter a voter, if another domain has two. Afterwards `surplusVoter`
- * removes one.
+ * Promotes a member of a failure domain that has no voter, if another domain has two. `surplusVoter` then demotes one.
  */
 function missingDomain(members: readonly RoleMember[], leader: bigint | undefined): RoleChange | undefined {
   const voters = withRole(members, 'voter');
@@ -137,7 +131,7 @@ function missingDomain(members: readonly RoleMember[], leader: bigint | undefine
     ({ id, failureDomain }) =>
       id !== leader && voters.some(other => other.id !== id && other.failureDomain === failureDomain),
   );
-  // The failure domain of a member that does not answer is unknown.
+  // The failure domain of a member that does not respond is unknown.
   if (voters.length < MIN_VOTERS || !isCrowded || voters.some(({ isUp }) => !isUp)) return undefined;
   const [candidate] = candidatesFor('voter', members, voters);
   if (candidate === undefined || voters.some(({ failureDomain }) => failureDomain === candidate.failureDomain)) {
@@ -176,8 +170,8 @@ function withRole(members: readonly RoleMember[], role: ServerRole): readonly Ro
 }
 
 /**
- * Returns the members that could get a role, the best one first: standbys before spares, because they have the data,
- * then members of failure domains without a holder of that role, then light ones.
+ * Returns the candidates for a role, best first: standbys before spares, because they have the data, then members of
+ * failure domains where nobody has the role, then lower weights.
  */
 function candidatesFor(
   role: 'voter' | 'standby',

@@ -1,4 +1,4 @@
-/** The state of a cluster, made from the answers of its servers. */
+/** Derives a cluster's status from the responses of its servers. */
 
 import type { ClientHost } from '../client/internal.ts';
 import type { ServerRole } from '../client/index.ts';
@@ -77,8 +77,7 @@ export interface ServerStatus {
 }
 
 /**
- * Asks the servers of a cluster. `own`: the report of the calling node; undefined if the caller is no node. Does not
- * reject if servers are down.
+ * Queries the servers of a cluster. `own` is the caller's report, if it is a node. Does not reject if servers are down.
  */
 export async function clusterStatus(
   host: ClientHost,
@@ -134,7 +133,7 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
   };
 }
 
-/** Followers prove the archive, so the proof can be of another member than the rest. */
+/** Followers verify the archive, so the verification result may come from a different member than the other fields. */
 function archiveOf(answers: readonly Answer[], leading: Answer | undefined): ArchiveReport | undefined {
   const known = answers
     .flatMap(({ report }) => report?.archive ?? [])
@@ -181,10 +180,7 @@ function rightsOf(members: readonly MemberStatus[], answers: readonly Answer[]):
   return { isOn: reports.some(report => report?.rights?.isOn === true), obstacles };
 }
 
-/**
- * Sorts the best informed first: leaders, then nodes that belong to a cluster, then the newest term, then the longest
- * log.
- */
+/** Sorts the best-informed servers first: leaders, then cluster members, then by term, then by log length. */
 function byKnowledge(a: Answer, b: Answer): number {
   const rank = ({ isLeader, report }: Answer): readonly number[] => [
     isLeader === true ? 1 : 0,
@@ -210,7 +206,7 @@ function memberStatus(
   const hasAnswered = answer !== undefined && answer.error === undefined && stranger === undefined;
   const following = leading?.report?.members.find(member => member.id === id)?.following;
   const reached = hasAnswered ? 'reachable' : 'gone';
-  // The leader notices only after some seconds that a member has ended.
+  // The leader takes a few seconds to notice that a member has stopped.
   const seen = answer?.isRefused === true || stranger !== undefined ? 'gone' : following?.state;
   return {
     id,
@@ -236,10 +232,7 @@ function answerText(answer: Answer | undefined): string {
   return leader === undefined ? `reports no leader${term}` : `follows ${leader}${term}`;
 }
 
-/**
- * Returns why the answer belongs to no member; nothing if it belongs to one. The same server may have answered at two
- * addresses.
- */
+/** Returns why the server is not a member, or nothing if it is. One server may have responded at two addresses. */
 function otherStatus(answer: Answer, source: Answer | undefined): ServerStatus[] {
   const { address, isNamed = false, error, report, members = [] } = answer;
   const known = source?.members ?? [];
@@ -269,7 +262,7 @@ function writesOf(isLed: boolean, up: number, voters: number): { canWrite: boole
   return { canWrite, mayFail, words: `no further node may fail: ${voters === 1 ? 'there is one voter' : count}` };
 }
 
-/** Returns the problems of a cluster without a leader: the answer of each member. */
+/** Returns the problems of a cluster without a leader: each member's response. */
 function withoutLeader(answers: readonly Answer[], members: readonly MemberStatus[], writes: string): string[] {
   if (members.length === 0) {
     const isWaiting = answers.some(({ report }) => report?.waits !== undefined);
@@ -284,17 +277,17 @@ function withoutLeader(answers: readonly Answer[], members: readonly MemberStatu
 function problemOf({ address, role, state, lag, answer, hasAnswered, isFollowing }: MemberStatus): string[] {
   if (state === 'gone') return [`${address} is gone: ${hasAnswered ? 'the leader gets no response from it' : answer}`];
   if (state === 'behind') return [`${address} is behind${lag === undefined ? '' : ` by ${lag.entries} entries`}`];
-  // What the leader reports may be from before a crash.
+  // The leader's report may predate a crash.
   if (!hasAnswered) return [`${address} is not responding: ${answer}`];
   if (!isFollowing && role !== 'spare') return [`${address} is not following the leader: it ${answer}`];
   return [];
 }
 
-/** Returns the change of roles that the leader will make next, if it manages them. */
+/** Returns the leader's next role change, if it manages roles. */
 function dueChange(members: readonly MemberStatus[], { report, leader }: Answer): string[] {
   if (report?.roles === undefined) return [];
   const all = members.map(({ id, role, state }, position) => {
-    // The reports do not have the failure domains. With a domain for each member, they cause no change.
+    // Reports do not include failure domains. Give each member its own, so that domains cause no change.
     return { id, role, isUp: state !== 'gone', isAway: false, failureDomain: BigInt(position), weight: 0n };
   });
   const change = nextRoleChange(all, members.find(({ address }) => address === leader)?.id, report.roles);
@@ -303,7 +296,7 @@ function dueChange(members: readonly MemberStatus[], { report, leader }: Answer)
   return [`${member.address} is still a ${member.role} and will become a ${change.role}: ${change.reason}`];
 }
 
-/** Returns for how long the leader has led, from its own report or from those of its followers. */
+/** Returns how long the leader has been in office, according to its own report or those of its followers. */
 function ledForMs({ report, leader }: Answer, answers: readonly Answer[]): number | undefined {
   if (report !== undefined) return report.leader?.forMs;
   const known = answers.flatMap(answer =>

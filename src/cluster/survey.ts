@@ -1,6 +1,6 @@
 /**
- * Asks all servers of a cluster for their state, at the same time. Each node sends a report, except for C dqlite,
- * which only sends the leader and the members that it knows.
+ * Queries all servers of a cluster in parallel. Each dqlite-node server sends a report. C dqlite reports only the
+ * leader and the members.
  */
 
 import {
@@ -34,7 +34,7 @@ export interface Answer {
 }
 
 const ANSWER_MS = 2000;
-/** Limit of servers, in case a server names more and more of them. */
+/** The maximum number of servers to query, in case one keeps reporting new ones. */
 const MAX_SERVERS = 100;
 
 /**
@@ -51,11 +51,11 @@ export async function survey(
     if (answers.has(address) || answers.size >= MAX_SERVERS) return;
     answers.set(address, undefined);
     const servers = await host.serversAt(address);
-    // The name of an SRV record is no server itself.
+    // The name of an SRV record is not itself a server.
     if (servers?.includes(address) === false) return void (await Promise.all(servers.map(to => ask(to, isNamed))));
     const answer = address === own?.address ? reported(address, own) : await askServer(host, address);
     answers.set(address, { ...answer, isNamed });
-    // A node that has lost its directory is no member for a moment. The others still name it in their option `join`.
+    // A node that lost its directory is briefly not a member, but the others still list it in `join`.
     const named = [...(answer.members ?? []).map(member => member.address), ...(answer.report?.servers ?? [])];
     await Promise.all(named.map(other => ask(other, true)));
   };

@@ -1,7 +1,7 @@
 /**
  * Reads and writes the little-endian encodings of dqlite, which are aligned to words of 8 bytes (wire spec section 2,
- * raft and disk spec section 0). Whatever the bytes are, each method of `Reader` returns a value or throws a
- * `DecodeError` with the offset. `Writer` grows as needed, and pads with zeros.
+ * raft and disk spec section 0). For any input, each method of `Reader` returns a value or throws a `DecodeError` with
+ * the offset. `Writer` grows as needed, and pads with zeros.
  */
 
 export const WORD_SIZE = 8;
@@ -50,7 +50,7 @@ export function uint32At(bytes: Uint8Array, offset: number): number {
   return (bytes[offset]! | (bytes[offset + 1]! << 8) | (bytes[offset + 2]! << 16) | (bytes[offset + 3]! << 24)) >>> 0;
 }
 
-/** Returns the length of the text at `offset`, which ends before the first NUL; -1 if there is no NUL before `end`. */
+/** Returns the length of the NUL-terminated string at `offset`, or -1 if there is no NUL before `end`. */
 export function textLength(bytes: Uint8Array, offset: number, end: number): number {
   const position = bytes.indexOf(0, offset);
   return position === -1 || position >= end ? -1 : position - offset;
@@ -122,7 +122,7 @@ export class Reader {
     return this.bytes.subarray(start, start + size);
   }
 
-  /** Reads a text: bytes, a NUL, and zeros up to the next word. Returns the bytes before the NUL as a view. */
+  /** Reads a NUL-terminated string that is padded to a word. Returns the bytes before the NUL as a view. */
   textBytes(what: string): Uint8Array {
     const start = this.offset;
     const length = textLength(this.bytes, start, this.end);
@@ -232,7 +232,7 @@ export class Writer {
     this.zeros(pad8(this.offset - start) - (this.offset - start));
   }
 
-  /** Writes a text and its NUL and padding. The bytes must not contain a NUL. */
+  /** Writes a string with its NUL and padding. The bytes must not contain a NUL. */
   textBytes(bytes: Uint8Array): void {
     const padded = pad8(bytes.length + 1);
     this.reserve(padded);
@@ -259,7 +259,7 @@ export class Writer {
     this.offset = 0;
   }
 
-  /** Starts again with new memory, because views of the old memory are still in use. */
+  /** Switches to a new buffer, because views of the old one are still in use. */
   renew(size: number = 64 * 1024): void {
     this.bytes = new Uint8Array(size);
     this.view = new DataView(this.bytes.buffer);

@@ -1,6 +1,6 @@
 /**
- * Reads `DQLITE_*` variables. `docker --env-file` and systemd leave quotes, blanks and carriage returns in values that a shell
- * would remove.
+ * Reads `DQLITE_*` variables. Unlike a shell, `docker --env-file` and systemd leave quotes, whitespace and carriage
+ * returns in values.
  */
 
 import { withoutQuotes } from './user-text.ts';
@@ -15,8 +15,8 @@ export const optional = (env: Environment, name: string): string | undefined =>
   withoutQuotes(env[name] ?? '') || undefined;
 
 /**
- * For variables that decide which data the node has. An empty one is often a substitution that has failed, and the default
- * would start an empty cluster. Throws TypeError.
+ * For variables that determine which data the node uses. An empty value often comes from a failed substitution, and the
+ * default would start an empty cluster. Throws TypeError.
  */
 export function decisive(env: Environment, name: string): string | undefined {
   if (env[name] === undefined) return undefined;

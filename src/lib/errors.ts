@@ -1,6 +1,6 @@
 /**
- * The error type for all failures that a correct program can meet. Failed assertions (`assert.ts`) are errors of
- * programmers. A `DecodeError` (`bytes.ts`) is converted to a `DqliteError` before a user sees it.
+ * The error type for all failures that a correct application can encounter. Failed assertions (`assert.ts`) are bugs. A
+ * `DecodeError` (`bytes.ts`) is converted to a `DqliteError` before a user sees it.
  */
 
 import * as codes from './sqlite-codes.ts';
@@ -108,7 +108,7 @@ export function sqliteCodeName(code: number): string | undefined {
   return NAMES.get(code) ?? (code <= 0xffff ? NAMES.get(code & 0xff) : undefined);
 }
 
-/** Returns the message of an error, or anything else that was thrown as text. */
+/** Returns an error's message, or any other thrown value as a string. */
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }

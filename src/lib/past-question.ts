@@ -1,12 +1,12 @@
-/** What operators ask a node about the past, and the messages between the node and its thread that has the past. */
+/** Historical queries, and the messages between a node and the thread that runs them. */
 
-/** A time in ISO 8601, or the number of a log entry. */
+/** An ISO 8601 time or a log index. */
 export type PastMoment = string | number;
 
 export const momentText = (at: number | { toISOString(): string }): PastMoment =>
   typeof at === 'number' ? at : at.toISOString();
 
-/** A question about a database. */
+/** A point-in-time operation on a database. */
 export type PastTask = { readonly database: string } & (
   | { readonly kind: 'read'; readonly sql: string }
   | { readonly kind: 'changes' }
@@ -19,7 +19,7 @@ export type PastTask = { readonly database: string } & (
     }
 );
 
-/** How far the archive is read: the last entry that was restored, and the one that is wanted. */
+/** Restore progress: the last restored entry and the target entry. */
 export interface PastProgress {
   readonly entry: number;
   readonly last: number;
@@ -30,12 +30,12 @@ export interface ToPast<Options> {
   readonly task: PastTask;
   readonly at: PastMoment | undefined;
   readonly options: Options;
-  /** Whether the thread has to ask the node for the credentials of the archive. */
+  /** Whether the thread must request the archive's credentials from the node. */
   readonly asksForKeys: boolean;
 }
 
 export type FromPast =
   | PastProgress
-  /** `at`: another name of the restored moment (`Past.at`). Undefined while there is none. */
+  /** `at` identifies the restore point (`Past.at`), once there is one. */
   | { readonly job: number; readonly json: string; readonly at: PastMoment | undefined }
   | { readonly job: number; readonly error: string; readonly hint: string | undefined };

@@ -1,17 +1,17 @@
 /**
- * Read tokens. A token names the last entry that was committed when a program asked for it, so a copy that has applied
- * this entry has all writes from before. A token can travel through browsers, so its text may be anything.
+ * A read token identifies the last log entry that was committed when it was issued, so a replica that has applied this
+ * entry has all earlier writes. Tokens can pass through browsers, so they are untrusted input.
  */
 
 export interface ReadToken {
-  /** Empty if the cluster had no identity yet. */
+  /** Empty if the cluster had no id yet. */
   readonly clusterId: string;
   readonly index: number;
 }
 
 const TOKEN = /^([0-9a-f]{32})?-([0-9]{1,15})$/;
 
-/** Returns undefined for text that is no token. */
+/** Returns undefined for an invalid token. */
 export function parseToken(text: string): ReadToken | undefined {
   const match = TOKEN.exec(text);
   return match === null ? undefined : { clusterId: match[1] ?? '', index: Number(match[2]) };
@@ -19,7 +19,7 @@ export function parseToken(text: string): ReadToken | undefined {
 
 export const formatToken = (clusterId: string | undefined, index: number): string => `${clusterId ?? ''}-${index}`;
 
-/** Whether a token is of another cluster than the one with this identity. Then it stands for no write. */
+/** Whether a token comes from a different cluster, in which case it refers to no write in this one. */
 export const isForeign = (token: ReadToken, clusterId: string | undefined): boolean =>
   token.clusterId !== '' && clusterId !== undefined && token.clusterId !== clusterId;
 

@@ -1,14 +1,14 @@
 /**
- * Text that people bring: files and requests as editors, spreadsheets and PowerShell write them. It is UTF-8, UTF-16, or
- * in the encoding that the caller names, with or without a byte-order mark.
+ * Decodes user-supplied files and requests, as written by editors, spreadsheets and PowerShell. The input is UTF-8,
+ * UTF-16 or an encoding that the caller specifies, with or without a byte-order mark.
  */
 
 import { DqliteError } from './errors.ts';
 
 export interface TextOptions {
-  /** What is decoded, for error messages: the path of a file, or `the body`. */
+  /** The name of the input in error messages: a file path, or `the body`. */
   readonly name: string;
-  /** A name of the Encoding Standard, such as `windows-1252`. A byte-order mark has precedence. Default: UTF-8. */
+  /** An Encoding Standard label, such as `windows-1252`. A byte-order mark takes precedence. Default: UTF-8. */
   readonly encoding?: string | undefined;
   /** What the user can do if the bytes are in another encoding. */
   readonly hint?: string | undefined;
@@ -22,7 +22,7 @@ const lenientUtf8 = new TextDecoder('utf-8');
 /** The characters of the bytes 0x80 to 0x9F in windows-1252. Some versions of Node decode them as ISO 8859-1. */
 const WINDOWS_1252 = '€\x81‚ƒ„…†‡ˆ‰Š‹Œ\x8dŽ\x8f\x90‘’“”•–—˜™š›œ\x9džŸ';
 
-/** Files that people take for texts, by their first bytes, with what to do. */
+/** The signatures of files that are often mistaken for text, each with a hint. */
 const OTHER_FILES: readonly (readonly [start: string, what: string, hint: string])[] = [
   ['\x1f\x8b', 'is compressed', 'decompress it with gunzip'],
   ['(\xb5/\xfd', 'is compressed', 'decompress it with unzstd'],
@@ -32,7 +32,7 @@ const OTHER_FILES: readonly (readonly [start: string, what: string, hint: string
   ['\xff\xfe\0\0', 'is in UTF-32', 'save it as UTF-8'],
 ];
 
-/** Throws DqliteError USAGE if these are the first bytes of a file that is no text. */
+/** Throws DqliteError USAGE if these are the first bytes of a binary file. */
 function refuseOthers(bytes: Uint8Array, name: string): void {
   const other = OTHER_FILES.find(([start]) => String.fromCharCode(...bytes.subarray(0, start.length)) === start);
   if (other !== undefined) throw new DqliteError('USAGE', `${name} ${other[1]}`, { hint: other[2] });
@@ -52,16 +52,13 @@ export function decodeText(bytes: Uint8Array, options: TextOptions): string {
   return stream.push(bytes) + stream.end();
 }
 
-/**
- * Decodes a text in which only ASCII has a meaning, such as PEM. Bytes that are not UTF-8 become U+FFFD, because they may
- * stand in comments.
- */
+/** Decodes an ASCII format such as PEM. Invalid UTF-8 becomes U+FFFD, because it may appear in comments. */
 export function decodeAscii(bytes: Uint8Array): string {
   const utf16 = utf16Of(bytes);
   return (utf16 === undefined ? lenientUtf8 : new TextDecoder(utf16)).decode(bytes);
 }
 
-/** Decodes a text that arrives in pieces. */
+/** Decodes text that arrives in chunks. */
 export class TextStream {
   readonly #options: TextOptions;
   /** Undefined until two bytes have arrived, which show whether the text is UTF-16. */
@@ -75,7 +72,7 @@ export class TextStream {
     decoderOf(options.encoding ?? 'utf-8');
   }
 
-  /** Returns the text that is complete. Throws DqliteError USAGE, which names the line. */
+  /** Returns the characters decoded so far. Throws DqliteError USAGE, which names the line. */
   push(piece: Uint8Array): string {
     if (this.#decoder !== undefined) return this.#decode(piece);
     const start = new Uint8Array(this.#start.length + piece.length);
@@ -125,8 +122,8 @@ function decoderOf(encoding: string): Decoder {
 }
 
 /**
- * Returns the kind of UTF-16 that a text begins with; undefined for other texts. Without a byte-order mark it shows by a
- * NUL beside the first character, which no text has in other encodings.
+ * Detects UTF-16 and its byte order. Without a byte-order mark, it looks for a NUL in the first two bytes, which text
+ * in other encodings never has.
  */
 function utf16Of([first, second]: Uint8Array): 'utf-16le' | 'utf-16be' | undefined {
   if (second === undefined) return undefined;
@@ -134,9 +131,9 @@ function utf16Of([first, second]: Uint8Array): 'utf-16le' | 'utf-16be' | undefin
   return (first === 0xfe && second === 0xff) || (first === 0 && second !== 0) ? 'utf-16be' : undefined;
 }
 
-/** Returns the number of the first line that is not UTF-8, from 1. */
+/** Returns the 1-based number of the first line that is not valid UTF-8. */
 function invalidLine(bytes: Uint8Array): number {
-  // The piece may begin within a character.
+  // The chunk may start in the middle of a character.
   let start = bytes.findIndex(byte => (byte & 0xc0) !== 0x80);
   for (let line = 1; start >= 0; line++) {
     const end = bytes.indexOf(0x0a, start) + 1;
@@ -156,17 +153,14 @@ function notIn(encoding: string, line: number, { name, hint }: TextOptions): Dql
   return new DqliteError('USAGE', `${name}, line ${line}: invalid ${names}`, { hint: hint ?? 'save it as UTF-8' });
 }
 
-/** One line with a value, in a file that has one value a line. */
+/** A line of a file that has one value per line. */
 export interface TextLine {
   readonly text: string;
-  /** From 1. */
+  /** 1-based. */
   readonly line: number;
 }
 
-/**
- * Returns the lines of a file that has one value a line, such as tokens. The values have no blanks: those around them,
- * empty lines, and what follows a # are left out.
- */
+/** Parses a file with one value per line, such as tokens. Skips surrounding whitespace, empty lines and # comments. */
 export function valueLines(text: string): TextLine[] {
   return text
     .split(/\r\n|\n|\r/)
@@ -174,7 +168,7 @@ export function valueLines(text: string): TextLine[] {
     .filter(line => line.text !== '');
 }
 
-/** Returns a value without the blanks and the pair of quotes around it. `docker --env-file` and people leave them there. */
+/** Strips surrounding whitespace and one pair of quotes, which users and `docker --env-file` often leave in. */
 export function withoutQuotes(text: string): string {
   const value = text.trim();
   const [, quoted = value] = /^(?=(?:"[^"]*"|'[^']*'|“[^”]*”|‘[^’]*’)$).(.*).$/s.exec(value) ?? [];

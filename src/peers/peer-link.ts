@@ -1,13 +1,12 @@
 /**
- * Sends messages to one peer on a connection that this node opens. Only this node sends on it, requests as well as
- * answers; the peer uses a connection of its own (raft and disk spec section 1.2). The first message opens the
- * connection. After a loss, the next message opens a new one. Messages that cannot be sent are dropped, because raft
- * repeats what matters.
+ * Sends messages to one peer over a one-way connection. It carries both requests and responses, and the peer opens its
+ * own for the other direction (raft and disk spec section 1.2). The link connects on demand. Messages that cannot be
+ * sent are dropped, because Raft retransmits what it needs.
  *
- * After a network outage TCP waits for its next retransmission, which may take as long again as the outage. So the link
- * opens a new connection in two cases (design rules, "Links after an outage"). First, if this node sends messages and
- * nothing comes on the peer's connection. Second, if the peer opens a new connection: the peer may have heard nothing
- * from this node, so the old connection may be dead. Connections younger than `silenceMs` are not replaced.
+ * After a network outage, TCP's next retransmission may take as long as the outage lasted. The link therefore
+ * reconnects in two cases (design rules, "Links after an outage"): when the peer stays silent although this node is
+ * sending, and when the peer reconnects, which suggests that it has heard nothing from this node. Connections younger
+ * than `silenceMs` are not replaced.
  */
 
 import type { Clock, Connection, Net } from '../host/types.ts';
@@ -20,26 +19,24 @@ export interface PeerLinkOptions {
   readonly net: Net;
   readonly clock: Clock;
   readonly self: Peer;
-  /** Returns the identity of this node's cluster; undefined if it has none. */
+  /** Returns this node's cluster id, if it has one. */
   readonly cluster: () => string | undefined;
   readonly connectTimeoutMs: number;
   /** If the peer has sent nothing for this long after a message from this node, the link opens a new connection. */
   readonly silenceMs: number;
 }
 
-/**
- * Limit of bytes that the network has not accepted yet. Beyond it messages are dropped, because the peer has stalled.
- */
+/** The maximum number of unsent bytes. Beyond it, the peer has stalled and messages are dropped. */
 const MAX_PENDING_BYTES = 64 * 1024 * 1024;
-/** Limit of messages that wait while a connection is being opened. */
+/** The maximum number of messages queued while connecting. */
 const MAX_QUEUED = 64;
 const BACKOFF = { firstMs: 20, maxMs: 1000 };
-/** The allowed silence grows by the time that the unanswered bytes take at this speed, 1 MB/s. */
+/** The silence timeout is extended by the time needed to transfer the unanswered bytes at this rate (1 MB/s). */
 const SLOWEST_BYTES_PER_MS = 1000;
-/** For a peer that never answers, the allowed silence doubles with each new connection, up to this many `silenceMs`. */
+/** If the peer never responds, the timeout doubles with each reconnection, up to this multiple of `silenceMs`. */
 const MAX_SILENCE_FACTOR = 16;
 
-/** Encodes the CONNECT message, with which a connection to a peer begins (raft and disk spec section 1.1). */
+/** Encodes the CONNECT message, which starts a peer connection (raft and disk spec section 1.1). */
 export function encodeConnect({ id, address }: Peer, cluster: string | undefined): Uint8Array {
   const writer = new Writer();
   writer.uint64(protocolVersion.current);
@@ -109,7 +106,7 @@ export class PeerLink {
     this.#silenceFactor = 1;
   }
 
-  /** The peer has opened a new connection. Replaces an old one of this node, which may be dead too. */
+  /** Must be called when the peer reconnects. Replaces this node's connection, which may be dead too. */
   peerConnected(): void {
     const ageMs = this.#options.clock.monotonicMs() - this.#connectedMs;
     if (this.#connection !== undefined && ageMs >= this.#options.silenceMs) this.#replace();

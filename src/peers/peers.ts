@@ -10,7 +10,7 @@ import { sendSnapshot } from './snapshot-sender.ts';
 
 /** Handles what the other members send. */
 export interface PeerEvents extends Pick<PeerHandler, 'message' | 'snapshot'> {
-  /** Messages that were sent to this peer lately may not have arrived. */
+  /** Messages recently sent to this peer may not have arrived. */
   unreachable(peer: ServerId): void;
   /** Returns whether a peer must not connect, because it belongs to another cluster or has the id of this node. */
   isRefused(peer: Peer, cluster: string | undefined): boolean;
@@ -21,15 +21,15 @@ export interface PeerEvents extends Pick<PeerHandler, 'message' | 'snapshot'> {
 export interface PeersOptions extends PeerLinkOptions {
   readonly logger: Logger;
   /**
-   * Limit of memory for incomplete messages of all peers. Beyond it, the connection that holds most is closed. Default
-   * 1 GiB. An entry has 64 MiB at most, unless `maxEntryBytes` was raised.
+   * The memory limit for incomplete messages from all peers. Beyond it, the connection with the largest buffer is
+   * closed. Default 1 GiB. An entry is at most 64 MiB, unless `maxEntryBytes` was raised.
    */
   readonly maxBufferedBytes?: number;
   /** Returns memory for an entry that is being received. */
   readonly allocate: (size: number) => Uint8Array;
 }
 
-/** Limit of inbound connections. Beyond it the oldest one of a non-member is closed, or the oldest one of all. */
+/** The maximum number of inbound connections. Beyond it, the oldest is closed, starting with non-members. */
 const MAX_INBOUND = 256;
 const DEFAULT_MAX_BUFFERED_BYTES = 1024 * 1024 * 1024;
 
@@ -48,7 +48,7 @@ export class Peers {
   }
 
   send(to: Peer, message: Exclude<Message, InstallSnapshot>): void {
-    // The core still answers writes that end while the node stops.
+    // Raft still responds to disk writes that complete during shutdown.
     if (this.#isClosed) return;
     this.#link(to).send(encodeMessage(message));
   }
@@ -64,7 +64,7 @@ export class Peers {
     let isNew = true;
     const inbound = new PeerInbound(connection, from, cluster, this.#options.allocate, {
       message: (peer, message) => {
-        // A new connection with messages shows that the peer has replaced its link. One with a snapshot does not.
+        // A message on a new connection shows that the peer has replaced its link. A snapshot does not.
         if (isNew) this.#links.get(peer.address)?.peerConnected();
         isNew = false;
         this.#events.message(peer, message);
@@ -83,9 +83,7 @@ export class Peers {
     return inbound;
   }
 
-  /**
-   * This node has learned the identity of its cluster. Opens new connections, so that the other members learn it too.
-   */
+  /** Must be called when this node learns its cluster id. Reconnects, so that the other members learn it too. */
   clusterChanged(): void {
     for (const inbound of this.#inbound) this.#judge(inbound);
     for (const link of this.#links.values()) link.renew();

@@ -1,6 +1,4 @@
-/**
- * Shows and changes the members of a cluster (wire spec sections 3.1, 3.9 to 3.16). Each call opens its own connection.
- */
+/** Inspects and changes cluster membership (wire spec sections 3.1, 3.9 to 3.16). Each call opens a new connection. */
 
 import { DqliteError } from '../../lib/errors.ts';
 import { withTextIds } from '../../lib/json.ts';
@@ -93,7 +91,7 @@ export class Cluster {
     let endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
     for (;;) {
       if (await isAnyTrue(servers.map(server => this.#hasMembers(server, options)))) return false;
-      // Two nodes that each know only themselves would bootstrap two clusters.
+      // Two nodes that each saw only their own address would bootstrap two clusters.
       if (isFromDns)
         throw new DqliteError(
           'USAGE',
@@ -111,7 +109,7 @@ export class Cluster {
           const [message, hint] = error.message.split('\n');
           throw new DqliteError('CONFIGURATION', message!, { cause: error, hint });
         }
-        // A caller that gave up would restart its process, and with it the restore.
+        // Keep waiting: a caller that gives up restarts its process, which restarts the restore.
         if (error.sqliteCode === SQLITE_BUSY) endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
         else if (clock.monotonicMs() >= endMs) throw error;
         options?.onWait?.(error);
@@ -120,7 +118,7 @@ export class Cluster {
     }
   }
 
-  /** Whether a server belongs to a cluster. False if it does not answer. */
+  /** Whether a server belongs to a cluster. False if it does not respond. */
   async #hasMembers(server: string, options: CallOptions | undefined): Promise<boolean> {
     try {
       const ask = (connection: ServerConnection): Promise<Answer> =>
@@ -269,7 +267,7 @@ export class Cluster {
     );
   }
 
-  /** Sends a request that only this project's servers know. `defect`: what is wrong with a leader that does not. */
+  /** Sends a request that only dqlite-node supports. `defect` describes a leader without that support. */
   async #askForJson(request: Request, defect: string, options: CallOptions | undefined): Promise<string> {
     const unsupported = (cause?: DqliteError): DqliteError =>
       new DqliteError('UNSUPPORTED', `the leader ${defect}: it runs C dqlite or an older version`, {
@@ -344,7 +342,7 @@ function isAnyTrue(answers: readonly Promise<boolean>[]): Promise<boolean> {
   });
 }
 
-/** Reads each file into memory once. */
+/** Reads the files into memory without extra copies. */
 async function dumpedFiles(connection: ServerConnection, database: string): Promise<DatabaseFile[]> {
   const dump = await Dump.begin(connection, database);
   const files: DatabaseFile[] = [];

@@ -1,6 +1,6 @@
 /**
- * Reads the answer to DUMP while it arrives (wire spec sections 3.12 and 4.5). It is one message with a whole database,
- * which may be larger than the memory.
+ * Streams the response to DUMP (wire spec sections 3.12 and 4.5). It is a single message that contains a whole
+ * database, so it may not fit in memory.
  */
 
 import { DecodeError, decodeUtf8, encodeUtf8, uint32At, WORD_SIZE } from '../../lib/bytes.ts';
@@ -10,7 +10,7 @@ import { decodeFailure, responseType } from '../../protocol/client/index.ts';
 import type { RawReceiver, ServerConnection } from '../transport/connection.ts';
 import { failureError } from '../transport/failure.ts';
 
-/** If more bytes than this have arrived and were not read, the server must wait. */
+/** The connection is paused while this many bytes are buffered. */
 const READ_AHEAD_BYTES = 4 * 1024 * 1024;
 const MAX_FAILURE_BYTES = 1024 * 1024;
 
@@ -22,16 +22,16 @@ export class Dump implements RawReceiver {
   #error: DqliteError | undefined = undefined;
   #wake: (() => void) | undefined = undefined;
   #filesLeft = 0;
-  /** The bytes of the message that have not been taken. */
+  /** The number of unread bytes in the message. */
   #size = 2 * WORD_SIZE;
 
   private constructor(connection: DumpingServer) {
     this.#connection = connection;
   }
 
-  /** Asks for a database. The connection is of no other use afterwards. Rejects with DqliteError. */
+  /** Requests a dump. The connection cannot be reused afterwards. Rejects with DqliteError. */
   static async begin(connection: DumpingServer, database: string): Promise<Dump> {
-    // Its answer shows that all earlier ones have arrived.
+    // Wait for the responses to all earlier requests.
     await connection.call({ kind: 'leader' });
     const dump = new Dump(connection);
     connection.divert({ kind: 'dump', name: encodeUtf8(database) }, dump);
@@ -102,7 +102,7 @@ export class Dump implements RawReceiver {
     return new DqliteError('PROTOCOL', `${this.#connection.address} sent an invalid response to DUMP`, { cause });
   }
 
-  /** Resolves when more has arrived. */
+  /** Resolves when more bytes arrive. */
   async #arrival(): Promise<void> {
     if (this.#error !== undefined) throw this.#error;
     await new Promise<void>(resolve => (this.#wake = resolve));

@@ -1,4 +1,4 @@
-/** What each client of a cluster may do, as `Cluster` shows and changes it. */
+/** Client permissions, as `Cluster` reports and changes them. */
 
 import { DqliteError } from '../../lib/errors.ts';
 
@@ -31,7 +31,7 @@ export interface ClusterRights {
   readonly grants: readonly Grant[];
 }
 
-/** Reads a server's answer to RIGHTS. Throws DqliteError PROTOCOL. */
+/** Parses the response to RIGHTS. Throws DqliteError PROTOCOL. */
 export function readRights(json: string): ClusterRights {
   try {
     const { isOn, grants } = JSON.parse(json) as ClusterRights;

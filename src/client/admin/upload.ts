@@ -1,10 +1,10 @@
-/** Sends SQLite files to servers of this project, which store them as they are (wire spec section 3.23). */
+/** Uploads SQLite files to dqlite-node servers, which store them unchanged (wire spec section 3.23). */
 
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import { EXTENSION_ID, feature, uploadOption } from '../../protocol/client/index.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 
-/** Returns whether the server takes files. C dqlite and versions up to 0.2.0 do not. */
+/** Returns whether the server accepts files. C dqlite and versions up to 0.2.0 do not. */
 export async function acceptsFiles(connection: ServerConnection): Promise<boolean> {
   const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: feature.uploads });
   return welcome.kind === 'welcome' && ((welcome.features ?? 0) & feature.uploads) !== 0;
@@ -15,11 +15,11 @@ export interface FilePiece {
   /** Whole pages. */
   readonly content: Uint8Array;
   readonly isLast: boolean;
-  /** Whether the file takes the place of all that the database has. Otherwise the database must be empty. */
+  /** Whether the file replaces the database's contents. Otherwise the database must be empty. */
   readonly replaces: boolean;
 }
 
-/** Resolves when the server has taken the piece; after the last one, when the file is the content of the database. */
+/** Resolves when the server has accepted the chunk or, for the last chunk, installed the file. */
 export async function sendPiece(
   connection: ServerConnection,
   { database, content, isLast, replaces }: FilePiece,

@@ -56,7 +56,7 @@ export class CopyStream {
     return new CopyStream(connection);
   }
 
-  /** Asks for a message as soon as the node has applied this entry of the log. */
+  /** Requests a message as soon as the node has applied this log index. */
   want(index: number): void {
     this.#connection.writer.uint64(BigInt(index));
     this.#connection.tell();

@@ -9,7 +9,7 @@ import type { LeaderSession } from '../transport/session.ts';
  * Requests a token from the leader. Rejects with DqliteError, whose code is UNSUPPORTED for C dqlite and old versions.
  */
 export async function askToken({ connection, mayBeShared }: LeaderSession): Promise<string> {
-  // Older servers may never answer a request that they do not know.
+  // Older servers may never respond to an unknown request.
   if (!mayBeShared) {
     throw new DqliteError(
       'UNSUPPORTED',

@@ -1,12 +1,12 @@
 /**
- * Finds in SQL what belongs to one connection: settings, temporary tables, and the counters behind `last_insert_rowid()`
- * and `changes()`. Calls of a client share several connections, so the next call may see the state of another caller.
+ * Detects SQL that depends on connection state: settings, temporary tables, `last_insert_rowid()` and `changes()`. A
+ * client's calls share a pool, so the next call may see another caller's state.
  */
 
 import { isTransactionControl, stageAfter, type Stage, type StatementText } from '../../lib/sql/statements.ts';
 import { tokensOf } from '../../lib/sql/tokens.ts';
 
-/** Why a text gives wrong results on a connection that others use too. */
+/** Why a SQL string would produce wrong results on a pooled connection. */
 export interface Defect {
   readonly state: 'setting' | 'counters' | 'temporary';
   readonly message: string;
@@ -14,22 +14,22 @@ export interface Defect {
 }
 
 export interface ConnectionUse {
-  /** Undefined if the text can run on any connection. */
+  /** Undefined if the SQL can run on any connection. */
   readonly defect: Defect | undefined;
-  /** The temporary objects that it creates, with names in lower case. */
+  /** The temporary objects that it creates, with lowercase names. */
   readonly created: readonly { readonly name: string; readonly isTrigger: boolean }[];
-  /** The name in lower case, if it is a single DROP statement. */
+  /** The lowercase name of the object, if the SQL is a single DROP statement. */
   readonly dropped: string | undefined;
 }
 
 /**
- * A PRAGMA that changes for one connection which rows a statement finds, or may write. Servers have foreign keys on, so
- * programs may switch them on again.
+ * A per-connection PRAGMA that affects which rows a statement reads or may write. Enabling foreign keys is allowed,
+ * because servers already enable them.
  */
 const SETTING =
   /\bPRAGMA\s+(?:\w+\s*\.\s*)?(?!foreign_keys\s*[=(]\s*(?:1|on|yes|true)\b)(foreign_keys|ignore_check_constraints|recursive_triggers|case_sensitive_like|query_only)\s*[=(]/i;
 
-/** Most texts have none of these, and are not looked at more closely. */
+/** A quick filter: most SQL contains none of these words and needs no further analysis. */
 const SUSPICIOUS = /\b(?:last_insert_rowid|changes|total_changes|temp|temporary)\b/i;
 const COUNTER = /\b(last_insert_rowid|changes|total_changes) \( \)/i;
 const TEMPORARY = /^CREATE (?:TEMP|TEMPORARY) |^CREATE (?:UNIQUE )?\w+ (?:IF NOT EXISTS )?temp \. /i;
@@ -71,7 +71,7 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
   return { ...NONE, created, defect: defect('temporary', 'temporary objects belong to', TEMPORARY_HINT) };
 }
 
-/** Returns whether the text has this name, which is in lower case, outside of strings and comments. */
+/** Returns whether the SQL contains this lowercase name outside strings and comments. */
 export function mentions(sql: string, name: string): boolean {
   for (const { kind, start, end } of tokensOf(sql)) {
     if ((kind === 'word' || kind === 'name') && nameOf(sql.slice(start, end)) === name) return true;
@@ -79,7 +79,7 @@ export function mentions(sql: string, name: string): boolean {
   return false;
 }
 
-/** Returns the object of a CREATE or DROP statement, from its plain text. */
+/** Returns the object of a CREATE or DROP statement, given its normalized text. */
 function objectOf(text: string): { readonly name: string; readonly isTrigger: boolean } {
   const [, type = '', name = ''] = OBJECT.exec(text) ?? [];
   return { name: nameOf(name), isTrigger: type.toUpperCase() === 'TRIGGER' };
@@ -91,7 +91,7 @@ function defect(state: Defect['state'], what: string, hint: string): Defect {
   return { state, message: `${what} a single connection, but calls share a connection pool`, hint };
 }
 
-/** Returns the statements of a text with one blank between their tokens, and without comments and the texts in strings. */
+/** Splits SQL into normalized statements: single spaces between tokens, no comments, and empty string literals. */
 function plainStatements(sql: string): string[] {
   const all: string[] = [];
   const words: string[] = [];

@@ -1,6 +1,6 @@
 /**
- * The connections of one client. The pool opens them on demand, up to a limit, lends each to one call at a time, checks
- * those that are idle, and closes those whose server no longer leads.
+ * A client's connection pool. It opens connections on demand up to a limit, lends them to calls, checks idle ones, and
+ * closes those whose server is no longer the leader.
  */
 
 import type { Timer } from '../../host/types.ts';
@@ -22,18 +22,18 @@ import { Traces } from '../tracing/traces.ts';
 
 /** Finds the server that a pool connects to. */
 export interface Finder {
-  /** The address at which that server was reached, if one is known. */
+  /** The server's address, if known. */
   readonly leader: string | undefined;
   /** Rejects with DqliteError. */
   connect(): Promise<ServerConnection>;
-  /** As `connect`, but looks for another server than the last one too. */
+  /** Like `connect`, but always asks all servers. */
   search(): Promise<ServerConnection>;
   isLeader(connection: ServerConnection): boolean;
-  /** Whether the server is still the right one, although it names this leader. */
+  /** Whether the server is still usable, given the leader that it reports. */
   leadsStill(connection: ServerConnection, leader: string): boolean;
-  /** Returns when connecting to a server failed last; -Infinity if it never did. */
+  /** Returns the time of the last failed attempt to connect to a server, or -Infinity. */
   unreachableMs(address: string): number;
-  /** To be called when a server no longer leads, or is gone. */
+  /** Must be called when a server has lost leadership or is down. */
   forget(connection: ServerConnection): void;
   /** Asks the leader for the cluster's members, unless that was done less than `maxAgeMs` ago. */
   learn(connection: ServerConnection, maxAgeMs: number): void;
@@ -53,41 +53,41 @@ export interface PoolState {
 }
 
 interface Waiter {
-  /** It may use a connection together with others. */
+  /** Whether the call may share a connection. */
   readonly shares: boolean;
   readonly give: (session: LeaderSession) => void;
   readonly fail: (error: unknown) => void;
 }
 
 /**
- * Pauses between searches for a leader. A planned handover takes some milliseconds. By default a crashed leader is
- * replaced within a second, one that hangs after 3 to 6 seconds.
+ * The backoff between searches for a leader. A planned transfer takes milliseconds. By default, a crashed leader is
+ * replaced within a second, and a hung one after 3 to 6 seconds.
  */
 const BACKOFF = { firstMs: 5, maxMs: 250, growth: 1.5 };
-/** Connections that are opened together ask only once for the members. */
+/** Connections opened within this interval share one request for the member list. */
 const FRESH_MS = 100;
 
 export class Pool {
   readonly #settings: PoolSettings;
   readonly #finder: Finder;
   readonly #channels: Channels;
-  /** The traces of everything that runs on these connections. */
+  /** Traces all calls on these connections. */
   readonly traces: Traces;
   readonly #all = new Set<LeaderSession>();
-  /** The one used last is at the end, and is used next. */
+  /** A stack: the most recently used connection is reused first. */
   #idle: LeaderSession[] = [];
   #leftover: LeaderSession | undefined = undefined;
   readonly #sharing: Sharing;
   readonly #waiters = new Queue<Waiter>();
   #opening = 0;
-  /** Calls that have begun and not ended. Between two attempts a call neither has a connection nor waits for one. */
+  /** The number of calls in progress. Between attempts, a call neither holds a connection nor waits for one. */
   #calls = 0;
-  /** `draining`: calls under way go on, new ones are refused. */
+  /** While `draining`, running calls continue and new ones are rejected. */
   #phase: 'open' | 'draining' | 'closed' = 'open';
   #closing: Promise<void> | undefined = undefined;
   #drained: (() => void) | undefined = undefined;
   #checkTimer: Timer | undefined = undefined;
-  /** Silent servers. For each, the pool is looking for another leader. */
+  /** Unresponsive servers for which the pool is seeking a new leader. */
   readonly #suspected = new Set<string>();
   /** Why the last attempt to open a connection failed; undefined if it succeeded. */
   #failure: unknown = undefined;
@@ -122,14 +122,13 @@ export class Pool {
     }
   }
 
-  /** Takes an idle connection, if there is one. */
   takeIdle(): LeaderSession | undefined {
     return this.#idle.pop();
   }
 
   /**
-   * Takes a connection that other quick reads may use at the same time. Returns undefined if there is none, or if calls
-   * wait for a connection: they have their turn first.
+   * Takes a connection that fast reads may share. Returns undefined if there is none, or if other calls are already
+   * waiting for a connection.
    */
   takeShared(): LeaderSession | undefined {
     if (this.#waiters.length > 0) return undefined;
@@ -141,8 +140,9 @@ export class Pool {
   }
 
   /**
-   * Waits for a connection. To be called in `run`, when `takeIdle` has found none. Rejects with DqliteError CLOSED,
-   * ABORTED or TIMEOUT, or with the error of the last attempt to open a connection, such as NO_LEADER or SQLITE.
+   * Waits for a connection. Call this inside `run`, after `takeIdle` returns undefined. Rejects with DqliteError
+   * CLOSED, ABORTED or TIMEOUT, or with the error of the last attempt to open a connection, such as NO_LEADER or
+   * SQLITE.
    */
   acquire(
     cancellation?: Cancellation,
@@ -197,7 +197,7 @@ export class Pool {
     );
   }
 
-  /** Whether all calls must use its only connection, because that has temporary tables or settings. */
+  /** Whether all calls must use the pool's only connection, because it has temporary tables or settings. */
   get hasConnectionState(): boolean {
     if (this.#settings.maxConnections > 1) return false;
     const [session] = this.#all;
@@ -205,8 +205,8 @@ export class Pool {
   }
 
   /**
-   * Takes back a connection, unless other calls would find temporary tables on it. `error` is what the last call on it
-   * failed with: the server may not lead any more.
+   * Returns a connection to the pool, unless other calls would see temporary tables on it. `error` is the error of its
+   * last call, which may show that the server has lost leadership.
    */
   release(session: LeaderSession, error?: unknown): void {
     assert(this.#all.has(session), 'a session belongs to its pool');
@@ -222,7 +222,7 @@ export class Pool {
     this.#offer(session);
   }
 
-  /** Keeps a connection out of the pool until the next one takes its place, in case a later call needs its temporary tables. */
+  /** Keeps the latest connection with temporary tables outside the pool, in case a later call needs them. */
   #setAside(session: LeaderSession): void {
     if (this.#phase !== 'open') return this.discard(session);
     this.#leftover?.close();
@@ -232,7 +232,7 @@ export class Pool {
     this.#grow();
   }
 
-  /** Returns whether a statement that failed with this error needs the connection that was set aside. That is used next. */
+  /** If the failed statement needs the connection that was set aside, puts it back in the pool and returns true. */
   restores(error: unknown): boolean {
     const leftover = this.#leftover;
     if (leftover?.isBroken !== false || this.#settings.soleCaller?.claims(leftover, error) !== true) return false;
@@ -242,7 +242,7 @@ export class Pool {
     return true;
   }
 
-  /** Closes a connection that a call has used. */
+  /** Closes a borrowed connection instead of returning it to the pool. */
   discard(session: LeaderSession): void {
     this.#remove(session);
     this.#grow();
@@ -266,12 +266,12 @@ export class Pool {
     }
   }
 
-  /** Returns whether the connection has temporary tables that later calls use. It is kept, and used first. */
+  /** Returns whether the connection has temporary tables that later calls use. The pool keeps and prefers it. */
   #isHome(session: LeaderSession | undefined): boolean {
     return session !== undefined && this.#settings.soleCaller?.isHome(session) === true;
   }
 
-  /** Closes the idle connections to a server that does not lead any more. */
+  /** Closes the idle connections to a server that is no longer the leader. */
   #leaderLost(server: ServerConnection): void {
     this.#finder.forget(server);
     const idle = this.#idle;
@@ -302,7 +302,7 @@ export class Pool {
     while (wanted() && this.#all.size + this.#opening < maxConnections) void this.#open();
   }
 
-  /** Opens one connection. Tries again as long as calls wait for it. Never rejects. */
+  /** Opens one connection. Retries as long as calls are waiting. Never rejects. */
   async #open(): Promise<void> {
     const { host } = this.#settings;
     this.#opening++;
@@ -323,7 +323,7 @@ export class Pool {
         if (!isWorthRetrying(error)) this.#waiters.shift()?.fail(error);
       }
       if (this.#waiters.length < this.#opening) break;
-      // Random, so that clients do not all ask at the same time.
+      // Add jitter, so that clients do not all retry at once.
       await sleep(host.clock, delayOf(BACKOFF, attempt) * (0.75 + host.random.uint32() / 2 ** 33));
       if (this.#waiters.length < this.#opening) break;
     }
@@ -361,7 +361,7 @@ export class Pool {
 
   #broken(session: LeaderSession): void {
     const position = this.#idle.indexOf(session);
-    // The call that uses a connection gets the error, and releases it.
+    // If the connection is in use, its call receives the error and releases it.
     if (position === -1) return;
     this.#idle.splice(position, 1);
     this.#remove(session);
@@ -378,7 +378,7 @@ export class Pool {
     });
   }
 
-  /** Closes idle connections that are not needed, and asks the servers of the others whether they still lead. */
+  /** Closes surplus idle connections, and checks that the others are still connected to the leader. */
   #check(): void {
     this.#suspectSilent();
     const { host, idleTimeoutMs, minConnections, checkIntervalMs } = this.#settings;
@@ -397,8 +397,8 @@ export class Pool {
   }
 
   /**
-   * Looks for another leader when a server sends nothing. The call may simply take long. But if the server was cut off,
-   * TCP notices that only after a quarter of an hour.
+   * Looks for a new leader when a server is silent. The call may just be slow, but TCP takes about 15 minutes to detect
+   * a network partition.
    */
   #suspectSilent(): void {
     const nowMs = this.#settings.host.clock.monotonicMs();
@@ -429,30 +429,30 @@ export class Pool {
       }
       if (!leadsStill) this.#leaderLost(silent);
     } catch {
-      // No other server leads: this one may still answer.
+      // There is no other leader, so this one may still respond.
     } finally {
       this.#suspected.delete(memberAddress);
     }
   }
 
   /**
-   * Whether the server could not be reached while it was silent on this connection. TCP sends lost data again at
-   * doubling intervals, so the answer would take up to as long again as the outage.
+   * Whether the server was unreachable while this connection was silent. TCP retransmits with exponential backoff, so
+   * the response could be delayed by as long as the outage lasted.
    */
   #wasCutOff({ connection, heardBytes, silentMs }: LeaderSession): boolean {
     return connection.receivedBytes === heardBytes && this.#finder.unreachableMs(connection.address) >= silentMs;
   }
 
   /**
-   * Asks an idle connection's server who leads. A call that takes the connection meanwhile sends its statement behind
-   * the question.
+   * Asks an idle connection's server for the current leader. A call that takes the connection in the meantime is
+   * pipelined after this request.
    */
   async #examine(session: LeaderSession): Promise<void> {
     const { connection } = session;
     const { host, connectTimeoutMs, checkIntervalMs } = this.#settings;
     const { address } = connection;
     const timer = host.clock.setTimer(connectTimeoutMs, () => {
-      // For a connection in use `#suspectSilent` decides: its server may be busy with the statement of another client.
+      // Leave busy connections to `#suspectSilent`: the server may be running another client's statement.
       if (this.#idle.includes(session)) connection.close(new DqliteError('CONNECTION', `${address} is not responding`));
     });
     try {
@@ -467,12 +467,9 @@ export class Pool {
     }
   }
 
-  // --- The end --------------------------------------------------------------------------------------------------
+  // --- Closing --------------------------------------------------------------------------------------------------
 
-  /**
-   * Refuses new calls, waits for those under way, and closes all connections. Ends calls that take longer than
-   * `timeoutMs`.
-   */
+  /** Rejects new calls, waits up to `timeoutMs` for running ones, and closes all connections. */
   close(timeoutMs: number): Promise<void> {
     this.#closing ??= this.#close(timeoutMs);
     return this.#closing;
@@ -491,7 +488,7 @@ export class Pool {
     for (const session of this.#all) session.close();
   }
 
-  /** Lets `close` continue once no call runs and no connection is open. */
+  /** Lets `close` continue once no call is running and no connection is open. */
   #settleClose(): void {
     if (this.#phase === 'draining' && this.#calls === 0 && this.#all.size === 0) this.#drained?.();
   }
@@ -501,13 +498,13 @@ function closedError(): DqliteError {
   return new DqliteError('CLOSED', 'the client was closed', { committed: false });
 }
 
-/** Whether another attempt to open a connection may succeed: no server leads now, or a connection broke. */
+/** Whether a retry may succeed in opening a connection: there is currently no leader, or a connection broke. */
 function isWorthRetrying(error: unknown): boolean {
   if (!(error instanceof DqliteError)) return false;
   return error.code === 'NO_LEADER' || error.code === 'NOT_LEADER' || error.code === 'CONNECTION';
 }
 
-/** Whether the server of a call that failed does not lead any more, or is gone. */
+/** Whether the error shows that the server has lost leadership or is down. */
 function isLeaderLoss(error: unknown): boolean {
   if (!(error instanceof DqliteError)) return false;
   return error.code === 'NOT_LEADER' || error.code === 'LEADERSHIP_LOST' || error.code === 'CONNECTION';

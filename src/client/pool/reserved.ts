@@ -1,4 +1,4 @@
-/** A connection that `reserve` lends to one caller. The caller begins and ends transactions by hand. */
+/** A dedicated connection from `reserve`. The caller begins and ends transactions manually. */
 
 import type { LeaderSession } from '../transport/session.ts';
 import { Transaction, type ClientParts } from '../transactions/transaction.ts';
@@ -13,10 +13,10 @@ export class Reserved extends Transaction implements AsyncDisposable {
     this.#release = release;
   }
 
-  /** Everything is allowed. @internal */
+  /** Allows all statements. @internal */
   protected override checkPlan(): void {}
 
-  /** Checks nothing: the caller must know whether a transaction is open. */
+  /** Does nothing, because the caller tracks whether a transaction is open. */
   protected override async examine(): Promise<void> {}
 
   /** Waits for running statements, rolls back an open transaction, and returns the connection or closes it. */

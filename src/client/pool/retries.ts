@@ -1,4 +1,6 @@
-/** Repeats what had no effect: the server did not lead, its connection broke, or the database was locked. */
+/**
+ * Retries calls that had no effect: the server was not the leader, the connection broke, or the database was locked.
+ */
 
 import type { Clock } from '../../host/types.ts';
 import { delayOf } from '../../lib/backoff.ts';
@@ -13,17 +15,17 @@ import type { Plan } from '../query/plan.ts';
 import type { Pool } from './pool.ts';
 import type { LeaderSession } from '../transport/session.ts';
 
-/** Pauses before a statement that had no effect is repeated. They grow, and are a little random. */
+/** The backoff between retries. `pause` adds jitter. */
 const BACKOFF = { firstMs: 2, maxMs: 200 };
 /**
- * If a server answers "not leader" only after this time, the statement may have kept it too busy to stay leader. A
- * server that did not lead in the first place answers at once.
+ * A "not leader" response that takes longer than this suggests that the statement itself cost the server its
+ * leadership. A follower responds immediately.
  */
 const SUSPICIOUS_MS = 250;
-/** A statement is not retried after this many servers were lost while it ran: perhaps it crashes every server. */
+/** Stop retrying after this many servers have failed during the statement, because it may be crashing them. */
 const MAX_LOST_SERVERS = 2;
 
-/** How long one call may still wait for a connection to the leader. All its attempts count together. */
+/** The time that a call may still spend waiting for a connection to the leader, across all its attempts. */
 export class Patience {
   readonly #clock: Clock;
   #leftMs: number;
@@ -38,12 +40,12 @@ export class Patience {
     return this.#leftMs - (this.#sinceMs === undefined ? 0 : this.#clock.monotonicMs() - this.#sinceMs);
   }
 
-  /** The call waits from now on, unless it did so before. */
+  /** Starts the clock, unless it is already running. */
   lost(): void {
     this.#sinceMs ??= this.#clock.monotonicMs();
   }
 
-  /** The call has a connection. */
+  /** Stops the clock, because the call has a connection. */
   found(): void {
     this.#leftMs = this.leftMs;
     this.#sinceMs = undefined;
@@ -68,14 +70,14 @@ export class Retries {
     this.#replica = replica;
   }
 
-  /** For one call, which may run several works. */
+  /** Returns the time budget for one call, which may use `run` several times. */
   patience(): Patience {
     return new Patience(this.#host.clock, this.#settings.acquireTimeoutMs);
   }
 
   /**
-   * Runs work on a connection, and repeats it if it had no effect. Releases the connection after each failure. After a
-   * success, `work` or the caller of this method must release it. `after`: the read token of a read.
+   * Runs `work` on a connection, and retries it if it had no effect. Releases the connection after each failure. On
+   * success, `work` or the caller must release it. `after` is the read token, if any.
    */
   async run<T>(
     plan: Plan,
@@ -101,7 +103,7 @@ export class Retries {
     let firstTryMs: number | undefined;
     let lostServers = 0;
     for (let attempt = 1; ; attempt++) {
-      // Nothing may interrupt statements on a shared connection.
+      // Statements on a shared connection must not be interrupted.
       const shares = plan.isQuick && cancellation === undefined;
       const session =
         (shares ? this.#pool.takeShared() : undefined) ??
@@ -116,7 +118,7 @@ export class Retries {
       } catch (error) {
         this.#pool.release(session, error);
         if (error instanceof RetryElsewhere) {
-          // The next attempt has a connection of its own.
+          // The next attempt gets a dedicated connection.
           plan.isQuick = false;
           continue;
         }
@@ -136,7 +138,7 @@ export class Retries {
     }
   }
 
-  /** Waits for a connection. Returns undefined if the own node's replica is to be read instead. */
+  /** Waits for a connection. Returns undefined if the read should use the local replica instead. */
   async #acquire(
     plan: Plan,
     cancellation: Cancellation | undefined,
@@ -155,7 +157,7 @@ export class Retries {
     }
   }
 
-  /** Waits before the next attempt. */
+  /** Waits before a retry, and publishes the retry event. */
   async pause(attempt: number, error: unknown): Promise<void> {
     const delayMs = delayOf(BACKOFF, attempt) * (0.5 + this.#host.random.uint32() / 2 ** 33);
     const { retry } = this.#channels;

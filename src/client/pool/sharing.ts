@@ -1,19 +1,19 @@
 /**
- * The connection that quick reads of several callers use at the same time. The server answers one after the other, so
- * calls behind one that takes long leave it, and run again elsewhere.
+ * Lets fast reads from several callers share a connection. The server responds in order, so calls that are stuck behind
+ * a slow one are retried on another connection.
  */
 
 import type { Clock } from '../../host/types.ts';
 import type { LeaderSession } from '../transport/session.ts';
 
-/** The most calls that share a connection. */
+/** The maximum number of calls on a shared connection. */
 const MAX_SHARERS = 128;
-/** Calls leave the connection if the one before them takes longer than this, or twice as long at most. */
+/** Calls move to another connection after waiting behind one call for between one and two times this interval. */
 const OVERTAKE_MS = 50;
 
 export class Sharing {
   readonly #clock: Clock;
-  /** The connection that further calls may join. */
+  /** The connection that new calls may join. */
   #current: LeaderSession | undefined = undefined;
   #isWatching = false;
 
@@ -21,7 +21,7 @@ export class Sharing {
     this.#clock = clock;
   }
 
-  /** Returns the connection for one more call; undefined if there is none, or no room on it. */
+  /** Joins the shared connection. Returns undefined if there is none or it is full. */
   join(isUsable: (session: LeaderSession) => boolean): LeaderSession | undefined {
     const session = this.#current;
     if (session === undefined || session.sharers === MAX_SHARERS || !isUsable(session)) return undefined;
@@ -30,13 +30,13 @@ export class Sharing {
     return session;
   }
 
-  /** Lets further calls join the one that gets this connection. */
+  /** Makes this session the shared connection. */
   begin(session: LeaderSession): void {
     session.sharers = 1;
     this.#current = session;
   }
 
-  /** A call has ended. Returns whether others still use its connection. */
+  /** Must be called when a call ends. Returns whether other calls are still using its connection. */
   leave(session: LeaderSession): boolean {
     if (session.sharers > 0) session.sharers--;
     if (session.sharers > 0) return true;

@@ -8,7 +8,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { mentions, TEMPORARY_HINT, type ConnectionUse, type Defect } from './connection-state.ts';
 import type { Plan } from '../query/plan.ts';
 
-/** The parts of a session that matter here. */
+/** The parts of a session that this class uses. */
 interface Connection {
   readonly isBroken: boolean;
   /** The temporary objects that statements on it have created. */
@@ -20,9 +20,9 @@ export class SoleCaller {
   #isOverlapping = false;
   /** The connection of the last write. `unknown` if calls have overlapped since that write began. */
   #writer: Connection | 'none' | 'unknown' = 'none';
-  /** The connection that has the temporary objects which were created through the pool. */
+  /** The connection that holds the temporary objects created through the pool. */
   #home: Connection | undefined = undefined;
-  /** Their names in lower case, each with whether it is a trigger. */
+  /** Maps the lowercase name of each temporary object to whether it is a trigger. */
   readonly #temporary = new Map<string, boolean>();
 
   /** Must be called when a call begins, with the number of other calls that are running. */
@@ -37,8 +37,8 @@ export class SoleCaller {
   }
 
   /**
-   * Must be called with the error of a statement, and the last connection that the pool has set aside because a script or
-   * transaction left temporary objects on it. If the statement needs one of them, makes it the home and returns true.
+   * Must be called when a statement fails. `leftover` is the connection that the pool last set aside because it held
+   * temporary objects. If the statement needs one of them, makes `leftover` the home connection and returns true.
    */
   claims(leftover: Connection, error: unknown): boolean {
     if (!(error instanceof DqliteError) || this.#isOverlapping || this.#home?.isBroken === false) return false;
@@ -48,7 +48,7 @@ export class SoleCaller {
     return true;
   }
 
-  /** Makes a connection the home, if there are objects that it has. */
+  /** Makes this the home connection, unless `objects` is empty. */
   #adopt(connection: Connection, objects: ConnectionUse['created']): void {
     if (objects.length === 0) return;
     if (connection !== this.#home) this.#forget();

@@ -1,4 +1,4 @@
-/** Helps users who have misspelt the name of a database: a server opens any name, and creates it with the first write. */
+/** Detects misspelled database names. A server opens any name, and creates the database on the first write. */
 
 import { DqliteError } from '../../lib/errors.ts';
 import type { Cluster } from '../admin/cluster.ts';
@@ -6,7 +6,7 @@ import type { Cluster } from '../admin/cluster.ts';
 const PATIENCE_MS = 2000;
 const MAX_NAMES = 10;
 
-/** Returns an error that names the databases of the cluster; undefined if this one is there, or if nobody knows. */
+/** Returns an error that lists the cluster's databases, or undefined if this one exists or the list is unavailable. */
 export async function absentDatabase(cluster: Cluster, database: string): Promise<DqliteError | undefined> {
   let names: readonly string[];
   try {

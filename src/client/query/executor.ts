@@ -1,4 +1,4 @@
-/** The methods for running statements that the client and a transaction share. */
+/** The query methods shared by the client and transactions. */
 
 import { DqliteError } from '../../lib/errors.ts';
 import type { Collected } from '../transport/call.ts';
@@ -155,10 +155,7 @@ export abstract class Executor {
   /** @internal */
   abstract collect(bound: Bound, options: QueryOptions): Promise<Collected>;
 
-  /**
-   * A write with RETURNING runs to its end before the loop gets its first row. Other rows arrive as SQLite finds them.
-   * @internal
-   */
+  /** A write with RETURNING completes before the loop gets its first row. Other queries stream their rows. @internal */
   iterate(bound: Bound, options: QueryOptions): AsyncIterableIterator<unknown> {
     if (bound.plan.first.returning || !bound.plan.givesRows) return this.#iterateCollected(bound, options);
     return new RowIterator(() => this.openStream(bound, options));
@@ -169,13 +166,13 @@ export abstract class Executor {
     yield* rows;
   }
 
-  /** Starts a query whose rows are taken one by one. @internal */
+  /** Starts a streaming query. @internal */
   protected abstract openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream>;
 
   /** Frees the plan's prepared statements on the server. @internal */
   protected abstract finalize(plan: Plan): void;
 
-  /** Throws DqliteError USAGE for a statement that is not allowed here. `isPart`: others run on its connection first. @internal */
+  /** Throws DqliteError USAGE for a statement that is not allowed here. `isPart` is true within a batch. @internal */
   protected abstract checkPlan(plan: Plan, isPart?: boolean): void;
 
   /** @internal */

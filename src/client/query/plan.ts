@@ -1,7 +1,4 @@
-/**
- * What the client knows of a SQL text before it sends it: the encoded text, its statements, and the columns of the last
- * result. Plans are cached.
- */
+/** Cached information about a SQL string: its encoding, its statements, and the columns of its last result. */
 
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
@@ -25,27 +22,25 @@ export interface PlanOptions {
 
 export class Plan {
   readonly sql: string;
-  /**
-   * The text that is sent. It ends with the last statement, because old servers lose the result if something follows.
-   */
+  /** The SQL to send. It ends at the last statement, because old servers lose the result if anything follows. */
   readonly bytes: Uint8Array;
   readonly statements: readonly StatementText[];
-  /** A script that is one transaction: all of it takes effect, or nothing. */
+  /** Whether the script is a single transaction. */
   readonly #isAtomic: boolean;
   /** Whether each connection prepares the statement, instead of sending its text each time. */
   readonly prepared: boolean;
   /**
-   * Whether a statement may change the state of the connection itself: settings, temporary tables, attached databases.
-   * True for everything but reads, changes of rows, and the control of transactions.
+   * Whether a statement may change connection state: settings, temporary tables or attached databases. True for
+   * everything except reads, row changes and transaction control.
    */
   readonly altersConnection: boolean;
   readonly connectionUse: ConnectionUse;
   /** Whether a statement may insert, update or delete rows. */
   readonly changesRows: boolean;
   readonly insertsRows: boolean;
-  /** The program's own node has refused it, although it looks like a read. */
+  /** Set if it looks like a read but cannot run on the local replica. */
   needsLeader = false;
-  /** It is a read, and its last run was short: it may share a connection with others. */
+  /** Whether it is a read whose last run was fast, so that it may share a connection. */
   isQuick = false;
   /** Columns of the last result. */
   shape: RowShape | undefined = undefined;
@@ -69,23 +64,23 @@ export class Plan {
     return this.statements[0]!;
   }
 
-  /** Whether the text takes effect as a whole or not at all. */
+  /** Whether the SQL takes effect atomically. */
   get isSingle(): boolean {
     return this.statements.length === 1 || this.#isAtomic;
   }
 
-  /** Whether it changes nothing, so that it can always be repeated. */
+  /** Whether it changes nothing, so that it is always safe to retry. */
   get isRead(): boolean {
     return this.statements.length === 1 && this.first.isRead;
   }
 
-  /** Whether to send the text as a query, which must be one statement. A script may begin with a PRAGMA. */
+  /** Whether to send it as a query, which must be a single statement. A script may begin with a PRAGMA. */
   get givesRows(): boolean {
     const { first, statements } = this;
     return first.givesRows && (statements.length === 1 || first.kind !== 'pragma');
   }
 
-  /** Returns the values in the order of SQLite's indexes. Throws DqliteError USAGE if they do not fit the text. */
+  /** Returns the values in the order of SQLite's indexes. Throws DqliteError USAGE if they do not match the SQL. */
   order(parameters: readonly Parameter[] | NamedParameters): readonly Parameter[] {
     if (Array.isArray(parameters)) {
       this.#checkCount(parameters.length);
@@ -121,27 +116,27 @@ export class Plan {
 }
 
 function altersConnection(statement: StatementText): boolean {
-  // SQLite runs some PRAGMAs when it compiles them, even behind EXPLAIN.
+  // SQLite runs some PRAGMAs when it compiles them, even with EXPLAIN.
   if (statement.verb === 'EXPLAIN') return true;
   return !statement.isRead && statement.kind !== 'change' && !isTransactionControl(statement);
 }
 
-/** A plan with its values. */
+/** A plan with its parameter values. */
 export interface Bound {
   readonly plan: Plan;
   readonly parameters: readonly Parameter[];
-  /** Of this call, if somebody listens. */
+  /** The call's trace, if there are subscribers. */
   readonly trace?: CallTrace | undefined;
 }
 
 /** How many plans are cached. */
 const MAX_PLANS = 500;
-/** Longer texts are not cached: they are hardly ever sent twice. */
+/** Longer SQL strings are not cached, because they are rarely sent twice. */
 const MAX_KEPT_SQL = 10_000;
 
 export class Plans {
   readonly #bySql = new Map<string, Plan>();
-  /** Templates in which all values are parameters have the same text each time. */
+  /** A template without fragments always produces the same SQL. */
   #byTemplate = new WeakMap<readonly string[], Plan>();
 
   of(sql: string): Plan {
@@ -150,7 +145,7 @@ export class Plans {
     const plan = new Plan(sql);
     if (sql.length > MAX_KEPT_SQL) return plan;
     if (this.#bySql.size >= MAX_PLANS) {
-      // Remove the oldest half: a map keeps the order of insertion.
+      // Evict the oldest half. A Map iterates in insertion order.
       for (const key of [...this.#bySql.keys()].slice(0, MAX_PLANS / 2)) this.#bySql.delete(key);
     }
     this.#bySql.set(sql, plan);

@@ -9,7 +9,7 @@ import { Plan, type Bound } from './plan.ts';
 import { RowIterator } from './row-iterator.ts';
 import type { ExecResult, QueryOptions, QueryResult, Row, Value } from '../types.ts';
 
-/** What runs queries: the client, or a transaction. */
+/** Runs queries. Implemented by the client and by transactions. */
 export interface Runner {
   collect(bound: Bound, options: QueryOptions): Promise<Collected>;
   iterate(bound: Bound, options: QueryOptions): AsyncIterableIterator<unknown>;
@@ -95,13 +95,13 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
 
 const NOTHING: Bound = { plan: new Plan('BEGIN'), parameters: [] };
 
-/** Returns a query that is not sent, and rejects with this error: errors of usage arrive where others do. */
+/** Returns a query that rejects with `error` without being sent, so that usage errors surface like all others. */
 export function refusedQuery<R>(error: unknown): Query<R> {
   const fail = async (): Promise<never> => {
     throw error;
   };
   const runner: Runner = { collect: fail, iterate: () => new RowIterator(fail) };
-  // A template that contains the query has the same error.
+  // Embedding the query in a template throws the same error.
   return Object.defineProperty(new Query<R>(runner, NOTHING, {}), 'sql', {
     get(): never {
       throw error;

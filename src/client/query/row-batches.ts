@@ -1,4 +1,4 @@
-/** Rows in batches as they arrive, with the names of their columns. For printing them. */
+/** Streams rows in batches with their column names, for printing. */
 
 import { DecodeError } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
@@ -11,16 +11,15 @@ import type { LeaderSession } from '../transport/session.ts';
 export interface RowBatches {
   readonly columns: readonly string[];
   /**
-   * Each batch has the rows that have arrived since the last one, and is never empty. Read all batches or leave the
-   * loop, which ends the statement on the server. Rejects with DqliteError. A cancelled call drops the rows that were
-   * not read yet.
+   * Each batch holds the rows that arrived since the previous one, and is never empty. Read all batches or break out of
+   * the loop, which stops the statement on the server. Rejects with DqliteError. Cancellation discards unread rows.
    */
   readonly batches: AsyncGenerator<unknown[]>;
 }
 
 /**
- * Starts a query. Resolves when its first rows have arrived: most errors are known by then. Calls `cancellation.end`
- * when the query is over.
+ * Starts a query and resolves when its first rows arrive, by which time most errors are known. Calls `cancellation.end`
+ * when the query ends.
  */
 export async function openBatches(
   session: LeaderSession,
@@ -42,7 +41,7 @@ export async function openBatches(
     cancellation.end();
     const isLeft = stream.isStopped && cancellation.error === undefined;
     if (end.kind !== 'done' && !isLeft) throw session.errorOf(bound.plan, end, cancellation);
-    // All rows have arrived, but the caller did not get them all.
+    // All rows have arrived, but the caller has not read them all.
     if (cancellation.error !== undefined && stream.hasRows) throw cancellation.error;
   };
   await stream.begun();

@@ -3,7 +3,6 @@
 import { DqliteError } from '../../lib/errors.ts';
 import type { RowStream } from './row-stream.ts';
 
-/** A stream that was opened. */
 export interface OpenedStream {
   readonly stream: RowStream;
   /** Waits for the end of the stream and releases its connection. Rejects if the stream failed. */
@@ -16,7 +15,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
   readonly #open: () => Promise<OpenedStream>;
   #opened: OpenedStream | undefined = undefined;
   #isOver = false;
-  /** Calls that have to wait for rows run one after the other. */
+  /** Serializes the calls that must wait for rows. */
   #tail: Promise<void> = Promise.resolve();
 
   constructor(open: () => Promise<OpenedStream>) {
@@ -44,7 +43,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
     return this.#inTurn();
   }
 
-  /** The caller alone waits for the returned promise, so that V8 finds it for the stack of an error. */
+  /** Only the caller awaits the returned promise, so that V8 includes it in async stack traces. */
   async #inTurn(): Promise<IteratorResult<unknown>> {
     const before = this.#tail;
     let leave!: () => void;
@@ -92,7 +91,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
     throw new DqliteError('PROTOCOL', 'the server sent invalid rows', { cause: error });
   }
 
-  /** Called when the loop is left. Resolves when the connection is free again. */
+  /** Called when the caller breaks out of the loop. Resolves when the connection is released. */
   async return(): Promise<IteratorResult<unknown>> {
     await this.#tail;
     if (!this.#isOver) await this.#stop();

@@ -1,7 +1,7 @@
 /**
- * Rows as they arrive, for `for await`. Messages stay undecoded until the loop asks for their rows. When many wait, the
- * client stops reading the connection, and the server stops producing rows. So a slow loop needs memory for a few
- * messages, not for the whole result.
+ * Streams rows for `for await`. Messages are decoded only when the loop requests their rows. If too many are buffered,
+ * the client stops reading and the server stops producing rows. A slow loop therefore needs memory for only a few
+ * messages.
  */
 
 import { DqliteError } from '../../lib/errors.ts';
@@ -12,9 +12,9 @@ import type { ServerConnection } from '../transport/connection.ts';
 import type { Plan } from './plan.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 
-/** Bytes of waiting messages at which the client stops reading. */
+/** The client stops reading when this many bytes are buffered. */
 const HIGH_WATER_BYTES = 256 * 1024;
-/** How much memory the remaining rows may take when another statement needs the connection. */
+/** The buffer limit for the remaining rows when another statement needs the connection. */
 export const MAX_SPOOLED_BYTES: number = 64 * 1024 * 1024;
 
 export class RowStream extends Call {
@@ -46,7 +46,7 @@ export class RowStream extends Call {
     this.#wake?.();
   }
 
-  /** After a cancellation, or when the loop was left, no row is read any more. */
+  /** No rows are read after a cancellation or a `break`. */
   protected override get dropsWhenInterrupted(): boolean {
     return true;
   }
@@ -74,7 +74,7 @@ export class RowStream extends Call {
     this.#hasMessage = false;
   }
 
-  /** Reads the remaining rows into memory, because another statement waits for the connection. */
+  /** Buffers the remaining rows, because another statement is waiting for the connection. */
   spool(): void {
     this.#isSpooling = true;
     this.#connection.resume();
@@ -105,7 +105,7 @@ export class RowStream extends Call {
     return this.#end;
   }
 
-  /** Set if the remaining rows took too much memory and were dropped. */
+  /** Set if the remaining rows exceeded the buffer limit and were dropped. */
   get tooMuch(): DqliteError | undefined {
     return this.#tooMuch;
   }
@@ -122,19 +122,16 @@ export class RowStream extends Call {
     if (!this.hasRows && this.#end === undefined) await this.more();
   }
 
-  /**
-   * Whether a received message may have rows that were not taken. Stays true after its last row until the next `take`.
-   */
+  /** Whether a received message may have unread rows. Remains true after its last row until the next `take`. */
   get hasRows(): boolean {
     return this.#hasMessage || this.#messages.length > 0;
   }
 
-  /** Whether `stop` was called. */
   get isStopped(): boolean {
     return this.#isStopped;
   }
 
-  /** Ends the stream: the caller has left the loop. */
+  /** Stops the stream because the caller broke out of the loop. */
   stop(): void {
     this.#isStopped = true;
     this.#drop();

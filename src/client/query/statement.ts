@@ -1,4 +1,4 @@
-/** A statement that is run often: compiled once per connection, then sent by number. */
+/** A prepared statement. It is compiled once per connection and then executed by id. */
 
 import { checkParameters } from '../values/parameters.ts';
 import { Plan, type Bound } from './plan.ts';

@@ -1,4 +1,4 @@
-/** What subscribers of the tracing channels learn of one call. */
+/** The information about one call that is published on the tracing channels. */
 
 import { parseAddress } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
@@ -28,13 +28,13 @@ export interface Trace {
   readonly attributes: Readonly<Record<string, string | number>>;
 }
 
-/** The SQL of a query, or what else the call does. */
+/** The SQL of a query, or the name of another operation. */
 export type Traced =
   | 'TRANSACTION'
   | 'CONNECT'
   | { readonly sql: string; readonly statements: readonly StatementText[] };
 
-/** A trace of this package: it learns where the call is sent. */
+/** The implementation of `Trace`. The client updates its server address during the call. */
 export class CallTrace implements Trace {
   readonly name: string;
   readonly database: string;

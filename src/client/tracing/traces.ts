@@ -21,14 +21,14 @@ export class Traces {
     this.#leader = leader;
   }
 
-  /** Runs a statement or a script. `run` gets it with its trace. */
+  /** Traces a statement or script. `run` receives it with the trace attached. */
   query<T>(bound: Bound, run: (bound: Bound) => Promise<T>): Promise<T> {
     if (!this.#query.hasSubscribers) return run(bound);
     const trace = this.#begin(bound.plan);
     return traced(this.#query, trace, () => run({ ...bound, trace }));
   }
 
-  /** Opens a stream, whose trace ends with it. */
+  /** Opens a stream. The trace ends when the stream does. */
   stream(bound: Bound, open: (bound: Bound) => Promise<OpenedStream>): Promise<OpenedStream> {
     return this.#query.hasSubscribers ? this.#tracedStream(bound, open) : open(bound);
   }
@@ -82,7 +82,7 @@ export class Traces {
   }
 }
 
-/** Keeps the result from subscribers, to whom Node would pass it: it can have personal data. */
+/** Hides the result from subscribers, because it can contain personal data. */
 async function traced<T>(channel: TracingChannel, trace: CallTrace, work: () => Promise<T>): Promise<T> {
   let result!: T;
   await channel.tracePromise(async () => {

@@ -1,15 +1,15 @@
-/** A lock of `Client.lock`, for callers that free it later and not at the end of a function. */
+/** Wraps `Client.lock` for callers that release the lock explicitly instead of returning from a callback. */
 
 import { followLease } from '../../coordination/index.ts';
 import type { Client } from '../client.ts';
 
 export interface HeldLock {
-  /** Aborted when another instance may have the lock. */
+  /** Aborted when another instance may have acquired the lock. */
   readonly signal: AbortSignal;
   readonly release: () => Promise<void>;
 }
 
-/** Waits until no other instance has the lock. `onLease` gets the time for which it is certainly held, at each change. */
+/** Acquires the lock. `onLease` receives the remaining lease time whenever the lease changes. */
 export function holdLock(client: Client, name: string, onLease?: (leftMs: number) => void): Promise<HeldLock> {
   return new Promise((taken, refused) => {
     const work = (signal: AbortSignal): Promise<void> =>

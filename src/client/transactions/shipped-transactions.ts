@@ -1,6 +1,6 @@
 /**
- * Transactions that a program runs itself, on the copy of its own node (wire spec section 3.25). Requests are sent together,
- * because others wait for the lock meanwhile.
+ * Transactions that the application runs on its local replica (wire spec section 3.25). Requests are pipelined, because
+ * other writers are waiting for the lock.
  */
 
 import { DqliteError } from '../../lib/errors.ts';
@@ -10,33 +10,33 @@ import { withEffect } from '../transport/failure.ts';
 import type { Reserved } from '../pool/reserved.ts';
 import { bare, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED, type LeaderSession } from '../transport/session.ts';
 
-/** What the copy must have. */
+/** The state that the replica must start from. */
 export interface OwnTransaction {
-  /** The counters of the connection before. */
+  /** The connection's counters at the start of the transaction. */
   readonly counters: Pick<ShippedPages, 'lastInsertId' | 'changes' | 'totalChanges'>;
-  /** The last entry of the log that was committed before. */
+  /** The commit index at the start of the transaction. */
   readonly index: number;
 }
 
 export interface ShippedPages {
-  /** Of the database, in pages. */
+  /** The database size in pages. */
   readonly size: number;
-  /** For each page its number as a word of 64 bits, and its content. */
+  /** Each page's 64-bit number, followed by its content. */
   readonly pages: Uint8Array;
   readonly lastInsertId: bigint;
   readonly changes: number;
-  /** Rows that all statements of the transaction have changed. */
+  /** The total number of rows that the transaction changed. */
   readonly totalChanges: number;
 }
 
 const PAGE_SIZE = 4096;
-/** About 1 MiB: other clients have their turn between two requests. */
+/** About 1 MiB, so that the server can serve other clients between requests. */
 const PAGES_AT_ONCE = 256;
 
-/** Its answer waits until everything before the transaction is committed. */
+/** The server responds to this only after all earlier writes are committed. */
 const COUNT = bare('SELECT last_insert_rowid(), changes(), total_changes()');
 
-/** Asks how far the replica of a member must be to have everything that is committed. Undefined: it gets no data. */
+/** Returns the index that a member must apply to be up to date, or undefined if it does not replicate data. */
 async function askIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
   try {
     return ofKind('readIndex', await connection.call({ kind: 'readIndex', id: member })).index;
@@ -46,7 +46,7 @@ async function askIndex({ connection }: LeaderSession, member: bigint): Promise<
   }
 }
 
-/** Returns the results, or throws the first error when all have their answers. */
+/** Waits for all calls to settle, then returns their results or throws the first error. */
 async function together<T extends readonly unknown[]>(calls: { readonly [I in keyof T]: Promise<T[I]> }): Promise<T> {
   const settled = await Promise.allSettled(calls);
   const failure = settled.find(({ status }) => status === 'rejected');
@@ -61,25 +61,26 @@ export function abandon(connection: Reserved, reason: string): void {
 }
 
 /**
- * Sends a harmless request behind the running one. A machine that has rebooted answers with a reset. Without it, a
- * connection on which the client only waits would stay open for ever.
+ * Pipelines a harmless request after the running one. A machine that has rebooted responds with a TCP reset. Otherwise
+ * the client would wait on the dead connection forever.
  */
 export function probe(connection: Reserved): void {
   connection.session.connection.call({ kind: 'leader' }).catch(() => {});
 }
 
-/** Returns what the server has said last of the counters of a connection. */
+/** Returns the connection's counters as the server last reported them. */
 export const countersOf = (connection: Reserved): LeaderSession['counters'] => connection.session?.counters;
 
-/** Returns the address that the server of a connection has in its cluster. */
+/** Returns the server's address in the cluster configuration. */
 export const memberOf = (connection: Reserved): string | undefined => connection.session?.connection.memberAddress;
 
-/** Whether the server of a connection takes shipped pages. */
+/** Whether the server accepts shipped pages. */
 export const takesPages = (connection: Reserved): boolean => connection.session?.takesPages === true;
 
 /**
- * Gets the write lock. `member`: the node whose replica the application reads, if there is one. Resolves with undefined if
- * the leader must run the transaction: it runs C dqlite or an earlier version, or sends no data to that node.
+ * Acquires the write lock. `member` is the node whose replica the application reads, if any. Resolves with undefined if
+ * the leader must run the transaction, because it runs C dqlite or an older version, or does not replicate to that
+ * node.
  */
 export async function beginOwn(connection: Reserved, member: bigint | undefined): Promise<OwnTransaction | undefined> {
   const { session } = connection;
@@ -94,13 +95,13 @@ export async function beginOwn(connection: Reserved, member: bigint | undefined)
     const [lastInsertId, changes, totalChanges] = rows[0] as [bigint, bigint, bigint];
     return { counters: { lastInsertId, changes: Number(changes), totalChanges: Number(totalChanges) }, index };
   } catch (error) {
-    // Nothing must be left if only a later request has failed.
+    // Release the lock if BEGIN succeeded and a later request failed.
     await locked.then(() => connection.exec('ROLLBACK')).catch(() => {});
     throw error;
   }
 }
 
-/** Ends the transaction without changes. The program's own connection may have counted. */
+/** Ends the transaction without changes, and sends the local connection's counters to the server. */
 export async function leaveOwn(connection: Reserved, counters: Omit<ShippedPages, 'size' | 'pages'>): Promise<void> {
   const { session } = connection;
   const counted = {
@@ -115,7 +116,7 @@ export async function leaveOwn(connection: Reserved, counters: Omit<ShippedPages
 }
 
 /**
- * Commits pages that were built on the state after the log entry `baseIndex`. Rejects with an error that says whether the
+ * Commits pages that are based on the state at log index `baseIndex`. Rejects with an error that reports whether the
  * transaction was committed.
  */
 export async function commitOwn(connection: Reserved, brought: ShippedPages, baseIndex: number): Promise<void> {
@@ -143,16 +144,16 @@ export async function commitOwn(connection: Reserved, brought: ShippedPages, bas
   const sent = send(from, totalChanges);
   const committed = session.execute(COMMIT, STORED);
   const [refusal, outcome] = await Promise.allSettled([sent, committed]);
-  // Only the answer to the COMMIT says whether it took effect.
+  // Only the response to COMMIT determines the outcome.
   if (outcome.status === 'fulfilled') return;
   const error = outcome.reason as DqliteError;
   if (error.committed !== false && error.sqliteCode !== SQLITE_ABORT_ROLLBACK) throw error;
-  // If the leader refuses pages, it refuses the COMMIT too.
+  // If the leader rejects the pages, it also rejects the COMMIT.
   throw withEffect(refusal.status === 'rejected' ? (refusal.reason as DqliteError) : error, { committed: false });
 }
 
 /**
- * As `commitOwn`, for a transaction that has lost the lock with its leader. It succeeds if nobody has changed the database
+ * Like `commitOwn`, for a transaction that lost its lock in a failover. It succeeds if the database has not changed
  * since. The caller must send ROLLBACK after an error.
  */
 export async function recommitOwn(connection: Reserved, brought: ShippedPages, baseIndex: number): Promise<void> {

@@ -1,4 +1,4 @@
-/** Runs the function of `db.transaction()`: begins, commits or rolls back, and retries attempts that had no effect. */
+/** Runs the callback of `db.transaction()`: begins, commits or rolls back, and retries attempts that had no effect. */
 
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../lib/sqlite-codes.ts';
@@ -58,7 +58,7 @@ export async function runTransaction<T>(
   }
 }
 
-/** Runs the function once in the transaction that is open on the session, and ends it. Never rejects. */
+/** Runs the callback once in the session's open transaction, then commits or rolls back. Never rejects. */
 async function runAttempt<T>(
   client: ClientParts,
   session: LeaderSession,
@@ -81,8 +81,8 @@ async function runAttempt<T>(
     await transaction.leave(error);
     const isOpen = session.inTransaction;
     if (isOpen) await session.rollback();
-    // Whatever the function threw, it does not count if it may come from a conflict that the function caught, or from
-    // the stale data of a deposed leader. Only a leader answers the ROLLBACK of an optimistic transaction.
+    // Retry regardless of the error if it may result from a conflict that the callback caught, or from a deposed
+    // leader's stale data. Only a leader responds to the ROLLBACK of an optimistic transaction.
     const isVoid = ids !== undefined && isOpen && (session.isBroken || hadNoEffect(transaction.endedBy));
     const needsLock = ids?.isExposed === true && (isConflict(failure) || isConflict(transaction.endedBy));
     return { isCommitted: false, failure, mayRetry: isVoid || hadNoEffect(failure), needsLock };

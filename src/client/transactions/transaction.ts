@@ -1,7 +1,6 @@
 /**
- * One transaction on one connection. Its statements run in the order of their calls, one after the other. Once the
- * transaction has ended, even if SQLite rolled it back by itself, it refuses further statements: they would be
- * committed one by one.
+ * A transaction on one connection. Its statements run one at a time, in call order. After the transaction has ended,
+ * even through an automatic rollback by SQLite, it rejects further statements, which would otherwise autocommit.
  */
 
 import { DqliteError } from '../../lib/errors.ts';
@@ -21,10 +20,10 @@ import { resultOf } from '../values/result.ts';
 import type { Traces } from '../tracing/traces.ts';
 import type { BatchStatement, CallOptions, ExecResult, QueryOptions } from '../types.ts';
 
-/** How long the server may still send rows of a stopped stream before an open transaction loses its connection. */
+/** How long the server may keep sending rows of a stopped stream before the client closes the connection. */
 const DRAIN_MS = 30_000;
 
-/** Called for each statement that has ended. */
+/** Called after each statement. */
 export type Observer = (session: LeaderSession, plan: Plan, startMs: number, rowCount: number, error: unknown) => void;
 
 /** The parts of a client that all its transactions share. */
@@ -37,7 +36,7 @@ export interface ClientParts {
   readonly finalize: (plan: Plan) => void;
 }
 
-/** Runs statements one after the other. If one waits for a stream, the stream's remaining rows are read into memory. */
+/** Serializes statements. If one is waiting behind a stream, the stream's remaining rows are buffered in memory. */
 class Line {
   #tail: Promise<unknown> = Promise.resolve();
   #waiting = 0;
@@ -60,7 +59,7 @@ class Line {
     }
   }
 
-  /** Registers the stream that the work in `run` waits for. */
+  /** Registers the stream that currently occupies the connection. */
   streaming(stream: RowStream): void {
     this.#stream = stream;
     if (this.#waiting > 0) stream.spool();
@@ -70,13 +69,13 @@ class Line {
     this.#stream = undefined;
   }
 
-  /** Ends the stream that is still open. Returns whether there was one. */
+  /** Stops the open stream, if any. Returns whether there was one. */
   abandon(): boolean {
     this.#stream?.stop();
     return this.#stream !== undefined;
   }
 
-  /** Resolves when no statement runs or waits. */
+  /** Resolves when no statement is running or queued. */
   async idle(): Promise<void> {
     for (let tail: unknown; tail !== this.#tail;) {
       tail = this.#tail;
@@ -85,7 +84,7 @@ class Line {
   }
 }
 
-/** The transaction has ended as its function did. An error for each, with its stack, would take long to make. */
+/** Records that the callback has finished. The error is created lazily, because capturing a stack trace is slow. */
 interface Ended {
   readonly cause: unknown;
 }
@@ -102,14 +101,14 @@ export class Transaction extends Executor {
   readonly #depth: number;
   readonly #outer: Transaction | undefined;
   readonly #cancellation: Cancellation | undefined;
-  /** Why the transaction refuses statements; undefined while it is open. */
+  /** Why the transaction rejects statements, or undefined while it is open. */
   #closed: DqliteError | Ended | undefined = undefined;
-  /** Statements that were started and have not ended. */
+  /** The statements in progress. */
   #running = new Set<Promise<unknown>>();
-  /** The savepoint that is open. Until it ends, statements must use its transaction. */
+  /** The open savepoint. Until it ends, statements must run on its transaction object. */
   #inner: Promise<unknown> | undefined = undefined;
 
-  /** `outer`: the transaction around this savepoint. @internal */
+  /** For a savepoint, `outer` is the enclosing transaction. @internal */
   constructor(
     client: ClientParts,
     session: LeaderSession,
@@ -156,7 +155,7 @@ export class Transaction extends Executor {
     }
   }
 
-  /** Runs a statement when its turn has come. */
+  /** Runs a statement that has reached the front of the queue. */
   async #runNow(bound: Bound, options: QueryOptions, own: Cancellation | undefined): Promise<Collected> {
     this.#checkOpen(bound.plan);
     const { host, observe } = this.#client;
@@ -173,9 +172,7 @@ export class Transaction extends Executor {
     }
   }
 
-  /**
-   * After a failure, checks whether SQLite has ended the transaction: the next statement would then commit by itself.
-   */
+  /** After a failure, checks whether SQLite has rolled back, in which case the next statement would autocommit. */
   protected async examine(error: unknown): Promise<void> {
     if (!(error instanceof DqliteError) || error.sqliteCode === SQLITE_ERROR) return;
     if (this.#session.isBroken) {
@@ -201,7 +198,7 @@ export class Transaction extends Executor {
     throw new DqliteError('USAGE', 'a nested transaction is open: use the transaction object passed to its callback');
   }
 
-  /** Why statements are refused here: this transaction, or one around it, has ended or was cancelled. */
+  /** The error for new statements if this transaction or an enclosing one has ended or was canceled. */
   get #refusal(): DqliteError | undefined {
     const outer = this.#outer;
     return errorOf(this.#closed) ?? this.#cancellation?.error ?? (outer === undefined ? undefined : outer.#refusal);
@@ -213,9 +210,9 @@ export class Transaction extends Executor {
   }
 
   /**
-   * Runs a statement, and remembers it: the transaction waits for it even if the caller's function does not. V8 finds the
-   * caller for the stack of an error only if the caller alone waits for the returned promise. So the transaction waits
-   * for another one.
+   * Runs and tracks a statement, so that the transaction waits for it even if the callback does not. The tracked
+   * promise is a separate one, because V8's async stack traces reach the caller only if nothing else awaits the
+   * returned promise.
    */
   async #track<T>(work: () => Promise<T>): Promise<T> {
     let succeed!: () => void;
@@ -250,7 +247,7 @@ export class Transaction extends Executor {
     const own = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     const cancellation = own ?? this.#cancellation;
     return new Promise((resolve, reject) => {
-      // Other statements wait until the stream is over.
+      // Other statements wait until the stream ends.
       const over = this.#line.run(async () => {
         let error: unknown;
         try {
@@ -336,15 +333,14 @@ export class Transaction extends Executor {
     return result;
   }
 
-  /** The error with which the server or the connection has ended the transaction. @internal */
+  /** The error that ended the transaction, if the server or the connection caused it. @internal */
   get endedBy(): DqliteError | undefined {
     return this.#closed instanceof DqliteError ? this.#closed : undefined;
   }
 
   /**
-   * Ends an open stream, and waits for statements that the caller did not await. Rejects if one of them fails, or if
-   * the transaction has ended or was cancelled.
-   * @internal
+   * Stops an open stream and waits for statements that the caller did not await. Rejects if one of them fails, or if
+   * the transaction has ended or was canceled. @internal
    */
   async settled(): Promise<void> {
     const settle = async (): Promise<void> => {
@@ -355,15 +351,12 @@ export class Transaction extends Executor {
     if (error !== undefined) throw withEffect(error, { committed: false });
   }
 
-  /** Refuses statements from now on. @internal */
+  /** Rejects all further statements. @internal */
   close(cause: unknown): void {
     this.#closed ??= { cause };
   }
 
-  /**
-   * Waits for the end of a stream that was stopped. C dqlite sends all its rows first. Closes the connection if that
-   * takes longer than `DRAIN_MS`.
-   */
+  /** Waits up to `DRAIN_MS` for a stopped stream to end, then closes the connection. C dqlite sends all rows first. */
   async #drained(over: Promise<void>): Promise<void> {
     const timer = this.#session.closeLater(DRAIN_MS);
     try {
@@ -381,7 +374,7 @@ export class Transaction extends Executor {
     timer?.cancel();
   }
 
-  /** Resolves when no statement runs. @internal */
+  /** Resolves when no statement is running. @internal */
   idle(): Promise<void> {
     return this.#line.idle();
   }
@@ -402,5 +395,5 @@ export class Transaction extends Executor {
   }
 }
 
-/** The caller has left a loop. Nothing failed, but the server may have rolled back the transaction at the INTERRUPT. */
+/** The caller broke out of a loop. Nothing failed, but the INTERRUPT may have rolled back the transaction. */
 const LEFT = new DqliteError('ABORTED', 'a row stream was abandoned');

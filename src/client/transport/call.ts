@@ -1,7 +1,7 @@
 /**
- * One statement that runs on a session: receives the messages that answer it. After an INTERRUPT the call discards
- * further rows, and ends with the EMPTY that answers the INTERRUPT. A server that stops the statement sends only this
- * EMPTY; others send the statement's answer first (wire spec section 5.9).
+ * Receives the response to one statement. After an INTERRUPT, the call discards further rows and ends with the EMPTY
+ * that acknowledges the INTERRUPT. A server that stops the statement sends only this EMPTY. Otherwise the statement's
+ * response comes first (wire spec section 5.9).
  */
 
 import { DecodeError } from '../../lib/bytes.ts';
@@ -16,15 +16,12 @@ import type { Column, ExecResult, Integers } from '../types.ts';
 /** How a call ended. */
 export type CallEnd =
   | { readonly kind: 'done' }
-  /**
-   * Ended by an INTERRUPT. `tookEffect`: the server had completed the statement, and only rows were dropped on this
-   * side.
-   */
+  /** Ended by an INTERRUPT. If `tookEffect`, the server completed the statement and the client only discarded rows. */
   | { readonly kind: 'stopped'; readonly tookEffect: boolean }
   | { readonly kind: 'failed'; readonly failure: Failure }
-  /** The answer has a value that JavaScript cannot represent in the form that the caller wants. */
+  /** The response contains a value that JavaScript cannot represent in the requested format. */
   | { readonly kind: 'unreadable'; readonly error: RangeError }
-  /** A call before it on a shared connection takes long. Its own answer will be dropped. */
+  /** An earlier call on the shared connection is slow. The response to this one will be discarded. */
   | { readonly kind: 'overtaken' }
   /** The connection broke. */
   | { readonly kind: 'broken'; readonly error: DqliteError };
@@ -40,20 +37,20 @@ export abstract class Call implements Receiver {
   readonly plan: Plan;
   rowsAffected = 0;
   #lastInsertId = 0n;
-  /** Reads the rowid instead, in an optimistic transaction. */
+  /** Replaces `#lastInsertId` in an optimistic transaction. */
   provisionalId: (() => bigint) | undefined = undefined;
   /** The rowids that a COMMIT has reassigned. */
   newRowids: readonly bigint[] = NO_ROWIDS;
-  /** The values for `last_insert_rowid()` and `changes()` on the connection afterwards, if the server has sent them. */
+  /** The connection's `last_insert_rowid()` and `changes()` after the statement, if the server sent them. */
   counters: { readonly lastInsertId: bigint; readonly changes: number } | undefined = undefined;
   rowCount = 0;
   readonly #integers: Integers;
   protected readonly decoder: RowDecoder;
-  /** How the call ended. After an INTERRUPT the connection still has to receive the EMPTY that answers it. */
+  /** How the call ended. After an INTERRUPT, the connection must still receive the EMPTY that acknowledges it. */
   #end: CallEnd | undefined = undefined;
   /** The connection on which INTERRUPT was sent, if it was. */
   #interrupted: ServerConnection | undefined = undefined;
-  /** Rows that came after the INTERRUPT were dropped: the answer is incomplete. */
+  /** Whether rows were discarded after the INTERRUPT, which leaves the result incomplete. */
   #hasDropped = false;
   /** Called when the session can send the next statement. */
   onOver: ((call: Call) => void) | undefined = undefined;
@@ -72,7 +69,7 @@ export abstract class Call implements Receiver {
   /** Handles a message with rows, which `decoder` has begun to read. May throw RangeError. */
   protected abstract rowsArrived(frame: Frame): void;
 
-  /** The call has ended: no more rows will come. */
+  /** Called when the call ends. No more rows will arrive. */
   protected over(end: CallEnd): void {
     this.#resolve(end);
   }
@@ -91,7 +88,7 @@ export abstract class Call implements Receiver {
     return this.#hasInserted ? (this.provisionalId?.() ?? this.#lastInsertId) : 0n;
   }
 
-  /** What the statement has changed, as its caller gets it. */
+  /** The statement's change counts, as returned to the caller. */
   get result(): ExecResult {
     if (this.provisionalId !== undefined && this.#hasInserted) {
       return withJson(lazyResult(this.rowsAffected, this.provisionalId), this.#integers);
@@ -104,7 +101,7 @@ export abstract class Call implements Receiver {
     return this.decoder.shape?.columns ?? [];
   }
 
-  /** Sends INTERRUPT behind the statement. */
+  /** Pipelines an INTERRUPT after the statement. */
   interrupt(connection: ServerConnection): void {
     if (this.#interrupted || this.#end !== undefined) return;
     this.#interrupted = connection;
@@ -120,7 +117,7 @@ export abstract class Call implements Receiver {
     });
   }
 
-  /** Ends the call for its caller, who runs the statement elsewhere. The answer is dropped when it comes. */
+  /** Ends the call so that the caller can retry on another connection. The response will be discarded. */
   abandon(): void {
     if (this.#end !== undefined) return;
     this.#end = OVERTAKEN;
@@ -147,7 +144,7 @@ export abstract class Call implements Receiver {
         const view = new DataView(body.buffer, body.byteOffset, body.length);
         const counters = { lastInsertId: view.getBigInt64(0, true), changes: Number(view.getBigUint64(8, true)) };
         this.counters = counters;
-        // The connection may have done this for another caller.
+        // The count may be left over from another caller's statement.
         if (this.plan.changesRows) this.rowsAffected = counters.changes;
         this.#lastInsertId = counters.lastInsertId;
         if (body.length > 16) {
@@ -179,7 +176,7 @@ export abstract class Call implements Receiver {
       this.rowsArrived(frame);
     } catch (error) {
       if (!(error instanceof RangeError)) throw error;
-      // Read and drop the rest of the answer, so that the connection can be used again.
+      // Read and drop the rest of the response, so that the connection can be used again.
       this.#end = { kind: 'unreadable', error };
     }
   }
@@ -206,7 +203,7 @@ export class Collected extends Call {
     const { decoder, rows } = this;
     for (let row = decoder.row(); row !== undefined; row = decoder.row()) rows.push(row);
     this.rowCount = rows.length;
-    // The server sends no count beside rows. RETURNING returns one row for each row that was changed.
+    // A ROWS response has no change count, but RETURNING returns one row per changed row.
     if (this.plan.first.returning) this.rowsAffected = rows.length;
   }
 }

@@ -1,4 +1,4 @@
-/** A call's AbortSignal and deadline. The part of the client that works for the call at the moment sets the handler. */
+/** A call's AbortSignal and deadline. Whichever component is currently serving the call sets the handler. */
 
 import type { Clock, Timer } from '../../host/types.ts';
 import { abortError, DqliteError } from '../../lib/errors.ts';
@@ -28,24 +28,24 @@ export class Cancellation {
     this.#timer = timeoutMs === 0 ? undefined : clock.setTimer(timeoutMs, late, true);
   }
 
-  /** Why the call is cancelled, once it is. */
+  /** The cancellation error, once the call is canceled. */
   get error(): DqliteError | undefined {
     return this.#error;
   }
 
-  /** Called when the call is cancelled, at once if it already is. Replaces the handler before it. */
+  /** Replaces the handler. It runs on cancellation, or immediately if the call is already canceled. */
   set handler(handler: ((error: DqliteError) => void) | undefined) {
     this.#handler = handler;
     if (this.#error !== undefined) handler?.(this.#error);
   }
 
-  /** Calls a second function, once, when the call is cancelled. */
+  /** Registers a second callback, which is independent of `handler`. */
   onceCancelled(action: (error: DqliteError) => void): void {
     if (this.#error !== undefined) action(this.#error);
     else this.#action = action;
   }
 
-  /** Ends the timer, and stops listening to the signal. */
+  /** Cancels the timer and removes the abort listener. */
   end(): void {
     this.#handler = undefined;
     this.#timer?.cancel();
@@ -64,7 +64,7 @@ export class Cancellation {
 
 /**
  * Settles like the work, or rejects with the cancellation's error, whichever comes first. The work itself continues.
- * `committed`: the value of `committed` in that error.
+ * `committed` is copied to that error.
  */
 export function orCancelled<T>(
   work: Promise<T>,

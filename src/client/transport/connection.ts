@@ -1,6 +1,4 @@
-/**
- * One connection to one server. Requests may be pipelined. Each has a receiver, which takes the messages of its answer.
- */
+/** A connection to one server. Requests may be pipelined, and each has a receiver for its response. */
 
 import type { Clock, Connection, ConnectionHandlers, Net, Timer } from '../../host/types.ts';
 import { assert } from '../../lib/assert.ts';
@@ -27,32 +25,32 @@ export function ofKind<Kind extends Answer['kind']>(kind: Kind, answer: Answer):
   throw new DqliteError('PROTOCOL', `the server sent a response of type "${answer.kind}" instead of "${kind}"`);
 }
 
-/** Takes the messages that answer one request. */
+/** Receives the messages of one response. */
 export interface Receiver {
-  /** Handles a message. Returns whether it was the last one of the answer. If it throws, the connection is closed. */
+  /** Handles a message and returns whether it completes the response. If it throws, the connection is closed. */
   message(frame: Frame): boolean;
   /** The connection broke; there will be no more messages. */
   broken(error: DqliteError): void;
 }
 
-/** Takes all further bytes of a connection as they arrive. */
+/** Receives all remaining bytes of a connection, unparsed. */
 export interface RawReceiver {
   received(bytes: Uint8Array): void;
   /** The connection broke; there will be no more bytes. */
   broken(error: DqliteError): void;
 }
 
-/** Limit of one message. It is high because a dump is one message. */
+/** The maximum message size. It is large because a dump is a single message. */
 const MAX_RESPONSE_BYTES = 2 ** 32;
 
 export class ServerConnection implements ConnectionHandlers {
-  /** The address that was dialled. */
+  /** The address that was dialed. */
   readonly address: string;
   /** The server's address in its cluster. It differs from `address` behind a published port or a tunnel. */
   memberAddress: string;
-  /** The identity of the server's cluster, if the server states it. */
+  /** The server's cluster id, if it reports one. */
   clusterId: string | undefined = undefined;
-  /** Where the next request is written, to be sent by `submit`. */
+  /** The buffer for the next request, which `submit` sends. */
   readonly writer: Writer = new Writer();
   #connection: Connection | undefined = undefined;
   readonly #parser = new FrameParser(MAX_RESPONSE_BYTES);
@@ -79,17 +77,17 @@ export class ServerConnection implements ConnectionHandlers {
     return opened;
   }
 
-  /** Whether a request waits for its answer, and the client is reading. */
+  /** Whether a response is pending and the connection is not paused. */
   get awaitsAnswer(): boolean {
     return this.#receivers.length > 0 && !this.#isPaused && this.#error === undefined;
   }
 
-  /** Why nothing can be sent any more. */
+  /** The error that closed the connection, if any. */
   get error(): DqliteError | undefined {
     return this.#error;
   }
 
-  /** Sends a request whose answer is one message. Rejects with DqliteError for a FAILURE or a broken connection. */
+  /** Sends a request whose response is one message. Rejects with DqliteError for a FAILURE or a broken connection. */
   call(request: Request): Promise<Answer> {
     return new Promise((resolve, reject) => {
       if (this.#error !== undefined) throw this.#error;
@@ -132,7 +130,7 @@ export class ServerConnection implements ConnectionHandlers {
     this.#flush();
   }
 
-  /** Sends a request whose answer is too large to be held in memory. All earlier answers must have arrived. */
+  /** Sends a request whose response may not fit in memory. No other request may be pending. */
   divert(request: Request, receiver: RawReceiver): void {
     assert(this.#receivers.length === 0, 'no other request waits for its answer');
     if (this.#error !== undefined) throw this.#error;
@@ -141,13 +139,13 @@ export class ServerConnection implements ConnectionHandlers {
     this.#flush();
   }
 
-  /** Sends what is in `writer`, which has no answer of its own. */
+  /** Sends the contents of `writer` without expecting a response. */
   tell(): void {
     if (this.#error === undefined) this.#flush();
     else this.writer.clear();
   }
 
-  /** Removes the receiver that was submitted last, because its request gets no answer of its own. */
+  /** Removes the receiver that was submitted last, because its request gets no separate response. */
   withdrawLast(): void {
     this.#receivers.pop();
   }
@@ -196,7 +194,7 @@ export class ServerConnection implements ConnectionHandlers {
     }
   }
 
-  /** A server that stops refuses the next request before it arrives, and ends the connection. */
+  /** A server that is shutting down sends an unsolicited FAILURE and closes the connection. */
   #refused({ type, schema, body }: Frame): void {
     const response = decodeResponse(type, schema, body);
     if (response.kind !== 'failure') throw new DecodeError('unsolicited message', 0);

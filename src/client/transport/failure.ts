@@ -1,4 +1,4 @@
-/** Turns a server's FAILURE (wire spec section 4.6) into an error that says whether something was written. */
+/** Converts a FAILURE (wire spec section 4.6) into an error that reports whether anything was written. */
 
 import { DqliteError, TOO_SLOW, TOO_SLOW_HINT, type DqliteErrorOptions, type ErrorCode } from '../../lib/errors.ts';
 import { scanSql } from '../../lib/sql/statements.ts';
@@ -24,13 +24,11 @@ export interface Sent {
   readonly sql: string;
   /** The statement changes nothing. */
   readonly isRead: boolean;
-  /**
-   * Whether it takes effect as a whole or not at all. Of other scripts, a part may have taken effect before an error.
-   */
+  /** Whether it is atomic. Otherwise part of the script may have taken effect before the error. */
   readonly isSingle: boolean;
   /** A later COMMIT decides whether it takes effect. */
   readonly inTransaction: boolean;
-  /** The server states in each FAILURE whether changed rows stay. */
+  /** Whether each FAILURE from this server reports if changed rows were kept. */
   readonly statesKeptRows: boolean;
 }
 
@@ -58,7 +56,7 @@ const HINTS: Readonly<Partial<Record<ErrorCode, string>>> = {
 const KEPT_ROWS_HINT =
   'rows changed before the error remain changed, because the statement or the schema uses a FAIL conflict clause';
 
-/** The right "admin" is for the whole cluster: `grant` refuses a database with it. */
+/** The `admin` permission is cluster-wide, so `grant` takes no database with it. */
 function noRightHint(message: string): string {
   const words = message.includes('administer the cluster') ? 'admin' : 'RIGHT DATABASE';
   return `an administrator can grant it: dqlite-node cluster grant CLIENT ${words}`;
@@ -73,7 +71,7 @@ const SQLITE_HINTS: Readonly<Record<number, string>> = {
   [SQLITE_ABORT_ROLLBACK]: 'run the transaction again',
 };
 
-/** The server answers `not authorized` to all of these, as C dqlite does, so the hint names the cause. */
+/** Like C dqlite, the server reports only `not authorized` in these cases, so the hint explains the cause. */
 function notAuthorizedHint(sql: string): string {
   if (scanSql(sql).statements.some(({ verb }) => verb === 'ATTACH')) return 'ATTACH is not supported';
   return (
@@ -101,8 +99,8 @@ const UNCLEAR = new Set<number>([SQLITE_ABORT, SQLITE_IOERR]);
 
 /**
  * With OR FAIL, SQLite keeps the rows that a statement changed before the one that violates a constraint. Servers
- * without `statesKeptRows` do not say whether that happened, so the client looks at the text of the statement. It does
- * not see FAIL clauses in the schema.
+ * without `statesKeptRows` do not report this, so the client inspects the SQL. It cannot see FAIL clauses in the
+ * schema.
  */
 const KEEPS_ROWS = /\bOR\s+FAIL\b/i;
 
@@ -122,13 +120,13 @@ export function committedAfter(sent: Sent, failure: Failure | undefined): false 
   return code === 'LEADERSHIP_LOST' || UNCLEAR.has(failure.code & 0xff) ? 'unknown' : false;
 }
 
-/** More than the calls inside this client between the program and the place where an error is made. */
+/** An upper bound on the client's own stack frames between the application and an error. */
 const OWN_FRAMES = 20;
 
-/** Returns an error whose stack reaches back to the program. By default V8 records only ten calls. */
+/** Returns an error whose stack trace reaches the application. By default, V8 records only ten frames. */
 function errorForProgram(code: ErrorCode, message: string, options: DqliteErrorOptions): DqliteError {
   const { stackTraceLimit } = Error;
-  // `Reflect.set`, because a program may have frozen `Error`.
+  // Use `Reflect.set`, because the application may have frozen `Error`.
   Reflect.set(Error, 'stackTraceLimit', stackTraceLimit + OWN_FRAMES);
   try {
     return new DqliteError(code, message, options);
@@ -156,7 +154,7 @@ export function failureError(failure: Failure, sent: Sent | undefined): DqliteEr
   });
 }
 
-/** A statement had no effect, and must run on another connection: for example, a read before it on this one takes long. */
+/** The statement had no effect and must be retried on another connection, for example to bypass a slow read. */
 export class RetryElsewhere extends Error {}
 
 /** Whether the statement did not run because another client holds the write lock. */
@@ -170,14 +168,14 @@ export function isBusy(error: DqliteError): boolean {
 }
 
 /**
- * Whether a statement had no effect because its server does not lead, or its connection broke. Another server may run
- * it.
+ * Whether a statement can be retried on another server: it had no effect, because its server was not the leader or the
+ * connection broke.
  */
 export function mayRunElsewhere(error: DqliteError): boolean {
   return error.code === 'NOT_LEADER' || (error.code === 'CONNECTION' && error.committed !== 'unknown');
 }
 
-/** Returns a copy of the error that names this statement and effect. */
+/** Returns a copy of the error with the given `sql` and `committed`. */
 export function withEffect(
   { code, message, sqliteCode, hint, cause }: DqliteError,
   effect: { readonly sql?: string; readonly committed: boolean | 'unknown' | undefined },

@@ -9,7 +9,7 @@ import { checkServers } from '../options.ts';
 import { LeaderSession } from './session.ts';
 
 const CONNECT_MS = 5000;
-/** How long to wait for a leader. A crashed one is replaced within a second, one that hangs after 3 to 6 seconds. */
+/** A crashed leader is replaced within a second, and a hung one after 3 to 6 seconds. */
 const WAIT = { acquireTimeoutMs: 10_000, endsInSilence: true };
 
 export class LeaderAccess {
@@ -19,8 +19,8 @@ export class LeaderAccess {
   readonly #doubleQuotedStrings: boolean;
 
   /**
-   * `doubleQuotedStrings`: see `ConnectOptions`. `clusterId`: the only cluster whose leader is accepted. `settings`:
-   * for the methods of `cluster`. Throws DqliteError USAGE if `servers` is no list of addresses.
+   * See `ConnectOptions` for `doubleQuotedStrings`. With `clusterId`, only that cluster's leader is accepted.
+   * `settings` apply to `cluster`. Throws DqliteError USAGE if `servers` is not a list of addresses.
    */
   constructor(
     host: ClientHost,
@@ -36,15 +36,15 @@ export class LeaderAccess {
     this.cluster = new Cluster(host, this.#finder, { connectTimeoutMs: CONNECT_MS, ...WAIT, ...settings });
   }
 
-  /** The identity of the cluster whose leader was found, if its servers state it. */
+  /** The id of the leader's cluster, if its servers report one. */
   get clusterId(): string | undefined {
     return this.#finder.clusterId;
   }
 
   /**
-   * Resolves with a session with the leader. While servers answer but none leads, tries again for about 10 s or until
-   * `signal` aborts. A cancelled call on that session waits for the server without a limit. Rejects with DqliteError;
-   * NO_LEADER lists each server's answer.
+   * Opens a session on the leader. If servers respond but there is no leader, retries for about 10 s or until `signal`
+   * aborts. A canceled call on the session waits indefinitely for the server. Rejects with DqliteError. A NO_LEADER
+   * error lists each server's response.
    */
   openSession(database: string, signal?: AbortSignal): Promise<LeaderSession> {
     const isCancelled = (): boolean => signal?.aborted === true;

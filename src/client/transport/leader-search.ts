@@ -1,4 +1,4 @@
-/** One search for the leader among servers of which some may be down, hang, or be in the middle of an election. */
+/** Searches for the leader among servers that may be down, hung, or in the middle of an election. */
 
 import type { Clock } from '../../host/types.ts';
 import { delayOf } from '../../lib/backoff.ts';
@@ -6,31 +6,28 @@ import { DqliteError, messageOf } from '../../lib/errors.ts';
 import type { ServerConnection } from './connection.ts';
 import { sleep, type ClientHost } from '../host.ts';
 
-/**
- * A server's answer: the leader's address in the cluster, empty if it knows none, and the connection if it leads
- * itself.
- */
+/** A server's response. `leader` is empty if it knows of no leader. `connection` is set if it is the leader. */
 export interface LeaderAnswer {
   readonly leader: string;
-  /** The server belongs to no cluster yet. */
+  /** Whether the server has yet to join a cluster. */
   readonly isNew?: boolean;
   readonly connection?: ServerConnection;
 }
 
-/** The last answer of each server that was asked, by its address. Undefined: none yet. */
+/** The latest response from each address, or undefined while the first is pending. */
 type Answers = ReadonlyMap<string, LeaderAnswer | Error | undefined>;
 
 const BACKOFF = { firstMs: 10, maxMs: 250, growth: 1.5 };
 /**
- * Limit of servers that are asked only because others named them. After an election that is one server. The limit ends
- * the search if a server keeps naming new ones.
+ * The maximum number of redirects to follow. One is enough after an election. The limit ends the search if a server
+ * keeps reporting new addresses.
  */
 const MAX_NAMED = 10;
 
 /**
- * Asks all servers at the same time, and those that they name, until one leads. The search fails as soon as each has
- * answered or could not be reached. Until then the others are asked again: one server that hangs must not hide a leader
- * that is elected meanwhile. Rejects with DqliteError NO_LEADER, which lists each server's last answer.
+ * Asks all servers in parallel and follows their redirects until it finds the leader. The search fails once every
+ * server has responded or proved unreachable. Until then it keeps polling the others, so that a hung server cannot hide
+ * a newly elected leader. Rejects with DqliteError NO_LEADER, which lists each server's last response.
  */
 export function searchLeader(
   clock: Clock,
@@ -70,7 +67,7 @@ export function searchLeader(
       }
     };
 
-    /** The search goes on until the name is resolved, or another server leads. */
+    /** The search continues until the name is resolved or a leader is found. */
     const pollAll = async (name: string, resolving: Promise<readonly string[]>): Promise<void> => {
       silent.add(name);
       for (const address of await resolving) if (!answers.has(address)) void poll(address);
@@ -102,7 +99,7 @@ function noLeader(answers: Answers): DqliteError {
 
 function hintOf(answers: Answers): string {
   const reached = [...answers].filter(([, answer]) => answer !== undefined && !(answer instanceof Error));
-  // If others answer, a connection that broke is not the reason.
+  // Ignore connection errors if other servers responded.
   const explained = [...answers.values()].find(
     answer =>
       answer instanceof DqliteError &&

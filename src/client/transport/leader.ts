@@ -1,7 +1,7 @@
 /**
- * Finds the leader (wire spec section 7.2). The finder asks the last leader first, then all servers at the same time
- * and those that they name. What counts is that a server leads, not what it calls itself: behind a published port or a
- * tunnel, clients dial another address than the one that the cluster knows.
+ * Finds the leader (wire spec section 7.2). It asks the last known leader first, then all servers in parallel, and
+ * follows their redirects. A leader is recognized by its behavior rather than its address, because behind a published
+ * port or a tunnel, clients dial a different address from the one in the cluster configuration.
  */
 
 import { delayOf } from '../../lib/backoff.ts';
@@ -15,10 +15,10 @@ import type { Channels } from '../tracing/events.ts';
 import type { Server, ServerRole } from '../types.ts';
 import { searchLeader, type LeaderAnswer } from './leader-search.ts';
 
-/** The last leader has this long to answer. Then the other servers are asked too. */
+/** How long to wait for the last known leader before also asking the other servers. */
 const HEAD_START_MS = 250;
 
-/** Members of the cluster that the client remembers. */
+/** The maximum number of member addresses that the client remembers. */
 const MAX_LEARNED = 100;
 
 /** Delays between attempts. A planned leadership transfer takes tens of milliseconds, so the first ones are short. */
@@ -32,7 +32,7 @@ export interface LeaderWait {
 }
 
 interface Leader {
-  /** The address that was dialled. */
+  /** The address that was dialed. */
   readonly address: string;
   readonly memberAddress: string;
 }
@@ -45,20 +45,20 @@ export class LeaderFinder {
   readonly #channels: Channels;
   /** The addresses of the members, as the leader returned them. */
   #learned: readonly string[] = [];
-  /** When they were asked for. */
+  /** When `#learned` was last requested. */
   #learnedMs = -Infinity;
   #leader: Leader | undefined = undefined;
-  /** The identity of the cluster that the client has used. A leader of another cluster is refused. */
+  /** The id of the cluster that the client has been using. Leaders of other clusters are rejected. */
   #clusterId: string | undefined = undefined;
   /** The leader that was found last, even after `forget`. */
   #previous: Leader | undefined = undefined;
   #search: Promise<ServerConnection> | undefined = undefined;
   /** Whether any server responded to the last search, in which case an election may be in progress. */
   #isAnswered = false;
-  /** When servers could not be reached last, by the addresses that were dialled. */
+  /** The time of the last failed connection attempt for each address. */
   readonly #unreachableMs = new Map<string, number>();
 
-  /** `clusterId`: the only cluster whose leader is looked for, if it is known. */
+  /** With `clusterId`, only that cluster's leader is accepted. */
   constructor(host: ClientHost, servers: readonly string[], timeoutMs: number, channels: Channels, clusterId?: string) {
     this.#clusterId = clusterId;
     this.#host = host;
@@ -72,29 +72,29 @@ export class LeaderFinder {
     return this.#leader?.address;
   }
 
-  /** Returns whether this is the leader, as far as is known. */
+  /** Returns whether this is the last known leader. */
   isLeader({ memberAddress }: Leader): boolean {
     return this.#leader?.memberAddress === memberAddress;
   }
 
-  /** Returns whether the server at the other end still names itself as the leader. */
+  /** Returns whether the server still reports itself as the leader. */
   leadsStill({ memberAddress }: Leader, leader: string): boolean {
     return leader === memberAddress;
   }
 
-  /** To be called when a server no longer leads, or is gone. */
+  /** Must be called when a server has lost leadership or is down. */
   forget(server: Leader): void {
     if (this.isLeader(server)) this.#leader = undefined;
   }
 
-  /** To be called after a request that ends the leadership. */
+  /** Must be called after a leadership transfer. */
   forgetLeader(): void {
     this.#leader = undefined;
   }
 
   /**
-   * Asks the leader for the cluster's members, so that the client still finds a server when all configured ones are
-   * gone. Does nothing if it asked less than `maxAgeMs` ago. The caller can send requests on the connection at once.
+   * Refreshes the member list, so that the client can find a server even if all configured ones are gone. Does nothing
+   * if the list is less than `maxAgeMs` old. The caller can keep using the connection in the meantime.
    */
   learn(connection: ServerConnection, maxAgeMs = 0): void {
     const nowMs = this.#host.clock.monotonicMs();
@@ -109,7 +109,7 @@ export class LeaderFinder {
     );
   }
 
-  /** Returns a connection to the leader. Rejects with DqliteError NO_LEADER, which lists each server's answer. */
+  /** Returns a connection to the leader. Rejects with DqliteError NO_LEADER, which lists each server's response. */
   async connect(): Promise<ServerConnection> {
     const leader = this.#leader;
     let late: Promise<LeaderAnswer> | undefined;
@@ -119,14 +119,15 @@ export class LeaderFinder {
       const answer = await within(this.#host.clock, HEAD_START_MS, asked).catch(() => undefined);
       if (answer === 'late') late = asked;
       else if (answer?.connection !== undefined) {
-        // A cluster of C dqlite gets its identity when all servers are upgraded.
+        // A cluster of C dqlite gets its id when all servers are upgraded.
         this.#clusterId ??= answer.connection.clusterId;
         return answer.connection;
       }
       this.forget(leader);
     }
     if (this.#search !== undefined) {
-      // All callers share one search. Its connection belongs to the caller that began it, so the others open their own.
+      // All callers share one search. Its connection belongs to the caller that started it, so the others open their
+      // own.
       abandon(late);
       late = undefined;
       const found = await this.#search;
@@ -136,7 +137,7 @@ export class LeaderFinder {
     }
     try {
       return await this.search(address => {
-        // The last leader was asked already, but has not answered yet. Wait for that answer instead of asking again.
+        // Reuse the pending request to the last known leader instead of asking it again.
         const asked = address === leader?.address ? late : undefined;
         if (asked === undefined) return this.#ask(address);
         late = undefined;
@@ -168,7 +169,7 @@ export class LeaderFinder {
     }
   }
 
-  /** Asks all servers who leads, and resolves with a connection to the leader. Rejects as `connect` does. */
+  /** Asks all servers for the leader, and resolves with a connection to it. Rejects like `connect`. */
   async search(ask = (address: string): Promise<LeaderAnswer> => this.#ask(address)): Promise<ServerConnection> {
     this.#isAnswered = false;
     const { clock, serversAt } = this.#host;
@@ -185,7 +186,7 @@ export class LeaderFinder {
     }
   }
 
-  /** Returns when connecting to a server failed last; -Infinity if it never did. */
+  /** Returns the time of the last failed attempt to connect to a server, or -Infinity. */
   unreachableMs(address: string): number {
     return this.#unreachableMs.get(address) ?? -Infinity;
   }
@@ -199,7 +200,7 @@ export class LeaderFinder {
     }
   }
 
-  /** Opens a connection and asks who leads. The connection stays open if this server does. */
+  /** Connects to a server and asks for the leader. The connection stays open only if this server is the leader. */
   async #ask(address: string): Promise<LeaderAnswer> {
     const connection = await this.#dial(address);
     const timer = connection.closeAfter(this.#host.clock, this.#timeoutMs);
@@ -211,7 +212,7 @@ export class LeaderFinder {
       this.#isAnswered = true;
       let isLeader = leader === address;
       if (!isLeader && leader !== '' && (await leads(connection))) {
-        // Ask again: if this server became leader after its first answer, that answer named an older leader.
+        // Ask again: if this server was only just elected, its first response named the previous leader.
         leader = await leaderNamedBy(connection);
         isLeader = leader !== '';
       }
@@ -230,7 +231,7 @@ export class LeaderFinder {
     }
   }
 
-  /** The identity of the cluster whose leader was found, if its servers state it. */
+  /** The id of the leader's cluster, if its servers report one. */
   get clusterId(): string | undefined {
     return this.#clusterId;
   }
@@ -262,13 +263,13 @@ export class LeaderFinder {
   }
 }
 
-/** Returns the identity of the server's cluster, if the server states it. */
+/** Returns the server's cluster id, if it reports one. */
 export async function clusterOf(connection: ServerConnection): Promise<string | undefined> {
   const answer = await connection.call({ kind: 'client', id: EXTENSION_ID, features: feature.clusterId });
   return answer.kind === 'welcome' ? answer.cluster : undefined;
 }
 
-/** The leader's address in the cluster; empty if the server knows none. */
+/** Returns the leader's address in the cluster, or an empty string if the server knows of no leader. */
 export async function leaderNamedBy(connection: ServerConnection): Promise<string> {
   const answer = await connection.call({ kind: 'leader' });
   return answer.kind === 'server' ? answer.address : '';
@@ -283,7 +284,7 @@ export async function membersOf(connection: ServerConnection): Promise<Server[] 
   return answer.servers.map(({ id, address, role }) => ({ id, address, role: ROLES[role] ?? 'spare' }));
 }
 
-/** Whether a server waits to become a member of a cluster: it knows no members. */
+/** Whether a server is still waiting to join a cluster, which it shows with an empty member list. */
 async function belongsToNone(connection: ServerConnection): Promise<boolean> {
   try {
     return (await membersOf(connection))?.length === 0;
@@ -294,8 +295,8 @@ async function belongsToNone(connection: ServerConnection): Promise<boolean> {
 }
 
 /**
- * Returns whether a server leads. Sends a statement although no database is open. A leader refuses it for that reason,
- * any other server because it does not lead.
+ * Returns whether a server is the leader, by sending a statement without opening a database. A leader complains about
+ * the missing database, and any other server responds with "not leader".
  */
 export async function leads(connection: ServerConnection): Promise<boolean> {
   const statement = { kind: 'execSql', database: 0, sql: encodeUtf8(''), parameters: ParameterTuple.of([]) } as const;
@@ -308,7 +309,7 @@ export async function leads(connection: ServerConnection): Promise<boolean> {
   }
 }
 
-/** Closes the connection of an answer that is not needed any more. */
+/** Closes the connection of a response that is no longer needed. */
 function abandon(asked: Promise<LeaderAnswer> | undefined): void {
   asked?.then(
     ({ connection }) => connection?.close(),

@@ -1,6 +1,6 @@
 /**
- * Tags writes, and asks a leader what became of one whose response was lost (wire spec sections 3.27 to 3.29; design rules,
- * "Receipts").
+ * Tags writes, so that the leader can report the outcome of one whose response was lost (wire spec sections 3.27 to
+ * 3.29; design rules, "Receipts").
  */
 
 import { decodeUtf8 } from '../../lib/bytes.ts';
@@ -12,7 +12,7 @@ import type { Reserved } from '../pool/reserved.ts';
 import { STORED } from './session.ts';
 
 export interface Tag {
-  /** A random number for one connection. */
+  /** A random id for the connection. */
   readonly writer: bigint;
   readonly sequence: number;
 }
@@ -24,24 +24,25 @@ export interface Counters {
 }
 
 export interface Progress extends Counters {
-  /** A committed log entry. It is not before any write that was acknowledged on this connection. */
+  /** A committed log index, at or after every write acknowledged on this connection. */
   readonly index: number;
 }
 
-/** What the lost response of a committed request said. */
+/** The contents of a committed request's lost response. */
 export interface Receipt extends Progress {
   readonly collected: Collected;
-  /** The statement failed, but may have kept rows. */
+  /** Set if the statement failed. It may still have kept some rows. */
   readonly error: Error | undefined;
-  /** The end of a script, which has not run. */
+  /** The remainder of a script, which has not run. */
   readonly rest: string;
 }
 
 export const hasReceipts = (connection: Reserved): boolean => connection.session?.hasReceipts === true;
 
 /**
- * Makes a connection the successor of an earlier one. A statement that needs temporary objects of that one is rejected. If the
- * server has receipts, it continues the counters, and idle transactions keep the write lock until another writer wants it.
+ * Marks a connection as the replacement for a lost one. Statements that need the old connection's temporary objects are
+ * rejected. If the server supports receipts, it restores the counters, and idle transactions keep the write lock until
+ * another writer needs it.
  */
 export async function resumeSession(connection: Reserved, { lastInsertId, changes }: Counters): Promise<void> {
   const { session } = connection;
@@ -50,14 +51,14 @@ export async function resumeSession(connection: Reserved, { lastInsertId, change
   await session.connection.call({ kind: 'session', options: sessionOption.keepsIdleLock, lastInsertId, changes });
 }
 
-/** Tags the requests that follow on a connection. */
+/** Tags subsequent requests on a connection. */
 export async function setTag(connection: Reserved, tag: Tag): Promise<Progress> {
   return ofKind('tagged', await connection.session.connection.call({ kind: 'tag', ...tag }));
 }
 
 /**
- * Asks what became of a request with this SQL, which was sent after the log entry `since` was committed. `absent`: it was not
- * committed, and never will be. `forgotten`: this leader cannot tell.
+ * Returns the outcome of a request that was sent after log index `since` was committed. `absent` means that it was not
+ * committed and never will be. `forgotten` means that this leader does not know.
  */
 export async function askOutcome(
   connection: Reserved,

@@ -1,6 +1,6 @@
 /**
  * A connection to the leader with the database open. Statements run on it one at a time. Each call resolves when the
- * server's answer is complete, so that the next caller can use the session at once.
+ * response is complete, so that the next caller can use the session immediately.
  */
 
 import type { Timer } from '../../host/types.ts';
@@ -32,23 +32,20 @@ import { RowStream } from '../query/row-stream.ts';
 import type { SoleCaller } from '../pool/sole-caller.ts';
 import type { DateParameters, TransactionOptions } from '../types.ts';
 
-/** Limit of prepared statements per connection. Beyond it, the oldest one is freed. */
+/** The maximum number of prepared statements per connection. The oldest is evicted first. */
 const MAX_PREPARED = 100;
 const MAX_TEMPORARY = 100;
 
 /** The format for values as they are stored, without any conversion. */
 export const STORED: RowFormat = { asArrays: true, integers: 'bigint', dates: false, blobs: 'bytes', booleans: false };
 
-/**
- * Sent with the values 7 and 8. It succeeds only on servers of 1.18.2 or later, which give each statement its own
- * value.
- */
+/** Sent with the values 7 and 8. It succeeds only on dqlite 1.18.2 or later, which binds each statement separately. */
 const MODERN_PROBE = 'SELECT 1 WHERE ? IS NOT 7; SELECT 1 WHERE ? IS NOT 8';
 
 export interface SessionOptions {
   readonly host: ClientHost;
   readonly connectTimeoutMs: number;
-  /** How long a cancelled call waits for the server before the connection is closed. Infinity: for ever. */
+  /** How long a canceled call waits for the server before the connection is closed. May be Infinity. */
   readonly cancelGraceMs: number;
   /** See `ConnectOptions`. */
   readonly doubleQuotedStrings: boolean;
@@ -56,11 +53,11 @@ export interface SessionOptions {
   readonly dateParameters?: DateParameters;
   /** See `ConnectOptions`. */
   readonly lockTimeoutMs?: number | undefined;
-  /** Of the session's pool, if that has several connections. */
+  /** Set if the session's pool can have several connections. */
   readonly soleCaller?: SoleCaller | undefined;
-  /** Runs reads in this thread, if they are short. */
+  /** Runs short reads in this thread. */
   readonly localCalls?: LocalCalls | undefined;
-  /** The server reads its own copy for this session, whether it leads or not, and refuses everything else. */
+  /** If true, the server serves reads from its replica, even as a follower, and rejects everything else. */
   readonly readsLocally?: boolean | undefined;
 }
 
@@ -71,7 +68,7 @@ export class LeaderSession {
   readonly #options: SessionOptions;
   /** The features that the server has granted. */
   readonly #features: number;
-  /** Statements whose answers are not complete, in the order in which they were sent. */
+  /** The statements that await a response, in the order they were sent. */
   readonly #running = new Queue<Call>();
   readonly #prepared = new Map<Plan, number>();
   /** Statements that are being prepared. */
@@ -80,7 +77,7 @@ export class LeaderSession {
   #isModern: Promise<boolean> | undefined = undefined;
   /** Whether statements run in a transaction, so that a later COMMIT decides whether they take effect. */
   inTransaction = false;
-  /** The answer to the last BEGIN CONCURRENT. */
+  /** The response to the last BEGIN CONCURRENT. */
   #begun: Promise<unknown> = Promise.resolve();
   /** The rowids of the open transaction, if it is optimistic. */
   provisionalIds: ProvisionalIds | undefined = undefined;
@@ -88,19 +85,19 @@ export class LeaderSession {
   isAltered = false;
   /** The latest temporary objects that statements on it may have created. */
   temporary: ConnectionUse['created'] = [];
-  /** Its caller treats it as the same connection after a failover, and must learn when temporary objects are lost. */
+  /** Whether it replaces a connection lost in a failover, so that lost temporary objects must be reported. */
   isResumed = false;
   /** Whether it may have temporary tables or settings that change what a read returns. */
   hasState = false;
-  /** The calls that share it: quick reads, which nothing interrupts. 0: it belongs to one call, or is idle. */
+  /** The number of fast reads that share it, which must not be interrupted. 0 if it is idle or used exclusively. */
   sharers = 0;
-  /** What the server has said last of `last_insert_rowid()` and `changes()`. */
+  /** The last reported values of `last_insert_rowid()` and `changes()`. */
   counters: Call['counters'] = undefined;
-  /** When the pool last got it back. */
+  /** When it was last returned to the pool. */
   usedMs = 0;
-  /** Bytes received at the last check by the pool, if a request was waiting for its answer then; otherwise -1. */
+  /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
   heardBytes = -1;
-  /** When its pool first noticed that the server is silent; Infinity: it is not. */
+  /** When the pool first noticed that the server was silent, or Infinity if it is not. */
   silentMs: number = Infinity;
 
   private constructor(connection: ServerConnection, options: SessionOptions, features: number) {
@@ -142,37 +139,37 @@ export class LeaderSession {
     return new LeaderSession(connection, options, granted);
   }
 
-  /** The address that was dialled. */
+  /** The address that was dialed. */
   get address(): string {
     return this.connection.address;
   }
 
-  /** Whether several reads may be under way at once. */
+  /** Whether several reads may be in flight at once. */
   get mayBeShared(): boolean {
     return (this.#features & feature.readsAhead) !== 0;
   }
 
-  /** Whether a transaction can take pages that the client has changed itself. */
+  /** Whether the server accepts shipped pages. */
   get takesPages(): boolean {
     return (this.#features & feature.changes) !== 0;
   }
 
-  /** Whether the server checks which version such pages were built on. */
+  /** Whether the server checks the base version of shipped pages. */
   get checksBase(): boolean {
     return (this.#features & feature.changesBase) !== 0;
   }
 
-  /** Whether the server can tell what became of a tagged request. */
+  /** Whether the server can report the outcome of a tagged request. */
   get hasReceipts(): boolean {
     return (this.#features & feature.receipts) !== 0;
   }
 
-  /** The statement whose answer comes next. */
+  /** The statement whose response comes next. */
   get oldest(): Call | undefined {
     return this.#running.peek();
   }
 
-  /** Sends all calls elsewhere that wait for this one. */
+  /** Makes all calls that are queued behind `slow` retry on another connection. */
   overtake(slow: Call): void {
     for (const call of this.#running) if (call !== slow) call.abandon();
   }
@@ -186,8 +183,8 @@ export class LeaderSession {
   }
 
   /**
-   * Runs a statement to its end. Rejects with DqliteError, or with RangeError for a value that JavaScript cannot
-   * represent as the caller wants.
+   * Runs a statement to completion. Rejects with DqliteError, or with RangeError for a value that JavaScript cannot
+   * represent in the requested format.
    */
   async execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
     const { plan } = bound;
@@ -215,13 +212,13 @@ export class LeaderSession {
     throw this.errorOf(plan, end, cancellation);
   }
 
-  /** Starts a statement whose rows the caller takes as they come. Rejects with DqliteError. */
+  /** Starts a statement and streams its rows. Rejects with DqliteError. */
   async stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
     this.#note(bound.plan);
     if (this.#needsCare(bound)) await this.#withCare(bound, format, cancellation);
     const stream = this.#startStream(bound, format, true);
     if (bound.plan.first.verb !== 'PRAGMA') return stream;
-    // Some PRAGMAs return no rows, and the text does not show which.
+    // Some PRAGMAs return no rows, and the SQL alone does not reveal which.
     const unwatch = cancellation === undefined ? undefined : this.watch(stream, cancellation);
     await stream.begun();
     unwatch?.();
@@ -244,8 +241,7 @@ export class LeaderSession {
   }
 
   /**
-   * Returns the server's error for a text, without running it; undefined if there is none. Rejects if the connection
-   * breaks.
+   * Compiles SQL without running it, and returns the server's error message, if any. Rejects if the connection breaks.
    */
   async complaintAbout(sql: string): Promise<string | undefined> {
     try {
@@ -282,12 +278,10 @@ export class LeaderSession {
     return withEffect(cause ?? end.error, { sql, committed: committedAfter(sent, undefined) });
   }
 
-  /**
-   * Whether the server supports what dqlite 1.18.2 does: parameters for scripts, RETURNING, more than 255 parameters.
-   */
+  /** Whether the server has the features of dqlite 1.18.2: script parameters, RETURNING, and over 255 parameters. */
   isModern(): Promise<boolean> {
-    // The program's own node is modern, and refuses the probe while it answers from its own copy.
-    // In an optimistic transaction the server would count the probe among the results.
+    // The embedded node is modern, and would reject the probe on a read-only session. In an optimistic transaction, the
+    // server would count the probe as a result.
     const isKnown = this.#options.readsLocally === true || (this.#features & feature.provisionalIds) !== 0;
     this.#isModern ??= isKnown ? Promise.resolve(true) : this.#probe();
     return this.#isModern;
@@ -310,7 +304,7 @@ export class LeaderSession {
     }
   }
 
-  // --- The usual way --------------------------------------------------------------------------------------------
+  // --- Single requests ------------------------------------------------------------------------------------------
 
   #run(call: Collected, bound: Bound, wantsRows: boolean, cancellation?: Cancellation): Promise<CallEnd> {
     if (cancellation?.error !== undefined) throw notRun(cancellation.error, bound.plan);
@@ -319,8 +313,7 @@ export class LeaderSession {
   }
 
   /**
-   * Lets the cancellation interrupt the call, and close the connection if that takes too long. Returns a function that
-   * ends this.
+   * Interrupts the call on cancellation, and closes the connection if it is slow to stop. Returns a cleanup function.
    */
   watch(call: Call, cancellation: Cancellation): () => void {
     let timer: Timer | undefined;
@@ -334,7 +327,7 @@ export class LeaderSession {
     };
   }
 
-  /** Closes the connection after `limitMs`, unless the returned timer is cancelled before. */
+  /** Closes the connection after `limitMs`, unless the returned timer is canceled first. */
   closeLater(limitMs: number = this.#options.cancelGraceMs): Timer {
     if (limitMs === Infinity) return NO_TIMER;
     const message = `${this.address} did not stop a cancelled statement within ${limitMs} ms`;
@@ -378,7 +371,7 @@ export class LeaderSession {
     this.#finalizeAll();
   };
 
-  // --- What takes more than one request -------------------------------------------------------------------------
+  // --- Statements that need several requests --------------------------------------------------------------------
 
   #needsCare({ plan, parameters }: Bound): boolean {
     return (
@@ -414,7 +407,7 @@ export class LeaderSession {
         );
       }
     } catch (error) {
-      // Nothing was run yet.
+      // The statement has not been sent yet.
       const cause = cancellation?.error ?? error;
       if (!(cause instanceof DqliteError)) throw cause;
       throw notRun(cause, plan);
@@ -443,7 +436,7 @@ export class LeaderSession {
     return collected;
   }
 
-  /** Prepares a statement once, also if several calls need it. */
+  /** Prepares a statement once, even if several calls need it. */
   #prepare(plan: Plan): Promise<void> {
     const preparing = this.#preparing.get(plan) ?? this.#prepareNow(plan).finally(() => this.#preparing.delete(plan));
     this.#preparing.set(plan, preparing);
@@ -469,7 +462,7 @@ export class LeaderSession {
     this.#finalizeAll();
   }
 
-  /** Sends FINALIZE unless a statement runs that may be interrupted: the answer looks like the one to INTERRUPT. */
+  /** Sends FINALIZE unless an interruptible statement is running, because both responses would be an EMPTY. */
   #finalizeAll(): void {
     if (this.#running.length > 0 && this.sharers === 0) return;
     for (let plan = this.#toFinalize.shift(); plan !== undefined; plan = this.#toFinalize.shift()) {
@@ -483,9 +476,9 @@ export class LeaderSession {
   // --- Transactions ---------------------------------------------------------------------------------------------
 
   /**
-   * Begins a transaction. An optimistic one takes the lock on C dqlite, and on 0.3.0, whose optimistic transactions can
-   * differ from locked ones. Elsewhere its BEGIN travels with the first statement: if BEGIN fails, the server rejects all
-   * statements until ROLLBACK.
+   * Begins a transaction. An optimistic one takes the lock instead on C dqlite, and on 0.3.0, where its results could
+   * differ from a locked one's. On other servers, BEGIN is pipelined with the first statement. If BEGIN fails, the
+   * server rejects all statements until ROLLBACK.
    */
   async begin(mode: Mode, cancellation: Cancellation | undefined): Promise<void> {
     if (mode === 'concurrent' && (this.#features & feature.provisionalIds) !== 0) {
@@ -498,7 +491,7 @@ export class LeaderSession {
     this.inTransaction = true;
   }
 
-  /** Returns the error of BEGIN, if the server has refused a statement because of it; otherwise the same error. */
+  /** Returns BEGIN's error if it caused the server to reject the statement, and otherwise `error`. */
   async causeOf(error: unknown): Promise<unknown> {
     if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_ABORT_ROLLBACK) return error;
     return this.#begun.then(
@@ -508,8 +501,7 @@ export class LeaderSession {
   }
 
   /**
-   * Commits the transaction. Rejects with a DqliteError that says whether it was committed. In any case no transaction
-   * is open afterwards.
+   * Commits the transaction. Rejects with a DqliteError that reports the outcome. Never leaves the transaction open.
    */
   async commit(cancellation?: Cancellation): Promise<void> {
     this.inTransaction = false;
@@ -544,8 +536,8 @@ export class LeaderSession {
   }
 
   /**
-   * Returns whether the transaction is still open: SQLite ends it by itself after some errors. Finds out with BEGIN,
-   * which fails inside a transaction. So if the transaction has ended, a new one is open afterwards.
+   * Returns whether the transaction is still open, because SQLite rolls back automatically after some errors. The probe
+   * is a BEGIN, which fails inside a transaction. If the transaction has ended, the probe opens a new one.
    */
   async isTransactionOpen(cancellation: Cancellation | undefined): Promise<boolean> {
     try {

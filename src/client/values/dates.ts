@@ -1,4 +1,4 @@
-/** Dates as parameters, and the values in columns declared as dates (wire spec section 7.6). */
+/** Converts Date parameters and the values of date columns (wire spec section 7.6). */
 
 const TYPE =
   /^(?:date|datetime2?|timestamp(?:tz)?)(?:\s*\(\s*\d+\s*\))?(?:\s+with(?:out)?(?:\s+local)?\s+time\s+zone)?$/i;
@@ -9,8 +9,8 @@ export function isDateType(type: string | undefined): boolean {
 }
 
 /**
- * Returns a date as SQLite writes it: `2026-05-05 12:00:00`, with `.sss` only if the milliseconds are not 0. So it
- * equals, and sorts with, what CURRENT_TIMESTAMP and `datetime()` have written.
+ * Formats a date like SQLite: `2026-05-05 12:00:00`, with `.sss` only if the milliseconds are not 0. The result
+ * compares correctly with values from CURRENT_TIMESTAMP and `datetime()`.
  */
 export function sqliteText(date: Date): string {
   return date
@@ -19,17 +19,17 @@ export function sqliteText(date: Date): string {
     .replace(/(?:\.000)?Z$/, '');
 }
 
-/** Offsets also as PostgreSQL writes them: `+02`, `+0200`. */
+/** Also accepts PostgreSQL's offsets: `+02`, `+0200`. */
 const DATE =
   /^(\d{4})-(\d\d)-(\d\d)(?:[ T](\d\d):(\d\d)(?::(\d\d)(\.\d+)?)?)?\s*(?:Z|UTC|([+-])(\d\d)(?::?(\d\d))?)?$/i;
 
-/** Returns milliseconds since 1970; NaN if the text is no date. Without an offset the time is in UTC, as for SQLite. */
+/** Returns milliseconds since 1970, or NaN for an invalid date. As in SQLite, the default time zone is UTC. */
 export function parseDate(text: string): number {
   const match = DATE.exec(text);
   if (match === null) return NaN;
   const [, year, month, day, hour = '0', minute = '0', second = '0', fraction, sign, offsetHours, offsetMinutes = '0'] =
     match;
-  // 2026-05-05-07 is no date with an offset.
+  // Do not read 2026-05-05-07 as a date with an offset.
   if (sign !== undefined && !text.includes(':')) return NaN;
   const ms = fraction === undefined ? 0 : Number(fraction.slice(1, 4).padEnd(3, '0'));
   const date = new Date(0);
@@ -43,24 +43,24 @@ export function parseDate(text: string): number {
   return sign === '+' ? date.getTime() - offsetMs : date.getTime() + offsetMs;
 }
 
-/** 20240305, 20240305120000 with a time, 202403 or 2024 without a day, from 1900 to 2199. */
+/** Matches 20240305, 20240305120000, 202403 and 2024, for the years 1900 to 2199. */
 const DIGITS = /^((?:19|20|21)\d\d)(?:(\d\d)(?:(\d\d)(?:(\d\d)(\d\d)(\d\d))?)?)?$/;
 
-/** The numbers of days in which `julianday()` counts, from the year 1 to 9999. */
+/** The range of `julianday()` for the years 1 to 9999. */
 const FIRST_JULIAN_DAY = 1_721_425.5;
 const LAST_JULIAN_DAY = 5_373_484.5;
 const JULIAN_DAY_OF_1970 = 2_440_587.5;
 const DAY_MS = 86_400_000;
 
-/** Numbers of seconds up to the year 2286 are smaller; numbers of milliseconds since May 1970 are not. */
+/** Timestamps in seconds stay below this until 2286. Timestamps in milliseconds exceed it from May 1970. */
 const LARGE = 1e10;
 const END_OF_9999 = 253_402_300_800;
 const HALF_HOUR_MS = 1_800_000;
 
 /**
- * Returns milliseconds since 1970 for a number in a date column. Programs store seconds (`unixepoch()`), milliseconds
- * (`Date.now()`) and smaller units, the digits of the date, or days with a fraction (`julianday()`). The size of the
- * number shows which: each other reading gives a year far from ours.
+ * Returns milliseconds since 1970 for a number in a date column. Applications store seconds (`unixepoch()`),
+ * milliseconds (`Date.now()`) or smaller units, the digits of the date, or fractional days (`julianday()`). The
+ * magnitude identifies the format, because any other interpretation gives an implausible year.
  */
 export function timeOfNumber(value: number): number {
   if (!Number.isInteger(value) && value >= FIRST_JULIAN_DAY && value < LAST_JULIAN_DAY) {
@@ -79,8 +79,8 @@ export function timeOfNumber(value: number): number {
 }
 
 /**
- * Whether the number is the first or last day of a distant year in seconds, such as 9999-12-31, which stands for
- * "never". In milliseconds it would be a time from 1970 to 1978, but not midnight in any time zone, as birthdays are.
+ * Whether the number, in seconds, is the first or last day of a distant year, such as 9999-12-31 for "never". In
+ * milliseconds it would fall between 1970 and 1978, but unlike a birthday it would not be midnight in any time zone.
  */
 function isNever(value: number): boolean {
   const isDistant = value >= LARGE && value < END_OF_9999;

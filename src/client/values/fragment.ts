@@ -1,6 +1,6 @@
 /**
- * SQL with values in it, as a tagged template builds it. A value never becomes a part of the text: it is sent beside
- * it, as a parameter. What may become text is a fragment: another template, a quoted identifier, or `raw`.
+ * SQL with parameters, built by a tagged template. Values are always bound and never interpolated. Only fragments
+ * become SQL text: another template, a quoted identifier, or `raw`.
  */
 
 import { DqliteError } from '../../lib/errors.ts';
@@ -66,7 +66,7 @@ function quoted(name: string): string {
   if (name === '' || name.includes('\0')) {
     throw new DqliteError('USAGE', `${JSON.stringify(name)} is not a valid SQL identifier`);
   }
-  // Do not use double quotes: C dqlite takes a name in them for a string if there is no such column.
+  // Avoid double quotes: C dqlite treats a double-quoted name as a string if no such column exists.
   return `\`${name.replaceAll('`', '``')}\``;
 }
 
@@ -91,7 +91,7 @@ const helpers: SqlHelpers = {
   raw: sql => new Fragment(sql, []),
 };
 
-/** A tag with the helpers as its properties. */
+/** Adds the helpers to a template tag. */
 export function withHelpers<Tag extends object>(tag: Tag): Tag & SqlHelpers {
   return Object.assign(tag, helpers);
 }

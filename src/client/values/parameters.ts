@@ -1,4 +1,4 @@
-/** Values on their way to the server (wire spec sections 2.3, 2.6). */
+/** Validates and encodes parameters (wire spec sections 2.3, 2.6). */
 
 import { encodeUtf8, type Writer } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
@@ -8,7 +8,7 @@ import { sqliteText } from './dates.ts';
 import { Real } from './real.ts';
 import type { DateParameters, NamedParameters, Parameter } from '../types.ts';
 
-/** The most parameters that schema 0 can send: their count is one byte. */
+/** The parameter limit of schema 0, which encodes the count in one byte. */
 export const MAX_SCHEMA_0_PARAMETERS = 255;
 
 /** SQLite's own limit. */
@@ -52,7 +52,7 @@ export function orderedByName(values: NamedParameters, statement: StatementText,
   });
 }
 
-/** Throws DqliteError USAGE for a value that cannot be sent. The message names its position. `dates`: see `ConnectOptions`. */
+/** Throws DqliteError USAGE with the position of an invalid value. See `ConnectOptions` for `dates`. */
 export function checkParameters(parameters: readonly Parameter[], dates: DateParameters): void {
   if (parameters.length > MAX_PARAMETERS) {
     throw new DqliteError(
@@ -91,7 +91,7 @@ function defectOf(value: unknown): string | undefined {
   }
 }
 
-/** The text of such a date begins with a sign, and so sorts before all others. */
+/** Other years are formatted with a leading sign, so they would sort before all other dates. */
 function defectOfDate(date: Date): string | undefined {
   const year = date.getUTCFullYear();
   if (year >= 0 && year <= 9999) return undefined;
@@ -102,7 +102,7 @@ function defectOfReal(value: unknown): string | undefined {
   return typeof value === 'number' ? defectOf(value) : `is real() of a ${typeof value}, not of a number`;
 }
 
-/** Writes values that were checked. `schema` 0 is for up to 255 values. `dates`: see `ConnectOptions`. */
+/** Encodes validated parameters. `schema` 0 supports up to 255. See `ConnectOptions` for `dates`. */
 export function writeParameters(
   writer: Writer,
   parameters: readonly Parameter[],
@@ -149,7 +149,7 @@ function typeOf(value: Parameter): number {
   }
 }
 
-/** Returns whether a number is sent as INTEGER. Minus zero is not: only a FLOAT can hold it. */
+/** Returns whether a number is sent as INTEGER. Negative zero requires a FLOAT. */
 function isInteger(value: number): boolean {
   return Number.isSafeInteger(value) && !Object.is(value, -0);
 }
@@ -179,7 +179,7 @@ function writeValue(writer: Writer, value: Parameter, type: number, dates: DateP
   }
 }
 
-/** Up to this length of a text, a loop is faster than a call of the encoder. */
+/** Up to this string length, a loop is faster than calling the encoder. */
 const SHORT_TEXT = 32;
 
 function writeText(writer: Writer, text: string): void {

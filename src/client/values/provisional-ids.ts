@@ -1,8 +1,8 @@
 /**
  * The `lastInsertId` values of an optimistic transaction (design rules, "Concurrent transactions").
  *
- * Rowids rise in commit order, so the rowid that an INSERT got may be taken by the time its transaction commits. That is
- * a conflict only if the application has read it. Otherwise the server assigns another one, and the result shows that one
+ * Rowids increase in commit order, so the rowid of an INSERT may be taken by the time its transaction commits. That is
+ * a conflict only if the application has read it. Otherwise the server assigns another one, which the result reports
  * after the COMMIT.
  */
 
@@ -11,19 +11,19 @@ import { DqliteError } from '../../lib/errors.ts';
 export class ProvisionalIds {
   /** The rowid of each RESULT in the transaction. */
   readonly #ids: bigint[] = [];
-  /** How many of them, from the first one on, must not change. */
+  /** The number of leading rowids that must not change. */
   #seen = 0;
   #state: 'open' | 'committing' | 'unknown' | 'final' = 'open';
   /** The application has seen a new rowid, so a retry without the lock would probably conflict again. */
   isExposed = false;
 
-  /** Adds the rowid of the next RESULT. Returns the function by which the application reads it. */
+  /** Adds the rowid of the next RESULT. Returns a getter for the application. */
   add(id: bigint): () => bigint {
     const position = this.#ids.push(id) - 1;
     return () => this.#read(position);
   }
 
-  /** Treats all rowids as read, including those that are still to come. */
+  /** Treats all rowids as read, including future ones. */
   keepAll(): void {
     this.#seen = Infinity;
   }
@@ -34,7 +34,7 @@ export class ProvisionalIds {
     return [this.#ids.length, Math.min(this.#seen, this.#ids.length)];
   }
 
-  /** Must be called when the transaction has ended. `assigned`: the rowids that the answer to COMMIT lists. */
+  /** Must be called when the transaction has ended. `assigned` holds the rowids from the COMMIT response. */
   settle(assigned: readonly bigint[] | 'unknown'): void {
     this.#state = assigned === 'unknown' ? 'unknown' : 'final';
     if (assigned !== 'unknown') for (const [i, id] of assigned.entries()) this.#ids[this.#seen + i] = id;

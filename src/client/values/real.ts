@@ -1,4 +1,4 @@
-/** Whole numbers that are sent as REAL. */
+/** Binds integers as REAL. */
 
 /** A number that is bound as REAL even if it is an integer. Create one with `real`. */
 export class Real {

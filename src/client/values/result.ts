@@ -1,8 +1,8 @@
-/** Results that `JSON.stringify` accepts although they hold bigints. */
+/** Makes results with bigints serializable by `JSON.stringify`. */
 
 import type { ExecResult, Integers } from '../types.ts';
 
-/** `JSON.stringify` calls the method `toJSON` of an object. It is not enumerable, so that nothing else sees it. */
+/** A `toJSON` method for `JSON.stringify`. It is not enumerable, so other code does not see it. */
 const inJson = (isText: boolean): PropertyDescriptor => ({
   value(this: ExecResult): object {
     const id = Number(this.lastInsertId);
@@ -18,7 +18,7 @@ const AS_PLAIN: PropertyDescriptor = {
   },
 };
 
-/** Returns the result. In JSON its `lastInsertId` has the form that `integers` gives to integers in rows. */
+/** Adds a `toJSON` method that formats `lastInsertId` according to `integers`, like integers in rows. */
 export function withJson<T extends ExecResult>(result: T, integers: Integers): T {
   return Object.defineProperty(result, 'toJSON', integers === 'string' ? AS_TEXT : AS_NUMBER);
 }
@@ -37,7 +37,7 @@ export function lazyResult(rowsAffected: number, read: () => bigint): ExecResult
   return Object.defineProperty(result, Symbol.for('nodejs.util.inspect.custom'), AS_PLAIN);
 }
 
-/** Returns the result of statements that ran one after the other: the last one's rows, and the last inserted rowid. */
+/** Combines the results of several statements: the last one's row count, and the last inserted rowid. */
 export function resultOf(results: readonly ExecResult[], integers: Integers): ExecResult {
   const lastInsertId = results.findLast(one => one.lastInsertId !== 0n)?.lastInsertId ?? 0n;
   return withJson({ rowsAffected: results.at(-1)?.rowsAffected ?? 0, lastInsertId }, integers);

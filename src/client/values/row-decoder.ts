@@ -1,6 +1,6 @@
 /**
  * Decodes the rows in ROWS messages to JavaScript values (wire spec sections 2.4, 4.4). The client spends most of its
- * time here, so this creates no objects but the rows and their values.
+ * time here, so it allocates only the rows and their values.
  */
 
 import { DecodeError, WORD_SIZE, pad8 } from '../../lib/bytes.ts';
@@ -29,10 +29,10 @@ export interface RowFormat {
 
 /** Marks query options for which BOOLEAN columns return the stored integers. */
 export const AS_STORED: unique symbol = Symbol('as stored');
-/** Query options for arrays of values that no declared type has changed. */
+/** Query options for rows as arrays of stored values, ignoring declared column types. */
 export const STORED_ROWS = { rows: 'array', [AS_STORED]: true } as { readonly rows: 'array' };
 
-/** The columns of a result. All messages of a result repeat them, and so does the next run of the same statement. */
+/** The columns of a result. They are repeated in each message, and usually in the statement's next result. */
 export interface RowShape {
   readonly columns: readonly Column[];
   readonly names: readonly string[];
@@ -48,23 +48,23 @@ export interface RowShape {
 /** The upper 32 bits of `Number.MAX_SAFE_INTEGER`. */
 const MAX_SAFE_HIGH = 0x1fffff;
 const TWO_32 = 4294967296;
-/** For texts up to this length, looking for the end byte by byte is faster than a call. */
+/** Up to this string length, a loop finds the terminator faster than `indexOf`. */
 const SHORT_TEXT = 64;
 
-/** A FLOAT that is a date: a type that no message can have. */
+/** A pseudo type for a FLOAT in a date column. It never appears on the wire. */
 const FLOAT_DATE = 16;
 
-/** Decodes one message after the other: `begin` starts with a message, `row` returns its rows. */
+/** Decodes messages in sequence: `begin` starts a message, and `row` returns its rows. */
 export class RowDecoder {
   readonly #format: RowFormat;
   #shape: RowShape | undefined;
   #bytes: Buffer = EMPTY;
   #position = 0;
   #end = 0;
-  /** Whether the message begun last is the last of the result. */
+  /** Whether the current message is the last one of the result. */
   isLast = false;
 
-  /** `shape`: the columns of the statement's last result, which are probably the same again. */
+  /** `shape` describes the statement's previous result, which probably had the same columns. */
   constructor(format: RowFormat, shape: RowShape | undefined) {
     this.#format = format;
     this.#shape = shape;
@@ -74,7 +74,7 @@ export class RowDecoder {
     return this.#shape;
   }
 
-  /** Starts with a message. Throws DecodeError. */
+  /** Starts decoding a message. Throws DecodeError. */
   begin({ schema, body }: Frame): void {
     const bytes = Buffer.isBuffer(body) ? body : Buffer.from(body.buffer, body.byteOffset, body.length);
     const end = bytes.length - WORD_SIZE;
@@ -96,7 +96,7 @@ export class RowDecoder {
 
   /**
    * Returns the next row of the message; undefined after the last one. Throws DecodeError, or RangeError for a value
-   * that JavaScript cannot represent as the caller wants.
+   * that JavaScript cannot represent in the requested format.
    */
   row(): unknown {
     if (this.#position === this.#end) return undefined;
@@ -185,7 +185,7 @@ export class RowDecoder {
     }
   }
 
-  /** Takes a value that begins with its length. */
+  /** Consumes a length-prefixed value. */
   #counted(start: number): { from: number; length: number } {
     const bytes = this.#bytes;
     this.#take(start, WORD_SIZE);
