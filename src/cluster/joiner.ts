@@ -98,7 +98,7 @@ export class Joiner {
       membership: () => {
         if (!node.isNew) return 'it is already a member of a cluster';
         // A node that moves to another address is new, but has data.
-        if (node.former !== undefined) return 'it has the data of a cluster';
+        if (node.former !== undefined) return 'it already has data from a cluster';
         return this.#isAdding ? 'it is being added to a cluster' : undefined;
       },
       isSelf: connection => this.#isSelf(connection),
@@ -259,7 +259,7 @@ export class Joiner {
         if (!isRemoved) return this.#watch(signal);
         this.#options.logger.warn(
           { id: String(this.#options.node.id) },
-          'this node was removed from its cluster: stop it for good. When it is started with --join, it becomes a member again',
+          'this node was removed from its cluster: stop it permanently. If it restarts with --join, it rejoins',
         );
       });
     });

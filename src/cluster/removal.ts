@@ -31,7 +31,7 @@ export async function removeMember(host: ClientHost, servers: readonly string[],
   if (member === undefined) {
     if (node.hasAsked) return;
     // The servers may belong to another cluster, so this node keeps its data.
-    throw new DqliteError('CONFIGURATION', `the cluster of ${servers.join(', ')} has no member at ${address}`);
+    throw new DqliteError('CONFIGURATION', `${address} is not a member of the cluster at ${servers.join(', ')}`);
   }
   if (member.address !== address || (id !== undefined && member.id !== id)) {
     const self = id === undefined ? address : `${id} at ${address}`;

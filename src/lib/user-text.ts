@@ -29,7 +29,7 @@ const OTHER_FILES: readonly (readonly [start: string, what: string, hint: string
   ['\xfd7zXZ', 'is compressed', 'decompress it with unxz'],
   ['PK\x03\x04', 'is a spreadsheet or another ZIP file', 'save the sheet as CSV, or unzip the file'],
   ['SQLite format 3', 'is an SQLite database', 'load it with dqlite-node import'],
-  ['\xff\xfe\0\0', 'is in UTF-32', 'save it as UTF-8'],
+  ['\xff\xfe\0\0', 'is encoded in UTF-32', 'save it as UTF-8'],
 ];
 
 /** Throws DqliteError USAGE if these are the first bytes of a binary file. */

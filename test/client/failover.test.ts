@@ -164,7 +164,7 @@ test('no leader: every server and its answer', async () => {
   const options = { servers: [lost, naming, broken].map(({ address }) => address), acquireTimeoutMs: 100 };
   const error = await simulated.run(rejects(simulated.connect(options), { code: 'NO_LEADER' }));
   assert.match(error.message, new RegExp(`${lost.address} reports no leader`));
-  assert.match(error.message, new RegExp(`${naming.address} names ${down.address}`));
+  assert.match(error.message, new RegExp(`${naming.address} redirects to ${down.address}`));
   assert.match(error.message, new RegExp(`${down.address}: cannot connect .*refused`));
   assert.match(error.message, new RegExp(`${broken.address}: .*sent an invalid message`));
   assert.ok(error.hint !== undefined);

@@ -159,7 +159,7 @@ test('a voter with damaged data comes back by itself if the others have a majori
   const { address, directory } = damaged!;
   const command = ['serve', '--address', address, '--dir', directory, '--join', elsewhere.address];
   const wrong = await dqliteNode(t, ...command);
-  assert.match(wrong.stderr, /did not remove this node: the cluster of 127\.0\.0\.1:\d+ has no member at/);
+  assert.match(wrong.stderr, /did not remove this node: \S+ is not a member of the cluster at 127\.0\.0\.1:\d+/);
   await other!.kill();
   await assert.rejects(damaged!.start(), /unknown segment format 9.*The other members did not remove this node/);
   assert.ok(readFileSync(file).equals(bytes));

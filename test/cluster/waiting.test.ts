@@ -87,6 +87,6 @@ test('a running member that was removed from its cluster logs that once', async 
   known.pop();
   await pass(60_000);
   assert.equal(warnings.length, 1);
-  assert.match(warnings[0]!, /was removed from its cluster: stop it for good/);
+  assert.match(warnings[0]!, /was removed from its cluster: stop it permanently/);
   aborting.abort();
 });

@@ -197,7 +197,7 @@ export abstract class Executor {
       checkParameters(values, this.defaults.dateParameters);
       this.checkPlan(plan, true);
       if (plan.statements.length > 1 || plan.givesRows) {
-        const defect = plan.givesRows ? 'gives rows' : 'contains several statements';
+        const defect = plan.givesRows ? 'returns rows' : 'contains several statements';
         throw new DqliteError('USAGE', `statement ${i + 1} of the batch ${defect}`, {
           hint: plan.givesRows ? 'use transaction()' : 'pass each statement separately',
           sql,

@@ -87,7 +87,8 @@ export class Plan {
       return parameters;
     }
     if (typeof parameters !== 'object' || parameters === null) {
-      throw new DqliteError('USAGE', `parameters are ${parameters === null ? 'null' : `a ${typeof parameters}`}`, {
+      const given = parameters === null ? 'null' : `a ${typeof parameters}`;
+      throw new DqliteError('USAGE', `parameters must be an array or an object, not ${given}`, {
         hint: 'pass an array, [a, b], or an object of named parameters, { a, b }',
         sql: this.sql,
       });

@@ -140,7 +140,7 @@ export abstract class Call implements Receiver {
         return true;
       }
       case responseType.result: {
-        if (body.length < 16) throw new DecodeError('result ends early', 0);
+        if (body.length < 16) throw new DecodeError('truncated result', 0);
         const view = new DataView(body.buffer, body.byteOffset, body.length);
         const counters = { lastInsertId: view.getBigInt64(0, true), changes: Number(view.getBigUint64(8, true)) };
         this.counters = counters;

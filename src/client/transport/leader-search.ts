@@ -109,12 +109,12 @@ function hintOf(answers: Answers): string {
   if (explained !== undefined) return (explained as DqliteError).hint!;
   const isNew = reached.length > 0 && reached.every(([, answer]) => (answer as LeaderAnswer).isNew === true);
   if (!isNew) return 'check that a majority of the servers is running';
-  return `a new cluster must be bootstrapped: once all of its nodes are running, run: dqlite-node bootstrap -s ${reached[0]![0]}`;
+  return `a new cluster must be bootstrapped: start all of its nodes, then run dqlite-node bootstrap -s ${reached[0]![0]}`;
 }
 
 function describe(address: string, answer: LeaderAnswer | Error | undefined): string {
   if (answer === undefined) return `${address} did not respond`;
   if (answer instanceof Error) return `${address}: ${messageOf(answer)}`;
   if (answer.isNew === true) return `${address} does not belong to a cluster yet`;
-  return answer.leader === '' ? `${address} reports no leader` : `${address} names ${answer.leader}`;
+  return answer.leader === '' ? `${address} reports no leader` : `${address} redirects to ${answer.leader}`;
 }

@@ -330,7 +330,7 @@ export class LeaderSession {
   /** Closes the connection after `limitMs`, unless the returned timer is canceled first. */
   closeLater(limitMs: number = this.#options.cancelGraceMs): Timer {
     if (limitMs === Infinity) return NO_TIMER;
-    const message = `${this.address} did not stop a cancelled statement within ${limitMs} ms`;
+    const message = `${this.address} did not stop a canceled statement within ${limitMs} ms`;
     return this.connection.closeAfter(this.#options.host.clock, limitMs, message, true);
   }
 

@@ -33,7 +33,7 @@ export function orderedByName(values: NamedParameters, statement: StatementText,
   for (const marked of parameterNames) {
     const name = marked.slice(1);
     if (!Object.hasOwn(values, name)) {
-      throw new DqliteError('USAGE', `the parameter ${marked} has no value`, { hint: `write { ${name}: ... }`, sql });
+      throw new DqliteError('USAGE', `the parameter ${marked} has no value`, { hint: `pass { ${name}: ... }`, sql });
     }
     const value = values[name]!;
     const defect = defectOf(value);
@@ -99,7 +99,9 @@ function defectOfDate(date: Date): string | undefined {
 }
 
 function defectOfReal(value: unknown): string | undefined {
-  return typeof value === 'number' ? defectOf(value) : `is real() of a ${typeof value}, not of a number`;
+  return typeof value === 'number'
+    ? defectOf(value)
+    : `is a ${typeof value} wrapped in real(), which requires a number`;
 }
 
 /** Encodes validated parameters. `schema` 0 supports up to 255. See `ConnectOptions` for `dates`. */

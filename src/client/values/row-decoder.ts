@@ -78,7 +78,7 @@ export class RowDecoder {
   begin({ schema, body }: Frame): void {
     const bytes = Buffer.isBuffer(body) ? body : Buffer.from(body.buffer, body.byteOffset, body.length);
     const end = bytes.length - WORD_SIZE;
-    if (end < WORD_SIZE) throw new DecodeError('rows end early', 0);
+    if (end < WORD_SIZE) throw new DecodeError('truncated rows', 0);
     const marker = bytes[end]!;
     if (marker !== rowsMarker.done && marker !== rowsMarker.part)
       throw new DecodeError('the rows have no end marker', end);
@@ -104,7 +104,7 @@ export class RowDecoder {
     const count = names.length;
     const header = this.#position;
     this.#position += rowHeaderSize(count);
-    if (count === 0 || this.#position > this.#end) throw new DecodeError('row header ends early', header);
+    if (count === 0 || this.#position > this.#end) throw new DecodeError('truncated row header', header);
     const bytes = this.#bytes;
     if (this.#format.asArrays) {
       const row: Value[] = [];
@@ -196,7 +196,7 @@ export class RowDecoder {
   }
 
   #take(start: number, size: number): void {
-    if (size > this.#end - start) throw new DecodeError('value ends early', start);
+    if (size > this.#end - start) throw new DecodeError('truncated value', start);
     this.#position = start + size;
   }
 
@@ -235,7 +235,7 @@ export class RowDecoder {
     while (stop < limit && bytes[stop] !== 0) stop++;
     if (stop === limit) {
       stop = bytes.indexOf(0, stop);
-      if (stop === -1 || stop >= this.#end) throw new DecodeError('text without end', start);
+      if (stop === -1 || stop >= this.#end) throw new DecodeError('unterminated string', start);
     }
     this.#take(start, pad8(stop - start + 1));
     return bytes.toString('utf8', start, stop);
@@ -252,7 +252,7 @@ function startsWith(bytes: Buffer, preamble: Uint8Array): boolean {
 }
 
 function readShape(bytes: Buffer, end: number, schema: number): RowShape {
-  if (schema > STORED_ROWS_SCHEMA) throw new DecodeError(`rows with the unknown schema ${schema}`, 0);
+  if (schema > STORED_ROWS_SCHEMA) throw new DecodeError(`unknown row schema ${schema}`, 0);
   const count = bytes.readUInt32LE(0) + bytes.readUInt32LE(4) * TWO_32;
   let position = WORD_SIZE;
   const readTexts = (): string[] => {
@@ -262,7 +262,7 @@ function readShape(bytes: Buffer, end: number, schema: number): RowShape {
       if (stop === -1 || stop >= end) throw new DecodeError('unterminated column name', position);
       texts.push(bytes.toString('utf8', position, stop));
       position += pad8(stop - position + 1);
-      if (position > end) throw new DecodeError('column name ends early', position);
+      if (position > end) throw new DecodeError('truncated column name', position);
     }
     return texts;
   };

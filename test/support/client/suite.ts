@@ -341,8 +341,8 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
       ['SELECT :a, ?', { a: 1 }, /^the statement has positional parameters/],
       ['SELECT ?2, :a', { a: 1 }, /^the statement has positional parameters/],
       ['SELECT 1', { rows: 'array' }, /^the statement has no parameter named rows/],
-      ['SELECT ?', 'a', /^parameters are a string/],
-      ['SELECT ?', null, /^parameters are null/],
+      ['SELECT ?', 'a', /^parameters must be .*, not a string/],
+      ['SELECT ?', null, /^parameters must be .*, not null/],
     ];
     for (const [text, parameters, message] of refused) {
       await assert.rejects(client.query(text, parameters as never), { code: 'USAGE', message }, text);
