@@ -192,3 +192,19 @@ test('an unread rowid is reassigned after a statement with many parameters, and 
   assert.equal(result.lastInsertId, 2n);
   assert.equal(Object.assign(result, { lastInsertId: 5n }).lastInsertId, 5n);
 });
+
+test('aborting interrupts the first statement, which is pipelined after BEGIN', async () => {
+  const slow =
+    'WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 1e7) SELECT x FROM c WHERE x % 10 = 0';
+  const controller = new AbortController();
+  let statement!: Promise<unknown>;
+  const work = async (tx: Transaction): Promise<void> => {
+    statement = tx.query(slow).first();
+    // After this round trip, the response to BEGIN has arrived.
+    await db.sql`SELECT 1`;
+    controller.abort();
+    await statement;
+  };
+  await assert.rejects(db.transaction(work, { mode: 'concurrent', signal: controller.signal }), { code: 'ABORTED' });
+  await assert.rejects(statement, { code: 'ABORTED' });
+});

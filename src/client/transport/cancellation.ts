@@ -39,6 +39,11 @@ export class Cancellation {
     if (this.#error !== undefined) handler?.(this.#error);
   }
 
+  /** Removes a handler, unless the one for a pipelined statement has already replaced it. */
+  removeHandler(handler: (error: DqliteError) => void): void {
+    if (this.#handler === handler) this.#handler = undefined;
+  }
+
   /** Registers a second callback, which is independent of `handler`. */
   onceCancelled(action: (error: DqliteError) => void): void {
     if (this.#error !== undefined) action(this.#error);

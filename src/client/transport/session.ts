@@ -317,12 +317,13 @@ export class LeaderSession {
    */
   watch(call: Call, cancellation: Cancellation): () => void {
     let timer: Timer | undefined;
-    cancellation.handler = () => {
+    const interrupt = (): void => {
       call.interrupt(this.connection);
       timer ??= this.closeLater();
     };
+    cancellation.handler = interrupt;
     return () => {
-      cancellation.handler = undefined;
+      cancellation.removeHandler(interrupt);
       timer?.cancel();
     };
   }
