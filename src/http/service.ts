@@ -24,11 +24,11 @@ import type { Loss } from './hrana/loss.ts';
 import { Leadership } from './forwarding/leadership.ts';
 import { HttpMemory } from './memory.ts';
 import { keyOf, once } from './plain/once.ts';
-import { OwnCopy, wantsCopy, type CopyState } from './local-replica.ts';
+import { FollowerReads, wantsLocalRead, type ReplicaState } from './follower-reads.ts';
 import { Operators, type OperatedNode } from './admin/operators.ts';
 import { answerPast, type PastReader } from './admin/point-in-time.ts';
 import { PlainSql } from './plain/requests.ts';
-import { mayUseCopy, onlyReads, runsSql } from './forwarding/repeatable.ts';
+import { mayReadLocally, onlyReads, runsSql } from './forwarding/repeatable.ts';
 import { processFigures, type ProcessFigures } from './admin/process.ts';
 import { allowsChanges, streamRows } from './plain/rows.ts';
 import { text, type Fields } from './shape.ts';
@@ -46,7 +46,7 @@ export interface HttpNode extends OperatedNode {
   metrics(process: ProcessFigures): string;
   /** Resolves with the state of the whole cluster as JSON. */
   status(): Promise<string>;
-  readonly copy: CopyState;
+  readonly replica: ReplicaState;
 }
 
 const READY_MS = 2000;
@@ -65,7 +65,7 @@ export class HttpService {
   readonly #sockets: Sockets;
   readonly #operators: Operators;
   readonly #status: () => Promise<string>;
-  readonly #copy: OwnCopy;
+  readonly #followerReads: FollowerReads;
 
   /** `baseUrl`: the URL at which clients reach this node, if the operator has set one. */
   constructor(node: HttpNode, baseUrl: string | undefined) {
@@ -78,7 +78,7 @@ export class HttpService {
       withBody(exchange, this.#memory, async body => serve((await this.#parsed(body)).fields, body)),
     );
     this.#status = sharedCall(() => node.status());
-    this.#copy = new OwnCopy(node.copy, node.clock);
+    this.#followerReads = new FollowerReads(node.replica, node.clock);
     this.#inner = http.createServer({ requestTimeout: 0 }, (request, response) => {
       void this.serve({ request, response, user: forwardedUser(request), isForwarded: true });
     });
@@ -125,7 +125,7 @@ export class HttpService {
     this.#streams.close();
     this.closeSockets();
     this.#leadership.close();
-    this.#copy.close();
+    this.#followerReads.close();
     for (const stream of this.#members) stream.destroy();
   }
 
@@ -144,7 +144,7 @@ export class HttpService {
 
   /** Answers a request, if necessary with an error. Never rejects. */
   async serve(client: Omit<Exchange, 'seen'>): Promise<void> {
-    const exchange: Exchange = { ...client, seen: () => this.#copy.token };
+    const exchange: Exchange = { ...client, seen: () => this.#followerReads.token };
     const { request, response } = exchange;
     try {
       await this.#route(exchange);
@@ -360,7 +360,13 @@ export class HttpService {
   /** Answers a request from this node's own copy, if the client wants that and it is possible. Returns whether it was. */
   async #isServedHere(exchange: Exchange, fields: Fields, serve: () => Promise<void>): Promise<boolean> {
     const { isForwarded, request } = exchange;
-    if (isForwarded || !wantsCopy(request) || !mayUseCopy(fields) || !(await this.#copy.serves(request))) return false;
+    if (
+      isForwarded ||
+      !wantsLocalRead(request) ||
+      !mayReadLocally(fields) ||
+      !(await this.#followerReads.serves(request))
+    )
+      return false;
     await new Promise<void>(resolve => this.#node.engine.whenReadable(resolve));
     try {
       await serve();

@@ -1,6 +1,6 @@
 /** Makes the parts of a node that serve clients and other members, and connects them with each other. */
 
-import type { CopyState } from '../http/index.ts';
+import type { ReplicaState } from '../http/index.ts';
 import { findServer, type Raft } from '../raft/index.ts';
 import type { Joiner } from '../cluster/index.ts';
 import type { Archiver, ArchiveOptions } from '../archive/index.ts';
@@ -102,7 +102,7 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
       events: after => journal?.after(after) ?? '[]',
       administration: () => gateway,
       past,
-      copy: copyState(raft, replica, identity),
+      replica: replicaState(raft, replica, identity),
     },
     options.http,
   );
@@ -118,7 +118,7 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
   return { replica, acceptor, events, identity, followers, joiner, reporter, memory, http, archiver, history, past };
 }
 
-function copyState(raft: Raft, replica: Replica, identity: ClusterIdentity): CopyState {
+function replicaState(raft: Raft, replica: Replica, identity: ClusterIdentity): ReplicaState {
   return {
     get clusterId() {
       return identity.id;

@@ -15,7 +15,7 @@ export function onlyReads(request: Fields): boolean {
  * Returns whether a follower can answer a request without a baton from its copy: it has only SELECTs, and its stream keeps
  * nothing. A cursor may have one statement, because its answer has begun when the next one turns out to need the leader.
  */
-export function mayUseCopy(request: Fields): boolean {
+export function mayReadLocally(request: Fields): boolean {
   const { batch } = request;
   return (
     list(request, 'requests').every(part => PLAIN.includes(object(part, 'requests')['type'] as string)) &&

@@ -1,6 +1,6 @@
 /**
- * Reads on this node's own copy, for requests with `dqlite-reads: local`. The copy must have what the leader had committed
- * by its last message, and the write of the token in `dqlite-seen`. Otherwise the leader runs the read.
+ * Serves requests with `dqlite-reads: local` from this node's replica. The replica must have reached the commit index in
+ * the leader's last message, and the token in `dqlite-seen`. Otherwise the read goes to the leader.
  */
 
 import type { IncomingMessage } from 'node:http';
@@ -10,43 +10,42 @@ import { formatToken, isForeign, parseToken } from '../lib/read-token.ts';
 import { SEEN_HEADER } from './exchange.ts';
 import { Failure } from './failure.ts';
 
-/** What the endpoint needs to know of the node's copy. */
-export interface CopyState {
+export interface ReplicaState {
   readonly clusterId: string | undefined;
   readonly commitIndex: number;
   readonly applied: AppliedIndex;
   /**
-   * The last entry that the leader had committed by its last message; 0 before there was one. Undefined if this node leads,
-   * knows no leader, or gets no data.
+   * The commit index in the leader's last message; 0 before the first one. Undefined if this node is the leader, knows
+   * no leader, or is a spare.
    */
   readonly leaderCommit: number | undefined;
-  /** Must be called when clients begin to read the copy. The returned function must be called at their end. */
+  /** Asks the leader to announce each commit immediately, until the returned function is called. */
   readerCame(): () => void;
 }
 
 const READS_HEADER = 'dqlite-reads';
-/** A read waits this long for the copy. Then the leader runs it. */
+/** How long a read waits for the replica before it goes to the leader. */
 const WAIT_MS = 1000;
-/** The leader tells this node of each commit at once until there was no read for this long. */
+/** The leader stops announcing commits after this long without a local read. */
 const IDLE_MS = 10_000;
 
-export class OwnCopy {
-  readonly #state: CopyState;
+export class FollowerReads {
+  readonly #state: ReplicaState;
   readonly #clock: Clock;
   #readersGone: (() => void) | undefined = undefined;
   #timer: Timer | undefined = undefined;
 
-  constructor(state: CopyState, clock: Clock) {
+  constructor(state: ReplicaState, clock: Clock) {
     this.#state = state;
     this.#clock = clock;
   }
 
-  /** A token for everything that an answer of this moment can have seen or done. */
+  /** A read token that covers every write committed so far. */
   get token(): string {
     return formatToken(this.#state.clusterId, this.#state.commitIndex);
   }
 
-  /** Resolves with whether the copy can serve a read that begins now. */
+  /** Resolves with whether the replica can serve a read that starts now. */
   async serves({ headers }: IncomingMessage): Promise<boolean> {
     this.#noteReader();
     const { [SEEN_HEADER]: seen } = headers;
@@ -71,8 +70,8 @@ export class OwnCopy {
   }
 }
 
-/** Returns whether the client wants no newer content than this node has. Throws Failure. */
-export function wantsCopy({ headers }: IncomingMessage): boolean {
+/** Returns whether the client asks for a local read. Throws Failure. */
+export function wantsLocalRead({ headers }: IncomingMessage): boolean {
   const { [READS_HEADER]: reads = 'leader' } = headers;
   if (reads === 'local' || reads === 'leader') return reads === 'local';
   throw new Failure('REQUEST_INVALID', `${READS_HEADER} must be local or leader, not ${JSON.stringify(reads)}`);
