@@ -76,12 +76,11 @@ export function bootstrapArchive(parts: Parts, replica: Replica): BootstrapArchi
     await writeIdentity();
     replica.identity.learn(cluster);
     replica.foundWith(snapshot);
-    const finish = (): void => {
-      replica.appliedListeners.delete(finish);
-      // The line does no harm next to a log.
+    const unsubscribe = replica.whenApplied(() => {
+      unsubscribe();
+      // If this fails, the line is ignored, because the log is not empty.
       idFile.write(self, { state: undefined }).catch(() => {});
-    };
-    replica.appliedListeners.add(finish);
+    });
   };
   return {
     autoRestore: archive.autoRestore === true,

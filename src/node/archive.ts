@@ -23,7 +23,7 @@ export async function startArchiver(
     secrets: () => encryption.archiveSecrets,
     node: archivedNode(parts, replica, report),
   });
-  replica.appliedListeners.add(index => archiver.applied(index));
+  replica.whenApplied(index => archiver.applied(index));
   replica.archiveNeeds = () => archiver.neededFrom;
   replica.identity.mayCreate = () => archiver.hasAskedMembers;
   archiver.start();

@@ -55,10 +55,7 @@ export function gatewayNode(
     configuration: () => raft.committedConfiguration,
     commitIndex: () => raft.commitIndex,
     appliedIndex: () => replica.appliedIndex,
-    whenApplied: listener => {
-      replica.appliedListeners.add(listener);
-      return () => replica.appliedListeners.delete(listener);
-    },
+    whenApplied: listener => replica.whenApplied(listener),
     getsData: id => getsData(raft, id),
     knowsThisLeader: id => id === raft.id || (raft.progress?.get(id)?.match ?? 0) > 0,
     clusterId: () => reporter.clusterId,

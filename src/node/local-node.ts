@@ -134,7 +134,7 @@ export class LocalNode implements RunningNode {
       isLeader: this.#parts.engine.isLeading,
       leader,
       role,
-      clusterId: this.#services.identity.id,
+      clusterId: this.#services.replica.identity.id,
       configuration,
     };
   }
@@ -177,9 +177,9 @@ export class LocalNode implements RunningNode {
   }
 
   reach(index: number, timeoutMs: number): Promise<ReplicaPosition> {
-    const { replica, identity } = this.#services;
+    const { replica, applied } = this.#services;
     return new Promise(resolve =>
-      replica.applied.wait(index, timeoutMs, () => resolve({ clusterId: identity.id, index: replica.appliedIndex })),
+      applied.wait(index, timeoutMs, () => resolve({ clusterId: replica.identity.id, index: replica.appliedIndex })),
     );
   }
 
@@ -247,6 +247,7 @@ export class LocalNode implements RunningNode {
     this.#leaving.abort();
     this.#roleKeeper?.close();
     await this.#joined;
+    this.#services.httpReads.close();
     // Finish HTTP requests before the handover: a write that waits for the lock gets it only while this node leads.
     await this.#services.http.finish();
     if (!this.#hasFailed) await this.#leave();

@@ -5,9 +5,10 @@ import { findServer, type Raft } from '../raft/index.ts';
 import type { Joiner } from '../cluster/index.ts';
 import type { Archiver, ArchiveOptions } from '../archive/index.ts';
 import { MemoryKeeper } from '../engine/index.ts';
+import { AppliedIndex } from '../lib/applied-index.ts';
 import { toJson } from '../lib/json.ts';
 import { Peers } from '../peers/index.ts';
-import { ClusterIdentity, Followers, Replica, type ReplicaEvent } from '../replica/index.ts';
+import { ClusterIdentity, Followers, Replica, type ReplicaEvent, type ReplicaOptions } from '../replica/index.ts';
 import { Acceptor, Gateway, RefusingHandler, type GatewayNode } from '../server/index.ts';
 import { Admission, bootstrapArchive } from './admission.ts';
 import { startArchiver } from './archive.ts';
@@ -45,9 +46,11 @@ const DEFAULT_MAX_BUFFERED_BYTES = 512 * MIB;
 
 export interface Services {
   readonly replica: Replica;
+  readonly applied: AppliedIndex;
+  /** The waits of local HTTP reads, which end early if the leader is lost or the node stops. */
+  readonly httpReads: AppliedIndex;
   readonly acceptor: Acceptor;
   readonly events: EventStream<ReplicaEvent>;
-  readonly identity: ClusterIdentity;
   readonly followers: Followers;
   /** Undefined if the node has no cluster to join. */
   readonly joiner: Joiner | undefined;
@@ -62,10 +65,8 @@ export interface Services {
 }
 
 /** What the replica needs of the other services. */
-type ReplicaLinks = Pick<Services, 'identity' | 'followers'> & {
+type ReplicaLinks = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 'failed'> & {
   readonly silenceMs: number;
-  readonly onEvent: (event: ReplicaEvent) => void;
-  readonly failed: (error: unknown) => void;
 };
 
 /** `failed` is called if the node cannot go on. */
@@ -81,8 +82,11 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
   const onEvent = (event: ReplicaEvent): void => {
     reporter.noted(event);
     events.emit(event);
+    if (!isFollowing(raft)) httpReads.close();
   };
   const replica = makeReplica(parts, { identity, followers, silenceMs, onEvent, failed });
+  const applied = appliedIndexOf(replica);
+  const httpReads = appliedIndexOf(replica);
   engine.start(replica);
   const memory = new MemoryKeeper(engine, host.memory, logger);
   memory.start();
@@ -102,7 +106,7 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
       events: after => journal?.after(after) ?? '[]',
       administration: () => gateway,
       past,
-      replica: replicaState(raft, replica, identity),
+      replica: replicaState(replica, httpReads),
     },
     options.http,
   );
@@ -115,10 +119,36 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
   });
   const gateway = gatewayNode(parts, replica, joiner, reporter, http, archiver);
   const acceptor = makeAcceptor(parts, gateway);
-  return { replica, acceptor, events, identity, followers, joiner, reporter, memory, http, archiver, history, past };
+  return {
+    replica,
+    applied,
+    httpReads,
+    acceptor,
+    events,
+    followers,
+    joiner,
+    reporter,
+    memory,
+    http,
+    archiver,
+    history,
+    past,
+  };
 }
 
-function replicaState(raft: Raft, replica: Replica, identity: ClusterIdentity): ReplicaState {
+function appliedIndexOf(replica: Replica): AppliedIndex {
+  const applied = new AppliedIndex(replica.clock, () => replica.appliedIndex);
+  replica.whenApplied(() => applied.advanced());
+  return applied;
+}
+
+/** Whether this node receives entries from a known leader. */
+function isFollowing(raft: Raft): boolean {
+  return raft.leader !== undefined && raft.leader.id !== raft.id && getsData(raft, raft.id);
+}
+
+function replicaState(replica: Replica, applied: AppliedIndex): ReplicaState {
+  const { raft, identity } = replica;
   return {
     get clusterId() {
       return identity.id;
@@ -126,10 +156,9 @@ function replicaState(raft: Raft, replica: Replica, identity: ClusterIdentity): 
     get commitIndex() {
       return raft.commitIndex;
     },
-    applied: replica.applied,
+    applied,
     get leaderCommit() {
-      const isFollower = raft.leader !== undefined && raft.leader.id !== raft.id;
-      return isFollower && getsData(raft, raft.id) ? raft.leaderCommit : undefined;
+      return isFollowing(raft) ? raft.leaderCommit : undefined;
     },
     readerCame: () => replica.readerCame(),
   };

@@ -9,7 +9,6 @@
  */
 
 import type { Clock, Connection, Host, Logger, Random, Timer } from '../host/types.ts';
-import { AppliedIndex } from '../lib/applied-index.ts';
 import { assert } from '../lib/assert.ts';
 import { leadershipLost, type Command, type Engine, type Replicator } from '../engine/index.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
@@ -114,9 +113,7 @@ export class Replica implements Replicator, CoreLoop {
   #isNew: boolean;
   /** Returns the first entry that the log must keep for the archive of the cluster. */
   archiveNeeds: () => Index | undefined = () => undefined;
-  /** Called when all entries up to an index are committed and applied. */
-  readonly appliedListeners: Set<(index: Index) => void> = new Set();
-  readonly applied: AppliedIndex;
+  readonly #listeners = new Set<(index: Index) => void>();
 
   constructor(raft: Raft, log: Log, engine: Engine, options: ReplicaOptions) {
     this.raft = raft;
@@ -132,7 +129,6 @@ export class Replica implements Replicator, CoreLoop {
     this.#leaderWatch = new LeaderWatch(this, options);
     this.#peers = options.peers(this);
     options.identity.changed = () => this.#peers.clusterChanged();
-    this.applied = new AppliedIndex(this.clock, () => this.appliedIndex);
     this.#applier = new Applier(this, options.identity, log.snapshot?.index ?? 0, {
       obstacleApplied: (index, obstacle) => {
         this.#snapshots.obstacleApplied(index);
@@ -141,8 +137,7 @@ export class Replica implements Replicator, CoreLoop {
       transactionsComplete: () => this.#snapshots.consider(),
       caughtUp: () => {
         this.#snapshots.consider();
-        for (const listener of this.appliedListeners) listener(this.#applier.lastIndex);
-        this.applied.advanced();
+        for (const listener of this.#listeners) listener(this.#applier.lastIndex);
       },
     });
     this.#recovery = new WriteRecovery(this, this.#applier);
@@ -182,6 +177,12 @@ export class Replica implements Replicator, CoreLoop {
   /** The last entry that was applied to the databases. */
   get appliedIndex(): Index {
     return this.#applier.lastIndex;
+  }
+
+  /** Calls `listener` whenever all committed entries have been applied, until the returned function is called. */
+  whenApplied(listener: (index: Index) => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
   }
 
   /** Takes a snapshot of this entry or a later one soon. */

@@ -2,9 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { TestCluster, type Member } from '../support/cluster/cluster.ts';
+import { nodeHost, type Clock } from '../../src/host/index.ts';
+import { TestCluster, type Member, type MemberOptions } from '../support/cluster/cluster.ts';
 import { ask, execute, httpNode, pipeline, results, valuesOf, type Answer } from '../support/http/http.ts';
-import { until } from '../support/wait.ts';
+import { until, within } from '../support/wait.ts';
 
 const options = { http: { address: '127.0.0.1:0' } };
 
@@ -158,6 +159,33 @@ test('a read on the own copy of a node sees the write whose token it has', async
   assert.deepEqual(valuesOf(written.results[1]), [['52']]);
   assert.deepEqual(valuesOf((await results(near, execute(sql)))[0]), [['52']]);
 });
+
+for (const event of ['the leader is lost', 'its node stops']) {
+  test(`a local read that waits for its token goes to the leader as soon as ${event}`, async t => {
+    const cluster = await TestCluster.start(t, 2, { ...options, latencyMs: 60 });
+    const follower = await cluster.prepare();
+    const host = { ...nodeHost(), net: follower.net };
+    const setTimer = host.clock.setTimer.bind(host.clock);
+    let isWaiting = false;
+    // The time limit of `AppliedIndex.wait` never expires, so only the event can end the wait.
+    t.mock.method(host.clock, 'setTimer', (...timer: Parameters<Clock['setTimer']>) => {
+      if (timer[1].name !== 'wake') return setTimer(...timer);
+      isWaiting = true;
+      return { cancel() {} };
+    });
+    await follower.start({ host } as MemberOptions);
+    await cluster.admin.add({ id: follower.id, address: follower.address, role: 'voter' });
+    const address = follower.node.httpAddress!;
+    const created = await post(address, '/app/execute', { sql: 'CREATE TABLE t (a); INSERT INTO t VALUES (7)' });
+    await cluster.caughtUp();
+    const headers = { 'dqlite-reads': 'local', 'dqlite-seen': `${String(created.headers['dqlite-seen'])}000` };
+    const read = post(address, '/app/query', { sql: 'SELECT a FROM t' }, headers);
+    await until(() => isWaiting, 'the read waits');
+    if (event === 'its node stops') await follower.stop();
+    else cluster.isolate(await cluster.leader());
+    assert.deepEqual(rowsOf(await within(read, 'the read is answered', 30_000)), [[7]]);
+  });
+}
 
 /** Sends a read to a follower, and checks that the leader runs it. */
 async function assertLeader(leader: Member, to: string, sql: string, headers: Record<string, string>): Promise<void> {
