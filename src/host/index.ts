@@ -12,6 +12,7 @@ export {
 export { parseRestorePoint, parseTime, timeText } from './time-text.ts';
 export { LOG_LEVELS, stderrLogger, type LogLevel } from './stderr-logger.ts';
 export { systemText } from './system-text.ts';
+export { sleep, within } from './timers.ts';
 export { absolutePath } from './node-files.ts';
 export { nodeHost, sameBytes } from './node.ts';
 export { usableMemory } from './memory.ts';

@@ -7,6 +7,7 @@ import { addressOf, encodeSegment, type S3Address } from './s3-address.ts';
 import { KeyCache } from './s3-credentials.ts';
 import { errorField, errorText, send, type HttpRequest, type HttpResponse } from './s3-http.ts';
 import { codeOf, systemText } from './system-text.ts';
+import { sleep } from './timers.ts';
 import type { Clock, S3Keys, S3Location } from './types.ts';
 
 /** Pauses between attempts. After the last one the error is reported. */
@@ -133,7 +134,7 @@ export class S3Client {
       }
       const pauseMs = PAUSES_MS[attempt];
       if (pauseMs === undefined) throw failure;
-      await new Promise<void>(resolve => this.#clock.setTimer(pauseMs, resolve, true));
+      await sleep(this.#clock, pauseMs, true);
     }
   }
 

@@ -2,6 +2,7 @@
 
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { packError, unpackError, type PackedError } from '../lib/packed-error.ts';
+import { within } from './timers.ts';
 import type { Clock, S3Keys, S3KeySource } from './types.ts';
 
 /** Credentials are renewed this long before they expire, or after half of their lifetime if that is later. */
@@ -72,28 +73,19 @@ export class KeyCache {
 
   async #load(): Promise<S3Keys> {
     const clock = this.#clock;
-    const { promise: late, cancel } = deadline(clock);
     let useMs = RECHECK_MS;
     try {
-      const keys = await Promise.race([keysOf(this.#source!), late]);
+      const keys = await within(clock, SOURCE_MS, keysOf(this.#source!));
+      if (keys === undefined) {
+        throw new DqliteError('TIMEOUT', `the S3 credentials callback did not finish within ${SOURCE_MS / 1000} s`);
+      }
       const lifetimeMs = keys.expires === undefined ? 0 : keys.expires.getTime() - clock.wallMs();
       useMs = Math.max(useMs, lifetimeMs / 2, lifetimeMs - MARGIN_MS);
       return (this.#keys = keys);
     } finally {
-      cancel();
       this.#renewAtMs = clock.monotonicMs() + useMs;
     }
   }
-}
-
-function deadline(clock: Clock): { promise: Promise<never>; cancel: () => void } {
-  let cancel!: () => void;
-  const promise = new Promise<never>((_resolve, reject) => {
-    const message = `the S3 credentials callback did not finish within ${SOURCE_MS / 1000} s`;
-    const timer = clock.setTimer(SOURCE_MS, () => reject(new DqliteError('TIMEOUT', message)), true);
-    cancel = () => timer.cancel();
-  });
-  return { promise, cancel };
 }
 
 async function keysOf(source: S3KeySource): Promise<S3Keys> {

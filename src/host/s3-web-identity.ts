@@ -5,6 +5,7 @@ import { checkedKeys } from './s3-credentials.ts';
 import { element, errorField, errorText, send, type HttpResponse } from './s3-http.ts';
 import { readToken } from './s3-key-file.ts';
 import { systemText } from './system-text.ts';
+import { sleep } from './timers.ts';
 import type { Clock, S3Keys } from './types.ts';
 
 export interface WebIdentity {
@@ -55,7 +56,7 @@ export async function assumeRole(
           : 'check the role, its trust policy, and the audience of the token',
       });
     }
-    await new Promise<void>(resolve => clock.setTimer(pauseMs, resolve, true));
+    await sleep(clock, pauseMs, true);
   }
 }
 

@@ -6,6 +6,7 @@
 import {
   nodeHost,
   silentLogger,
+  within,
   type ByteStream,
   type Logger,
   type PeerKind,
@@ -205,15 +206,7 @@ export class LocalNode implements RunningNode {
     const isUp = ({ id }: Peer): boolean => (progress?.get(id)?.heardMs ?? -Infinity) > heardMs;
     const voters = configuration.servers.filter(({ role }) => role === 'voter');
     // This node votes too. Without a majority nobody can take over.
-    if (1 + voters.filter(isUp).length > voters.length / 2) {
-      await new Promise<void>(resolve => {
-        const timer = clock.setTimer(HANDOVER_MS, resolve, true);
-        void this.handover().then(() => {
-          timer.cancel();
-          resolve();
-        });
-      });
-    }
+    if (1 + voters.filter(isUp).length > voters.length / 2) await within(clock, HANDOVER_MS, this.handover());
     await this.#services.acceptor.leave();
     const { servers } = this.#parts.raft.configuration;
     if (this.#parts.raft.role !== 'leader' && servers.some(isStandby)) await this.#roleKeeper?.handOver(servers);

@@ -1,5 +1,6 @@
 /** Takes snapshots of this node's databases, and replaces the databases by a received snapshot. */
 
+import { sleep } from '../host/index.ts';
 import { assert } from '../lib/assert.ts';
 import { messageOf } from '../lib/errors.ts';
 import { findObstacle, type ReceivedSnapshot, type Retention } from '../log/index.ts';
@@ -218,9 +219,7 @@ export class Snapshots {
   async transactionsComplete(): Promise<void> {
     const { clock, engine } = this.#loop;
     const endMs = clock.monotonicMs() + PARTS_MS;
-    while (engine.unfinished.size > 0 && clock.monotonicMs() < endMs) {
-      await new Promise<void>(resolve => clock.setTimer(POLL_MS, resolve, true));
-    }
+    while (engine.unfinished.size > 0 && clock.monotonicMs() < endMs) await sleep(clock, POLL_MS, true);
   }
 
   /** Called before the node ends. Takes a snapshot if other versions of dqlite could not use the log as it is. */

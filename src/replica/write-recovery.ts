@@ -3,7 +3,7 @@
  * After any other error it writes nothing more until it is restarted (design rules, "Disk errors").
  */
 
-import { FileError, isOutOfResources, type Timer } from '../host/types.ts';
+import { FileError, isOutOfResources, sleep, type Timer } from '../host/index.ts';
 import { messageOf } from '../lib/errors.ts';
 import { SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_IOERR } from '../lib/sqlite-codes.ts';
 import { SqliteError } from '../engine/index.ts';
@@ -73,7 +73,7 @@ export class WriteRecovery {
 
   /** Waits before the next attempt. Resolves with false if the node is being stopped. */
   async pause(): Promise<boolean> {
-    await new Promise<void>(resolve => void this.#loop.clock.setTimer(RETRY_MS, resolve));
+    await sleep(this.#loop.clock, RETRY_MS);
     return !this.#loop.isStopped;
   }
 

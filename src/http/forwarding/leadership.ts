@@ -1,6 +1,6 @@
 /** Runs requests at the leader: on this node, or by forwarding them. Repeats a request that had no effect. */
 
-import type { Clock, Net, Timer } from '../../host/types.ts';
+import { sleep, type Clock, type Net, type Timer } from '../../host/index.ts';
 import type { Engine } from '../../engine/index.ts';
 import { Doubt } from '../plain/doubt.ts';
 import { endResponse, sendHead, type Exchange } from '../exchange.ts';
@@ -75,7 +75,7 @@ export class Leadership {
         return leader;
       }
       if (clock.monotonicMs() > endMs) throw noLeader();
-      await this.#pause();
+      await sleep(clock, RETRY_MS);
     }
   }
 
@@ -112,7 +112,7 @@ export class Leadership {
       }
       if (!(body instanceof Uint8Array) && body.readableDidRead) throw interrupted();
       if (clock.monotonicMs() > endMs) throw noLeader();
-      await this.#pause();
+      await sleep(clock, RETRY_MS);
     }
   }
 
@@ -167,9 +167,5 @@ export class Leadership {
     };
     let timer = this.#node.clock.setTimer(REPLACED_MS, check);
     return { cancel: () => timer.cancel() };
-  }
-
-  #pause(): Promise<void> {
-    return new Promise(resolve => this.#node.clock.setTimer(RETRY_MS, resolve));
   }
 }

@@ -4,7 +4,7 @@
  */
 
 import { clustersIn, listClusters, openPlace, type ArchivedCluster, type ArchiveOptions } from '../../archive/index.ts';
-import type { Host, Logger, Objects } from '../../host/index.ts';
+import { within, type Host, type Logger } from '../../host/index.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 
 /** An archive location that does not answer its first listing within this time counts as unreachable. */
@@ -32,7 +32,9 @@ export async function checkArchive(
       hint: 'nothing is bootstrapped until the archive can be read',
     });
   try {
-    if ((await reach(host, objects, reachMs)).length === 0) return undefined;
+    const ids = await within(host.clock, reachMs, clustersIn(objects));
+    if (ids === undefined) throw new DqliteError('TIMEOUT', `no response within ${reachMs} ms`);
+    if (ids.length === 0) return undefined;
   } catch (error) {
     if (archive.autoRestore === true) throw unreadable(error);
     logger.error(
@@ -53,17 +55,6 @@ export async function checkArchive(
     );
   }
   return source;
-}
-
-async function reach({ clock }: Host, objects: Objects, limitMs: number): Promise<string[]> {
-  let expire: (error: Error) => void;
-  const expired = new Promise<never>((_resolve, reject) => (expire = reject));
-  const timer = clock.setTimer(
-    limitMs,
-    () => expire(new DqliteError('TIMEOUT', `no response within ${limitMs} ms`)),
-    true,
-  );
-  return Promise.race([clustersIn(objects), expired]).finally(() => timer.cancel());
 }
 
 /** `clusters`: those with data, the most recently written first. Returns and throws like `checkArchive`. */

@@ -1,0 +1,15 @@
+/** Promises on top of a `Clock`. */
+
+import type { Clock, Timer } from './types.ts';
+
+/** See `Clock.setTimer` for `keepsProcess`. */
+export function sleep(clock: Clock, delayMs: number, keepsProcess = false): Promise<void> {
+  return new Promise(resolve => clock.setTimer(delayMs, resolve, keepsProcess));
+}
+
+/** Settles like `work`, or resolves with undefined after `limitMs`. Keeps the process alive meanwhile. */
+export function within<T>(clock: Clock, limitMs: number, work: Promise<T>): Promise<T | undefined> {
+  let timer: Timer;
+  const late = new Promise<undefined>(resolve => (timer = clock.setTimer(limitMs, () => resolve(undefined), true)));
+  return Promise.race([work, late]).finally(() => timer.cancel());
+}
