@@ -7,6 +7,7 @@ import type { Exchange } from './exchange.ts';
 import { Failure } from './failure.ts';
 import type { HttpMemory } from './memory.ts';
 import { object, type Fields } from './shape.ts';
+import { Turns } from './turns.ts';
 
 const MIB = 1024 * 1024;
 /** Limit for one body that is read into memory. */
@@ -57,12 +58,19 @@ export class HeldRequest implements Sender {
   }
 }
 
-/** Reads a body and calls `use` with it. Rejects with Failure if the body is too large. */
-export async function withBody<T>(
-  { request, response }: Pick<Exchange, 'request' | 'response'>,
+/** A JSON body, as parsed, as a string and as bytes. */
+export interface JsonBody {
+  readonly fields: Fields;
+  readonly json: string;
+  readonly body: Buffer;
+}
+
+/** Reads and parses a body, and calls `use` with it. Rejects with Failure if it is too large or invalid. */
+export async function withJson(
+  { request, response }: Exchange,
   memory: HttpMemory,
-  use: (body: Buffer) => Promise<T>,
-): Promise<T> {
+  use: (body: JsonBody) => Promise<void>,
+): Promise<void> {
   const { 'content-encoding': encoding = 'identity' } = request.headers;
   if (encoding !== 'identity') {
     throw new Failure(
@@ -84,7 +92,11 @@ export async function withBody<T>(
       pieces.push(piece);
     }
     held.complete();
-    return await use(pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces));
+    const turns = new Turns(memory.clock);
+    const body = parsed(pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces));
+    // If parsing took long, let other requests run first.
+    await turns.next();
+    await use(body);
   } finally {
     held.release();
   }
@@ -132,7 +144,7 @@ function textOf(body: Buffer): string {
 }
 
 /** Parses a body, which must be a JSON object. Throws Failure. */
-export function parsed(body: Buffer): { readonly fields: Fields; readonly json: string } {
+export function parsed(body: Buffer): JsonBody {
   if (hasManyObjects(body)) {
     throw new Failure('LIMIT', `the request contains more than ${MAX_OBJECTS} objects and arrays`, 413);
   }
@@ -143,5 +155,5 @@ export function parsed(body: Buffer): { readonly fields: Fields; readonly json: 
   } catch (error) {
     throw new Failure('REQUEST_INVALID', `the request body is not valid JSON: ${messageOf(error)}`);
   }
-  return { fields: object(value, 'body'), json };
+  return { fields: object(value, 'body'), json, body };
 }

@@ -11,7 +11,7 @@ import { nameDefect, noDatabase } from '../engine/index.ts';
 import type { Connection, Logger } from '../host/types.ts';
 import type { Successor } from '../server/index.ts';
 import { forwardedUser, peerOf, type Access } from './access.ts';
-import { parsed, withBody } from './body.ts';
+import { withJson } from './body.ts';
 import { Buffered } from './buffered.ts';
 import { ConnectionStream } from './forwarding/connection-stream.ts';
 import { refuseUpgrade, sendFailure, sendJson, sendText, type Exchange } from './exchange.ts';
@@ -21,7 +21,7 @@ import { fingerprintOf, type Endpoint } from './plain/fingerprint.ts';
 import { cursor, pipeline, single, type StreamKeeper } from './hrana/pipeline.ts';
 import { HranaStream, databaseKey } from './hrana/requests.ts';
 import type { Loss } from './hrana/loss.ts';
-import { Leadership } from './forwarding/leadership.ts';
+import { Leadership, NO_BODY } from './forwarding/leadership.ts';
 import { HttpMemory } from './memory.ts';
 import { keyOf, once } from './plain/once.ts';
 import { FollowerReads, wantsLocalRead, type ReplicaState } from './follower-reads.ts';
@@ -51,7 +51,6 @@ export interface HttpNode extends OperatedNode {
 
 const READY_MS = 2000;
 const VERSIONS = ['v2', 'v3'];
-const NO_BODY = { body: new Uint8Array(0), isRepeatable: () => true } as const;
 
 export class HttpService {
   readonly #node: HttpNode;
@@ -74,9 +73,7 @@ export class HttpService {
     this.#streams = new Streams(node.id, node.clock);
     this.#memory = new HttpMemory(node.clock);
     this.#leadership = new Leadership(node);
-    this.#operators = new Operators(node, this.#leadership, (exchange, serve) =>
-      withBody(exchange, this.#memory, async body => serve((await this.#parsed(body)).fields, body)),
-    );
+    this.#operators = new Operators(node, this.#leadership, this.#memory);
     this.#status = sharedCall(() => node.status());
     this.#followerReads = new FollowerReads(node.replica, node.clock);
     this.#inner = http.createServer({ requestTimeout: 0 }, (request, response) => {
@@ -190,16 +187,14 @@ export class HttpService {
       case 'POST read':
         return this.#plain(exchange, first, 'query', true);
       case 'POST rows':
-        return withBody(exchange, this.#memory, async body => {
-          const { fields, json } = await this.#parsed(body);
+        return withJson(exchange, this.#memory, ({ fields, json, body }) => {
           const here = (): Promise<void> => streamRows(exchange, engine, this.#node.clock, first, fields, json);
           return this.#leadership.run(exchange, { body, here, isRepeatable: () => !allowsChanges(fields) });
         });
       case 'POST past':
-        return withBody(exchange, this.#memory, async body => {
-          const { fields } = await this.#parsed(body);
-          return answerPast(exchange, engine, this.#node.past, first, fields);
-        });
+        return withJson(exchange, this.#memory, ({ fields }) =>
+          answerPast(exchange, engine, this.#node.past, first, fields),
+        );
       case 'POST execute':
         return this.#plain(exchange, first, 'execute');
       case 'POST batch':
@@ -260,22 +255,13 @@ export class HttpService {
     sendText(exchange, 200, 'ready\n');
   }
 
-  /** Parses a body. If that takes long, others have their turn before the request runs. Rejects with Failure. */
-  async #parsed(body: Buffer): Promise<ReturnType<typeof parsed>> {
-    const turns = new Turns(this.#node.clock);
-    const result = parsed(body);
-    await turns.next();
-    return result;
-  }
-
   // --- Hrana ----------------------------------------------------------------------------------------------------
 
   /** Serves a Hrana request with its stream: a new one, one that this node has kept, or one on another node. */
   async #hrana(exchange: Exchange, database: string, version: number, serve: typeof pipeline): Promise<void> {
     const { isForwarded, user } = exchange;
     const { engine, clock, id } = this.#node;
-    await withBody(exchange, this.#memory, async body => {
-      const { fields } = await this.#parsed(body);
+    await withJson(exchange, this.#memory, async ({ fields, body }) => {
       const on = (stream: HranaStream): Promise<void> =>
         this.#withStream(exchange, stream, database, keeper => serve(exchange, stream, fields, keeper));
       const onNew = (loss?: Loss, isLocal = false): Promise<void> => {
@@ -382,8 +368,7 @@ export class HttpService {
   #plain(exchange: Exchange, database: string, endpoint: Endpoint, isReader = false): Promise<void> {
     const { engine, clock } = this.#node;
     const { response, user } = exchange;
-    return withBody(exchange, this.#memory, async body => {
-      const { fields, json } = await this.#parsed(body);
+    return withJson(exchange, this.#memory, async ({ fields, json, body }) => {
       const key = isReader ? undefined : keyOf(exchange.request, fields);
       const run = async (isLocal: boolean): Promise<void> => {
         const dialect = { storedValues: true, strictNames: true, isReader, isLocal };

@@ -3,9 +3,11 @@
 import { Activities } from '../../engine/index.ts';
 import { changeMembers, type AdministeredNode } from './membership.ts';
 import { answerDatabases } from './databases.ts';
+import { withJson } from '../body.ts';
 import { sendText, type Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
-import type { Leadership, LeadershipNode } from '../forwarding/leadership.ts';
+import { NO_BODY, type Leadership, type LeadershipNode } from '../forwarding/leadership.ts';
+import type { HttpMemory } from '../memory.ts';
 import { answerRunning, endRunning } from './running.ts';
 import type { Fields } from '../shape.ts';
 
@@ -19,21 +21,16 @@ export interface OperatedNode extends LeadershipNode {
   administration(): AdministeredNode;
 }
 
-/** Reads the body of a request, and calls `serve` with it. */
-type WithFields = (exchange: Exchange, serve: (fields: Fields, body: Buffer) => Promise<void>) => Promise<void>;
-
-const NO_BODY = { body: new Uint8Array(0), isRepeatable: () => true } as const;
-
 export class Operators {
   readonly #node: OperatedNode;
   readonly #leadership: Leadership;
-  readonly #withFields: WithFields;
+  readonly #memory: HttpMemory;
   readonly #activities: Activities;
 
-  constructor(node: OperatedNode, leadership: Leadership, withFields: WithFields) {
+  constructor(node: OperatedNode, leadership: Leadership, memory: HttpMemory) {
     this.#node = node;
     this.#leadership = leadership;
-    this.#withFields = withFields;
+    this.#memory = memory;
     this.#activities = new Activities(node.engine);
   }
 
@@ -64,7 +61,7 @@ export class Operators {
   }
 
   #change(exchange: Exchange, isRepeatable: boolean, serve: (fields: Fields) => Promise<void>): Promise<void> {
-    return this.#withFields(exchange, (fields, body) =>
+    return withJson(exchange, this.#memory, ({ fields, body }) =>
       this.#leadership.run(exchange, { body, here: () => serve(fields), isRepeatable: () => isRepeatable }),
     );
   }

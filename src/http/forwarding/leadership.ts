@@ -35,6 +35,8 @@ export interface Work {
   readonly limitMs?: number;
 }
 
+export const NO_BODY: Omit<Work, 'here'> = { body: new Uint8Array(0), isRepeatable: () => true };
+
 /** How long a request waits until there is a leader. */
 const LEADER_MS = 10_000;
 const RETRY_MS = 50;
