@@ -175,7 +175,7 @@ export class HttpListener {
       this.#server.setSecureContext(tlsOptions(cert, key, clientCa));
     }
     this.#access.renew(options);
-    this.#service.closeRefusedSockets(this.#access);
+    this.#service.sockets.closeRefused(this.#access);
   }
 
   /** Notes a response, and ends its connection if there are too many or the node stops. */
@@ -224,12 +224,12 @@ export class HttpListener {
     const closeIdle = (): void => {
       if (performance.now() > firstRequestsMs) server.closeIdleConnections();
       // Node counts WebSockets as connections of the server, but does not close them.
-      this.#service.closeIdleSockets();
+      this.#service.sockets.closeIdle();
     };
     const idle = setInterval(() => setImmediate(closeIdle), POLL_MS);
     const limit = setTimeout(() => {
       server.closeAllConnections();
-      this.#service.closeSockets();
+      this.#service.sockets.close();
     }, CLOSING_MS);
     closeIdle();
     await closed;

@@ -53,6 +53,7 @@ const READY_MS = 2000;
 const VERSIONS = ['v2', 'v3'];
 
 export class HttpService {
+  readonly sockets: Sockets;
   readonly #node: HttpNode;
   readonly #baseUrl: string | undefined;
   readonly #streams: Streams;
@@ -61,7 +62,6 @@ export class HttpService {
   /** Parses the requests that other members forward. */
   readonly #inner: http.Server;
   readonly #members = new Set<ConnectionStream>();
-  readonly #sockets: Sockets;
   readonly #operators: Operators;
   readonly #status: () => Promise<string>;
   readonly #followerReads: FollowerReads;
@@ -82,7 +82,7 @@ export class HttpService {
     this.#inner.on('upgrade', (request, socket, head) => this.upgrade(request, socket, head));
     const defect = (error: unknown): void =>
       node.logger.error({ error: messageOf(error) }, 'a WebSocket request failed');
-    this.#sockets = new Sockets({
+    this.sockets = new Sockets({
       engine: node.engine,
       clock: node.clock,
       memory: this.#memory,
@@ -103,24 +103,9 @@ export class HttpService {
     return { received, drained, close: ended };
   }
 
-  /** Closes WebSockets on which no request waits for its answer. */
-  closeIdleSockets(): void {
-    this.#sockets.closeIdle();
-  }
-
-  /** Closes the WebSockets whose token is not accepted any more. */
-  closeRefusedSockets(access: Access): void {
-    this.#sockets.closeRefused(access);
-  }
-
-  /** Ends all WebSockets. */
-  closeSockets(): void {
-    this.#sockets.close();
-  }
-
   close(): void {
     this.#streams.close();
-    this.closeSockets();
+    this.sockets.close();
     this.#leadership.close();
     this.#followerReads.close();
     for (const stream of this.#members) stream.destroy();
@@ -133,7 +118,7 @@ export class HttpService {
       const [database = ''] = segmentsOf(request.url ?? '/');
       checkDatabase(database);
       const target = (): ReturnType<Leadership['find']> => this.#leadership.find(access === undefined);
-      this.#sockets.upgrade(request, socket, head, { database: databaseKey(database), access, target });
+      this.sockets.upgrade(request, socket, head, { database: databaseKey(database), access, target });
     } catch (error) {
       refuseUpgrade(socket, failureOf(error));
     }

@@ -5,8 +5,9 @@
 
 import http from 'node:http';
 import { CLIENT_HEADER, PEER_HEADER, peerOf } from '../access.ts';
+import type { Exchange } from '../exchange.ts';
 import { LeaderGone, NoHttp } from '../failure.ts';
-import { MemberAgent, Unreachable, type AgentHost } from './member-agent.ts';
+import { Unreachable, type MemberAgent } from './member-agent.ts';
 
 /** Headers that concern one connection, or only the member that the client has asked. */
 const HOP_HEADERS = [
@@ -23,52 +24,40 @@ const HOP_HEADERS = [
 
 export type Body = Uint8Array | http.IncomingMessage;
 
-export class Forwarder {
-  readonly #agent: MemberAgent;
-
-  constructor(host: AgentHost) {
-    this.#agent = new MemberAgent(host);
-  }
-
-  /**
-   * Sends a request of a client to a member. Resolves with the response. Resolves with undefined if the request had no effect,
-   * because the member was not reached or does not lead. Rejects with LeaderGone if the connection breaks or the signal
-   * aborts, and with another Failure in other cases.
-   */
-  send(
-    address: string,
-    request: http.IncomingMessage,
-    body: Body,
-    signal: AbortSignal,
-    user: string,
-  ): Promise<http.IncomingMessage | undefined> {
-    const { method, url, headers } = request;
-    const passed: http.OutgoingHttpHeaders = Object.fromEntries(
-      Object.entries(headers).filter(([name]) => !HOP_HEADERS.includes(name)),
-    );
-    passed[CLIENT_HEADER] = user;
-    const peer = peerOf(request, false);
-    if (peer !== undefined) passed[PEER_HEADER] = peer;
-    if (body instanceof Uint8Array) passed['content-length'] = body.length;
-    return new Promise((resolve, reject) => {
-      const sent = http.request({ agent: this.#agent, host: address, method, path: url, headers: passed, signal });
-      sent.on('response', response => {
-        if (response.statusCode !== 421) return resolve(response);
-        response.resume();
-        resolve(undefined);
-      });
-      sent.on('error', error => {
-        if (error instanceof Unreachable) resolve(undefined);
-        else if (error instanceof NoHttp) reject(error);
-        else reject(new LeaderGone(address));
-      });
-      if (body instanceof Uint8Array) sent.end(body);
-      // Do not read the body before the member is reached: the next attempt needs all of it.
-      else sent.once('socket', () => body.pipe(sent));
+/**
+ * Sends a client's request to a member, and resolves with the response. Resolves with undefined if the request had no
+ * effect because the member is unreachable or is not the leader. Rejects with LeaderGone if the connection breaks or the
+ * signal aborts, and with another Failure otherwise.
+ */
+export function sendToMember(
+  agent: MemberAgent,
+  address: string,
+  { request, user }: Exchange,
+  body: Body,
+  signal: AbortSignal,
+): Promise<http.IncomingMessage | undefined> {
+  const { method, url, headers } = request;
+  const passed: http.OutgoingHttpHeaders = Object.fromEntries(
+    Object.entries(headers).filter(([name]) => !HOP_HEADERS.includes(name)),
+  );
+  passed[CLIENT_HEADER] = user;
+  const peer = peerOf(request, false);
+  if (peer !== undefined) passed[PEER_HEADER] = peer;
+  if (body instanceof Uint8Array) passed['content-length'] = body.length;
+  return new Promise((resolve, reject) => {
+    const sent = http.request({ agent, host: address, method, path: url, headers: passed, signal });
+    sent.on('response', response => {
+      if (response.statusCode !== 421) return resolve(response);
+      response.resume();
+      resolve(undefined);
     });
-  }
-
-  close(): void {
-    this.#agent.destroy();
-  }
+    sent.on('error', error => {
+      if (error instanceof Unreachable) resolve(undefined);
+      else if (error instanceof NoHttp) reject(error);
+      else reject(new LeaderGone(address));
+    });
+    if (body instanceof Uint8Array) sent.end(body);
+    // Do not read the body before the member is reached: the next attempt needs all of it.
+    else sent.once('socket', () => body.pipe(sent));
+  });
 }

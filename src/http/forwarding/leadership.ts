@@ -5,7 +5,8 @@ import type { Engine } from '../../engine/index.ts';
 import { Doubt } from '../plain/doubt.ts';
 import { endResponse, sendHead, type Exchange } from '../exchange.ts';
 import { Failure, interrupted, LeaderGone, Misdirected } from '../failure.ts';
-import { Forwarder, type Body } from './forwarder.ts';
+import { sendToMember, type Body } from './forwarder.ts';
+import { MemberAgent } from './member-agent.ts';
 
 export interface Peer {
   readonly id: bigint;
@@ -51,11 +52,11 @@ const noLeader = (): Failure =>
 
 export class Leadership {
   readonly #node: LeadershipNode;
-  readonly #forwarder: Forwarder;
+  readonly #agent: MemberAgent;
 
   constructor(node: LeadershipNode) {
     this.#node = node;
-    this.#forwarder = new Forwarder(node);
+    this.#agent = new MemberAgent(node);
   }
 
   /**
@@ -123,10 +124,10 @@ export class Leadership {
    * that is not known.
    */
   async forward(exchange: Exchange, address: string, body: Body, doubt?: Doubt): Promise<boolean> {
-    const { request, response, user } = exchange;
+    const { response } = exchange;
     const replaced = new AbortController();
     const watch = this.#watch(address, replaced);
-    const sent = this.#forwarder.send(address, request, body, replaced.signal, user);
+    const sent = sendToMember(this.#agent, address, exchange, body, replaced.signal);
     const answer = await sent.finally(() => watch.cancel());
     if (answer === undefined) return false;
     if (response.destroyed) {
@@ -154,7 +155,7 @@ export class Leadership {
   }
 
   close(): void {
-    this.#forwarder.close();
+    this.#agent.destroy();
   }
 
   /** Aborts a forwarded request when this node has known another leader than `address` for a while. */
