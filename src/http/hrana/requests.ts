@@ -80,7 +80,7 @@ export class HranaStream {
     this.#clock = clock;
     this.#database = database;
     this.#style = resultOf(version);
-    this.#texts = texts ?? new StoredTexts(memory.texts);
+    this.#texts = texts ?? new StoredTexts(memory);
     this.#ownsTexts = texts === undefined;
   }
 

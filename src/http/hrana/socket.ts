@@ -79,7 +79,7 @@ export class HranaSocket {
   constructor(socket: WebSocket, host: SocketHost) {
     this.#socket = socket;
     this.#host = host;
-    this.#texts = new StoredTexts(host.memory.texts);
+    this.#texts = new StoredTexts(host.memory);
     socket.on('pong', () => {
       this.#isAlive = true;
       if (this.#idleSince === this.#received) this.#answersWhenIdle = true;

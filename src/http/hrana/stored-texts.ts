@@ -1,12 +1,15 @@
 /** The SQL texts that a client of Hrana stores under numbers, so that it need not send them again. */
 
-import type { MemoryBudget } from '../budget.ts';
+import { ALWAYS_FREE } from '../../server/index.ts';
 import { Failure } from '../failure.ts';
+import type { HttpMemory } from '../memory.ts';
 import { integer, text, type Fields } from '../shape.ts';
 
-/** Limits for stored SQL texts: their number, and their total length in characters. */
+/** Limits per client: the number of strings, and their total length in characters. */
 const MAX_TEXTS = 10_000;
 const MAX_TEXT_LENGTH = 16 * 1024 * 1024;
+/** The limit for all clients together. Each may still store a small share, so that no client can starve the others. */
+const MAX_TOTAL_LENGTH = 64 * 1024 * 1024;
 
 /**
  * The Rust client begins read-only transactions with BEGIN READONLY, which only libSQL accepts. After BEGIN
@@ -15,15 +18,13 @@ const MAX_TEXT_LENGTH = 16 * 1024 * 1024;
 const standard = (sql: string): string =>
   sql.length < 20 && /^BEGIN READONLY;?$/i.test(sql) ? 'BEGIN TRANSACTION READONLY' : sql;
 
-/** SQL texts that the client has stored under numbers. */
 export class StoredTexts {
-  /** For the texts of all clients, in characters. */
-  readonly #budget: MemoryBudget;
+  readonly #memory: HttpMemory;
   readonly #texts = new Map<number, string>();
   #length = 0;
 
-  constructor(budget: MemoryBudget) {
-    this.#budget = budget;
+  constructor(memory: HttpMemory) {
+    this.#memory = memory;
   }
 
   store(request: Fields): void {
@@ -36,7 +37,11 @@ export class StoredTexts {
         `too much stored SQL: the limit is ${MAX_TEXTS} strings or ${MAX_TEXT_LENGTH} characters`,
       );
     }
-    this.#budget.take(sql.length, this.#length);
+    const isFull = this.#memory.storedSqlLength + sql.length > MAX_TOTAL_LENGTH;
+    if (isFull && this.#length + sql.length > MAX_TOTAL_LENGTH / ALWAYS_FREE) {
+      throw new Failure('LIMIT', 'stored SQL strings on this node exceed the memory limit', 503);
+    }
+    this.#memory.storedSqlLength += sql.length;
     this.#texts.set(id, sql);
     this.#length += sql.length;
   }
@@ -45,7 +50,7 @@ export class StoredTexts {
     const id = integer(request, 'sql_id');
     const length = this.#texts.get(id)?.length ?? 0;
     this.#length -= length;
-    this.#budget.free(length);
+    this.#memory.storedSqlLength -= length;
     this.#texts.delete(id);
   }
 
@@ -55,7 +60,7 @@ export class StoredTexts {
 
   /** Must be called when the client cannot use the texts any more. */
   clear(): void {
-    this.#budget.free(this.#length);
+    this.#memory.storedSqlLength -= this.#length;
     this.#length = 0;
     this.#texts.clear();
   }
