@@ -99,8 +99,8 @@ export async function sendPiece(response: ServerResponse, writer: Writer, unread
 /** Resolves when the operating system has accepted what was written. Rejects with Failure if the client disconnects. */
 function taken(response: ServerResponse): Promise<void> {
   return new Promise((resolve, reject) => {
-    if (response.destroyed) return reject(new Failure('CLOSED', 'the client disconnected'));
     const gone = (): void => reject(new Failure('CLOSED', 'the client disconnected'));
+    if (response.destroyed) return gone();
     response.once('close', gone);
     response.once('drain', () => {
       response.off('close', gone);

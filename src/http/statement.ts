@@ -73,6 +73,13 @@ export function run(session: Session, clock: Clock, request: StatementRequest, o
   });
 }
 
+/** The promise form of `whenSendable`. */
+export function sendable(source: Pick<RowSource, 'whenSendable'>): Promise<void> {
+  return new Promise((resolve, reject) =>
+    source.whenSendable(error => (error === undefined ? resolve() : reject(error))),
+  );
+}
+
 async function fetchRows(source: RowSource, clock: Clock, output: Output): Promise<void> {
   const { writer } = output;
   let isDone = false;
@@ -87,12 +94,7 @@ async function fetchRows(source: RowSource, clock: Clock, output: Output): Promi
   };
   fill();
   // An error must wait too, because it can be caused by data that is not committed yet.
-  await new Promise<void>((resolve, reject) =>
-    source.whenSendable(error => {
-      if (error === undefined) resolve();
-      else reject(error);
-    }),
-  );
+  await sendable(source);
   while (!isDone) {
     await output.flush();
     await new Promise<void>(resolve =>

@@ -8,6 +8,7 @@ import { HeldRequest } from '../body.ts';
 import type { HttpMemory } from '../memory.ts';
 import { SEEN_HEADER, sendPiece, sendText, type Exchange } from '../exchange.ts';
 import { Failure, interrupted } from '../failure.ts';
+import { sendable } from '../statement.ts';
 
 const PIECE_SIZE = 256 * 1024;
 /** If one of these errors comes before the last piece of an upload, the database is still empty. */
@@ -15,9 +16,7 @@ const LOST: readonly number[] = [SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_
 
 /** Sends the committed content of a database. Writes go on meanwhile. */
 export async function sendFile({ request, response, user }: Exchange, engine: Engine, database: string): Promise<void> {
-  await new Promise<void>((resolve, reject) => {
-    engine.whenSendable(error => (error === undefined ? resolve() : reject(error)));
-  });
+  await sendable(engine);
   const image = engine.image(database, user);
   if (image === undefined) throw new Failure('NOT_FOUND', 'no such database', 404);
   try {

@@ -53,10 +53,7 @@ export interface StreamOptions {
 
 export class HranaStream {
   readonly user: string;
-  readonly #engine: Engine;
-  readonly #clock: Clock;
-  readonly #database: string;
-  readonly #peer: string | undefined;
+  readonly #options: StreamOptions;
   readonly #style: RowStyle;
   readonly #texts: StoredTexts;
   readonly #ownsTexts: boolean;
@@ -72,13 +69,10 @@ export class HranaStream {
 
   /** `texts`: those that the stream shares with others; by default it has its own. */
   constructor(options: StreamOptions, texts?: StoredTexts) {
-    const { engine, clock, memory, database, user, version, isLocal = false, peer } = options;
-    this.#peer = peer;
+    const { memory, user, version, isLocal = false } = options;
+    this.#options = options;
     this.#isLocal = isLocal;
     this.user = user;
-    this.#engine = engine;
-    this.#clock = clock;
-    this.#database = database;
     this.#style = resultOf(version);
     this.#texts = texts ?? new StoredTexts(memory);
     this.#ownsTexts = texts === undefined;
@@ -209,7 +203,7 @@ export class HranaStream {
     if (!this.ownsWriteLock) return taken;
     const cause = `the client read no rows for ${WRITER_IDLE_MS / 1000} s inside a write transaction`;
     const error = new SqliteError(SQLITE_ABORT_ROLLBACK, cause);
-    const timer = this.#clock.setTimer(WRITER_IDLE_MS, () => this.#session?.abort(error));
+    const timer = this.#options.clock.setTimer(WRITER_IDLE_MS, () => this.#session?.abort(error));
     try {
       return await taken;
     } finally {
@@ -270,7 +264,7 @@ export class HranaStream {
     skipped: (step: number) => void = () => {},
   ): Promise<void> {
     const succeeded: (boolean | undefined)[] = [];
-    const turns = new Turns(this.#clock);
+    const turns = new Turns(this.#options.clock);
     for (const [position, value] of list(batch, 'steps').entries()) {
       await turns.next();
       const step = object(value, 'steps');
@@ -336,7 +330,7 @@ export class HranaStream {
     if (this.#loss !== undefined && request.mode !== 'prepare' && !this.#mayRun(this.#loss, request.sql))
       return NOTHING;
     try {
-      const effect = await run(this.#open(), this.#clock, { parameters: NO_PARAMETERS, ...request }, output);
+      const effect = await run(this.#open(), this.#options.clock, { parameters: NO_PARAMETERS, ...request }, output);
       this.#hasRun = true;
       return effect;
     } catch (error) {
@@ -379,14 +373,13 @@ export class HranaStream {
       if (this.#hasRun) throw replaced();
       this.#session = undefined;
     }
+    if (this.#session !== undefined) return this.#session;
+    const { engine, database, user, peer } = this.#options;
     const isLocal = this.#isLocal;
-    const refusal = this.#session === undefined && !isLocal ? this.#engine.refusal() : undefined;
+    const refusal = isLocal ? undefined : engine.refusal();
     if (refusal !== undefined) throw refusal;
-    if (this.#session === undefined) {
-      const dialect = { storedValues: true, strictNames: true, isLocal };
-      this.#session = this.#engine.open(this.#database, dialect, this.user, this.#peer);
-      if (this.#isGone) this.#session.disconnected();
-    }
+    this.#session = engine.open(database, { storedValues: true, strictNames: true, isLocal }, user, peer);
+    if (this.#isGone) this.#session.disconnected();
     return this.#session;
   }
 }

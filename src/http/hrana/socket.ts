@@ -35,10 +35,10 @@ const MAX_REQUEST_BYTES = MAX_BODY_BYTES;
 const PING_MS = 2000;
 
 // Codes for closing a connection (RFC 6455, section 7.4, and its registry).
-const PROTOCOL_ERROR = 1002;
+export const PROTOCOL_ERROR = 1002;
 const INTERNAL_ERROR = 1011;
-const RESTART = 1012;
-const TRY_AGAIN = 1013;
+export const RESTART = 1012;
+export const TRY_AGAIN = 1013;
 
 interface Stream {
   readonly hrana: HranaStream;

@@ -8,7 +8,7 @@ import type { Net } from '../../host/types.ts';
 import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type Access } from '../access.ts';
 import { HeldRequest, MAX_BODY_BYTES } from '../body.ts';
 import { Failure, failureOf, NoHttp } from '../failure.ts';
-import { HranaSocket, type SocketHost } from './socket.ts';
+import { HranaSocket, PROTOCOL_ERROR, RESTART, TRY_AGAIN, type SocketHost } from './socket.ts';
 import type { Peer } from '../forwarding/leadership.ts';
 import { MemberAgent } from '../forwarding/member-agent.ts';
 import type { HttpMemory } from '../memory.ts';
@@ -35,9 +35,6 @@ const MAX_HELLO_BYTES = 64 * 1024;
 const MAX_REASON_BYTES = 120;
 
 const POLICY_VIOLATION = 1008;
-const PROTOCOL_ERROR = 1002;
-const RESTART = 1012;
-const TRY_AGAIN = 1013;
 const STOPPING = 'this node is shutting down';
 
 interface Link {

@@ -45,10 +45,6 @@ export class Streams {
     this.#clock = clock;
   }
 
-  get count(): number {
-    return this.#kept.size;
-  }
-
   /** Throws Failure if a new stream would be one too many. */
   admit({ hasRun }: HranaStream): void {
     if (!hasRun && this.#kept.size >= MAX_STREAMS) {

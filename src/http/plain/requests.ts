@@ -14,7 +14,7 @@ import {
 import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
 import { ascii } from '../../lib/json-text.ts';
 import { list, object, text, wellFormed, type Fields } from '../shape.ts';
-import { run, type Output } from '../statement.ts';
+import { NO_PARAMETERS, run, type Output } from '../statement.ts';
 import { Turns } from '../turns.ts';
 
 export const VALUES: RowStyle['values'] = {
@@ -66,7 +66,7 @@ export class PlainSql {
       const message = `"execute" accepts only "sql", not ${JSON.stringify(other)}: use "query" or "batch" to pass "args"`;
       throw new Failure('REQUEST_INVALID', message);
     }
-    await this.#whole(() => this.#run(text(fields, 'sql'), 'script', { positional: [], named: new Map() }, output));
+    await this.#whole(() => this.#run(text(fields, 'sql'), 'script', NO_PARAMETERS, output));
   }
 
   /** Runs statements in one transaction and writes the results of all. */
