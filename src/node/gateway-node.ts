@@ -2,8 +2,7 @@
 
 import type { Archiver } from '../archive/index.ts';
 import type { Joiner } from '../cluster/index.ts';
-import type { Engine } from '../engine/index.ts';
-import type { Connection, Host, Logger } from '../host/index.ts';
+import type { Connection } from '../host/index.ts';
 import { Writer } from '../lib/bytes.ts';
 import { messageOf, type DqliteError } from '../lib/errors.ts';
 import { toJson } from '../lib/json.ts';
@@ -11,20 +10,10 @@ import { SQLITE_ERROR } from '../lib/sqlite-codes.ts';
 import { findServer, type Raft } from '../raft/index.ts';
 import type { GatewayNode } from '../server/index.ts';
 import { Complaints } from '../peers/index.ts';
-import type { Encryption } from './encryption.ts';
+import type { Parts } from './directory/open-directory.ts';
 import type { HttpAccess } from './http-access.ts';
-import type { NodeOptions } from './options.ts';
 import type { Replica } from '../replica/index.ts';
 import type { Reporter } from './report/reporter.ts';
-
-interface GatewayParts {
-  readonly options: NodeOptions;
-  readonly host: Host;
-  readonly raft: Raft;
-  readonly engine: Engine;
-  readonly encryption: Encryption;
-  readonly logger: Logger;
-}
 
 /** Whether the cluster sends its data to a node. */
 export const getsData = ({ committedConfiguration }: Raft, id: bigint): boolean =>
@@ -34,7 +23,7 @@ const NOT_ADMINISTRATOR = 'a client without the right to administer the cluster 
 
 // oxlint-disable-next-line max-lines-per-function -- a list: one entry for each thing that clients need of the node
 export function gatewayNode(
-  { options, host, raft, engine, encryption, logger }: GatewayParts,
+  { options, host, raft, engine, encryption, logger }: Parts,
   replica: Replica,
   joiner: Joiner | undefined,
   reporter: Reporter,
@@ -58,7 +47,7 @@ export function gatewayNode(
     whenApplied: listener => replica.whenApplied(listener),
     getsData: id => getsData(raft, id),
     knowsThisLeader: id => id === raft.id || (raft.progress?.get(id)?.match ?? 0) > 0,
-    clusterId: () => reporter.clusterId,
+    clusterId: () => replica.identity.id,
     report: () => toJson(reporter.report()),
     change: (change, finished) => replica.change(change, finished),
     transfer: (target, finished) => replica.transfer(target, finished),

@@ -7,17 +7,17 @@ import type { PlaceOptions } from '../archive/index.ts';
 import {
   answerKeys,
   withoutKeySource,
-  type Clock,
   type KeysMessage,
   type Protection,
   type S3KeySource,
   type Thread,
-  type Threads,
   type Timer,
 } from '../host/index.ts';
 import type { PastReader } from '../http/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { FromPast, PastMoment, PastProgress, PastTask, ToPast } from '../lib/past-question.ts';
+import type { ClusterIdentity } from '../replica/index.ts';
+import type { Parts } from './directory/open-directory.ts';
 
 /** No import: the program needs the code of the node itself. */
 const PROGRAM = { module: new URL('../point-in-time/past-program.js', import.meta.url).href, isBackground: true };
@@ -36,15 +36,6 @@ interface PastSource extends Protection {
   readonly cluster: string | undefined;
 }
 
-/** What the reader needs from its node. */
-interface PastNode {
-  readonly threads: Threads;
-  readonly clock: Clock;
-  source(): PastSource;
-  /** The size of all databases, and what the process may still use: undefined without a limit. */
-  memory(): { readonly databaseBytes: number; readonly freeBytes: number | undefined };
-}
-
 interface Job {
   resolve(json: string): void;
   reject(error: Error): void;
@@ -52,7 +43,9 @@ interface Job {
 }
 
 export class PastThread implements PastReader {
-  readonly #node: PastNode;
+  readonly #parts: Parts;
+  readonly #identity: ClusterIdentity;
+  readonly #archive: PlaceOptions;
   #thread: Thread | undefined = undefined;
   /** The moment that the thread has restored. */
   #moment: PastMoment | undefined = undefined;
@@ -62,8 +55,10 @@ export class PastThread implements PastReader {
   #lastJob = 0;
   #idle: Timer | undefined = undefined;
 
-  constructor(node: PastNode) {
-    this.#node = node;
+  constructor(parts: Parts, identity: ClusterIdentity, archive: PlaceOptions) {
+    this.#parts = parts;
+    this.#identity = identity;
+    this.#archive = archive;
   }
 
   /**
@@ -77,17 +72,17 @@ export class PastThread implements PastReader {
       this.#moment = at;
     }
     this.#idle?.cancel();
-    const source = this.#node.source();
-    const [archive, keys] = withoutKeySource(source.archive);
+    const { encryption, raft } = this.#parts;
+    const servers = raft.configuration.servers.map(({ address }) => address);
+    const [archive, keys] = withoutKeySource(this.#archive);
     this.#thread ??= this.#start(keys);
     const job = ++this.#lastJob;
-    const { promise, resolve, reject } = withResolvers<string>();
-    this.#jobs.set(job, { resolve, reject, onProgress });
+    const promise = new Promise<string>((resolve, reject) => this.#jobs.set(job, { resolve, reject, onProgress }));
     const message: ToPast<PastSource> = {
       job,
       task,
       at,
-      options: { ...source, archive },
+      options: { ...encryption.protection, servers, archive, cluster: this.#identity.id },
       asksForKeys: keys !== undefined,
     };
     this.#thread.post(message);
@@ -100,8 +95,11 @@ export class PastThread implements PastReader {
 
   /** Throws DqliteError if the databases of another moment do not fit into the memory beside the present ones. */
   #checkMemory(): void {
-    const { databaseBytes, freeBytes } = this.#node.memory();
-    if (freeBytes === undefined || freeBytes > databaseBytes * MEMORY_FACTOR) return;
+    const { engine, host } = this.#parts;
+    const { maxMemoryBytes } = engine.options;
+    if (maxMemoryBytes === 0) return;
+    const freeBytes = maxMemoryBytes - (host.memory?.residentBytes() ?? 0);
+    if (freeBytes > engine.databaseBytes * MEMORY_FACTOR) return;
     throw new DqliteError(
       'CONFIGURATION',
       'this node does not have enough free memory for a second copy of the databases',
@@ -113,7 +111,7 @@ export class PastThread implements PastReader {
 
   #start(keys: S3KeySource | undefined): Thread {
     const jobs = this.#jobs;
-    const thread: Thread = this.#node.threads.start(PROGRAM, {
+    const thread: Thread = this.#parts.host.threads.start(PROGRAM, {
       received: message => {
         const answer = message as FromPast | KeysMessage;
         if ('kind' in answer) return void answerKeys(keys!, answer).then(reply => thread.post(reply));
@@ -133,7 +131,7 @@ export class PastThread implements PastReader {
   #rest(): void {
     if (this.#jobs.size > 0) return;
     this.#idle?.cancel();
-    this.#idle = this.#node.clock.setTimer(IDLE_MS, () => this.#stop(''));
+    this.#idle = this.#parts.host.clock.setTimer(IDLE_MS, () => this.#stop(''));
   }
 
   #stop(reason: string): void {
@@ -166,12 +164,4 @@ function received(jobs: Map<number, Job>, message: FromPast): void {
 function fail(jobs: Map<number, Job>, reason: string): void {
   for (const { reject } of jobs.values()) reject(new DqliteError('CLOSED', reason));
   jobs.clear();
-}
-
-/** `Promise.withResolvers`, which Node 20 lacks. */
-function withResolvers<T>(): { promise: Promise<T>; resolve: (value: T) => void; reject: (error: Error) => void } {
-  let resolve!: (value: T) => void;
-  let reject!: (error: Error) => void;
-  const promise = new Promise<T>((onValue, onError) => ([resolve, reject] = [onValue, onError]));
-  return { promise, resolve, reject };
 }

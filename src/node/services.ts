@@ -3,19 +3,19 @@
 import type { ReplicaState } from '../http/index.ts';
 import { findServer, type Raft } from '../raft/index.ts';
 import type { Joiner } from '../cluster/index.ts';
-import type { Archiver, ArchiveOptions } from '../archive/index.ts';
+import type { Archiver } from '../archive/index.ts';
 import { MemoryKeeper } from '../engine/index.ts';
 import { AppliedIndex } from '../lib/applied-index.ts';
 import { toJson } from '../lib/json.ts';
 import { Peers } from '../peers/index.ts';
 import { ClusterIdentity, Followers, Replica, type ReplicaEvent, type ReplicaOptions } from '../replica/index.ts';
 import { Acceptor, Gateway, RefusingHandler, type GatewayNode } from '../server/index.ts';
-import { Admission, bootstrapArchive } from './admission.ts';
+import { bootstrapArchive, joiningNode } from './admission.ts';
 import { startArchiver } from './archive.ts';
 import type { Parts } from './directory/open-directory.ts';
 import { gatewayNode, getsData } from './gateway-node.ts';
 import { HttpAccess } from './http-access.ts';
-import { archiveOf, rolesOf, timingOf } from './options.ts';
+import { archiveOf, timingOf } from './options.ts';
 import { PastThread } from './past-thread.ts';
 import { EventStream } from './report/event-stream.ts';
 import { exposition } from './report/exposition.ts';
@@ -71,7 +71,7 @@ type ReplicaLinks = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 
 
 /** `failed` is called if the node cannot go on. */
 export async function makeServices(parts: Parts, failed: (error: unknown) => void): Promise<Services> {
-  const { options, host, logger, log, raft, engine, encryption, idFile } = parts;
+  const { options, host, logger, raft, engine, idFile } = parts;
   const events = new EventStream<ReplicaEvent>();
   const identity = new ClusterIdentity({ id: raft.id, address: raft.address }, idFile, host.clock, logger);
   const journal = logger instanceof Journal ? logger : undefined;
@@ -93,8 +93,8 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
   const joiner = await makeJoiner(parts, replica);
   const archive = archiveOf(options);
   const archiver = archive && (await startArchiver(archive, parts, replica, () => reporter.report()));
-  const history = options.http && startHistory(parts, observations);
-  const past = archive && pastThread(parts, identity, archive);
+  const history = options.http && new History(parts, observations);
+  const past = archive && new PastThread(parts, identity, archive);
   const http = new HttpAccess(
     {
       ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger },
@@ -111,10 +111,11 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
     options.http,
   );
   const reporter: Reporter = new Reporter({
-    ...{ clock: host.clock, raft, log, engine, encryption },
-    ...{ identity, followers, replica, joiner, archiver },
-    roles: rolesOf(options),
-    servers: options.join ?? [],
+    ...parts,
+    followers,
+    replica,
+    joiner,
+    archiver,
     connectionCount: () => acceptor.connectionCount,
   });
   const gateway = gatewayNode(parts, replica, joiner, reporter, http, archiver);
@@ -162,39 +163,6 @@ function replicaState(replica: Replica, applied: AppliedIndex): ReplicaState {
     },
     readerCame: () => replica.readerCame(),
   };
-}
-
-function startHistory({ options, host, engine }: Parts, observations: Observations): History {
-  const { clock, files, memory } = host;
-  const { directory } = options;
-  const history = new History({
-    ...{ clock, files, memory, directory, observations },
-    databaseBytes: () => engine.databaseBytes,
-  });
-  history.start();
-  return history;
-}
-
-function pastThread(
-  { host, engine, encryption, raft }: Parts,
-  identity: ClusterIdentity,
-  archive: ArchiveOptions,
-): PastThread {
-  const { maxMemoryBytes } = engine.options;
-  return new PastThread({
-    threads: host.threads,
-    clock: host.clock,
-    source: () => ({
-      ...encryption.protection,
-      servers: raft.configuration.servers.map(({ address }) => address),
-      archive,
-      cluster: identity.id,
-    }),
-    memory: () => ({
-      databaseBytes: engine.databaseBytes,
-      freeBytes: maxMemoryBytes === 0 ? undefined : maxMemoryBytes - (host.memory?.residentBytes() ?? 0),
-    }),
-  });
 }
 
 /** Ends services whose node could not start. */
@@ -253,11 +221,11 @@ function makeAcceptor({ options, host, encryption }: Parts, node: GatewayNode): 
 
 /** Loads the client only if the node has a cluster to join. */
 async function makeJoiner(parts: Parts, replica: Replica): Promise<Joiner | undefined> {
-  const { options, host, logger, idFile, raft, engine } = parts;
+  const { options, host, logger } = parts;
   const { join: servers } = options;
   if (servers === undefined) return undefined;
   const cluster = await import('../cluster/index.ts');
-  const node = new Admission({ id: raft.id, address: raft.address }, idFile, replica, engine);
+  const node = joiningNode(parts, replica);
   return new cluster.Joiner({ host, logger, servers, node, archive: bootstrapArchive(parts, replica) });
 }
 

@@ -1,7 +1,8 @@
 /** The figures of a node for the last hour, one row for each 10 s, in 35 KiB. */
 
-import type { Clock, Files, Memory, Timer } from '../../host/types.ts';
+import type { Files, Timer } from '../../host/types.ts';
 import { BOUNDS_MS, type Histogram } from '../../lib/histogram.ts';
+import type { Parts } from '../directory/open-directory.ts';
 import type { Observations } from './observations.ts';
 
 const INTERVAL_MS = 10_000;
@@ -25,17 +26,9 @@ const COLUMNS = [
   'diskFreeBytes',
 ] as const;
 
-export interface Measured {
-  readonly clock: Clock;
-  readonly files: Files;
-  readonly memory: Memory | undefined;
-  readonly directory: string;
-  readonly observations: Observations;
-  databaseBytes(): number;
-}
-
 export class History {
-  readonly #of: Measured;
+  readonly #parts: Parts;
+  readonly #observations: Observations;
   /** A ring: row `count` is at `count % ROWS`. */
   readonly #values = new Float64Array(ROWS * COLUMNS.length);
   #count = 0;
@@ -43,11 +36,9 @@ export class History {
   #disk = { used: 0, free: 0 };
   #timer: Timer | undefined = undefined;
 
-  constructor(of: Measured) {
-    this.#of = of;
-  }
-
-  start(): void {
+  constructor(parts: Parts, observations: Observations) {
+    this.#parts = parts;
+    this.#observations = observations;
     this.#take();
     this.#wait();
   }
@@ -57,17 +48,17 @@ export class History {
   }
 
   #wait(): void {
-    this.#timer = this.#of.clock.setTimer(INTERVAL_MS, () => {
+    const { clock, memory } = this.#parts.host;
+    this.#timer = clock.setTimer(INTERVAL_MS, () => {
       if (this.#count % ROWS_PER_DISK === 0) void this.#lookAtDisk();
       const [statements, changes, logWrites] = this.#take();
       const reads = statements!.map((count, bucket) => count - changes![bucket]!);
-      const { clock, memory } = this.#of;
       const row: readonly number[] = [
         Math.floor(clock.wallMs()),
         ...[rate(reads), rate(changes!)],
         ...[quantile(reads, 0.5), quantile(reads, 0.99)],
         ...[quantile(changes!, 0.5), quantile(changes!, 0.99), quantile(logWrites!, 0.99)],
-        ...[memory?.residentBytes() ?? 0, this.#of.databaseBytes(), this.#disk.used, this.#disk.free],
+        ...[memory?.residentBytes() ?? 0, this.#parts.engine.databaseBytes, this.#disk.used, this.#disk.free],
       ];
       this.#values.set(row, (this.#count++ % ROWS) * COLUMNS.length);
       this.#wait();
@@ -76,7 +67,7 @@ export class History {
 
   /** Returns how much each bucket of each histogram has grown since the last call. */
   #take(): readonly (readonly number[])[] {
-    const { statements, changes, logWrites } = this.#of.observations;
+    const { statements, changes, logWrites } = this.#observations;
     const now = [statements, changes, logWrites].map(({ counts }: Histogram) => [...counts]);
     const grown = now.map((counts, i) => counts.map((count, bucket) => count - (this.#before[i]?.[bucket] ?? 0)));
     this.#before = now;
@@ -84,7 +75,8 @@ export class History {
   }
 
   async #lookAtDisk(): Promise<void> {
-    const { files, directory } = this.#of;
+    const { files } = this.#parts.host;
+    const { directory } = this.#parts.options;
     try {
       const [used, free] = [await sizeOf(files, directory), await files.freeBytes?.(directory)];
       this.#disk = { used, free: free ?? 0 };

@@ -1,29 +1,18 @@
 /** Collects the state of a node, and what it knows of its cluster, for its status and its metrics. */
 
-import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport, RoleOptions } from '../../cluster/index.ts';
+import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } from '../../cluster/index.ts';
 import { ARCHIVE_FORMAT, type Archiver } from '../../archive/index.ts';
-import type { Engine } from '../../engine/index.ts';
-import type { Clock } from '../../host/types.ts';
 import { VERSION } from '../../lib/version.ts';
-import type { Log } from '../../log/index.ts';
-import type { Raft, Server } from '../../raft/index.ts';
-import type { ClusterIdentity, Followers, Replica, ReplicaEvent } from '../../replica/index.ts';
-import type { Encryption } from '../encryption.ts';
+import type { Server } from '../../raft/index.ts';
+import type { Followers, Replica, ReplicaEvent } from '../../replica/index.ts';
+import type { Parts } from '../directory/open-directory.ts';
+import { rolesOf } from '../options.ts';
 
-export interface Reported {
-  readonly clock: Clock;
-  readonly raft: Raft;
-  readonly log: Log;
-  readonly engine: Engine;
-  readonly encryption: Encryption;
-  readonly identity: ClusterIdentity;
+interface Reported extends Parts {
   readonly followers: Followers;
   readonly replica: Replica;
   readonly joiner: Joiner | undefined;
   readonly archiver: Archiver | undefined;
-  readonly roles: RoleOptions | undefined;
-  /** The addresses from the option `join`. */
-  readonly servers: readonly string[];
   readonly connectionCount: () => number;
 }
 
@@ -33,32 +22,28 @@ export class Reporter {
 
   constructor(of: Reported) {
     this.#of = of;
-    this.#leaderSinceMs = of.clock.monotonicMs();
+    this.#leaderSinceMs = of.host.clock.monotonicMs();
   }
 
   noted(event: ReplicaEvent): void {
-    if (event.kind === 'leader') this.#leaderSinceMs = this.#of.clock.monotonicMs();
-  }
-
-  get clusterId(): string | undefined {
-    return this.#of.identity.id;
+    if (event.kind === 'leader') this.#leaderSinceMs = this.#of.host.clock.monotonicMs();
   }
 
   report(): NodeReport {
-    const { clock, raft, engine, encryption, identity, roles, servers, archiver } = this.#of;
+    const { options, host, raft, engine, encryption, replica, archiver } = this.#of;
     const { leader } = raft;
-    const nowMs = clock.monotonicMs();
+    const nowMs = host.clock.monotonicMs();
     return {
       version: VERSION,
       id: raft.id,
       address: raft.address,
-      cluster: identity.id,
+      cluster: replica.identity.id,
       waits: this.#waits,
       state: raft.role,
       leader: leader && { id: leader.id, address: leader.address, forMs: Math.round(nowMs - this.#leaderSinceMs) },
       members: raft.configuration.servers.map(server => this.#member(server, nowMs)),
-      servers,
-      roles,
+      servers: options.join ?? [],
+      roles: rolesOf(options),
       encryption: encryption.report,
       rights: { isOn: engine.rights.state.isOn },
       archive: archiver?.report,
@@ -70,7 +55,7 @@ export class Reporter {
   /** Asks all members for their state. */
   async status(): Promise<ClusterStatus> {
     const { clusterStatus } = await import('../../cluster/index.ts');
-    return clusterStatus(this.#of.encryption.host, this.#of.servers, this.report());
+    return clusterStatus(this.#of.host, this.#of.options.join ?? [], this.report());
   }
 
   metrics(): NodeMetrics {
