@@ -1,6 +1,6 @@
 /** HTTP for one node. Its code is loaded only with the option `http`, or when a member forwards a request. */
 
-import type { Connection, Logger } from '../host/index.ts';
+import type { Connection } from '../host/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { HttpListener, HttpNode, HttpService } from '../http/index.ts';
 import type { HttpOptions } from '../http/options.ts';
@@ -8,7 +8,6 @@ import type { Successor } from '../server/index.ts';
 
 export class HttpAccess {
   readonly #node: HttpNode;
-  readonly #logger: Logger;
   readonly #options: HttpOptions | undefined;
   #service: Promise<HttpService> | undefined = undefined;
   #listener: HttpListener | undefined = undefined;
@@ -16,7 +15,6 @@ export class HttpAccess {
 
   constructor(node: HttpNode, options: HttpOptions | undefined) {
     this.#node = node;
-    this.#logger = node.logger;
     this.#options = options;
   }
 
@@ -44,7 +42,7 @@ export class HttpAccess {
         if (isOver) successor.close();
       },
       (error: unknown) => {
-        this.#logger.error({ error: messageOf(error) }, 'the HTTP module could not be loaded');
+        this.#node.logger.error({ error: messageOf(error) }, 'the HTTP module could not be loaded');
         connection.destroy();
       },
     );

@@ -19,7 +19,7 @@ import type { ReplicaPosition } from '../lib/read-token.ts';
 import { encodeUtf8 } from '../lib/bytes.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { ClusterStatus, Joiner, NodeMetrics, RoleKeeper } from '../cluster/index.ts';
-import { findServer, type Peer, type Server } from '../raft/index.ts';
+import { findServer, type Peer } from '../raft/index.ts';
 import { Encryption } from './encryption.ts';
 import type { ReplicaEvent } from '../replica/index.ts';
 import { timingOf, type NodeOptions } from './options.ts';
@@ -209,7 +209,8 @@ export class LocalNode implements RunningNode {
     if (1 + voters.filter(isUp).length > voters.length / 2) await within(clock, HANDOVER_MS, this.handover());
     await this.#services.acceptor.leave();
     const { servers } = this.#parts.raft.configuration;
-    if (this.#parts.raft.role !== 'leader' && servers.some(isStandby)) await this.#roleKeeper?.handOver(servers);
+    const hasStandby = servers.some(({ role }) => role === 'standby');
+    if (this.#parts.raft.role !== 'leader' && hasStandby) await this.#roleKeeper?.handOver(servers);
   }
 
   /**
@@ -258,8 +259,4 @@ export class LocalNode implements RunningNode {
     await this.#parts.log.close();
     this.#parts.encryption.close();
   }
-}
-
-function isStandby({ role }: Server): boolean {
-  return role === 'standby';
 }

@@ -35,6 +35,9 @@ interface Call {
 }
 
 export class RemoteNode implements RunningNode {
+  // Both are set before `start` resolves.
+  self!: NodeSelf;
+  state!: NodeState;
   readonly #options: NodeOptions;
   readonly #thread: Thread;
   readonly #keys: S3KeySource | undefined;
@@ -50,8 +53,6 @@ export class RemoteNode implements RunningNode {
   #lastCall = 0;
   #readers = 0;
   #lastStream = 0;
-  #self: NodeSelf | undefined = undefined;
-  #state: NodeState | undefined = undefined;
   /** Reports the result of the start; undefined after it. */
   #starting: ((error: unknown) => void) | undefined;
   /** The last message of the node, with the reason why it has stopped. */
@@ -96,14 +97,6 @@ export class RemoteNode implements RunningNode {
         cause: error,
       });
     }
-  }
-
-  get self(): NodeSelf {
-    return this.#self!;
-  }
-
-  get state(): NodeState {
-    return this.#state!;
   }
 
   events(): AsyncIterableIterator<ReplicaEvent> {
@@ -186,12 +179,12 @@ export class RemoteNode implements RunningNode {
   #received(message: ToApplication): void {
     switch (message.kind) {
       case 'started':
-        this.#self = message.self;
+        this.self = message.self;
         this.#starting?.(undefined);
         this.#starting = undefined;
         return;
       case 'state':
-        this.#state = message.state;
+        this.state = message.state;
         return;
       case 'event':
         this.#events.emit(message.event);
