@@ -65,21 +65,16 @@ export class ChannelNet implements Net {
       return;
     }
     const connection = this.#connection(stream, prepareStream(stream), kind);
-    // The stream starts one tick after `attach`, so `head` comes first.
+    // The stream starts one tick after `start`, so `head` comes first.
     if (head.length > 0) process.nextTick(() => connection.received(head));
-    connection.attach(this.#accept(connection));
-    connection.resume();
+    connection.start(this.#accept(connection));
   }
 
   async connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection> {
     const stream = await this.#dialled(address, timeoutMs);
     prepareStream(stream);
     const connection = this.#connection(stream, address, 'member');
-    return handlers => {
-      connection.attach(handlers);
-      connection.resume();
-      return connection;
-    };
+    return handlers => connection.start(handlers);
   }
 
   flush(): void {

@@ -30,17 +30,16 @@ export class NodeConnection implements Connection, OutboxMember {
   #isHeld = false;
   readonly #copies: boolean;
   readonly #keeps: boolean;
-  #drained: () => void = () => {};
-  #received: (bytes: Uint8Array) => void = () => {};
+  #handlers: ConnectionHandlers | undefined = undefined;
   /**
    * Runs after each write, because Node's own drain event comes only after a write above its high-water mark. Node
-   * calls this function for failed writes too, before it destroys the socket. Then `#drained` must not be called: a
+   * calls this function for failed writes too, before it destroys the socket. Then `drained` must not be called: a
    * sender that reacts with another write would cause an endless loop.
    */
   readonly #written = (error?: Error | null): void => {
     if (error || !this.#isHeld || this.#socket.writableLength > 0 || this.#socket.destroyed) return;
     this.#isHeld = false;
-    this.#drained();
+    this.#handlers?.drained();
   };
 
   constructor(socket: ByteStream, options: ConnectionOptions) {
@@ -58,9 +57,8 @@ export class NodeConnection implements Connection, OutboxMember {
   attach(handlers: ConnectionHandlers): void {
     const socket = this.#socket;
     let failure: Error | undefined;
-    this.#received = bytes => handlers.received(bytes);
-    socket.on('data', (bytes: Buffer) => this.#received(bytes));
-    this.#drained = () => handlers.drained();
+    this.#handlers = handlers;
+    socket.on('data', (bytes: Buffer) => handlers.received(bytes));
     socket.on('end', () => handlers.ended());
     socket.on('error', error => {
       failure = error;
@@ -68,9 +66,16 @@ export class NodeConnection implements Connection, OutboxMember {
     socket.on('close', () => handlers.closed(failure));
   }
 
+  /** Like `attach`, for a socket that is paused. */
+  start(handlers: ConnectionHandlers): this {
+    this.attach(handlers);
+    this.resume();
+    return this;
+  }
+
   /** Passes on bytes that the socket does not report with the event `data`. */
   received(bytes: Uint8Array): void {
-    this.#received(bytes);
+    this.#handlers?.received(bytes);
   }
 
   get pendingBytes(): number {
@@ -103,7 +108,7 @@ export class NodeConnection implements Connection, OutboxMember {
   }
 
   turnEnded(): void {
-    if (!this.#isHeld && this.#waitingBytes === 0 && !this.#socket.destroyed) this.#drained();
+    if (!this.#isHeld && this.#waitingBytes === 0 && !this.#socket.destroyed) this.#handlers?.drained();
   }
 
   pause(): void {

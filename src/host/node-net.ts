@@ -14,12 +14,29 @@ import type { Connection, ConnectionHandlers, Listener, Net } from './types.ts';
  * Limit of connections that wait to be accepted. C dqlite has 128. When all clients reconnect at once, those beyond the
  * limit lose seconds to retransmissions. The system may lower it.
  */
-export const BACKLOG = 4096;
+const BACKLOG = 4096;
 /** Idle time before the first keep-alive probe. */
 export const KEEP_ALIVE_MS = 60_000;
 const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
 /** Half-open: a client may close its sending side after its last request and still read the answers. */
 export const ACCEPT_OPTIONS: net.ServerOpts = { allowHalfOpen: true, ...SOCKET_OPTIONS };
+
+/** `address` is for the error message. Rejects with DqliteError IO. */
+export function listenOn(server: net.Server, target: net.ListenOptions, address: string): Promise<Listener> {
+  const close = (): Promise<void> => {
+    // `close` calls back only when all connections have ended, but the port is free immediately.
+    server.close();
+    return new Promise(done => setImmediate(done));
+  };
+  return new Promise((resolve, reject) => {
+    server.once('error', error => reject(listenError(address, error)));
+    server.listen({ ...target, backlog: BACKLOG }, () => {
+      server.removeAllListeners('error');
+      server.on('error', () => {}); // one accept failed; the server keeps running
+      resolve({ address: boundAddress(server), close });
+    });
+  });
+}
 
 export class NodeNet implements Net {
   readonly #outbox = new Outbox();
@@ -37,24 +54,7 @@ export class NodeNet implements Net {
       const connection: NodeConnection = new NodeConnection(socket, { peer, outbox: this.#outbox });
       connection.attach(accept(connection));
     });
-    return new Promise((resolve, reject) => {
-      server.once('error', error => {
-        reject(listenError(address, error));
-      });
-      server.listen({ ...target, backlog: BACKLOG }, () => {
-        server.removeAllListeners('error');
-        server.on('error', () => {}); // the error of one failed accept; the server goes on
-        resolve({
-          address: boundAddress(server),
-          close: () =>
-            new Promise(done => {
-              // `close` calls back when all connections have ended, but the port is free at once.
-              server.close();
-              setImmediate(done);
-            }),
-        });
-      });
-    });
+    return listenOn(server, target, address);
   }
 
   async connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection> {
@@ -76,11 +76,7 @@ export class NodeNet implements Net {
       socket.once('connect', () => {
         socket.setTimeout(0);
         socket.removeListener('error', fail);
-        resolve(handlers => {
-          connection.attach(handlers);
-          socket.resume();
-          return connection;
-        });
+        resolve(handlers => connection.start(handlers));
       });
     });
   }

@@ -5,9 +5,9 @@ import type tls from 'node:tls';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { hostOf, parseAddress, parseServer } from '../address.ts';
 import { NodeConnection } from '../node-connection.ts';
-import { ACCEPT_OPTIONS, BACKLOG, KEEP_ALIVE_MS, NodeNet } from '../node-net.ts';
+import { ACCEPT_OPTIONS, KEEP_ALIVE_MS, listenOn, NodeNet } from '../node-net.ts';
 import { Outbox } from '../outbox.ts';
-import { boundAddress, connectHint, listenError, peerOf, socketTarget } from '../socket-address.ts';
+import { connectHint, peerOf, socketTarget } from '../socket-address.ts';
 import { oneBufferReader } from '../socket-reader.ts';
 import { codeOf } from '../system-text.ts';
 import type {
@@ -70,23 +70,13 @@ export class TlsNet implements EncryptedNet {
         return attach(new NodeConnection(socket, { peer, outbox: this.#outbox }), accept);
       });
     });
-    return new Promise((resolve, reject) => {
-      server.once('error', error => reject(listenError(address, error)));
-      server.listen({ ...target, backlog: BACKLOG }, () => {
-        server.removeAllListeners('error');
-        server.on('error', () => {}); // the error of one failed accept; the server goes on
-        this.#servers.add(secured);
-        resolve({
-          address: boundAddress(server),
-          close: () =>
-            new Promise(done => {
-              this.#servers.delete(secured);
-              server.close();
-              setImmediate(done);
-            }),
-        });
-      });
-    });
+    const listener = await listenOn(server, target, address);
+    this.#servers.add(secured);
+    const close = (): Promise<void> => {
+      this.#servers.delete(secured);
+      return listener.close();
+    };
+    return { address: listener.address, close };
   }
 
   /** Returns a server that runs the TLS handshake on connections that are passed to it with the event `connection`. */
@@ -176,11 +166,7 @@ export class TlsNet implements EncryptedNet {
         socket.setTimeout(0);
         socket.removeListener('error', fail);
         socket.pause();
-        resolve(handlers => {
-          connection.attach(handlers);
-          socket.resume();
-          return connection;
-        });
+        resolve(handlers => connection.start(handlers));
       });
     });
   }
