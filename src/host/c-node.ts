@@ -1,4 +1,7 @@
-/** Finds the C dqlite node that uses a directory. It uses /proc, which does not show processes in other containers. */
+/**
+ * Finds the C dqlite node that uses a directory. It uses /proc, which does not show processes in other containers. Read
+ * errors are ignored, because a process or file can disappear at any time.
+ */
 
 import { fstat } from 'node:fs';
 import fs from 'node:fs/promises';
@@ -13,7 +16,7 @@ const statsOf = promisify(fstat);
 /** Returns the id of the process that took the `flock` of an open file; undefined if none is found. */
 export async function flockedBy(descriptor: number): Promise<number | undefined> {
   const { ino } = await statsOf(descriptor, { bigint: true });
-  for (const line of (await orEmpty(fs.readFile('/proc/locks', 'utf8'), '')).split('\n')) {
+  for (const line of (await fs.readFile('/proc/locks', 'utf8').catch(() => '')).split('\n')) {
     // "1: FLOCK  ADVISORY  WRITE 1234 08:01:5678 0 EOF"
     const fields = line.trim().split(/\s+/);
     if (fields[1] === 'FLOCK' && fields[5]?.split(':')[2] === String(ino)) return Number(fields[4]);
@@ -25,11 +28,11 @@ export async function flockedBy(descriptor: number): Promise<number | undefined>
 export async function writerOf(directory: string): Promise<number | undefined> {
   // A cleanly stopped node leaves no open segments.
   if (!(await fs.readdir(directory)).some(name => OPEN_SEGMENT.test(name))) return undefined;
-  for (const pid of (await orEmpty(fs.readdir('/proc'), [])).map(Number)) {
+  for (const pid of (await fs.readdir('/proc').catch(() => [])).map(Number)) {
     if (Number.isNaN(pid) || pid === process.pid) continue;
     const links = `/proc/${pid}/fd`;
     // The descriptors of other users' processes cannot be read.
-    const descriptors = await orEmpty(fs.readdir(links), []);
+    const descriptors = await fs.readdir(links).catch(() => []);
     const found = await Promise.all(descriptors.map(name => isSegmentWritten(path.join(links, name), directory)));
     if (found.includes(true)) return pid;
   }
@@ -37,7 +40,7 @@ export async function writerOf(directory: string): Promise<number | undefined> {
 }
 
 async function isSegmentWritten(link: string, directory: string): Promise<boolean> {
-  const name = path.basename(await orEmpty(fs.readlink(link), ''));
+  const name = path.basename(await fs.readlink(link).catch(() => ''));
   if (!OPEN_SEGMENT.test(name)) return false;
   // In another container, the same path can lead to another file, and this file can have another path.
   const [opened, own] = await Promise.all([link, path.join(directory, name)].map(identityOf));
@@ -47,15 +50,6 @@ async function isSegmentWritten(link: string, directory: string): Promise<boolea
 }
 
 async function identityOf(file: string): Promise<string | undefined> {
-  const stats = await orEmpty(fs.stat(file, { bigint: true }), undefined);
+  const stats = await fs.stat(file, { bigint: true }).catch(() => undefined);
   return stats && `${stats.dev}:${stats.ino}`;
-}
-
-/** Returns `empty` if reading fails, because the process or file may have gone meanwhile. */
-async function orEmpty<T>(found: Promise<T>, empty: T): Promise<T> {
-  try {
-    return await found;
-  } catch {
-    return empty;
-  }
 }

@@ -26,18 +26,12 @@ export function fileError(error: Error & { readonly code?: string | undefined },
 }
 
 /** Calls a function of node:fs that takes a callback. */
-function call<T>(
+function call<T = void>(
   target: string,
   start: (done: (error: NodeJS.ErrnoException | null, value: T) => void) => void,
 ): Promise<T> {
   return new Promise((resolve, reject) => {
     start((error, value) => (error === null ? resolve(value) : reject(fileError(error, target))));
-  });
-}
-
-function run(target: string, start: (done: (error: NodeJS.ErrnoException | null) => void) => void): Promise<void> {
-  return new Promise((resolve, reject) => {
-    start(error => (error === null ? resolve() : reject(fileError(error, target))));
   });
 }
 
@@ -121,11 +115,11 @@ class NodeFile implements File {
   }
 
   sync(): Promise<void> {
-    return run(this.path, done => fs.fsync(this.#descriptor, done));
+    return call(this.path, done => fs.fsync(this.#descriptor, done));
   }
 
   truncate(size: number): Promise<void> {
-    return run(this.path, done => fs.ftruncate(this.#descriptor, size, done));
+    return call(this.path, done => fs.ftruncate(this.#descriptor, size, done));
   }
 
   async size(): Promise<number> {
@@ -134,7 +128,7 @@ class NodeFile implements File {
   }
 
   close(): Promise<void> {
-    return run(this.path, done => fs.close(this.#descriptor, done));
+    return call(this.path, done => fs.close(this.#descriptor, done));
   }
 }
 
@@ -175,7 +169,7 @@ export class NodeFiles implements Files {
    */
   async makeDirectory(directory: string): Promise<void> {
     const make = async (): Promise<void> => {
-      await run(directory, done => fs.mkdir(directory, { mode: DIRECTORY_MODE }, done));
+      await call(directory, done => fs.mkdir(directory, { mode: DIRECTORY_MODE }, done));
       try {
         await this.syncDirectory(path.dirname(directory));
       } catch (error) {
@@ -197,12 +191,12 @@ export class NodeFiles implements Files {
   }
 
   rename(from: string, to: string): Promise<void> {
-    return run(from, done => fs.rename(from, to, done));
+    return call(from, done => fs.rename(from, to, done));
   }
 
   async renameToNew(from: string, to: string): Promise<void> {
     try {
-      await run(to, done => fs.link(from, to, done));
+      await call(to, done => fs.link(from, to, done));
     } catch (error) {
       if (error instanceof FileError && error.code === 'EEXIST') throw error;
       // FAT and some network file systems have no hard links.
@@ -222,7 +216,7 @@ export class NodeFiles implements Files {
   }
 
   remove(target: string): Promise<void> {
-    return run(target, done => fs.unlink(target, done));
+    return call(target, done => fs.unlink(target, done));
   }
 
   async syncDirectory(directory: string): Promise<void> {
@@ -230,9 +224,9 @@ export class NodeFiles implements Files {
     if (isWindows) return;
     const descriptor = await call<number>(directory, done => fs.open(directory, fs.constants.O_RDONLY, done));
     try {
-      await run(directory, done => fs.fsync(descriptor, done));
+      await call(directory, done => fs.fsync(descriptor, done));
     } finally {
-      await run(directory, done => fs.close(descriptor, done));
+      await call(directory, done => fs.close(descriptor, done));
     }
   }
 

@@ -351,10 +351,6 @@ async function bootId(): Promise<string> {
   return ((await readText('/proc/sys/kernel/random/boot_id')) ?? '').trim();
 }
 
-async function readText(file: string): Promise<string | undefined> {
-  try {
-    return await fs.readFile(file, 'utf8');
-  } catch {
-    return undefined;
-  }
+function readText(file: string): Promise<string | undefined> {
+  return fs.readFile(file, 'utf8').catch(() => undefined);
 }

@@ -2,6 +2,7 @@
 
 import { writeSync } from 'node:fs';
 import { isMainThread } from 'node:worker_threads';
+import { toJson } from '../lib/json.ts';
 import type { Logger } from './types.ts';
 
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
@@ -44,7 +45,7 @@ function writeLine(line: string): void {
 function textOf(value: unknown): string {
   if (value instanceof Error) return value.stack ?? value.message;
   if (typeof value === 'string') return value;
-  return JSON.stringify(value, (_key, inner: unknown) => (typeof inner === 'bigint' ? String(inner) : inner)) ?? '';
+  return toJson(value) ?? '';
 }
 
 function quoted(text: string): string {

@@ -115,24 +115,17 @@ export class SimulatedNet implements Net, Owner {
       const timer = network.scheduler.schedule(timeoutMs, () =>
         this.#run('timer', () => fail(`no response within ${timeoutMs} ms`)),
       );
+      const refuse = (why: string): void =>
+        back.send(() => {
+          timer.cancel();
+          this.#run('io', () => fail(why));
+        });
       there.send(() => {
         if (!network.isUp(target)) return;
         const process = network.listener(key);
-        if (process === undefined || process.net.machine !== target) {
-          back.send(() => {
-            timer.cancel();
-            this.#run('io', () => fail('connection refused'));
-          });
-          return;
-        }
+        if (process === undefined || process.net.machine !== target) return refuse('connection refused');
         const defect = this.#handshakeDefect(process.net);
-        if (defect !== undefined) {
-          back.send(() => {
-            timer.cancel();
-            this.#run('io', () => fail(defect));
-          });
-          return;
-        }
+        if (defect !== undefined) return refuse(defect);
         const [mine, theirs] = this.#pair(address, process, there, back);
         back.send(() => {
           timer.cancel();
