@@ -28,7 +28,7 @@ export class Announcements {
     const had = this.#readers > 0;
     this.#readers += change;
     const isWanted = this.#readers > 0;
-    if (isWanted !== had) this.#loop.guard(() => this.#loop.step({ kind: 'wantCommits', isWanted }));
+    if (isWanted !== had) this.#loop.guardedStep({ kind: 'wantCommits', isWanted });
   }
 
   /** Must be called after each step of the core. */
@@ -39,7 +39,7 @@ export class Announcements {
     const index = raft.commitIndex;
     clock.setTimer(ANNOUNCE_MS, () => {
       this.#isWaiting = false;
-      if (!this.#loop.isStopped) this.#loop.guard(() => this.#loop.step({ kind: 'announce', index }));
+      if (!this.#loop.isStopped) this.#loop.guardedStep({ kind: 'announce', index });
     });
   }
 }

@@ -26,7 +26,7 @@ export class CatchUp {
     } catch (error) {
       logger.warn({ firstIndex, error: messageOf(error) }, 'old entries could not be read');
     }
-    this.#loop.guard(() => this.#loop.step({ kind: 'entriesRead', peer, firstIndex, entries }));
+    this.#loop.guardedStep({ kind: 'entriesRead', peer, firstIndex, entries });
   }
 
   async sendSnapshot(to: Peer, message: InstallSnapshot): Promise<void> {
@@ -40,10 +40,10 @@ export class CatchUp {
       } finally {
         await stream.close();
       }
-      this.#loop.guard(() => this.#loop.step({ kind: 'snapshotSent', peer: to.id }));
+      this.#loop.guardedStep({ kind: 'snapshotSent', peer: to.id });
     } catch (error) {
       logger.warn({ to: to.address, error: messageOf(error) }, 'a snapshot could not be sent');
-      this.#loop.guard(() => this.#loop.step({ kind: 'snapshotNotSent', peer: to.id }));
+      this.#loop.guardedStep({ kind: 'snapshotNotSent', peer: to.id });
     }
   }
 }

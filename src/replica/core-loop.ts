@@ -17,6 +17,8 @@ export interface CoreLoop {
   archiveNeeds(): Index | undefined;
   /** Passes an input to the core, and carries out the core's outputs. */
   step(input: Input): void;
+  /** Like `step`, but an error stops the node instead of being thrown. */
+  guardedStep(input: Input): void;
   /** Runs a callback of the clock, the disk or the network. An error that it throws ends the node. */
   guard(work: () => void): void;
   /** Stops the node because of this error. */

@@ -102,7 +102,7 @@ export class CoreRequests {
     const hurry = (): void => {
       this.#isHurrying = false;
       if (this.#loop.isStopped) return;
-      this.#loop.guard(() => this.#loop.step({ kind: 'hurry' }));
+      this.#loop.guardedStep({ kind: 'hurry' });
       this.#hurry();
     };
     clock.setTimer(READ_PATIENCE_MS, () => clock.defer(hurry));

@@ -3,15 +3,7 @@
 import { messageOf } from '../lib/errors.ts';
 import type { ReceivedSnapshot } from '../log/index.ts';
 import type { Complaints, SnapshotReceiver } from '../peers/index.ts';
-import {
-  findServer,
-  type Index,
-  type Input,
-  type InstallSnapshot,
-  type Peer,
-  type Sender,
-  type Term,
-} from '../raft/index.ts';
+import { findServer, type Index, type InstallSnapshot, type Peer, type Sender, type Term } from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 
 /** The size of a snapshot without databases. */
@@ -47,7 +39,7 @@ export class IncomingSnapshots {
       return undefined;
     }
     this.#isWanted = false;
-    this.#loop.guard(() => this.#loop.step({ kind: 'snapshotOffered', from, message }));
+    this.#loop.guardedStep({ kind: 'snapshotOffered', from, message });
     if (!this.#isWanted) return undefined;
     const fields = { from: from.address, index: message.lastIndex, bytes: size };
     this.#loop.logger.info(fields, 'a snapshot is being received');
@@ -74,14 +66,14 @@ export class IncomingSnapshots {
         logger.warn(fields, 'a snapshot could not be received');
       }
       void file.then(received => received.discard()).catch(() => {});
-      this.#step({ kind: 'snapshotNotReceived', from, message });
+      this.#loop.guardedStep({ kind: 'snapshotNotReceived', from, message });
     };
     return {
       push: async bytes => {
         if (isOver) return;
         try {
           await (await file).push(bytes);
-          if (!isOver) this.#step({ kind: 'snapshotProgress', from });
+          if (!isOver) this.#loop.guardedStep({ kind: 'snapshotProgress', from });
         } catch (error) {
           giveUp(error);
         }
@@ -93,17 +85,13 @@ export class IncomingSnapshots {
           await received.finish();
           isOver = true;
           this.#complete.push(received);
-          this.#step({ kind: 'snapshotReceived', from, message });
+          this.#loop.guardedStep({ kind: 'snapshotReceived', from, message });
         } catch (error) {
           giveUp(error);
         }
       },
       abandon: () => giveUp(undefined),
     };
-  }
-
-  #step(input: Input): void {
-    this.#loop.guard(() => this.#loop.step(input));
   }
 
   /** Returns a complete snapshot, which the caller installs or removes. */

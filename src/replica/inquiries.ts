@@ -30,6 +30,6 @@ export class Inquiries {
     this.#asked.add(address);
     const servers = await this.#readMembers(address);
     loop.clock.setTimer(INTERVAL_MS, () => this.#asked.delete(address));
-    if (servers !== undefined) loop.guard(() => loop.step({ kind: 'membersRead', from, servers }));
+    if (servers !== undefined) loop.guardedStep({ kind: 'membersRead', from, servers });
   }
 }

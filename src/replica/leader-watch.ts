@@ -123,7 +123,7 @@ export class LeaderWatch {
         return;
       }
       this.#loop.logger.warn({ leader: leader.address }, 'the leader is gone: another one is elected');
-      this.#loop.guard(() => this.#loop.step({ kind: 'leaderGone', leader: leader.id }));
+      this.#loop.guardedStep({ kind: 'leaderGone', leader: leader.id });
       const endMs = clock.monotonicMs() + this.#options.electionTimeoutMs;
       this.#campaign(this.#random(FIRST_CAMPAIGN_MS), NEXT_CAMPAIGN_MS, endMs);
     });

@@ -3,8 +3,7 @@
  * Entries that arrive during a write are written together after it.
  */
 
-import { isOutOfResources } from '../host/types.ts';
-import type { Clock } from '../host/types.ts';
+import { isOutOfResources, type Clock } from '../host/types.ts';
 import type { Observer } from '../lib/observer.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
 import type { Entry, Index } from '../raft/index.ts';
@@ -128,12 +127,7 @@ export class LogWriter {
       return observer.logWritten(clock.monotonicMs() - startMs);
     }
     await this.snapshotTaken;
-    switch (work.kind) {
-      case 'truncate':
-        return this.#truncate(work.firstIndex);
-      case 'install':
-        return this.#log.installSnapshot(work.received);
-    }
+    return work.kind === 'truncate' ? this.#truncate(work.firstIndex) : this.#log.installSnapshot(work.received);
   }
 
   /**

@@ -145,7 +145,7 @@ export class Replica implements Replicator, CoreLoop {
       log,
       {
         stored: (entries, last) => this.guard(() => this.#stored(entries, last)),
-        truncated: () => this.guard(() => this.step({ kind: 'truncated' })),
+        truncated: () => this.guardedStep({ kind: 'truncated' }),
         installed: received =>
           this.guard(() => this.#snapshots.restore(received, () => this.#snapshotLoaded(received))),
         appendFailed: error => this.guard(() => this.#recovery.appendFailed(error)),
@@ -277,7 +277,7 @@ export class Replica implements Replicator, CoreLoop {
   received(from: Sender, message: Exclude<Message, InstallSnapshot>): void {
     if (this.#isNew) return;
     const applicable = message.kind === 'appendEntries' ? this.#withoutUnknown(from, message) : message;
-    this.guard(() => this.step({ kind: 'received', from, message: applicable }));
+    this.guardedStep({ kind: 'received', from, message: applicable });
   }
 
   /**
@@ -302,7 +302,7 @@ export class Replica implements Replicator, CoreLoop {
   }
 
   unreachable(peer: ServerId): void {
-    this.guard(() => this.step({ kind: 'unreachable', peer }));
+    this.guardedStep({ kind: 'unreachable', peer });
     this.#leaderWatch.unreachable(peer);
   }
 
@@ -345,6 +345,14 @@ export class Replica implements Replicator, CoreLoop {
     }
   }
 
+  guardedStep(input: Input): void {
+    try {
+      this.step(input);
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
   // --- The core -------------------------------------------------------------------------------------------------
 
   #tick(): void {
@@ -352,7 +360,7 @@ export class Replica implements Replicator, CoreLoop {
     const dueMs = clock.monotonicMs() + heartbeatMs;
     const tick = (): void => {
       if (this.#isStopped) return;
-      this.guard(() => this.step({ kind: 'tick' }));
+      this.guardedStep({ kind: 'tick' });
       const nowMs = clock.monotonicMs();
       this.#options.followers.look(this.raft, nowMs);
       // Long statements would make another leader as late.

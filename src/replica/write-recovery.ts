@@ -60,7 +60,7 @@ export class WriteRecovery {
         if (!(await this.pause())) return;
       }
     }
-    this.#loop.guard(() => this.#loop.step({ kind: 'termStored' }));
+    this.#loop.guardedStep({ kind: 'termStored' });
   }
 
   /**
