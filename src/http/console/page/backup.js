@@ -1,7 +1,7 @@
 /** Until when the databases can be restored, what differs between then and now, and copies to keep. */
 
 import { note } from './dialog.js';
-import { h } from './dom.js';
+import { banner, factList, h, smallButton } from './dom.js';
 import { atEntry, momentField, zonedClock } from './moments.js';
 import { ask, download } from './node.js';
 import { askPast } from './past.js';
@@ -46,7 +46,7 @@ function view({ archive, databases }, page) {
 
 function headline(archive) {
   if (archive === undefined) {
-    return banner('warn', 'Backups are off', [
+    return archiveBanner('warn', 'Backups are off', [
       'This cluster has no archive. Start the nodes with ',
       h('code', {}, '--archive'),
       ' to enable point-in-time recovery for the last 30 days.',
@@ -54,18 +54,17 @@ function headline(archive) {
   }
   const { problem: failure, proof, lagMs, entry } = archive;
   const defect = failure === undefined ? proof?.defect : `the archive cannot be written: ${failure}`;
-  if (defect !== undefined) return banner('bad', 'Backups are at risk', `${sentence(defect)}.`);
-  if (entry === undefined) return banner('warn', 'Checking the archive', 'The node is reading its archive.');
+  if (defect !== undefined) return archiveBanner('bad', 'Backups are at risk', `${sentence(defect)}.`);
+  if (entry === undefined) return archiveBanner('warn', 'Checking the archive', 'The node is reading its archive.');
   const end = lagMs < BEHIND_MS ? 'is up to date' : `is ${duration(lagMs)} behind`;
   const trust =
     proof === undefined
       ? 'It has not been verified yet. Verification runs once a day.'
       : `It was verified against the databases ${duration(Date.now() - Date.parse(proof.at))} ago.`;
-  return banner(lagMs < BEHIND_MS ? 'good' : 'warn', `The archive ${end}`, trust);
+  return archiveBanner(lagMs < BEHIND_MS ? 'good' : 'warn', `The archive ${end}`, trust);
 }
 
-const banner = (level, title, text) =>
-  h(`section.headline.${level}`, { 'aria-label': 'Archive status' }, h('h1', {}, title), h('p.lead', {}, text));
+const archiveBanner = (level, title, text) => banner(level, title, text, { 'aria-label': 'Archive status' });
 
 // --- Then and now -----------------------------------------------------------------------------------------------------
 
@@ -162,15 +161,9 @@ function changeList(go) {
         {},
         h('time', { datetime: at }, clock(at)),
         h('p', {}, `Entry ${number(entry)} changed ${counted(pages, 'page')}`),
-        h(
-          'button.small',
-          {
-            type: 'button',
-            onclick: () => go(atEntry(entry - 1, `just before ${zonedClock(at)}`)),
-            'aria-label': `Compare with previous state, before entry ${entry}`,
-          },
-          'Compare with previous state',
-        ),
+        smallButton('Compare with previous state', () => go(atEntry(entry - 1, `just before ${zonedClock(at)}`)), {
+          'aria-label': `Compare with previous state, before entry ${entry}`,
+        }),
       ),
     ),
   );
@@ -187,11 +180,7 @@ function differences(page) {
     h(
       'p',
       {},
-      h(
-        'button.small',
-        { type: 'button', onclick: () => bringAllBack(database, found, afterUndo(page)) },
-        `Restore all of ${database} …`,
-      ),
+      smallButton(`Restore all of ${database} …`, () => bringAllBack(database, found, afterUndo(page))),
     ),
   );
 }
@@ -228,21 +217,10 @@ function difference(table, page) {
       h(
         'p.actions',
         {},
-        isTable &&
-          h(
-            'button.small',
-            { type: 'button', onclick: read, 'aria-label': `Query old version: ${table.table}` },
-            'Query old version',
-          ),
-        h(
-          'button.small',
-          {
-            type: 'button',
-            onclick: () => bringBack(database, found, table, afterUndo(page)),
-            'aria-label': `Restore ${table.table}`,
-          },
-          'Restore …',
-        ),
+        isTable && smallButton('Query old version', read, { 'aria-label': `Query old version: ${table.table}` }),
+        smallButton('Restore …', () => bringBack(database, found, table, afterUndo(page)), {
+          'aria-label': `Restore ${table.table}`,
+        }),
       ),
   ];
 }
@@ -274,16 +252,10 @@ function copies(databases, page) {
           'li',
           {},
           h('span', {}, name, h('span.quiet', {}, ` ${bytes(size)}`)),
-          h(
-            'button.small',
-            {
-              type: 'button',
-              disabled: saving.has(name),
-              onclick: () => void keep(name),
-              'aria-label': `Download ${name}`,
-            },
-            saving.has(name) ? 'Downloading …' : 'Download',
-          ),
+          smallButton(saving.has(name) ? 'Downloading …' : 'Download', () => void keep(name), {
+            disabled: saving.has(name),
+            'aria-label': `Download ${name}`,
+          }),
         ),
       ),
     ),
@@ -297,5 +269,5 @@ function facts({ place, entry, gap, proof }) {
     ['Verified', proof === undefined ? 'not yet' : `${clock(proof.at)}, up to entry ${number(proof.entry)}`],
     ...(gap === undefined ? [] : [['Missing', `entries ${number(gap.first)} to ${number(gap.last)}`]]),
   ];
-  return h('dl.facts', {}, ...rows.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))));
+  return factList(rows);
 }

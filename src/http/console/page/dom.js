@@ -27,6 +27,16 @@ export function h(tag, attributes = {}, ...children) {
   return element;
 }
 
+export const smallButton = (text, onclick, attributes = {}) =>
+  h('button.small', { type: 'button', onclick, ...attributes }, text);
+
+export const banner = (level, title, text, attributes = {}) =>
+  h(`section.headline.${level}`, attributes, h('h1', {}, title), h('p.lead', {}, text));
+
+/** `rows`: pairs of a name and a value. */
+export const factList = rows =>
+  h('dl.facts', {}, ...rows.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))));
+
 const present = children => children.flat().filter(child => child !== undefined && child !== false && child !== '');
 
 /**

@@ -1,7 +1,7 @@
 /** Shows one part of the console, and asks the node for its facts while somebody can see them. */
 
 import { backup } from './backup.js';
-import { h, show } from './dom.js';
+import { banner, h, show } from './dom.js';
 import { members } from './members.js';
 import { Refusal, setToken } from './node.js';
 import { rates } from './rates.js';
@@ -74,8 +74,6 @@ function silent() {
   if (answer !== undefined) return;
   show(view, banner('bad', 'No response', 'This node is down or unreachable. The page retries every 2 seconds.'));
 }
-
-const banner = (level, title, text) => h(`section.headline.${level}`, {}, h('h1', {}, title), h('p.lead', {}, text));
 
 function refused({ status, message }) {
   answer = undefined;

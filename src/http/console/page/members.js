@@ -1,7 +1,7 @@
 /** Who leads, who follows, what the loss of one more node would mean, and why writes are slow. */
 
 import { slowDisks, waiting } from './blockers.js';
-import { h } from './dom.js';
+import { factList, h, smallButton } from './dom.js';
 import { latestEvents } from './events.js';
 import { changeRole, lead, remove } from './membership.js';
 import { ask } from './node.js';
@@ -113,11 +113,7 @@ function card(member, status, page) {
 function actions(member, status, page) {
   const { address, role, state } = member;
   const button = (text, ask) =>
-    h(
-      'button.small',
-      { type: 'button', onclick: () => ask(member, status, page), 'aria-label': `${text} ${address}` },
-      text,
-    );
+    smallButton(text, () => ask(member, status, page), { 'aria-label': `${text} ${address}` });
   if (state === 'leader') return [button('Transfer leadership …', lead)];
   const mayLead = role === 'voter' && state !== 'gone';
   return [mayLead && button('Make leader …', lead), button('Change role …', changeRole), button('Remove …', remove)];
@@ -141,5 +137,5 @@ function facts({ cluster, rights, members: all, others }) {
     ['Cluster', cluster ?? 'no ID'],
     ...others.map(({ address, reason }) => [address, reason]),
   ];
-  return h('dl.facts', {}, ...rows.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))));
+  return factList(rows);
 }

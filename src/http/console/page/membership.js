@@ -35,7 +35,7 @@ export function lead({ id, address, state }, { members }, page) {
           ['0', 'The most up-to-date voter'],
           ...successors.map(other => [other.id, other.address]),
         ]),
-    ].filter(Boolean),
+    ],
     action: 'Transfer leadership',
     perform: values => change({ transfer: values.get('to') ?? id }, 'Leadership transferred.', page),
   });
@@ -52,7 +52,7 @@ export function changeRole({ id, address, role }, { roles }, page) {
       ),
       roles !== undefined &&
         h('p.quiet', {}, 'Roles are managed automatically. The leader may revert this change within 10 seconds.'),
-    ].filter(Boolean),
+    ],
     action: 'Change role',
     perform: values => {
       const next = /** @type {string} */ (values.get('role'));
@@ -75,7 +75,7 @@ export function remove({ id, address, role }, { members }, page) {
           `${counted(left, 'voter')} will remain: ${mayFail > 0 ? `the cluster can tolerate ${counted(mayFail, 'failure')}` : 'if one of them fails, writes stop'}.`,
         ),
       h('p', {}, 'Stop its process afterwards: if it restarts with --join, it rejoins the cluster.'),
-    ].filter(Boolean),
+    ],
     action: 'Remove',
     isDanger: true,
     perform: () => change({ remove: id }, `${address} was removed from the cluster. Stop its process.`, page),

@@ -1,7 +1,7 @@
 /** What clients do at the leader, who keeps others from writing, and a way to end it. */
 
 import { confirm } from './dialog.js';
-import { h } from './dom.js';
+import { h, smallButton } from './dom.js';
 import { ask } from './node.js';
 import { counted, duration, sentence } from './words.js';
 
@@ -54,7 +54,11 @@ function card(work, page) {
     h('h3', {}, nameOf(work), h('span.quiet', {}, ` in ${database}`)),
     h('p.state', {}, holdsLock && h('span.badge.warn', {}, 'holds the write lock'), sentence(times.join(', '))),
     sql === undefined ? h('p.quiet', {}, 'The client is idle.') : h('pre', { tabindex: '0' }, sql),
-    h('p.actions', {}, h('button.small', { type: 'button', onclick: () => end(work, page) }, 'Terminate …')),
+    h(
+      'p.actions',
+      {},
+      smallButton('Terminate …', () => end(work, page)),
+    ),
   );
 }
 
@@ -69,7 +73,7 @@ function end(work, page) {
         `${nameOf(work)} will get an error${isTransaction ? ', and its transaction will be rolled back' : ''}.`,
       ),
       work.sql !== undefined && h('pre', { tabindex: '0' }, work.sql),
-    ].filter(Boolean),
+    ],
     action: 'Terminate',
     isDanger: true,
     perform: async () => {

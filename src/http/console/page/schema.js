@@ -1,6 +1,6 @@
 /** The tables, views and indexes of a database. */
 
-import { h } from './dom.js';
+import { h, smallButton } from './dom.js';
 import { ask } from './node.js';
 
 const OBJECTS = `SELECT m.name, m.type, m.sql, c.name, c.type, c.pk, c."notnull" FROM sqlite_schema AS m, pragma_table_info(m.name) AS c
@@ -39,12 +39,8 @@ export function schemaTree(schema, look) {
       h(
         'p.actions',
         {},
-        h(
-          'button.small',
-          { type: 'button', onclick: () => look(`SELECT * FROM ${quoted(name)} LIMIT 100`, true) },
-          'Show rows',
-        ),
-        h('button.small', { type: 'button', onclick: () => look(sql, false) }, 'Definition'),
+        smallButton('Show rows', () => look(`SELECT * FROM ${quoted(name)} LIMIT 100`, true)),
+        smallButton('Definition', () => look(sql, false)),
       ),
     ),
   );

@@ -1,6 +1,6 @@
 /** Runs SQL, on the present or on the past. Only reads run unless the user allows changes. */
 
-import { h, show } from './dom.js';
+import { h, show, smallButton } from './dom.js';
 import { momentField } from './moments.js';
 import { ask, lines, save } from './node.js';
 import { askPast } from './past.js';
@@ -164,13 +164,8 @@ function state() {
 }
 
 const saveButton = () =>
-  h(
-    'button.small',
-    {
-      type: 'button',
-      onclick: () => save(new Blob([csvOf(outcome.columns, outcome.rows)], { type: 'text/csv' }), 'rows.csv'),
-    },
-    'Save as CSV',
+  smallButton('Save as CSV', () =>
+    save(new Blob([csvOf(outcome.columns, outcome.rows)], { type: 'text/csv' }), 'rows.csv'),
   );
 
 // --- Earlier statements -----------------------------------------------------------------------------------------------
