@@ -1,4 +1,4 @@
-/** What each thread begins with: it loads the program that the thread is for, and passes messages to it. */
+/** The startup code of each thread: loads the thread's program and passes messages to it. */
 
 import os from 'node:os';
 import { parentPort, workerData } from 'node:worker_threads';
@@ -34,8 +34,8 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
 }
 
 /**
- * Gives a thread a tenth of the weight of others. With the lowest priority it would hardly run on a machine that is busy
- * with other programs. Other systems than Linux have priorities for whole processes only.
+ * Lowers a thread to a tenth of the normal weight. At the lowest priority it would starve on a busy machine. Only Linux
+ * has per-thread priorities.
  */
 function yieldProcessor(thread: number): void {
   try {

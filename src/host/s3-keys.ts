@@ -1,6 +1,6 @@
 /**
- * Combines the options for S3 with the environment variables of Amazon's tools. Credentials come only from what the user has
- * named: nothing asks an instance metadata service.
+ * Combines the S3 options with the AWS environment variables. Credentials come only from sources that the user has
+ * configured: the instance metadata service is never contacted.
  */
 
 import { statSync } from 'node:fs';
@@ -38,7 +38,7 @@ export interface S3Options {
   readonly stsEndpoint?: string | undefined;
 }
 
-/** Secrets of Kubernetes often end in a newline, and `docker --env-file` keeps quotes. */
+/** Kubernetes secrets often end in a newline, and `docker --env-file` keeps quotes. */
 const variable = (name: string): string | undefined => withoutQuotes(process.env[name] ?? '') || undefined;
 
 /** Fails at once if credentials are missing, but contacts no server. Throws DqliteError CONFIGURATION. */

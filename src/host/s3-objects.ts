@@ -134,7 +134,7 @@ export class S3Objects implements Objects {
   }
 }
 
-/** A proxy without its backend answers 404 too, with a page of its own. */
+/** A proxy whose backend is down also returns 404, but with its own error page. */
 const isMissing = (response: HttpResponse): boolean =>
   response.status === 404 && (response.body.length === 0 || errorField(response, 'Code') === 'NoSuchKey');
 

@@ -18,8 +18,8 @@ export interface ThreadStart {
 }
 
 /**
- * Node.js reserves half a gigabyte of addresses for the compiled JavaScript of each thread, newer releases in a way that
- * `ulimit -d` counts: a process with such a limit would end when it starts a thread. SQLite's code is not part of it.
+ * Node.js reserves 512 MiB of address space for each thread's compiled JavaScript. In newer releases this counts toward
+ * `ulimit -d`, so a process with that limit would crash when starting a thread. SQLite's code is separate.
  */
 const CODE_RANGE_MIB = 64;
 
@@ -41,7 +41,7 @@ export class NodeThreads implements Threads {
       failure = error instanceof Error ? error : new Error(String(error));
     });
     worker.on('exit', () => handlers.ended(failure));
-    // Listening to messages keeps the process running again, so this comes last.
+    // Adding a message listener references the worker again, so this comes last.
     if (!keepsProcess) worker.unref();
     return {
       id: worker.threadId,

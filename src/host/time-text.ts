@@ -1,4 +1,4 @@
-/** The one rule for times that users write, on the command line, over HTTP and in the API (docs/operations/undo.md, "Restore points"). */
+/** Parses user-supplied times for the CLI, HTTP and the API (docs/operations/undo.md, "Restore points"). */
 
 import { DqliteError } from '../lib/errors.ts';
 
@@ -108,7 +108,7 @@ function absoluteMs(word: string, option: string, nowMs: number | undefined): nu
   const dayMs = date === undefined ? Math.floor((nowMs! + zone(nowMs!)) / DAY_MS) * DAY_MS : midnightMs(date);
   const wallMs = dayMs + (clock === undefined ? 0 : sinceMidnightMs(clock));
   if (Number.isNaN(wallMs)) return undefined;
-  // Around a change of the clocks, a wall time has two offsets or none.
+  // Around a daylight saving time change, a local time has two offsets or none.
   const nearby = [...new Set([zone(wallMs - DAY_MS), zone(wallMs + DAY_MS)])];
   const offsets = nearby.filter(offset => zone(wallMs - offset) === offset);
   if (offsets.length === 1) return wallMs - offsets[0]!;
@@ -126,7 +126,7 @@ function midnightMs({ year, month, day }: Record<string, string | undefined>): n
     : MONTHS.findIndex(name => name.startsWith(month!.toLowerCase()));
   const date = new Date(0);
   date.setUTCFullYear(Number(year), index, Number(day));
-  // JavaScript takes 31 February for a day in March.
+  // JavaScript interprets 31 February as a day in March.
   return date.getUTCMonth() === index && date.getUTCDate() === Number(day) ? date.getTime() : Number.NaN;
 }
 

@@ -89,7 +89,7 @@ export interface Files {
   /** Makes the files that were created, renamed or removed in a folder durable. */
   syncDirectory(path: string): Promise<void>;
   join(...parts: string[]): string;
-  /** Returns how many bytes can still be written to the file system with this folder. Undefined: nobody knows. */
+  /** Returns the free space on the file system of this directory. Undefined if the host cannot report it. */
   freeBytes?(path: string): Promise<number>;
   /** Locks a data directory for this process. Rejects with DqliteError LOCKED, which names the owner. */
   lock(path: string): Promise<DirectoryLock>;
@@ -192,7 +192,7 @@ export interface Connection {
   readonly peer: string;
   /** Whether the other end has proved to be a member or a client. Undefined if it has proved neither. */
   readonly kind?: PeerKind | undefined;
-  /** Which client the other end is: the name under which it has its rights. Undefined if that is not known. */
+  /** The client's identity, for permission checks. Undefined if it is unknown. */
   readonly client?: string | undefined;
   /** Why the other end must be refused, although it speaks TLS: its certificate is not accepted. */
   readonly defect?: string | undefined;
@@ -385,7 +385,7 @@ export interface Thread extends ThreadPort {
   readonly id: number;
   /** Returns the processor time of the thread, as `ThreadHost` does. Only differences mean something. */
   computedMs(): number;
-  /** Ends the thread, whatever it does. `ended` is called when it has. */
+  /** Terminates the thread even if it is busy. `ended` is called once it has exited. */
   stop(): void;
 }
 
@@ -421,12 +421,12 @@ export interface Host {
   readonly clock: Clock;
   readonly random: Random;
   readonly files: Files;
-  /** Opens a place for objects. Rejects with DqliteError CONFIGURATION. */
+  /** Opens an object store. Rejects with DqliteError CONFIGURATION. */
   objectsAt(location: ObjectsLocation): Promise<Objects>;
   readonly net: Net;
   readonly threads: Threads;
-  /** Undefined: nobody knows, and there is no limit. */
+  /** Undefined if memory use cannot be measured. No limit applies then. */
   readonly memory?: Memory | undefined;
-  /** Returns how long this thread has used a processor. Only Linux says it: elsewhere all time counts. */
+  /** Returns this thread's CPU time on Linux, and the elapsed time elsewhere. */
   computedMs(): number;
 }

@@ -1,6 +1,5 @@
 /**
- * Checks who may use the HTTP endpoint: clients with a token or a certificate. Without tokens, programs on this machine
- * may, and of all web pages only the console.
+ * Authenticates HTTP clients by token or certificate. Without tokens, only local programs and the console have access.
  */
 
 import { createHash, timingSafeEqual } from 'node:crypto';
@@ -18,8 +17,8 @@ const digest = (text: string): Buffer => createHash('sha256').update(text).diges
 const isCertified = (socket: object): socket is TLSSocket => 'authorized' in socket && socket.authorized === true;
 
 /**
- * Returns the name of a client that shows a certificate. A browser shows it for every page, so it proves nothing about
- * pages of other origins.
+ * Returns the identity of a client that presents a certificate. Browsers present it for every page, so it does not
+ * authenticate cross-origin requests.
  */
 function clientWithCertificate({ headers, socket }: IncomingMessage): string | undefined {
   if (!isCertified(socket) || isOfOtherOrigin(headers)) return undefined;
@@ -28,22 +27,22 @@ function clientWithCertificate({ headers, socket }: IncomingMessage): string | u
 
 const clientOfToken = (hash: Buffer): string => `token:${hash.toString('hex')}`;
 
-/** A member that forwards a request names the client in this header. Those of other clients are ignored. */
+/** A forwarding member identifies the client in this header. It is ignored if a client sends it. */
 export const CLIENT_HEADER = 'dqlite-node-client';
 
 /**
- * Returns the name of the client in a request that a member has forwarded. Members of older versions send none: then the
- * client has the rights of everybody.
+ * Returns the client's identity in a forwarded request. Older members send none, and the client then gets the
+ * permissions of `everybody`.
  */
 export function forwardedUser({ headers }: IncomingMessage): string {
   const user = headers[CLIENT_HEADER];
   return typeof user === 'string' && /^(?:key|token):[0-9a-f]{64}$/.test(user) ? user : EVERYBODY;
 }
 
-/** A member that forwards a request names the address of the client in this header. */
+/** A forwarding member passes the client's address in this header. */
 export const PEER_HEADER = 'dqlite-node-peer';
 
-/** Returns the address of the client that has sent a request, for operators. Members of older versions do not pass it on. */
+/** Returns the client's address, for operators. Older members do not forward it. */
 export function peerOf({ headers, socket }: IncomingMessage, isForwarded: boolean): string | undefined {
   const { remoteAddress, remotePort } = socket;
   if (isForwarded) return headers[PEER_HEADER] as string | undefined;
@@ -54,7 +53,7 @@ export function peerOf({ headers, socket }: IncomingMessage, isForwarded: boolea
 const isOfOtherOrigin = ({ host = '', origin }: IncomingMessage['headers']): boolean =>
   origin !== undefined && /^https?:\/\/(.+)$/i.exec(origin)?.[1]?.toLowerCase() !== host.toLowerCase();
 
-/** Tells from the headers that browsers add who has sent a request: a program, a page of this endpoint, or another one. */
+/** Uses the headers that browsers add to distinguish programs, this endpoint's pages and other pages. */
 function senderOf(headers: IncomingMessage['headers']): Sender {
   const { origin, 'sec-fetch-site': site = origin === undefined ? 'none' : 'same-origin' } = headers;
   if (origin === undefined && site === 'none') return 'program';
@@ -81,19 +80,19 @@ export class Access {
     this.#needsCertificate = clientCa !== undefined;
   }
 
-  /** Whether clients show who they are by a token. Then web pages may use the endpoint, too. */
+  /** Whether clients authenticate with tokens, in which case web pages may use the endpoint too. */
   get hasTokens(): boolean {
     return this.#tokens.length > 0;
   }
 
-  /** Returns whether a token that was accepted before still is. `user`: the name of its client. */
+  /** Returns whether the token of an authenticated client is still valid. */
   isAccepted(user: string): boolean {
     return !user.startsWith('token:') || this.#tokens.some(known => user === clientOfToken(known));
   }
 
   /**
-   * Checks the token in the first message of a WebSocket. It is not needed if the opening handshake has proved the
-   * client. Returns the name under which the client has its rights. Throws Failure.
+   * Checks the token in a WebSocket's first message, unless the opening handshake authenticated the client. Returns the
+   * client's identity. Throws Failure.
    */
   checkToken(request: IncomingMessage, token: unknown): string {
     const isProven =
@@ -115,8 +114,8 @@ export class Access {
   }
 
   /**
-   * Checks a request. Returns the name under which its client has its rights. `mayComeLater`: a WebSocket may send its
-   * token in its first message instead. Throws Failure.
+   * Authenticates a request and returns the client's identity. `mayComeLater`: a WebSocket may send its token in its
+   * first message instead. Throws Failure.
    */
   check(request: IncomingMessage, mayComeLater = false): string {
     const { headers } = request;

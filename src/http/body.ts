@@ -1,4 +1,4 @@
-/** Reads the bodies of requests, in limited memory. */
+/** Reads request bodies within a memory limit. */
 
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { decodeText } from '../lib/user-text.ts';
@@ -13,22 +13,19 @@ const MIB = 1024 * 1024;
 /** Limit for one body that is read into memory. */
 export const MAX_BODY_BYTES: number = 64 * MIB;
 
-/** The memory that one request takes. `release` must be called. */
+/** The memory used by one request. `release` must be called. */
 export class HeldRequest implements Sender {
   readonly #memory: HttpMemory;
   readonly #disconnect: () => void;
   #bytes = 0;
 
-  /** `disconnect` is called if the client stops in the middle of the request, and others need the memory. */
+  /** `disconnect` is called if the client stalls mid-request while others need the memory. */
   constructor(memory: HttpMemory, disconnect: () => void) {
     this.#memory = memory;
     this.#disconnect = disconnect;
   }
 
-  /**
-   * Counts `size` more bytes of a request that the client has not sent completely. Throws Failure if all requests
-   * together take too much memory.
-   */
+  /** Counts `size` more bytes of an incomplete request. Throws Failure if all requests together use too much memory. */
   grow(size: number): void {
     const { requests, clock } = this.#memory;
     this.#bytes += size;
@@ -41,7 +38,7 @@ export class HeldRequest implements Sender {
     }
   }
 
-  /** Must be called when the client waits for this node, and not this node for the client. */
+  /** Must be called once the node is no longer waiting for data from the client. */
   complete(): void {
     this.#memory.requests.ended(this);
   }
@@ -102,7 +99,7 @@ export async function withJson(
   }
 }
 
-/** Limit for the objects and lists in one body. Parsing this many stops the node for about two seconds. */
+/** The limit on objects and arrays in one body. Parsing this many blocks the node for about two seconds. */
 const MAX_OBJECTS = 4_000_000;
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
@@ -122,9 +119,9 @@ function hasManyObjects(body: Buffer): boolean {
   return count > MAX_OBJECTS;
 }
 
-/** Returns the position of the quote that ends the text which begins with the quote at `start`, or the length. */
+/** Returns the position of the quote that closes the string opened at `start`, or the length of the body. */
 function endOfText(body: Buffer, start: number): number {
-  // Native code finds the quotes. Most of a large body is one long text.
+  // `indexOf` is fast, and most of a large body is usually one long string.
   for (let end = body.indexOf(QUOTE, start + 1); end !== -1; end = body.indexOf(QUOTE, end + 1)) {
     let before = end;
     while (body[before - 1] === BACKSLASH) before--;

@@ -1,4 +1,4 @@
-/** Collects results in memory before they are sent. So the client gets an error instead of half a result. */
+/** Buffers results before sending them, so that the client gets an error rather than half a result. */
 
 import { Writer } from '../lib/bytes.ts';
 import { SQLITE_TOOBIG } from '../lib/sqlite-codes.ts';
@@ -10,10 +10,7 @@ import type { Output } from './statement.ts';
 const MIB = 1024 * 1024;
 const MAX_BYTES = 64 * MIB;
 
-/**
- * The memory of a result is kept for a later one if it is not larger than this. New memory costs as much time as
- * writing the rows into it.
- */
+/** Buffers up to this size are reused, because allocating one takes as long as writing the rows into it. */
 const MAX_SPARE_BYTES = 4 * MIB;
 let spare: Writer | undefined;
 
@@ -56,10 +53,7 @@ export class Buffered implements Output {
     this.#unread.set(0);
   }
 
-  /**
-   * Keeps the memory for a later result. Must be called only after the whole response was sent, because nothing may use
-   * the memory any more.
-   */
+  /** Keeps the buffer for a later result. Must be called only after the whole response has been sent. */
   recycle(): void {
     const { writer } = this;
     const { length } = writer.bytes;

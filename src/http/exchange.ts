@@ -6,21 +6,21 @@ import type { Writer } from '../lib/bytes.ts';
 import type { UnreadAnswer } from '../engine/index.ts';
 import { Failure } from './failure.ts';
 
-/** How long a client that gets an error may go on sending its request. */
+/** How long a client may keep sending its request after an error. */
 const LINGER_MS = 1000;
 
 export interface Exchange {
   readonly request: IncomingMessage;
   readonly response: ServerResponse;
-  /** The name under which the client has its rights. */
+  /** The client's identity, for permission checks. */
   readonly user: string;
   /** Whether another member has forwarded the request. Then it must not be forwarded again. */
   readonly isForwarded: boolean;
-  /** Returns a read token for everything that an answer of this moment can have seen or done. */
+  /** Returns a read token that covers every write committed so far. */
   readonly seen: () => string;
 }
 
-/** The read token in answers, and in requests for a node's own copy. */
+/** Carries the read token, in responses and in requests for local reads. */
 export const SEEN_HEADER = 'dqlite-seen';
 
 export function sendText({ response }: Exchange, status: number, text: string, type = 'text/plain'): void {
@@ -63,7 +63,7 @@ export function sendHead(
 export function endResponse({ request, response }: Pick<Exchange, 'request' | 'response'>): void {
   const end = (): void => void response.end();
   if (request.complete) return end();
-  // The client still sends. If the connection were closed at once, the response would be lost on the way.
+  // The client is still sending. Closing the connection now could discard the response.
   const timer = setTimeout(end, LINGER_MS);
   response.once('close', () => clearTimeout(timer));
   request.unpipe();

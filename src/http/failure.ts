@@ -38,14 +38,14 @@ export interface Report {
   readonly extended_code?: string;
 }
 
-/** This node does not lead, and the request has had no effect. So it can be sent to the leader. */
+/** This node is not the leader and the request had no effect, so it can be sent to the leader. */
 export class Misdirected extends Failure {
   constructor() {
     super('NOT_LEADER', 'this node is not the leader: the request was not executed', 421);
   }
 }
 
-/** Whether a statement had no effect because this node does not lead. `isLocal`: it was to read this node's own copy. */
+/** Whether a statement had no effect because this node is not the leader. `isLocal`: it was a local read. */
 export const needsLeader = (error: unknown, isLocal: boolean): boolean =>
   error instanceof SqliteError &&
   (error.code === SQLITE_IOERR_NOT_LEADER || (isLocal && error.code === SQLITE_READONLY));
@@ -54,7 +54,7 @@ export const needsLeader = (error: unknown, isLocal: boolean): boolean =>
 export const outcomeUnknown = (reason: string): Failure =>
   new Failure('OUTCOME_UNKNOWN', `${reason}: the write may or may not have been committed`, 502);
 
-/** The leader has failed while it worked on a forwarded request. */
+/** The leader failed while processing a forwarded request. */
 export class LeaderGone extends Failure {
   constructor(address: string) {
     const { code, message, status } = outcomeUnknown(
@@ -73,13 +73,13 @@ export class NoHttp extends Failure {
   }
 }
 
-/** The leader has changed before an upload was complete. */
+/** The leader changed before an upload was complete. */
 export const interrupted = (): Failure => {
   const message = 'the leader changed during the upload, and the database is still empty: upload the file again';
   return new Failure('NO_LEADER', message, 503);
 };
 
-/** Converts an error of the engine. Throws the error again if it is a defect. */
+/** Converts an engine error. Rethrows unexpected errors. */
 export function failureOf(error: unknown): Failure {
   if (error instanceof Failure) return error;
   if (!(error instanceof SqliteError)) throw error;

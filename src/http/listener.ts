@@ -22,18 +22,18 @@ import type { HttpService } from './service.ts';
 const HEADERS_MS = 5000;
 const CHECK_MS = 1000;
 /**
- * How long an idle connection stays open. Load balancers must close theirs first, or they send a request while this node
- * closes the connection. Google's keep them for 600 s.
+ * How long an idle connection stays open. Load balancers must close theirs first, or they could send a request just as
+ * this node closes the connection. Google's keep them for 600 s.
  */
 const KEEP_ALIVE_MS = 620_000;
-/** With more connections than this, each answer ends its connection. */
+/** Above this many connections, each response closes its connection. */
 const MAX_KEPT_CONNECTIONS = 5000;
-/** Idle time before the first probe of TCP. Without probes, WebSockets of clients that have vanished would stay. */
+/** Idle time before the first TCP keep-alive probe, which detects WebSocket clients that have vanished. */
 const PROBE_MS = 60_000;
 const MAX_CONNECTIONS = 10_000;
 /**
- * When the node stops, it answers requests for this time, and each answer ends its connection. After that, only connections
- * without a request in this time are closed, so hardly any request is lost on its way.
+ * A stopping node keeps serving for this long, and each response closes its connection. Only connections that stayed
+ * idle are closed afterwards, so few requests are lost in transit.
  */
 const DRAIN_MS = 1000;
 /** Limit for the time to accept the last connections. */
@@ -47,7 +47,7 @@ const POLL_MS = 20;
 /** Probes need no token and may name any host, because Kubernetes sends an IP address. */
 const PROBES = ['/health', '/ready'];
 
-/** The answer to a browser that asks whether a web page may send a request. */
+/** The response to a CORS preflight request. */
 const preflight = ({ headers }: IncomingMessage): OutgoingHttpHeaders => ({
   'access-control-allow-methods': 'GET, HEAD, POST, PUT',
   'access-control-allow-headers': headers['access-control-request-headers'] ?? 'authorization, content-type',
@@ -111,7 +111,7 @@ export class HttpListener {
     this.#serve(request, response);
   }
 
-  /** Sends a file of the console. It holds no data, and a browser can send no token for it: everybody may have it. */
+  /** Sends a console file without authentication: it holds no data, and a browser cannot send a token for it. */
   async #sendPage(request: IncomingMessage, response: ServerResponse, name: string): Promise<void> {
     const file = await consoleFile(name);
     if (file === undefined) return this.#serve(request, response);
@@ -122,7 +122,7 @@ export class HttpListener {
     let user = EVERYBODY;
     try {
       if (this.#access.hasTokens && request.headers.origin !== undefined) {
-        // The token proves the client, and a browser adds none by itself.
+        // The token authenticates the client, and browsers never add it automatically.
         response.setHeader('access-control-allow-origin', '*');
         response.setHeader('access-control-expose-headers', SEEN_HEADER);
         if (request.method === 'OPTIONS') return void response.writeHead(204, preflight(request)).end();
@@ -178,14 +178,14 @@ export class HttpListener {
     this.#service.sockets.closeRefused(this.#access);
   }
 
-  /** Notes a response, and ends its connection if there are too many or the node stops. */
+  /** Tracks a response, and closes its connection if there are too many or the node is stopping. */
   #track({ socket }: IncomingMessage, response: ServerResponse): void {
     if (!this.#responses.has(socket)) socket.once('close', () => this.#responses.delete(socket));
     this.#responses.set(socket, response);
     if (this.#isStopping || this.#responses.size > MAX_KEPT_CONNECTIONS) response.setHeader('connection', 'close');
   }
 
-  /** Lets clients end their connections. Resolves when there is none, or after a while. */
+  /** Waits up to `DRAIN_MS` for clients to close their connections. */
   async #drain(): Promise<void> {
     this.#isStopping = true;
     for (const response of this.#responses.values()) {
@@ -198,8 +198,8 @@ export class HttpListener {
   }
 
   /**
-   * Accepts the connections that wait, because the system resets them when this process stops listening. Node accepts one in
-   * each turn of the event loop. Requests wait meanwhile, or clients with many requests would always open another one.
+   * Accepts pending connections, which the kernel would reset when the listener closes. Node accepts one per turn of
+   * the event loop. Requests are held meanwhile, or busy clients would keep opening new connections.
    */
   async #acceptAll(): Promise<void> {
     this.#held = [];
@@ -241,7 +241,7 @@ export class HttpListener {
 
 const isWebSocket = ({ headers }: IncomingMessage): boolean => headers.upgrade?.toLowerCase() === 'websocket';
 
-/** Some proxies send the whole URL. Its host counts then, not the header (RFC 9112, section 3.2.2). */
+/** Some proxies send an absolute URL. Its host then overrides the header (RFC 9112, section 3.2.2). */
 function useOriginForm(request: IncomingMessage): void {
   const [, host, rest = ''] = /^https?:\/\/([^/?#]+)(.*)$/i.exec(request.url ?? '') ?? [];
   if (host === undefined) return;

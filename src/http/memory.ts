@@ -1,10 +1,10 @@
-/** The memory that the clients of one node's HTTP endpoint use together. */
+/** Tracks the memory used by all HTTP clients of a node. */
 
 import type { Clock } from '../host/types.ts';
 import { RequestMemory } from '../server/index.ts';
 
 const MIB = 1024 * 1024;
-/** For all requests that are being read or answered, over HTTP and WebSockets, in bytes. */
+/** The limit for all requests in progress, over HTTP and WebSockets. */
 const MAX_REQUEST_BYTES = 256 * MIB;
 
 export class HttpMemory {

@@ -1,6 +1,6 @@
 /**
- * Answers HTTP requests from clients, and requests that other members forward to the leader. The first part of the path
- * is the database. The rest chooses the protocol.
+ * Serves HTTP requests from clients, and those that other members forward to the leader. The first path segment names
+ * the database, and the rest selects the protocol.
  */
 
 import http, { type IncomingMessage } from 'node:http';
@@ -124,7 +124,7 @@ export class HttpService {
     }
   }
 
-  /** Answers a request, if necessary with an error. Never rejects. */
+  /** Serves a request, or responds with an error. Never rejects. */
   async serve(client: Omit<Exchange, 'seen'>): Promise<void> {
     const exchange: Exchange = { ...client, seen: () => this.#followerReads.token };
     const { request, response } = exchange;
@@ -200,7 +200,7 @@ export class HttpService {
     }
   }
 
-  /** Answers a request about the node or its cluster. Returns undefined if it is about a database. */
+  /** Serves a request about the node or its cluster. Returns undefined if it is about a database. */
   #aboutNode(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
     const operated = this.#operators.answer(exchange, method, name);
     if (operated !== undefined || method !== 'GET') return operated;
@@ -223,7 +223,7 @@ export class HttpService {
     }
   }
 
-  /** Answers whether a write would succeed now. */
+  /** Reports whether a write would succeed now. */
   async #ready(exchange: Exchange): Promise<void> {
     const { engine, clock } = this.#node;
     const refusal = engine.writeRefusal();
@@ -264,7 +264,7 @@ export class HttpService {
         return on(stream);
       };
       const atLeader = (loss?: Loss): Promise<void> => {
-        // A new stream has all that this one had.
+        // The lost stream had no state, so a new one can replace it.
         const here = (): Promise<void> => onNew(loss?.state === 'none' ? undefined : loss);
         return this.#leadership.run(exchange, { body, here, isRepeatable: () => onlyReads(fields) });
       };
@@ -281,7 +281,7 @@ export class HttpService {
           try {
             return await on(found);
           } catch (error) {
-            // Another node leads, and nothing was done.
+            // Another node is the leader, and nothing was executed.
             if (!(error instanceof Misdirected) || isForwarded) throw error;
             return atLeader(found.loss);
           }
@@ -328,7 +328,7 @@ export class HttpService {
     }
   }
 
-  /** Answers a request from this node's own copy, if the client wants that and it is possible. Returns whether it was. */
+  /** Serves a request from the local replica if the client asks for that and it is possible. Returns whether it did. */
   async #isServedHere(exchange: Exchange, fields: Fields, serve: () => Promise<void>): Promise<boolean> {
     const { isForwarded, request } = exchange;
     if (
@@ -384,7 +384,7 @@ export class HttpService {
 function segmentsOf(url: string): string[] {
   const [path = ''] = url.split('?', 1);
   try {
-    // The Go client puts a slash between the URL and its own path, whether there is one or not.
+    // The Go client always appends a slash to the URL, even if it already ends in one.
     return path
       .split('/')
       .filter(part => part !== '')
@@ -398,7 +398,7 @@ function segmentsOf(url: string): string[] {
 function checkDatabase(name: string): void {
   if (name === '' || /^v\d(?:-protobuf)?$/.test(name)) {
     const example = 'http://127.0.0.1:8081/app/';
-    const message = `the URL names no database: it is the first part of the path and needs a trailing slash, as in ${example}`;
+    const message = `no database in the URL: its name must start the path and needs a trailing slash, as in ${example}`;
     throw new Failure('NO_DATABASE', message, 404);
   }
   const defect = nameDefect(encodeUtf8(name));

@@ -1,8 +1,8 @@
-/** Reads fields of JSON from a client. Each function throws Failure if the field has another type. */
+/** Reads fields of a client's JSON. Each function throws Failure if the field has the wrong type. */
 
 import { Failure } from './failure.ts';
 
-/** Limit for one list. Each item costs more memory than its text: even an empty one gets an error in the answer. */
+/** The limit for one array. Even an empty item costs memory, because it adds an error to the response. */
 const MAX_ITEMS = 1_000_000;
 
 export type Fields = Readonly<Record<string, unknown>>;
@@ -37,7 +37,7 @@ export function wellFormed(value: string): string {
   throw new Failure('REQUEST_INVALID', 'a string in the request contains an unpaired surrogate, such as "\\ud83d"');
 }
 
-/** Returns a field that is true unless the client says otherwise. */
+/** Returns a boolean field that defaults to true. */
 export function isWanted(fields: Fields, name: string): boolean {
   const value = fields[name] ?? true;
   if (typeof value !== 'boolean') throw wrong(name, 'true or false');

@@ -65,7 +65,7 @@ export function bootstrapArchive(parts: Parts, replica: Replica): BootstrapArchi
       if (source !== undefined && replica.identity.id !== undefined) {
         throw new DqliteError(
           'CONFIGURATION',
-          `this node cannot restore, because it belongs to cluster ${replica.identity.id}`,
+          `cannot restore the archive, because this node belongs to cluster ${replica.identity.id}`,
           {
             hint: `if that cluster is lost, start the node with an empty directory instead of ${options.directory}`,
           },
@@ -76,7 +76,7 @@ export function bootstrapArchive(parts: Parts, replica: Replica): BootstrapArchi
           members: source.addresses ?? [],
           restore: async signal => {
             const staged = await stageRestore(context, source, signal);
-            // With the identity of the new cluster, this process could join no other one.
+            // Once it has the new cluster's id, this process cannot join any other cluster.
             await commit(staged).catch((error: unknown) => replica.fail(error));
           },
         }

@@ -106,7 +106,7 @@ export class Encryption {
     };
   }
 
-  /** What programs need to connect to the members. */
+  /** The credentials for connecting to members. */
   get protection(): Protection {
     const { secret, secretFile, tls } = this.#protection;
     return { secret, secretFile, tls };
@@ -135,10 +135,7 @@ export class Encryption {
     return isMember;
   }
 
-  /**
-   * Returns the name under which the client on a connection has its rights. A client that could pass for a member has all
-   * rights.
-   */
+  /** Returns the identity of a connection's client. A client that could pass as a member has all permissions. */
   userOf({ kind, client }: Connection): string {
     return kind === 'client' ? (client ?? EVERYBODY) : MEMBER;
   }
@@ -170,7 +167,7 @@ export class Encryption {
     this.#watchSecret(file);
   }
 
-  /** From now on reads this file regularly, and no other one. */
+  /** Polls this file, instead of the previous one. */
   #watchSecret(file: SecretFile | undefined): void {
     this.#renewal?.cancel();
     if (file === undefined) return;
@@ -231,7 +228,7 @@ export class Encryption {
     );
   }
 
-  /** Notes in the directory whether its node is encrypted. Rejects with FileError. */
+  /** Records in the directory whether the node is encrypted. Rejects with FileError. */
   async remember(self: Identity, idFile: IdFile): Promise<void> {
     const note = this.isOn ? 'on' : undefined;
     if (idFile.note(NOTE) !== note) await idFile.write(self, { [NOTE]: note });

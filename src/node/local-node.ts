@@ -40,7 +40,6 @@ const SUCCESSOR_SILENCE_MS = 1000;
 const HANDOVER_MS = 2000;
 export class LocalNode implements RunningNode {
   readonly self: NodeSelf;
-  /** What the data directory has, and what works on it. */
   readonly #parts: Parts;
   readonly #services: Services;
   /** Ends the attempts to join a cluster. */
@@ -48,7 +47,7 @@ export class LocalNode implements RunningNode {
   #joined: Promise<void> = Promise.resolve();
   #roleKeeper: RoleKeeper | undefined = undefined;
   #renouncing: Timer | undefined = undefined;
-  /** The node stops because of an error. Then it hands over nothing. */
+  /** Set if the node is stopping because of an error, in which case it skips the handover. */
   #hasFailed = false;
   #closing: Promise<void> | undefined = undefined;
 
@@ -198,7 +197,7 @@ export class LocalNode implements RunningNode {
     return this.#closing;
   }
 
-  /** Gives the lead to another node, if one can take it, and sends the clients there. */
+  /** Transfers leadership if another node can take it, and redirects clients there. */
   async #leave(): Promise<void> {
     const { clock } = this.#services.replica;
     const { progress, configuration } = this.#parts.raft;

@@ -1,4 +1,4 @@
-/** The API for programs that embed a node. The node itself runs in a thread of its own, or in that of the program. */
+/** The API for applications that embed a node. The node runs in a worker thread or in the application's thread. */
 
 import type { Client } from '../client/index.ts';
 import type { ClusterStatus, NodeMetrics } from '../cluster/index.ts';

@@ -287,8 +287,8 @@ export function checkOptions(options: NodeOptions): void {
 }
 
 /**
- * Returns the options with `address`, and those of `join`, as they are dialled. With `dial` they may be names that only the
- * program understands. Throws as `checkOptions`.
+ * Returns the options with `address` and `join` normalized. With `dial`, they can be names that only the application
+ * understands. Throws like `checkOptions`.
  */
 export function checkedOptions(options: NodeOptions): NodeOptions {
   checkOptions(options);
@@ -409,7 +409,7 @@ export function engineOptionsOf({ sqlite = {}, ...limits }: PartialEngineOptions
   return { ...all, sqlite: withDefaults(sqlite, defaultEngineOptions.sqlite) };
 }
 
-/** A program that lets every step run for longer than statements may take by default, wants that for all of them. */
+/** If `maxStepMs` exceeds the default statement limit, it raises that limit too. */
 function statementLimit({ maxStatementMs, maxStepMs }: PartialEngineOptions): number | undefined {
   if (maxStatementMs !== undefined || maxStepMs === undefined) return maxStatementMs;
   return maxStepMs === 0 || maxStepMs > defaultEngineOptions.maxStatementMs ? maxStepMs : undefined;

@@ -1,6 +1,6 @@
 /**
- * The clients that a program gets from its own node (`Node.connect`). They reach this node through streams within the
- * process, and the other members as this node does.
+ * The clients that `Node.connect` returns. They reach this node through in-process streams, and other members the same
+ * way this node does.
  */
 
 import type { Client, ConnectOptions } from '../client/index.ts';
@@ -47,7 +47,7 @@ const refuse = (message: string): never => {
   throw new DqliteError('USAGE', message);
 };
 
-/** While the node stops, the calls of its clients have this long to end. */
+/** When the node stops, running calls get this long to finish. */
 const CLOSE_MS = 5000;
 
 export class OwnClients {
@@ -55,7 +55,7 @@ export class OwnClients {
   readonly #options: NodeOptions;
   readonly #host: Host;
   readonly #clients = new Set<Client>();
-  /** What new connections to other members use. */
+  /** The credentials for new connections to other members. */
   #protection: Protection;
   /** Connects to other members. Made at first use. */
   #net: Net | undefined = undefined;
@@ -114,7 +114,7 @@ export class OwnClients {
     return client;
   }
 
-  /** Lets this thread read a database by itself. The simulator has one thread, and no shared memory. */
+  /** Lets this thread read a database directly. The simulator has one thread and no shared memory. */
   async #localReader(database: string): Promise<LocalReader | undefined> {
     if (!(this.#host.threads instanceof NodeThreads)) return undefined;
     const [{ LocalSqlite }, { LocalReader }] = await Promise.all([
@@ -126,21 +126,21 @@ export class OwnClients {
     return new LocalReader(copy);
   }
 
-  /** Uses another secret or other certificates for new connections. The node must have accepted them. */
+  /** Replaces the secret or certificates for new connections. The node must already have accepted them. */
   renew(protection: Protection): void {
     this.#protection = protection;
     this.#net = undefined;
   }
 
-  /** Refuses new calls, and waits for those under way. */
+  /** Rejects new calls and waits for running ones. */
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.all([...this.#clients].map(client => client.close({ timeoutMs: CLOSE_MS })));
   }
 
   /**
-   * While a cluster is changed over to TLS, this node connects in plain text to members that have no TLS yet, and so do
-   * its clients. Throws DqliteError.
+   * During a migration to TLS, this node and its clients connect in plain text to members without TLS. Throws
+   * DqliteError.
    */
   #netTo(host: Host): Net {
     const { secret, secretFile, tls } = this.#protection;

@@ -1,6 +1,6 @@
 /**
- * Answers what databases looked like, from the archive. A thread of its own restores them, so that the node goes on. The
- * thread ends after a minute without questions, which frees its memory.
+ * Runs historical queries on the archive. A worker thread restores the databases, so that the node is not blocked. The
+ * thread exits after a minute without queries, which frees its memory.
  */
 
 import type { PlaceOptions } from '../archive/index.ts';
@@ -19,17 +19,14 @@ import type { FromPast, PastMoment, PastProgress, PastTask, ToPast } from '../li
 import type { ClusterIdentity } from '../replica/index.ts';
 import type { Parts } from './directory/open-directory.ts';
 
-/** No import: the program needs the code of the node itself. */
+/** Not imported, because that module imports the node's own code. */
 const PROGRAM = { module: new URL('../point-in-time/past-program.js', import.meta.url).href, isBackground: true };
 
 const IDLE_MS = 60_000;
-/**
- * The memory for the restored databases, and for a copy of the one that is compared with the present, as a multiple of the
- * databases.
- */
+/** The memory needed for the restored databases and for a copy to compare, as a multiple of the databases' size. */
 const MEMORY_FACTOR = 2.5;
 
-/** Where the past of the cluster is, as `openPast` needs it. */
+/** The options for `openPast`. */
 interface PastSource extends Protection {
   readonly servers: readonly string[];
   readonly archive: PlaceOptions;
@@ -47,9 +44,9 @@ export class PastThread implements PastReader {
   readonly #identity: ClusterIdentity;
   readonly #archive: PlaceOptions;
   #thread: Thread | undefined = undefined;
-  /** The moment that the thread has restored. */
+  /** The restore point that the thread has loaded. */
   #moment: PastMoment | undefined = undefined;
-  /** Usually the last log entry of that moment. A question that names it needs no other restore. */
+  /** Usually the last log index of that restore point. A query for it needs no new restore. */
   #alias: PastMoment | undefined = undefined;
   #jobs = new Map<number, Job>();
   #lastJob = 0;
@@ -62,8 +59,8 @@ export class PastThread implements PastReader {
   }
 
   /**
-   * Resolves with the answer as JSON. The thread has one moment at a time: a question about another one ends those that
-   * run. Rejects with DqliteError.
+   * Resolves with the result as JSON. The thread holds one restore point at a time, so a query for a different one
+   * aborts running queries. Rejects with DqliteError.
    */
   ask(at: PastMoment | undefined, task: PastTask, onProgress: Job['onProgress']): Promise<string> {
     if (at !== undefined && at !== this.#moment && at !== this.#alias) {
@@ -90,10 +87,10 @@ export class PastThread implements PastReader {
   }
 
   close(): void {
-    this.#stop('the node stops');
+    this.#stop('the node is shutting down');
   }
 
-  /** Throws DqliteError if the databases of another moment do not fit into the memory beside the present ones. */
+  /** Throws DqliteError if a restored copy of the databases would not fit in memory. */
   #checkMemory(): void {
     const { engine, host } = this.#parts;
     const { maxMemoryBytes } = engine.options;
@@ -127,7 +124,7 @@ export class PastThread implements PastReader {
     return thread;
   }
 
-  /** Ends the thread after a while without questions. */
+  /** Stops the thread after `IDLE_MS` without queries. */
   #rest(): void {
     if (this.#jobs.size > 0) return;
     this.#idle?.cancel();

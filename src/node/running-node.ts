@@ -36,15 +36,15 @@ export interface RunningNode {
   renew(protection: Protection): void;
   renewHttp(http: HttpOptions): void;
   accept(stream: ByteStream, head: Uint8Array, from: PeerKind): void;
-  /** Lets another thread of this process read a database by itself. `port`: that of `LocalSqlite.open`. */
+  /** Lets another thread of this process read a database directly. `port` comes from `LocalSqlite.open`. */
   share(database: string, port: MessagePort): void;
   /** Resolves when this node has applied a log entry, or after `timeoutMs`. */
   reach(index: number, timeoutMs: number): Promise<ReplicaPosition>;
   /** Asks the leader to announce each commit immediately, until the returned function is called. */
   addReader(): () => void;
   /**
-   * Holds the newest committed version of a database for a transaction of such a thread, until `release`. Undefined: that
-   * is not possible here. `index`: the last log entry that this node has applied.
+   * Pins the latest committed version of a database for a transaction in such a thread, until `release`. Returns
+   * undefined if that is not possible. `index` is this node's applied index.
    */
   hold(database: string): (HeldVersion & { readonly index: number; readonly release: () => void }) | undefined;
   close(): Promise<void>;

@@ -1,4 +1,4 @@
-/** Makes the parts of a node that serve clients and other members, and connects them with each other. */
+/** Creates and connects the services that handle clients and other members. */
 
 import type { ReplicaState } from '../http/index.ts';
 import { findServer, type Raft } from '../raft/index.ts';
@@ -69,7 +69,7 @@ type ReplicaLinks = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 
   readonly silenceMs: number;
 };
 
-/** `failed` is called if the node cannot go on. */
+/** `failed` is called if the node cannot continue. */
 export async function makeServices(parts: Parts, failed: (error: unknown) => void): Promise<Services> {
   const { options, host, logger, raft, engine, idFile } = parts;
   const events = new EventStream<ReplicaEvent>();
@@ -165,7 +165,7 @@ function replicaState(replica: Replica, applied: AppliedIndex): ReplicaState {
   };
 }
 
-/** Ends services whose node could not start. */
+/** Closes the services of a node that failed to start. */
 export async function closeUnstarted(
   { engine }: Parts,
   { memory, http, acceptor, archiver, replica, history, past }: Services,

@@ -54,7 +54,7 @@ export class ClusterIdentity {
   #proposedIn: Term = 0;
   /** False while this leader is asking whether other members already archive under a provisional identity. */
   mayCreate: () => boolean = () => true;
-  /** Called when this node has learnt the identity. */
+  /** Called when this node learns the identity. */
   changed: () => void = () => {};
   /** Settles when the identity is on the disk. Never rejects. */
   saved: Promise<void> = Promise.resolve();

@@ -306,7 +306,7 @@ export class Replica implements Replicator, CoreLoop {
     this.#leaderWatch.unreachable(peer);
   }
 
-  /** Whether no client and no member has to wait if this thread waits for the disk. */
+  /** Whether this thread can block on the disk without delaying a client or member. */
   #mayBlock(): boolean {
     if (!this.#options.dedicatedThread) return false;
     return (this.raft.role !== 'leader' || this.engine.allWait) && this.#peers.isIdle;
@@ -363,7 +363,7 @@ export class Replica implements Replicator, CoreLoop {
       this.guardedStep({ kind: 'tick' });
       const nowMs = clock.monotonicMs();
       this.#options.followers.look(this.raft, nowMs);
-      // Long statements would make another leader as late.
+      // Long statements would delay any other leader just as much.
       const lateMs = nowMs - dueMs - this.engine.pause.takeLongMs();
       if (this.#starvation.ticked(nowMs, lateMs)) this.#yieldLeadership();
       if (this.#options.identity.id === undefined) this.guard(() => this.#seekIdentity());

@@ -104,7 +104,8 @@ export class CertificateCredentials implements Credentials {
     const own = certificatesIn(cert, 'the certificate')[0]!;
     this.#own = own;
     const authorities = certificatesIn(ca, 'the CA certificates (ca)');
-    this.#memberAuthorities = memberCa === undefined ? undefined : certificatesIn(memberCa, "members' authorities");
+    this.#memberAuthorities =
+      memberCa === undefined ? undefined : certificatesIn(memberCa, 'the member CA certificates (memberCa)');
     const all = [...authorities, ...(this.#memberAuthorities ?? [])].map(String);
     try {
       if (!own.checkPrivateKey(createPrivateKey(shown.key))) throw new Error('it does not match the certificate');

@@ -11,10 +11,10 @@ import { Failure, interrupted } from '../failure.ts';
 import { sendable } from '../statement.ts';
 
 const PIECE_SIZE = 256 * 1024;
-/** If one of these errors comes before the last piece of an upload, the database is still empty. */
+/** If one of these errors occurs before the last chunk of an upload, the database is still empty. */
 const LOST: readonly number[] = [SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER];
 
-/** Sends the committed content of a database. Writes go on meanwhile. */
+/** Sends the committed content of a database without blocking writes. */
 export async function sendFile({ request, response, user }: Exchange, engine: Engine, database: string): Promise<void> {
   await sendable(engine);
   const image = engine.image(database, user);
@@ -35,14 +35,14 @@ export async function sendFile({ request, response, user }: Exchange, engine: En
   }
 }
 
-/** What the client must know after it has sent a file in WAL mode. */
+/** The warning for a client that uploads a file in WAL mode. */
 const WAL_NOTE =
   'note: the file is in WAL mode. If an application has it open or was killed, its latest changes are in ' +
   'the -wal file and were\nnot uploaded. "dqlite-node import" reads both files. Alternatively, stop the ' +
   'application, run "PRAGMA wal_checkpoint(TRUNCATE)"\nwith sqlite3, and upload the file again with ' +
   '?replace appended to the URL.\n';
 
-/** Writes a file into an empty database while it arrives; with \`?replace\`, in place of all that the database has. */
+/** Streams an uploaded file into an empty database. With `?replace`, it replaces the existing content. */
 export async function receiveFile(
   exchange: Exchange,
   engine: Engine,

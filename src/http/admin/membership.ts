@@ -1,4 +1,4 @@
-/** Changes the members of the cluster, and who leads, for operators who use the console or scripts. */
+/** Membership changes and leadership transfers, for the console and for scripts. */
 
 import { lacksRight, SqliteError } from '../../engine/index.ts';
 import { clientRole, type Request } from '../../protocol/client/index.ts';
@@ -8,12 +8,12 @@ import { sendText, type Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { text, type Fields } from '../shape.ts';
 
-/** What dqlite's own clients ask for the same. */
+/** The equivalent requests of the dqlite protocol. */
 type MemberChange = Extract<Request, { kind: 'assign' | 'remove' | 'transfer' }>;
 
 export type AdministeredNode = Pick<GatewayNode, 'engine' | 'administered' | 'change' | 'transfer'>;
 
-/** Makes one change, and answers when it is committed. Rejects with Failure or SqliteError. */
+/** Makes one change, and responds when it is committed. Rejects with Failure or SqliteError. */
 export async function changeMembers(exchange: Exchange, node: AdministeredNode, fields: Fields): Promise<void> {
   const change = changeOf(fields);
   const isRefused = !node.engine.rights.mayAdminister(exchange.user);

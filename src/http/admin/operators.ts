@@ -1,4 +1,4 @@
-/** Answers what operators ask about the cluster, and do with it: for the console, and for scripts. */
+/** Routes the administrative requests of the console and of scripts. */
 
 import { Activities } from '../../engine/index.ts';
 import { changeMembers, type AdministeredNode } from './membership.ts';
@@ -11,10 +11,10 @@ import type { HttpMemory } from '../memory.ts';
 import { answerRunning, endRunning } from './running.ts';
 import type { Fields } from '../shape.ts';
 
-/** What operators can ask a node for. */
+/** What the administrative routes need from the node. */
 export interface OperatedNode extends LeadershipNode {
   addressOf(id: bigint): string | undefined;
-  /** Returns the figures of this node after a time, as JSON. */
+  /** Returns this node's metrics since a given time, as JSON. */
   history(afterMs: number): string;
   /** Returns the log messages of this node after the one with this number, as JSON. */
   events(after: number): string;
@@ -34,7 +34,7 @@ export class Operators {
     this.#activities = new Activities(node.engine);
   }
 
-  /** Returns undefined if this is no request of an operator. */
+  /** Returns undefined if the request is not administrative. */
   answer(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
     const { engine } = this.#node;
     const atLeader = (here: () => Promise<void>): Promise<void> => this.#leadership.run(exchange, { ...NO_BODY, here });
@@ -51,7 +51,7 @@ export class Operators {
         return this.#atMember(exchange, after => this.#node.history(after));
       case 'GET events':
         return this.#atMember(exchange, after => {
-          // Messages can have SQL texts with data of clients.
+          // Log messages can contain SQL with user data.
           engine.rights.check(exchange.user, '', 'admin');
           return this.#node.events(after);
         });
@@ -66,7 +66,7 @@ export class Operators {
     );
   }
 
-  /** Answers with what this node knows, or the one with the id `node`. `after`: the newest item that the client has. */
+  /** Responds with data of this node, or of the member `node`. `after`: the newest item that the client has. */
   async #atMember(exchange: Exchange, answer: (after: number) => string): Promise<void> {
     const parameters = new URLSearchParams(exchange.request.url?.split('?')[1]);
     const member = parameters.get('node') ?? '';

@@ -1,7 +1,4 @@
-/**
- * Answers what a database looked like, and brings it back. Reading the archive takes long, so the answer begins with lines
- * that say how far it is.
- */
+/** Historical queries and undo. Reading the archive is slow, so the response starts with progress lines. */
 
 import type { Engine } from '../../engine/index.ts';
 import { parseRestorePoint, timeText } from '../../host/index.ts';
@@ -12,7 +9,7 @@ import { Failure } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { isWanted, list, text, type Fields } from '../shape.ts';
 
-/** A browser computes times by its own clock. */
+/** A browser computes times with its own clock, which may be ahead. */
 const CLOCK_SKEW_MS = 5 * 60_000;
 
 export interface PastReader {
@@ -20,7 +17,7 @@ export interface PastReader {
   ask(at: PastMoment | undefined, task: PastTask, onProgress: (progress: PastProgress) => void): Promise<string>;
 }
 
-/** The answer is one line after lines with the progress. An error is a line too, because the status was sent before. */
+/** Sends progress lines, then the result. Errors are sent as a line too, because the status is already sent. */
 export async function answerPast(
   { user, response }: Exchange,
   { rights }: Engine,
@@ -57,7 +54,7 @@ function taskOf(database: string, fields: Fields): PastTask {
     throw new Failure('REQUEST_INVALID', '"do" must be compare, changes or undo');
   const tables = fields['tables'] === undefined ? undefined : list(fields, 'tables').map(String);
   const flag = (name: string): boolean => fields[name] !== undefined && isWanted(fields, name);
-  if (flag('missing') && tables === undefined) throw new Failure('REQUEST_INVALID', '"missing" needs "tables"');
+  if (flag('missing') && tables === undefined) throw new Failure('REQUEST_INVALID', '"missing" requires "tables"');
   return { database, kind, tables, missing: flag('missing'), trustKeys: flag('trustKeys'), force: flag('force') };
 }
 

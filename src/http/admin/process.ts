@@ -1,4 +1,4 @@
-/** Figures about the process. */
+/** Process metrics. */
 
 export interface ProcessFigures {
   readonly residentBytes: number;

@@ -1,4 +1,4 @@
-/** Shows operators what clients do at the leader, and ends it. Texts of clients can hold data: only administrators see them. */
+/** Lists and terminates client activity on the leader. Only administrators may see it: SQL can contain data. */
 
 import type { Activities, Engine } from '../../engine/index.ts';
 import { sendText, type Exchange } from '../exchange.ts';

@@ -1,7 +1,4 @@
-/**
- * Makes a stream of Node out of a connection between members, so that Node's HTTP code can use it for forwarded
- * requests.
- */
+/** Wraps a connection between members in a Node.js stream, so that `node:http` can forward requests over it. */
 
 import { Duplex } from 'node:stream';
 import type { Connection, ConnectionHandlers } from '../../host/types.ts';
@@ -40,8 +37,8 @@ export class ConnectionStream extends Duplex {
   }
 
   override _write(chunk: Uint8Array, _encoding: BufferEncoding, written: () => void): void {
-    // Call `written` only when the connection does not need the chunk any more. Then the writer uses its memory again,
-    // perhaps for the result of another client.
+    // Call `written` only when the connection is done with the chunk, because the writer then reuses its memory,
+    // possibly for another client's result.
     if (this.#connection?.send(chunk) === false) this.#drained = written;
     else written();
   }

@@ -1,6 +1,6 @@
 /**
- * Forwards requests to other members, over connections like those that members have with each other. So they are
- * encrypted if the cluster is, and members need no second address in the configuration.
+ * Forwards requests over ordinary member connections, so they are encrypted if the cluster is, and members need no
+ * second address in the configuration.
  */
 
 import http from 'node:http';
@@ -9,7 +9,7 @@ import type { Exchange } from '../exchange.ts';
 import { LeaderGone, NoHttp } from '../failure.ts';
 import { Unreachable, type MemberAgent } from './member-agent.ts';
 
-/** Headers that concern one connection, or only the member that the client has asked. */
+/** Headers that apply only to one connection, or to the member that the client contacted. */
 const HOP_HEADERS = [
   'connection',
   'keep-alive',
@@ -57,7 +57,7 @@ export function sendToMember(
       else reject(new LeaderGone(address));
     });
     if (body instanceof Uint8Array) sent.end(body);
-    // Do not read the body before the member is reached: the next attempt needs all of it.
+    // Do not read the body until the member is reached: a retry needs all of it.
     else sent.once('socket', () => body.pipe(sent));
   });
 }

@@ -1,4 +1,4 @@
-/** Runs requests at the leader: on this node, or by forwarding them. Repeats a request that had no effect. */
+/** Runs requests on the leader, locally or by forwarding them. Retries requests that had no effect. */
 
 import { sleep, type Clock, type Net, type Timer } from '../../host/index.ts';
 import type { Engine } from '../../engine/index.ts';
@@ -26,7 +26,7 @@ export interface LeadershipNode {
 export interface Work {
   /** The body of the request, to forward it to the leader. A stream can be forwarded only once. */
   readonly body: Body;
-  /** Does the work on this node. Rejects with Misdirected if another node leads and nothing was done. */
+  /** Does the work locally. Rejects with Misdirected if this node is not the leader and nothing was executed. */
   readonly here: () => Promise<void>;
   /** Whether the request may be repeated if the leader fails while it runs. */
   readonly isRepeatable: () => boolean;
@@ -42,8 +42,8 @@ export const NO_BODY: Omit<Work, 'here'> = { body: new Uint8Array(0), isRepeatab
 const LEADER_MS = 10_000;
 const RETRY_MS = 50;
 /**
- * If another leader is known for this long, a forwarded request does not wait for the old one any more. Its machine may
- * be gone.
+ * Once a new leader has been known for this long, a forwarded request stops waiting for the old one, whose machine may
+ * be down.
  */
 const REPLACED_MS = 1000;
 
@@ -60,9 +60,9 @@ export class Leadership {
   }
 
   /**
-   * Resolves with `here` if this node leads and is ready, otherwise with the leader. Waits up to `limitMs` for one.
-   * `isForwarded`: another member has sent the request here. Then this rejects with Misdirected if this node does not
-   * lead, so that the other member looks for the leader itself.
+   * Resolves with `here` if this node is the leader and is ready, otherwise with the leader. Waits up to `limitMs` for
+   * one. If the request was forwarded and this node is not the leader, rejects with Misdirected, so that the forwarding
+   * member finds the leader itself.
    */
   async find(isForwarded: boolean, limitMs: number = LEADER_MS): Promise<'here' | Peer> {
     const { clock, engine, id } = this.#node;
@@ -83,8 +83,8 @@ export class Leadership {
   }
 
   /**
-   * Does the work if this node leads, otherwise forwards the request. Retries a request that had no effect. If the leader
-   * fails meanwhile, retries one that only reads (once) or has an idempotency key.
+   * Does the work locally if this node is the leader, otherwise forwards the request. Retries a request that had no
+   * effect. If the leader fails, retries only a read (once) or a request with an idempotency key.
    */
   async run(exchange: Exchange, work: Work): Promise<void> {
     const doubt = work.hasKey === true ? new Doubt() : undefined;
@@ -158,7 +158,7 @@ export class Leadership {
     this.#agent.destroy();
   }
 
-  /** Aborts a forwarded request when this node has known another leader than `address` for a while. */
+  /** Aborts a forwarded request once a leader other than `address` has been known for a while. */
   #watch(address: string, replaced: AbortController): Timer {
     let wasReplaced = false;
     const check = (): void => {

@@ -31,7 +31,7 @@ const MAX_WELCOME_BYTES = 64 * 1024;
 const HELLO: Request = { kind: 'client', id: EXTENSION_ID, features: feature.storedValues };
 const HTTP: Request = { kind: 'http' };
 
-/** Node's pool of HTTP connections, with members in place of hosts. */
+/** An HTTP connection pool whose hosts are cluster members. */
 export class MemberAgent extends http.Agent {
   readonly #host: AgentHost;
   readonly #address: string | undefined;
@@ -55,7 +55,7 @@ export class MemberAgent extends http.Agent {
     );
   }
 
-  /** Asks first what the member is: C dqlite 1.11 never answers a request that it does not know, and keeps the socket. */
+  /** Identifies the member first: C dqlite 1.11 ignores unknown requests and leaves the socket open. */
   async #open(address: string, stream: ConnectionStream): Promise<void> {
     const { net, clock } = this.#host;
     const handshake = new Handshake();
@@ -90,7 +90,7 @@ function encoded(request: Request, isFirst: boolean): Uint8Array {
 
 type Answer = 'ours' | 'foreign' | 'refused' | 'none';
 
-/** Reads the answer to `HELLO`, and then passes the events of the connection on. */
+/** Reads the response to `HELLO`, then passes the connection's events to its successor. */
 class Handshake implements ConnectionHandlers {
   #settle!: (answer: Answer) => void;
   readonly answer = new Promise<Answer>(resolve => (this.#settle = resolve));

@@ -1,6 +1,6 @@
 /**
- * Finds out what a request does, without running it. One that only reads can be sent to the next leader if the connection
- * to the first one breaks, or run on a follower.
+ * Classifies a request without running it. A read-only request can run on a follower, or be retried on the next leader
+ * if the connection breaks.
  */
 
 import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
@@ -12,8 +12,8 @@ export function onlyReads(request: Fields): boolean {
 }
 
 /**
- * Returns whether a follower can answer a request without a baton from its copy: it has only SELECTs, and its stream keeps
- * nothing. A cursor may have one statement, because its answer has begun when the next one turns out to need the leader.
+ * Returns whether a follower can serve a request without a baton: it has only SELECTs and leaves no stream state. A
+ * cursor may have only one statement, because its response has started by the time a second one needs the leader.
  */
 export function mayReadLocally(request: Fields): boolean {
   const { batch } = request;
@@ -32,7 +32,7 @@ export const endsTransaction = (request: Fields): boolean =>
 
 const statementsIn = (request: Fields): StatementText[] => textsIn(request).flatMap(sql => scanSql(sql).statements);
 
-/** Returns whether a request of Hrana runs statements, and does not only describe them or close its stream. */
+/** Returns whether a Hrana request runs statements, rather than only describing them or closing its stream. */
 export const runsSql = (request: Fields): boolean =>
   request['batch'] !== undefined ||
   list(request, 'requests').some(part =>
@@ -40,8 +40,8 @@ export const runsSql = (request: Fields): boolean =>
   );
 
 /**
- * Returns all SQL texts in a request of Hrana or plain JSON. Does not use recursion, because clients can nest values
- * without limit.
+ * Returns all SQL strings in a Hrana or plain JSON request. Avoids recursion, because clients can nest values without
+ * limit.
  */
 function textsIn(request: Fields): string[] {
   const texts: string[] = [];

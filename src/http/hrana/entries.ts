@@ -1,6 +1,4 @@
-/**
- * Holds the entries of a cursor until the client fetches them over its WebSocket. The client says how many it wants.
- */
+/** Buffers the entries of a cursor until the client fetches them over its WebSocket. */
 
 import type { Clock } from '../../host/types.ts';
 import { decodeUtf8, Writer } from '../../lib/bytes.ts';

@@ -22,7 +22,7 @@ export interface StreamKeeper {
   keep(state: StreamState, interrupt?: () => void): string;
   readonly baseUrl: string | undefined;
   readonly turns: Turns;
-  /** The memory of answers that clients have not read. */
+  /** Tracks the memory of responses that clients have not read. */
   readonly unread: UnreadAnswers;
 }
 
@@ -57,9 +57,8 @@ export async function pipeline(
       ascii(writer, '{"type":"ok","response":');
       if (isClose(request)) {
         isClosed = true;
-        // The package `libsql` closes the stream right after a write if it has overlooked a BEGIN, which it
-        // does with statements that were prepared before. Then the write is
-        // lost, so the client must get an error.
+        // The `libsql` package closes the stream right after a write if it missed a BEGIN, which happens with
+        // statements prepared earlier. The write is then lost, so the client must get an error.
         if (position > 0 && stream.ownsWriteLock) throw new Failure('STREAM_EXPIRED', CLOSED_WITHIN);
         ascii(writer, '{"type":"close"}');
       } else await stream.serve(request, output);
@@ -82,10 +81,7 @@ export async function pipeline(
 const isClose = (request: unknown): boolean =>
   typeof request === 'object' && request !== null && 'type' in request && request.type === 'close';
 
-/**
- * Serves a request of Hrana version 1: its stream ends with it, and its result is the whole answer. Rejects with its
- * error.
- */
+/** Serves a Hrana 1 request, which has its own stream and whose result is the whole response. Rejects if it fails. */
 export const single =
   (type: 'execute' | 'batch') =>
   async (exchange: Exchange, stream: HranaStream, fields: Fields, { unread }: StreamKeeper): Promise<void> => {

@@ -1,6 +1,6 @@
 /**
- * The requests of a stream in Hrana, the protocol of libSQL's clients (versions 1 to 3 of the specification). HTTP and
- * WebSockets have these requests in common.
+ * Stream requests in Hrana, the protocol of libSQL clients (versions 1 to 3). They are the same over HTTP and
+ * WebSockets.
  */
 
 import type { Clock } from '../../host/types.ts';
@@ -30,7 +30,7 @@ import { Turns } from '../turns.ts';
 
 /** Created once, because creating an error costs more than a short request. */
 const CLOSED = noDatabase();
-/** A client that does not continue its write transaction loses it after this time, because others cannot write. */
+/** An idle write transaction is rolled back after this long, because it blocks other writers. */
 export const WRITER_IDLE_MS = 4000;
 /** Limit for the nesting of conditions in a batch. */
 const MAX_DEPTH = 100;
@@ -41,11 +41,11 @@ export interface StreamOptions {
   readonly memory: HttpMemory;
   /** The name of the database as a byte string. */
   readonly database: string;
-  /** The name under which the client has its rights. */
+  /** The client's identity, for permission checks. */
   readonly user: string;
   /** The version of Hrana that the client speaks. */
   readonly version: number;
-  /** The first request reads this node's own copy. */
+  /** Whether the first request reads the local replica. */
   readonly isLocal?: boolean;
   /** The address of the client, for operators. */
   readonly peer?: string | undefined;
@@ -62,12 +62,12 @@ export class HranaStream {
   #isLocal: boolean;
   /** The client has disconnected. */
   #isGone = false;
-  /** The client believes that this stream is an earlier one, which is gone. */
+  /** Set if this stream replaces a lost one that the client thinks it still has. */
   #loss: Loss | undefined = undefined;
-  /** The client has learnt of the loss in this request. */
+  /** Whether this request has reported the loss to the client. */
   #isOver = false;
 
-  /** `texts`: those that the stream shares with others; by default it has its own. */
+  /** `texts`: stored SQL that is shared with other streams. By default the stream has its own. */
   constructor(options: StreamOptions, texts?: StoredTexts) {
     const { memory, user, version, isLocal = false } = options;
     this.#options = options;
@@ -86,12 +86,12 @@ export class HranaStream {
     return this.#hasRun;
   }
 
-  /** Takes the place of a stream that is gone. */
+  /** Makes this stream the replacement of a lost one. */
   replace(loss: Loss): void {
     this.#loss = loss;
   }
 
-  /** Must be called between two HTTP requests. If the node does not lead any more, the stream begins anew. */
+  /** Must be called between HTTP requests. If the node has lost leadership, the stream starts afresh. */
   resume(): void {
     // The next request may write.
     if (this.#isLocal) this.#session?.forget(CLOSED);
@@ -103,12 +103,12 @@ export class HranaStream {
     if (state !== 'none') this.#loss = { failure: replaced(), state, wasUsed: false };
   }
 
-  /** Undefined if the stream has not taken the place of another one. */
+  /** Undefined unless this stream replaces a lost one. */
   get loss(): Loss | undefined {
     return this.#loss;
   }
 
-  /** Throws StreamLost if the stream has taken the place of another one. */
+  /** Throws StreamLost if this stream replaces a lost one. */
   checkLoss(): void {
     if (this.#loss !== undefined) throw lost(this.#loss);
   }
@@ -134,7 +134,7 @@ export class HranaStream {
     this.#session?.forget(CLOSED);
   }
 
-  /** Must be called when the client has disconnected: its write does not wait for the lock, and its reads end. */
+  /** Must be called when the client disconnects. Its write stops waiting for the lock, and its reads end. */
   disconnected(): void {
     this.#isGone = true;
     this.#session?.disconnected();
@@ -145,7 +145,7 @@ export class HranaStream {
     this.#session?.endResult();
   }
 
-  /** Runs a request and writes its response. Rejects with Misdirected if another node leads and nothing was done. */
+  /** Runs a request and writes its response. Rejects with Misdirected if it must be retried on the leader. */
   async serve(request: Fields, output: Output): Promise<void> {
     const { writer } = output;
     const { type } = request;
@@ -198,7 +198,7 @@ export class HranaStream {
     });
   }
 
-  /** Waits until the client has taken a piece of a result. Rolls its write transaction back if that takes too long. */
+  /** Waits until the client has read a chunk of a result. Rolls back its write transaction if that takes too long. */
   async #whileRead(taken: Promise<void> | void): Promise<void> {
     if (!this.ownsWriteLock) return taken;
     const cause = `the client read no rows for ${WRITER_IDLE_MS / 1000} s inside a write transaction`;
@@ -340,7 +340,7 @@ export class HranaStream {
     }
   }
 
-  /** Returns the SQL text of a request. The texts that a lost stream had stored are gone with it. */
+  /** Returns the SQL of a request. Stored SQL does not survive the loss of its stream. */
   #textOf(request: Fields): string {
     try {
       return this.#texts.of(request);
@@ -354,7 +354,7 @@ export class HranaStream {
     if (this.#isOver) throw loss.failure;
     switch (verdict(loss, scanSql(sql).statements)) {
       case 'acknowledge':
-        // Without its settings the client must not go on, such as `PRAGMA foreign_keys = OFF` before it rebuilds a table.
+        // Settings can be essential, such as `PRAGMA foreign_keys = OFF` before a table rebuild.
         this.#isOver = loss.state !== 'settings';
         return false;
       case 'run':
@@ -398,7 +398,7 @@ const NOTHING: Effect = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
 
 const wantsRows = (statement: Fields): boolean => isWanted(statement, 'want_rows');
 
-/** Returns an error as a field of the response. Throws it again if it concerns the whole HTTP request. */
+/** Converts an error to a response field. Rethrows it if it applies to the whole HTTP request. */
 export function reported(error: unknown): Report {
   if (error instanceof Misdirected || error instanceof StreamLost) throw error;
   return failureOf(error).report;
@@ -447,8 +447,5 @@ function valueOf(value: Fields): SqlValue {
 /** Returns the byte string by which the engine knows a database. */
 export const databaseKey = (name: string): string => Buffer.from(name).toString('latin1');
 
-/**
- * Describes a value that should be a name, for an error message. Does not print other values than texts, because they
- * can be nested without limit.
- */
+/** Describes a supposed name for an error message. Prints only strings, because other values can be deeply nested. */
 const named = (value: unknown): string => (typeof value === 'string' ? `"${value}"` : `a ${typeof value}`);

@@ -28,9 +28,9 @@ const MAX_CURSORS = 1000;
 const MAX_REQUESTS = 1000;
 const MAX_REQUEST_BYTES = MAX_BODY_BYTES;
 /**
- * Interval of pings to a client that has the write lock. Without an answer until the next ping, the connection is
- * closed, if the client has answered while it was idle before. Clients in Go answer only while they wait for a response.
- * Their idle transactions end as others do (`transactionIdleTimeoutMs`).
+ * The ping interval for a client that holds the write lock. If a client that has answered pings while idle misses one,
+ * it is disconnected. Go clients answer only while they wait for a response, so their idle transactions end through
+ * `transactionIdleTimeoutMs` instead.
  */
 const PING_MS = 2000;
 
@@ -59,12 +59,12 @@ export class HranaSocket {
   readonly #socket: WebSocket;
   readonly #host: SocketHost;
   readonly #texts: StoredTexts;
-  /** By their numbers. */
+  /** Keyed by stream id. */
   readonly #streams = new Map<number, Stream>();
-  /** These streams, and those that will be closed when their last request has ended. */
+  /** Open streams, and those that will close when their last request ends. */
   readonly #living = new Set<Stream>();
   readonly #cursors = new Map<number, OpenCursor>();
-  /** What settles when the batch of a cursor has ended, by the request that has opened the cursor. */
+  /** Maps the request that opened a cursor to a promise that settles when its batch ends. */
   readonly #batches = new WeakMap<Fields, Promise<void>>();
   #running = 0;
   #runningBytes = 0;
@@ -88,7 +88,7 @@ export class HranaSocket {
     this.#timer = host.clock.setTimer(PING_MS, () => this.#ping());
   }
 
-  /** Whether each request has its answer, and each batch has ended. */
+  /** Whether every request has been answered and every batch has ended. */
   get isIdle(): boolean {
     return this.#running === 0 && this.#cursors.size === 0;
   }
@@ -276,7 +276,7 @@ export class HranaSocket {
     return stream;
   }
 
-  /** Finds clients that have vanished while they have the write lock, so that others can write again. */
+  /** Detects clients that vanish while holding the write lock, so that others can write again. */
   #ping(): void {
     if (!this.#isAlive && this.#answersWhenIdle && !this.#socket.isPaused) return this.#socket.terminate();
     if ([...this.#living].some(({ hrana }) => hrana.ownsWriteLock)) {

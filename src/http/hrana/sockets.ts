@@ -1,4 +1,4 @@
-/** Opens WebSockets. If this node leads, it serves them. Otherwise it relays each message to the leader. */
+/** Accepts WebSockets. The leader serves them, and other nodes relay each message to the leader. */
 
 import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
@@ -23,10 +23,10 @@ const HELLO_MS = 10_000;
 const CONNECT_MS = 5000;
 /** Time for a client to answer a close message. */
 const CLOSE_MS = 2000;
-/** If one side has not accepted this many bytes, nothing more is read from the other side. */
+/** Reading from one side pauses while the other side has this many unsent bytes. */
 const MAX_PENDING_BYTES = 1024 * 1024;
 
-/** Limit of bytes before the client has shown a token. */
+/** The most bytes that a client may send before it presents a token. */
 const MAX_HELLO_BYTES = 64 * 1024;
 /**
  * `ws` throws if the reason of a close message has more than 123 bytes. A character that is cut at the end becomes
@@ -39,9 +39,9 @@ const STOPPING = 'this node is shutting down';
 
 interface Link {
   readonly inbox: Inbox;
-  /** Whether each request has its answer. */
+  /** Whether every request has been answered. */
   isIdle: () => boolean;
-  /** The name of a client that this node has let in. Undefined if another member has, or if none has yet. */
+  /** The client's identity. Undefined before authentication, or if another member authenticated it. */
   user: string | undefined;
 }
 
@@ -102,12 +102,12 @@ export class Sockets {
     });
   }
 
-  /** Closes the connections on which no request waits for its answer, because the node is being stopped. */
+  /** Closes connections without pending requests, because the node is stopping. */
   closeIdle(): void {
     for (const { inbox, isIdle } of this.#open.values()) if (isIdle()) inbox.close(RESTART, STOPPING);
   }
 
-  /** Closes the connections whose token is not accepted any more. */
+  /** Closes connections whose token has been revoked. */
   closeRefused(access: Access): void {
     for (const { inbox, user } of this.#open.values()) {
       if (user !== undefined && !access.isAccepted(user)) inbox.close(POLICY_VIOLATION, 'the token was revoked');
@@ -118,7 +118,7 @@ export class Sockets {
     for (const socket of this.#open.keys()) socket.terminate();
   }
 
-  /** Waits for `hello`, checks its token, and calls `greeted` with the name under which the client has its rights. */
+  /** Waits for `hello`, checks its token, and calls `greeted` with the client's identity. */
   #greet(
     client: WebSocket,
     inbox: Inbox,
@@ -258,7 +258,7 @@ class Inbox {
     this.#socket.pause();
   }
 
-  /** Closes the connection. Reads on until the client has answered the close message. */
+  /** Closes the connection. Keeps reading until the client has answered the close message. */
   close(code: number, reason: string): void {
     this.deliver(() => {});
     this.#socket.close(code, Buffer.from(reason).subarray(0, MAX_REASON_BYTES).toString());

@@ -1,4 +1,4 @@
-/** The SQL texts that a client of Hrana stores under numbers, so that it need not send them again. */
+/** The SQL strings that a Hrana client stores by id, so that it need not resend them. */
 
 import { ALWAYS_FREE } from '../../server/index.ts';
 import { Failure } from '../failure.ts';
@@ -58,14 +58,14 @@ export class StoredTexts {
     return this.#texts.size === 0;
   }
 
-  /** Must be called when the client cannot use the texts any more. */
+  /** Must be called when the client can no longer use the strings. */
   clear(): void {
     this.#memory.storedSqlLength -= this.#length;
     this.#length = 0;
     this.#texts.clear();
   }
 
-  /** Returns the SQL text of a request, which has the text itself or its number. */
+  /** Returns the SQL of a request, which contains either the string or its id. */
   of(request: Fields): string {
     if ((request['sql'] ?? undefined) !== undefined) return standard(text(request, 'sql'));
     const id = integer(request, 'sql_id');

@@ -1,7 +1,7 @@
 /**
- * Keeps Hrana streams between two HTTP requests. The client names its stream by a baton, which is different in each
- * response. A baton begins with the id of the node that has the stream, so that any other node can forward the request.
- * It also tells what the stream had beside the database. If it had nothing, a new stream can take its place, on any node.
+ * Keeps Hrana streams between HTTP requests. The client identifies its stream by a baton, which changes with each
+ * response. A baton starts with the id of the node that holds the stream, so that other nodes can forward the request.
+ * It also records the stream's state. A stream without state can be replaced by a new one on any node.
  */
 
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
@@ -13,10 +13,10 @@ import type { Loss, StreamState } from './loss.ts';
 /** How long a stream is kept for the next request. With a write transaction the time is `WRITER_IDLE_MS`. */
 const IDLE_MS = 10_000;
 const MAX_STREAMS = 10_000;
-/** Batons of streams that have ended by themselves, so that their clients learn it. */
+/** How many expired batons are remembered, so that their clients get an accurate error. */
 const MAX_EXPIRED = 10_000;
 
-/** A stream that is kept. `release` must be called when the request that has kept it does not use it any more. */
+/** A stream that is kept for the next request. The current request must call `release` when it is done with it. */
 export interface Lease {
   readonly baton: string;
   release(): void;
@@ -45,7 +45,7 @@ export class Streams {
     this.#clock = clock;
   }
 
-  /** Throws Failure if a new stream would be one too many. */
+  /** Throws Failure if a new stream would exceed the limit. */
   admit({ hasRun }: HranaStream): void {
     if (!hasRun && this.#kept.size >= MAX_STREAMS) {
       throw new Failure('LIMIT', `too many open streams on this node: the limit is ${MAX_STREAMS}`, 503);
@@ -81,8 +81,8 @@ export class Streams {
   }
 
   /**
-   * Resolves with the stream of a baton, or with what is known of it if this node does not have it. Each baton can be used
-   * once. `user`: the stream must belong to this client; undefined if every client may do everything. Rejects with Failure.
+   * Resolves with the baton's stream, or with a Loss if this node does not have it. Each baton can be used once.
+   * `user`: the required owner of the stream; undefined if permissions are not enforced. Rejects with Failure.
    */
   async take(baton: string, database: string, user?: string): Promise<HranaStream | Loss> {
     const kept = this.#kept.get(baton);
@@ -140,21 +140,21 @@ const idle = (): Failure => {
   );
 };
 
-/** The message says nothing about the stream, which may go on, or may have been closed after a COMMIT. */
+/** The message does not describe the stream, which may still be open or may have been closed after a COMMIT. */
 const reused = (): Failure =>
   new Failure(
     'BATON_REUSED',
     'the baton was already used, so this request was not executed: see the response to the earlier request for its outcome',
   );
 
-/** Describes a stream of a node that does not know it any more, or cannot be reached. */
+/** Describes a stream whose node has lost it or is unreachable. */
 export const lossElsewhere = (baton: string, message: string, status?: number): Loss => ({
   failure: new Failure('STREAM_EXPIRED', message, status),
   state: stateIn(baton),
   wasUsed: false,
 });
 
-/** Returns what a stream had when its baton was issued. Batons of older versions do not say it. */
+/** Returns the stream's state when the baton was issued. Batons from older versions do not record it. */
 function stateIn(baton: string): StreamState {
   const state = /^[^.]*\.[^.]*-([a-z]+)\./.exec(baton)?.[1];
   return state === 'none' || state === 'transaction' ? state : 'settings';

@@ -1,6 +1,6 @@
 /**
- * Remembers that an attempt of a request with an idempotency key may have taken effect. If the retry then fails, the client
- * must get OUTCOME_UNKNOWN, because every other error tells it that nothing was written.
+ * Remembers that an attempt with an idempotency key may have taken effect. If the retry then fails, the client must get
+ * OUTCOME_UNKNOWN, because any other error implies that nothing was written.
  */
 
 import { SqliteError } from '../../engine/index.ts';

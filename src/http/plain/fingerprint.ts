@@ -11,7 +11,7 @@ import type { Turns } from '../turns.ts';
 
 export type Endpoint = 'query' | 'execute' | 'batch';
 
-/** `json`: the request as the client has sent it. Rejects with Failure if it is malformed. */
+/** `json`: the raw request body. Rejects with Failure if it is malformed. */
 export async function fingerprintOf(endpoint: Endpoint, fields: Fields, json: string, turns: Turns): Promise<string> {
   const hash = createHash('sha256').update(endpoint);
   const add = (value: SqlValue): void => {

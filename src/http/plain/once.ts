@@ -1,6 +1,6 @@
 /**
- * Plain JSON writes that take effect once: those with an `Idempotency-Key`. Their keys and answers are those of the
- * client's `once` (`coordination/once-table.ts`), in the same table.
+ * Plain JSON writes with an `Idempotency-Key`, which take effect once. Keys and responses are stored in the same table
+ * as those of the client's `once` (`coordination/once-table.ts`).
  */
 
 import type { IncomingMessage } from 'node:http';
@@ -31,13 +31,13 @@ export interface KeyedRequest {
   readonly key: string;
   /** Resolves with a hash of what the request does. Rejects with Failure if it is malformed. */
   readonly fingerprint: () => Promise<string>;
-  /** Runs the statements, and writes their answer. */
+  /** Runs the statements and writes the response. */
   readonly run: () => Promise<void>;
 }
 
 /**
- * Runs a request in one transaction with its key. A repeated request gets the first answer. Rejects with Misdirected if
- * this node has lost its leadership and the request certainly had no effect.
+ * Runs a request and stores its key in one transaction. A retry gets the original response. Rejects with Misdirected if
+ * this node lost leadership and the request definitely had no effect.
  */
 export async function once(sql: PlainSql, request: KeyedRequest, output: Output): Promise<void> {
   let isCommitting = false;

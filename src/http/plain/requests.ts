@@ -41,7 +41,7 @@ export class PlainSql {
   readonly #json: string;
   #hasRun = false;
 
-  /** `json`: the request as the client has sent it. */
+  /** `json`: the raw request body. */
   constructor(session: Session, clock: Clock, json: string) {
     this.#session = session;
     this.#clock = clock;
@@ -59,7 +59,7 @@ export class PlainSql {
     return this.#run(text(fields, 'sql'), 'query', parametersOf(fields, this.#json), output);
   }
 
-  /** Runs all statements of a text. They have no parameters: SQLite would take NULL for each of them. */
+  /** Runs all statements in an SQL string. Arguments are rejected, because SQLite would bind NULL instead. */
   async execute(fields: Fields, output: Output): Promise<void> {
     const other = Object.keys(fields).find(name => name !== 'sql' && !(name === 'args' && isEmpty(fields[name])));
     if (other !== undefined) {
@@ -71,7 +71,7 @@ export class PlainSql {
 
   /** Runs statements in one transaction and writes the results of all. */
   async batch(fields: Fields, output: Output): Promise<void> {
-    // `list` takes a missing field for an empty list: a misspelt name would do nothing, without an error.
+    // `list` treats a missing field as an empty array, so a misspelled name would silently do nothing.
     if (fields['statements'] === undefined) throw new Failure('REQUEST_INVALID', 'the request is missing "statements"');
     if (this.#session.inTransaction) return this.#statements(fields, output);
     const { writer } = output;
@@ -105,7 +105,7 @@ export class PlainSql {
     ascii(writer, ']}');
   }
 
-  /** A transaction that a request leaves open is rolled back: the answer must not tell of success. */
+  /** A transaction that the request leaves open is rolled back, so the response must not report success. */
   async #whole(work: () => Promise<void>): Promise<void> {
     const { inTransaction } = this.#session;
     await work();
@@ -133,7 +133,6 @@ export class PlainSql {
 export const statementOf = (statement: unknown): Fields =>
   typeof statement === 'string' ? { sql: statement } : object(statement, 'statement');
 
-/** Whether these arguments are none. */
 const isEmpty = (args: unknown): boolean =>
   args === null || (typeof args === 'object' && Object.keys(args).length === 0);
 
@@ -173,7 +172,7 @@ function valueOf(value: unknown, json: string): SqlValue {
   throw new Failure('REQUEST_INVALID', `an object in args is not a valid value: it must be one of ${known}`);
 }
 
-/** Returns whether JSON has a number with all its digits, and not as `1e300` or `1.0`, which is a REAL. */
+/** Returns whether the JSON spells out a number as an integer, rather than as a REAL such as `1e300` or `1.0`. */
 function hasDigits(json: string, value: number): boolean {
   for (const [digits] of json.matchAll(/-?(?<![\d.])\d{16,}(?![\d.eE])/g)) if (Number(digits) === value) return true;
   return false;

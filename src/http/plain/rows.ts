@@ -1,4 +1,4 @@
-/** Streams the rows of a statement as they are found, one in each line. */
+/** Streams the rows of a statement as they are produced, one per line. */
 
 import type { Clock } from '../../host/types.ts';
 import { encodeUtf8, Writer } from '../../lib/bytes.ts';
@@ -25,8 +25,8 @@ const LINES: RowStyle = {
 export const allowsChanges = (fields: Fields): boolean => fields['changes'] === true;
 
 /**
- * The first line has the columns, and the last one what the statement has changed, or the error. Rejects with the error if
- * nothing was sent before it. `json`: the request as the client has sent it.
+ * The first line has the columns, and the last has the change counters or the error. Rejects instead if nothing has
+ * been sent yet. `json`: the raw request body.
  */
 export async function streamRows(
   exchange: Exchange,

@@ -29,7 +29,7 @@ export async function checkArchive(
   const unreadable = (error: unknown): DqliteError =>
     new DqliteError('IO', `cannot tell whether ${objects.name} has this cluster's data: ${messageOf(error)}`, {
       cause: error,
-      hint: 'nothing is bootstrapped until the archive can be read',
+      hint: 'the cluster can be bootstrapped only when the archive is readable',
     });
   try {
     const ids = await within(host.clock, reachMs, clustersIn(objects));
@@ -68,7 +68,7 @@ export function chooseCluster(
   const candidates = clusters.filter(cluster => cluster.addresses?.some(one => own.has(one.toLowerCase())) ?? true);
   const [newest] = candidates;
   const refusal = (reason: string, named: readonly ArchivedCluster[]): DqliteError =>
-    new DqliteError('CONFIGURATION', `an empty cluster is not bootstrapped, because ${location} ${reason}`, {
+    new DqliteError('CONFIGURATION', `cannot bootstrap an empty cluster, because ${location} ${reason}`, {
       hint: waysOut(location, named[0]!, autoRestore ? clusters : candidates, autoRestore),
     });
   if (!autoRestore) {

@@ -27,8 +27,7 @@ export interface StagedRestore {
 const PROGRESS_MS = 10_000;
 
 /**
- * Does the part of a restore that can fail without consequences: the directory stays that of an empty node. Rejects with
- * DqliteError or FileError.
+ * Runs the part of a restore that can fail harmlessly, leaving the node empty. Rejects with DqliteError or FileError.
  */
 export async function stageRestore(
   context: RestoreContext,
@@ -76,15 +75,15 @@ export async function stageRestore(
 }
 
 /**
- * For a node without a join list: checks the archive, and restores it if that is due. Resolves with false if an empty
- * cluster may be bootstrapped. Rejects like `checkArchive` and `stageRestore`.
+ * For a node without a join list: checks the archive and restores it if needed. Resolves with false if an empty cluster
+ * may be bootstrapped. Rejects like `checkArchive` and `stageRestore`.
  */
 export async function restoreAlone(context: RestoreContext): Promise<boolean> {
   const { log, idFile, self } = context;
   const source = await checkArchive(context, [self.address]);
   if (source === undefined) return false;
   if ((source.addresses?.length ?? 0) > 1) {
-    const message = `cluster ${source.cluster} is not restored, because its other members may still have their data`;
+    const message = `cannot restore cluster ${source.cluster}, because its other members may still have their data`;
     throw new DqliteError('CONFIGURATION', message, {
       hint: `start all nodes with --join ${source.addresses!.join(',')}, or use "dqlite-node restore --dir"`,
     });

@@ -132,7 +132,7 @@ export function knownSelf(
   );
 }
 
-/** Returns how a node goes on with its data if its address has changed. `former`: the node as its cluster knows it. */
+/** Returns a hint on keeping the data after an address change. `former`: the node as its cluster knows it. */
 function newAddress(
   { directory, id, address, join }: NodeOptions,
   former: Identity,
@@ -154,7 +154,7 @@ function newAddress(
 }
 
 /**
- * Logs a warning if the node would found a second cluster when it is started with the same options and an empty
+ * Logs a warning if the node would bootstrap a second cluster when started with the same options and an empty
  * directory.
  */
 export function warnOfSecondCluster({ id, join }: NodeOptions, { servers }: Configuration, logger: Logger): void {

@@ -105,7 +105,7 @@ async function newEngine(options: NodeOptions, host: Host, logger: Logger): Prom
     computedMs: () => host.computedMs(),
   };
   const engine = await Engine.create(engineOptionsOf(options.engine), clock, environment, logger);
-  // The warm-up takes long, but is of use only to this thread.
+  // The warm-up is slow, and benefits only this thread.
   await warmUp(engine);
   engine.useThreads(threads);
   return engine;

@@ -127,7 +127,7 @@ function writeArchive(to: Exposition, archive: NodeReport['archive']): void {
   );
 }
 
-/** Writes nothing on a follower, because only the leader knows how far the other members are. */
+/** Writes nothing on a follower, because only the leader knows the progress of other members. */
 function writeMembers(to: Exposition, members: readonly MemberReport[]): void {
   const samples = (
     valueOf: (following: NonNullable<MemberReport['following']>) => number | undefined,

@@ -1,4 +1,4 @@
-/** The figures of a node for the last hour, one row for each 10 s, in 35 KiB. */
+/** A node's metrics for the last hour: one row every 10 s, 35 KiB in total. */
 
 import type { Files, Timer } from '../../host/types.ts';
 import { BOUNDS_MS, type Histogram } from '../../lib/histogram.ts';
@@ -10,7 +10,7 @@ const ROWS = 360;
 /** The size of a directory changes slowly. */
 const ROWS_PER_DISK = 6;
 
-/** Rates are for one second. Times are in milliseconds: half of the statements are quicker, or 99 of 100. */
+/** Rates are per second. Latencies are the 50th and 99th percentiles, in milliseconds. */
 const COLUMNS = [
   'at',
   'reads',
@@ -81,7 +81,7 @@ export class History {
       const [used, free] = [await sizeOf(files, directory), await files.freeBytes?.(directory)];
       this.#disk = { used, free: free ?? 0 };
     } catch {
-      // Files come and go. The figures stay as they are until the next look.
+      // A file may have been deleted. Keep the previous values until the next check.
     }
   }
 
@@ -111,7 +111,7 @@ const sum = (counts: readonly number[]): number => counts.reduce((all, count) =>
 
 const rate = (counts: readonly number[]): number => Math.round((sum(counts) * 10_000) / INTERVAL_MS) / 10;
 
-/** Returns the time that this part of the durations is below, with equal distances within a bucket; 0 if there are none. */
+/** Returns a quantile of the durations, interpolated linearly within a bucket; 0 if there are none. */
 export function quantile(counts: readonly number[], part: number): number {
   let left = sum(counts) * part;
   if (left === 0) return 0;

@@ -55,7 +55,7 @@ export class RemoteNode implements RunningNode {
   #lastStream = 0;
   /** Reports the result of the start; undefined after it. */
   #starting: ((error: unknown) => void) | undefined;
-  /** The last message of the node, with the reason why it has stopped. */
+  /** The node's final message, with the reason why it stopped. */
   #farewell: { readonly error: unknown } | undefined = undefined;
   #hasEnded = false;
   readonly #ended: Promise<void>;
@@ -278,7 +278,7 @@ const hasStopped = (): DqliteError => new DqliteError('CLOSED', 'the node has st
 function causeOf(failure: Error | undefined): Error {
   if (failure === undefined) return new DqliteError('CLOSED', "the node's thread was terminated");
   if ((failure as NodeJS.ErrnoException).code !== 'ERR_WORKER_OUT_OF_MEMORY') return failure;
-  return new DqliteError('LIMIT', 'the node has stopped: its thread needs more memory than V8 allows', {
+  return new DqliteError('LIMIT', 'the node has stopped: its thread exceeded the V8 heap limit', {
     cause: failure,
     hint: 'start Node.js with a larger --max-old-space-size',
   });

@@ -1,4 +1,4 @@
-/** Until when the databases can be restored, what differs between then and now, and copies to keep. */
+/** The backup page: archive status, point-in-time recovery and downloads. */
 
 import { note } from './dialog.js';
 import { banner, factList, h, smallButton } from './dom.js';
@@ -12,24 +12,24 @@ import { bytes, clock, counted, duration, number, sentence } from './words.js';
 
 export const backup = { name: 'Backup', load, everyMs: 4000, view };
 
-/** A shorter lag of the archive is usual. */
+/** A shorter archive lag is normal. */
 const BEHIND_MS = 5000;
 
 let database;
 let moment;
-/** What the node is doing, what it has found, or why it could not. */
+/** The progress, result and error of the current request. */
 let progress;
 let found;
 let problem;
 let changes;
-/** What the last undo has left different from its restore point. */
+/** Notes on where the last undo differs from its restore point. */
 let remarks = [];
-/** The databases whose copies are on their way. */
+/** The databases that are being downloaded. */
 const saving = new Set();
 
 async function load() {
   const status = await ask('status');
-  // Without a leader nobody knows the databases, but the state of the archive is known.
+  // Listing databases requires a leader, but the archive status does not.
   const databases = status.leader === undefined ? [] : await ask('databases').catch(() => []);
   return { ...status, databases };
 }
@@ -115,7 +115,7 @@ function lookBack(databases, page) {
   );
 }
 
-/** Asks about the past, and shows how far the node is. Resolves with undefined if that has failed. */
+/** Queries the archive and shows the progress. Resolves with undefined on failure. */
 async function wonder(question, page) {
   [progress, problem] = ['Reading the archive …', undefined];
   page.redraw();

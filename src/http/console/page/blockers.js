@@ -1,4 +1,4 @@
-/** Why writes wait, for the first page: an operator must not have to look for it. */
+/** Shows on the first page why writes are blocked, so that an operator need not search for the cause. */
 
 import { h } from './dom.js';
 import { ask } from './node.js';
@@ -7,14 +7,14 @@ import { recent } from './watch.js';
 import { counted, duration, sentence } from './words.js';
 
 const EVERY_MS = 1500;
-/** A disk is slow if 1 of 100 writes has taken longer than this for half a minute. */
+/** A disk is slow if its p99 write latency has exceeded this for 30 s. */
 const SLOW_MS = 100;
 const SLOW_STEPS = 3;
 
 let locks = [];
 let askedMs = -Infinity;
 
-/** Returns a warning if writes wait. Without a leader nobody knows, and without the right to look the node refuses. */
+/** Returns a warning if writes are blocked. This requires a leader and administrator permissions. */
 export function waiting({ leader }, page) {
   if (leader === undefined) locks = [];
   else if (performance.now() - askedMs >= EVERY_MS) void look(page);
@@ -40,7 +40,7 @@ async function look(page) {
   page.redraw();
 }
 
-/** Returns sentences on disks that hold up writes. */
+/** Returns a warning for each slow disk. */
 export function slowDisks(status, page) {
   return recent(status, page).histories.flatMap(history => {
     const last = ofMember(history, 'logWriteMs99').slice(-SLOW_STEPS);

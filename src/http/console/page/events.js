@@ -32,7 +32,7 @@ function changeOf({ kind, id, role = 0, address }, nameOf) {
   }
 }
 
-/** Texts for messages whose fields say more than their words. Undefined: no operator needs to see it. */
+/** Formats log messages with their fields. Undefined hides the message. */
 const TEXTS = {
   'role changed': ({ role, term }, address) =>
     role === 'leader' ? `${address} became the leader in term ${term}` : undefined,
@@ -73,7 +73,7 @@ function namesIn(events) {
   return id => names.get(id) ?? `member ${id}`;
 }
 
-/** Makes one item of frequent messages of the same kind that follow each other. */
+/** Collapses consecutive frequent messages of the same kind into one item. */
 function gathered(items) {
   const result = [];
   for (const item of items) {

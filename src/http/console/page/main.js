@@ -1,4 +1,4 @@
-/** Shows one part of the console, and asks the node for its facts while somebody can see them. */
+/** Shows one section of the console, and polls the node while the page is visible. */
 
 import { backup } from './backup.js';
 import { banner, h, show } from './dom.js';
@@ -11,15 +11,15 @@ import { sentence } from './words.js';
 
 const PARTS = { members, running, rates, sql, backup };
 
-/** For parts that ask only once, if the node did not answer. */
+/** The retry delay for sections that do not poll. */
 const RETRY_MS = 2000;
 
 const view = document.querySelector('#view');
 const link = document.querySelector('#link');
 let timer;
-/** Counts the changes of part, so that a late answer does not appear in another one. */
+/** Counts navigations, so that a late response does not appear in another section. */
 let visit = 0;
-/** What the current part has heard from the node. */
+/** The latest response for the current section. */
 let answer;
 
 const current = () => PARTS[location.hash.slice(1)] ?? members;
@@ -31,7 +31,7 @@ function showParts() {
   show(document.querySelector('#parts'), ...items);
 }
 
-/** What a part can ask for when the user has done something in it. */
+/** What a section can call after a user action. */
 const page = { refresh: () => void refresh(), redraw };
 
 function redraw() {

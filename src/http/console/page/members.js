@@ -1,4 +1,4 @@
-/** Who leads, who follows, what the loss of one more node would mean, and why writes are slow. */
+/** The members page: roles, failure tolerance, and the causes of slow writes. */
 
 import { slowDisks, waiting } from './blockers.js';
 import { factList, h, smallButton } from './dom.js';
@@ -16,7 +16,7 @@ const STATES = {
   gone: ['down', 'bad'],
 };
 
-/** A shorter lag is that of entries on their way. */
+/** A shorter lag only means that entries are in flight. */
 const USUAL_LAG_MS = 1000;
 
 export const members = { name: 'Members', load: () => ask('status'), everyMs: 2000, view };
@@ -42,10 +42,10 @@ function view(status, page) {
   ];
 }
 
-/** `brakes`: what makes writes slow, one sentence for each reason. `isBlocked`: a client keeps others from writing. */
+/** `brakes`: one sentence for each cause of slow writes. `isBlocked`: a client is blocking other writers. */
 function headline(status, brakes, isBlocked) {
   const { canWrite, mayFail, isHealthy, problems } = status;
-  // The headline says already that no server leads.
+  // The headline already reports that there is no leader.
   const others = [...problems.filter(problem => !problem.startsWith('no server leads;')), ...brakes];
   const isWell = isHealthy && mayFail > 0 && brakes.length === 0;
   const level = canWrite ? (isWell ? 'good' : 'warn') : 'bad';
@@ -74,7 +74,7 @@ function majority(all) {
   return { count: votes.length, up, needed: votes.length === 0 ? 0 : Math.floor(votes.length / 2) + 1 };
 }
 
-/** One dot for each vote. The line stands after as many as a majority needs. */
+/** One dot per voter, with a line at the majority. */
 function voters(all) {
   const { count, up, needed } = majority(all);
   if (count === 0) return undefined;

@@ -1,4 +1,4 @@
-/** Changes who leads, the roles of members, and who is one. Each question says what will happen. */
+/** Dialogs for leadership transfers, role changes and removals. Each one explains the consequences. */
 
 import { choices, confirm } from './dialog.js';
 import { h } from './dom.js';
@@ -20,7 +20,7 @@ async function change(request, outcome, page) {
   return outcome;
 }
 
-/** Moves the lead to a member, or away from the leader to one that the user chooses. */
+/** Transfers leadership to a member. For the current leader, the user chooses the successor. */
 export function lead({ id, address, state }, { members }, page) {
   const isAway = state === 'leader';
   const successors = members.filter(

@@ -1,4 +1,4 @@
-/** Lets the user choose a moment of the past. */
+/** Lets the user choose a restore point. */
 
 import { h } from './dom.js';
 import { clock } from './words.js';
@@ -10,7 +10,7 @@ const AGO_MS = {
   'A day ago': 86_400_000,
 };
 
-/** The time with which each field begins in which the user types one, by the id of the choice. */
+/** The initial value of each custom time input, keyed by field id. */
 const typed = new Map();
 
 /**

@@ -1,4 +1,4 @@
-/** Asks a node about the past, which it restores from the archive first. */
+/** Sends historical queries, for which the node first restores the archive. */
 
 import { zonedClock } from './moments.js';
 import { lines } from './node.js';
@@ -6,7 +6,7 @@ import { number } from './words.js';
 
 const TIMES = /\d{4}-\d\d-\d\dT[\d:.]+Z/g;
 
-/** Resolves with the answer. `progress` gets sentences that say how far the node is. Rejects with Refusal. */
+/** Resolves with the result, and calls `progress` with status messages. Rejects with Refusal. */
 export async function askPast(database, question, progress = () => {}, signal) {
   try {
     for await (const batch of lines(`${encodeURIComponent(database)}/past`, question, signal)) {

@@ -1,4 +1,4 @@
-/** How much is read and written, how long it takes, and the memory and disks of the nodes, over the last hour. */
+/** The metrics page: throughput, latency, memory and disk use over the last hour. */
 
 import { chart } from './chart.js';
 import { h } from './dom.js';
@@ -62,7 +62,7 @@ function freeSpace(history) {
   return free === 0 ? undefined : `${bytes(free)} free`;
 }
 
-/** The newest figures of the whole cluster, for the first page. */
+/** The latest metrics of the whole cluster, for the first page. */
 export function figures(status, page) {
   const { histories } = recent(status, page);
   const last = points => points.at(-1)?.[1];

@@ -1,4 +1,4 @@
-/** What clients do at the leader, who keeps others from writing, and a way to end it. */
+/** The activity page: lists transactions and statements on the leader, and terminates them. */
 
 import { confirm } from './dialog.js';
 import { h, smallButton } from './dom.js';
@@ -34,7 +34,7 @@ function view({ locks, clients }, page) {
   ];
 }
 
-/** Those whom others wait for come first. */
+/** Lock holders come first. */
 const inOrder = clients => clients.toSorted((a, b) => Number(b.holdsLock) - Number(a.holdsLock));
 
 const reason = ({ holder, waiting }) =>

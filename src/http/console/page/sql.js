@@ -1,4 +1,4 @@
-/** Runs SQL, on the present or on the past. Only reads run unless the user allows changes. */
+/** Runs SQL on current data or at a restore point. Read-only unless the user allows changes. */
 
 import { h, show, smallButton } from './dom.js';
 import { momentField } from './moments.js';
@@ -19,19 +19,19 @@ let database;
 let schema;
 let draft = '';
 let mayChange = false;
-/** The moment that statements read. Undefined: the present. */
+/** The restore point that statements read; undefined for current data. */
 let moment;
 let running;
 let status = '';
 /** The rows of the last statement, for a file. */
 let outcome;
-/** Has the last result. It stays as it is when the rest of the page is drawn again. */
+/** Holds the last result, which survives redraws of the rest of the page. */
 const result = h('div.result');
 
 const editor = () => document.querySelector('#sql');
 const pathOf = route => `${encodeURIComponent(database)}/${route}`;
 
-/** Shows another part of the console a statement, which runs when the page is there. */
+/** Opens the SQL page with a statement, on behalf of another page. */
 export function prepare(name, text, at) {
   [database, draft, moment, schema] = [name, text, at, undefined];
   location.hash = '#sql';
@@ -201,7 +201,7 @@ async function run(page, isPlan = false) {
   const say = words => page.redraw((status = words));
   say('Running …');
   show(result);
-  // A node refuses also the plan of a write to those who may only read.
+  // In read-only mode, the node rejects even the query plan of a write.
   const isChange = isPlan || (mayChange && moment === undefined);
   const sent = isPlan ? `EXPLAIN QUERY PLAN ${text}` : text;
   try {

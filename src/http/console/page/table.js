@@ -1,4 +1,4 @@
-/** Shows rows as the node sends them: plain JSON, with objects for what JSON cannot tell. */
+/** Displays result rows. Values that JSON cannot represent arrive as tagged objects. */
 
 import { h } from './dom.js';
 import { number } from './words.js';

@@ -1,4 +1,4 @@
-/** The dialogs that restore tables or a whole database. Each one previews which rows come and go. */
+/** The dialogs that restore tables or a whole database. Each one previews the affected rows. */
 
 import { choices, confirm } from './dialog.js';
 import { h, show } from './dom.js';
@@ -11,7 +11,7 @@ const MAX_NAMED = 8;
 const reversible = () =>
   h('p.quiet', {}, 'The undo is one transaction. Other writes wait for it, and another undo can revert it.');
 
-/** `done` gets the notes. Returns a sentence on what has happened. */
+/** Calls `done` with the notes, and returns a summary. */
 async function undo(database, question, name, done) {
   const { notes } = await askPast(database, { do: 'undo', ...question });
   done(notes);
