@@ -15,6 +15,7 @@ import {
 } from '../host/index.ts';
 import { bytesKey, nameDefect } from '../engine/index.ts';
 import { mailTo, type MessagePort } from '../host/mailbox.ts';
+import type { AppliedIndex } from '../lib/applied-index.ts';
 import type { ReplicaPosition } from '../lib/read-token.ts';
 import { encodeUtf8 } from '../lib/bytes.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
@@ -29,7 +30,7 @@ import { makeRoleKeeper } from './leading-node.ts';
 import { closeAfterError, LEASES, NO_LEASES, openDirectory, type Parts } from './directory/open-directory.ts';
 import { Journal } from './report/journal.ts';
 import type { NodeSelf, NodeState, RunningNode } from './running-node.ts';
-import { closeUnstarted, makeServices, type Services } from './services.ts';
+import { appliedIndexOf, closeUnstarted, makeServices, type Services } from './services.ts';
 
 /** A stopping leader hands over only if it has heard from another voter within this time. */
 const SUCCESSOR_SILENCE_MS = 1000;
@@ -42,6 +43,7 @@ export class LocalNode implements RunningNode {
   readonly self: NodeSelf;
   readonly #parts: Parts;
   readonly #services: Services;
+  readonly #applied: AppliedIndex;
   /** Ends the attempts to join a cluster. */
   readonly #leaving = new AbortController();
   #joined: Promise<void> = Promise.resolve();
@@ -116,6 +118,7 @@ export class LocalNode implements RunningNode {
   private constructor(parts: Parts, services: Services, self: NodeSelf) {
     this.#parts = parts;
     this.#services = services;
+    this.#applied = appliedIndexOf(services.replica);
     this.self = self;
   }
 
@@ -177,9 +180,11 @@ export class LocalNode implements RunningNode {
   }
 
   reach(index: number, timeoutMs: number): Promise<ReplicaPosition> {
-    const { replica, applied } = this.#services;
+    const { replica } = this.#services;
     return new Promise(resolve =>
-      applied.wait(index, timeoutMs, () => resolve({ clusterId: replica.identity.id, index: replica.appliedIndex })),
+      this.#applied.wait(index, timeoutMs, () =>
+        resolve({ clusterId: replica.identity.id, index: replica.appliedIndex }),
+      ),
     );
   }
 

@@ -46,7 +46,6 @@ const DEFAULT_MAX_BUFFERED_BYTES = 512 * MIB;
 
 export interface Services {
   readonly replica: Replica;
-  readonly applied: AppliedIndex;
   /** The waits of local HTTP reads, which end early if the leader is lost or the node stops. */
   readonly httpReads: AppliedIndex;
   readonly acceptor: Acceptor;
@@ -85,7 +84,6 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
     if (!isFollowing(raft)) httpReads.close();
   };
   const replica = makeReplica(parts, { identity, followers, silenceMs, onEvent, failed });
-  const applied = appliedIndexOf(replica);
   const httpReads = appliedIndexOf(replica);
   engine.start(replica);
   const memory = new MemoryKeeper(engine, host.memory, logger);
@@ -120,24 +118,10 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
   });
   const gateway = gatewayNode(parts, replica, joiner, reporter, http, archiver);
   const acceptor = makeAcceptor(parts, gateway);
-  return {
-    replica,
-    applied,
-    httpReads,
-    acceptor,
-    events,
-    followers,
-    joiner,
-    reporter,
-    memory,
-    http,
-    archiver,
-    history,
-    past,
-  };
+  return { replica, httpReads, acceptor, events, followers, joiner, reporter, memory, http, archiver, history, past };
 }
 
-function appliedIndexOf(replica: Replica): AppliedIndex {
+export function appliedIndexOf(replica: Replica): AppliedIndex {
   const applied = new AppliedIndex(replica.clock, () => replica.appliedIndex);
   replica.whenApplied(() => applied.advanced());
   return applied;
