@@ -150,7 +150,7 @@ class RecoverySimulation {
         'the refusal',
         2 * RESTORED_MS,
       );
-      if (!(refusal instanceof DqliteError && refusal.message.includes('an empty cluster is not bootstrapped'))) {
+      if (!(refusal instanceof DqliteError && refusal.message.includes('cannot bootstrap an empty cluster'))) {
         throw new Violation(`${address} has answered a bootstrap with ${String(refusal)}`);
       }
       this.#count('refusals');
