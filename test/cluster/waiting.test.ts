@@ -58,7 +58,7 @@ test('a new cluster has to be founded', async () => {
     error,
     'no server leads: s1:9001 does not belong to a cluster yet; s2:9001 does not belong to a cluster yet',
   );
-  assert.match(hint!, /run: dqlite-node bootstrap -s s1:9001$/);
+  assert.match(hint!, /then run dqlite-node bootstrap -s s1:9001$/);
 });
 
 test('a member that does not reach its cluster is not said to wait for one', async () => {
