@@ -87,6 +87,15 @@ test('a statement does not use the permanent table after the temporary one was l
     assert.equal(await count(), 1);
   }));
 
+test('the outermost RELEASE of a lost transaction fails, even if its savepoints share a name', () =>
+  play(async ({ world, open, count }) => {
+    const session = await open('SAVEPOINT s', INSERT, 'SAVEPOINT s');
+    await interrupt(world, session.run(INSERT, []), 0.5);
+    for (const sql of ['ROLLBACK TO s', 'RELEASE s']) await session.run(sql, []);
+    await assert.rejects(session.run('RELEASE s', []), { sqliteName: 'SQLITE_ABORT_ROLLBACK' });
+    assert.deepEqual([session.inTransaction, await count()], [false, 1]);
+  }));
+
 test('a query that writes leaves no receipt that the next write could be mistaken for', () =>
   play(async ({ world, open, count }) => {
     const session = await open('SELECT * FROM pragma_optimize(0x10002)');

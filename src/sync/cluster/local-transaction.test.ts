@@ -45,3 +45,18 @@ test('a COMMIT that notices the loss of the lock ends the transaction', () => {
   assert.deepEqual(places, ['local', 'leader']);
   assert.deepEqual(calls, ['begin', 'rollBack']);
 });
+
+test('after the write lock is lost, the outermost RELEASE fails, even if the savepoints share a name', () => {
+  const calls: string[] = [];
+  const handle = { works() {}, call: (method: string) => calls.push(method) };
+  const local = { hasLostLock: false, isOpen: true, runEnd() {}, end: () => ({}) };
+  const transaction = new LocalTransaction(handle as unknown as Handle, local as unknown as LocalConnection);
+  const run = (sql: string): unknown => transaction.control(sql, scanSql(sql).statements[0]!);
+  run('SAVEPOINT s');
+  run('SAVEPOINT s');
+  local.hasLostLock = true;
+  run('RELEASE unknown');
+  run('RELEASE s');
+  assert.throws(() => run('RELEASE s'), { code: 'SQLITE_ABORT_ROLLBACK', committed: false });
+  assert.deepEqual(calls, ['rollBack']);
+});

@@ -114,6 +114,8 @@ export class LocalTransaction {
     if (isCommit || text.kind === 'savepoint' || text.kind === 'begin') {
       throw lost();
     }
+    // Nested savepoints may share a name, and only the last RELEASE is the commit.
+    this.#savepoints.ran(sql, text);
     return { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
   }
 

@@ -13,7 +13,7 @@ export class Savepoints {
     else if (kind === 'savepoint') this.#names.push(nameIn(sql));
     else if (kind === 'release' || kind === 'rollbackTo') {
       const position = this.#names.lastIndexOf(nameIn(sql));
-      this.#names = this.#names.slice(0, Math.max(0, kind === 'release' ? position : position + 1));
+      if (position !== -1) this.#names.length = kind === 'release' ? position : position + 1;
     }
   }
 

@@ -414,12 +414,15 @@ export class DriverSession {
     const { kind } = statement;
     const isDone = kind === 'rollback' ? transaction.isRolledBack : transaction.isLost;
     try {
-      if (!isDone || transaction.isEnd(sql, statement))
+      if (!isDone || transaction.isEnd(sql, statement)) {
         await this.#execute(sql, connection => this.#exec(connection, sql));
+        return;
+      }
     } catch (error) {
       if (kind === 'release' || !transaction.isLost) throw error;
     }
-    if (kind === 'rollback') transaction.ended();
+    // Nested savepoints may share a name, and only the last RELEASE is the commit.
+    transaction.ran(sql, statement);
   }
 
   /** Runs `work`, which sends `sql`, so that it takes effect at most once. */
