@@ -87,6 +87,17 @@ test('a statement does not use the permanent table after the temporary one was l
     assert.equal(await count(), 1);
   }));
 
+test('each temporary table that was lost with the leader is reported', () =>
+  play(async ({ world, open, count }) => {
+    for (const next of ['SELECT * FROM u', 'CREATE TEMP TABLE v (a)']) {
+      const session = await open('CREATE TEMP TABLE t (v)', 'CREATE TEMP TABLE u (v)');
+      await interrupt(world, session.run('SELECT 1', []), 0.5);
+      await session.run(next, []).catch(() => {});
+      await assert.rejects(session.run('DELETE FROM t', []), /the temporary object t was lost/, next);
+      assert.equal(await count(), 1);
+    }
+  }));
+
 test('the outermost RELEASE of a lost transaction fails, even if its savepoints share a name', () =>
   play(async ({ world, open, count }) => {
     const session = await open('SAVEPOINT s', INSERT, 'SAVEPOINT s');

@@ -24,6 +24,8 @@ export class SoleCaller {
   #home: Connection | undefined = undefined;
   /** Maps the lowercase name of each temporary object to whether it is a trigger. */
   readonly #temporary = new Map<string, boolean>();
+  /** The same for objects that were lost with their connection, until each is reported or created again. */
+  readonly #lost = new Map<string, boolean>();
 
   /** Must be called when a call begins, with the number of other calls that are running. */
   begin(others: number): void {
@@ -70,34 +72,47 @@ export class SoleCaller {
 
   /** Must be called before every statement. Throws DqliteError USAGE if it needs temporary objects that it cannot see. */
   running(connection: Connection, plan: Plan): void {
+    if (this.#home?.isBroken === true) this.#forget();
+    if (this.#lost.size > 0) this.#checkLost(connection, plan);
     if (this.#home !== undefined) this.#checkTemporary(connection, plan);
     if (connection.isResumed) this.#adopt(connection, plan.connectionUse.created);
     if (plan.changesRows) this.#writer = this.#isOverlapping ? 'unknown' : connection;
   }
 
-  #checkTemporary(connection: Connection, { sql, changesRows, connectionUse }: Plan): void {
-    const temporary = this.#temporary;
+  #checkLost(connection: Connection, plan: Plan): void {
+    const isOwn = (name: string): boolean =>
+      [...connection.temporary, ...plan.connectionUse.created].some(object => object.name === name);
+    for (const name of this.#lost.keys()) if (isOwn(name)) this.#lost.delete(name);
+    const names = neededBy(plan, this.#lost);
+    if (names.length === 0) return;
+    for (const name of names) this.#lost.delete(name);
+    const message = `the temporary object ${names[0]} was lost with its connection`;
+    throw rejection({ message, hint: 'create it again' }, plan.sql);
+  }
+
+  #checkTemporary(connection: Connection, plan: Plan): void {
+    const { created, dropped } = plan.connectionUse;
     if (connection === this.#home) {
-      if (connectionUse.dropped !== undefined) temporary.delete(connectionUse.dropped);
+      if (dropped !== undefined) this.#temporary.delete(dropped);
       return;
     }
-    if (connection.temporary.length > 0 || connectionUse.created.length > 0) return;
-    // Without this check the statement would use a permanent table of the same name, or skip a trigger.
-    const [name] = [...temporary].find(([name, isTrigger]) => (isTrigger ? changesRows : mentions(sql, name))) ?? [];
+    if (connection.temporary.length > 0 || created.length > 0) return;
+    const [name] = neededBy(plan, this.#temporary);
     if (name === undefined) return;
-    const isLost = this.#home!.isBroken;
-    if (isLost) this.#forget();
-    const message = isLost
-      ? `the temporary object ${name} was lost with its connection`
-      : `the temporary object ${name} belongs to a single connection, but calls share a connection pool`;
-    throw rejection({ message, hint: isLost ? 'create it again' : TEMPORARY_HINT }, sql);
+    const message = `the temporary object ${name} belongs to a single connection, but calls share a connection pool`;
+    throw rejection({ message, hint: TEMPORARY_HINT }, plan.sql);
   }
 
   #forget(): void {
+    for (const [name, isTrigger] of this.#temporary) this.#lost.set(name, isTrigger);
     this.#home = undefined;
     this.#temporary.clear();
   }
 }
+
+/** Without these objects, the statement would use a permanent table of the same name, or skip a trigger. */
+const neededBy = ({ sql, changesRows }: Plan, objects: ReadonlyMap<string, boolean>): string[] =>
+  [...objects].filter(([name, isTrigger]) => (isTrigger ? changesRows : mentions(sql, name))).map(([name]) => name);
 
 export const rejection = ({ message, hint }: Pick<Defect, 'message' | 'hint'>, sql: string): DqliteError =>
   new DqliteError('USAGE', message, { hint, sql });
