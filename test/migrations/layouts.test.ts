@@ -119,6 +119,8 @@ const REFUSED: readonly (readonly [Files, RegExp])[] = [
   [{ '1.sql': `${ONE}\n--Down\nBEGIN;\n${DROP}\nCOMMIT;` }, /may have a down section/],
   [{ '1.sql': `${ONE}\n-- ROLLBACK\n-- rebuild it\nCREATE TABLE old (n); ${DROP}` }, /may have a down section/],
   [{ '1_create.sql': ONE, '1_rollback.sql': DROP }, /1_rollback.sql may be the down migration of 1_create.sql/],
+  [{ '1_add_undo_log.sql': ONE, '1_drop_undo_log_down.sql': DROP }, /may be the down migration/],
+  [{ '1_2fa.sql': ONE, '01_rollback.sql': DROP }, /may be the down migration/],
   [{ '01_add_up.sql': ONE, '01-drop_DOWN.sql': DROP }, /may be the down migration/],
   [{ '1_a/migration.sql': ONE, '1_a_undo/migration.sql': DROP }, /may be the down migration/],
   [{ '1.sql': `-- Down\n${DROP}\n-- Up\n${ONE}` }, /may have a down section/],
@@ -150,6 +152,12 @@ test('refuses what it cannot be sure of, before it applies anything', async () =
     await assert.rejects(db.migrate(directory(files)), { code: 'CONFIGURATION', message });
   await assert.rejects(db.migrate(path.join(directory({ a: '' }), 'nowhere')), { code: 'CONFIGURATION' });
   assert.deepEqual(await logOf(db), []);
+});
+
+test('skips a down migration whose description has a word like "undo" too', async () => {
+  const db = await database();
+  const folder = directory({ '1_undo_log.sql': ONE, '1_undo_log_down.sql': DROP });
+  assert.deepEqual(await db.migrate(folder), ['1_undo_log.sql']);
 });
 
 test('applies files whose names or comments only mention a rollback', async () => {

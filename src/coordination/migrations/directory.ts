@@ -38,7 +38,7 @@ const JOURNAL = 'meta/_journal.json';
 const SQL = /\.sql$/i;
 const CODE = /(?<!_test|\.test|\.spec|\.d)\.(?:[cm]?[jt]s|go|py|rb|php|rs|java|kt|cs|exs|sh|fizz|xml|ya?ml)$/i;
 const FLYWAY = /^(?:[VBU]\d+(?:[._]\d+)*|R)__.*\.sql$|^V\d+(?:[._]\d+)*\.sql$/;
-const DOWN_WORD = /([._-])(?:down|undo|rollback|revert)(?=[._-]|$)/i;
+const DOWN_WORD = /([._-])(?:down|undo|rollback|revert)(?=[._-]|$)/gi;
 const MAX_DEPTH = 8;
 
 /** Rejects with DqliteError if the directory has no migrations, or cannot be read. */
@@ -221,15 +221,23 @@ async function readNumbered(root: string, entries: readonly Entry[]): Promise<Fo
 /** `scale_down.sql` is an ordinary name, unless `scale_up.sql` or `scale.sql` exists too. */
 function isDown(name: string, names: ReadonlySet<string>): boolean {
   if (/\.(?:down|rollback|revert)\.sql$|^\d+\.undo\b|\.undo\.sql$/.test(name)) return true;
-  const isTwin = (up: string): boolean => names.has(name.replace(DOWN_WORD, up));
-  return SQL.test(name) && DOWN_WORD.test(name) && ['$1up', '$1do', ''].some(isTwin);
+  const hasTwin = ({ 0: word, 1: separator, index }: RegExpExecArray): boolean =>
+    [`${separator}up`, `${separator}do`, ''].some(up =>
+      names.has(name.slice(0, index) + up + name.slice(index + word.length)),
+    );
+  return SQL.test(name) && downWords(name).some(hasTwin);
 }
+
+/** The description in a name can have such a word too, as in `3_undo_history_down.sql`. */
+const downWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WORD)];
 
 /** `1_rollback.sql` may undo `1_create.sql`, or be a migration of its own. */
 function checkedForDown(migration: Migration, all: readonly Migration[]): Migration {
-  if (migration.format !== 'plain' || !DOWN_WORD.test(migration.name)) return migration;
-  const prefixOf = ({ name }: Migration): string | undefined => /^\d+(?:[._-]\d+)*/.exec(name)?.[0];
-  const up = all.find(other => prefixOf(other) === prefixOf(migration) && !DOWN_WORD.test(other.name));
+  const { length } = downWords(migration.name);
+  if (migration.format !== 'plain' || length === 0) return migration;
+  // In `1_2fa.sql`, the 2 belongs to the description.
+  const prefixOf = ({ name }: Migration): string | undefined => /^0*(\d+(?:[._-]\d+(?![\da-z]))*)/i.exec(name)?.[1];
+  const up = all.find(other => prefixOf(other) === prefixOf(migration) && downWords(other.name).length < length);
   if (up === undefined) return migration;
   const hint = 'if it is, name it NUMBER.down.sql; otherwise give it a number of its own';
   return { ...migration, refusal: { reason: `may be the down migration of ${up.name}`, hint } };
