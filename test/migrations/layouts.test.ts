@@ -116,6 +116,7 @@ const REFUSED: readonly (readonly [Files, RegExp])[] = [
   ],
   [{ '1.sql': `${ONE}\n-- //@UNDO\n${DROP}` }, /may have a down section/],
   [{ '1.sql': `-- ==== UP: log\n${ONE}\n-- ==== DOWN remove it\n${DROP}` }, /may have a down section/],
+  [{ '1.sql': `--Up\nDELETE FROM log;\n--Down\n${ONE}` }, /may have a down section/],
   [{ '1.sql': `${ONE}\n--Down\nBEGIN;\n${DROP}\nCOMMIT;` }, /may have a down section/],
   [{ '1.sql': `${ONE}\n-- ROLLBACK\n-- rebuild it\nCREATE TABLE old (n); ${DROP}` }, /may have a down section/],
   [{ '1_create.sql': ONE, '1_rollback.sql': DROP }, /1_rollback.sql may be the down migration of 1_create.sql/],

@@ -108,6 +108,8 @@ function otherMarker(sql: string, comments: readonly Comment[]): Comment | undef
     // If the comments themselves have SQL, they document how to undo the statements before them.
     const [next] = tokensOf(rest);
     const isDocumentation = /;\s*$/m.test(rest.slice(0, next?.start));
+    // If the up section drops or deletes, the down section only creates or inserts.
+    if (!isDocumentation && hasLooseUp && OTHER_DOWN.test(words)) return verbs.length > 0;
     return (isDocumentation ? verbs.slice(0, 1) : verbs).some(verb => UNDOES.test(verb));
   });
 }
