@@ -157,6 +157,23 @@ test('ON UPDATE actions do not run for tools that leave foreign keys off', async
   }
 });
 
+test('a trigger or ON CONFLICT REPLACE does not cascade for tools that leave foreign keys off', async () => {
+  const rest = `CREATE TABLE post (user REFERENCES user ON DELETE CASCADE);
+    INSERT INTO user VALUES (1); INSERT INTO post VALUES (1);`;
+  const again = 'INSERT INTO user VALUES (1)';
+  for (const user of [
+    'CREATE TABLE user (id INTEGER PRIMARY KEY ON CONFLICT REPLACE);',
+    `CREATE TABLE user (id INTEGER PRIMARY KEY);
+     CREATE TRIGGER renew BEFORE INSERT ON user BEGIN DELETE FROM user WHERE id = new.id; END;`,
+  ]) {
+    for (const files of [{ '1_a.up.sql': user + rest, '2_b.up.sql': again }, { '1_a.up.sql': user + rest + again }]) {
+      const db = await database();
+      await db.migrate(directory(files), { warning: assert.fail });
+      assert.deepEqual(await db.query('SELECT user FROM post'), [{ user: 1 }]);
+    }
+  }
+});
+
 test('PRAGMA ignore_check_constraints does not disable the check for orphans', async () => {
   const db = await database(FAMILY);
   const sql = 'PRAGMA foreign_keys=OFF; PRAGMA ignore_check_constraints=ON; DELETE FROM user';

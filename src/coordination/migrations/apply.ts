@@ -31,6 +31,8 @@ type ForeignKeys = 'on' | 'off';
 const VIOLATIONS = '(SELECT count(*) FROM pragma_foreign_key_check)';
 const UPDATE_ACTION = `SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS k
   WHERE t.type = 'table' AND k.on_update NOT IN ('NO ACTION', 'RESTRICT') LIMIT 1`;
+/** With a trigger or ON CONFLICT REPLACE, any change of rows may delete or update others. */
+const INDIRECT_CHANGE = `SELECT 1 FROM sqlite_master WHERE type = 'trigger' OR sql LIKE '%CONFLICT%REPLACE%' LIMIT 1`;
 const PAUSE_MS = 100;
 const TRANSIENT: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
 const COULD_BE_STRING = /no such column: ("[^]*") - should this be a string literal/;
@@ -73,16 +75,19 @@ export async function apply(context: Context, recorder: Recorder, migration: Mig
 async function foreignKeysFor(
   { db, call }: Context,
   { format, sql }: Migration,
-  { foreignKeys, mayDelete, mayUpdate }: Script,
+  { foreignKeys, mayDelete, mayUpdate, mayInsert }: Script,
 ): Promise<readonly [ForeignKeys, ForeignKeys?]> {
   if (foreignKeys !== undefined) return [foreignKeys];
   if (format === 'plain' || format === 'Prisma') return ['on'];
   // The other tools leave foreign keys off unless the application turns them on. Running without them requires a check
   // of the whole database, which is rarely needed if the migration triggers no foreign key actions.
-  const hasUpdateAction = async (): Promise<boolean> =>
-    /\bON\s+UPDATE\s+(?:CASCADE|SET)\b/i.test(sql) ||
-    (await db.query(UPDATE_ACTION, [], { ...call, rows: 'array' })).length > 0;
-  if (!mayDelete && !(mayUpdate && (await hasUpdateAction()))) return ['on', 'off'];
+  const has = async (inFile: RegExp, inSchema: string): Promise<boolean> =>
+    inFile.test(sql) || (await db.query(inSchema, [], { ...call, rows: 'array' })).length > 0;
+  const mayTriggerAction =
+    mayDelete ||
+    (mayUpdate && (await has(/\bON\s+UPDATE\s+(?:CASCADE|SET)\b/i, UPDATE_ACTION))) ||
+    ((mayUpdate || mayInsert) && (await has(/\b(?:TRIGGER|REPLACE)\b/i, INDIRECT_CHANGE)));
+  if (!mayTriggerAction) return ['on', 'off'];
   return format === 'Diesel' || format === 'Flyway' ? ['off'] : ['off', 'on'];
 }
 

@@ -18,6 +18,7 @@ export interface Script {
   /** Whether it may delete rows, which can trigger foreign key actions. */
   readonly mayDelete: boolean;
   readonly mayUpdate: boolean;
+  readonly mayInsert: boolean;
   /** VACUUM cannot run in a transaction, so it runs after the commit. */
   readonly vacuums: boolean;
   /** The PRAGMAs that are left out. */
@@ -43,11 +44,13 @@ export function scriptOf(sql: string): Script {
   const settings = all.flatMap(({ head }) => FOREIGN_KEYS.exec(head)?.[1] ?? []);
   const isOff = settings.some(value => /^(?:OFF|0|FALSE|NO)$/.test(value));
   const handled = [BEGIN, COMMIT, VACUUM, FOREIGN_KEYS, REPORT, FILE_SETTING];
+  const runs = (verb: RegExp): boolean => all.some(({ text, head }) => !head.startsWith('CREATE') && verb.test(text));
   return {
     statements: all.filter(({ head }) => !handled.some(pattern => pattern.test(head))),
     foreignKeys: isOff ? 'off' : settings.length > 0 ? 'on' : undefined,
     mayDelete,
-    mayUpdate: all.some(({ text, head }) => !head.startsWith('CREATE') && /\bUPDATE\b/i.test(text)),
+    mayUpdate: runs(/\bUPDATE\b/i),
+    mayInsert: runs(/\bINSERT\b/i),
     vacuums: all.some(({ head }) => VACUUM.test(head)),
     omitted: all.flatMap(({ head }) => FILE_SETTING.exec(head)?.[1]!.toLowerCase() ?? []),
     refusal: textRefusal(sql, isComplete) ?? controlRefusal(all),
