@@ -89,6 +89,11 @@ const CASES: Readonly<Record<string, readonly [script: string, rows: string, cod
     `INSERT INTO parent VALUES (-7); BEGIN; INSERT INTO child VALUES (last_insert_rowid()); ${rebuild()} COMMIT;`,
     '-7,1,2 / -7,1,2',
   ],
+  'a replayed child refers to the rowid that its parent gets in the replay': [
+    `BEGIN; INSERT INTO parent VALUES (10 + abs(random() / 2)); INSERT INTO child VALUES (last_insert_rowid());
+    ${rebuild()} COMMIT; DELETE FROM parent WHERE id > 2;`,
+    '1,2 / 1,2',
+  ],
   'a column that refers to a parent may be added with a default': [
     `${OTHER} INSERT INTO other VALUES (1); ALTER TABLE other ADD COLUMN id REFERENCES parent DEFAULT 1; ${DELETE.replace('1', '2')}`,
     '1 / 1',

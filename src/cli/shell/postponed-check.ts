@@ -39,7 +39,7 @@ export const lastRowid = async (query: Query): Promise<string> =>
   (await texts(query, 'SELECT CAST(last_insert_rowid() AS TEXT)'))[0]![0]!;
 
 /** SQL can set `last_insert_rowid()` only by an INSERT. */
-const settingRowid = (rowid: string): string =>
+export const settingRowid = (rowid: string): string =>
   `CREATE TEMP TABLE dqlite_rowid (id INTEGER PRIMARY KEY); INSERT INTO dqlite_rowid VALUES (${rowid}); DROP TABLE dqlite_rowid`;
 
 export class PostponedCheck {
@@ -74,13 +74,12 @@ export class PostponedCheck {
     return this.#script.isOpen;
   }
 
-  /** Runs a statement of the script. `rowid`: what `last_insert_rowid()` was when it first ran. */
-  async run(sql: string, isSilent: boolean, rowid?: string): Promise<void> {
+  /** Runs a statement of the script. */
+  async run(sql: string, isSilent: boolean): Promise<void> {
     const plan = new Plan(sql);
     const { kind } = plan.first;
     const shell = this.#shell;
     const script = this.#script;
-    if (rowid !== undefined) await shell.exec(settingRowid(rowid));
     const isBegin = !script.isOpen && (kind === 'begin' || kind === 'savepoint');
     if (isBegin) await shell.exec(`SAVEPOINT ${SAVEPOINT}`);
     if (kind === 'commit' || kind === 'rollback') {

@@ -9,11 +9,11 @@
  */
 
 import { DqliteError } from '../../lib/errors.ts';
-import { scanSql } from '../../lib/sql/statements.ts';
+import { isTransactionControl, scanSql } from '../../lib/sql/statements.ts';
 import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { quoteName } from '../../lib/sql/quote.ts';
 import { childAtRisk, isAboutKeys, isSet, newViolations, violationsIn, type Violations } from './key-violations.ts';
-import { lastRowid, PostponedCheck, type SqlRunner } from './postponed-check.ts';
+import { lastRowid, PostponedCheck, settingRowid, type SqlRunner } from './postponed-check.ts';
 import { foreignKeysSetting, tableDefinition, type TableDefinition } from './statement.ts';
 
 interface Runner extends SqlRunner {
@@ -51,6 +51,8 @@ export class ScriptKeys {
   /** Undefined if the open transaction cannot be replayed. */
   #steps: Step[] | undefined = undefined;
   #stepsLength = 0;
+  /** `last_insert_rowid()` before those steps, and whether one uses it. A rollback does not restore it. */
+  #rowid: { readonly value: string; isUsed: boolean } | undefined = undefined;
   /** The setting to restore as soon as no transaction is open. */
   #toRestore: boolean | undefined = undefined;
 
@@ -132,11 +134,13 @@ export class ScriptKeys {
     else if (first.verb !== 'INSERT' && (await this.#postponed?.tryToEnd()) === true) this.#postponed = undefined;
     const definition = tableDefinition(sql);
     if (definition !== undefined || first.kind === 'change') this.#changes(definition !== undefined);
-    // Neither a rollback nor a failed INSERT restores this value.
-    const needsRowid = this.#isAutomatic && /\blast_insert_rowid\b/i.test(sql);
-    const rowid = needsRowid ? await lastRowid(shell.query) : undefined;
+    const isUsed = /\blast_insert_rowid\b/i.test(sql);
+    if (!shell.inTransaction) {
+      const mayBeNeeded = this.#isAutomatic && (isUsed || isTransactionControl(first));
+      this.#rowid = mayBeNeeded ? { value: await lastRowid(shell.query), isUsed } : undefined;
+    } else if (this.#rowid !== undefined) this.#rowid.isUsed ||= isUsed;
     await this.#step(sql.length, where, async isReplay => {
-      if (this.#postponed !== undefined) return this.#postponed.run(sql, isReplay, rowid);
+      if (this.#postponed !== undefined) return this.#postponed.run(sql, isReplay);
       if (definition !== undefined) await this.#guard(definition);
       return shell.run(sql);
     });
@@ -188,6 +192,8 @@ export class ScriptKeys {
       if (!this.#mayPostpone || !isAboutKeys(error) || !(await isSet(shell.query, 'foreign_keys'))) throw error;
       const steps = this.#steps!;
       this.#postponed = await PostponedCheck.begin(shell, { error, where });
+      // Only the first value is restored, because the replayed statements may get other rowids.
+      if (this.#rowid?.isUsed === true) await shell.exec(settingRowid(this.#rowid.value));
       for (const earlier of steps) await earlier(true);
       await step(false);
     }
