@@ -53,17 +53,19 @@ test('rebuilds an index with the values that its triggers compute, and with its 
 });
 
 test('indexes a restored parent row before its children extend its entry', async () => {
-  const scene = await play(
-    `CREATE TABLE tag (post REFERENCES post ON DELETE CASCADE, name); CREATE TABLE post (id INTEGER PRIMARY KEY);
-     CREATE VIRTUAL TABLE search USING fts5(tags);
-     CREATE TRIGGER tagged AFTER INSERT ON tag BEGIN UPDATE search SET tags = tags || new.name WHERE rowid = new.post; END;
-     CREATE TRIGGER added AFTER INSERT ON post BEGIN INSERT INTO search (rowid, tags) VALUES (new.id, ''); END;
-     CREATE TRIGGER removed AFTER DELETE ON post BEGIN DELETE FROM search WHERE rowid = old.id; END;
-     INSERT INTO post VALUES (1); INSERT INTO tag VALUES (1, 'tea')`,
-    'DELETE FROM post',
-  );
-  await scene.undo({ tables: ['tag', 'post'], missing: true });
-  assert.deepEqual(await scene.rows("SELECT rowid FROM search('tea')"), ['1']);
+  for (const key of ['REFERENCES post', '']) {
+    const scene = await play(
+      `CREATE TABLE tag (post ${key}, name); CREATE TABLE post (id INTEGER PRIMARY KEY);
+       CREATE VIRTUAL TABLE search USING fts5(tags);
+       CREATE TRIGGER tagged AFTER INSERT ON tag BEGIN UPDATE search SET tags = tags || new.name WHERE rowid = new.post; END;
+       CREATE TRIGGER added AFTER INSERT ON post BEGIN INSERT INTO search (rowid, tags) VALUES (new.id, ''); END;
+       CREATE TRIGGER removed AFTER DELETE ON post BEGIN DELETE FROM search WHERE rowid = old.id; END;
+       INSERT INTO post VALUES (1); INSERT INTO tag VALUES (1, 'tea')`,
+      'DELETE FROM tag; DELETE FROM post',
+    );
+    await scene.undo({ tables: ['tag', 'post'], missing: true });
+    assert.deepEqual(await scene.rows("SELECT rowid FROM search('tea')"), ['1'], key);
+  }
 });
 
 test('refuses, or names the search index, if its triggers cannot keep it in step', async () => {

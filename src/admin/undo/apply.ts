@@ -8,9 +8,9 @@ import { isUnchanged } from './comparison.ts';
 import { hasInternalTable } from './counters.ts';
 import { clearIndex, fillFromContent, isSameIndex } from './fts5.ts';
 import type { Plan } from './plan.ts';
-import type { Schema, SchemaObject, Table } from './schema.ts';
+import type { Schema, SchemaObject, Table, Trigger } from './schema.ts';
 import { SchemaCheck } from './schema-check.ts';
-import { TriggerReplay } from './trigger-replay.ts';
+import { tablesRead, TriggerReplay } from './trigger-replay.ts';
 import { isFilledByTriggers, type IndexStep } from './virtual-tables.ts';
 import { removeRows, writeRows } from './write-rows.ts';
 
@@ -102,7 +102,15 @@ async function writeStatistics(server: Server, { comparison: { past, present }, 
 }
 
 function replaysOf(server: Server, { comparison, scope: { result } }: Plan, index: Table): [TriggerReplay, string][] {
-  const owners = result.feeders(index).map(({ owner }) => owner);
+  const feeders = result.feeders(index);
+  // Without a foreign key, the parent is the table whose trigger creates index entries from its own rows.
+  const createsEntries = (trigger: Trigger): boolean =>
+    trigger.body.event === 'insert' &&
+    tablesRead(result, index, trigger).every(name => name === trigger.owner) &&
+    trigger.body.statements.some(
+      ({ target, words }) => target === index.owner && /^(?:insert|replace)$/.test(words[0]!.keyword ?? ''),
+    );
+  const owners = [...feeders.filter(createsEntries), ...feeders].map(({ owner }) => owner);
   const sources = parentsFirst(result, owners);
   const { reader } = comparison.present;
   return sources.map(name => [new TriggerReplay(server, reader, result, index, result.table(name)!), name]);
