@@ -225,6 +225,21 @@ test('an iterator survives the error that ends its transaction, and a new run fr
   db.exec('DROP TABLE parent; COMMIT');
 });
 
+test('the function of an iterator may use savepoints, and ends the iterator by ending the transaction', () => {
+  const db = new DatabaseSync('reentrant.db', options);
+  let sql = 'SAVEPOINT s; INSERT INTO log VALUES (1); RELEASE s';
+  db.function('act', (id: number) => (db.exec(sql), id));
+  db.exec(`${SCHEMA}; BEGIN`);
+  const select = db.prepare('SELECT act(id) FROM parent', { returnArrays: true });
+  assert.deepEqual([...select.iterate()], [[1], [2]]);
+  sql = 'COMMIT';
+  const rows = select.iterate();
+  assert.deepEqual(rows.next().value, [1]);
+  assert.throws(() => rows.next(), /a function has ended the transaction/);
+  db.exec('INSERT INTO log VALUES (2)');
+  assert.equal(db.prepare(LOG).all().length, 3);
+});
+
 test('expandedSQL works after the schema has changed', () => {
   const db = new DatabaseSync('expanded.db', options);
   db.exec(SCHEMA);

@@ -277,7 +277,7 @@ export class LocalConnection {
     const before = this.#counters.totalChanges;
     this.wantsKeysOff = false;
     // After an error that has ended the transaction, cursors are still open. They would keep its version pinned.
-    for (const cursor of this.#cursors) cursor.readAhead();
+    for (const cursor of this.#cursors) cursor.detach();
     const { written, counters } = this.#replica.end();
     if (counters !== undefined && !this.#hasNewCounters) this.#counters = counters;
     return { written, counters: { ...this.#counters, totalChanges: this.#counters.totalChanges - before } };

@@ -1,9 +1,9 @@
 /** Runs compiled statements in the application's thread and reads their results. */
 
 import { countersOf, finalize, runStatement } from '../../engine/local.ts';
-import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
 import { SqliteError, type Connection, type Statement } from '../../sqlite/index.ts';
-import type { Changes, Cursor, Rows, SqlValue, Thrown } from '../connection.ts';
+import { sqliteFailure, type Changes, type Cursor, type Rows, type SqlValue, type Thrown } from '../connection.ts';
 import { bindValue, columnValue } from '../plain/values.ts';
 import { cursorOf } from './cursors.ts';
 
@@ -105,6 +105,8 @@ export class LocalCursor implements Cursor {
   /** The rows that were read ahead because the transaction ended. */
   #rest: Cursor | undefined = undefined;
   #isOver = false;
+  /** A user function may be running. Stepping or finalizing the statement from there would corrupt SQLite's memory. */
+  #isStepping = false;
 
   constructor(
     compiled: LocalStatement,
@@ -123,13 +125,14 @@ export class LocalCursor implements Cursor {
   next(): SqlValue[] | undefined {
     if (this.#rest !== undefined) return this.#rest.next();
     if (this.#isOver) return undefined;
+    let row: SqlValue[] | undefined;
+    this.#isStepping = true;
     try {
-      const row = this.#within(() => this.#step());
-      if (row === undefined) this.close();
+      row = this.#within(() => this.#step());
       return row;
-    } catch (error) {
-      this.close();
-      throw error;
+    } finally {
+      this.#isStepping = false;
+      if (row === undefined || this.#rest !== undefined) this.close();
     }
   }
 
@@ -144,6 +147,7 @@ export class LocalCursor implements Cursor {
 
   /** Must be called before the end of the transaction. */
   readAhead(): void {
+    if (this.#isStepping) return;
     const rows: SqlValue[][] = [];
     let thrown: Thrown | undefined;
     try {
@@ -153,6 +157,14 @@ export class LocalCursor implements Cursor {
       thrown = { error };
     }
     this.#rest = cursorOf({ names: this.names, rows, thrown });
+  }
+
+  /** Must be called when the transaction has ended. */
+  detach(): void {
+    if (!this.#isStepping) return this.readAhead();
+    const message = 'a function has ended the transaction of this iterator: use all() instead of iterate()';
+    const thrown = { error: sqliteFailure(SQLITE_ABORT_ROLLBACK, message) };
+    this.#rest = cursorOf({ names: this.names, rows: [], thrown });
   }
 
   close(): void {
