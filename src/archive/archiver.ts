@@ -29,8 +29,10 @@ const BUSY_CHECK_MS = OVERDUE_MS / 2;
 const IDLE_CHECK_MS = 10 * MINUTE_MS;
 /** If the archive stays ahead of a writing node for this long, the node is not merely catching up. */
 const AHEAD_MS = 2 * MINUTE_MS;
-/** A follower that has been the only writer for this long also merges the archive and applies retention. */
+/** A follower that has had to write for this long also merges the archive and applies retention. */
 const ALONE_MS = 15 * MINUTE_MS;
+/** Followers may take turns, so another writer counts as the leader only if this one has not been needed for this long. */
+const TURN_MS = 5 * MINUTE_MS;
 /** After a failure, the pause before the next attempt doubles up to this time. */
 const MAX_PAUSE_MS = MINUTE_MS;
 /** How long a node that is being stopped continues to write. */
@@ -51,8 +53,8 @@ export class Archiver {
   #termOnDuty: Term | undefined = undefined;
   #checkedMs = -Infinity;
   #aheadSinceMs: number | undefined = undefined;
-  /** Set while this follower has written the newest entries, and no other node has continued them. */
-  #alone: { readonly sinceMs: number; readonly end: Index; readonly isLasting: boolean } | undefined = undefined;
+  /** Set while this follower writes entries that the leader does not. `lastMs` and `end` describe its last write. */
+  #alone: Readonly<{ sinceMs: number; lastMs: number; end: Index; isLasting: boolean }> | undefined = undefined;
   #roundMs = -Infinity;
   #pauseMs = 0;
   #timer: Timer | undefined = undefined;
@@ -239,7 +241,8 @@ export class Archiver {
       await writer.findEnd();
       this.#checkedMs = clock.monotonicMs();
     }
-    if (term !== undefined || writer.end !== this.#alone?.end) this.#alone = undefined;
+    const isRelieved = writer.end !== this.#alone?.end && clock.monotonicMs() - (this.#alone?.lastMs ?? 0) >= TURN_MS;
+    if (term !== undefined || isRelieved) this.#alone = undefined;
     if (term === undefined) return this.#writeOverdue(writer);
     const isAhead = !(await writer.write());
     this.#aheadSinceMs = isAhead ? (this.#aheadSinceMs ?? clock.monotonicMs()) : undefined;
@@ -256,7 +259,7 @@ export class Archiver {
     if (this.#stamps.lastBy(clock.wallMs() - OVERDUE_MS) <= writer.end! || !(await writer.write())) return;
     const { sinceMs = clock.monotonicMs(), isLasting: wasLasting = false } = this.#alone ?? {};
     const isLasting = clock.monotonicMs() - sinceMs >= ALONE_MS;
-    this.#alone = { sinceMs, end: writer.end!, isLasting };
+    this.#alone = { sinceMs, lastMs: clock.monotonicMs(), end: writer.end!, isLasting };
     if (!isLasting || wasLasting) return;
     logger.warn(
       { place: objects.name },

@@ -277,6 +277,21 @@ test('a follower whose archive location the leader does not use warns, merges it
   });
 });
 
+test('two followers that take turns at a location that the leader does not use merge it', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 3, oddities: 0, hasInlineThreads: true });
+  const objects = new SimulatedObjects(streamOf(1, 'separate'));
+  await world.run(async () => {
+    for (const follower of world.nodes.slice(1)) {
+      follower.kill();
+      follower.objects = objects;
+      follower.start();
+      await world.sleep(14_000);
+    }
+    for (let ms = 0; ms < HOUR_MS; ms += 7000) await world.sleep(7000).then(() => world.commit());
+    assert.ok([...objects.stored.keys()].some(path => parseMerged(path.split('/')[2]!) !== undefined));
+  });
+});
+
 test('a leader that is stopped archives its last entries', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 2 });
   await world.run(async () => {
