@@ -110,10 +110,12 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#maintenance = new Maintenance(this, logger);
   }
 
-  /** Runs long statements on other threads from now on. */
-  useThreads(threads: Threads): void {
+  /** Runs long statements on other threads from now on. Their large temporary files go to `directory`. */
+  useThreads(threads: Threads, directory?: string): void {
     this.readRunners = new ReadRunners(threads, this.clock, this.options, this.#logger, this.unread);
     this.writeRunners = new WriteRunners(threads, this.clock, this.options, this.#logger, this.slabs.usedByThread);
+    if (directory === undefined) return;
+    this.readRunners.spill = this.writeRunners.spill = { directory, afterBytes: this.options.tempSpillBytes };
   }
 
   start(replicator: Replicator): void {

@@ -41,6 +41,8 @@ export interface EngineOptions {
   readonly maxOldVersionBytes: number;
   /** VACUUM is rejected for databases larger than this, because it copies the database in memory. */
   readonly maxVacuumBytes: number;
+  /** On a worker thread, a temporary file larger than this continues on disk, in the data directory. */
+  readonly tempSpillBytes: number;
   /** A larger transaction is split into several log entries, if all members support that. */
   readonly divideBytes: number;
   /**
@@ -69,6 +71,7 @@ export const defaultEngineOptions: EngineOptions = {
   maxPreparedBytes: 64 * MIB,
   maxOldVersionBytes: 256 * MIB,
   maxVacuumBytes: 64 * MIB,
+  tempSpillBytes: 16 * MIB,
   divideBytes: 8 * MIB,
   maxEntryBytes: 64 * MIB,
   sqlite: {

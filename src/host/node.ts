@@ -9,6 +9,7 @@ import { NodeFiles } from './node-files.ts';
 import { NodeNet } from './node-net.ts';
 import { ownNumber, processorMs } from './processor-time.ts';
 import { objectsAt } from './objects.ts';
+import { NodeTemporaryFile } from './temporary-file.ts';
 import { NodeThreads } from './threads.ts';
 import { TlsNet } from './tls/tls-net.ts';
 import type { Clock, Host, Random, SameBytes, Timer } from './types.ts';
@@ -58,6 +59,7 @@ export function nodeHost(): Host {
     serversAt,
     sameBytes,
     objectsAt: location => objectsAt(own, location),
+    temporaryFile: directory => new NodeTemporaryFile(directory),
     net: new NodeNet(),
     threads: new NodeThreads(),
     memory: new NodeMemory(),

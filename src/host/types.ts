@@ -65,6 +65,20 @@ export interface File {
   close(): Promise<void>;
 }
 
+/**
+ * A file without a name, which disappears when it is closed or its thread ends. Its methods block the thread, and throw
+ * `FileError`.
+ */
+export interface TemporaryFile {
+  /** Fills `target`. Bytes that were never written are zeros. */
+  read(target: Uint8Array, offset: number): void;
+  /** Announces that the file will grow. Throws ENOSPC well before the disk is full, so that the log keeps its space. */
+  reserve(size: number): void;
+  write(source: Uint8Array, offset: number): void;
+  truncate(size: number): void;
+  close(): void;
+}
+
 export interface OpenOptions {
   /** `read`: must exist. `write`: must exist. `create`: must not exist. */
   readonly mode: 'read' | 'write' | 'create';
@@ -351,7 +365,7 @@ export interface ThreadPort {
 }
 
 /** The part of `Host` that code on another thread can use. */
-export type ThreadHost = Pick<Host, 'clock' | 'random' | 'sameBytes' | 'computedMs'>;
+export type ThreadHost = Pick<Host, 'clock' | 'random' | 'sameBytes' | 'computedMs' | 'temporaryFile'>;
 
 /** The code of a thread: returns the receiver of the messages that the thread gets. */
 export type ThreadMain = (port: ThreadPort, host: ThreadHost) => (message: unknown) => void;
@@ -421,6 +435,8 @@ export interface Host {
   readonly clock: Clock;
   readonly random: Random;
   readonly files: Files;
+  /** Creates a file on the disk that has this directory. Throws `FileError`. */
+  readonly temporaryFile?: ((directory: string) => TemporaryFile) | undefined;
   /** Opens an object store. Rejects with DqliteError CONFIGURATION. */
   objectsAt(location: ObjectsLocation): Promise<Objects>;
   readonly net: Net;

@@ -82,6 +82,11 @@ export class SimulatedFiles implements Files, Performer {
     return this.#faults.failures;
   }
 
+  /** Counts an operation on a temporary file. Returns the error code if it must fail. */
+  nextFault(kind: OperationKind): Fault['code'] | undefined {
+    return this.#faults.next(kind);
+  }
+
   inject(fault: Fault): void {
     this.#faults.add(fault);
   }

@@ -91,6 +91,7 @@ export class SimulatedHost implements Host {
     this.clock = new SimulatedClock(machine.scheduler, machine.processor);
     this.random = machine.random;
     this.threads = new SimulatedThreads(this.clock, machine.random, sameBytes);
+    this.threads.nextFault = kind => files.nextFault(kind);
     this.files = files;
     this.net = machine.network.net(machine.machine, machine.processor);
   }

@@ -5,6 +5,7 @@
 
 import { assert } from '../lib/assert.ts';
 import type { Clock, SameBytes, Thread, ThreadHandlers, ThreadProgram, Threads, Random } from '../host/types.ts';
+import { simulatedTemporaryFile, type NextFault } from './temporary-file.ts';
 
 /** How long a thread needs to start. */
 const START_MS = 150;
@@ -17,6 +18,8 @@ export class SimulatedThreads implements Threads {
    * first message, which prepares the thread.
    */
   hangs: () => boolean = () => false;
+  /** Decides which operations on temporary files fail. */
+  nextFault: NextFault = () => undefined;
   /** How many threads were started, and stopped. */
   started = 0;
   stopped = 0;
@@ -48,6 +51,7 @@ export class SimulatedThreads implements Threads {
     const host = {
       ...{ clock, random: this.#random, sameBytes: this.#sameBytes },
       computedMs: () => clock.monotonicMs(),
+      temporaryFile: (directory: string) => simulatedTemporaryFile(directory, kind => this.nextFault(kind)),
     };
     assert(program.main !== undefined, 'the simulator has the code of a thread');
     const receive = program.main({ post }, host);

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
+import { FileError } from '../host/types.ts';
+import { simulatedTemporaryFile } from '../simulation/temporary-file.ts';
 import { Budget, SharedBudget, TempFile } from './temp-file.ts';
 
 const CHUNK = 64 * 1024;
@@ -17,11 +19,19 @@ const step = fc.oneof(
   fc.record({ kind: fc.constant('truncate' as const), offset: position, size: fc.constant(0) }),
 );
 
+/** A disk that has room for this many chunks. */
+function diskFor(chunks: number): ReturnType<typeof simulatedTemporaryFile> {
+  const reserve = (): void => {
+    if (chunks-- <= 0) throw new FileError('ENOSPC', '/', 'the disk is full');
+  };
+  return { ...simulatedTemporaryFile('/', () => undefined), reserve };
+}
+
 test('reads, writes and truncations anywhere are those of one array of bytes', () => {
   fc.assert(
-    fc.property(fc.array(step, { maxLength: 40 }), steps => {
+    fc.property(fc.array(step, { maxLength: 40 }), fc.option(position), fc.nat(12), (steps, afterBytes, room) => {
       const budget = new Budget(Infinity);
-      const file = new TempFile(budget);
+      const file = new TempFile(budget, afterBytes === null ? undefined : { afterBytes, open: () => diskFor(room) });
       let model = Buffer.alloc(0);
       const grow = (size: number): void => {
         if (size > model.length) model = Buffer.concat([model, Buffer.alloc(size - model.length)]);
@@ -60,6 +70,17 @@ test('reads, writes and truncations anywhere are those of one array of bytes', (
     }),
     { numRuns: 300 },
   );
+});
+
+test('a file continues on disk, then in memory when the disk is full, and fails when both are', () => {
+  const budget = new Budget(2 * CHUNK);
+  const file = new TempFile(budget, { afterBytes: CHUNK, open: () => diskFor(5) });
+  const chunk = Buffer.alloc(CHUNK, 1);
+  const used = Array.from({ length: 8 }, (_, i) => file.write(chunk, 0, CHUNK, i * CHUNK) && budget.used / CHUNK);
+  assert.deepEqual(used, [1, 1, 1, 1, 1, 1, 2, false]);
+  assert.equal(file.spillFailure?.code, 'ENOSPC');
+  file.close();
+  assert.equal(budget.used, 0);
 });
 
 test('holes in a temporary file need no memory', () => {

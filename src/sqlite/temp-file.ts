@@ -1,8 +1,10 @@
 /**
  * A temporary file of SQLite, for sorting, materialised views, VACUUM and large statement journals. It is outside the
  * WASM heap, which is limited and never shrinks. Budgets limit the temporary files of each connection and of the whole
- * node.
+ * node. On a runner, a large file continues on disk (design rules, "Temporary files").
  */
+
+import { FileError, type TemporaryFile } from '../host/types.ts';
 
 const CHUNK_SIZE = 64 * 1024;
 
@@ -57,13 +59,30 @@ export class SharedBudget extends Budget {
   }
 }
 
+/** Where a temporary file continues when it has outgrown memory. */
+export interface Spill {
+  /** Only this many bytes at the start of each file stay in memory. */
+  readonly afterBytes: number;
+  /** Throws FileError. */
+  open(): TemporaryFile;
+}
+
+/** Marks a chunk that is in the spill file, at its own offset. */
+const ON_DISK = Symbol('on disk');
+
+/** Its methods throw FileError if the disk fails for a chunk that is already there. */
 export class TempFile {
   readonly #budget: Budget;
-  readonly #chunks: (Uint8Array | undefined)[] = [];
+  readonly #spill: Spill | undefined;
+  readonly #chunks: (Uint8Array | typeof ON_DISK | undefined)[] = [];
+  #disk: TemporaryFile | undefined = undefined;
+  /** Why the disk has rejected a new chunk. All further chunks are in memory. */
+  spillFailure: FileError | undefined = undefined;
   size = 0;
 
-  constructor(budget: Budget) {
+  constructor(budget: Budget, spill?: Spill) {
     this.#budget = budget;
+    this.#spill = spill;
   }
 
   /**
@@ -76,6 +95,7 @@ export class TempFile {
       const piece = Math.min(available - done, CHUNK_SIZE - within);
       const chunk = this.#chunks[Math.floor((offset + done) / CHUNK_SIZE)];
       if (chunk === undefined) target.fill(0, at + done, at + done + piece);
+      else if (chunk === ON_DISK) this.#disk!.read(target.subarray(at + done, at + done + piece), offset + done);
       else target.set(chunk.subarray(within, within + piece), at + done);
       done += piece;
     }
@@ -83,32 +103,55 @@ export class TempFile {
     return available === size;
   }
 
-  /** Copies bytes from `source` into the file. Returns false if the budget is used up. */
+  /** Copies bytes from `source` into the file. Returns false if neither the disk nor the budget has room. */
   write(source: Uint8Array, at: number, size: number, offset: number): boolean {
     for (let done = 0; done < size;) {
       const index = Math.floor((offset + done) / CHUNK_SIZE);
       const within = (offset + done) % CHUNK_SIZE;
-      const piece = Math.min(size - done, CHUNK_SIZE - within);
-      let chunk = this.#chunks[index];
-      if (chunk === undefined) {
-        if (!this.#budget.take(CHUNK_SIZE)) return false;
-        chunk = new Uint8Array(CHUNK_SIZE);
-        this.#chunks[index] = chunk;
-      }
-      chunk.set(source.subarray(at + done, at + done + piece), within);
-      done += piece;
+      const piece = source.subarray(at + done, at + Math.min(size, done + CHUNK_SIZE - within));
+      const chunk = this.#chunks[index];
+      if (chunk === ON_DISK) this.#disk!.write(piece, offset + done);
+      else if (chunk !== undefined) chunk.set(piece, within);
+      else if (this.#spills(piece, offset + done)) this.#chunks[index] = ON_DISK;
+      else if (this.#budget.take(CHUNK_SIZE)) (this.#chunks[index] = new Uint8Array(CHUNK_SIZE)).set(piece, within);
+      else return false;
+      done += piece.length;
     }
     this.size = Math.max(this.size, offset + size);
     return true;
   }
 
+  /** Writes the first bytes of a new chunk to the disk. Returns false if the chunk must be in memory instead. */
+  #spills(piece: Uint8Array, offset: number): boolean {
+    if (this.#spill === undefined || offset < this.#spill.afterBytes || this.spillFailure !== undefined) return false;
+    try {
+      this.#disk ??= this.#spill.open();
+      this.#disk.reserve(CHUNK_SIZE);
+      this.#disk.write(piece, offset);
+      return true;
+    } catch (error) {
+      if (!(error instanceof FileError)) throw error;
+      this.spillFailure = error;
+      return false;
+    }
+  }
+
   truncate(size: number): void {
+    if (size < this.size) this.#disk?.truncate(size);
     const chunks = Math.ceil(size / CHUNK_SIZE);
     for (let i = chunks; i < this.#chunks.length; i++) {
-      if (this.#chunks[i] !== undefined) this.#budget.give(CHUNK_SIZE);
+      if (this.#chunks[i] instanceof Uint8Array) this.#budget.give(CHUNK_SIZE);
     }
     this.#chunks.length = Math.min(this.#chunks.length, chunks);
-    if (size < this.size) this.#chunks[chunks - 1]?.fill(0, size - (chunks - 1) * CHUNK_SIZE);
+    const last = this.#chunks[chunks - 1];
+    if (size < this.size && last instanceof Uint8Array) last.fill(0, size - (chunks - 1) * CHUNK_SIZE);
     this.size = size;
+  }
+
+  /** Never throws. */
+  close(): void {
+    this.#disk?.close();
+    this.#disk = undefined;
+    this.truncate(0);
   }
 }

@@ -1,5 +1,5 @@
 /**
- * The VFS: answers SQLite's file callbacks from page stores, and from temporary files in memory.
+ * The VFS: answers SQLite's file callbacks from page stores, and from temporary files.
  *
  * SQLite runs in rollback mode with its journal in memory (`journal_mode=MEMORY`, `synchronous=OFF`). So a database is
  * one file, and a commit is: RESERVED lock, page writes, EXCLUSIVE lock, truncation, file control COMMIT_PHASETWO,
@@ -14,6 +14,7 @@
  * 3. These functions are the hottest of the project: no closures, no strings, one `Number()` per BigInt.
  */
 
+import { FileError } from '../host/types.ts';
 import { messageOf } from '../lib/errors.ts';
 import {
   SQLITE_BUSY_SNAPSHOT,
@@ -40,7 +41,7 @@ import {
   OPEN_MAIN_DB,
 } from './constants.ts';
 import { databasesFull, type MainFile } from './main-file.ts';
-import { Budget, TempFile } from './temp-file.ts';
+import { Budget, TempFile, type Spill } from './temp-file.ts';
 import type { Heap } from './internals/heap.ts';
 import type { Instance } from './internals/instance.ts';
 import type { Pointer } from './internals/wasm.ts';
@@ -60,6 +61,8 @@ export interface Environment {
   sameBytes(a: Uint8Array, aOffset: number, b: Uint8Array, bOffset: number, size: number): boolean;
   /** Fills memory with random bytes, which seed SQLite's random numbers. */
   fillRandom(bytes: Uint8Array): void;
+  /** Without it, temporary files stay in memory. */
+  readonly spill?: Spill | undefined;
 }
 
 /** The time and randomness that a replayed statement must see again. */
@@ -167,6 +170,10 @@ export class Vfs {
   }
 
   #fail(error: unknown, code: number): number {
+    if (error instanceof FileError) {
+      this.cause = `a temporary file could not be used: ${error.message}`;
+      return error.code === 'ENOSPC' ? SQLITE_FULL : code;
+    }
     this.defect = error;
     this.cause = `internal error: ${messageOf(error)}`;
     return code;
@@ -193,7 +200,7 @@ export class Vfs {
         this.opening = undefined;
         file.isOpen = true;
       } else {
-        file = new TempFile(this.budget);
+        file = new TempFile(this.budget, this.#environment.spill);
       }
       this.#files.set(pointer, file);
       this.#heap.setUint32(pointer, this.#methods);
@@ -211,7 +218,7 @@ export class Vfs {
       const fault = this.fault?.('close', 0, !(file instanceof TempFile));
       this.#files.delete(pointer);
       this.#lastPointer = 0;
-      if (file instanceof TempFile) file.truncate(0);
+      if (file instanceof TempFile) file.close();
       else file.drop();
       return fault ?? SQLITE_OK;
     } catch (error) {
@@ -285,6 +292,7 @@ export class Vfs {
       if (file instanceof TempFile) {
         if (file.write(heap, source, size, offset)) return SQLITE_OK;
         this.cause = 'temporary files have reached the size limit for this connection or for the node';
+        if (file.spillFailure !== undefined) this.cause += `, and cannot use the disk: ${file.spillFailure.message}`;
         return SQLITE_FULL;
       }
       const { set, store } = file;

@@ -30,6 +30,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'write on a runner': path('runners', 'engine/session/long-write', '#take'),
   'write that is stopped and moves to a runner': path('handover', 'engine/session/long-write', '#take'),
   'write in the thread of the synchronous driver': path('sync', 'sync/cluster/local-transaction', 'autocommit'),
+  'write whose journal is on disk': path('runners', 'host/temporary-file', 'read'),
   'file upload': path('inline', 'engine/database/upload', '#publishAll'),
 
   'locked transaction': path('inline', 'engine/rows/run-statement', 'inSavepoint'),

@@ -17,8 +17,8 @@ type Engine = NonNullable<NodeOptions['engine']>;
 
 /** No statement moves to a runner, however busy the machine is. */
 const INLINE: Engine = { maxFastMs: 60_000, maxFastWriteMs: 60_000, maxStepMs: 0 };
-/** Every statement that can move to a runner does. */
-const RUNNERS: Engine = { maxFastMs: 0, maxFastWriteMs: 0, maxStepMs: 0 };
+/** Every statement that can move to a runner does, and has its journals and other temporary files on disk. */
+const RUNNERS: Engine = { maxFastMs: 0, maxFastWriteMs: 0, maxStepMs: 0, tempSpillBytes: 0 };
 /** Statements start on the main thread, and are stopped when SQLite first looks at the clock. */
 const HANDOVER: Engine = { maxFastMs: 1, maxFastWriteMs: 1, maxStepMs: 0 };
 const READ_HANDOVER: Engine = { ...INLINE, maxFastMs: 1 };

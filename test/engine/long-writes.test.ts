@@ -495,3 +495,36 @@ test('a transaction stays on the connection of its client if it leaves something
   assert.equal(world.threads.started, started);
   world.close();
 });
+
+test('a transaction whose journal is on a failing disk takes effect as a whole or not at all', async () => {
+  const { world, client } = await worldWithRows({ tempSpillBytes: 0 });
+  const sql = `BEGIN; UPDATE t SET text = text || 'b'; SAVEPOINT s; DELETE FROM t WHERE id > 20;
+    ROLLBACK TO s; UPDATE t SET text = text || 'c'; COMMIT`;
+  const lengths = (): unknown => world.query(client, 'SELECT length(text), count(*) FROM t GROUP BY 1');
+  const failures = new Set<string>();
+  let length = 100;
+  for (const code of ['EIO', 'ENOSPC'] as const) {
+    // Each round fails a later operation, until the transaction has no such operation.
+    for (let at = 1, left = 0; left <= 0; at++) {
+      left = at;
+      world.threads.nextFault = () => (--left === 0 ? code : undefined);
+      const outcome = await run(world, client, sql);
+      world.threads.nextFault = () => undefined;
+      if (outcome.kind === 'failure') {
+        failures.add(`${outcome.code & 0xff} ${outcome.message}`);
+        await run(world, client, 'ROLLBACK');
+      } else {
+        length += 2;
+      }
+      assert.deepEqual(lengths(), [[length, ROWS]], `${code} at operation ${at}`);
+    }
+  }
+  assert.deepEqual(
+    [...failures],
+    [
+      '10 a temporary file could not be used: /data: simulated EIO',
+      '13 a temporary file could not be used: /data: simulated ENOSPC',
+    ],
+  );
+  assert.deepEqual(world.errors, []);
+});

@@ -119,7 +119,8 @@ export class Member {
     const { snapshotThreshold, snapshotTrailing, logCacheBytes, leases, roles = false, runnerHangs } = this.#options;
     if (runnerHangs !== undefined) host.threads.hangs = runnerHangs;
     const { divideBytes = defaultEngineOptions.divideBytes } = this.#options;
-    const onRunners = runnerHangs === undefined ? {} : { maxFastMs: 0, maxFastWriteMs: 0, maxStatementMs: 300 };
+    const onRunners =
+      runnerHangs === undefined ? {} : { maxFastMs: 0, maxFastWriteMs: 0, maxStatementMs: 300, tempSpillBytes: 0 };
     const starting = Node.start({
       ...(await this.#identity(host)),
       address: this.address,

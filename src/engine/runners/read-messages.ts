@@ -38,10 +38,17 @@ export const CONTROL = {
   size: 3,
 } as const;
 
+/** Where temporary files continue on disk, and above which size. */
+export interface SpillOptions {
+  readonly directory: string;
+  readonly afterBytes: number;
+}
+
 export type ToReadRunner =
   | {
       readonly kind: 'begin';
       readonly limits: SqliteLimits;
+      readonly spill: SpillOptions | undefined;
       readonly maxRowBytes: number;
       readonly control: Int32Array;
     }

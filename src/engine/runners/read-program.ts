@@ -56,7 +56,7 @@ class ReadProgram {
   constructor(port: ThreadPort, host: ThreadHost, begin: ToReadRunner & { kind: 'begin' }) {
     this.#port = port;
     this.#clock = new RunnerClock(host, begin.control);
-    this.#sqlite = new Sqlite(this.#clock.environment(), begin.limits);
+    this.#sqlite = new Sqlite(this.#clock.environment(begin.spill), begin.limits);
     this.#maxRowBytes = begin.maxRowBytes;
   }
 

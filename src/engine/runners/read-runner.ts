@@ -5,7 +5,7 @@ import { assert } from '../../lib/assert.ts';
 import { Queue } from '../../lib/queue.ts';
 import { SqliteError } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
-import type { FromReadRunner, ToReadRunner } from './read-messages.ts';
+import type { FromReadRunner, SpillOptions, ToReadRunner } from './read-messages.ts';
 import { main } from './read-program.ts';
 import type { RemoteRead } from './remote-read.ts';
 import { RunnerThread } from './runner-thread.ts';
@@ -17,6 +17,7 @@ const PROGRAM = { module: new URL('./read-program.js', import.meta.url).href, ma
 export interface ReadRunnerOwner {
   readonly clock: Clock;
   readonly options: EngineOptions;
+  readonly spill: SpillOptions | undefined;
   /** Called when the runner has replied and can take more work. */
   runnerFree(): void;
   /** Called when the runner has exited. `error` is undefined if it was stopped. */
@@ -37,7 +38,7 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     this.#owner = owner;
     const { sqlite, maxRowBytes } = owner.options;
     const limits = { ...sqlite, heapBytes: sqlite.heapBytes / 2, tempBytes: sqlite.tempBytes / 2 };
-    this.post({ kind: 'begin', limits, maxRowBytes, control: this.control });
+    this.post({ kind: 'begin', limits, spill: owner.spill, maxRowBytes, control: this.control });
   }
 
   /** Produces the next chunk of a result. */

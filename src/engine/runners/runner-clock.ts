@@ -4,7 +4,7 @@ import type { ThreadHost } from '../../host/types.ts';
 import { TOO_SLOW } from '../../lib/errors.ts';
 import { SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
 import type { Environment, SqliteError } from '../../sqlite/index.ts';
-import { CONTROL, type Failure } from './read-messages.ts';
+import { CONTROL, type Failure, type SpillOptions } from './read-messages.ts';
 
 const COMPUTED_TOO_LONG = 'the statement exceeded its time limit (maxStatementMs)';
 
@@ -36,13 +36,14 @@ export class RunnerClock {
   }
 
   /** What SQLite needs from this thread. */
-  environment(): Environment {
-    const { random, sameBytes } = this.#host;
+  environment(spill: SpillOptions | undefined): Environment {
+    const { random, sameBytes, temporaryFile } = this.#host;
     return {
       wallMs: () => this.wallMs,
       monotonicMs: () => this.monotonicMs(),
       fillRandom: bytes => random.fill(bytes),
       sameBytes,
+      spill: spill && temporaryFile && { afterBytes: spill.afterBytes, open: () => temporaryFile(spill.directory) },
     };
   }
 

@@ -8,6 +8,7 @@ import { messageOf } from '../../lib/errors.ts';
 import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { SqliteError } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
+import type { SpillOptions } from './read-messages.ts';
 
 /** Stopping an idle thread frees 19 MiB, plus the memory that its statements used. */
 const IDLE_MS = 60_000;
@@ -15,6 +16,7 @@ const IDLE_MS = 60_000;
 export class RunnerPool<Runner extends { stop(): void }> {
   readonly clock: Clock;
   readonly options: EngineOptions;
+  spill: SpillOptions | undefined = undefined;
   protected readonly logger: Logger;
   protected readonly runners: Set<Runner> = new Set();
   protected isClosed = false;

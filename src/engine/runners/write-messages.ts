@@ -1,7 +1,7 @@
 /** What a node and the threads for long writes send each other. */
 
 import type { ClientCounters, SqliteError, SqliteLimits } from '../../sqlite/index.ts';
-import type { Failure, ReadJob, ReadStart } from './read-messages.ts';
+import type { Failure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
 
 /** One autocommit write of a client, or a whole transaction in one SQL string. */
 export interface WriteJob extends ReadJob {
@@ -69,6 +69,7 @@ export type ToWriteRunner =
   | {
       readonly kind: 'begin';
       readonly limits: SqliteLimits;
+      readonly spill: SpillOptions | undefined;
       readonly maxSpoolBytes: number;
       readonly maxSchemaBytes: number;
       readonly control: Int32Array;

@@ -61,11 +61,11 @@ class WriteProgram {
   readonly #sqlite: Sqlite;
 
   constructor(port: ThreadPort, host: ThreadHost, settings: ToWriteRunner & { kind: 'begin' }) {
-    const { control, limits, tempUsed, place } = settings;
+    const { control, limits, spill, tempUsed, place } = settings;
     this.#port = port;
     this.#settings = settings;
     this.#clock = new RunnerClock(host, control);
-    this.#sqlite = new Sqlite(this.#clock.environment(), limits);
+    this.#sqlite = new Sqlite(this.#clock.environment(spill), limits);
     this.#sqlite.tempBudget = new SharedBudget(limits.tempBytes, tempUsed, place);
   }
 

@@ -4,6 +4,7 @@ import type { Clock, Threads } from '../../host/types.ts';
 import { assert } from '../../lib/assert.ts';
 import type { SqliteLimits } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
+import type { SpillOptions } from './read-messages.ts';
 import { RunnerThread } from './runner-thread.ts';
 import type { FromWriteRunner, RemoteWrite, ToWriteRunner } from './write-messages.ts';
 import { main } from './write-program.ts';
@@ -13,6 +14,7 @@ const PROGRAM = { module: new URL('./write-program.js', import.meta.url).href, m
 export interface WriteRunnerOwner {
   readonly clock: Clock;
   readonly options: EngineOptions;
+  readonly spill: SpillOptions | undefined;
   /** The limits of the thread's SQLite instance. */
   readonly limits: SqliteLimits;
   /** The temporary files of each thread (`SharedBudget`). */
@@ -35,8 +37,8 @@ export class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     this.#owner = owner;
     this.#place = place;
     const { maxSpoolBytes, maxSchemaBytes } = owner.options;
-    const { limits, tempUsed, pagesUsed } = owner;
-    const options = { limits, maxSpoolBytes, maxSchemaBytes };
+    const { limits, spill, tempUsed, pagesUsed } = owner;
+    const options = { limits, spill, maxSpoolBytes, maxSchemaBytes };
     this.post({ kind: 'begin', ...options, control: this.control, tempUsed, place, pagesUsed });
   }
 

@@ -107,7 +107,7 @@ async function newEngine(options: NodeOptions, host: Host, logger: Logger): Prom
   const engine = await Engine.create(engineOptionsOf(options.engine), clock, environment, logger);
   // The warm-up is slow, and benefits only this thread.
   await warmUp(engine);
-  engine.useThreads(threads);
+  engine.useThreads(threads, options.directory);
   return engine;
 }
 

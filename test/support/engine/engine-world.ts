@@ -321,7 +321,7 @@ export class EngineWorld implements Replicator {
     const logger: Logger = { debug() {}, info() {}, warn() {}, error: record, fatal: record };
     const threads = new SimulatedThreads(clock, random, sameBytes);
     const engine = await Engine.create({ ...defaultEngineOptions, ...options }, clock, environment, logger);
-    if (hasThreads) engine.useThreads(threads);
+    if (hasThreads) engine.useThreads(threads, '/data');
     let isPrepared = false;
     const prepared = prepare?.(engine).finally(() => (isPrepared = true));
     while (prepared !== undefined && !isPrepared) {

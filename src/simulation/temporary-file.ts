@@ -1,0 +1,35 @@
+/** A temporary file on a simulated disk. No crash can leave anything of it, so only its failures are simulated. */
+
+import { FileError, type TemporaryFile } from '../host/types.ts';
+import type { Fault, OperationKind } from './faults.ts';
+import { FileContent } from './file-content.ts';
+
+/** Counts an operation. Returns the error code if it must fail. */
+export type NextFault = (kind: OperationKind) => Fault['code'] | undefined;
+
+export function simulatedTemporaryFile(directory: string, nextFault: NextFault): TemporaryFile {
+  const content = new FileContent();
+  const begin = (kind: OperationKind): void => {
+    const code = nextFault(kind);
+    if (code !== undefined) throw new FileError(code, directory, `${directory}: simulated ${code}`);
+  };
+  begin('create');
+  return {
+    read(target, offset) {
+      begin('read');
+      target.fill(0, content.read(target, offset));
+    },
+    reserve: () => begin('write'),
+    write(source, offset) {
+      // A write that fails has written its first half.
+      content.write([source.subarray(0, source.length >> 1)], offset);
+      begin('write');
+      content.synced(content.write([source], offset));
+    },
+    truncate(size) {
+      begin('truncate');
+      content.truncate(size);
+    },
+    close() {},
+  };
+}
