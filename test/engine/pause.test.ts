@@ -1,6 +1,7 @@
 /** Long steps on the node's own thread: between two of them heartbeats leave, and other clients are served. */
 
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
 import { requests } from '../support/client/connection.ts';
 import { EngineWorld } from '../support/engine/engine-world.ts';
@@ -100,4 +101,18 @@ test('a statement that waits for the end of a pause can be interrupted, and ends
   world.loseLeadership();
   assert.equal(third!.take().kind, 'failure');
   world.close();
+});
+
+test('a statement that waits for the end of a pause keeps the process alive', () => {
+  const url = (path: string): string => JSON.stringify(new URL(`../../src/${path}.js`, import.meta.url));
+  const program = `import { Pause } from ${url('engine/database/pause')};
+    import { nodeHost } from ${url('host/index')};
+    const { clock } = nodeHost();
+    const pause = new Pause(clock);
+    pause.stepped(clock.monotonicMs() - 1000);
+    pause.whenOver(() => console.log('resumed'));`;
+  assert.equal(
+    execFileSync(process.execPath, ['--input-type=module', '-e', program], { encoding: 'utf8' }),
+    'resumed\n',
+  );
 });

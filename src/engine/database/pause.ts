@@ -29,12 +29,14 @@ export class Pause {
     if (tookMs < LONG_STEP_MS) return;
     this.#longMs += tookMs;
     this.#timer?.cancel();
-    const timer = this.#clock.setTimer(Math.min(tookMs, PAUSE_MS), () => {
+    const endSoon = (): void => {
       // If this timer is late, the one for heartbeats may be due in the same turn. Its tick comes two turns later
       // (design rules, "Late ticks").
       const clock = this.#clock;
       clock.defer(() => clock.defer(() => clock.defer(() => this.#end(timer))));
-    });
+    };
+    // A historical query has no socket that would keep the process alive while it waits.
+    const timer = this.#clock.setTimer(Math.min(tookMs, PAUSE_MS), endSoon, true);
     this.#timer = timer;
   }
 
