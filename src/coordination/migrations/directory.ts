@@ -39,6 +39,7 @@ const SQL = /\.sql$/i;
 const CODE = /(?<!_test|\.test|\.spec|\.d)\.(?:[cm]?[jt]s|go|py|rb|php|rs|java|kt|cs|exs|sh|fizz|xml|ya?ml)$/i;
 const FLYWAY = /^(?:[VBU]\d+(?:[._]\d+)*|R)__.*\.sql$|^V\d+(?:[._]\d+)*\.sql$/;
 const DOWN_WORD = /([._-])(?:down|undo|rollback|revert)(?=[._-]|$)/gi;
+const CAMEL_CASE_DOWN = /[a-z\d](?:Down|Undo|Rollback|Revert)(?:\.sql)?$/;
 const MAX_DEPTH = 8;
 
 /** Rejects with DqliteError if the directory has no migrations, or cannot be read. */
@@ -233,11 +234,12 @@ const downWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WO
 
 /** `1_rollback.sql` may undo `1_create.sql`, or be a migration of its own. */
 function checkedForDown(migration: Migration, all: readonly Migration[]): Migration {
-  const { length } = downWords(migration.name);
+  const countOf = ({ name }: Migration): number => downWords(name).length + Number(CAMEL_CASE_DOWN.test(name));
+  const length = countOf(migration);
   if (migration.format !== 'plain' || length === 0) return migration;
   // In `1_2fa.sql`, the 2 belongs to the description.
   const prefixOf = ({ name }: Migration): string | undefined => /^0*(\d+(?:[._-]\d+(?![\da-z]))*)/i.exec(name)?.[1];
-  const up = all.find(other => prefixOf(other) === prefixOf(migration) && downWords(other.name).length < length);
+  const up = all.find(other => prefixOf(other) === prefixOf(migration) && countOf(other) < length);
   if (up === undefined) return migration;
   const hint = 'if it is, name it NUMBER.down.sql; otherwise give it a number of its own';
   return { ...migration, refusal: { reason: `may be the down migration of ${up.name}`, hint } };

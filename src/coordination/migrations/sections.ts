@@ -38,6 +38,7 @@ const STARTS_WITH_DOWN = /^--\s+down\b/i;
 /** Markers of other tools (tern, MyBatis, Play) and homemade ones, with their punctuation removed. */
 const OTHER_DOWN =
   /^(?:(?:migrat(?:e|ion) )?(?:downs?|downgrade|undo|rollback|revert)(?: (?:migration|script|section))?|create above drop below)$/i;
+const LABEL = /^--\W*(?:down\s*[:(]|(?:undo|rollback|revert)\s*:)/i;
 const UNDOES = /^(?:DROP|DELETE|ALTER|UPDATE)$/i;
 
 /** Directives that change what runs, and that dqlite-node does not implement. */
@@ -100,8 +101,7 @@ function otherMarker(sql: string, comments: readonly Comment[]): Comment | undef
   const hasLooseUp = comments.some(({ text }) => /^--\W*(?:\w+\W+)?up\b/i.test(text));
   return comments.find(({ text, start }) => {
     const words = text.replaceAll(/\W+/g, ' ').trim();
-    const isMarker =
-      OTHER_DOWN.test(words) || /^--\W*down\s*[:(]/i.test(text) || (hasLooseUp && /^(?:\w+ )?down\b/i.test(words));
+    const isMarker = OTHER_DOWN.test(words) || LABEL.test(text) || (hasLooseUp && /^(?:\w+ )?down\b/i.test(words));
     if (!isMarker || !hasSql(sql.slice(0, start))) return false;
     const rest = sql.slice(start);
     const verbs = scanSql(rest).statements.map(({ verb }) => verb);
