@@ -4,7 +4,7 @@
  * node. On a runner, a large file continues on disk (design rules, "Temporary files").
  */
 
-import { FileError, type TemporaryFile } from '../host/types.ts';
+import type { FileError, TemporaryFile } from '../host/types.ts';
 
 const CHUNK_SIZE = 64 * 1024;
 
@@ -66,6 +66,8 @@ export interface Spill {
   /** Throws FileError. */
   open(): TemporaryFile;
 }
+
+export const isFileError = (error: unknown): error is FileError => error instanceof Error && error.name === 'FileError';
 
 /** Marks a chunk that is in the spill file, at its own offset. */
 const ON_DISK = Symbol('on disk');
@@ -130,7 +132,7 @@ export class TempFile {
       this.#disk.write(piece, offset);
       return true;
     } catch (error) {
-      if (!(error instanceof FileError)) throw error;
+      if (!isFileError(error)) throw error;
       this.spillFailure = error;
       return false;
     }

@@ -14,7 +14,6 @@
  * 3. These functions are the hottest of the project: no closures, no strings, one `Number()` per BigInt.
  */
 
-import { FileError } from '../host/types.ts';
 import { messageOf } from '../lib/errors.ts';
 import {
   SQLITE_BUSY_SNAPSHOT,
@@ -41,7 +40,7 @@ import {
   OPEN_MAIN_DB,
 } from './constants.ts';
 import { databasesFull, type MainFile } from './main-file.ts';
-import { Budget, TempFile, type Spill } from './temp-file.ts';
+import { Budget, isFileError, TempFile, type Spill } from './temp-file.ts';
 import type { Heap } from './internals/heap.ts';
 import type { Instance } from './internals/instance.ts';
 import type { Pointer } from './internals/wasm.ts';
@@ -170,7 +169,7 @@ export class Vfs {
   }
 
   #fail(error: unknown, code: number): number {
-    if (error instanceof FileError) {
+    if (isFileError(error)) {
       this.cause = `a temporary file could not be used: ${error.message}`;
       return error.code === 'ENOSPC' ? SQLITE_FULL : code;
     }
