@@ -48,7 +48,7 @@ test('a COMMIT that notices the loss of the lock ends the transaction', () => {
 
 test('after the write lock is lost, the outermost RELEASE fails, even if the savepoints share a name', () => {
   const calls: string[] = [];
-  const handle = { works() {}, call: (method: string) => calls.push(method) };
+  const handle = { markActivity() {}, moveTransaction() {}, call: (method: string) => calls.push(method) };
   const local = { hasLostLock: false, isOpen: true, runEnd() {}, end: () => ({}) };
   const transaction = new LocalTransaction(handle as unknown as Handle, local as unknown as LocalConnection);
   const run = (sql: string): unknown => transaction.control(sql, scanSql(sql).statements[0]!);
