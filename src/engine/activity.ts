@@ -10,7 +10,7 @@ import { keyBytes } from './text/sql-text.ts';
 
 /** Only work that takes longer than this is listed, and transactions that are open for longer. */
 const LONG_MS = 100;
-/** The limit for what one answer lists. The oldest work is named first. */
+/** The maximum number of clients in one report. The longest-running work is listed first. */
 const MAX_CLIENTS = 200;
 const MAX_SQL_BYTES = 2000;
 

@@ -1,9 +1,9 @@
 /**
- * The replicated databases of one node. Executes SQL at once on the newest version, gathers the changes into batches,
- * proposes them to raft one append at a time, and applies committed entries (docs/internals/architecture.md).
+ * The replicated databases of one node. Executes SQL immediately on the newest version, gathers the changes into
+ * batches, proposes them to raft one append at a time, and applies committed entries (docs/internals/architecture.md).
  *
- * Relies on the replica: it commits entries in the order of their proposal, and calls `apply` once for each. Guarantees
- * that no client learns of a change before its commit, and that no committed change is undone.
+ * The replica must commit entries in the order they were proposed, and call `apply` once for each. The engine
+ * guarantees that no client sees a change before it is committed, and that no committed change is undone.
  */
 
 import type { Clock, Logger, Threads } from '../host/types.ts';
@@ -110,7 +110,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#maintenance = new Maintenance(this, logger);
   }
 
-  /** Runs long statements on other threads from now on. Their large temporary files go to `directory`. */
+  /** Enables worker threads for long statements. Their large temporary files spill to `directory`. */
   useThreads(threads: Threads, directory?: string): void {
     this.readRunners = new ReadRunners(threads, this.clock, this.options, this.#logger, this.unread);
     this.writeRunners = new WriteRunners(threads, this.clock, this.options, this.#logger, this.slabs.usedByThread);
@@ -172,8 +172,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /**
    * Prepares for a leadership transfer (design rules, "Drain"). No new write gets the lock, and open transactions are
-   * rolled back after `graceMs`. Resolves with whether everything that was executed is committed within `limitMs`.
-   * Writes that wait for the lock continue after `handoverEnded`, or fail when this node steps down.
+   * rolled back after `graceMs`. Resolves to true if all executed writes commit within `limitMs`. Writes that wait for
+   * the lock continue after `handoverEnded`, or fail when this node steps down.
    */
   async drain(graceMs: number, limitMs: number): Promise<boolean> {
     this.#isHandingOver = true;
@@ -241,7 +241,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     else ready();
   }
 
-  /** Calls back when this node can read its local replica: at once, or after a restart of SQLite. */
+  /** Calls back when this node can read its local replica: immediately, or after a restart of SQLite. */
   whenReadable(ready: () => void): void {
     if (this.#isRestarting) this.whenReady(ready);
     else ready();
@@ -257,8 +257,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /**
-   * Calls back, possibly synchronously, when an answer that depends on nothing uncommitted may be sent: when leadership
-   * has been confirmed after the call. Otherwise calls back with an error.
+   * Calls back, possibly synchronously, when a response that depends only on committed data may be sent, which is once
+   * leadership has been confirmed after this call. Calls back with an error if the confirmation fails.
    */
   whenSendable(callback: Callback): void {
     if (this.#state !== 'leading') callback(notLeader());
@@ -277,8 +277,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   // --- Clients --------------------------------------------------------------------------------------------------
 
-  // `key` is a database name as a byte string, and `user` identifies the client. A missing permission throws
-  // SqliteError.
+  // `key` is a database name as a byte string, and `user` identifies the client. Permission errors throw SqliteError.
 
   /** Opens a database for a client, and creates it if necessary. `peer` is the client's address, for messages. */
   open(key: string, dialect: Dialect, user: string, peer?: string): Session {
@@ -347,9 +346,9 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /**
-   * Applies a committed command, after a call of `unfinished.enterTerm`. `data` may be undefined if this node has
-   * proposed the command as the current leader, because it has executed it already. Returns why some members could not
-   * apply the command, or undefined. Throws DecodeError for an unknown command.
+   * Applies a committed command. `unfinished.enterTerm` must be called first. `data` may be undefined if this node
+   * proposed the command as the current leader, and has therefore already executed it. Returns why some members could
+   * not apply the command, or undefined. Throws DecodeError for an unknown command.
    */
   apply(index: number, data: Uint8Array | undefined): Obstacle | undefined {
     const own = this.proposer.entryCommitted(index);

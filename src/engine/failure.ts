@@ -23,7 +23,7 @@ export const notLeader = (): SqliteError => new SqliteError(SQLITE_IOERR_NOT_LEA
 /** The write was proposed, and the next leader may still commit it. */
 export const leadershipLost = (): SqliteError => new SqliteError(SQLITE_IOERR_LEADERSHIP_LOST, 'leadership lost');
 
-/** For clients that only read the local replica. */
+/** The error for a client that is restricted to reading the local replica. */
 export const needsLeader = (): SqliteError =>
   new SqliteError(SQLITE_READONLY, 'only the leader can run this statement, because it is not a plain read');
 

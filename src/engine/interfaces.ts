@@ -46,7 +46,7 @@ export interface Replicator {
   /** Reports, possibly synchronously, whether this node was the leader at some point after the call. */
   confirmLeadership(confirmed: (leads: boolean) => void): void;
   /**
-   * Runs a read of committed data, and may contact other members in parallel. Their replies count toward the first
+   * Runs a read of committed data, possibly while contacting other members. Their replies count toward the first
    * `confirmLeadership` call during the read.
    */
   confirmBeside(read: () => void): void;
@@ -66,7 +66,7 @@ export interface DatabaseEngine<Database> {
   dropIfUnused(database: Database): void;
   /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
   guard(work: () => void): void;
-  /** Calls back, possibly synchronously, when an answer that depends on nothing uncommitted may be sent. */
+  /** Calls back, possibly synchronously, when a response that depends only on committed data may be sent. */
   whenSendable(callback: Callback): void;
 }
 
@@ -87,8 +87,8 @@ export interface DatabaseUser {
   /** The client reads the local replica, even while this node is a follower. */
   readonly isLocal: boolean;
   /**
-   * Closes the client's dedicated connection, because it may have seen changes that are undone, or because its SQLite
-   * instance is broken.
+   * Closes the client's dedicated connection, because it may have seen changes that were rolled back, or because its
+   * SQLite instance is broken.
    */
   connectionLost(cause: SqliteError): void;
   /** Ends the session. */
@@ -111,11 +111,11 @@ export interface GroupDatabase {
 
 /** A result or transaction that keeps old versions of pages in memory. */
 export interface OldReader {
-  /** Its monotonic start time, or undefined if it must not be canceled now. */
+  /** The monotonic time when the read began, or undefined if it must not be canceled now. */
   readonly readsSinceMs: number | undefined;
-  /** The SQLite heap bytes that canceling it would free, or 0 if it must not be canceled now. */
+  /** The SQLite heap bytes freed by canceling the read, or 0 if it must not be canceled now. */
   readonly heapBytes: number;
-  /** A runner is producing its next rows, so it does not need the main thread for now. */
+  /** A runner is producing the next rows, so the read does not currently need the main thread. */
   readonly waitsForRunner?: boolean;
   endRead(cause: string): void;
 }
@@ -123,7 +123,7 @@ export interface OldReader {
 export interface StreamEngine {
   readonly clock: Clock;
   readonly pause: Pause;
-  /** Downloads, and results of more than one chunk. They may be canceled if old versions use too much memory. */
+  /** Downloads and multi-chunk results. They may be canceled if old versions use too much memory. */
   readonly streams: Set<OldReader>;
   /** Replaces the SQLite instance. */
   instanceBroken(error: InstanceBroken): void;
@@ -167,7 +167,7 @@ export interface SessionEngine extends StreamEngine {
   readonly writeRunners: LongWrites | undefined;
   readonly options: EngineOptions;
   readonly sqlite: Sqlite;
-  /** Calls back when this node can run or reject requests: at once, or after an election or a restart of SQLite. */
+  /** Calls back when this node can run or reject requests: immediately, or after an election or a restart of SQLite. */
   whenReady(ready: () => void): void;
   /** Returns why a write is rejected now, or undefined. */
   writeRefusal(): SqliteError | undefined;
@@ -223,7 +223,7 @@ export interface RestingDatabase {
 /** A database whose pages can move within the memory. */
 export interface MovableDatabase {
   readonly changes: Pick<Changes, 'moveImages' | 'released'>;
-  /** Whether page images are being read by number, possibly on another thread. */
+  /** Whether any thread is reading page images by their numbers. */
   readonly hasImages: boolean;
 }
 

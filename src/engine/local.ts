@@ -1,4 +1,4 @@
-/** The parts of the engine that run in an application's thread. Unlike `index.ts`, this does not load the rest. */
+/** The parts of the engine that run in an application's thread. Unlike `index.ts`, this module loads nothing else. */
 
 export { Changes } from './database/changes.ts';
 export { SharedReaders } from './database/shared-readers.ts';

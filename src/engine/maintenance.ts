@@ -1,7 +1,7 @@
 /**
- * Runs once a second. Rolls back write transactions that clients leave idle, ends old reads if old versions take too
+ * Runs once a second. Rolls back write transactions that clients leave idle, cancels old reads if old versions use too
  * much memory (design rules, "Old page versions"), reclaims memory after a burst of work, and recycles the pages of
- * versions that nobody reads any more.
+ * versions that have no readers.
  */
 
 import type { Logger, Timer } from '../host/types.ts';
@@ -14,7 +14,7 @@ const INTERVAL_MS = 1000;
 const RECYCLE_SLICE = 10_000;
 /** Connections and SQLite instances that were not used for this long are closed. */
 const IDLE_MS = 10_000;
-/** An instance with a smaller heap is kept. */
+/** An idle SQLite instance is replaced only if its heap exceeds this size. */
 const LARGE_HEAP_BYTES = 64 * 1024 * 1024;
 
 export class Maintenance {

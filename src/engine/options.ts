@@ -8,8 +8,8 @@ export interface EngineOptions {
   /** How long a client may leave a write transaction idle before it is rolled back; 0: no limit. */
   readonly transactionIdleTimeoutMs: number;
   /**
-   * The longest that one step of a statement may block other clients; 0: no limit. Applies to statements that cannot
-   * move to another thread.
+   * How long one step of a statement may block other clients; 0: no limit. Applies to statements that cannot move to
+   * another thread.
    */
   readonly maxStepMs: number;
   /** A read that runs longer than this restarts on another thread; 0: all reads run there. */
@@ -17,17 +17,17 @@ export interface EngineOptions {
   /** A write that runs longer than this restarts on another thread; 0: all writes run there. */
   readonly maxFastWriteMs: number;
   /**
-   * How long a statement or single-request transaction may run on another thread; 0: no limit. If only `maxStepMs` is
-   * set, and it is 0 or exceeds this option's default, it applies here too.
+   * How long a statement or single-request transaction may run on another thread; 0: no limit. If this option is not
+   * set, `maxStepMs` is used instead when it is 0 or exceeds this option's default.
    */
   readonly maxStatementMs: number;
   /** The maximum size of the rows that one write returns, in bytes. They are buffered until the write commits. */
   readonly maxSpoolBytes: number;
   /** The maximum size of a result row, in bytes. */
   readonly maxRowBytes: number;
-  /** Above this total size of all databases, in bytes, writes that grow a database are rejected; 0: no limit. */
+  /** Writes that grow a database are rejected once all databases together exceed this many bytes; 0: no limit. */
   readonly maxDatabaseBytes: number;
-  /** Above this process memory usage, in bytes, writes that grow a database are rejected; 0: no limit. */
+  /** Writes that grow a database are rejected once the process uses more than this many bytes; 0: no limit. */
   readonly maxMemoryBytes: number;
   /** Once a database's parsed schema uses this much memory, no more schema objects can be created in it. */
   readonly maxSchemaBytes: number;
@@ -41,13 +41,11 @@ export interface EngineOptions {
   readonly maxOldVersionBytes: number;
   /** VACUUM is rejected for databases larger than this, because it copies the database in memory. */
   readonly maxVacuumBytes: number;
-  /** On a worker thread, a temporary file larger than this continues on disk, in the data directory. */
+  /** On a worker thread, a temporary file larger than this spills to the data directory. */
   readonly tempSpillBytes: number;
   /** A larger transaction is split into several log entries, if all members support that. */
   readonly divideBytes: number;
-  /**
-   * The maximum size of a single-entry transaction. Larger ones are rejected if any member cannot accept split ones.
-   */
+  /** The maximum size of a single-entry transaction. Larger ones require all members to support splitting. */
   readonly maxEntryBytes: number;
   readonly sqlite: SqliteLimits;
 }
@@ -91,7 +89,7 @@ export const BATCH_BYTES: number = 4 * MIB;
 export const MAX_SEALED_BYTES: number = 32 * MIB;
 /** When an append has this size, no further database joins it. */
 export const APPEND_BYTES: number = 8 * MIB;
-/** Up to this size, all disk writes take about the same time. */
+/** Disk writes up to this size all take about the same time. */
 export const SMALL_APPEND_BYTES: number = 64 * 1024;
 /**
  * When the records and private pages of all optimistic transactions exceed this size, further statements take the write
@@ -102,5 +100,5 @@ export const MAX_CONCURRENT_BYTES: number = 64 * MIB;
 export const SLICE_MS = 10;
 /** A read younger than this is never canceled to free old page versions. */
 export const OLD_READ_MS = 10_000;
-/** A read that returns more than this restarts on a runner. */
+/** A read that returns more than this many bytes restarts on a runner. */
 export const FAST_BYTES: number = MIB;

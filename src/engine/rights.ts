@@ -1,6 +1,6 @@
 /**
- * What each client may do. The grants are in a database with a reserved name, so they are replicated, and part of
- * snapshots, like all other data. Each node keeps a parsed copy, which it reloads after each commit of that database.
+ * Client permissions. The grants are stored in a database with a reserved name, so they are replicated and included in
+ * snapshots like all other data. Each node keeps a parsed copy, which it reloads after each commit to that database.
  *
  * Sessions cache their level, so requests need no lookup (`Session.rightsChanged`).
  */
@@ -25,7 +25,7 @@ export const NODE = 'node';
 export const RIGHTS = ['read', 'write', 'owner', 'admin'] as const;
 export type Right = (typeof RIGHTS)[number];
 
-/** The permissions as numbers. Each includes those before it. */
+/** Numeric permission levels. Each level includes the lower ones. */
 export const LEVEL = { none: 0, read: 1, write: 2, owner: 3, admin: 4 } as const;
 
 /** What the client tries to do, for the error message. */

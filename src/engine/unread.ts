@@ -7,7 +7,7 @@ import type { Clock, Logger } from '../host/types.ts';
 import { SQLITE_NOMEM } from '../lib/sqlite-codes.ts';
 import { SqliteError } from '../sqlite/index.ts';
 
-/** Answers up to this size are never rejected: the number of connections limits their memory. */
+/** Responses up to this size are never rejected, because the connection limit bounds their total memory. */
 const SMALL_BYTES = 256 * 1024;
 /** When other clients need the memory, a response that has been unread for this long is discarded. */
 const PATIENCE_MS = 10_000;

@@ -2,8 +2,8 @@
  * Reads a node's databases from another thread of the same process, without messages. SQLite runs in the calling
  * thread, on the node's pages in shared memory (`pages/shared-table.ts`).
  *
- * A read takes no lock and is invisible to the node. If a commit replaces pages that it has read, it is retried once.
- * After that, the caller must send it to the node.
+ * A read takes no lock and is invisible to the node. If a commit replaces pages that it has read, the read is retried
+ * once. If that fails too, the caller must send it to the node.
  *
  * With `ownsConnection`, transactions run in this thread too. The caller holds the write lock, and ships the changed
  * pages to the leader.
@@ -71,8 +71,8 @@ export class LocalSqlite {
   }
 
   /**
-   * Returns the instance, after starting it or replacing a broken one. Returns undefined if that fails, for example when
-   * out of memory. The node then runs the statements.
+   * Returns the SQLite instance, creating it if it is missing or broken. Returns undefined if that fails, for example
+   * when out of memory. The node then runs the statements.
    */
   get sqlite(): Sqlite | undefined {
     try {
@@ -190,7 +190,7 @@ export class InProcessReplica {
     return connection;
   }
 
-  /** Begins a transaction on a version that the node has pinned. Returns false unless it is the newest one here. */
+  /** Begins a transaction on a version that the node has pinned. Returns false if it is not this replica's newest. */
   begin(held: HeldVersion): boolean {
     const { sqlite } = this.#owner;
     if (sqlite === undefined || !this.#pages.hold(held)) return false;

@@ -72,7 +72,7 @@ export class ClusterIdentity {
     return this.#id;
   }
 
-  /** Names the archive until the cluster has an identity. A leader proposes it, so that the archive continues. */
+  /** The archive's id until the cluster has one. The leader proposes it as the cluster id to keep the same archive. */
   get provisionalId(): string | undefined {
     const id = this.#file.note(PROVISIONAL_KEY);
     return id !== undefined && /^[\da-f]{32}$/.test(id) ? id : undefined;

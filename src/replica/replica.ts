@@ -210,7 +210,7 @@ export class Replica implements Replicator, CoreLoop {
     this.step({ kind: 'found' });
   }
 
-  /** Like `found`, with the data of a snapshot of term 1 whose only member is this node. A failure stops the node. */
+  /** Like `found`, but starts from a snapshot with term 1 and this node as sole member. A failure stops the node. */
   foundWith(staged: ReceivedSnapshot): void {
     this.#applier.pause();
     this.#writer.install(staged);
@@ -363,7 +363,7 @@ export class Replica implements Replicator, CoreLoop {
       this.guardedStep({ kind: 'tick' });
       const nowMs = clock.monotonicMs();
       this.#options.followers.look(this.raft, nowMs);
-      // Long statements would delay any other leader just as much.
+      // Exclude time spent in long statements, which would delay any other leader just as much.
       const lateMs = nowMs - dueMs - this.engine.pause.takeLongMs();
       if (this.#starvation.ticked(nowMs, lateMs)) this.#yieldLeadership();
       if (this.#options.identity.id === undefined) this.guard(() => this.#seekIdentity());

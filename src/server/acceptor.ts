@@ -15,8 +15,8 @@ export interface AcceptorOptions {
   readonly maxBufferedBytes: number;
   readonly handler: (inbound: Inbound, legacy: boolean) => ClientHandler;
   /**
-   * Creates the handler for a rejected client. It answers the first request with the reason. It still accepts CONNECT,
-   * because members must be able to reach each other regardless of the number of clients.
+   * Creates the handler for a rejected client. The handler responds to the first request with the reason, but still
+   * accepts CONNECT, because members must be able to reach each other regardless of the number of clients.
    */
   readonly refuse: (inbound: Inbound, reason: Failure) => ClientHandler;
   /**
@@ -31,7 +31,7 @@ export interface AcceptorOptions {
 /** When the node stops, running requests have this long to finish. */
 const SERVICE_MS = 500;
 /**
- * After the last answer, clients have this long to close their connections. Third-party clients may not notice the
+ * After the last response, clients have this long to close their connections. Third-party clients may not notice the
  * shutdown until their next request.
  */
 const CLOSING_MS = 50;
@@ -42,7 +42,7 @@ const MAX_REFUSALS = 100;
 export class Acceptor {
   readonly #options: AcceptorOptions;
   readonly #connections = new Set<Inbound>();
-  /** The number of connections whose client is rejected. */
+  /** The number of open connections from rejected clients. */
   #refusals = 0;
   /** The number of connections that have switched to raft or HTTP. */
   #peers = 0;

@@ -1,7 +1,7 @@
 /**
  * Sends a database, and then every committed change, to a mirror in another process on this machine (wire spec section
- * 3.26). It keeps only the numbers of changed pages, and sends their latest content when the connection has room, so a
- * stalled mirror costs no memory.
+ * 3.26). The sender tracks only which pages have changed, and sends their latest contents when the connection is
+ * writable, so a stalled mirror costs no memory.
  */
 
 import {

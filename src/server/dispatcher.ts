@@ -32,9 +32,9 @@ import { prepareRefusal } from './prepare-refusal.ts';
 import { FileReceiver } from './receiver.ts';
 import type { ClientStream } from './stream.ts';
 
-/** Sent in the answer to CLIENT, as C dqlite does. Nothing enforces it. */
+/** Sent in the response to CLIENT, as C dqlite does. Nothing enforces it. */
 const HEARTBEAT_TIMEOUT_MS = 15_000;
-/** The longest delay of a timer. */
+/** The maximum delay that a timer supports. */
 const MAX_TIME_MS = 2 ** 31 - 1;
 
 /** Sends the response to the running request. Each method ends the request. */
@@ -63,7 +63,7 @@ export class Dispatcher implements Answer {
   #key: string | undefined = undefined;
   /** Receives uploaded SQLite files. */
   readonly #receiver: FileReceiver;
-  /** The last answer to LEADER named this node, so the client expects the leader's data. */
+  /** The last LEADER response named this node, so the client expects the leader's data. */
   #hasClaimedToLead = false;
 
   constructor(responder: Responder, inbound: ClientStream, node: GatewayNode, legacy: boolean, requester: Requester) {
@@ -140,8 +140,8 @@ export class Dispatcher implements Answer {
   }
 
   /**
-   * Answers READINDEX for a transaction that holds the write lock on a committed version. This needs no confirmation of
-   * leadership: the transaction's reads and its COMMIT have their own. Returns false for any other READINDEX.
+   * Answers READINDEX for a transaction that holds the write lock on a committed version. No leadership check is
+   * needed, because the transaction's reads and its COMMIT each perform one. Returns false for any other READINDEX.
    */
   #answerIndexUnderLock(member: bigint): boolean {
     const node = this.#node;
@@ -149,7 +149,7 @@ export class Dispatcher implements Answer {
     if (session?.ownsWriteLock !== true || session.client.database.hasUncommitted) return false;
     if (!node.getsData(member)) return false;
     const index = node.commitIndex();
-    // Version 0.3.0 does not wait for the index while its own node believes that it leads.
+    // A version 0.3.0 client does not wait for the index while its own node believes it is the leader.
     if (node.knowsThisLeader(member)) session.client.assumedBase = index;
     this.#respond({ kind: 'readIndex', index });
     return true;

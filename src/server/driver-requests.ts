@@ -44,7 +44,7 @@ function answerOutcome(
   }
   engine.guard(() => database.closeGroup());
   database.whenSendable(database.store.newest, false, error => {
-    // An entry whose disk write failed may still exist after a restart.
+    // An entry may survive a restart even though its disk write failed.
     const refusal = error ?? engine.writeRefusal();
     if (refusal !== undefined) return respond(refusal);
     const found = engine.receipts.find(database.key, request, request.since);

@@ -28,9 +28,7 @@ export interface GatewayNode {
   readonly id: ServerId;
   readonly engine: Engine;
   readonly clock: Clock;
-  /**
-   * The response buffer that all connections share. It must be emptied in the event loop turn in which it is written.
-   */
+  /** The response buffer that all connections share. Flush it in the same event loop turn as the write. */
   readonly writer: Writer;
   /** Returns the leader, if this node is a voter and knows the leader. */
   leader(): { readonly id: ServerId; readonly address: string } | undefined;
@@ -48,8 +46,7 @@ export interface GatewayNode {
   /** Whether the leader sends all data to a member: it is a voter or a standby. */
   getsData(id: ServerId): boolean;
   /**
-   * Whether a member is this leader, or has acknowledged it. Such a member cannot believe that it is still the leader
-   * of an earlier term.
+   * Whether a member is this leader or has acknowledged it, and so cannot believe that it still leads an earlier term.
    */
   knowsThisLeader(id: ServerId): boolean;
   /** Returns the identity of the cluster, if it has one. */

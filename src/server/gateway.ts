@@ -1,5 +1,5 @@
 /**
- * Flow control of one client connection: runs its requests in order, one at a time, and streams the responses (wire
+ * Flow control for one client connection: runs its requests in order, one at a time, and streams the responses (wire
  * spec section 1.6). `dispatcher.ts` implements the requests.
  *
  * Further requests wait in the connection, with two exceptions:
@@ -27,7 +27,7 @@ import type { ClientStream } from './stream.ts';
 
 /** The approximate size of one chunk of rows or of a dump. Other connections are served between chunks. */
 const PIECE_SIZE = 64 * 1024;
-/** Larger chunks, which contain large rows, are rejected while clients have too much unread data. */
+/** Chunks above this size contain large rows, and are rejected while clients have too much unread data. */
 const MAX_SMALL_PIECE = 2 * PIECE_SIZE;
 /**
  * How long a half-closed connection keeps receiving rows. Most such clients have disconnected, and their queries would
@@ -137,8 +137,8 @@ export class Gateway implements Responder {
     if (this.#inbound.busy) this.#lookForInterrupt();
     else if (this.isGone || this.#outlet.holdsAnswers) return;
     else if (this.#clientEnded) this.#inbound.finish();
-    // If the client has just sent a request, it takes this as the response and knows that the request had no effect. A
-    // client that holds the write lock may finish its transaction first.
+    // If the client has just sent a request, it reads this error as the response and knows that the request had no
+    // effect. A client that holds the write lock may finish its transaction first.
     else if (this.#isLeaving && this.#dispatcher.session?.ownsWriteLock !== true)
       this.#finishWith(SQLITE_IOERR_NOT_LEADER, 'this node is shutting down');
   }
@@ -150,7 +150,7 @@ export class Gateway implements Responder {
     return type === requestType.query || type === requestType.querySql;
   }
 
-  /** Runs the next request early if it is a query and the current one only waits for confirmation of leadership. */
+  /** Runs the next request early if it is a query and the current one is only waiting for a leadership check. */
   #runAhead(): boolean {
     if (this.#setAside === undefined || !this.#mayRunAhead()) return false;
     this.#setAside();
@@ -252,7 +252,7 @@ export class Gateway implements Responder {
       source.close();
       return this.sendAnswer();
     }
-    // Rows queued behind held responses could exhaust memory.
+    // Rows queued behind delayed responses could exhaust memory.
     if (this.#outlet.holdsAnswers) this.#outlet.isCongested = true;
     if (this.#outlet.mustWait() || this.#outlet.isCongested) return;
     if (source.whenMore === undefined) this.#node.clock.defer(() => this.#sendPiece(source));

@@ -21,7 +21,7 @@ export interface ClientHandler {
   readable(): void;
   /** The operating system has accepted all bytes. */
   drained(): void;
-  /** The client has closed its sending side. The handler answers what has arrived and then calls `finish`. */
+  /** The client has half-closed the connection. The handler answers what has arrived and then calls `finish`. */
   ended(): void;
   /** The connection is closed. */
   closed(): void;
@@ -82,14 +82,12 @@ export class Inbound implements ConnectionHandlers, Sender {
   #handler: ClientHandler | undefined = undefined;
   #paused = false;
   #finished = false;
-  /** Whether the other end has closed its sending side. */
+  /** Whether the other end has half-closed the connection. */
   #ended = false;
   #counted = 0;
   /** The size of the last message that the handler took. It stays in memory while the handler is busy. */
   #servedBytes = 0;
-  /**
-   * The client is still sending a large request, or is not reading its response. Other clients may need that memory.
-   */
+  /** The client holds memory because it is still sending a large request or is not reading its response. */
   #isSending = false;
   #successor: Successor | undefined = undefined;
   /** Drops the connection if the client is idle, because the number of connections is limited. */
@@ -274,7 +272,7 @@ export class Inbound implements ConnectionHandlers, Sender {
     if (bytes === 0) this.#stopSending();
   }
 
-  /** Called when the large request has arrived or ended. */
+  /** Called when a large request has fully arrived or has ended. */
   #stopSending(): void {
     if (this.#isSending) this.#options.memory.ended(this);
     this.#isSending = false;
@@ -289,7 +287,7 @@ export class Inbound implements ConnectionHandlers, Sender {
     return memory.isKept(nowMs);
   }
 
-  /** Notes that the running request is blocked until the client reads more of its response. */
+  /** Records that the running request is blocked until the client reads more of its response. */
   waitsForReader(): void {
     if (this.#servedBytes <= SMALL_REQUEST_BYTES || this.#finished) return;
     const { memory, clock } = this.#options;

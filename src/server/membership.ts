@@ -1,4 +1,4 @@
-/** Errors of membership requests, with C raft's messages where they exist (wire spec section 4.6). */
+/** Errors for membership requests, with C raft's messages where they exist (wire spec section 4.6). */
 
 import {
   SQLITE_BUSY,

@@ -1,4 +1,4 @@
-/** Answers the requests about the node and its cluster. `dispatcher.ts` answers those about databases. */
+/** Handles requests about the node and its cluster. `dispatcher.ts` handles database requests. */
 
 import { lacksRight } from '../engine/index.ts';
 import { unreachable } from '../lib/assert.ts';

@@ -1,6 +1,6 @@
 /**
- * Rejects a client: answers its first request with the reason, then closes the connection. Peers are still accepted,
- * because otherwise many clients could cut off a follower from its leader.
+ * Rejects a client: answers its first request with the reason, then closes the connection. Peers are still accepted, so
+ * that a flood of clients cannot cut a follower off from its leader.
  */
 
 import { DecodeError, Writer } from '../lib/bytes.ts';

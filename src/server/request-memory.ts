@@ -10,9 +10,9 @@ export interface Sender {
   abandon(): void;
 }
 
-/** Requests up to this size are never rejected: the number of connections limits their memory. */
+/** Requests up to this size are never rejected, because the connection limit bounds their total memory. */
 export const SMALL_REQUEST_BYTES: number = 64 * 1024;
-/** Each client may always store this fraction (1/n) of the limit for SQL strings. */
+/** Each client is guaranteed 1/n of the memory limit for stored SQL strings, where n is this value. */
 export const ALWAYS_FREE = 1024;
 /** If others need the memory, a client that sends less than `MIN_PROGRESS_BYTES` in this time loses its request. */
 const PATIENCE_MS = 10_000;
@@ -31,7 +31,7 @@ export class RequestMemory {
   readonly #limit: number;
   /** In bytes. */
   used = 0;
-  /** The clients that must send or read more. The one that has stalled longest comes first. */
+  /** The clients that the node is waiting on to send or read more, longest stalled first. */
   readonly #senders = new Map<Sender, Progress>();
 
   /** `limit`: in bytes. */
@@ -39,7 +39,7 @@ export class RequestMemory {
     this.#limit = limit;
   }
 
-  /** Notes that the client must send or read more. `size` is the number of request bytes received. */
+  /** Records that the client must send or read more. `size` is the number of request bytes received. */
   continues(sender: Sender, size: number, nowMs: number): void {
     const before = this.#senders.get(sender);
     if (before !== undefined && size < before.size + MIN_PROGRESS_BYTES) return;

@@ -9,7 +9,7 @@ import type { Failure, GatewayNode } from './gateway-node.ts';
 
 const CLIENT = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
 const MAX_NAME_LENGTH = 100;
-/** The limit across all clients, because each change rereads every grant. */
+/** The maximum number of grants across all clients. It is limited because each change rereads every grant. */
 const MAX_GRANTS = 10_000;
 
 /**

@@ -1,6 +1,6 @@
 /**
- * Limits SQL functions whose time grows with the product of two sizes: LIKE and GLOB with a long pattern and a long
- * text, JSON functions with many paths or members, and `snippet` of full-text search. SQLite cannot interrupt a
+ * Limits SQL functions whose run time grows with the product of two sizes: LIKE and GLOB with a long pattern and a long
+ * text, JSON functions with many paths or members, and the full-text `snippet` function. SQLite cannot interrupt a
  * function. Expensive LIKE and GLOB calls therefore run here, under the statement's time limit, and expensive JSON
  * calls are rejected.
  */
@@ -16,15 +16,15 @@ import type { Instance } from './internals/instance.ts';
 import type { Exports, Pointer } from './internals/wasm.ts';
 
 /**
- * The limit for SQLite's built-in LIKE: the size of the pattern times the size of the text, in bytes. Such a call takes
+ * SQLite's built-in LIKE is used up to this product of pattern size and text size, in bytes. A call at the limit takes
  * at most a millisecond.
  */
 const MAX_COMPARISONS = 2 ** 18;
-/** The limit for the size of the arguments times the number of paths. Such a call takes about two seconds. */
+/** The maximum product of argument size and path count in one call: about two seconds of work. */
 const MAX_PATH_BYTES = 2 ** 30;
 /** Calls with at most this many paths are always allowed. */
 const FEW_PATHS = 8;
-/** The limit for the comparisons of members in `json_patch`. They take about two seconds. */
+/** The maximum number of member comparisons in one json_patch() call: about two seconds of work. */
 const MAX_MEMBER_PAIRS = 2 ** 26;
 /** The smallest size of a member in JSONB: one byte for the key and one for the value. */
 const MEMBER_SIZE = 2;

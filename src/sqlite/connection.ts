@@ -240,8 +240,8 @@ export class Connection implements OpenConnection, StatementOwner {
   }
 
   /**
-   * Chooses the version that the next transaction reads. When a statement starts, SQLite parses a changed schema by
-   * itself. It does not do so when compiling, so `readSchema` must check the schema again.
+   * Selects the version that the next transaction reads. SQLite reparses a changed schema when a statement starts, but
+   * not when it compiles one, so `readSchema` must check the schema again.
    */
   lookAt(view: View): void {
     if (this.file.view === view) return;
@@ -256,9 +256,9 @@ export class Connection implements OpenConnection, StatementOwner {
   }
 
   /**
-   * Compiles the first statement of `sql` from `offset` on; undefined if there is none (blanks, comments). Afterwards
-   * `facts` has the facts about the statement, even after an error. With `strictNames`, a double-quoted name that
-   * matches no column is an error, not a string.
+   * Compiles the first statement of `sql` at or after `offset`. Returns undefined if only whitespace and comments
+   * remain. Afterwards, `facts` holds the statement's flags, even after an error. With `strictNames`, a double-quoted
+   * name that matches no column is an error, not a string.
    */
   prepare(
     sql: Uint8Array,
@@ -383,7 +383,7 @@ export class Connection implements OpenConnection, StatementOwner {
     }
   }
 
-  /** The authorizer's answer for this connection. `trigger` is the name of the trigger that is being compiled, or 0. */
+  /** Returns the authorizer's decision. `trigger` is the name of the trigger that is being compiled, or 0. */
   authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number {
     if (this.#trusted) return SQLITE_OK;
     const verdict = authorize(this.sqlite.heap, action, first, second, schema);
@@ -439,8 +439,8 @@ export class Connection implements OpenConnection, StatementOwner {
   }
 
   /**
-   * Makes SQLite parse the schema if the version that is read has a different schema cookie from the last one. SQLite
-   * compiles with the schema that it has parsed, whatever version is read.
+   * Makes SQLite reparse the schema if the selected version has a different schema cookie. Otherwise SQLite would
+   * compile against its cached schema, regardless of the version being read.
    */
   readSchema(): void {
     const cookie = this.file.schemaCookie;

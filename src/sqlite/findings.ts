@@ -55,7 +55,7 @@ export class Findings {
     this.refusal = undefined;
   }
 
-  /** Records the statement's next action. Returns the authorizer's answer. */
+  /** Records the statement's next action. Returns the authorizer's decision. */
   add(verdict: Verdict, action: number, first: Pointer, schema: Pointer, trigger: Pointer): number {
     this.#facts |= verdict.facts;
     if (isChange(action)) {
@@ -71,8 +71,8 @@ export class Findings {
   }
 
   /**
-   * Changes to a second table, outside triggers, are actions of foreign keys. The tables of SQLite do not count, nor do
-   * those of a virtual table, which compiles its own statements when a connection uses it for the first time.
+   * Outside a trigger, a change to a second table is a foreign key action. SQLite's internal tables are ignored. So are
+   * shadow tables, because a virtual table compiles its own statements when a connection first uses it.
    */
   #noteChange(table: Pointer): void {
     if (table === this.#changedTable) return;
@@ -82,7 +82,7 @@ export class Findings {
     this.#changedTable = table;
   }
 
-  /** SQLite compiles each trigger and each action of a foreign key inside the one that fires it. */
+  /** SQLite compiles triggers and foreign key actions recursively, inside the statement or trigger that fires them. */
   #hasTooManyTriggers(): boolean {
     const { limits, stackBytes } = this.#sqlite;
     if (++this.#changeCount > limits.maxTriggers) {

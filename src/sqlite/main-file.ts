@@ -3,11 +3,11 @@
  * and the pages that its transaction has written. All other pages are in the `PageStore`.
  *
  * Invariants
- * 1. `lock` is at least SHARED exactly if `pin` is set. The connection reads that version until it unlocks.
- * 2. `lock` is at least RESERVED exactly if `set` is set and not yet published. Then `ticket` is set, and `pin` was the
- *    newest version. The engine gives the ticket to one connection of a database at a time.
- * 3. While `isPrivate` is set, 2 does not hold: any number of connections may write, each on the version of its `pin`.
- *    Those writes cannot be published.
+ * 1. `lock` is at least SHARED if and only if `pin` is set. The connection reads that version until it unlocks.
+ * 2. `lock` is at least RESERVED if and only if `set` is set and not yet published. Then `ticket` is set, and `pin` was
+ *    the newest version. The engine grants this write permit to one connection per database at a time.
+ * 3. While `isPrivate` is set, invariant 2 does not hold: any number of connections may write, each on the version of
+ *    its `pin`. Those writes cannot be published.
  */
 
 import {
@@ -94,8 +94,8 @@ export class MainFile {
   }
 
   /**
-   * Returns why a transaction must not write this page 1, or undefined. SQLite writes page 1 in the first phase of a
-   * commit, when it still has its journal and can roll back. Clients can cause both errors, so neither is an assertion.
+   * Validates a new page 1, and returns the error message, if any. SQLite writes page 1 in the first phase of a commit,
+   * when it still has its journal and can roll back. Clients can cause both errors, so neither is an assertion.
    */
   headerRefusal(heap: Uint8Array, page: number): string | undefined {
     const defect = headerDefect(heap, page);

@@ -24,7 +24,7 @@ import { Vfs, type Environment, type Moment } from './vfs.ts';
 import { Instance } from './internals/instance.ts';
 import type { Exports, Pointer } from './internals/wasm.ts';
 
-/** The limit for LIKE and GLOB patterns, in bytes. SQLite processes them recursively, and 24 kB overflow its stack. */
+/** The maximum size of a LIKE or GLOB pattern, in bytes. SQLite's recursive matcher overflows the stack at 24 kB. */
 export const MAX_PATTERN_LENGTH = 1000;
 
 /** These virtual tables compile any text, and pragmas act while they are compiled. So no connection has them. */
@@ -42,11 +42,11 @@ export interface OpenConnection {
 }
 
 export interface SqliteLimits {
-  /** The limit for a value or a row, in bytes. */
+  /** The maximum size of a value or a row, in bytes. */
   readonly maxValueBytes: number;
-  /** The limit for the pages that one transaction changes, in bytes. */
+  /** The maximum total size of the pages that one transaction changes, in bytes. */
   readonly maxTransactionBytes: number;
-  /** The limit for the memory that SQLite allocates for all connections together, in bytes. */
+  /** The maximum memory that SQLite may allocate across all connections, in bytes. */
   readonly heapBytes: number;
   /** Limits for temporary files, in bytes: for each connection, and for all together. */
   readonly tempBytesPerConnection: number;
@@ -61,9 +61,9 @@ export interface SqliteLimits {
 }
 
 /**
- * What SQLite is denied after the time limit, in addition to being interrupted between instructions. `nothing` is for
- * transactions, which an I/O or memory error could roll back. `memory` is the default. `pages` denies both pages and
- * memory, which is the only way to stop one long instruction such as `count(*)`.
+ * Which operations fail once the time limit has expired. SQLite is also interrupted between instructions. `nothing` is
+ * for transactions, which an I/O or memory error could roll back. `memory`, the default, fails allocations. `pages`
+ * also fails page reads, which is the only way to stop one long instruction such as `count(*)`.
  */
 export type LateRefusal = 'nothing' | 'memory' | 'pages';
 
@@ -81,8 +81,8 @@ const SCRATCH_SIZE = 64 * 1024;
 /** SQLite looks at the clock far more often than this, unless the process is stopped. */
 const STOPPED_MS = 200;
 /**
- * After a refused allocation, SQLite gets more time to roll back, or to continue without the memory: its time limit
- * divided by this number.
+ * After a denied allocation, SQLite gets a grace period to roll back or to continue without the memory. The grace
+ * period is the time limit divided by this number.
  */
 const REPRIEVES = 4;
 /**
@@ -135,7 +135,7 @@ export class Sqlite {
   isLimited: boolean = false;
   /** Allocations fail after the deadline. */
   #refusesMemory = true;
-  /** The last `limited` call was denied something after its deadline. SQLite may have continued without it. */
+  /** The time limit made an operation fail in the last `limited` call. SQLite may have ignored the failure. */
   wasLate: boolean = false;
   /** The time of the last clock check during a statement. */
   lookedAtMs: number = 0;
@@ -171,7 +171,7 @@ export class Sqlite {
     this.mainSchema = instance.text('main');
     this.unwantedModules = UNWANTED_MODULES.map(name => instance.text(name));
     this.progressCallback = instance.install((_context: Pointer) => this.#progress(), 'i(p)');
-    // SQLite may have continued without something that the time limit denied it. Such a change must not commit.
+    // SQLite may have ignored a failure that the time limit caused. Such a change must not commit.
     this.commitCallback = instance.install((_context: Pointer) => (this.wasLate ? 1 : 0), 'i(p)');
     const failed = (error: unknown): void => {
       this.vfs.defect = error;
@@ -246,7 +246,7 @@ export class Sqlite {
   }
 
   /**
-   * Runs work that steps statements, with limits for their time. `work` gets the current time on the monotonic clock.
+   * Runs work that steps statements, under time limits. `work` receives the current time on the monotonic clock.
    * Afterwards, `wasLate` shows whether a limit was hit.
    */
   limited<T>({ maxStepMs, grantedMs = maxStepMs, refusal }: TimeLimits, work: (startMs: number) => T): T {
@@ -357,17 +357,17 @@ export class Sqlite {
   }
 
   /**
-   * Extends the deadline and returns true if the statement is late only because this thread was not scheduled. For a
-   * quick read, a busy machine counts. For other statements, only a suspended process or machine does. `pauseMs` is the
-   * time since the last clock check.
+   * Extends the deadline and returns true if the statement is late only because this thread was not scheduled. A quick
+   * read is extended if the machine was busy, and other statements only if the process or machine was suspended.
+   * `pauseMs` is the time since the last clock check.
    */
   #hasWaited(pauseMs: number): boolean {
     const isQuick = this.#grantedMs !== this.#maxStepMs;
     const mayHaveWaited = isQuick || this.#computedMs !== undefined || pauseMs >= STOPPED_MS;
     if (!mayHaveWaited || this.environment.computedMs === undefined) return false;
     const computedMs = this.environment.computedMs();
-    // Reading the CPU time at the start of each read would cost more than most reads. So count it only from here on,
-    // which grants the full time once more.
+    // Sampling the CPU time at the start of every read would cost more than most reads do. Start counting here instead,
+    // which grants the full time limit a second time.
     this.#computedMs ??= computedMs;
     const restMs = this.#grantedMs - (computedMs - this.#computedMs);
     if (restMs <= 0) return false;
@@ -383,7 +383,7 @@ export class Sqlite {
     if (!this.isLimited || !this.#refusesMemory || !this.#isLate() || this.vfs.hasPublished) return true;
     this.vfs.cause = TOO_SLOW;
     this.wasLate = true;
-    // Allow the next allocations for a while: SQLite needs memory to roll back, or to continue without this allocation.
+    // Allow allocations for a grace period: SQLite needs memory to roll back, or to continue without this allocation.
     this.deadlineMs = this.lookedAtMs + this.#grantedMs / REPRIEVES;
     return false;
   }

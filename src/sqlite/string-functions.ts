@@ -15,9 +15,9 @@ import type { Instance } from './internals/instance.ts';
 import type { Exports, Pointer } from './internals/wasm.ts';
 
 const DETERMINISTIC = 0x800;
-/** The limit for the comparisons of one trim. They take about half a second. */
+/** The maximum number of comparisons in one trim() call: about half a second of work. */
 const MAX_TRIM_COMPARISONS = 2 ** 25;
-/** After this many comparisons, about a millisecond, the clock is checked. */
+/** The number of comparisons between clock checks: about a millisecond of work. */
 const COMPARISONS_PER_LOOK = 2 ** 16;
 
 type Call = (context: Pointer, values: readonly Pointer[]) => void;

@@ -1,7 +1,7 @@
 /**
- * A temporary file of SQLite, for sorting, materialised views, VACUUM and large statement journals. It is outside the
- * WASM heap, which is limited and never shrinks. Budgets limit the temporary files of each connection and of the whole
- * node. On a runner, a large file continues on disk (design rules, "Temporary files").
+ * An SQLite temporary file, used for sorting, materialized views, VACUUM and large statement journals. It is stored
+ * outside the WASM heap, which is limited and never shrinks. Budgets limit the temporary files of each connection and
+ * of the whole node. On a runner, a large file spills to disk (design rules, "Temporary files").
  */
 
 import type { FileError, TemporaryFile } from '../host/types.ts';
@@ -59,7 +59,7 @@ export class SharedBudget extends Budget {
   }
 }
 
-/** Where a temporary file continues when it has outgrown memory. */
+/** Where a temporary file spills when it outgrows memory. */
 export interface Spill {
   /** Only this many bytes at the start of each file stay in memory. */
   readonly afterBytes: number;
@@ -72,13 +72,13 @@ export const isFileError = (error: unknown): error is FileError => error instanc
 /** Marks a chunk that is in the spill file, at its own offset. */
 const ON_DISK = Symbol('on disk');
 
-/** Its methods throw FileError if the disk fails for a chunk that is already there. */
+/** Methods throw FileError if disk I/O fails for a chunk that has already been spilled. */
 export class TempFile {
   readonly #budget: Budget;
   readonly #spill: Spill | undefined;
   readonly #chunks: (Uint8Array | typeof ON_DISK | undefined)[] = [];
   #disk: TemporaryFile | undefined = undefined;
-  /** Why the disk has rejected a new chunk. All further chunks are in memory. */
+  /** Why spilling a new chunk failed. All later chunks stay in memory. */
   spillFailure: FileError | undefined = undefined;
   size = 0;
 

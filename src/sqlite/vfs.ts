@@ -1,17 +1,17 @@
 /**
- * The VFS: answers SQLite's file callbacks from page stores, and from temporary files.
+ * The VFS: implements SQLite's file callbacks on top of page stores and temporary files.
  *
  * SQLite runs in rollback mode with its journal in memory (`journal_mode=MEMORY`, `synchronous=OFF`). So a database is
  * one file, and a commit is: RESERVED lock, page writes, EXCLUSIVE lock, truncation, file control COMMIT_PHASETWO,
- * unlock. The PHASETWO callback publishes the transaction. It comes exactly once for each commit that reached RESERVED.
- * Readers read versions, so no writer ever waits for them.
+ * unlock. The PHASETWO callback publishes the transaction. It is called exactly once for each commit that reached
+ * RESERVED. Each reader pins a version, so writers never wait for readers.
  *
- * Conditions, found by experiment (design rules, "The page store and its VFS"):
+ * Constraints, determined by experiment (design rules, "The page store and its VFS"):
  * 1. xRead, xWrite, xTruncate, xFileSize and xFileControl return OK, IOERR_* or FULL. xRead may also return SHORT_READ,
  *    and xFileControl NOTFOUND. Only xLock returns BUSY_SNAPSHOT. After any other code SQLite publishes corrupt pages.
  * 2. A callback never throws: an exception that crosses WASM frames would leave SQLite in the middle of its work. The
- *    callback records it as a defect and returns an I/O error.
- * 3. These functions are the hottest of the project: no closures, no strings, one `Number()` per BigInt.
+ *    callback records it as an internal error and returns an I/O error.
+ * 3. These functions are the hottest in the project: no closures, no strings, one `Number()` per BigInt.
  */
 
 import { messageOf } from '../lib/errors.ts';
@@ -47,7 +47,7 @@ import type { Pointer } from './internals/wasm.ts';
 
 /** What SQLite needs from outside, apart from files. */
 export interface Environment {
-  /** Returns this thread's CPU time. Without it, limits use elapsed time. */
+  /** Returns this thread's CPU time. If omitted, time limits use elapsed time. */
   computedMs?(): number;
   /** Milliseconds since 1970, for SQL functions such as `CURRENT_TIMESTAMP`. */
   wallMs(): number;
@@ -60,7 +60,7 @@ export interface Environment {
   sameBytes(a: Uint8Array, aOffset: number, b: Uint8Array, bOffset: number, size: number): boolean;
   /** Fills memory with random bytes, which seed SQLite's random numbers. */
   fillRandom(bytes: Uint8Array): void;
-  /** Without it, temporary files stay in memory. */
+  /** If omitted, temporary files stay in memory. */
   readonly spill?: Spill | undefined;
 }
 
@@ -114,7 +114,7 @@ export class Vfs {
   maxTransactionPages = 0;
   /** Why a callback has failed. The client gets this text instead of SQLite's "disk I/O error". */
   cause: string | undefined = undefined;
-  /** Fixes the time and random numbers that SQL functions see. If undefined, they see real ones. */
+  /** Overrides the time and random numbers that SQL functions see. If undefined, real values are used. */
   moment: Moment | undefined = undefined;
   /** Whether the running statement has published its transaction, so that it must not be interrupted any more. */
   hasPublished: boolean = false;

@@ -1,4 +1,4 @@
-/** Database names (wire spec section 6.4). A name is an opaque byte string; few are rejected. */
+/** Database names (wire spec section 6.4). A name is an opaque byte string, and almost any name is valid. */
 
 /** dqlite's limit in bytes. */
 const MAX_NAME_SIZE = 511;

@@ -60,7 +60,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   readonly name: Uint8Array;
   readonly store: PageStore;
   readonly changes: Changes;
-  /** The committed pages, for runners. */
+  /** The committed pages, which runners read. */
   readonly images: CommittedImages;
   readonly sharedReaders: SharedReaders;
   readonly lock: WriteLock;
@@ -195,7 +195,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     if (!this.hasGroup && (this.#readers ?? this.#group) !== undefined) this.#dropShared();
   }
 
-  /** Whether page images are being read by number, possibly on another thread. */
+  /** Whether any thread is reading page images by their numbers. */
   get hasImages(): boolean {
     return this.#images > 0;
   }
@@ -227,7 +227,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   /**
-   * Calls back, possibly synchronously, when an answer that could have seen `version` may be sent (design rules, "When
+   * Calls back, possibly synchronously, when a response that could have seen `version` may be sent (design rules, "When
    * a response may leave"). `isOwn` is true if the request created that version.
    */
   whenSendable(version: number, isOwn: boolean, callback: Callback): void {
@@ -235,7 +235,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     else this.#waitingAnswers.push({ version, isOwn, callback });
   }
 
-  /** Calls back, possibly synchronously, when everything that was executed so far is committed, or with an error. */
+  /** Calls back, possibly synchronously, when everything executed so far is committed or has failed. */
   whenAllCommitted(callback: Callback): void {
     const { newest, committed } = this.store;
     if (newest === committed) callback(undefined);
@@ -279,10 +279,10 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   /**
-   * Commits a piece of the oldest proposed batch. With the last piece, commits the batch in the page store. Then
-   * releases the answers to its writes, in the same turn of the loop (design rules, "Order of a commit"). Other answers
-   * that waited for the batch also need a confirmation of leadership. Returns why some members could not apply the
-   * piece, or undefined.
+   * Commits a piece of the oldest proposed batch. The last piece commits the batch in the page store and releases the
+   * responses to its writes in the same event loop turn (design rules, "Order of a commit"). Other responses that
+   * waited for the batch also need a leadership check. Returns why some members could not apply the piece, or
+   * undefined.
    */
   committed(piece: Piece): Obstacle | undefined {
     if (!isLast(piece)) {
@@ -409,10 +409,10 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   /**
-   * Drops all versions that are not committed, and the connections that could have seen them. The connections for
-   * shared reads stay: they see only committed versions. Answers that wait fail with `proposed` if the version was
-   * handed to raft, else with `executed`. With `keepsParts`, the log may still get the last part of a transaction whose
-   * first parts are committed.
+   * Drops all uncommitted versions and the connections that could have seen them. Shared read connections stay open,
+   * because they see only committed versions. Pending responses fail with `proposed` if their version was proposed to
+   * raft, and otherwise with `executed`. `keepsParts` is true if a partly committed split transaction may still
+   * complete.
    */
   undo(proposed: () => SqliteError, executed: () => SqliteError, keepsParts: boolean): void {
     this.undoCount++;
@@ -434,7 +434,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     for (const waiter of waiters) waiter.expired();
   }
 
-  /** The pages up to the `committed` part stay in use, as if this node had applied them as a follower. */
+  /** Keeps the pages up to and including the `committed` part, as if this node had applied them as a follower. */
   #undoVersions(committed: Piece | undefined): void {
     const { store } = this;
     const kept = new Map<number, number>();
@@ -449,10 +449,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.#engine.unfinished.add(this);
   }
 
-  /**
-   * Drops the shared connections, which were lost with the broken SQLite instance. Writes in the open group fail with
-   * `error`.
-   */
+  /** Drops the shared connections of a broken SQLite instance. Writes in the open group fail with `error`. */
   instanceLost(error: SqliteError): void {
     this.#readers = undefined;
     const members = this.#group?.dispose() ?? [];

@@ -8,7 +8,7 @@ import type { Callback } from '../interfaces.ts';
 import type { LongReads, PinnedVersion } from '../runners/remote-read.ts';
 
 const CHECK = encodeUtf8('PRAGMA quick_check(20)');
-/** The heading of SQLite's structural errors. Errors in rows, such as a failed CHECK, are harmless. */
+/** The heading that SQLite puts above structural errors. Row-level errors, such as a failed CHECK, are harmless. */
 const STRUCTURE = '*** in database main ***';
 /** SQLite can still use a database that has leaked free pages. */
 const HARMLESS = /never used$/;
@@ -21,7 +21,7 @@ export function checkContent(runners: LongReads, version: PinnedVersion, wallMs:
   let error: SqliteError | undefined;
   let isOver = false;
   let isReleased = false;
-  // The caller may reuse the pages when no runner is reading them.
+  // The caller may reuse the pages only after the runner has stopped reading them.
   const settle = (): void => {
     if (isOver && isReleased) checked(error);
   };

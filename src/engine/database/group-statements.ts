@@ -1,11 +1,11 @@
 /**
- * Runs single autocommit statements in a write group (`write-group.ts`). Each has the outcome that it would have alone:
- * a violated constraint undoes that statement only, and its counters are read right after it. Where SQLite does not
- * guarantee this, the statement must run alone:
+ * Runs single autocommit statements in a write group (`write-group.ts`). Each has the same outcome as if it ran alone:
+ * a constraint violation undoes only that statement, and the counters are read as soon as it ends. Where SQLite does
+ * not guarantee this, the statement must run alone:
  * - after every error that is not in `SELF_UNDOING` (`run-statement.ts`): inside a transaction SQLite may keep the rows
  *   that a failed statement has changed;
- * - after a violated constraint with FAIL, which keeps rows: alone, the commit shows whether there were any;
- * - if it is slow: alone, it runs on another thread (`long-write.ts`).
+ * - after a constraint violation under FAIL, which keeps earlier changes: only a separate commit shows if any exist;
+ * - if it is slow, so that it can move to another thread (`long-write.ts`).
  */
 
 import { SQLITE_DONE } from '../../lib/sqlite-codes.ts';
@@ -38,7 +38,7 @@ export class GroupStatements {
   readonly #database: GroupDatabase;
   readonly #options: EngineOptions;
   readonly #cache = new StatementCache<Statement>(statement => statement.finalize());
-  /** The statements of optimistic transactions: including reads, and writes that return rows. */
+  /** Caches the statements of optimistic transactions, including reads and writes that return rows. */
   readonly #transactionCache = new StatementCache<CompiledSql>(({ statement }) => statement.finalize());
   /** Schema cookie of the version that the group works on. */
   #cookie = 0;
@@ -61,7 +61,7 @@ export class GroupStatements {
   }
 
   /**
-   * Runs a statement. Returns undefined if it cannot run in a group, and has changed nothing. `mayMove` is true if a
+   * Runs a statement. Returns undefined, without changing anything, if it cannot run in a group. `mayMove` is true if a
    * slow statement can restart on a runner.
    */
   run(request: ExecutionRequest, client: RequestClient, mayMove: boolean): GroupOutcome | undefined {
@@ -72,7 +72,7 @@ export class GroupStatements {
     const { maxStepMs, maxSpoolBytes, maxFastWriteMs } = this.#options;
     const { error } = runRequest(statement, request, undefined, client, {
       kind: 'change',
-      // A member needs no savepoint: if its outcome is doubtful, the whole group is rolled back.
+      // A member needs no savepoint: if its outcome is in doubt, the whole group is rolled back.
       inTransaction: false,
       maxSpoolBytes,
       maxStepMs,

@@ -35,7 +35,7 @@ export class Pause {
       const clock = this.#clock;
       clock.defer(() => clock.defer(() => clock.defer(() => this.#end(timer))));
     };
-    // A historical query has no socket that would keep the process alive while it waits.
+    // The timer must keep the process alive, because a historical query has no socket to do so.
     const timer = this.#clock.setTimer(Math.min(tookMs, PAUSE_MS), endSoon, true);
     this.#timer = timer;
   }

@@ -17,7 +17,7 @@ import { PAGE_SIZE } from '../../pages/index.ts';
 import { Pace } from './pace.ts';
 import { isLast, isPartial, type Piece } from './pieces.ts';
 
-/** The largest part, as a fraction of the largest unsplit batch. Two parts fit in one log segment. */
+/** The maximum size of a part, as a fraction of the largest unsplit batch. Two parts fit in one log segment. */
 const PART_SHARE = 0.49;
 
 interface Proposal {
@@ -97,7 +97,7 @@ export class Proposer {
     this.#timer = undefined;
   }
 
-  /** Notes that an entry is committed. Returns its proposal if this leader executed it. */
+  /** Records that an entry is committed. Returns its proposal if this leader executed it. */
   entryCommitted(index: number): Proposal | undefined {
     const own = this.#proposals.peek();
     if (own === undefined) return undefined;
@@ -129,9 +129,7 @@ export class Proposer {
     this.#otherAnswers--;
   }
 
-  /**
-   * Proposes after two event loop turns, so that pending requests and those of clients just answered share an append.
-   */
+  /** Waits two event loop turns, so that pending requests and those from just-answered clients share an append. */
   #proposeSoon(): void {
     if (this.#isProposing) return;
     this.#isProposing = true;
@@ -181,8 +179,8 @@ export class Proposer {
       bytes += piece.size;
       if (database.hasBatch || database.hasGroup) later.push(database);
     }
-    // One batch of a database goes into each append; its next one queues behind the other databases. A group that began
-    // while the one before was being closed waits too: it has new requests of clients that were just answered.
+    // Each append takes one batch per database, and the next batch queues behind the other databases. A group that
+    // opened while the previous one was closing also waits: it holds new requests from clients that were just answered.
     for (const database of later) this.#waiting.add(database);
     if (commands.length === 0) {
       if (later.length > 0) this.#proposeSoon();
@@ -203,9 +201,8 @@ export class Proposer {
   }
 
   /**
-   * Returns the database whose next part is to be proposed now, if there is one. Only one part of one transaction is in
-   * flight at a time. Other entries go after each part, so they wait for at most one part, and they get as much time as
-   * it took.
+   * Returns the database whose next part should be proposed now, if any. Only one part is in flight at a time. Other
+   * entries are proposed between parts, so they wait for at most one part, and get as much time as that part took.
    */
   #nextPart(): ReplicatedDatabase | undefined {
     if (this.#isPartOnWay) return undefined;

@@ -58,7 +58,7 @@ export type Compiled =
   | { readonly kind: 'write'; readonly parameterCount: number; readonly tail: number; readonly mayJoin: boolean }
   /** A statement that needs the client's dedicated connection. */
   | { readonly kind: 'session' }
-  /** An SQL string without a statement. */
+  /** An SQL string that contains no statement. */
   | { readonly kind: 'empty' }
   | { readonly kind: 'error'; readonly error: SqliteError };
 
@@ -213,7 +213,7 @@ export class Readers {
     }
   }
 
-  /** Closes all connections. Busy ones close when their result ends. */
+  /** Closes all connections. A busy connection closes when its result ends. */
   retire(): void {
     for (const reader of this.#readers) {
       if (reader.busy) reader.isRetired = true;

@@ -17,7 +17,7 @@ export class SchemaSize {
    */
   #unmeasured = 0;
 
-  /** Returns why nothing more may be created, or undefined. `length` is the size of the new definition. */
+  /** Returns an error if the schema is too large for a new object. `length` is the size of the object's definition. */
   refusal(connection: Connection, length: number, maxBytes: number): SqliteError | undefined {
     this.#unmeasured -= length;
     if (this.#unmeasured <= 0) {

@@ -1,5 +1,5 @@
 /**
- * Tracks the threads of this process that read a database directly (`src/local`). While there are any, a page table in
+ * Tracks the threads of this process that read a database directly (`src/local`). While any exist, a page table in
  * shared memory is kept up to date (`pages/shared-table.ts`).
  */
 
@@ -20,7 +20,7 @@ export class SharedReaders {
     released: () => this.#table!.released(),
   };
 
-  /** `left` is called when the last reader has left. */
+  /** `left` is called when the last reader disconnects. */
   constructor(store: PageStore, changes: Changes, left: () => void) {
     this.#store = store;
     this.#changes = changes;

@@ -40,8 +40,8 @@ export class DatabaseImage implements OldReader {
   readonly #refusal: () => SqliteError | undefined;
 
   /**
-   * Pins the committed version, or another one that is readable now. `refusal` returns the error if the reader has lost
-   * its permission.
+   * Pins the committed version, or another currently readable version. `refusal` returns the error if the reader has
+   * lost its permission.
    */
   constructor(
     database: ReplicatedDatabase,
@@ -78,9 +78,7 @@ export class DatabaseImage implements OldReader {
     return this.#database.images.at(this.#mark.version);
   }
 
-  /**
-   * Returns the pages in order, as they appear in a plain SQLite file. Throws SqliteError if the engine ends the image.
-   */
+  /** Returns the pages in order, as in a plain SQLite file. Throws SqliteError if the engine cancels the read. */
   *plainPages(): Generator<Uint8Array> {
     let isFirst = true;
     for (const page of this.pages()) {

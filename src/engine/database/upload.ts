@@ -1,12 +1,12 @@
 /**
- * Writes an SQLite file into a database, without SQL. The file comes in pieces. SQLite checks the whole content before
+ * Writes an SQLite file into a database, without SQL. The file arrives in chunks. SQLite checks the whole file before
  * any client sees it.
  *
- * - An empty database gets each piece in a transaction of its own, so the file can have any size. Until the last piece
- *   is written, the schema is empty, and the pages are in SQLite's list of free pages. So the database is always valid,
+ * - In an empty database, each chunk is written in a separate transaction, so the file can be any size. Until the last
+ *   chunk is written, the schema is empty and the pages are on SQLite's free list. The database therefore stays valid,
  *   even if the upload is interrupted.
- * - With `replaces` the pages are kept aside. The last piece makes them the content of the database in one transaction.
- *   Until then others read and write the old content.
+ * - With `replaces`, the pages are staged. After the last chunk, one transaction replaces the database's contents with
+ *   them. Until then, other clients read and write the old contents.
  */
 
 import type { Clock } from '../../host/types.ts';
@@ -40,7 +40,7 @@ import type { LongReads } from '../runners/remote-read.ts';
 import { DatabaseImage } from './snapshot.ts';
 import type { LockOwner, Waiter } from './write-lock.ts';
 
-/** The number of pages in a piece. One page of SQLite's free list holds 1016 page numbers. */
+/** The number of pages in a chunk. One page of SQLite's free list holds 1016 page numbers. */
 const PIECE_PAGES = 1000;
 /** All pieces but the last have this size. */
 export const UPLOAD_PIECE_BYTES: number = PIECE_PAGES * PAGE_SIZE;
@@ -51,14 +51,14 @@ export interface UploadOptions {
   /** Returns the database, which is created if it does not exist. */
   readonly database: () => ReplicatedDatabase;
   readonly slabs: PageSlabs;
-  /** If undefined, the content cannot be checked, because this node has no threads. */
+  /** Undefined if this node has no worker threads. The file then cannot be checked. */
   readonly runners: LongReads | undefined;
   readonly clock: Clock;
   /** Returns why nothing can be written now, or undefined. */
   readonly refusal: () => SqliteError | undefined;
   /** Returns the error if the client has lost its permission to write the file, or undefined. */
   readonly rightRefusal: () => SqliteError | undefined;
-  /** The limit for one transaction, in bytes. */
+  /** The maximum size of one transaction, in bytes. */
   readonly maxBytes: number;
 }
 
@@ -67,8 +67,8 @@ export class Upload implements LockOwner {
   readonly isUsual = false;
   readonly #options: UploadOptions;
   /**
-   * The images of pages that are not in the database yet. In an empty database, these are page 1 and the pages that
-   * contain the free list until the end.
+   * The page images that are not in the database yet. For an upload into an empty database, these are page 1 and the
+   * pages that are temporarily used for the free list.
    */
   readonly #held = new Map<number, number>();
   #isWhole = false;
@@ -90,7 +90,7 @@ export class Upload implements LockOwner {
   }
 
   /**
-   * Writes the next piece. Calls back when it is committed or kept, or with an error. After an error, the database
+   * Writes the next chunk. Calls back when it is committed or staged, or with an error. After an error, the database
    * keeps its previous contents.
    */
   add(piece: Uint8Array, isLast: boolean, finished: Callback): void {
@@ -110,7 +110,7 @@ export class Upload implements LockOwner {
     return this.#check(database, error => (error === undefined ? this.#publishAll(done) : done(error)));
   }
 
-  /** Ends the upload. Deletes the pages of an incomplete one, if nothing else was written in the meantime. */
+  /** Ends the upload. If it is incomplete and no other client has written since, deletes its pages. */
   close(): void {
     this.#isClosed = true;
     if (!this.#isBusy) this.#clean();

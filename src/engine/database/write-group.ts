@@ -3,10 +3,10 @@
  * answered together anyway. In one transaction they also share BEGIN, the page cache, and the cost of writing pages
  * that several of them change.
  *
- * The group is rolled back before any client is answered, and its members run again, one by one, after
+ * Any of the following rolls back the group before any response is sent, and its members then rerun one by one:
  * - a member whose outcome might differ if it ran alone (`group-statements.ts`);
- * - errors that end the whole transaction (OR ROLLBACK, out of space);
- * - a violated deferred foreign key: alone, the statement would have failed at its commit;
+ * - an error that ends the whole transaction (OR ROLLBACK, out of space);
+ * - a deferred foreign key violation, which would have failed the statement's own commit;
  * - a COMMIT that fails.
  *
  * A group holds the write lock from its first statement until `close`. Requests that need the lock or the newest
@@ -98,7 +98,7 @@ export class WriteGroup implements LockOwner {
     if (!this.isOpen) return;
     const { file } = this.#connection;
     file.published = 0;
-    // Reset the time limit, which a read since the last member may have exceeded.
+    // Reset the time limit, because a read that ran after the last member may have exceeded it.
     const code = this.#sqlite.limited(this.#options, () => this.#commit.step());
     this.#commit.reset();
     if (code !== SQLITE_DONE) {

@@ -19,7 +19,7 @@ export interface LockOwner {
    * is working.
    */
   readonly idleSince: number | undefined;
-  /** The owner is a client transaction or something equally fast. C dqlite has no other kinds. */
+  /** The owner is a client transaction or is similarly short-lived. These are the only kinds of owner in C dqlite. */
   readonly isUsual: boolean;
   /** The owner may stay idle indefinitely unless another writer wants the lock. */
   readonly keepsIdleLock?: boolean;
@@ -52,7 +52,7 @@ export class WriteLock {
   /** When the owner got the lock, on the monotonic clock. */
   #sinceMs = 0;
   #isGranting = false;
-  /** The queue continues when the pause after a long step is over. */
+  /** Granting the lock is postponed until the pause after a long step is over. */
   #isPutOff = false;
   #timer: Timer | undefined = undefined;
   /** The lock is not granted while this set has entries. */

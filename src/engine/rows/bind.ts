@@ -12,8 +12,8 @@ import { bindAll } from './json/parameters.ts';
 import type { ExecutionRequest } from '../request.ts';
 
 /**
- * Binds the parameters of a request to its current statement. In a script, each statement takes as many as it needs,
- * and the next one continues with the rest: `cursor` tracks the position. Throws SqliteError.
+ * Binds the parameters of a request to its current statement. In a script, each statement consumes as many parameters
+ * as it needs and leaves the rest for the next one; `cursor` tracks the position. Throws SqliteError.
  */
 export function bindParameters(
   statement: Statement,

@@ -174,13 +174,13 @@ export class RowEncoder implements RowWriter {
         return valueType.blob;
       case VALUE_NULL:
       default:
-        // NULL in a date column is sent as an empty string, and in a BOOLEAN column as 0. All are eight zero bytes.
+        // NULL in a date column is sent as an empty string, and in a BOOLEAN column as 0. Each is eight zero bytes.
         writer.words(0, 0);
         return nullType(declared);
     }
   }
 
-  /** Returns the kind of a value that SQLite holds in two forms or has not fully loaded, and makes SQLite load it. */
+  /** Makes SQLite load a value that is held in two representations or only partly loaded. Returns its kind. */
   #settle(column: number): number {
     const { exports } = this.#sqlite;
     const { pointer, connection } = this.#statement;

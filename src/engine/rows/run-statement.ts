@@ -103,8 +103,8 @@ export function runRequest(
   const hasRows = form === undefined ? mode === 'query' : hasColumns;
   const bind = (): void => bindParameters(statement, request, parameters);
   const step = hasRows ? (): Writer => spool(statement, form, client, rules, unread) : stepWithoutRows;
-  // A write with RETURNING has made all its changes before its first row. If its rows are rejected, resetting it would
-  // commit them. Pragmas return rows too, but some cannot run inside a savepoint.
+  // A write with RETURNING has made all its changes before its first row. If its rows are rejected, resetting the
+  // statement would commit them. Pragmas return rows too, but some cannot run inside a savepoint.
   const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
   return runStatement<Writer | undefined>(statement, client, rules, bind, step, isAtomic);
 }
@@ -177,7 +177,7 @@ function inSavepoint<T>(
     if (!(error instanceof SqliteError)) throw error;
     connection.savepoint('rollBack');
     connection.savepoint('release');
-    // SQLite has counted the changes of a statement that succeeded, although they are rolled back here.
+    // If the statement itself succeeded, SQLite has counted its changes, although they are rolled back here.
     const isCounted = !isRefusedBySqlite || error !== failure;
     connection.continueCounting(isCounted ? { ...after, changes: 0, totalChanges: before.totalChanges } : after);
     throw error;
@@ -186,7 +186,7 @@ function inSavepoint<T>(
   return result as T;
 }
 
-/** Returns a copy of the counters, which a connection changes with each statement. */
+/** Returns a copy of the counters, because a connection updates them with each statement. */
 export const countersOf = ({ lastInsertId, changes, totalChanges }: ClientCounters): ClientCounters => ({
   lastInsertId,
   changes,
@@ -194,9 +194,9 @@ export const countersOf = ({ lastInsertId, changes, totalChanges }: ClientCounte
 });
 
 /**
- * Errors after which SQLite itself has undone the statement, or with OR FAIL has kept the right rows. After others,
- * rows may stay changed inside a transaction, because SQLite keeps a statement journal only if it expects a failure.
- * SQLITE_CONSTRAINT_DATATYPE, a wrong type in a STRICT table, is such an error and so is not in this list.
+ * Errors after which SQLite has undone the statement itself, or has kept the correct rows under OR FAIL. Other errors
+ * can leave partial changes in a transaction, because SQLite keeps a statement journal only if it expects a failure.
+ * SQLITE_CONSTRAINT_DATATYPE (a wrong type in a STRICT table) can do that, so it is not listed.
  */
 const SELF_UNDOING: ReadonlySet<number> = new Set([
   SQLITE_CONSTRAINT, // R-Tree tables
@@ -208,5 +208,5 @@ const SELF_UNDOING: ReadonlySet<number> = new Set([
   SQLITE_CONSTRAINT_UNIQUE,
 ]);
 
-/** Whether a failed statement inside a transaction has left the same rows as it would have outside. */
+/** Whether a statement that fails with this error has the same effect inside a transaction as outside one. */
 export const undoesItself = ({ code }: SqliteError): boolean => SELF_UNDOING.has(code);

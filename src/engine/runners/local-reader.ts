@@ -18,9 +18,9 @@ import { LocalStatementCache, type ReadableReplica } from './local-statement-cac
 const MAX_MS = 10;
 /** Must differ from `MAX_MS`, so that `Sqlite.limited` counts CPU time rather than wall time. */
 const MAX_STEP_MS = 2 * MAX_MS;
-/** The buffer for rows is kept up to this size. */
+/** The row buffer is reused unless it has grown beyond this size. */
 const KEPT_BYTES = 1024 * 1024;
-/** The node runs statements with larger rows. */
+/** Statements with larger rows run on the node instead. */
 const MAX_ROW_BYTES = 1024 * 1024;
 
 interface Replica extends ReadableReplica {
@@ -45,8 +45,8 @@ export class LocalReader {
   }
 
   /**
-   * Returns the messages with the rows of a statement, which are valid until the next call. Returns undefined if the node
-   * must run it.
+   * Returns a statement's rows as messages, which are valid until the next call. Returns undefined if the node must run
+   * the statement.
    */
   query(sql: Uint8Array, strictNames: boolean, parameters: ParameterTuple): Uint8Array | undefined {
     const text = sqlText(sql, strictNames);

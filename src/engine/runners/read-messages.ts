@@ -33,12 +33,12 @@ export const CONTROL = {
   stopped: 0,
   /** From the runner: the number of its current job. */
   present: 1,
-  /** From the runner: how often it has read its clock. */
+  /** Written by the runner: the number of times it has read its clock. */
   looks: 2,
   size: 3,
 } as const;
 
-/** Where temporary files continue on disk, and above which size. */
+/** Where temporary files spill to disk, and at what size. */
 export interface SpillOptions {
   readonly directory: string;
   readonly afterBytes: number;

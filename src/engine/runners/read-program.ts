@@ -1,5 +1,5 @@
 /**
- * The program of a read runner: a thread that runs long reads on its own SQLite instance. It reads pages in place, from
+ * The code of a read runner, a thread that runs long reads on its own SQLite instance. It reads pages in place, from
  * shared memory. Each result has its own connection, so the runner can serve other clients while one reads slowly.
  */
 
@@ -135,5 +135,5 @@ class ReadProgram {
   }
 }
 
-/** An integrity check would report denied pages or memory as corruption, so only an interrupt may stop it. */
+/** Only an interrupt may stop an integrity check, which would report a denied read or allocation as corruption. */
 const refusalOf = ({ facts }: Statement): 'nothing' | 'pages' => ((facts & FACT_CHECK) === 0 ? 'pages' : 'nothing');

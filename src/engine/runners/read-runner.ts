@@ -1,4 +1,4 @@
-/** The node's side of a thread for long reads. */
+/** The node's handle to a worker thread that runs long reads. */
 
 import type { Clock, Threads } from '../../host/types.ts';
 import { assert } from '../../lib/assert.ts';

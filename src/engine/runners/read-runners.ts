@@ -11,7 +11,7 @@ import { RunnerPool } from './runner-pool.ts';
 import type { UnreadAnswers } from '../unread.ts';
 import { ReadRunner, type ReadRunnerOwner } from './read-runner.ts';
 
-/** Each runner may use half as much memory as SQL on the main thread, so together they at most double it. */
+/** Each runner may use half as much memory as SQL on the main thread, so the pool at most doubles memory use. */
 const MAX_RUNNERS = 2;
 
 export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, ResultScheduler, ReadRunnerOwner {

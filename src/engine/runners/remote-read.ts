@@ -10,7 +10,7 @@ import type { ReadJob, ReadStart } from './read-messages.ts';
 
 /** The number of chunks buffered for a client that reads slowly. */
 const MAX_PIECES = 2;
-/** After a chunk larger than this, the next one is produced only when the client has taken it. */
+/** After a chunk larger than this, the next one is produced only when the client has consumed this one. */
 const LARGE_PIECE = 1024 * 1024;
 
 const UNREAD =
@@ -50,14 +50,14 @@ export class RemoteRead {
   /** The number of rows and bytes received so far. */
   rows = 0;
   bytes = 0;
-  /** The CPU time that runners have spent on it. */
+  /** The CPU time that runners have spent on this read. */
   computedMs = 0;
   /** Called when the runner has produced the last chunk. */
   completed: () => void = () => {};
   /** Whether another runner would return the same rows in the same order. */
   isRepeatable = true;
   readonly #pieces = new Queue<Uint8Array>();
-  /** Counts the bytes of these chunks. */
+  /** Accounts for the memory of the buffered chunks. */
   readonly #unread: UnreadAnswer;
   /** The next chunk has been requested. */
   #isWanted = false;
@@ -74,7 +74,7 @@ export class RemoteRead {
     this.#unread = new UnreadAnswer(scheduler.unread, () => this.#refuse(new SqliteError(SQLITE_NOMEM, UNREAD)));
   }
 
-  /** The error that ended the result, once the client has taken all chunks before it. */
+  /** The error that ended the result, once the client has consumed all preceding chunks. */
   get failure(): SqliteError | undefined {
     return this.#pieces.length === 0 ? this.#failure : undefined;
   }

@@ -17,10 +17,10 @@ export function failureOf({ code, message, offset }: SqliteError, advice: string
   return { code, message, offset };
 }
 
-/** How often the thread's CPU time is read from the system. In between, elapsed time is added to it. */
+/** How often the thread's CPU time is sampled. Between samples, it is extrapolated from elapsed time. */
 const SAMPLE_MS = 100;
 
-/** The clocks for SQLite: CPU time as the monotonic one, and the wall clock time of the current job. */
+/** SQLite's clocks on a runner. The monotonic clock is CPU time, and the wall clock is set by the current job. */
 export class RunnerClock {
   /** The time that SQL sees, for example in `datetime('now')`. */
   wallMs = 0;

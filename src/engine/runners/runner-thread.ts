@@ -1,5 +1,5 @@
 /**
- * The node's side of a runner thread. Some of SQLite's loops cannot be interrupted, so a watchdog terminates a runner
+ * The node's handle to a runner thread. Some of SQLite's loops cannot be interrupted, so a watchdog terminates a runner
  * that stops responding.
  */
 
@@ -11,7 +11,7 @@ import { CONTROL, type Broken } from './read-messages.ts';
 
 /** The watchdog's interval. A runner counts as unresponsive if it has not read its clock since the last check. */
 const WATCH_MS = 500;
-/** How long a runner may continue after the time limit of its statement. */
+/** How long a runner may keep running after its statement's time limit has expired. */
 const REACTION_MS = 3000;
 /** The watchdog terminates a runner that has not started its statement after this time. */
 const BEGIN_MS = 60_000;

@@ -6,7 +6,7 @@
 import { decodeUtf8 } from '../../lib/bytes.ts';
 import { defaultEngineOptions } from '../options.ts';
 
-/** The advice in the error for a read that takes too long. */
+/** The advice appended to the error when a read exceeds its time limit. */
 export const MORE_TIME =
   '. To raise the limit to at most an hour, add a hint: SELECT /*+ MAX_EXECUTION_TIME(600000) */ ...';
 /** The highest limit that a read can request: one hour. */

@@ -7,7 +7,7 @@ import type { Failure, ReadJob, ReadStart, SpillOptions } from './read-messages.
 export interface WriteJob extends ReadJob {
   /** Position of the statement in the text. */
   readonly offset: number;
-  /** The statement is a BEGIN, and the job runs through the COMMIT. */
+  /** The statement is a BEGIN, and the job runs up to and including the COMMIT. */
   readonly isTransaction: boolean;
   /** The number of parameters that earlier statements consumed. */
   readonly skippedParameters: number;
@@ -52,7 +52,7 @@ export interface WriteResult {
   readonly failure: Failure | undefined;
   /** The failure has left the transaction open. */
   readonly isOpen: boolean;
-  /** The transaction needs the client's dedicated connection, and has changed nothing here. */
+  /** The transaction needs the client's dedicated connection, and made no changes on the runner. */
   readonly isRefused: boolean;
   /** Offset in the text after the last statement that has run. */
   readonly tail: number;

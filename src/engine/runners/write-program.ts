@@ -1,7 +1,7 @@
 /**
- * The program of a write runner. It has its own SQLite instance and reads pages in place, from shared memory. It writes
- * changed pages to free slots that the node lends it, and to new slabs that the node later adopts. A write therefore
- * has no effect until the node publishes it.
+ * The code of a write runner. The runner has its own SQLite instance and reads pages in place, from shared memory. It
+ * writes changed pages to free slots that the node lends it, and to new slabs that the node later adopts. A write
+ * therefore has no effect until the node publishes it.
  */
 
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../host/types.ts';
@@ -105,7 +105,7 @@ class WriteProgram {
       do {
         isRefused = !this.#runOne(connection, start, progress, endMs);
       } while (!isRefused && !connection.autocommit);
-      // Settings must be changed on the dedicated connection, except for the one that SQLite resets itself.
+      // Only the dedicated connection may change settings, except `defer_foreign_keys`, which SQLite resets itself.
       const changed = (connection.flags ^ start.flags) & ~FLAG_DEFER_FOREIGN_KEYS;
       if (start.isTransaction && changed !== 0) isRefused = true;
     } catch (error) {
@@ -125,7 +125,7 @@ class WriteProgram {
   /** Runs the next statement. Returns false if it needs the client's dedicated connection. Throws SqliteError. */
   #runOne(connection: Connection, start: WriteStart, progress: WriteProgress, endMs: number): boolean {
     const { sql, mode, isTransaction } = start;
-    // Each statement gets the time that the earlier ones left over.
+    // All statements share one time limit.
     const restMs = (): number => (endMs === Infinity ? 0 : Math.max(1, endMs - this.#clock.monotonicMs()));
     const offset = progress.tail;
     const kind = statementKind(sql, offset);

@@ -1,4 +1,4 @@
-/** The node's side of a thread for long writes. It runs one write at a time. */
+/** The node's handle to a worker thread that runs long writes, one at a time. */
 
 import type { Clock, Threads } from '../../host/types.ts';
 import { assert } from '../../lib/assert.ts';

@@ -12,7 +12,7 @@ import { RunnerPool } from './runner-pool.ts';
 import type { LongWrites, RemoteWrite } from './write-messages.ts';
 import { WriteRunner, type WriteRunnerOwner } from './write-runner.ts';
 
-/** Together they may use as much memory as SQL on the main thread. */
+/** Together, these threads may use as much memory as SQL on the main thread. */
 const MAX_THREADS = 4;
 
 export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites, WriteRunnerOwner {

@@ -50,7 +50,7 @@ export class ClientState implements ClientCounters {
   #schemaChanged = false;
   /** The connection has state that a new one would lack. */
   #isSticky = false;
-  /** Part of that state cannot move to another thread: temporary objects, or settings outside `Connection.flags`. */
+  /** Some connection state cannot move to another thread: temporary objects, or settings outside `Connection.flags`. */
   #isBound = false;
   /** Why the server aborted the transaction. Set until the client sends ROLLBACK. */
   #abortCause: string | undefined = undefined;
@@ -92,7 +92,7 @@ export class ClientState implements ClientCounters {
   keepsIdleLock = false;
   /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
   tag: Tag | undefined = undefined;
-  /** The client has closed its sending side: its writes no longer wait for the lock. */
+  /** The client has half-closed the connection, so its writes do not wait for the lock. */
   isLeaving = false;
   /** The client can no longer receive responses. */
   isGone = false;
@@ -115,7 +115,7 @@ export class ClientState implements ClientCounters {
   }
 
   /**
-   * Calls back, possibly synchronously, when an answer that could have seen `version` may be sent
+   * Calls back, possibly synchronously, when a response that could have seen `version` may be sent
    * (`ReplicatedDatabase.whenSendable`). Local reads see only committed data and need no confirmation of leadership. An
    * optimistic transaction is confirmed by its COMMIT.
    */
@@ -153,7 +153,7 @@ export class ClientState implements ClientCounters {
     return this.#isBound;
   }
 
-  /** Whether reads, too, must run on the client's dedicated connection. */
+  /** Whether even reads must run on the client's dedicated connection. */
   get needsOwnConnection(): boolean {
     return this.#isSticky || this.inTransaction || this.#abortCause !== undefined;
   }
@@ -233,8 +233,8 @@ export class ClientState implements ClientCounters {
     if (!connection.autocommit) {
       this.#transactionSinceMs ??= this.engine.clock.monotonicMs();
     } else if (this.inTransaction) {
-      // A client ends its transaction with COMMIT, ROLLBACK, or a constraint violation under OR ROLLBACK. If it ends in
-      // any other way, the client must first send ROLLBACK.
+      // A client ends its transaction with COMMIT, ROLLBACK, or a constraint violation under OR ROLLBACK. If the
+      // transaction ends in any other way, the client must send ROLLBACK before it can continue.
       const isWanted = error === undefined || kind === 'rollback' || (error.code & 0xff) === SQLITE_CONSTRAINT;
       this.#transactionEnded(isWanted ? undefined : error.message);
     }
@@ -257,7 +257,8 @@ export class ClientState implements ClientCounters {
   }
 
   /**
-   * Rejects statements after a transaction failed without being open here, because the client may have pipelined more.
+   * Rejects statements until ROLLBACK. Used when a transaction fails while it is not open on this connection, because
+   * the client may have pipelined further statements.
    */
   refuseUntilRollback(cause: string): void {
     if (!this.inTransaction) this.#abortCause ??= cause;

@@ -121,13 +121,13 @@ export class ConcurrentTransaction {
   /** A statement uses connection state, such as `changes()` or a savepoint. */
   #needsConnection = false;
   /**
-   * The version that the transaction read, if a statement was stopped halfway and has damaged or rolled back the private
-   * pages. From then on only a replay can continue the transaction.
+   * Set to the version that the transaction read if an interrupted statement has damaged or rolled back the private
+   * pages. The transaction can then continue only through a replay.
    */
   #tornVersion: number | undefined = undefined;
   /** The position in the record during a replay. */
   #position: number | undefined = undefined;
-  /** The client made a read that was not recorded, so its version must still be the newest at COMMIT. */
+  /** The client ran an unrecorded read, so COMMIT requires that the version it read is still the newest. */
   hasReadMore = false;
   hasWritten = false;
 
@@ -167,7 +167,7 @@ export class ConcurrentTransaction {
   #tear(connection: Connection, version: number): void {
     this.#tornVersion = version;
     this.hasWritten = true;
-    // The lock may not be granted. The client then continues its transaction, so one must be open.
+    // If the lock is not granted, the client continues its transaction, so the connection needs an open one.
     if (connection.autocommit) connection.execute('BEGIN');
   }
 
@@ -204,8 +204,9 @@ export class ConcurrentTransaction {
   }
 
   /**
-   * Makes this a locked transaction on the newest version. The client must have the write lock. Returns false if it
-   * yielded to other clients and must be called again. Throws SqliteError if an answer differs.
+   * Converts this to a locked transaction on the newest version. The client must hold the write lock. Returns false if
+   * it yielded to other clients and must be called again. Throws SqliteError if a replayed statement returns a
+   * different result.
    */
   takeOver(connection: Connection): boolean {
     const { engine, database } = this.#client;
@@ -296,7 +297,7 @@ export class ConcurrentTransaction {
   }
 
   /**
-   * Returns undefined if the statement took longer than `grantedMs`, or failed for a reason outside the database. With
+   * Returns undefined if the statement took longer than `grantedMs`, or failed for a reason unrelated to the data. With
    * `isAtomic`, a failed write leaves no changes, as in a locked transaction.
    */
   #execute(

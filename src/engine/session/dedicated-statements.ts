@@ -1,8 +1,8 @@
 /**
- * Runs the statements of a request one after the other on the client's dedicated connection: autocommit reads on the
- * committed version, everything else on the newest one.
+ * Runs the statements of a request in order on the client's dedicated connection: autocommit reads on the committed
+ * version, everything else on the newest one.
  *
- * This file compiles each statement and decides what it needs first: nothing, the write lock (`lock-wait.ts`), or the
+ * This file compiles each statement and decides what it requires: nothing, the write lock (`lock-wait.ts`), or the
  * rules of an optimistic transaction (`optimistic-statements.ts`). `statement-step.ts` then runs it.
  */
 
@@ -144,7 +144,7 @@ export class DedicatedStatements implements LockedWork {
     }
     if (compiled === undefined) return compiled;
     if (this.#moved.staysHere && kind === 'begin') return this.#replace(compiled, 'BEGIN IMMEDIATE');
-    // Answer "wal" as C dqlite does, which runs in WAL mode.
+    // Return "wal" to match C dqlite, which runs in WAL mode.
     return (compiled.statement.facts & FACT_JOURNAL_MODE) === 0
       ? compiled
       : this.#replace(compiled, "SELECT 'wal' AS journal_mode");
@@ -190,8 +190,8 @@ export class DedicatedStatements implements LockedWork {
     if (progress !== 'as usual') return progress;
     if (statement.needsLock) return this.#runWithLock(compiled, kind);
     if (!onNewest) this.#response.seesOnlyCommitted();
-    // Read the schema before the transaction begins. Inside it, SQLite would stay on the version that it read the
-    // schema from, and a write that has to wait for the lock would fail.
+    // Read the schema before the transaction begins. Reading it afterwards would pin the transaction to that version,
+    // and a write that had to wait for the lock would then fail.
     if (!client.inTransaction && (kind === 'begin' || kind === 'savepoint')) connection.readSchema();
     const mayCommit = kind === 'commit' || kind === 'release';
     const refusal = mayCommit && client.ownsWriteLock ? commitRefusal(client) : undefined;
@@ -207,7 +207,7 @@ export class DedicatedStatements implements LockedWork {
     const { store } = client.database;
     const { file } = compiled.statement.connection;
     if (file.lock === LOCK_SHARED && file.version !== store.newest && !client.ownsWriteLock) {
-      // A transaction that has read an old version can never write: only ROLLBACK helps.
+      // A transaction that has read an old version can never write, so the client must roll back.
       this.#reject(compiled, new SqliteError(SQLITE_BUSY_SNAPSHOT, 'database is locked'));
     }
     const refusal = client.engine.writeRefusal() ?? rightRefusal(client, compiled.statement, kind);
@@ -286,7 +286,7 @@ export class DedicatedStatements implements LockedWork {
     }
   }
 
-  // --- Without a step -------------------------------------------------------------------------------------------
+  // --- Statements that SQLite does not run ----------------------------------------------------------------------
 
   /** Handles `PRAGMA delete_database` (wire spec section 5.12), which takes effect with the COMMIT. */
   #deleteDatabase(connection: Connection, tail: number): Progress {
@@ -312,7 +312,7 @@ export class DedicatedStatements implements LockedWork {
     return 'stop';
   }
 
-  /** Answers RESULT, or ROWS without columns to a QUERY. */
+  /** Sends RESULT, or ROWS without columns if the request is a QUERY. */
   #succeedWithoutRows(atOnce: boolean): void {
     if (needsRows(this.#request)) this.#response.deliverRows(noRows(), atOnce);
     else this.#response.succeed(atOnce);

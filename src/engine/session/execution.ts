@@ -97,7 +97,7 @@ export class Execution {
         return;
       case 'error':
         if (this.#client.isLocal) throw compiled.error;
-        // The SQL may refer to a table that another client has just created. Try again when that is committed.
+        // The SQL may refer to a table that another client has just created. Try again once it is committed.
         database.closeGroup();
         if (!response.mayRetry) throw compiled.error;
         response.retryWhenCommitted(() => this.start());

@@ -1,4 +1,4 @@
-/** Acquires the write lock for a request, and holds its write while it waits. */
+/** Acquires the write lock for a request, and keeps the pending write until the lock is granted. */
 
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import type { LockOwner, Waiter } from '../database/write-lock.ts';
@@ -33,7 +33,7 @@ export class LockWait implements Waiter {
   readonly #response: Response;
   readonly #work: LockedWork;
   #waiting: LockedWrite | undefined = undefined;
-  /** The deadline of a client that sets its own lock timeout. */
+  /** The deadline, if the client has set its own lock timeout. */
   #ownEndMs = 0;
   #timer: { cancel(): void } | undefined = undefined;
 

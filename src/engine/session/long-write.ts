@@ -21,7 +21,7 @@ import { isLongChange, statementName } from '../text/sql-text.ts';
 /** The number of pages adopted in one turn of the event loop: about 5 ms. */
 const PAGES_AT_ONCE = 4096;
 
-/** Statements that read whole tables, and are therefore slow in a database with more pages than this. */
+/** Statements that read whole tables, and are therefore slow in a database with more than `LARGE_PAGES` pages. */
 const READS_ALL: ReadonlySet<string> = new Set(['ANALYZE', 'CREATE INDEX', 'REINDEX', 'VACUUM']);
 const LARGE_PAGES = 4096;
 

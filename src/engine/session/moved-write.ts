@@ -106,8 +106,8 @@ export class MovedWrite {
     this.#long = undefined;
     response.enter('running');
     const { maxStepMs, maxFastWriteMs } = engine.options;
-    // After most errors, SQLite leaves the transaction open and the client continues. So if the statement was fast
-    // enough, rerun it here and let it fail, keeping the lock.
+    // After most errors, SQLite leaves the transaction open and the client continues. To reproduce that, keep the lock
+    // and let the statement fail again on this thread, if it was fast enough.
     if (outcome.isRefused || (outcome.isOpen && computedMs < (maxStepMs || Infinity))) {
       this.staysHere = true;
       database.lock.pass(long, holder);

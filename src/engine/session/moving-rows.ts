@@ -33,7 +33,7 @@ export class MovingRows {
     this.#statementEnded = statementEnded;
   }
 
-  /** Whether `fill` has something to write or to throw. If not, a runner is still working. */
+  /** Whether `fill` has rows to write or an error to throw. If not, a runner is still working. */
   get isFilled(): boolean {
     return this.#remote?.isFilled !== false;
   }
@@ -65,8 +65,8 @@ export class MovingRows {
   }
 
   whenMore(callback: () => void): void {
-    // Send a runner's first rows in the event loop turn that clears them for sending. In a later turn, this node may no
-    // longer be the leader.
+    // Send a runner's first rows in the same event loop turn as the leadership check. By a later turn, this node may
+    // have lost leadership.
     if (this.isFilled && this.#hadRows) this.#engine.clock.defer(callback);
     else this.whenFilled(callback);
   }

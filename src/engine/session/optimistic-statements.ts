@@ -15,7 +15,7 @@ export class OptimisticStatements {
   readonly #running: RunningRequest;
   /** Resumes the request at its current statement. */
   readonly #resume: () => void;
-  /** The COMMIT has already tried a write group. */
+  /** The COMMIT has already been attempted in a write group. */
   #commitsAlone = false;
 
   constructor(running: RunningRequest, resume: () => void) {
@@ -93,7 +93,7 @@ export class OptimisticStatements {
     const { client, request, response, position } = this.#running;
     const { statement, tail } = compiled;
     const outcome = transaction.run(statement, this.#part(kind));
-    // Only reads may go unrecorded. A replay would undo anything else, including temporary tables and ATTACH.
+    // Only reads may go unrecorded. A replay would lose anything else, including temporary tables and ATTACH.
     if (outcome === undefined && isRead(statement) && !transaction.hasWritten) {
       statement.reset();
       transaction.hasReadMore = true;

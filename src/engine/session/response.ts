@@ -36,8 +36,8 @@ export type RequestState =
  */
 const TRANSITIONS: Readonly<Record<Exclude<RequestState, 'running'>, readonly RequestState[]>> = {
   /**
-   * The request restarts after a pause, or after a commit if it failed to compile and may refer to an uncommitted
-   * table.
+   * The request restarts after a pause. If it failed to compile and may refer to an uncommitted table, it restarts
+   * after the commit.
    */
   waitingToRetry: ['running'],
   /** Its statement is part of a write group. */
@@ -73,7 +73,7 @@ export class Response implements StreamResponse {
   /** The database's `undoCount` when `#version` was set. If it has changed, `#version` may have been undone. */
   #undoCount: number;
   #hasRetried = false;
-  /** The receipt of the current statement, if it has created a version for a client with a tag. */
+  /** The current statement's receipt. Set if the statement created a version and the client has a tag. */
   #receipt: PendingReceipt | undefined = undefined;
 
   constructor(client: ClientState, answer: Answer) {
@@ -145,8 +145,8 @@ export class Response implements StreamResponse {
   }
 
   /**
-   * Notes that the current statement, which ends at `tail`, has made `version`. The client's counters must be up to
-   * date. With `isQuery`, the client treats the statement as a read, so its tag belongs to the next write.
+   * Records that the current statement, which ends at `tail`, has created `version`. The client's counters must be up
+   * to date. With `isQuery`, the client treats the statement as a read, so its tag belongs to the next write.
    */
   published(version: number, tail: number, isQuery = false): void {
     this.#version = version;
@@ -155,7 +155,7 @@ export class Response implements StreamResponse {
     if (!isQuery) this.#issueReceipt(version, tail);
   }
 
-  /** Notes that the statement ran in a group that has ended at `version`. `isOwn` is true if the group created it. */
+  /** Records that the statement ran in a group that ended at `version`. `isOwn` is true if the group created it. */
   groupPublished(version: number, isOwn: boolean): void {
     this.#version = Math.max(this.#version, version);
     this.#isOwnVersion = isOwn;
@@ -261,8 +261,8 @@ export class Response implements StreamResponse {
 
   failNow(error: SqliteError): void {
     this.end();
-    // Clients retry a request after "not leader", because it means that nothing was done. But the next leader may still
-    // commit earlier statements of this script.
+    // Clients retry a request after "not leader", because it means that nothing was done. That does not hold here,
+    // because the next leader may still commit earlier statements of this script.
     const isDoubtful = this.#isPartial && error.code === SQLITE_IOERR_NOT_LEADER;
     this.#answer.failed(isDoubtful ? leadershipLost() : error);
   }
@@ -316,7 +316,7 @@ export class Response implements StreamResponse {
     });
   }
 
-  /** Continues when the engine can run requests, unless this one has ended by then. */
+  /** Continues when the engine can run requests, unless this request has ended by then. */
   whenReady(proceed: () => void): void {
     this.#client.engine.whenReady(() => {
       if (this.#state !== 'ended') proceed();

@@ -106,7 +106,7 @@ export class RowProducer implements RowSource, OldReader {
     return this.#rows.heapBytes;
   }
 
-  /** Notes that the first chunk, held back until now, is being sent. */
+  /** Records that the first chunk, held back until now, is being sent. */
   letGo(): void {
     this.isHeldBack = false;
     if (this.#firstFillMs > 0) this.#lastFillMs = this.#engine.clock.monotonicMs();

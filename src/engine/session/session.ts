@@ -1,6 +1,6 @@
 /**
  * A client's session on one database. It keeps the prepared statements and runs one request at a time.
- * `client-state.ts` has the state between requests, and `execution.ts` runs them.
+ * `client-state.ts` holds the state between requests, and `execution.ts` runs each request.
  */
 
 import { assert } from '../../lib/assert.ts';
@@ -42,8 +42,8 @@ export class Session implements DatabaseUser, ConnectionHolder {
   /** The client's address, if it is known. */
   readonly peer: string | undefined;
   /**
-   * SQL strings by statement id. A new statement gets the lowest free id (wire spec section 5.1). They are compiled
-   * when they run.
+   * SQL strings by statement id. A new statement gets the lowest free id (wire spec section 5.1). Compilation is
+   * deferred until execution.
    */
   readonly #prepared: (SqlText | undefined)[] = [];
   #preparedCount = 0;
@@ -283,10 +283,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     else this.#execution?.endWork(new SqliteError(SQLITE_INTERRUPT, cause));
   }
 
-  /**
-   * Applies the client's new permissions at once. Work that is no longer allowed is aborted in the next event loop
-   * turn.
-   */
+  /** Applies the client's new permissions immediately. Work that they forbid is aborted in the next event loop turn. */
   rightsChanged(): void {
     const { client } = this;
     const former = client.level;

@@ -51,9 +51,9 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   noteEffects(running, compiled, kind, outcome.error);
   if (outcome.error !== undefined) throw outcome.error;
   if (position.advance(compiled.tail)) return 'next';
-  // BEGIN, SAVEPOINT and ROLLBACK reveal nothing, so their answer need not wait. At the end of a script it does, because
-  // the statements before them must be committed first. The ROLLBACK of an optimistic transaction waits too: it confirms
-  // what the transaction has read.
+  // BEGIN, SAVEPOINT and ROLLBACK reveal no data, so their response can be sent immediately. It still waits at the end
+  // of a script, because the earlier statements must commit first, and for the ROLLBACK of an optimistic transaction,
+  // which confirms that transaction's reads.
   const revealsNothing = kind === 'begin' || kind === 'savepoint' || (kind === 'rollback' && !isOptimistic);
   const atOnce = position.offset === 0 && revealsNothing;
   if (outcome.result === undefined || request.mode !== 'query') response.succeed(atOnce);
@@ -117,7 +117,7 @@ function runUnlessLong(
   const startMs = clock.monotonicMs();
   const outcome = runRequest(statement, request, position.parameters, client, rules, unread);
   pause.stepped(startMs);
-  // In a transaction, SQLite may have continued after the time limit denied it memory or a page.
+  // In a transaction, SQLite may have continued after the time limit made an allocation or a page read fail.
   const isLate = sqlite.wasLate && (inTransaction || outcome.error !== undefined);
   if (mayMove && isLate && statement.connection.file.published === 0) {
     if (!inTransaction) database.longTexts.add(request.key);
@@ -155,7 +155,7 @@ function noteEffects(
     response.published(version, tail, kind === 'other' && statement.isReadOnly);
     if (failure !== undefined) failure.keptRows = true;
   }
-  // SQLite calls ATTACH and DETACH read-only, but they change the schema too.
+  // SQLite reports ATTACH and DETACH as read-only, but they change the schema too.
   const changesSchema = kind === 'other' && (!statement.isReadOnly || (statement.facts & FACT_STICKY) !== 0);
   client.statementEnded(kind, failure, changesSchema);
 }

@@ -17,10 +17,7 @@ export interface CompiledSql {
 /** How SQLite's message ends if the name in double quotes could have been a string. */
 const COULD_BE_STRING = 'should this be a string literal in single-quotes?';
 
-/**
- * The definitions that sqlite3 dumps for SQLite's internal tables, which hold AUTOINCREMENT counters and ANALYZE
- * statistics.
- */
+/** The definitions of SQLite's internal tables (AUTOINCREMENT counters, ANALYZE statistics) in a sqlite3 dump. */
 const OWN_TABLES: ReadonlySet<string> = new Set([
   'sqlite_sequence ( name , seq )',
   'sqlite_stat1 ( tbl , idx , stat )',
@@ -30,7 +27,7 @@ const OWN_TABLES: ReadonlySet<string> = new Set([
 /** How SQLite's message begins if a statement creates one of them. */
 const IS_RESERVED = 'object name reserved for internal use: sqlite_';
 
-/** How SQLite's message begins for BEGIN CONCURRENT, which SQLite itself does not support. */
+/** Matches SQLite's syntax error for BEGIN CONCURRENT, which SQLite itself does not support. */
 const IS_CONCURRENT = /^near "concurrent"/i;
 const BEGIN = encodeUtf8('BEGIN');
 

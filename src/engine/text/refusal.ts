@@ -1,4 +1,4 @@
-/** Reasons to reject a statement that SQLite would run. Each function returns undefined if there is none. */
+/** Restrictions on statements that SQLite itself would accept. Each check returns an error or undefined. */
 
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_MISUSE, SQLITE_TOOBIG } from '../../lib/sqlite-codes.ts';

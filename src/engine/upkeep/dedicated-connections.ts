@@ -4,7 +4,7 @@ import type { PageStore } from '../../pages/index.ts';
 import { Connection } from '../../sqlite/index.ts';
 import type { ConnectionHolder, Connections, SessionEngine } from '../interfaces.ts';
 
-/** Above this number, opening a connection closes the oldest stateless one, if any. */
+/** Once this many connections are open, opening another closes the oldest stateless one, if any. */
 const MAX_IDLE_CONNECTIONS = 256;
 
 export class DedicatedConnections implements Connections {

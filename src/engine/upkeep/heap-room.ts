@@ -9,9 +9,7 @@ import type { HeapEngine, OldReader } from '../interfaces.ts';
 
 /** Memory is reclaimed above this fraction of the limit. The rest is reserved for running statements. */
 const FULL = 3 / 4;
-/**
- * After an attempt that did not free enough, the next one waits until the heap has grown by this fraction of the limit.
- */
+/** If an attempt frees too little, the next one waits until the heap has grown by this fraction of the limit. */
 const STEP = 1 / 64;
 
 export class HeapRoom {

@@ -13,7 +13,7 @@ import { wasm, type Exports, type Pointer } from './wasm.ts';
 /** This project depends on private details of the build, such as the order of callbacks and the layout of the heap. */
 const EXPECTED_VERSION = '3.54.1';
 const FILE = '@sqlite.org/sqlite-wasm/sqlite3.wasm';
-/** Where bundlers put the file (docs/guides/embedding.md). */
+/** The path at which bundlers emit the WASM file (docs/guides/embedding.md). */
 const BESIDE_BUNDLE = './sqlite3.wasm';
 const FIRST_PAGES = 128;
 
@@ -112,7 +112,7 @@ export class Instance {
     return pointer;
   }
 
-  /** Allocates one of SQLite's public structs. Members that are not given are 0. */
+  /** Allocates one of SQLite's public structs. Omitted members are set to 0. */
   struct(name: string, values: Members): Pointer {
     const { sizeof, members } = this.#layout(name);
     const pointer = this.bytes(new Uint8Array(sizeof));

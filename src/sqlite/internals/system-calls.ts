@@ -48,7 +48,7 @@ export function systemCalls(module: object, memory: Memory, heap: Heap): object 
 
 function grow(memory: Memory, size: number): number {
   const have = memory.buffer.byteLength;
-  // Growing is expensive, so add spare room if possible.
+  // Growing memory is expensive, so allocate extra if possible.
   for (const wanted of [Math.max(size, Math.min(have * 1.2, size + MAX_SPARE_BYTES)), size]) {
     try {
       (memory as GrowingMemory).grow(Math.ceil((wanted - have) / PAGE));

@@ -1,4 +1,4 @@
-/** The types of the parts of WebAssembly, and of SQLite's module, that this project uses. */
+/** Types for the parts of the WebAssembly API and of SQLite's module that this project uses. */
 
 /** An address in the WASM heap. */
 export type Pointer = number;
