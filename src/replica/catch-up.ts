@@ -32,7 +32,7 @@ export class CatchUp {
   async sendSnapshot(to: Peer, message: InstallSnapshot): Promise<void> {
     const { log, logger } = this.#loop;
     try {
-      if (log.snapshot?.index !== message.lastIndex) throw new Error('there is a newer snapshot');
+      if (log.snapshot?.index !== message.lastIndex) throw new Error('a newer snapshot has replaced it');
       const stream = await log.openSnapshot();
       try {
         logger.info({ to: to.address, index: message.lastIndex, bytes: stream.size }, 'a snapshot is being sent');

@@ -34,7 +34,7 @@ const PARTS_MS = 2000;
 const POLL_MS = 10;
 const UNFINISHED =
   'the node is stopping in the middle of a large transaction: start and stop it once more before using the ' +
-  'directory with another version';
+  'directory with another dqlite version';
 
 export interface SnapshotOptions {
   /** Take a snapshot after this many entries. With 0, only the sizes of log and databases matter. */

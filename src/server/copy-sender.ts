@@ -72,7 +72,7 @@ export class CopySender implements Successor {
     const { committedBytes } = databaseOf(engine, key);
     if (committedBytes <= maxBytes) return connection => new CopySender(connection, node, key, session);
     session.forget(new SqliteError(SQLITE_TOOBIG, 'the database was not sent to the mirror'));
-    throw new SqliteError(SQLITE_TOOBIG, `the database has ${committedBytes} bytes`);
+    throw new SqliteError(SQLITE_TOOBIG, `the database is too large to mirror (${committedBytes} bytes)`);
   }
 
   private constructor(connection: Connection, node: GatewayNode, key: string, session: Session) {

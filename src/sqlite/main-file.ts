@@ -27,7 +27,7 @@ export type View = 'committed' | 'newest';
 /** The error for a transaction that makes a database smaller (design rules, "Shrinking databases"). */
 export const CANNOT_SHRINK: string =
   'a member of the cluster runs a dqlite version that cannot shrink databases (VACUUM, auto_vacuum, delete_database), ' +
-  'or has not replied since this node became leader';
+  'or a member has not responded since this node became leader';
 
 /** The error for a transaction that makes a database larger than `PageStore.mayHave` allows. */
 export function databasesFull({ slabs: { maxDatabasePages, maxMemoryBytes } }: SqlitePages): string {

@@ -291,7 +291,7 @@ export class Vfs {
       if (file instanceof TempFile) {
         if (file.write(heap, source, size, offset)) return SQLITE_OK;
         this.cause = 'temporary files have reached the size limit for this connection or for the node';
-        if (file.spillFailure !== undefined) this.cause += `, and cannot use the disk: ${file.spillFailure.message}`;
+        if (file.spillFailure !== undefined) this.cause += `, and cannot spill to disk: ${file.spillFailure.message}`;
         return SQLITE_FULL;
       }
       const { set, store } = file;

@@ -165,8 +165,8 @@ export class Upload implements LockOwner {
     this.#statedSize = stated;
     const { maxBytes, replaces } = this.#options;
     if (replaces && stated * PAGE_SIZE > maxBytes) {
-      const large = `the file is ${stated * PAGE_SIZE} bytes, but one transaction can replace at most ${maxBytes}`;
-      return new SqliteError(SQLITE_TOOBIG, `${large}: load it into a new database, which can have any size`);
+      const large = `the file is ${stated * PAGE_SIZE} bytes, but the limit for replacing a database is ${maxBytes}`;
+      return new SqliteError(SQLITE_TOOBIG, `${large}: load it into a new database, which can be any size`);
     }
     if (replaces || !isLast || this.#held.size * PAGE_SIZE + piece.length <= maxBytes) return undefined;
     const message = `the file is too large: its last transaction would exceed ${maxBytes} bytes. Use "dqlite-node import"`;

@@ -8,7 +8,7 @@ import { defaultEngineOptions } from '../options.ts';
 
 /** The advice appended to the error when a read exceeds its time limit. */
 export const MORE_TIME =
-  '. To raise the limit to at most an hour, add a hint: SELECT /*+ MAX_EXECUTION_TIME(600000) */ ...';
+  '. To raise the limit (up to one hour), add a hint: SELECT /*+ MAX_EXECUTION_TIME(600000) */ ...';
 /** The highest limit that a read can request: one hour. */
 const MAX_ASKED_MS = 3_600_000;
 /** Matches the hint before or after the first keyword. */

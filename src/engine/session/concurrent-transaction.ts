@@ -97,7 +97,7 @@ const RECORD_BYTES = 300;
 const conflict = (): SqliteError =>
   new SqliteError(
     SQLITE_BUSY_SNAPSHOT,
-    'a concurrent transaction changed data that this transaction read: it was rolled back, so retry it from BEGIN',
+    'a concurrent transaction changed data that this transaction read: this transaction was rolled back. Retry it',
   );
 
 export class ConcurrentTransaction {
