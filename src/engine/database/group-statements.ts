@@ -38,7 +38,7 @@ export class GroupStatements {
   readonly #database: GroupDatabase;
   readonly #options: EngineOptions;
   readonly #cache = new StatementCache<Statement>(statement => statement.finalize());
-  /** Caches the statements of optimistic transactions, including reads and writes that return rows. */
+  /** Caches the statements of optimistic transactions, which may also be reads or have a RETURNING clause. */
   readonly #transactionCache = new StatementCache<CompiledSql>(({ statement }) => statement.finalize());
   /** Schema cookie of the version that the group works on. */
   #cookie = 0;

@@ -42,7 +42,7 @@ import type { LockOwner, Waiter } from './write-lock.ts';
 
 /** The number of pages in a chunk. One page of SQLite's free list holds 1016 page numbers. */
 const PIECE_PAGES = 1000;
-/** All pieces but the last have this size. */
+/** All chunks but the last have this size. */
 export const UPLOAD_PIECE_BYTES: number = PIECE_PAGES * PAGE_SIZE;
 
 export interface UploadOptions {
