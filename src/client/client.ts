@@ -52,7 +52,8 @@ import type {
 
 const DEFAULT_CLOSE_MS = 10_000;
 /**
- * Pool settings for distributed locks. There is no lock timeout, so a lease renewal keeps its place in the write queue.
+ * Pool settings for distributed locks. `lockTimeoutMs` is unset, so that a lease renewal keeps its place in the write
+ * queue.
  */
 const KEEPER = { minConnections: 0, maxConnections: 8, lockTimeoutMs: undefined };
 

@@ -105,7 +105,7 @@ const CALL_OPTIONS: readonly string[] = [
   'after',
 ] satisfies (keyof QueryOptions)[];
 
-/** Applications may reuse one options object for all their calls. */
+/** Also accepted in call options, so that an application can reuse one options object for all calls. */
 const OTHER_OPTIONS: readonly string[] = ['mode', 'retries', 'lockTimeoutMs', ...Object.keys(DEFAULTS)];
 
 /** Throws DqliteError USAGE for an unknown option, or a token that is not a string. */
@@ -121,7 +121,7 @@ export function checkCallOptions(options: QueryOptions): void {
 
 /**
  * Returns the trimmed addresses. If `areDialled`, this machine connects to them directly, so a bare number is invalid.
- * Cluster members and applications with `dial` may use such names. Throws DqliteError USAGE.
+ * Otherwise it is allowed, as a member's address or as input to a custom `dial`. Throws DqliteError USAGE.
  */
 export function checkServers(servers: readonly string[], areDialled = false): readonly string[] {
   if (!Array.isArray(servers) || servers.length === 0 || !servers.every(server => typeof server === 'string')) {

@@ -25,7 +25,7 @@ export interface BootstrapArchive {
 export interface Backup {
   /** The addresses of the archived cluster; empty if they are unknown. */
   readonly members: readonly string[];
-  /** If it rejects, the node is still empty. Otherwise it becomes the leader of a new cluster, or stops. */
+  /** If this rejects, the node is still empty. Otherwise the node becomes the leader of a new cluster, or stops. */
   restore(signal: AbortSignal): Promise<void>;
 }
 
@@ -44,7 +44,7 @@ export interface BootstrapOptions {
 /** The nonzero values of FOUND's `isQuestion` field (wire spec section 3.17). */
 const QUESTION = 1;
 const QUESTION_WITH_ARCHIVE = 2;
-/** Shorter than the requesting node's timeout. */
+/** The timeout for reaching the archive. It is shorter than the requesting node's timeout. */
 const QUESTION_REACH_MS = 3000;
 /** The delay between automatic attempts. It doubles after each attempt that reads the archive. */
 const MIN_PAUSE_MS = 1000;
@@ -80,7 +80,7 @@ export class Bootstrap {
       this.#checkIdle();
       if (question === 0) return await this.#attempt(true);
       if (question !== QUESTION || archive === undefined) return;
-      // The asking node has no archive, or runs version 0.3.0, so it cannot know that there is data to restore.
+      // The requesting node has no archive, or runs version 0.3.0, so it cannot know that there is data to restore.
       if ((await archive.check(await allServersAt(host, servers), QUESTION_REACH_MS)) === undefined) return;
       throw notNow('it will restore the cluster from the archive');
     } catch (error) {

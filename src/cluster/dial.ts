@@ -31,7 +31,7 @@ export async function dial<Result>(
   }
 }
 
-/** Resolves with the members that a server knows, or undefined if it does not respond. */
+/** Resolves with a server's member list, or undefined if it does not respond. */
 export function membersAt(host: ClientHost, address: string): Promise<readonly Server[] | undefined> {
   return tryDial(host, address, membersOf);
 }
@@ -43,12 +43,12 @@ export async function haveLeader(host: ClientHost, servers: readonly string[]): 
   return leaders.some(leader => leader !== undefined && leader !== '');
 }
 
-/** Returns a member in the form that `roles.ts` needs, before it has responded. Only the leader knows who is away. */
+/** Returns the default `RoleMember` for a member that has not responded. Only the leader can determine `isAway`. */
 export function undescribed({ id, role }: Server): RoleMember {
   return { id, role, isUp: false, isAway: false, failureDomain: 0n, weight: 0n };
 }
 
-/** Asks a member for its failure domain and weight. It counts as down if it does not respond within 2 s. */
+/** Asks a member for its failure domain and weight. The member is considered down if it does not respond within 2 s. */
 export async function describe(host: ClientHost, member: Server): Promise<RoleMember> {
   const answer = await tryDial(
     host,

@@ -2,7 +2,7 @@
  * Joins a node to a cluster, using only requests that every dqlite server supports. Each attempt fetches the members
  * and makes at most one change, so it does not matter how far an earlier attempt got.
  *
- * A node with an empty directory may still be listed under its old membership, which must be removed first (design
+ * A node with an empty directory may still have an old entry in the member list, which must be removed first (design
  * rules, "Empty directories"). But the address, or a mistyped id, could also belong to a healthy member. To tell the
  * cases apart, the joiner connects to that member and sends a random number in a CLIENT request, which every dqlite
  * server ignores. The address belongs to this process only if this node receives the number.
@@ -29,7 +29,7 @@ import { roleChangeFor, type RoleChange } from './roles.ts';
 export interface JoiningNode {
   readonly id: bigint;
   readonly address: string;
-  /** Whether the node has yet to join a cluster. Until it does, it ignores other members. */
+  /** Whether the node has not joined a cluster yet. Until it does, it ignores other members. */
   readonly isNew: boolean;
   /** The node's previous membership, if it has moved to a new address. */
   readonly former: { readonly id: bigint; readonly address: string } | undefined;
@@ -63,7 +63,7 @@ const PAUSE_MS = 100;
 const MAX_PAUSE_MS = 500;
 /** The timeout for a membership change. The next attempt checks the member list to see whether it took effect. */
 const CHANGE_MS = 10_000;
-/** The timeout for fetching the members. It outlasts the leader search, so that the error lists each response. */
+/** The timeout for fetching the members. It exceeds the leader search's, so the error lists each response. */
 const MEMBERS_MS = 20_000;
 /** How often a member without a leader checks whether it was removed. */
 const WATCH_MS = 10_000;
@@ -181,7 +181,7 @@ export class Joiner {
     return undefined;
   }
 
-  /** Returns the next role change that is needed for this node to get its role; undefined if there is none. */
+  /** Returns the next change needed to give this node its role, or undefined if there is none. */
   async #nextChange(members: readonly Server[]): Promise<RoleChange | undefined> {
     const { id: self } = this.#options.node;
     if (members.find(({ id }) => id === self)?.role === 'voter') return undefined;
@@ -214,7 +214,7 @@ export class Joiner {
     await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_MS });
   }
 
-  /** Removes the member with this node's address or id, if it is this node's membership from before a data loss. */
+  /** Removes the member with this node's address or id, if it is this node's old entry from before it lost its data. */
   async #remove(rival: Server, signal: AbortSignal): Promise<void> {
     const { host, logger, node } = this.#options;
     const { id, address } = rival;
@@ -279,8 +279,8 @@ export class Joiner {
   }
 
   /**
-   * Logs an error if listed servers belong to another cluster. In that case one of the two was bootstrapped by mistake,
-   * by a node that started on an empty directory without `--join`.
+   * Logs an error if listed servers belong to another cluster. In that case one of the two clusters was bootstrapped by
+   * mistake, by a node that started on an empty directory without `--join`.
    */
   async #findStrangers(signal: AbortSignal): Promise<void> {
     const { host, logger, node, servers } = this.#options;
@@ -290,7 +290,7 @@ export class Joiner {
         const cluster = await dial(host, server, clusterOf);
         if (cluster !== undefined && node.clusterId !== undefined && cluster !== node.clusterId) strangers.push(server);
       } catch {
-        // The server is down or rejects this node, which other log messages report.
+        // The server is down or rejects this node. Both cases are logged elsewhere.
       }
     };
     await Promise.all((await allServersAt(host, servers)).map(ask));

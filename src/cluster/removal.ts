@@ -11,7 +11,7 @@ export interface DamagedNode {
   /** The node's id; undefined if it is missing from the directory. */
   readonly id: bigint | undefined;
   readonly address: string;
-  /** Whether an earlier attempt requested the removal, which may therefore have happened already. */
+  /** Whether an earlier attempt requested the removal, so that it may already have happened. */
   readonly hasAsked: boolean;
   /** Must be called before the removal is requested, to record the request in the directory. */
   asking(id: bigint): Promise<void>;

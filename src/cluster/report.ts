@@ -38,7 +38,7 @@ export interface NodeReport {
 export interface ArchiveReport {
   /** The folder or bucket. */
   readonly place: string;
-  /** The identity under which the cluster is archived. It is provisional while the cluster itself has none. */
+  /** The id under which the cluster is archived. It is provisional until the cluster has an id of its own. */
   readonly cluster?: string | undefined;
   /** Where the data came from, if this node has restored it. */
   readonly restoredFrom?:
@@ -54,7 +54,7 @@ export interface ArchiveReport {
   readonly problem?: string | undefined;
   /** Why base snapshots, merging or retention have been failing for at least 15 minutes. */
   readonly upkeepProblem?: string | undefined;
-  /** Which member keeps the archive in format 1, without merging. */
+  /** The member that forces the archive to stay in format 1, which prevents merging. */
   readonly mergeWaitsFor?: string | undefined;
   /** The newest entries that are missing, because the log had dropped them before they could be archived. */
   readonly gap?: { readonly first: number; readonly last: number } | undefined;

@@ -1,12 +1,12 @@
 /**
- * Decides which roles the members of a cluster should have (docs/operations/membership.md, "Roles"). These functions only compute
- * the next change. The leader and nodes that join ask for it.
+ * Decides which roles the members of a cluster should have (docs/operations/membership.md, "Roles"). These functions
+ * only compute the next change. The leader and joining nodes then request it.
  *
- * 1. A cluster has one voter or at least three: with two, writes would stop as soon as either of them fails. So the
- *    second member is a standby until there is a third.
- * 2. When a voter is away, another member becomes a voter first, and only then does the old one lose its vote.
- * 3. Members that answer keep their roles, with one exception: of four voters, or six, one loses its vote, because it
- *    adds no safety. So a cluster that has two voters, or five, keeps them. Numbers from the options always apply.
+ * 1. A cluster has one voter or at least three, because with two, writes would stop as soon as either fails. The second
+ *    member is therefore a standby until a third joins.
+ * 2. When a voter is offline, its replacement is promoted before it is demoted.
+ * 3. Responsive members keep their roles, so a cluster with two or five voters keeps them all. The exception is four or
+ *    six voters: one is demoted, because it adds no fault tolerance. Explicitly configured counts always apply.
  */
 
 import type { ServerRole } from '../client/index.ts';
@@ -15,7 +15,7 @@ import type { ServerRole } from '../client/index.ts';
 const MIN_VOTERS = 3;
 const MIN_STANDBYS = 3;
 
-/** The target number of members in each role. The default is three, but surplus members then keep their role. */
+/** The target number of members in each role. If unset, the target is three and surplus members keep their role. */
 export interface RoleTargets {
   readonly voters?: number | undefined;
   readonly standbys?: number | undefined;
@@ -123,7 +123,8 @@ function surplusVoter(
 }
 
 /**
- * Promotes a member of a failure domain that has no voter, if another domain has two. `surplusVoter` then demotes one.
+ * If one failure domain has two voters and another has none, promotes a member of the latter. `surplusVoter` then
+ * demotes one of the two.
  */
 function missingDomain(members: readonly RoleMember[], leader: bigint | undefined): RoleChange | undefined {
   const voters = withRole(members, 'voter');
@@ -171,7 +172,7 @@ function withRole(members: readonly RoleMember[], role: ServerRole): readonly Ro
 
 /**
  * Returns the candidates for a role, best first: standbys before spares, because they have the data, then members of
- * failure domains where nobody has the role, then lower weights.
+ * failure domains where no member has the role, then members with lower weights.
  */
 function candidatesFor(
   role: 'voter' | 'standby',

@@ -26,7 +26,7 @@ export interface ClusterStatus {
   /** The cluster id. Undefined if the cluster has none yet, or if only C nodes respond. */
   readonly cluster: string | undefined;
   readonly term: number | undefined;
-  /** `forMs` is how long this node has been the leader. If it does not report that, the other nodes' view is used. */
+  /** `forMs` is how long the leader has held leadership, as reported by the leader or else by its followers. */
   readonly leader: { readonly address: string; readonly forMs: number | undefined } | undefined;
   /** The leader's role management settings. Undefined if it does not manage roles or does not report them. */
   readonly roles: RoleOptions | undefined;
@@ -180,7 +180,7 @@ function rightsOf(members: readonly MemberStatus[], answers: readonly Answer[]):
   return { isOn: reports.some(report => report?.rights?.isOn === true), obstacles };
 }
 
-/** Sorts the best-informed servers first: leaders, then cluster members, then by term, then by log length. */
+/** Sorts the best-informed servers first: leaders, then other members. Ties are broken by term, then by log length. */
 function byKnowledge(a: Answer, b: Answer): number {
   const rank = ({ isLeader, report }: Answer): readonly number[] => [
     isLeader === true ? 1 : 0,
@@ -287,7 +287,7 @@ function problemOf({ address, role, state, lag, answer, hasAnswered, isFollowing
 function dueChange(members: readonly MemberStatus[], { report, leader }: Answer): string[] {
   if (report?.roles === undefined) return [];
   const all = members.map(({ id, role, state }, position) => {
-    // Reports do not include failure domains. Give each member its own, so that domains cause no change.
+    // Reports do not include failure domains. Give each member a distinct one, so that domains trigger no change.
     return { id, role, isUp: state !== 'gone', isAway: false, failureDomain: BigInt(position), weight: 0n };
   });
   const change = nextRoleChange(all, members.find(({ address }) => address === leader)?.id, report.roles);
@@ -296,7 +296,7 @@ function dueChange(members: readonly MemberStatus[], { report, leader }: Answer)
   return [`${member.address} is still a ${member.role} and will become a ${change.role}: ${change.reason}`];
 }
 
-/** Returns how long the leader has been in office, according to its own report or those of its followers. */
+/** Returns how long the leader has held leadership, according to its own report or those of its followers. */
 function ledForMs({ report, leader }: Answer, answers: readonly Answer[]): number | undefined {
   if (report !== undefined) return report.leader?.forMs;
   const known = answers.flatMap(answer =>

@@ -34,7 +34,7 @@ export class Scopes {
     return this.begin(work => transaction.transaction(work), name);
   }
 
-  /** `run` calls the client's `transaction` with its options. A savepoint has a `name`. */
+  /** `run` calls the client's `transaction` with the desired options. `name` is set for a savepoint. */
   async begin(run: (work: (transaction: Transaction) => Promise<void>) => Promise<void>, name = ''): Promise<void> {
     const scope = await new Promise<Scope>((begun, refused) => {
       const over = run(

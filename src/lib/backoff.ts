@@ -3,7 +3,7 @@
 export interface Backoff {
   readonly firstMs: number;
   readonly maxMs: number;
-  /** The factor between two delays. Default: 2. */
+  /** The multiplier applied to the delay after each attempt. Default 2. */
   readonly growth?: number;
 }
 

@@ -1,7 +1,7 @@
 /**
- * Reads and writes the little-endian encodings of dqlite, which are aligned to words of 8 bytes (wire spec section 2,
- * raft and disk spec section 0). For any input, each method of `Reader` returns a value or throws a `DecodeError` with
- * the offset. `Writer` grows as needed, and pads with zeros.
+ * Reads and writes the little-endian encodings of dqlite, which are aligned to 8-byte words (wire spec section 2, raft
+ * and disk spec section 0). For any input, each method of `Reader` returns a value or throws a `DecodeError` with the
+ * offset. `Writer` grows as needed, and pads with zeros.
  */
 
 export const WORD_SIZE = 8;
@@ -122,7 +122,7 @@ export class Reader {
     return this.bytes.subarray(start, start + size);
   }
 
-  /** Reads a NUL-terminated string that is padded to a word. Returns the bytes before the NUL as a view. */
+  /** Reads a NUL-terminated string that is padded to a word boundary. Returns the bytes before the NUL as a view. */
   textBytes(what: string): Uint8Array {
     const start = this.offset;
     const length = textLength(this.bytes, start, this.end);

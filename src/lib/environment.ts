@@ -15,8 +15,8 @@ export const optional = (env: Environment, name: string): string | undefined =>
   withoutQuotes(env[name] ?? '') || undefined;
 
 /**
- * For variables that determine which data the node uses. An empty value often comes from a failed substitution, and the
- * default would start an empty cluster. Throws TypeError.
+ * Reads a variable that determines which data the node uses. Throws TypeError if it is empty or malformed: an empty
+ * value often comes from a failed substitution, and falling back to the default would start an empty cluster.
  */
 export function decisive(env: Environment, name: string): string | undefined {
   if (env[name] === undefined) return undefined;

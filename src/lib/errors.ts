@@ -72,7 +72,7 @@ export class DqliteError extends Error {
   readonly sqliteName: string | undefined;
   /**
    * Whether a write took effect. It is also `'unknown'` if a FAIL conflict clause kept some changed rows. C dqlite does
-   * not report that case, so with it `committed` is `false` after RAISE(FAIL) and ON CONFLICT FAIL.
+   * not report that case, so on C dqlite `committed` is `false` after RAISE(FAIL) and ON CONFLICT FAIL.
    */
   readonly committed: boolean | 'unknown' | undefined;
   /** The failed statement. It can contain personal data, so it is not enumerable and loggers omit it. */

@@ -72,7 +72,7 @@ export class TextStream {
     decoderOf(options.encoding ?? 'utf-8');
   }
 
-  /** Returns the characters decoded so far. Throws DqliteError USAGE, which names the line. */
+  /** Returns the characters decoded so far. Throws DqliteError USAGE with the line number of invalid input. */
   push(piece: Uint8Array): string {
     if (this.#decoder !== undefined) return this.#decode(piece);
     const start = new Uint8Array(this.#start.length + piece.length);
@@ -156,7 +156,7 @@ function notIn(encoding: string, line: number, { name, hint }: TextOptions): Dql
 /** A line of a file that has one value per line. */
 export interface TextLine {
   readonly text: string;
-  /** 1-based. */
+  /** The 1-based line number. */
   readonly line: number;
 }
 

@@ -1,7 +1,7 @@
 /**
- * Sends messages to one peer over a one-way connection. It carries both requests and responses, and the peer opens its
- * own for the other direction (raft and disk spec section 1.2). The link connects on demand. Messages that cannot be
- * sent are dropped, because Raft retransmits what it needs.
+ * Sends messages to one peer over a one-way connection. The connection carries both requests and responses, and the
+ * peer opens another for the other direction (raft and disk spec section 1.2). The link connects on demand. Messages
+ * that cannot be sent are dropped, because Raft retransmits what it needs.
  *
  * After a network outage, TCP's next retransmission may take as long as the outage lasted. The link therefore
  * reconnects in two cases (design rules, "Links after an outage"): when the peer stays silent although this node is

@@ -29,7 +29,7 @@ export interface PeersOptions extends PeerLinkOptions {
   readonly allocate: (size: number) => Uint8Array;
 }
 
-/** The maximum number of inbound connections. Beyond it, the oldest is closed, starting with non-members. */
+/** The maximum number of inbound connections. Beyond it, the oldest is closed, preferably a non-member's. */
 const MAX_INBOUND = 256;
 const DEFAULT_MAX_BUFFERED_BYTES = 1024 * 1024 * 1024;
 
@@ -48,7 +48,7 @@ export class Peers {
   }
 
   send(to: Peer, message: Exclude<Message, InstallSnapshot>): void {
-    // Raft still responds to disk writes that complete during shutdown.
+    // Raft may still send messages when a disk write completes during shutdown.
     if (this.#isClosed) return;
     this.#link(to).send(encodeMessage(message));
   }
@@ -64,7 +64,7 @@ export class Peers {
     let isNew = true;
     const inbound = new PeerInbound(connection, from, cluster, this.#options.allocate, {
       message: (peer, message) => {
-        // A message on a new connection shows that the peer has replaced its link. A snapshot does not.
+        // A message on a new connection shows that the peer has replaced its link. Snapshots use separate connections.
         if (isNew) this.#links.get(peer.address)?.peerConnected();
         isNew = false;
         this.#events.message(peer, message);

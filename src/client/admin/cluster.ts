@@ -51,7 +51,7 @@ export interface DatabaseFile {
   readonly content: Uint8Array;
 }
 
-/** The shortest pause between bootstrap attempts. It is randomized so that two callers do not collide again. */
+/** The minimum delay between bootstrap attempts. Jitter is added so that two callers do not collide again. */
 const FOUND_PAUSE_MS = 200;
 /** A verification waits up to 5 s for a follower to catch up. */
 const POLL_MS = 100;
@@ -109,7 +109,7 @@ export class Cluster {
           const [message, hint] = error.message.split('\n');
           throw new DqliteError('CONFIGURATION', message!, { cause: error, hint });
         }
-        // Keep waiting: a caller that gives up restarts its process, which restarts the restore.
+        // Keep waiting: if the caller gave up and restarted its process, the restore would start over.
         if (error.sqliteCode === SQLITE_BUSY) endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
         else if (clock.monotonicMs() >= endMs) throw error;
         options?.onWait?.(error);
@@ -174,7 +174,7 @@ export class Cluster {
     this.#finder.forgetLeader();
   }
 
-  /** Returns a server's failure domain and weight. The default server is the leader. */
+  /** Returns a server's failure domain and weight. Defaults to the leader. */
   async describe(address?: string, options?: CallOptions): Promise<ServerDescription> {
     const { failureDomain, weight } = await this.#ask(address, { kind: 'describe', format: 0 }, 'metadata', options);
     return withTextIds({ failureDomain, weight });
@@ -185,7 +185,7 @@ export class Cluster {
     await this.#at(address, connection => connection.call({ kind: 'weight', weight }), options);
   }
 
-  /** Lists the databases that this client may read, by name. */
+  /** Lists the databases that this client may read, sorted by name. */
   async databases(options?: CallOptions): Promise<DatabaseSummary[]> {
     const json = await this.#askForJson({ kind: 'databases' }, 'cannot list its databases', options);
     try {
@@ -195,7 +195,7 @@ export class Cluster {
     }
   }
 
-  /** Returns the SQLite files of a database. The default server is the leader. */
+  /** Returns the SQLite files of a database. They come from the leader unless `address` is given. */
   async dump(database: string, address?: string, options?: CallOptions): Promise<DatabaseFile[]> {
     return this.#at(address, connection => dumpedFiles(connection, database), options);
   }
@@ -222,7 +222,7 @@ export class Cluster {
     return JSON.parse(json) as ArchiveProof;
   }
 
-  /** Returns 0 for C dqlite. */
+  /** Returns a server's last applied log index, or 0 for C dqlite. */
   async #appliedIndex(address: string | undefined, options: CallOptions | undefined): Promise<number> {
     const json = await this.#at(address, askReport, options);
     return json === undefined ? 0 : (JSON.parse(json) as { metrics: { appliedIndex: number } }).metrics.appliedIndex;
@@ -267,7 +267,7 @@ export class Cluster {
     );
   }
 
-  /** Sends a request that only dqlite-node supports. `defect` describes a leader without that support. */
+  /** Sends a request that only dqlite-node supports. `defect` is the error text if the leader does not. */
   async #askForJson(request: Request, defect: string, options: CallOptions | undefined): Promise<string> {
     const unsupported = (cause?: DqliteError): DqliteError =>
       new DqliteError('UNSUPPORTED', `the leader ${defect}: it runs C dqlite or an older version`, {
@@ -301,7 +301,7 @@ export class Cluster {
   }
 
   /**
-   * Runs `work` on a new connection to `address`, or else to the leader, for which it waits up to `acquireTimeoutMs`.
+   * Runs `work` on a new connection to `address` (default: the leader). Waits up to `acquireTimeoutMs` for a leader.
    * Rejects as soon as the call is canceled or times out, even during the search for a leader.
    */
   async #at<T>(

@@ -5,7 +5,7 @@ import type { ServerConnection } from '../transport/connection.ts';
 
 /**
  * Returns whether the server is dqlite-node. Check this first, because C dqlite 1.11.1 never responds to an unknown
- * request (wire spec section 1.5). Version 0.1.0 counts as C dqlite (docs/reference/compatibility.md).
+ * request (wire spec section 1.5). Version 0.1.0 is treated as C dqlite (docs/reference/compatibility.md).
  */
 export async function answersReport(connection: ServerConnection): Promise<boolean> {
   const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: feature.report });

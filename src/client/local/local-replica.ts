@@ -46,11 +46,11 @@ const SHORTEST_PAUSE_MS = 25;
 const MAX_UNAPPLIED = 100;
 /** A read waits this long for a connection to the embedded node, then goes to the leader. */
 const ACQUIRE_MS = 1000;
-/** A read waits this long for the log entry of its token, then goes to the leader. */
+/** A read waits this long for the replica to reach its token, then goes to the leader. */
 const TOKEN_MS = 1000;
-/** How often a read that waits for its token checks whether it was canceled, or the token is forged. */
+/** How often a waiting read checks for cancellation and for a forged token. */
 const CHECK_MS = 25;
-/** Time limit of one request to a node. */
+/** The timeout for one request to a node. */
 const ANSWER_MS = 2000;
 
 /** Always connects to the embedded node, whether or not it is the leader. */
@@ -80,7 +80,7 @@ export class LocalReplica {
   #position: ReplicaPosition = { clusterId: undefined, index: 0 };
   /** The replica has everything that was committed before this time. */
   #completeMs = -Infinity;
-  /** When the last write of this client ended. */
+  /** When this client's last write finished. */
   #writtenMs = -Infinity;
   /** Commit indexes that the embedded node has not applied yet, each with the time when it was requested. */
   #unapplied: { readonly ms: number; readonly index: number }[] = [];
@@ -116,8 +116,8 @@ export class LocalReplica {
   }
 
   /**
-   * Resolves with whether the replica is fresh enough and includes the write of the token `after`. Waits up to
-   * `TOKEN_MS` for that write.
+   * Resolves with whether the replica is fresh enough and has reached the read token `after`. Waits up to `TOKEN_MS`
+   * for it to catch up.
    */
   async hasWrite(after: string, cancellation: Cancellation | undefined): Promise<boolean> {
     const token = parseToken(after);
@@ -132,7 +132,7 @@ export class LocalReplica {
     return this.isFresh && (this.#has(token) || isForged());
   }
 
-  /** Whether the replica includes the write of a token. */
+  /** Whether the replica has reached a read token. */
   #has(token: ReadToken): boolean {
     const { index, clusterId } = this.#position;
     return isForeign(token, clusterId) || token.index <= index;
@@ -156,8 +156,8 @@ export class LocalReplica {
   }
 
   /**
-   * Must be called when no leader was found for a read. Returns whether the replica can serve the read anyway. It may
-   * be missing this client's latest writes, but must include the write of the token `after`.
+   * Must be called when no leader was found for a read. Returns whether the replica can serve the read anyway. The
+   * replica may be missing this client's latest writes, but must have reached the read token `after`.
    */
   isBetterThanNothing(plan: Plan, after: string | undefined): boolean {
     if (!plan.isRead || plan.needsLeader) return false;
@@ -237,8 +237,8 @@ export class LocalReplica {
   }
 
   /**
-   * Checks for READINDEX support: C dqlite never answers it, and leaks the connection. Rejects if such a server has
-   * lost leadership.
+   * Checks whether the leader supports READINDEX, because C dqlite never responds to it and leaks the connection.
+   * Rejects if a server without READINDEX has lost leadership.
    */
   async #answersReadIndex(leader: ServerConnection): Promise<boolean> {
     if (this.#answering === leader) return true;

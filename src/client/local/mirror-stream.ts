@@ -10,7 +10,7 @@ const CONNECT_MS = 2000;
 export type CopiedPages = Omit<Extract<Response, { kind: 'copy' }>, 'kind' | 'options'> & {
   /** True if these pages complete a consistent version. */
   readonly isLast: boolean;
-  /** The schema may have changed even if its cookie has not. */
+  /** If true, the schema may have changed even though the schema cookie has not. */
   readonly hasNewSchema: boolean;
 };
 
@@ -56,7 +56,7 @@ export class CopyStream {
     return new CopyStream(connection);
   }
 
-  /** Requests a message as soon as the node has applied this log index. */
+  /** Asks the node to send an update as soon as it has applied this log index. */
   want(index: number): void {
     this.#connection.writer.uint64(BigInt(index));
     this.#connection.tell();

@@ -16,7 +16,7 @@ export interface Defect {
 export interface ConnectionUse {
   /** Undefined if the SQL can run on any connection. */
   readonly defect: Defect | undefined;
-  /** The temporary objects that it creates, with lowercase names. */
+  /** The temporary objects that the SQL creates, with lowercase names. */
   readonly created: readonly { readonly name: string; readonly isTrigger: boolean }[];
   /** The lowercase name of the object, if the SQL is a single DROP statement. */
   readonly dropped: string | undefined;
@@ -79,7 +79,7 @@ export function mentions(sql: string, name: string): boolean {
   return false;
 }
 
-/** Returns the object of a CREATE or DROP statement, given its normalized text. */
+/** Returns the target of a CREATE or DROP statement, given its normalized text. */
 function objectOf(text: string): { readonly name: string; readonly isTrigger: boolean } {
   const [, type = '', name = ''] = OBJECT.exec(text) ?? [];
   return { name: nameOf(name), isTrigger: type.toUpperCase() === 'TRIGGER' };

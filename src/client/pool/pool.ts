@@ -87,7 +87,7 @@ export class Pool {
   #closing: Promise<void> | undefined = undefined;
   #drained: (() => void) | undefined = undefined;
   #checkTimer: Timer | undefined = undefined;
-  /** Unresponsive servers for which the pool is seeking a new leader. */
+  /** Unresponsive servers for which the pool is looking for a replacement leader. */
   readonly #suspected = new Set<string>();
   /** Why the last attempt to open a connection failed; undefined if it succeeded. */
   #failure: unknown = undefined;

@@ -18,7 +18,7 @@ import type { LeaderSession } from '../transport/session.ts';
 /** The backoff between retries. `pause` adds jitter. */
 const BACKOFF = { firstMs: 2, maxMs: 200 };
 /**
- * A "not leader" response that takes longer than this suggests that the statement itself cost the server its
+ * A "not leader" response that takes longer than this suggests that the statement itself caused the server to lose
  * leadership. A follower responds immediately.
  */
 const SUSPICIOUS_MS = 250;

@@ -8,7 +8,7 @@ import type { LeaderSession } from '../transport/session.ts';
 
 /** The maximum number of calls on a shared connection. */
 const MAX_SHARERS = 128;
-/** Calls move to another connection after waiting behind one call for between one and two times this interval. */
+/** Calls that are stuck behind a slow call move to another connection after one to two of these intervals. */
 const OVERTAKE_MS = 50;
 
 export class Sharing {

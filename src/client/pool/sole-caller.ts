@@ -24,7 +24,7 @@ export class SoleCaller {
   #home: Connection | undefined = undefined;
   /** Maps the lowercase name of each temporary object to whether it is a trigger. */
   readonly #temporary = new Map<string, boolean>();
-  /** The same for objects that were lost with their connection, until each is reported or created again. */
+  /** Like `#temporary`, for objects lost with their connection. Each is kept until it is reported or recreated. */
   readonly #lost = new Map<string, boolean>();
 
   /** Must be called when a call begins, with the number of other calls that are running. */
@@ -110,7 +110,7 @@ export class SoleCaller {
   }
 }
 
-/** Without these objects, the statement would use a permanent table of the same name, or skip a trigger. */
+/** Returns the objects that a statement needs. Without them, it could use a permanent table or skip a trigger. */
 const neededBy = ({ sql, changesRows }: Plan, objects: ReadonlyMap<string, boolean>): string[] =>
   [...objects].filter(([name, isTrigger]) => (isTrigger ? changesRows : mentions(sql, name))).map(([name]) => name);
 

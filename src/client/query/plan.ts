@@ -38,9 +38,9 @@ export class Plan {
   /** Whether a statement may insert, update or delete rows. */
   readonly changesRows: boolean;
   readonly insertsRows: boolean;
-  /** Set if it looks like a read but cannot run on the local replica. */
+  /** Set if the SQL looks like a read but cannot run on the local replica. */
   needsLeader = false;
-  /** Whether it is a read whose last run was fast, so that it may share a connection. */
+  /** Whether this is a read that was fast last time, and so may share a connection. */
   isQuick = false;
   /** Columns of the last result. */
   shape: RowShape | undefined = undefined;
@@ -69,18 +69,18 @@ export class Plan {
     return this.statements.length === 1 || this.#isAtomic;
   }
 
-  /** Whether it changes nothing, so that it is always safe to retry. */
+  /** Whether the SQL is read-only, and so always safe to retry. */
   get isRead(): boolean {
     return this.statements.length === 1 && this.first.isRead;
   }
 
-  /** Whether to send it as a query, which must be a single statement. A script may begin with a PRAGMA. */
+  /** Whether to send the SQL as a query. False for a multi-statement script that begins with a PRAGMA. */
   get givesRows(): boolean {
     const { first, statements } = this;
     return first.givesRows && (statements.length === 1 || first.kind !== 'pragma');
   }
 
-  /** Returns the values in the order of SQLite's indexes. Throws DqliteError USAGE if they do not match the SQL. */
+  /** Returns the values in parameter index order. Throws DqliteError USAGE if they do not match the SQL. */
   order(parameters: readonly Parameter[] | NamedParameters): readonly Parameter[] {
     if (Array.isArray(parameters)) {
       this.#checkCount(parameters.length);

@@ -41,7 +41,7 @@ export async function openBatches(
     cancellation.end();
     const isLeft = stream.isStopped && cancellation.error === undefined;
     if (end.kind !== 'done' && !isLeft) throw session.errorOf(bound.plan, end, cancellation);
-    // All rows have arrived, but the caller has not read them all.
+    // All rows have arrived, but some are still unread.
     if (cancellation.error !== undefined && stream.hasRows) throw cancellation.error;
   };
   await stream.begun();

@@ -43,7 +43,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
     return this.#inTurn();
   }
 
-  /** Only the caller awaits the returned promise, so that V8 includes it in async stack traces. */
+  /** Only the caller awaits the returned promise, so that V8 includes the caller in async stack traces. */
   async #inTurn(): Promise<IteratorResult<unknown>> {
     const before = this.#tail;
     let leave!: () => void;

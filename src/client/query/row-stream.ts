@@ -122,7 +122,7 @@ export class RowStream extends Call {
     if (!this.hasRows && this.#end === undefined) await this.more();
   }
 
-  /** Whether a received message may have unread rows. Remains true after its last row until the next `take`. */
+  /** Whether a received message may have unread rows. After the last row, it stays true until the next `take`. */
   get hasRows(): boolean {
     return this.#hasMessage || this.#messages.length > 0;
   }

@@ -148,7 +148,7 @@ export class StatementRunner {
     return { stream, end: finish };
   }
 
-  /** Sends the leader a request that has no effect. */
+  /** Sends the leader a request without side effects. */
   async askLeader<T>(question: (session: LeaderSession) => Promise<T>, options: CallOptions): Promise<T> {
     const cancellation = this.#cancellationOf(options);
     try {

@@ -15,7 +15,7 @@ export interface Trace {
   readonly database: string;
   /** The SQL text, without the values of its parameters. Undefined for a transaction and a connection. */
   readonly query: string | undefined;
-  /** The host of the server that the call used last. Initially the leader's host, if known. */
+  /** The host of the server that the call last used. Initially the leader's host, if known. */
   readonly serverAddress: string | undefined;
   readonly serverPort: number | undefined;
   /** The error, if the call failed. */

@@ -21,7 +21,7 @@ export class Traces {
     this.#leader = leader;
   }
 
-  /** Traces a statement or script. `run` receives it with the trace attached. */
+  /** Traces a statement or script. `run` receives the statement with the trace attached. */
   query<T>(bound: Bound, run: (bound: Bound) => Promise<T>): Promise<T> {
     if (!this.#query.hasSubscribers) return run(bound);
     const trace = this.#begin(bound.plan);

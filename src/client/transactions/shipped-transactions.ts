@@ -61,8 +61,8 @@ export function abandon(connection: Reserved, reason: string): void {
 }
 
 /**
- * Pipelines a harmless request after the running one. A machine that has rebooted responds with a TCP reset. Otherwise
- * the client would wait on the dead connection forever.
+ * Pipelines a harmless request after the running one, so that a server that has rebooted responds with a TCP reset.
+ * Without this probe, the client would wait on the dead connection forever.
  */
 export function probe(connection: Reserved): void {
   connection.session.connection.call({ kind: 'leader' }).catch(() => {});
@@ -79,8 +79,8 @@ export const takesPages = (connection: Reserved): boolean => connection.session?
 
 /**
  * Acquires the write lock. `member` is the node whose replica the application reads, if any. Resolves with undefined if
- * the leader must run the transaction, because it runs C dqlite or an older version, or does not replicate to that
- * node.
+ * the transaction must run on the leader instead: the leader is C dqlite or an older version, or does not replicate to
+ * `member`.
  */
 export async function beginOwn(connection: Reserved, member: bigint | undefined): Promise<OwnTransaction | undefined> {
   const { session } = connection;

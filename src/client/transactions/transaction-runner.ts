@@ -81,8 +81,8 @@ async function runAttempt<T>(
     await transaction.leave(error);
     const isOpen = session.inTransaction;
     if (isOpen) await session.rollback();
-    // Retry regardless of the error if it may result from a conflict that the callback caught, or from a deposed
-    // leader's stale data. Only a leader responds to the ROLLBACK of an optimistic transaction.
+    // Any error is retryable if it may stem from a conflict that the callback caught, or from a deposed leader's stale
+    // data. The ROLLBACK of an optimistic transaction detects the latter, because only a leader responds to it.
     const isVoid = ids !== undefined && isOpen && (session.isBroken || hadNoEffect(transaction.endedBy));
     const needsLock = ids?.isExposed === true && (isConflict(failure) || isConflict(transaction.endedBy));
     return { isCommitted: false, failure, mayRetry: isVoid || hadNoEffect(failure), needsLock };

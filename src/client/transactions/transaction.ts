@@ -36,7 +36,7 @@ export interface ClientParts {
   readonly finalize: (plan: Plan) => void;
 }
 
-/** Serializes statements. If one is waiting behind a stream, the stream's remaining rows are buffered in memory. */
+/** Serializes statements. If a statement is queued behind a stream, the stream's remaining rows are buffered. */
 class Line {
   #tail: Promise<unknown> = Promise.resolve();
   #waiting = 0;
@@ -210,9 +210,9 @@ export class Transaction extends Executor {
   }
 
   /**
-   * Runs and tracks a statement, so that the transaction waits for it even if the callback does not. The tracked
-   * promise is a separate one, because V8's async stack traces reach the caller only if nothing else awaits the
-   * returned promise.
+   * Runs and tracks a statement, so that the transaction waits for it even if the callback does not. It tracks a
+   * separate promise, because V8's async stack traces reach the caller only if nothing else awaits the returned
+   * promise.
    */
   async #track<T>(work: () => Promise<T>): Promise<T> {
     let succeed!: () => void;

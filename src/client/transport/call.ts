@@ -48,7 +48,7 @@ export abstract class Call implements Receiver {
   protected readonly decoder: RowDecoder;
   /** How the call ended. After an INTERRUPT, the connection must still receive the EMPTY that acknowledges it. */
   #end: CallEnd | undefined = undefined;
-  /** The connection on which INTERRUPT was sent, if it was. */
+  /** The connection on which INTERRUPT was sent, if any. */
   #interrupted: ServerConnection | undefined = undefined;
   /** Whether rows were discarded after the INTERRUPT, which leaves the result incomplete. */
   #hasDropped = false;
@@ -144,7 +144,7 @@ export abstract class Call implements Receiver {
         const view = new DataView(body.buffer, body.byteOffset, body.length);
         const counters = { lastInsertId: view.getBigInt64(0, true), changes: Number(view.getBigUint64(8, true)) };
         this.counters = counters;
-        // The count may be left over from another caller's statement.
+        // For other statements, the count may be left over from another caller's statement.
         if (this.plan.changesRows) this.rowsAffected = counters.changes;
         this.#lastInsertId = counters.lastInsertId;
         if (body.length > 16) {

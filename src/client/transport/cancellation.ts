@@ -39,7 +39,7 @@ export class Cancellation {
     if (this.#error !== undefined) handler?.(this.#error);
   }
 
-  /** Removes a handler, unless the one for a pipelined statement has already replaced it. */
+  /** Removes a handler, unless a pipelined statement has already replaced it. */
   removeHandler(handler: (error: DqliteError) => void): void {
     if (this.#handler === handler) this.#handler = undefined;
   }

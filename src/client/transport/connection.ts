@@ -145,7 +145,7 @@ export class ServerConnection implements ConnectionHandlers {
     else this.writer.clear();
   }
 
-  /** Removes the receiver that was submitted last, because its request gets no separate response. */
+  /** Removes the most recently submitted receiver, because its request gets no separate response. */
   withdrawLast(): void {
     this.#receivers.pop();
   }

@@ -24,11 +24,11 @@ export interface Sent {
   readonly sql: string;
   /** The statement changes nothing. */
   readonly isRead: boolean;
-  /** Whether it is atomic. Otherwise part of the script may have taken effect before the error. */
+  /** Whether the SQL is atomic. If not, part of the script may have taken effect before the error. */
   readonly isSingle: boolean;
   /** A later COMMIT decides whether it takes effect. */
   readonly inTransaction: boolean;
-  /** Whether each FAILURE from this server reports if changed rows were kept. */
+  /** Whether this server's FAILURE responses indicate when a failed statement's changes were kept. */
   readonly statesKeptRows: boolean;
 }
 
@@ -56,7 +56,7 @@ const HINTS: Readonly<Partial<Record<ErrorCode, string>>> = {
 const KEPT_ROWS_HINT =
   'rows changed before the error remain changed, because the statement or the schema uses a FAIL conflict clause';
 
-/** The `admin` permission is cluster-wide, so `grant` takes no database with it. */
+/** The `admin` permission is cluster-wide, so it is granted without a database name. */
 function noRightHint(message: string): string {
   const words = message.includes('administer the cluster') ? 'admin' : 'RIGHT DATABASE';
   return `an administrator can grant it: dqlite-node cluster grant CLIENT ${words}`;
@@ -98,9 +98,8 @@ function requestHint({ code, message }: Failure): string | undefined {
 const UNCLEAR = new Set<number>([SQLITE_ABORT, SQLITE_IOERR]);
 
 /**
- * With OR FAIL, SQLite keeps the rows that a statement changed before the one that violates a constraint. Servers
- * without `statesKeptRows` do not report this, so the client inspects the SQL. It cannot see FAIL clauses in the
- * schema.
+ * With OR FAIL, SQLite keeps the changes that a statement made before it violated a constraint. Servers without
+ * `statesKeptRows` do not report this, so the client inspects the SQL. This misses FAIL clauses in the schema.
  */
 const KEEPS_ROWS = /\bOR\s+FAIL\b/i;
 

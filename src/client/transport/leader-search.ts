@@ -9,7 +9,7 @@ import { sleep, type ClientHost } from '../host.ts';
 /** A server's response. `leader` is empty if it knows of no leader. `connection` is set if it is the leader. */
 export interface LeaderAnswer {
   readonly leader: string;
-  /** Whether the server has yet to join a cluster. */
+  /** Whether the server has not joined a cluster yet. */
   readonly isNew?: boolean;
   readonly connection?: ServerConnection;
 }
@@ -26,8 +26,8 @@ const MAX_NAMED = 10;
 
 /**
  * Asks all servers in parallel and follows their redirects until it finds the leader. The search fails once every
- * server has responded or proved unreachable. Until then it keeps polling the others, so that a hung server cannot hide
- * a newly elected leader. Rejects with DqliteError NO_LEADER, which lists each server's last response.
+ * server has responded or proved unreachable. Until then it keeps polling the responsive servers, so that a hung server
+ * cannot hide a newly elected leader. Rejects with DqliteError NO_LEADER, which lists each server's last response.
  */
 export function searchLeader(
   clock: Clock,
@@ -67,7 +67,7 @@ export function searchLeader(
       }
     };
 
-    /** The search continues until the name is resolved or a leader is found. */
+    /** Polls every address of a DNS name. The search cannot fail while the name is being resolved. */
     const pollAll = async (name: string, resolving: Promise<readonly string[]>): Promise<void> => {
       silent.add(name);
       for (const address of await resolving) if (!answers.has(address)) void poll(address);

@@ -93,7 +93,7 @@ export class LeaderFinder {
   }
 
   /**
-   * Refreshes the member list, so that the client can find a server even if all configured ones are gone. Does nothing
+   * Refreshes the member list, so that the client can find a server even if all configured ones are down. Does nothing
    * if the list is less than `maxAgeMs` old. The caller can keep using the connection in the meantime.
    */
   learn(connection: ServerConnection, maxAgeMs = 0): void {
@@ -119,7 +119,7 @@ export class LeaderFinder {
       const answer = await within(this.#host.clock, HEAD_START_MS, asked).catch(() => undefined);
       if (answer === 'late') late = asked;
       else if (answer?.connection !== undefined) {
-        // A cluster of C dqlite gets its id when all servers are upgraded.
+        // A C dqlite cluster has no id until all its servers are upgraded.
         this.#clusterId ??= answer.connection.clusterId;
         return answer.connection;
       }
@@ -277,14 +277,14 @@ export async function leaderNamedBy(connection: ServerConnection): Promise<strin
 
 export const ROLES: readonly ServerRole[] = ['voter', 'standby', 'spare'];
 
-/** Returns the members that the server knows. */
+/** Returns the server's member list. */
 export async function membersOf(connection: ServerConnection): Promise<Server[] | undefined> {
   const answer = await connection.call({ kind: 'cluster', format: 1 });
   if (answer.kind !== 'servers') return undefined;
   return answer.servers.map(({ id, address, role }) => ({ id, address, role: ROLES[role] ?? 'spare' }));
 }
 
-/** Whether a server is still waiting to join a cluster, which it shows with an empty member list. */
+/** Whether a server is still waiting to join a cluster, as indicated by an empty member list. */
 async function belongsToNone(connection: ServerConnection): Promise<boolean> {
   try {
     return (await membersOf(connection))?.length === 0;
@@ -295,8 +295,8 @@ async function belongsToNone(connection: ServerConnection): Promise<boolean> {
 }
 
 /**
- * Returns whether a server is the leader, by sending a statement without opening a database. A leader complains about
- * the missing database, and any other server responds with "not leader".
+ * Returns whether a server is the leader, by sending a statement without opening a database. The leader reports that no
+ * database is open, and any other server responds with "not leader".
  */
 export async function leads(connection: ServerConnection): Promise<boolean> {
   const statement = { kind: 'execSql', database: 0, sql: encodeUtf8(''), parameters: ParameterTuple.of([]) } as const;

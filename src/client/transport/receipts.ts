@@ -1,5 +1,5 @@
 /**
- * Tags writes, so that the leader can report the outcome of one whose response was lost (wire spec sections 3.27 to
+ * Tags writes, so that the leader can report the outcome of a write whose response was lost (wire spec sections 3.27 to
  * 3.29; design rules, "Receipts").
  */
 
@@ -28,10 +28,10 @@ export interface Progress extends Counters {
   readonly index: number;
 }
 
-/** The contents of a committed request's lost response. */
+/** The result of a request that was committed but whose response was lost. */
 export interface Receipt extends Progress {
   readonly collected: Collected;
-  /** Set if the statement failed. It may still have kept some rows. */
+  /** Set if the statement failed. Some of its changes may still have been kept. */
   readonly error: Error | undefined;
   /** The remainder of a script, which has not run. */
   readonly rest: string;

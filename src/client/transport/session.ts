@@ -85,15 +85,15 @@ export class LeaderSession {
   isAltered = false;
   /** The latest temporary objects that statements on it may have created. */
   temporary: ConnectionUse['created'] = [];
-  /** Whether it replaces a connection lost in a failover, so that lost temporary objects must be reported. */
+  /** Whether this session replaces a connection lost in a failover, so that lost temporary objects must be reported. */
   isResumed = false;
   /** Whether it may have temporary tables or settings that change what a read returns. */
   hasState = false;
-  /** The number of fast reads that share it, which must not be interrupted. 0 if it is idle or used exclusively. */
+  /** The number of fast reads sharing this session, or 0 if it is not shared. They must not be interrupted. */
   sharers = 0;
   /** The last reported values of `last_insert_rowid()` and `changes()`. */
   counters: Call['counters'] = undefined;
-  /** When it was last returned to the pool. */
+  /** When this session was last returned to the pool. */
   usedMs = 0;
   /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
   heardBytes = -1;
@@ -477,9 +477,9 @@ export class LeaderSession {
   // --- Transactions ---------------------------------------------------------------------------------------------
 
   /**
-   * Begins a transaction. An optimistic one takes the lock instead on C dqlite, and on 0.3.0, where its results could
-   * differ from a locked one's. On other servers, BEGIN is pipelined with the first statement. If BEGIN fails, the
-   * server rejects all statements until ROLLBACK.
+   * Begins a transaction. Optimistic mode falls back to the write lock on C dqlite, and on 0.3.0, where it could
+   * produce different results. On other servers, BEGIN CONCURRENT is pipelined with the first statement. If it fails,
+   * the server rejects all statements until ROLLBACK.
    */
   async begin(mode: Mode, cancellation: Cancellation | undefined): Promise<void> {
     if (mode === 'concurrent' && (this.#features & feature.provisionalIds) !== 0) {

@@ -79,8 +79,9 @@ export function timeOfNumber(value: number): number {
 }
 
 /**
- * Whether the number, in seconds, is the first or last day of a distant year, such as 9999-12-31 for "never". In
- * milliseconds it would fall between 1970 and 1978, but unlike a birthday it would not be midnight in any time zone.
+ * Whether the number, read as seconds, is the first or last day of a distant year, such as 9999-12-31 for "never". Read
+ * as milliseconds, it could be a date of birth from 1970 to 1978, so values that would be midnight in some time zone
+ * are excluded.
  */
 function isNever(value: number): boolean {
   const isDistant = value >= LARGE && value < END_OF_9999;

@@ -91,7 +91,7 @@ function defectOf(value: unknown): string | undefined {
   }
 }
 
-/** Other years are formatted with a leading sign, so they would sort before all other dates. */
+/** Years outside 0 to 9999 are formatted with a leading sign, so they would sort incorrectly. */
 function defectOfDate(date: Date): string | undefined {
   const year = date.getUTCFullYear();
   if (year >= 0 && year <= 9999) return undefined;

@@ -1,8 +1,8 @@
 /**
  * The `lastInsertId` values of an optimistic transaction (design rules, "Concurrent transactions").
  *
- * Rowids increase in commit order, so the rowid of an INSERT may be taken by the time its transaction commits. That is
- * a conflict only if the application has read it. Otherwise the server assigns another one, which the result reports
+ * Rowids increase in commit order, so another transaction may take an INSERT's rowid before this one commits. That is a
+ * conflict only if the application has read the rowid. Otherwise the server assigns a new one, which the result reports
  * after the COMMIT.
  */
 

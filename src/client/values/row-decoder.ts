@@ -51,7 +51,7 @@ const TWO_32 = 4294967296;
 /** Up to this string length, a loop finds the terminator faster than `indexOf`. */
 const SHORT_TEXT = 64;
 
-/** A pseudo type for a FLOAT in a date column. It never appears on the wire. */
+/** A pseudo-type for a FLOAT in a date column. It never appears on the wire. */
 const FLOAT_DATE = 16;
 
 /** Decodes messages in sequence: `begin` starts a message, and `row` returns its rows. */

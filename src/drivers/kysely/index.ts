@@ -101,7 +101,8 @@ class DqliteDriver implements Driver {
 
 /**
  * A Kysely connection. Statements run on any of the client's connections, and are retried if they had no effect. After
- * a statement that may change connection state, such as PRAGMA or CREATE, they all run on a reserved one.
+ * a statement that may change connection state, such as PRAGMA or CREATE, all further statements run on a reserved
+ * connection.
  */
 class KyselyConnection implements MigratingConnection {
   lock: HeldLock | undefined = undefined;
@@ -119,7 +120,7 @@ class KyselyConnection implements MigratingConnection {
 
   async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
     const executor = await this.#executorFor(sql);
-    // A statement may wait for a leader or the write lock until another instance runs the same migration.
+    // Abort if the migration lock is lost while the statement waits: another instance may run the same migration.
     const signal = this.lock?.signal;
     try {
       const query = executor.query<R>(sql, parameters as Parameter[], { signal });

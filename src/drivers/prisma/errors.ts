@@ -1,4 +1,4 @@
-/** Converts the client's errors to Prisma's, whose codes applications check for, such as P2002. */
+/** Converts client errors to Prisma errors, because applications check for Prisma codes such as P2002. */
 
 import { DriverAdapterError, type Error as PrismaError, type MappedError } from '@prisma/driver-adapter-utils';
 import { DqliteError } from '../../client/index.ts';
