@@ -72,7 +72,7 @@ export function settingsOf(options: ConnectOptions, areDialled = false): Setting
     ...Object.keys(DEFAULTS),
   ];
   for (const [name, value] of Object.entries(options)) {
-    if (!names.includes(name)) refuse(`unknown option "${name}"`, `options are ${names.join(', ')}`);
+    if (!names.includes(name)) refuse(`unknown option "${name}"`, `valid options are ${names.join(', ')}`);
     if (value === undefined) continue;
     const range = RANGES[name as keyof ConnectOptions];
     if (range !== undefined) {
@@ -112,11 +112,11 @@ const OTHER_OPTIONS: readonly string[] = ['mode', 'retries', 'lockTimeoutMs', ..
 export function checkCallOptions(options: QueryOptions): void {
   for (const name in options) {
     const isKnown = CALL_OPTIONS.includes(name) || OTHER_OPTIONS.includes(name);
-    if (!isKnown) refuse(`unknown option "${name}"`, `options are ${CALL_OPTIONS.join(', ')}`);
+    if (!isKnown) refuse(`unknown option "${name}"`, `valid options are ${CALL_OPTIONS.join(', ')}`);
   }
   const { after } = options;
   if (typeof (after ?? '') !== 'string')
-    refuse('after must be a read token, which is a string', 'get one with await db.token()');
+    refuse('after must be a read token (a string)', 'get one with await db.token()');
 }
 
 /**
@@ -125,7 +125,7 @@ export function checkCallOptions(options: QueryOptions): void {
  */
 export function checkServers(servers: readonly string[], areDialled = false): readonly string[] {
   if (!Array.isArray(servers) || servers.length === 0 || !servers.every(server => typeof server === 'string')) {
-    refuse('servers must be an array of at least one address', "pass servers: ['host:port']");
+    refuse('servers must be a non-empty array of addresses', "pass servers: ['host:port']");
   }
   try {
     if (areDialled) return serverAddresses(servers);

@@ -297,8 +297,8 @@ export class Joiner {
     if (strangers.length === 0 || signal.aborted) return;
     logger.error(
       { servers: strangers.join(','), cluster: node.clusterId },
-      'these servers of --join belong to another cluster: one of the two was founded by mistake. Stop its nodes, export what ' +
-        'clients have written to it, move its directories away, and start its nodes with --join',
+      'these servers of --join belong to another cluster: one of the two clusters was bootstrapped by mistake. ' +
+        'Stop its nodes, export any data written to it, move its directories aside, and start its nodes with --join',
     );
   }
 

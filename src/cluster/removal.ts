@@ -35,7 +35,7 @@ export async function removeMember(host: ClientHost, servers: readonly string[],
   }
   if (member.address !== address || (id !== undefined && member.id !== id)) {
     const self = id === undefined ? address : `${id} at ${address}`;
-    throw new DqliteError('CONFIGURATION', `the cluster has node ${member.id} at ${member.address}, not ${self}`);
+    throw new DqliteError('CONFIGURATION', `the cluster lists node ${member.id} at ${member.address}, not ${self}`);
   }
   if (await answers(host, address)) throw new DqliteError('CONFIGURATION', `a different server responds at ${address}`);
   await node.asking(member.id);

@@ -132,7 +132,7 @@ test('a secret admits clients and members, and tells them apart', async t => {
   t.after(() => db.close());
   await db.exec('CREATE TABLE t (x)');
   assert.equal(await refusal(servers, secret), 'accepted', 'the secret of the cluster does for clients too');
-  assert.match(await refusal(servers), /this node requires TLS: .*, hint: connect with the secret/);
+  assert.match(await refusal(servers), /this node requires TLS: .*, hint: connect with the cluster secret/);
   assert.match(await refusal(servers, createSecret()), /belongs to a different secret.*, hint: use the secret/);
 });
 

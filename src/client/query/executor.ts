@@ -120,7 +120,7 @@ export abstract class Executor {
     for (const statement of plan.statements) {
       if (!statement.givesRows || statement.verb === 'PRAGMA') continue;
       throw new DqliteError('USAGE', `${statement.verb}${statement.returning ? ' ... RETURNING' : ''} returns rows`, {
-        hint: 'use query() or a template',
+        hint: 'use query() or sql`...`',
         sql,
       });
     }

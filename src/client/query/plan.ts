@@ -103,7 +103,7 @@ export class Plan {
   #checkCount(count: number): void {
     if (this.statements.length > 1) {
       if (count === 0) return;
-      throw new DqliteError('USAGE', 'an SQL string with several statements cannot have parameters', {
+      throw new DqliteError('USAGE', 'a SQL string with several statements cannot have parameters', {
         hint: 'use batch([{ sql, parameters }, ...])',
         sql: this.sql,
       });

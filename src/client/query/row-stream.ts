@@ -61,7 +61,7 @@ export class RowStream extends Call {
   #giveUp(): void {
     this.#tooMuch = new DqliteError(
       'LIMIT',
-      `unread rows exceed ${MAX_SPOOLED_BYTES} bytes: they had to be buffered so that another statement in the transaction could run`,
+      `cannot buffer more than ${MAX_SPOOLED_BYTES} bytes of unread rows to run another statement in the transaction`,
       { hint: 'read all rows first, or fetch them in smaller batches' },
     );
     this.#drop();

@@ -389,7 +389,7 @@ export class Transaction extends Executor {
     const control = plan.statements.find(isTransactionControl);
     if (control === undefined) return;
     throw new DqliteError('USAGE', `${control.verb} is not allowed inside transaction()`, {
-      hint: 'the transaction commits when its callback returns and rolls back when it throws; nest transaction() for a savepoint',
+      hint: 'return from the callback to commit, throw to roll back, or nest transaction() to create a savepoint',
       sql: plan.sql,
     });
   }

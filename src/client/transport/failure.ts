@@ -67,7 +67,7 @@ const SQLITE_HINTS: Readonly<Record<number, string>> = {
     'another connection is writing: retry, or raise busyTimeoutMs. Inside transaction(tx => ...), write ' +
     'through tx, because other writes wait until the transaction ends',
   [SQLITE_BUSY_SNAPSHOT]:
-    'another client wrote after this transaction began reading: retry it, or begin it with mode immediate',
+    'another client wrote after this transaction began reading: retry it, or use an immediate transaction',
   [SQLITE_ABORT_ROLLBACK]: 'run the transaction again',
 };
 
@@ -85,13 +85,13 @@ function requestHint({ code, message }: Failure): string | undefined {
   if (code === SQLITE_AUTH) {
     return message.includes('its certificate')
       ? 'connect with a certificate or a secret that the cluster accepts'
-      : 'connect with the secret of the cluster: --secret-file FILE, or connect({ secret })';
+      : 'connect with the cluster secret: --secret-file FILE, or connect({ secret })';
   }
   if (message.startsWith('no connection to remote server')) {
     return 'check that the server is running and that the leader can reach it at its address in the cluster configuration';
   }
   if (!message.startsWith('a configuration change')) return undefined;
-  return 'only one membership change can run at a time: a server being promoted to voter must be running and catch up first';
+  return 'membership changes run one at a time, and a promotion waits until the new voter is running and has caught up';
 }
 
 /** Codes that servers also send when they do not know whether a write was committed. */

@@ -89,8 +89,8 @@ function noLeader(answers: Answers): DqliteError {
     const { leader } = answer;
     return new DqliteError('NO_LEADER', `the leader, ${leader}, cannot be reached: ${list}`, {
       hint:
-        `${address} reports ${leader} as the leader's address. If the leader is running, add an address to the ` +
-        'server list at which this client can reach it, such as a published port or a tunnel',
+        `${address} reports ${leader} as the leader's address. If the leader is running, add an address that ` +
+        'this client can reach to the server list, such as a published port or a tunnel',
       committed: false,
     });
   }
@@ -108,7 +108,7 @@ function hintOf(answers: Answers): string {
   );
   if (explained !== undefined) return (explained as DqliteError).hint!;
   const isNew = reached.length > 0 && reached.every(([, answer]) => (answer as LeaderAnswer).isNew === true);
-  if (!isNew) return 'check that a majority of the servers is running';
+  if (!isNew) return 'check that a majority of the servers are running';
   return `a new cluster must be bootstrapped: start all of its nodes, then run dqlite-node bootstrap -s ${reached[0]![0]}`;
 }
 

@@ -246,7 +246,7 @@ export class LeaderFinder {
       'CONFIGURATION',
       `belongs to cluster ${clusterId}, but this client has been using cluster ${known}`,
       {
-        hint: 'list only servers of one cluster. If the cluster was replaced on purpose, restart the client',
+        hint: 'list servers from only one cluster. If the cluster was replaced on purpose, restart the client',
       },
     );
   }

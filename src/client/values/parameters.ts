@@ -46,7 +46,7 @@ export function orderedByName(values: NamedParameters, statement: StatementText,
   throw new DqliteError('USAGE', `the statement has no parameter named ${extra}`, {
     hint:
       names.size === 0
-        ? 'it has no parameters; options come after the parameters: [], { ... }'
+        ? 'it has no parameters; to pass options, put an empty array before them: [], { ... }'
         : `its parameters are ${[...names].join(', ')}`,
     sql,
   });

@@ -214,8 +214,8 @@ export class RowDecoder {
     if (high > MAX_SAFE_HIGH || high < -MAX_SAFE_HIGH - 1 || (high === -MAX_SAFE_HIGH - 1 && low === 0)) {
       const name = this.#shape!.names[column];
       throw new RangeError(
-        `column "${name}" holds ${bytes.readBigInt64LE(start)}, which a number cannot represent exactly: use { ` +
-          "integers: 'bigint' } or 'string'",
+        `column "${name}" holds ${bytes.readBigInt64LE(start)}, which a JavaScript number cannot represent ` +
+          "exactly: use { integers: 'bigint' } or 'string'",
       );
     }
     return high * TWO_32 + low;

@@ -193,7 +193,7 @@ function needsOwnConnection({ altersConnection, statements }: Plan): boolean {
 function checkRead({ sql, statements }: Plan): void {
   const other = statements.find(({ isRead }) => !isRead);
   if (other === undefined) return;
-  throw new DqliteError('USAGE', `${other.verb} cannot run in a transaction with the access mode "read only"`, {
+  throw new DqliteError('USAGE', `${other.verb} cannot run in a transaction whose access mode is "read only"`, {
     hint: 'remove setAccessMode, or run the statement in another transaction',
     sql,
   });
