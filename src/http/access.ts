@@ -1,5 +1,6 @@
 /**
- * Authenticates HTTP clients by token or certificate. Without tokens, only local programs and the console have access.
+ * Authenticates HTTP clients by token or certificate. If no tokens are configured, only local applications and the
+ * console have access.
  */
 
 import { createHash, timingSafeEqual } from 'node:crypto';
@@ -17,8 +18,8 @@ const digest = (text: string): Buffer => createHash('sha256').update(text).diges
 const isCertified = (socket: object): socket is TLSSocket => 'authorized' in socket && socket.authorized === true;
 
 /**
- * Returns the identity of a client that presents a certificate. Browsers present it for every page, so it does not
- * authenticate cross-origin requests.
+ * Returns the identity of a client that presents a certificate. Browsers send the certificate on behalf of any web
+ * page, so it cannot authenticate cross-origin requests.
  */
 function clientWithCertificate({ headers, socket }: IncomingMessage): string | undefined {
   if (!isCertified(socket) || isOfOtherOrigin(headers)) return undefined;
@@ -27,7 +28,7 @@ function clientWithCertificate({ headers, socket }: IncomingMessage): string | u
 
 const clientOfToken = (hash: Buffer): string => `token:${hash.toString('hex')}`;
 
-/** A forwarding member identifies the client in this header. It is ignored if a client sends it. */
+/** A forwarding member identifies the client in this header. The header is ignored in direct client requests. */
 export const CLIENT_HEADER = 'dqlite-node-client';
 
 /**
@@ -53,7 +54,7 @@ export function peerOf({ headers, socket }: IncomingMessage, isForwarded: boolea
 const isOfOtherOrigin = ({ host = '', origin }: IncomingMessage['headers']): boolean =>
   origin !== undefined && /^https?:\/\/(.+)$/i.exec(origin)?.[1]?.toLowerCase() !== host.toLowerCase();
 
-/** Uses the headers that browsers add to distinguish programs, this endpoint's pages and other pages. */
+/** Classifies the sender by its browser headers: a non-browser client, a same-origin page or a cross-origin page. */
 function senderOf(headers: IncomingMessage['headers']): Sender {
   const { origin, 'sec-fetch-site': site = origin === undefined ? 'none' : 'same-origin' } = headers;
   if (origin === undefined && site === 'none') return 'program';
@@ -114,8 +115,8 @@ export class Access {
   }
 
   /**
-   * Authenticates a request and returns the client's identity. `mayComeLater`: a WebSocket may send its token in its
-   * first message instead. Throws Failure.
+   * Authenticates a request and returns the client's identity. With `mayComeLater`, a WebSocket client may send its
+   * token in the first message instead. Throws Failure.
    */
   check(request: IncomingMessage, mayComeLater = false): string {
     const { headers } = request;

@@ -19,13 +19,13 @@ export class HeldRequest implements Sender {
   readonly #disconnect: () => void;
   #bytes = 0;
 
-  /** `disconnect` is called if the client stalls mid-request while others need the memory. */
+  /** `disconnect` is called if the client stalls mid-request while other requests need the memory. */
   constructor(memory: HttpMemory, disconnect: () => void) {
     this.#memory = memory;
     this.#disconnect = disconnect;
   }
 
-  /** Counts `size` more bytes of an incomplete request. Throws Failure if all requests together use too much memory. */
+  /** Accounts for `size` more bytes of an incomplete request. Throws Failure if the shared memory limit is exceeded. */
   grow(size: number): void {
     const { requests, clock } = this.#memory;
     this.#bytes += size;
@@ -55,7 +55,7 @@ export class HeldRequest implements Sender {
   }
 }
 
-/** A JSON body, as parsed, as a string and as bytes. */
+/** A JSON request body in three forms: parsed, as a string and as raw bytes. */
 export interface JsonBody {
   readonly fields: Fields;
   readonly json: string;
@@ -91,7 +91,7 @@ export async function withJson(
     held.complete();
     const turns = new Turns(memory.clock);
     const body = parsed(pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces));
-    // If parsing took long, let other requests run first.
+    // If parsing was slow, let other requests run first.
     await turns.next();
     await use(body);
   } finally {
@@ -99,7 +99,7 @@ export async function withJson(
   }
 }
 
-/** The limit on objects and arrays in one body. Parsing this many blocks the node for about two seconds. */
+/** The maximum number of objects and arrays in one body. Parsing this many blocks the node for about two seconds. */
 const MAX_OBJECTS = 4_000_000;
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;

@@ -1,4 +1,4 @@
-/** Buffers results before sending them, so that the client gets an error rather than half a result. */
+/** Buffers results before sending them, so that the client gets an error rather than a partial result. */
 
 import { Writer } from '../lib/bytes.ts';
 import { SQLITE_TOOBIG } from '../lib/sqlite-codes.ts';

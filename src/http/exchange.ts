@@ -20,7 +20,7 @@ export interface Exchange {
   readonly seen: () => string;
 }
 
-/** Carries the read token, in responses and in requests for local reads. */
+/** The header that carries the read token, both in responses and in requests for local reads. */
 export const SEEN_HEADER = 'dqlite-seen';
 
 export function sendText({ response }: Exchange, status: number, text: string, type = 'text/plain'): void {

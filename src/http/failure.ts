@@ -45,7 +45,7 @@ export class Misdirected extends Failure {
   }
 }
 
-/** Whether a statement had no effect because this node is not the leader. `isLocal`: it was a local read. */
+/** Whether a statement had no effect because this node is not the leader. `isLocal` is true for a local read. */
 export const needsLeader = (error: unknown, isLocal: boolean): boolean =>
   error instanceof SqliteError &&
   (error.code === SQLITE_IOERR_NOT_LEADER || (isLocal && error.code === SQLITE_READONLY));
@@ -79,7 +79,7 @@ export const interrupted = (): Failure => {
   return new Failure('NO_LEADER', message, 503);
 };
 
-/** Converts an engine error. Rethrows unexpected errors. */
+/** Converts an engine error to a Failure. Rethrows unexpected errors. */
 export function failureOf(error: unknown): Failure {
   if (error instanceof Failure) return error;
   if (!(error instanceof SqliteError)) throw error;

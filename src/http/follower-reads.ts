@@ -1,6 +1,6 @@
 /**
- * Serves requests with `dqlite-reads: local` from this node's replica. The replica must have reached the commit index in
- * the leader's last message, and the token in `dqlite-seen`. Otherwise the read goes to the leader.
+ * Serves requests with `dqlite-reads: local` from this node's replica. The replica must have applied both the leader's
+ * last announced commit index and the read token in `dqlite-seen`. Otherwise the read goes to the leader.
  */
 
 import type { IncomingMessage } from 'node:http';
@@ -15,8 +15,8 @@ export interface ReplicaState {
   readonly commitIndex: number;
   readonly applied: AppliedIndex;
   /**
-   * The commit index in the leader's last message; 0 before the first one. Undefined if this node is the leader, knows
-   * no leader, or is a spare.
+   * The commit index in the leader's last message, or 0 before the first message. Undefined if this node is the leader,
+   * has no known leader, or is a spare.
    */
   readonly leaderCommit: number | undefined;
   /** Asks the leader to announce each commit immediately, until the returned function is called. */
@@ -45,7 +45,7 @@ export class FollowerReads {
     return formatToken(this.#state.clusterId, this.#state.commitIndex);
   }
 
-  /** Resolves with whether the replica can serve a read that starts now. */
+  /** Resolves with true if the replica is recent enough to serve a read that starts now. */
   async serves({ headers }: IncomingMessage): Promise<boolean> {
     this.#noteReader();
     const { [SEEN_HEADER]: seen } = headers;

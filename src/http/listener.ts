@@ -22,21 +22,21 @@ import type { HttpService } from './service.ts';
 const HEADERS_MS = 5000;
 const CHECK_MS = 1000;
 /**
- * How long an idle connection stays open. Load balancers must close theirs first, or they could send a request just as
- * this node closes the connection. Google's keep them for 600 s.
+ * How long an idle connection stays open. This must exceed the load balancer's idle timeout (600 s on Google Cloud), or
+ * a request could arrive just as this node closes the connection.
  */
 const KEEP_ALIVE_MS = 620_000;
-/** Above this many connections, each response closes its connection. */
+/** With more than this many open connections, keep-alive is disabled. */
 const MAX_KEPT_CONNECTIONS = 5000;
 /** Idle time before the first TCP keep-alive probe, which detects WebSocket clients that have vanished. */
 const PROBE_MS = 60_000;
 const MAX_CONNECTIONS = 10_000;
 /**
- * A stopping node keeps serving for this long, and each response closes its connection. Only connections that stayed
- * idle are closed afterwards, so few requests are lost in transit.
+ * A stopping node keeps serving for this long, with keep-alive disabled. It then closes only the connections that
+ * stayed idle, so few requests are lost in transit.
  */
 const DRAIN_MS = 1000;
-/** Limit for the time to accept the last connections. */
+/** How long a stopping node may spend accepting pending connections. */
 const ACCEPT_MS = 500;
 /** How long a connection that was accepted last may take for its first request. */
 const FIRST_REQUEST_MS = 300;
@@ -111,7 +111,7 @@ export class HttpListener {
     this.#serve(request, response);
   }
 
-  /** Sends a console file without authentication: it holds no data, and a browser cannot send a token for it. */
+  /** Sends a console file without authentication: the file has no user data, and browsers load it without a token. */
   async #sendPage(request: IncomingMessage, response: ServerResponse, name: string): Promise<void> {
     const file = await consoleFile(name);
     if (file === undefined) return this.#serve(request, response);
@@ -122,7 +122,7 @@ export class HttpListener {
     let user = EVERYBODY;
     try {
       if (this.#access.hasTokens && request.headers.origin !== undefined) {
-        // The token authenticates the client, and browsers never add it automatically.
+        // Any origin is safe, because clients authenticate with a token that browsers never send automatically.
         response.setHeader('access-control-allow-origin', '*');
         response.setHeader('access-control-expose-headers', SEEN_HEADER);
         if (request.method === 'OPTIONS') return void response.writeHead(204, preflight(request)).end();
@@ -178,7 +178,7 @@ export class HttpListener {
     this.#service.sockets.closeRefused(this.#access);
   }
 
-  /** Tracks a response, and closes its connection if there are too many or the node is stopping. */
+  /** Tracks a response. Disables keep-alive if there are too many connections or the node is stopping. */
   #track({ socket }: IncomingMessage, response: ServerResponse): void {
     if (!this.#responses.has(socket)) socket.once('close', () => this.#responses.delete(socket));
     this.#responses.set(socket, response);
@@ -198,8 +198,8 @@ export class HttpListener {
   }
 
   /**
-   * Accepts pending connections, which the kernel would reset when the listener closes. Node accepts one per turn of
-   * the event loop. Requests are held meanwhile, or busy clients would keep opening new connections.
+   * Accepts pending connections, which the kernel would reset when the listener closes. Node.js accepts one per event
+   * loop turn. Requests are paused in the meantime, because busy clients would otherwise keep opening new connections.
    */
   async #acceptAll(): Promise<void> {
     this.#held = [];
@@ -241,7 +241,7 @@ export class HttpListener {
 
 const isWebSocket = ({ headers }: IncomingMessage): boolean => headers.upgrade?.toLowerCase() === 'websocket';
 
-/** Some proxies send an absolute URL. Its host then overrides the header (RFC 9112, section 3.2.2). */
+/** Some proxies send an absolute URL, whose host overrides the Host header (RFC 9112, section 3.2.2). */
 function useOriginForm(request: IncomingMessage): void {
   const [, host, rest = ''] = /^https?:\/\/([^/?#]+)(.*)$/i.exec(request.url ?? '') ?? [];
   if (host === undefined) return;

@@ -4,7 +4,7 @@ import type { Clock } from '../host/types.ts';
 import { RequestMemory } from '../server/index.ts';
 
 const MIB = 1024 * 1024;
-/** The limit for all requests in progress, over HTTP and WebSockets. */
+/** The total memory limit for requests in progress, over both HTTP and WebSockets. */
 const MAX_REQUEST_BYTES = 256 * MIB;
 
 export class HttpMemory {

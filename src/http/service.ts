@@ -1,6 +1,6 @@
 /**
- * Serves HTTP requests from clients, and those that other members forward to the leader. The first path segment names
- * the database, and the rest selects the protocol.
+ * Serves HTTP requests, both directly from clients and forwarded by other members. The first path segment names the
+ * database, and the rest selects the protocol.
  */
 
 import http, { type IncomingMessage } from 'node:http';
@@ -200,7 +200,7 @@ export class HttpService {
     }
   }
 
-  /** Serves a request about the node or its cluster. Returns undefined if it is about a database. */
+  /** Serves a node-level or cluster-level request. Returns undefined for a database request. */
   #aboutNode(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
     const operated = this.#operators.answer(exchange, method, name);
     if (operated !== undefined || method !== 'GET') return operated;
@@ -328,7 +328,7 @@ export class HttpService {
     }
   }
 
-  /** Serves a request from the local replica if the client asks for that and it is possible. Returns whether it did. */
+  /** Serves a request from the local replica, if requested and possible. Resolves with true if it was served. */
   async #isServedHere(exchange: Exchange, fields: Fields, serve: () => Promise<void>): Promise<boolean> {
     const { isForwarded, request } = exchange;
     if (

@@ -2,7 +2,7 @@
 
 import { Failure } from './failure.ts';
 
-/** The limit for one array. Even an empty item costs memory, because it adds an error to the response. */
+/** The maximum array length. Even an empty item costs memory, because it adds an error to the response. */
 const MAX_ITEMS = 1_000_000;
 
 export type Fields = Readonly<Record<string, unknown>>;

@@ -73,7 +73,7 @@ export function run(session: Session, clock: Clock, request: StatementRequest, o
   });
 }
 
-/** The promise form of `whenSendable`. */
+/** Promise-based version of `whenSendable`. */
 export function sendable(source: Pick<RowSource, 'whenSendable'>): Promise<void> {
   return new Promise((resolve, reject) =>
     source.whenSendable(error => (error === undefined ? resolve() : reject(error))),

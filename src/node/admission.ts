@@ -32,7 +32,7 @@ export function joiningNode({ raft, idFile, engine }: Parts, replica: Replica): 
       replica.admitted();
     },
     async found() {
-      // After a crash in the next step, the log shows whether the cluster was bootstrapped.
+      // If the node crashes during the next step, its log shows whether the cluster was bootstrapped.
       await idFile.write(self, { state: 'founding' });
       replica.found();
       await new Promise<void>(resolve => engine.whenReady(resolve));
@@ -54,7 +54,7 @@ export function bootstrapArchive(parts: Parts, replica: Replica): BootstrapArchi
     replica.foundWith(snapshot);
     const unsubscribe = replica.whenApplied(() => {
       unsubscribe();
-      // If this fails, the line is ignored, because the log is not empty.
+      // A failure is harmless: the `state` line is ignored once the log has entries.
       idFile.write(self, { state: undefined }).catch(() => {});
     });
   };
@@ -76,7 +76,7 @@ export function bootstrapArchive(parts: Parts, replica: Replica): BootstrapArchi
           members: source.addresses ?? [],
           restore: async signal => {
             const staged = await stageRestore(context, source, signal);
-            // Once it has the new cluster's id, this process cannot join any other cluster.
+            // A failure is fatal: once this process has the new cluster's id, it cannot join any other cluster.
             await commit(staged).catch((error: unknown) => replica.fail(error));
           },
         }

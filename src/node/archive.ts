@@ -8,7 +8,7 @@ import { restoredFrom } from './directory/restored-identity.ts';
 
 const DEFAULT_DAYS = 30;
 
-/** `report` is first called after this has resolved. Rejects with DqliteError CONFIGURATION for an invalid location. */
+/** `report` is not called until this resolves. Rejects with DqliteError CONFIGURATION for an invalid location. */
 export async function startArchiver(
   options: ArchiveOptions,
   parts: Parts,

@@ -135,7 +135,7 @@ export class Encryption {
     return isMember;
   }
 
-  /** Returns the identity of a connection's client. A client that could pass as a member has all permissions. */
+  /** Returns the identity of a connection's client. A client with member credentials has all permissions. */
   userOf({ kind, client }: Connection): string {
     return kind === 'client' ? (client ?? EVERYBODY) : MEMBER;
   }
@@ -167,7 +167,7 @@ export class Encryption {
     this.#watchSecret(file);
   }
 
-  /** Polls this file, instead of the previous one. */
+  /** Polls `file` for changes, and stops polling the previous file. */
   #watchSecret(file: SecretFile | undefined): void {
     this.#renewal?.cancel();
     if (file === undefined) return;

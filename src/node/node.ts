@@ -44,7 +44,7 @@ export class Node {
   readonly #port: HttpsPort | undefined;
 
   /**
-   * Starts a node, and resolves when it accepts connections. If it is the only voter, it is the leader by then. Rejects
+   * Starts a node, and resolves when it accepts connections. A sole voter is already the leader at that point. Rejects
    * with DqliteError USAGE (invalid options), DAMAGED, LOCKED, CONFIGURATION, IO or UNSUPPORTED.
    */
   static async start(options: NodeOptions): Promise<Node> {
@@ -81,7 +81,7 @@ export class Node {
   }
 
   /**
-   * Returns a client that uses this node's addresses and secret. It works whichever node is the leader, and
+   * Returns a client that uses this node's addresses and secret. It follows the leader automatically, and
    * `node.close()` closes it. This method resolves immediately; queries wait up to `acquireTimeoutMs` for a leader,
    * including before the cluster is bootstrapped. Rejects with DqliteError USAGE or CLOSED.
    *
@@ -114,13 +114,13 @@ export class Node {
     return this.#node.state.clusterId;
   }
 
-  /** Streams future changes of role, leader and membership. */
+  /** Yields an event for each subsequent role, leader or membership change. */
   events(): AsyncIterableIterator<NodeEvent> {
     return this.#node.events();
   }
 
   /**
-   * Transfers leadership to another voter, if this node is the leader and there is one. `close` does this too. Open
+   * If this node is the leader, transfers leadership to another voter, if any. `close` does this too. Open
    * transactions get 0.5 s to finish. Resolves with true if another node is now the leader.
    */
   handover(): Promise<boolean> {

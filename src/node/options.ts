@@ -17,7 +17,7 @@ import {
 import type { HttpOptions } from '../http/options.ts';
 import { DqliteError } from '../lib/errors.ts';
 
-/** Engine limits. Omitted ones keep their defaults (docs/operations/running-a-cluster.md). */
+/** Engine limits. Omitted limits keep their defaults (docs/operations/running-a-cluster.md). */
 export type PartialEngineOptions = Limits<Omit<EngineOptions, 'sqlite'>> & {
   readonly sqlite?: Limits<EngineOptions['sqlite']> | undefined;
 };
@@ -80,7 +80,7 @@ export interface NodeOptions extends Protection {
   readonly bind?: string | undefined;
   /**
    * Until this time, the node also accepts unencrypted connections, and uses them with members that do not support TLS.
-   * It then closes them. This lets you enable TLS in a running cluster one node at a time.
+   * At the deadline it closes those connections. This lets you enable TLS in a running cluster one node at a time.
    */
   readonly plainTextUntil?: Date | undefined;
   /**
@@ -104,7 +104,7 @@ export interface NodeOptions extends Protection {
 
   /**
    * The one-way network latency between nodes. The heartbeat interval is 1.5 times this value, and the election timeout
-   * is 15 times. By default they are 250 ms and 3 s.
+   * is 15 times this value. By default, the heartbeat interval is 250 ms and the election timeout is 3 s.
    */
   readonly latencyMs?: number | undefined;
   /**
@@ -119,7 +119,7 @@ export interface NodeOptions extends Protection {
    */
   readonly thread?: boolean | undefined;
   /**
-   * Whether the node has its thread to itself. The default is the value of `thread`, and `dqlite-node serve` sets it.
+   * Whether no other code runs in the node's thread. Defaults to the value of `thread`; `dqlite-node serve` enables it.
    * If all clients and members are waiting for the same write, the node then syncs with a blocking call, which is
    * faster.
    */
@@ -409,7 +409,7 @@ export function engineOptionsOf({ sqlite = {}, ...limits }: PartialEngineOptions
   return { ...all, sqlite: withDefaults(sqlite, defaultEngineOptions.sqlite) };
 }
 
-/** If `maxStepMs` exceeds the default statement limit, it raises that limit too. */
+/** Returns the statement time limit. If unset, it is raised to `maxStepMs` when that exceeds the default. */
 function statementLimit({ maxStatementMs, maxStepMs }: PartialEngineOptions): number | undefined {
   if (maxStatementMs !== undefined || maxStepMs === undefined) return maxStatementMs;
   return maxStepMs === 0 || maxStepMs > defaultEngineOptions.maxStatementMs ? maxStepMs : undefined;

@@ -22,7 +22,7 @@ import type { LocalSqlite } from '../local/index.ts';
 import type { NodeOptions } from './options.ts';
 import type { RunningNode } from './running-node.ts';
 
-/** The options of `node.connect`: those of `connect` that the node does not supply itself, plus read consistency. */
+/** The options of `node.connect`: the `connect` options that the node does not set itself, plus read consistency. */
 export interface OwnClientOptions extends Omit<ConnectOptions, 'servers' | 'database' | 'dial' | keyof Protection> {
   /**
    * `leader` (default): reads are linearizable. `local`: single SELECT statements run on this node's replica, even if
@@ -57,7 +57,7 @@ export class OwnClients {
   readonly #clients = new Set<Client>();
   /** The credentials for new connections to other members. */
   #protection: Protection;
-  /** Connects to other members. Made at first use. */
+  /** Connects to other members. Created on first use. */
   #net: Net | undefined = undefined;
   /** SQLite in this thread. Started at first use. */
   #sqlite: LocalSqlite | undefined = undefined;
@@ -132,7 +132,7 @@ export class OwnClients {
     this.#net = undefined;
   }
 
-  /** Rejects new calls and waits for running ones. */
+  /** Rejects new calls and waits for running calls to finish. */
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.all([...this.#clients].map(client => client.close({ timeoutMs: CLOSE_MS })));

@@ -19,11 +19,11 @@ import type { FromPast, PastMoment, PastProgress, PastTask, ToPast } from '../li
 import type { ClusterIdentity } from '../replica/index.ts';
 import type { Parts } from './directory/open-directory.ts';
 
-/** Not imported, because that module imports the node's own code. */
+/** Referenced by URL instead of imported, because that module imports the node's code. */
 const PROGRAM = { module: new URL('../point-in-time/past-program.js', import.meta.url).href, isBackground: true };
 
 const IDLE_MS = 60_000;
-/** The memory needed for the restored databases and for a copy to compare, as a multiple of the databases' size. */
+/** The memory needed for the restored databases plus a copy for comparison, as a multiple of the databases' size. */
 const MEMORY_FACTOR = 2.5;
 
 /** The options for `openPast`. */
@@ -46,7 +46,7 @@ export class PastThread implements PastReader {
   #thread: Thread | undefined = undefined;
   /** The restore point that the thread has loaded. */
   #moment: PastMoment | undefined = undefined;
-  /** Usually the last log index of that restore point. A query for it needs no new restore. */
+  /** Another name for that restore point, usually its last log index. Queries that use it need no new restore. */
   #alias: PastMoment | undefined = undefined;
   #jobs = new Map<number, Job>();
   #lastJob = 0;

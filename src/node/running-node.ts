@@ -43,8 +43,8 @@ export interface RunningNode {
   /** Asks the leader to announce each commit immediately, until the returned function is called. */
   addReader(): () => void;
   /**
-   * Pins the latest committed version of a database for a transaction in such a thread, until `release`. Returns
-   * undefined if that is not possible. `index` is this node's applied index.
+   * Pins the latest committed version of a database for a transaction in another thread, until `release` is called.
+   * Returns undefined if the version cannot be pinned. `index` is this node's applied index.
    */
   hold(database: string): (HeldVersion & { readonly index: number; readonly release: () => void }) | undefined;
   close(): Promise<void>;

@@ -46,7 +46,7 @@ const DEFAULT_MAX_BUFFERED_BYTES = 512 * MIB;
 
 export interface Services {
   readonly replica: Replica;
-  /** The waits of local HTTP reads, which end early if the leader is lost or the node stops. */
+  /** Lets local HTTP reads wait for a log index. Waits end early if the leader is lost or the node stops. */
   readonly httpReads: AppliedIndex;
   readonly acceptor: Acceptor;
   readonly events: EventStream<ReplicaEvent>;

@@ -82,7 +82,7 @@ export class SimulatedFiles implements Files, Performer {
     return this.#faults.failures;
   }
 
-  /** Counts an operation on a temporary file. Returns the error code if it must fail. */
+  /** Counts an operation on a temporary file. Returns an error code if the operation must fail. */
   nextFault(kind: OperationKind): Fault['code'] | undefined {
     return this.#faults.next(kind);
   }

@@ -1,10 +1,10 @@
-/** A temporary file on a simulated disk. No crash can leave anything of it, so only its failures are simulated. */
+/** A temporary file on a simulated disk. Its content never survives a crash, so only I/O errors are simulated. */
 
 import { FileError, type TemporaryFile } from '../host/types.ts';
 import type { Fault, OperationKind } from './faults.ts';
 import { FileContent } from './file-content.ts';
 
-/** Counts an operation. Returns the error code if it must fail. */
+/** Counts an operation. Returns an error code if the operation must fail. */
 export type NextFault = (kind: OperationKind) => Fault['code'] | undefined;
 
 export function simulatedTemporaryFile(directory: string, nextFault: NextFault): TemporaryFile {
@@ -21,7 +21,7 @@ export function simulatedTemporaryFile(directory: string, nextFault: NextFault):
     },
     reserve: () => begin('write'),
     write(source, offset) {
-      // A write that fails has written its first half.
+      // A failed write still stores the first half of the data.
       content.write([source.subarray(0, source.length >> 1)], offset);
       begin('write');
       content.synced(content.write([source], offset));

@@ -20,7 +20,7 @@ export class SimulatedThreads implements Threads {
   hangs: () => boolean = () => false;
   /** Decides which operations on temporary files fail. */
   nextFault: NextFault = () => undefined;
-  /** How many threads were started, and stopped. */
+  /** The number of threads started and stopped so far. */
   started = 0;
   stopped = 0;
   readonly #clock: Clock;

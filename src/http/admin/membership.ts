@@ -8,7 +8,7 @@ import { sendText, type Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { text, type Fields } from '../shape.ts';
 
-/** The equivalent requests of the dqlite protocol. */
+/** The dqlite protocol requests that these routes correspond to. */
 type MemberChange = Extract<Request, { kind: 'assign' | 'remove' | 'transfer' }>;
 
 export type AdministeredNode = Pick<GatewayNode, 'engine' | 'administered' | 'change' | 'transfer'>;

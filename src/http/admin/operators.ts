@@ -16,7 +16,7 @@ export interface OperatedNode extends LeadershipNode {
   addressOf(id: bigint): string | undefined;
   /** Returns this node's metrics since a given time, as JSON. */
   history(afterMs: number): string;
-  /** Returns the log messages of this node after the one with this number, as JSON. */
+  /** Returns this node's log messages with a sequence number greater than `after`, as JSON. */
   events(after: number): string;
   administration(): AdministeredNode;
 }
@@ -66,7 +66,7 @@ export class Operators {
     );
   }
 
-  /** Responds with data of this node, or of the member `node`. `after`: the newest item that the client has. */
+  /** Responds with data from this node, or from the member in `?node`. `after` is the client's newest item. */
   async #atMember(exchange: Exchange, answer: (after: number) => string): Promise<void> {
     const parameters = new URLSearchParams(exchange.request.url?.split('?')[1]);
     const member = parameters.get('node') ?? '';

@@ -9,7 +9,7 @@ import { Failure } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { isWanted, list, text, type Fields } from '../shape.ts';
 
-/** A browser computes times with its own clock, which may be ahead. */
+/** The allowed clock skew: the browser computes restore points with its own clock, which may be ahead. */
 const CLOCK_SKEW_MS = 5 * 60_000;
 
 export interface PastReader {
@@ -17,7 +17,7 @@ export interface PastReader {
   ask(at: PastMoment | undefined, task: PastTask, onProgress: (progress: PastProgress) => void): Promise<string>;
 }
 
-/** Sends progress lines, then the result. Errors are sent as a line too, because the status is already sent. */
+/** Sends progress lines, then the result. An error is also sent as a line, because the HTTP status is already sent. */
 export async function answerPast(
   { user, response }: Exchange,
   { rights }: Engine,

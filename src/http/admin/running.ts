@@ -1,4 +1,4 @@
-/** Lists and terminates client activity on the leader. Only administrators may see it: SQL can contain data. */
+/** Lists and terminates client activity on the leader. Restricted to administrators, because SQL can contain data. */
 
 import type { Activities, Engine } from '../../engine/index.ts';
 import { sendText, type Exchange } from '../exchange.ts';

@@ -37,7 +37,7 @@ export class ConnectionStream extends Duplex {
   }
 
   override _write(chunk: Uint8Array, _encoding: BufferEncoding, written: () => void): void {
-    // Call `written` only when the connection is done with the chunk, because the writer then reuses its memory,
+    // Call `written` only after the connection has released the chunk. The writer then reuses the chunk's memory,
     // possibly for another client's result.
     if (this.#connection?.send(chunk) === false) this.#drained = written;
     else written();

@@ -1,6 +1,6 @@
 /**
- * Forwards requests over ordinary member connections, so they are encrypted if the cluster is, and members need no
- * second address in the configuration.
+ * Forwards requests over ordinary member connections. Forwarded requests thus use the cluster's encryption, and members
+ * do not need a second address in the configuration.
  */
 
 import http from 'node:http';
@@ -57,7 +57,7 @@ export function sendToMember(
       else reject(new LeaderGone(address));
     });
     if (body instanceof Uint8Array) sent.end(body);
-    // Do not read the body until the member is reached: a retry needs all of it.
+    // Do not consume the body until the connection is established, because a retry needs the whole body.
     else sent.once('socket', () => body.pipe(sent));
   });
 }

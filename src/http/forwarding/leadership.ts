@@ -42,8 +42,8 @@ export const NO_BODY: Omit<Work, 'here'> = { body: new Uint8Array(0), isRepeatab
 const LEADER_MS = 10_000;
 const RETRY_MS = 50;
 /**
- * Once a new leader has been known for this long, a forwarded request stops waiting for the old one, whose machine may
- * be down.
+ * A forwarded request stops waiting for the old leader this long after a new one is known, because the old leader's
+ * machine may be down.
  */
 const REPLACED_MS = 1000;
 
@@ -61,8 +61,8 @@ export class Leadership {
 
   /**
    * Resolves with `here` if this node is the leader and is ready, otherwise with the leader. Waits up to `limitMs` for
-   * one. If the request was forwarded and this node is not the leader, rejects with Misdirected, so that the forwarding
-   * member finds the leader itself.
+   * a leader. Rejects with Misdirected if the request was forwarded and this node is not the leader, so that the
+   * forwarding member looks up the leader itself.
    */
   async find(isForwarded: boolean, limitMs: number = LEADER_MS): Promise<'here' | Peer> {
     const { clock, engine, id } = this.#node;

@@ -55,7 +55,7 @@ export class MemberAgent extends http.Agent {
     );
   }
 
-  /** Identifies the member first: C dqlite 1.11 ignores unknown requests and leaves the socket open. */
+  /** Probes the member first, because C dqlite 1.11 ignores unknown requests and leaves the socket open. */
   async #open(address: string, stream: ConnectionStream): Promise<void> {
     const { net, clock } = this.#host;
     const handshake = new Handshake();
@@ -90,7 +90,7 @@ function encoded(request: Request, isFirst: boolean): Uint8Array {
 
 type Answer = 'ours' | 'foreign' | 'refused' | 'none';
 
-/** Reads the response to `HELLO`, then passes the connection's events to its successor. */
+/** Reads the response to `HELLO`, then passes the connection's events to the next handler. */
 class Handshake implements ConnectionHandlers {
   #settle!: (answer: Answer) => void;
   readonly answer = new Promise<Answer>(resolve => (this.#settle = resolve));

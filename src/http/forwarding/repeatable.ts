@@ -12,8 +12,8 @@ export function onlyReads(request: Fields): boolean {
 }
 
 /**
- * Returns whether a follower can serve a request without a baton: it has only SELECTs and leaves no stream state. A
- * cursor may have only one statement, because its response has started by the time a second one needs the leader.
+ * Returns whether a follower can serve a request that has no baton. The request must contain only SELECTs and leave no
+ * stream state. A cursor is limited to one statement, because it cannot be forwarded once its response has started.
  */
 export function mayReadLocally(request: Fields): boolean {
   const { batch } = request;

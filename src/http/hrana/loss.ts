@@ -1,6 +1,6 @@
 /**
- * Handles requests for a lost stream: it expired, its node restarted, or its baton was reused. Some clients resend
- * their last baton until they get a new one, so one of their requests must succeed.
+ * Handles requests for a stream that was lost through expiry, a node restart or a reused baton. Some clients resend
+ * their last baton until they get a new one, so a request with a stale baton must eventually succeed.
  */
 
 import type { StatementText } from '../../lib/sql/statements.ts';
@@ -16,13 +16,13 @@ export interface Loss {
   readonly wasUsed: boolean;
 }
 
-/** Ends the whole HTTP request. */
+/** An error that fails the whole HTTP request, not just one statement. */
 export class StreamLost extends Failure {}
 
 /**
- * Decides how to handle a statement on a lost stream. `acknowledge`: it is a ROLLBACK with nothing to do. `run`: it
- * starts afresh. `refuse`: the client gets the error, then a new stream. `fail`: the client must send ROLLBACK first,
- * because the statement may belong to the lost transaction or depend on the lost settings.
+ * Decides how to handle a statement on a lost stream. `acknowledge`: treat a ROLLBACK as a no-op. `run`: run it on a
+ * new stream. `refuse`: return the error along with a new stream. `fail`: return the error until the client sends
+ * ROLLBACK, because the statement may belong to the lost transaction or depend on the lost settings.
  */
 export function verdict(
   { state, wasUsed }: Loss,

@@ -57,8 +57,8 @@ export async function pipeline(
       ascii(writer, '{"type":"ok","response":');
       if (isClose(request)) {
         isClosed = true;
-        // The `libsql` package closes the stream right after a write if it missed a BEGIN, which happens with
-        // statements prepared earlier. The write is then lost, so the client must get an error.
+        // The `libsql` package misses a BEGIN if the statement was prepared before that BEGIN, and closes the
+        // stream right after the write. That rolls the write back, so the client must get an error.
         if (position > 0 && stream.ownsWriteLock) throw new Failure('STREAM_EXPIRED', CLOSED_WITHIN);
         ascii(writer, '{"type":"close"}');
       } else await stream.serve(request, output);
@@ -81,7 +81,7 @@ export async function pipeline(
 const isClose = (request: unknown): boolean =>
   typeof request === 'object' && request !== null && 'type' in request && request.type === 'close';
 
-/** Serves a Hrana 1 request, which has its own stream and whose result is the whole response. Rejects if it fails. */
+/** Serves a Hrana 1 request on a dedicated stream. Its result is the whole response. Rejects if the request fails. */
 export const single =
   (type: 'execute' | 'batch') =>
   async (exchange: Exchange, stream: HranaStream, fields: Fields, { unread }: StreamKeeper): Promise<void> => {

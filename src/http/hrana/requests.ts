@@ -32,7 +32,7 @@ import { Turns } from '../turns.ts';
 const CLOSED = noDatabase();
 /** An idle write transaction is rolled back after this long, because it blocks other writers. */
 export const WRITER_IDLE_MS = 4000;
-/** Limit for the nesting of conditions in a batch. */
+/** The maximum nesting depth of conditions in a batch. */
 const MAX_DEPTH = 100;
 
 export interface StreamOptions {
@@ -67,7 +67,7 @@ export class HranaStream {
   /** Whether this request has reported the loss to the client. */
   #isOver = false;
 
-  /** `texts`: stored SQL that is shared with other streams. By default the stream has its own. */
+  /** `texts`: stored SQL that is shared with other streams. By default, stored SQL is private to the stream. */
   constructor(options: StreamOptions, texts?: StoredTexts) {
     const { memory, user, version, isLocal = false } = options;
     this.#options = options;
@@ -86,12 +86,12 @@ export class HranaStream {
     return this.#hasRun;
   }
 
-  /** Makes this stream the replacement of a lost one. */
+  /** Marks this stream as the replacement for a lost one. */
   replace(loss: Loss): void {
     this.#loss = loss;
   }
 
-  /** Must be called between HTTP requests. If the node has lost leadership, the stream starts afresh. */
+  /** Must be called between HTTP requests. Resets the stream if the node has lost leadership. */
   resume(): void {
     // The next request may write.
     if (this.#isLocal) this.#session?.forget(CLOSED);
@@ -134,7 +134,7 @@ export class HranaStream {
     this.#session?.forget(CLOSED);
   }
 
-  /** Must be called when the client disconnects. Its write stops waiting for the lock, and its reads end. */
+  /** Must be called when the client disconnects. Cancels its reads and any write that is waiting for the lock. */
   disconnected(): void {
     this.#isGone = true;
     this.#session?.disconnected();
@@ -198,7 +198,7 @@ export class HranaStream {
     });
   }
 
-  /** Waits until the client has read a chunk of a result. Rolls back its write transaction if that takes too long. */
+  /** Waits for the client to read a chunk of a result. Rolls back the client's write transaction on timeout. */
   async #whileRead(taken: Promise<void> | void): Promise<void> {
     if (!this.ownsWriteLock) return taken;
     const cause = `the client read no rows for ${WRITER_IDLE_MS / 1000} s inside a write transaction`;
@@ -354,7 +354,7 @@ export class HranaStream {
     if (this.#isOver) throw loss.failure;
     switch (verdict(loss, scanSql(sql).statements)) {
       case 'acknowledge':
-        // Settings can be essential, such as `PRAGMA foreign_keys = OFF` before a table rebuild.
+        // Keep reporting lost settings: they can be essential, like `PRAGMA foreign_keys = OFF` for a table rebuild.
         this.#isOver = loss.state !== 'settings';
         return false;
       case 'run':
@@ -398,7 +398,7 @@ const NOTHING: Effect = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
 
 const wantsRows = (statement: Fields): boolean => isWanted(statement, 'want_rows');
 
-/** Converts an error to a response field. Rethrows it if it applies to the whole HTTP request. */
+/** Converts an error to a response field. Rethrows errors that apply to the whole HTTP request. */
 export function reported(error: unknown): Report {
   if (error instanceof Misdirected || error instanceof StreamLost) throw error;
   return failureOf(error).report;
@@ -447,5 +447,5 @@ function valueOf(value: Fields): SqlValue {
 /** Returns the byte string by which the engine knows a database. */
 export const databaseKey = (name: string): string => Buffer.from(name).toString('latin1');
 
-/** Describes a supposed name for an error message. Prints only strings, because other values can be deeply nested. */
+/** Formats a client-supplied name for an error message. Prints only strings: other values can be deeply nested. */
 const named = (value: unknown): string => (typeof value === 'string' ? `"${value}"` : `a ${typeof value}`);

@@ -28,9 +28,9 @@ const MAX_CURSORS = 1000;
 const MAX_REQUESTS = 1000;
 const MAX_REQUEST_BYTES = MAX_BODY_BYTES;
 /**
- * The ping interval for a client that holds the write lock. If a client that has answered pings while idle misses one,
- * it is disconnected. Go clients answer only while they wait for a response, so their idle transactions end through
- * `transactionIdleTimeoutMs` instead.
+ * The ping interval for a client that holds the write lock. A client is disconnected if it misses a ping after having
+ * answered earlier ones while idle. Go clients answer pings only while they wait for a response, so
+ * `transactionIdleTimeoutMs` ends their idle transactions instead.
  */
 const PING_MS = 2000;
 

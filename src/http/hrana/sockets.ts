@@ -26,11 +26,11 @@ const CLOSE_MS = 2000;
 /** Reading from one side pauses while the other side has this many unsent bytes. */
 const MAX_PENDING_BYTES = 1024 * 1024;
 
-/** The most bytes that a client may send before it presents a token. */
+/** The maximum number of bytes that a client may send before it presents a token. */
 const MAX_HELLO_BYTES = 64 * 1024;
 /**
- * `ws` throws if the reason of a close message has more than 123 bytes. A character that is cut at the end becomes
- * U+FFFD, which has three.
+ * `ws` throws if a close reason exceeds 123 bytes. Three bytes are reserved for U+FFFD, which replaces a character that
+ * is split by truncation.
  */
 const MAX_REASON_BYTES = 120;
 
@@ -102,7 +102,7 @@ export class Sockets {
     });
   }
 
-  /** Closes connections without pending requests, because the node is stopping. */
+  /** Closes the connections that have no pending requests. Called when the node is stopping. */
   closeIdle(): void {
     for (const { inbox, isIdle } of this.#open.values()) if (isIdle()) inbox.close(RESTART, STOPPING);
   }

@@ -8,7 +8,7 @@ import { integer, text, type Fields } from '../shape.ts';
 /** Limits per client: the number of strings, and their total length in characters. */
 const MAX_TEXTS = 10_000;
 const MAX_TEXT_LENGTH = 16 * 1024 * 1024;
-/** The limit for all clients together. Each may still store a small share, so that no client can starve the others. */
+/** The total limit across clients. Above it, each client may still store a small amount, so that none is starved. */
 const MAX_TOTAL_LENGTH = 64 * 1024 * 1024;
 
 /**

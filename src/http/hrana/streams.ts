@@ -1,7 +1,7 @@
 /**
  * Keeps Hrana streams between HTTP requests. The client identifies its stream by a baton, which changes with each
  * response. A baton starts with the id of the node that holds the stream, so that other nodes can forward the request.
- * It also records the stream's state. A stream without state can be replaced by a new one on any node.
+ * The baton also records the stream's state. Any node can replace a stateless stream with a new one.
  */
 
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
@@ -16,7 +16,7 @@ const MAX_STREAMS = 10_000;
 /** How many expired batons are remembered, so that their clients get an accurate error. */
 const MAX_EXPIRED = 10_000;
 
-/** A stream that is kept for the next request. The current request must call `release` when it is done with it. */
+/** A stream that is kept for the next request. The current request must call `release` when it finishes. */
 export interface Lease {
   readonly baton: string;
   release(): void;
@@ -140,14 +140,14 @@ const idle = (): Failure => {
   );
 };
 
-/** The message does not describe the stream, which may still be open or may have been closed after a COMMIT. */
+/** The message makes no claim about the stream, which may still be open or may have been closed after a COMMIT. */
 const reused = (): Failure =>
   new Failure(
     'BATON_REUSED',
     'the baton was already used, so this request was not executed: see the response to the earlier request for its outcome',
   );
 
-/** Describes a stream whose node has lost it or is unreachable. */
+/** Describes the loss of a stream whose node is unreachable or does not have the stream. */
 export const lossElsewhere = (baton: string, message: string, status?: number): Loss => ({
   failure: new Failure('STREAM_EXPIRED', message, status),
   state: stateIn(baton),

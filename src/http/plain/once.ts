@@ -1,6 +1,6 @@
 /**
- * Plain JSON writes with an `Idempotency-Key`, which take effect once. Keys and responses are stored in the same table
- * as those of the client's `once` (`coordination/once-table.ts`).
+ * Plain JSON writes with an `Idempotency-Key`, which take effect exactly once. Keys and responses are stored in the
+ * table that the client's `once()` also uses (`coordination/once-table.ts`).
  */
 
 import type { IncomingMessage } from 'node:http';

@@ -59,7 +59,7 @@ export class PlainSql {
     return this.#run(text(fields, 'sql'), 'query', parametersOf(fields, this.#json), output);
   }
 
-  /** Runs all statements in an SQL string. Arguments are rejected, because SQLite would bind NULL instead. */
+  /** Runs all statements in an SQL string. Rejects arguments, because they would be ignored and bound as NULL. */
   async execute(fields: Fields, output: Output): Promise<void> {
     const other = Object.keys(fields).find(name => name !== 'sql' && !(name === 'args' && isEmpty(fields[name])));
     if (other !== undefined) {
@@ -105,7 +105,7 @@ export class PlainSql {
     ascii(writer, ']}');
   }
 
-  /** A transaction that the request leaves open is rolled back, so the response must not report success. */
+  /** Fails if `work` leaves a transaction open: it will be rolled back, so the response must not report success. */
   async #whole(work: () => Promise<void>): Promise<void> {
     const { inTransaction } = this.#session;
     await work();
@@ -172,7 +172,7 @@ function valueOf(value: unknown, json: string): SqlValue {
   throw new Failure('REQUEST_INVALID', `an object in args is not a valid value: it must be one of ${known}`);
 }
 
-/** Returns whether the JSON spells out a number as an integer, rather than as a REAL such as `1e300` or `1.0`. */
+/** Returns whether the JSON contains `value` as an integer literal, rather than as a REAL such as `1e300` or `1.0`. */
 function hasDigits(json: string, value: number): boolean {
   for (const [digits] of json.matchAll(/-?(?<![\d.])\d{16,}(?![\d.eE])/g)) if (Number(digits) === value) return true;
   return false;

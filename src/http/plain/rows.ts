@@ -25,8 +25,8 @@ const LINES: RowStyle = {
 export const allowsChanges = (fields: Fields): boolean => fields['changes'] === true;
 
 /**
- * The first line has the columns, and the last has the change counters or the error. Rejects instead if nothing has
- * been sent yet. `json`: the raw request body.
+ * The first line contains the columns, and the last contains the change counters or the error. If an error occurs
+ * before anything has been sent, the promise rejects instead. `json` is the raw request body.
  */
 export async function streamRows(
   exchange: Exchange,

@@ -7,7 +7,7 @@ import { clustersIn, listClusters, openPlace, type ArchivedCluster, type Archive
 import { within, type Host, type Logger } from '../../host/index.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 
-/** An archive location that does not answer its first listing within this time counts as unreachable. */
+/** An archive location is considered unreachable if the first list request takes longer than this. */
 export const REACH_MS = 10_000;
 
 export interface CheckContext {
@@ -17,8 +17,8 @@ export interface CheckContext {
 }
 
 /**
- * Returns the cluster to restore, or undefined if an empty one may be bootstrapped. Otherwise rejects with DqliteError:
- * CONFIGURATION, or IO if another attempt may succeed. `addresses`: those of this node and of its join list.
+ * Returns the cluster to restore, or undefined if an empty one may be bootstrapped. Otherwise rejects with DqliteError
+ * CONFIGURATION, or IO if a retry may succeed. `addresses` contains this node's address and its join list.
  */
 export async function checkArchive(
   { host, logger, archive }: CheckContext,
@@ -57,7 +57,7 @@ export async function checkArchive(
   return source;
 }
 
-/** `clusters`: those with data, the most recently written first. Returns and throws like `checkArchive`. */
+/** `clusters` lists the clusters with data, most recently written first. Same result and errors as `checkArchive`. */
 export function chooseCluster(
   clusters: readonly ArchivedCluster[],
   addresses: readonly string[],
@@ -79,7 +79,7 @@ export function chooseCluster(
   if (newest === undefined) {
     throw refusal(`has data only for clusters with other addresses: ${clusters.map(describe).join('; ')}`, clusters);
   }
-  // Either the cluster has moved to other addresses, or the times contradict the order of the restores.
+  // A successor means that the cluster moved to other addresses, or that timestamps contradict the restore order.
   const successor = clusters.find(
     cluster =>
       cluster.origin?.kind === 'restored' &&

@@ -17,7 +17,7 @@ export interface RestoreContext extends CheckContext {
 }
 
 export interface StagedRestore {
-  /** The new cluster exists as soon as this is installed. */
+  /** Installing this snapshot creates the new cluster. */
   readonly snapshot: ReceivedSnapshot;
   readonly cluster: string;
   /** Must resolve before the snapshot is installed. */
@@ -26,9 +26,7 @@ export interface StagedRestore {
 
 const PROGRESS_MS = 10_000;
 
-/**
- * Runs the part of a restore that can fail harmlessly, leaving the node empty. Rejects with DqliteError or FileError.
- */
+/** Runs the first phase of a restore. A failure leaves the node empty. Rejects with DqliteError or FileError. */
 export async function stageRestore(
   context: RestoreContext,
   source: ArchivedCluster,

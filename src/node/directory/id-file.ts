@@ -11,7 +11,9 @@ import { decodeAscii } from '../../lib/user-text.ts';
 import { readSmallFile } from '../../log/index.ts';
 import type { ServerId } from '../../raft/index.ts';
 
-/** The value of the line `state` while a node restores itself. If its log is empty, the restore did not finish. */
+/**
+ * The value of the `state` line during an automatic restore. An empty log then means the restore is unfinished.
+ */
 export const RESTORING = 'restoring';
 
 export interface Identity {

@@ -112,8 +112,8 @@ async function newEngine(options: NodeOptions, host: Host, logger: Logger): Prom
 }
 
 /**
- * Writes the id and address of a new node into its directory. If the node founds a cluster, also writes the log's first
- * entry, or the snapshot that it has restored.
+ * Writes the id and address of a new node into its directory. If the node bootstraps a cluster, also writes the first
+ * log entry or the restored snapshot.
  */
 async function begin(
   beginning: Exclude<Beginning, 'continue'>,
@@ -123,7 +123,7 @@ async function begin(
   const { address } = options;
   const noted = idFile.self?.address === address ? idFile.self.id : info?.id;
   const self = { id: newId(options, beginning, noted, random), address };
-  // An interrupted restore has left the identity of a cluster that never existed.
+  // An interrupted restore leaves behind the identity of a cluster that was never created.
   const stale = idFile.note('state') === RESTORING && { cluster: undefined, origin: undefined, state: undefined };
   if (beginning === 'found') {
     const archive = archiveOf(options);

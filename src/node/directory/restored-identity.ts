@@ -1,11 +1,11 @@
-/** The lines of `dqlite-node-id` that make a restored directory a new cluster, and record where its data came from. */
+/** The `dqlite-node-id` lines that identify a restored directory as a new cluster and record the source of its data. */
 
 import type { RestoredFrom } from '../../archive/index.ts';
 import type { Host } from '../../host/index.ts';
 import { newClusterId } from '../../replica/index.ts';
 import { IdFile, type Identity } from './id-file.ts';
 
-/** Returns the lines for `IdFile.write`. They replace those of a node that has waited in this directory. */
+/** Returns the lines for `IdFile.write`. They replace any lines left by a node that was waiting to join a cluster. */
 export function restoredNotes(cluster: string, from: RestoredFrom): Record<string, string | undefined> {
   const origin = `${from.cluster} ${from.entry} ${from.timeline}`;
   return { cluster, origin, state: undefined, former: undefined, 'provisional-cluster': undefined };

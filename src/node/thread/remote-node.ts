@@ -152,7 +152,7 @@ export class RemoteNode implements RunningNode {
     return () => count(-1);
   }
 
-  /** Only the synchronous driver holds versions, and it runs the node in its own thread. */
+  /** Only the synchronous driver pins versions, and it runs the node directly, without this proxy. */
   hold(): undefined {}
 
   close(): Promise<void> {

@@ -12,7 +12,7 @@ import { bytes, clock, counted, duration, number, sentence } from './words.js';
 
 export const backup = { name: 'Backup', load, everyMs: 4000, view };
 
-/** A shorter archive lag is normal. */
+/** Archive lag below this threshold is normal. */
 const BEHIND_MS = 5000;
 
 let database;
@@ -22,7 +22,7 @@ let progress;
 let found;
 let problem;
 let changes;
-/** Notes on where the last undo differs from its restore point. */
+/** Notes on anything that the last undo could not restore exactly. */
 let remarks = [];
 /** The databases that are being downloaded. */
 const saving = new Set();
@@ -134,7 +134,7 @@ async function compare(page) {
   [found, changes] = [undefined, undefined];
   const since = moment;
   const answer = await wonder({ do: 'compare', at: since.at }, page);
-  // An entry of an abandoned history has no valid number, so the node names it by its time.
+  // An entry on an abandoned timeline has no valid log index, so the node identifies it by its timestamp.
   found = answer && { at: answer.entry, ...answer, since };
   page.redraw();
 }

@@ -1,4 +1,4 @@
-/** Shows on the first page why writes are blocked, so that an operator need not search for the cause. */
+/** Shows on the home page why writes are blocked, so that an operator does not have to search for the cause. */
 
 import { h } from './dom.js';
 import { ask } from './node.js';
@@ -14,7 +14,7 @@ const SLOW_STEPS = 3;
 let locks = [];
 let askedMs = -Infinity;
 
-/** Returns a warning if writes are blocked. This requires a leader and administrator permissions. */
+/** Returns a warning if writes are blocked. The check requires a leader and administrator permissions. */
 export function waiting({ leader }, page) {
   if (leader === undefined) locks = [];
   else if (performance.now() - askedMs >= EVERY_MS) void look(page);

@@ -32,7 +32,7 @@ function changeOf({ kind, id, role = 0, address }, nameOf) {
   }
 }
 
-/** Formats log messages with their fields. Undefined hides the message. */
+/** Formatters for log messages and their fields. A formatter returns undefined to hide the message. */
 const TEXTS = {
   'role changed': ({ role, term }, address) =>
     role === 'leader' ? `${address} became the leader in term ${term}` : undefined,

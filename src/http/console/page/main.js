@@ -31,7 +31,7 @@ function showParts() {
   show(document.querySelector('#parts'), ...items);
 }
 
-/** What a section can call after a user action. */
+/** The callbacks that a section can use after a user action. */
 const page = { refresh: () => void refresh(), redraw };
 
 function redraw() {

@@ -16,7 +16,7 @@ const STATES = {
   gone: ['down', 'bad'],
 };
 
-/** A shorter lag only means that entries are in flight. */
+/** Lag below this threshold only means that entries are in flight. */
 const USUAL_LAG_MS = 1000;
 
 export const members = { name: 'Members', load: () => ask('status'), everyMs: 2000, view };
@@ -74,7 +74,7 @@ function majority(all) {
   return { count: votes.length, up, needed: votes.length === 0 ? 0 : Math.floor(votes.length / 2) + 1 };
 }
 
-/** One dot per voter, with a line at the majority. */
+/** Draws one dot per voter, with a line that marks the quorum. */
 function voters(all) {
   const { count, up, needed } = majority(all);
   if (count === 0) return undefined;

@@ -20,7 +20,7 @@ async function change(request, outcome, page) {
   return outcome;
 }
 
-/** Transfers leadership to a member. For the current leader, the user chooses the successor. */
+/** Transfers leadership to a member. If that member is already the leader, the user chooses a successor. */
 export function lead({ id, address, state }, { members }, page) {
   const isAway = state === 'leader';
   const successors = members.filter(

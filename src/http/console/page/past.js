@@ -1,4 +1,4 @@
-/** Sends historical queries, for which the node first restores the archive. */
+/** Sends historical queries. The node restores the databases from the archive before it runs them. */
 
 import { zonedClock } from './moments.js';
 import { lines } from './node.js';

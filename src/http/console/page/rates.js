@@ -62,7 +62,7 @@ function freeSpace(history) {
   return free === 0 ? undefined : `${bytes(free)} free`;
 }
 
-/** The latest metrics of the whole cluster, for the first page. */
+/** The latest cluster-wide metrics, for the home page. */
 export function figures(status, page) {
   const { histories } = recent(status, page);
   const last = points => points.at(-1)?.[1];

@@ -19,7 +19,7 @@ let database;
 let schema;
 let draft = '';
 let mayChange = false;
-/** The restore point that statements read; undefined for current data. */
+/** The restore point that statements run against, or undefined for current data. */
 let moment;
 let running;
 let status = '';
@@ -31,7 +31,7 @@ const result = h('div.result');
 const editor = () => document.querySelector('#sql');
 const pathOf = route => `${encodeURIComponent(database)}/${route}`;
 
-/** Opens the SQL page with a statement, on behalf of another page. */
+/** Opens the SQL page with a prefilled statement. Called by other pages. */
 export function prepare(name, text, at) {
   [database, draft, moment, schema] = [name, text, at, undefined];
   location.hash = '#sql';

@@ -11,7 +11,7 @@ const MAX_NAMED = 8;
 const reversible = () =>
   h('p.quiet', {}, 'The undo is one transaction. Other writes wait for it, and another undo can revert it.');
 
-/** Calls `done` with the notes, and returns a summary. */
+/** Runs the undo, passes its notes to `done`, and returns a summary. */
 async function undo(database, question, name, done) {
   const { notes } = await askPast(database, { do: 'undo', ...question });
   done(notes);
