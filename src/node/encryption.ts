@@ -201,7 +201,7 @@ export class Encryption {
       const { haveLeader } = await import('../cluster/index.ts');
       if (await haveLeader(this.host, join)) return;
     }
-    const where = join.length > 0 ? `, and none of ${join.join(', ')} has a leader without encryption` : '';
+    const where = join.length > 0 ? `, and no unencrypted cluster with a leader was found at ${join.join(', ')}` : '';
     throw new DqliteError(
       'CONFIGURATION',
       `anyone who can reach ${exposed} could read and write all databases${where}`,
@@ -223,7 +223,7 @@ export class Encryption {
       'CONFIGURATION',
       `${directory}: its node was encrypted, but is now being started without a secret`,
       {
-        hint: 'start it with --secret-file (or the certificates) as before, or pass --insecure to let anyone who can reach it read and write',
+        hint: 'start it with --secret-file (or the certificates) as before, or pass --insecure to disable encryption',
       },
     );
   }

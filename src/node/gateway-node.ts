@@ -62,7 +62,7 @@ export function gatewayNode(
       return http.connected(connection);
     },
     administered: ({ user, peer }, request, isRefused) => {
-      if (isRefused) return complaints.warn(user, `${peer} has sent ${request.kind.toUpperCase()}`, NOT_ADMINISTRATOR);
+      if (isRefused) return complaints.warn(user, `${peer} sent ${request.kind.toUpperCase()}`, NOT_ADMINISTRATOR);
       const name = engine.rights.state.grants.find(({ client }) => client === user)?.name;
       const by = { by: user, ...(name === undefined || name === '' ? {} : { name }), peer };
       // Many loggers cannot print a bigint.

@@ -283,7 +283,7 @@ export function checkOptions(options: NodeOptions): void {
   if (options.thread === true && options.host !== undefined) refuse('thread and host are mutually exclusive');
   if (options.new === true && options.join !== undefined) refuse('new and join are mutually exclusive');
   if (options.new === true && options.id === undefined)
-    refuse('new requires id: the id under which the node will be added');
+    refuse('new requires id: set it to the id that you will add to the cluster');
 }
 
 /**
@@ -301,7 +301,7 @@ const ROLE_CHECKS: Readonly<Record<keyof RoleOptions, Check>> = {
   voters: (name, value) => {
     range(1, 99)(name, value);
     if ((value as number) % 2 === 0)
-      refuse(`${name} must be odd, not ${value as number}: one voter fewer tolerates the same number of failures`);
+      refuse(`${name} must be odd, not ${value as number}: an even number adds no fault tolerance`);
   },
   standbys: range(0, MAX),
   replaceAfterMs: range(1, MAX),
@@ -400,7 +400,7 @@ function checkEngine(value: unknown): void {
 
 function checkNames(given: object, names: readonly string[], where = ''): void {
   const unknown = Object.keys(given).find(name => !names.includes(name));
-  if (unknown !== undefined) refuse(`unknown option "${where}${unknown}"`, `options are ${names.join(', ')}`);
+  if (unknown !== undefined) refuse(`unknown option "${where}${unknown}"`, `valid options are ${names.join(', ')}`);
 }
 
 /** Returns all limits of the engine: the given ones, and the defaults of the others. */

@@ -204,7 +204,7 @@ test('a node that moves to another address becomes a new member and keeps its lo
   await node.start();
   const { code, stderr } = await dqliteNode(t, ...command(copy));
   assert.equal(code, 1);
-  assert.match(stderr, /copy is a copy: its node, \d+, runs at 127\.0\.0\.1:\d+\n {2}hint: /);
+  assert.match(stderr, /copy is a copy: the original node, \d+, is running at 127\.0\.0\.1:\d+\n {2}hint: /);
 
   await node.stop();
   await db.exec('INSERT INTO t VALUES (1)');

@@ -76,7 +76,7 @@ test('on the command line a client gets a key, rights, and loses them; its key s
   assert.match(await run('reports.secret', 'status'), /^permissions +enforced$/m);
   const { warnings, news } = cluster.members[0]!;
   await until(
-    () => warnings.some(line => /tried to change it shared 127\.0\.0\.1:\d+ has sent REMOVE/.test(line)),
+    () => warnings.some(line => /tried to change it shared 127\.0\.0\.1:\d+ sent REMOVE/.test(line)),
     'a warning',
   );
   assert.ok(

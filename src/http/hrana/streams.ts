@@ -133,10 +133,10 @@ export class Streams {
 const GONE = 'this node has no stream for the baton: any open transaction was rolled back';
 
 const idle = (): Failure => {
-  const limits = `${WRITER_IDLE_MS / 1000} s with a write transaction, or ${IDLE_MS / 1000} s without`;
+  const limits = `${WRITER_IDLE_MS / 1000} s in a write transaction, otherwise ${IDLE_MS / 1000} s`;
   return new Failure(
     'STREAM_EXPIRED',
-    `the stream expired after being idle (${limits}): any open transaction was rolled back`,
+    `the stream expired after being idle (limit: ${limits}): any open transaction was rolled back`,
   );
 };
 

@@ -73,7 +73,7 @@ export function chooseCluster(
     });
   if (!autoRestore) {
     if (newest === undefined) return undefined;
-    throw refusal(`has the data of ${describe(newest)}`, candidates);
+    throw refusal(`contains data from ${describe(newest)}`, candidates);
   }
   if (clusters.length === 0) return undefined;
   if (newest === undefined) {
@@ -88,7 +88,7 @@ export function chooseCluster(
   );
   const rival = successor ?? (newest.addresses === undefined ? candidates[1] : undefined);
   if (rival === undefined) return newest;
-  throw refusal(`has two clusters that could be the one to restore: ${describe(newest)}; ${describe(rival)}`, [newest]);
+  throw refusal(`has two clusters that could be restored: ${describe(newest)}; ${describe(rival)}`, [newest]);
 }
 
 const shortId = ({ cluster }: ArchivedCluster): string => cluster.slice(0, 8);
@@ -107,7 +107,7 @@ function waysOut(
   const command = `"dqlite-node restore --from ${location} --cluster ${shortId(likely)} --dir DIRECTORY --address ADDRESS"`;
   const automatic = isAutomatic ? '' : 'start the nodes with --auto-restore (archive.autoRestore), or ';
   return (
-    `to get the data back, ${automatic}run ${command} for one stopped node. To start empty, use another archive ` +
+    `to restore the data, ${automatic}run ${command} on one stopped node. To start empty, use another archive ` +
     `location, or add --archive-ignore ${obstacles.map(shortId).join(',')} (archive.ignore)`
   );
 }

@@ -36,11 +36,11 @@ export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
   const isUsed = !isEmpty || (idFile.self !== undefined && state === undefined);
   if (isUsed && options.new === true) {
     throw new DqliteError('CONFIGURATION', `${directory} already belongs to a node`, {
-      hint: "remove --new (new: true): it is only for a node's first start",
+      hint: "remove --new (new: true): use it only the first time that a node starts",
     });
   }
   if (!isEmpty && state === 'joining') {
-    throw new DqliteError('CONFIGURATION', `${directory}: its node has not joined its cluster yet, but has a log`, {
+    throw new DqliteError('CONFIGURATION', `${directory}: this node has not joined its cluster yet, but has a log`, {
       hint: 'move all files except dqlite-node-id out of the directory',
     });
   }
@@ -50,8 +50,8 @@ export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
   if (options.join !== undefined) return 'join';
   if (options.new === true) return 'wait';
   if (isWaiting) {
-    throw new DqliteError('CONFIGURATION', `${directory}: its node has not joined its cluster yet`, {
-      hint: 'start it with --join (join: [...]) and the addresses of the cluster',
+    throw new DqliteError('CONFIGURATION', `${directory}: this node has not joined its cluster yet`, {
+      hint: 'start it with --join (join: [...]) and the addresses of the cluster members',
     });
   }
   const own = id ?? info?.id ?? FOUNDER_IDS[0]!;

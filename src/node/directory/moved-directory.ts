@@ -49,7 +49,7 @@ export async function moveIfNeeded(
   if (await runsAt(host, former.address, former.id)) {
     throw new DqliteError(
       'CONFIGURATION',
-      `${directory} is a copy: its node, ${former.id}, runs at ${former.address}`,
+      `${directory} is a copy: the original node, ${former.id}, is running at ${former.address}`,
       {
         hint: 'start this node with an empty directory: it will fetch the data from the other nodes',
       },

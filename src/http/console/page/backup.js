@@ -190,7 +190,7 @@ const OBJECT_WORDS = { new: 'was created', gone: 'was dropped', other: 'was chan
 const WORDS = {
   new: ({ added }) => `was created and has ${counted(added, 'row')}`,
   gone: ({ removed }) => `was dropped and had ${counted(removed, 'row')}`,
-  other: ({ removed }) => `was altered and had ${counted(removed, 'row')}`,
+  other: ({ removed }) => `was altered; it previously had ${counted(removed, 'row')}`,
   same: ({ added, removed, changed }) =>
     [
       removed > 0 && `${counted(removed, 'row')} deleted`,

@@ -100,7 +100,7 @@ export function eventList(events, most = MOST) {
         `li.${level}`,
         {},
         h('time', { datetime: new Date(at).toISOString() }, clock(at)),
-        h('p', {}, text, more > 0 && h('small', {}, `and ${more} earlier`)),
+        h('p', {}, text, more > 0 && h('small', {}, `and ${more} more like this`)),
         h('span.quiet', {}, address),
       ),
     ),

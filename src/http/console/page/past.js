@@ -19,5 +19,5 @@ export async function askPast(database, question, progress = () => {}, signal) {
     error.message = error.message.replaceAll(TIMES, time => zonedClock(time));
     throw error;
   }
-  throw new Error('the response from the node was cut short');
+  throw new Error('the response from the node was incomplete');
 }

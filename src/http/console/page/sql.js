@@ -260,7 +260,7 @@ async function restored(text, isPlan, own, say) {
 
 function plan(rows) {
   result.append(planTree(rows));
-  return 'Planned';
+  return 'Query plan generated';
 }
 
 function explained({ code, message }, isChange) {

@@ -9,7 +9,7 @@ import { counted, sentence } from './words.js';
 const MAX_NAMED = 8;
 
 const reversible = () =>
-  h('p.quiet', {}, 'The undo is one transaction. Other writes wait for it, and another undo can revert it.');
+  h('p.quiet', {}, 'The restore runs as one transaction and blocks other writes. You can undo it later.');
 
 /** Runs the undo, passes its notes to `done`, and returns a summary. */
 async function undo(database, question, name, done) {
