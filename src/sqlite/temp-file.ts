@@ -1,7 +1,7 @@
 /**
  * An SQLite temporary file, used for sorting, materialized views, VACUUM and large statement journals. It is stored
  * outside the WASM heap, which is limited and never shrinks. Budgets limit the temporary files of each connection and
- * of the whole node. On a runner, a large file spills to disk (design rules, "Temporary files").
+ * of the whole node. On a runner, a large file spills to disk (design rules, "The page store and its VFS").
  */
 
 import type { FileError, TemporaryFile } from '../host/types.ts';
