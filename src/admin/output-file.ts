@@ -11,7 +11,7 @@ const JOURNAL_SUFFIXES = ['-wal', '-journal'];
 /** SQLite overwrites and deletes any file named after a database plus one of these suffixes. */
 export const SIDE_FILE: RegExp = /-(?:wal|journal|shm)$/i;
 const BASE_NAME = /[^/\\]*$/;
-/** How much of the file name to keep in the temporary name, which is also limited to 255 bytes. */
+/** The file name is truncated to this length in the temporary name, which must fit in 255 bytes. */
 const TEMPORARY_CHARACTERS = 60;
 /** Smaller chunks are batched into one write. */
 export const WRITE_BYTES: number = 1024 * 1024;
@@ -52,8 +52,8 @@ export async function checkOutput({ files, path, force }: Omit<OutputOptions, 'r
 const directoryOf = (files: Files, path: string): string => files.join(path, '..');
 
 /**
- * Creates a temporary file, lets `write` fill it, and renames it. Rejects with `FileError`, DqliteError CONFIGURATION or
- * the error of `write`, and leaves an existing file unchanged in that case.
+ * Creates a temporary file, lets `write` fill it, and renames it. Rejects with `FileError`, DqliteError CONFIGURATION
+ * or the error from `write`, and leaves an existing file unchanged in that case.
  */
 export async function createOutput(options: OutputOptions, write: (file: File) => Promise<void>): Promise<void> {
   const { files, random, path, force } = options;

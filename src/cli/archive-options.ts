@@ -48,7 +48,7 @@ type S3Values = Values<typeof S3_OPTIONS>;
 
 const MAX_DAYS = 36_500;
 
-/** Two alternative ways to authenticate. An option of one also overrides the variables of the other. */
+/** Two authentication methods. A command-line option for either one overrides the other's environment variables. */
 const KEYS = ['s3-keys-file', 's3-profile'] as const;
 const WEB_IDENTITY = ['s3-token-file', 's3-role', 's3-sts-endpoint'] as const;
 

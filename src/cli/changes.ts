@@ -1,4 +1,4 @@
-/** Lists the recent log entries that changed a database, so that users can find the one before an accident. */
+/** Lists the recent log entries that changed a database, so that users can find a restore point before a mistake. */
 
 import { counted } from '../lib/counted.ts';
 import { listChanges, type Change, type PastOptions } from '../point-in-time/index.ts';

@@ -1,4 +1,4 @@
-/** `dqlite-node cluster`: changes a cluster, one step per run. */
+/** `dqlite-node cluster`: shows or changes the cluster configuration, one operation per invocation. */
 
 import type { ClusterRights } from '../client/index.ts';
 import { LeaderAccess } from '../client/internal.ts';

@@ -5,8 +5,8 @@ import { createInterface } from 'node:readline/promises';
 import { DqliteError } from '../lib/errors.ts';
 
 /**
- * Returns whether the user answered y or yes. Rejects with DqliteError CONFIGURATION and the hint if standard input is not
- * a terminal.
+ * Returns whether the user answered y or yes. Rejects with DqliteError CONFIGURATION, using `hint`, if standard input
+ * is not a terminal.
  */
 export async function confirmed(hint = 'add --yes to confirm'): Promise<boolean> {
   if (!process.stdin.isTTY) {
@@ -16,7 +16,7 @@ export async function confirmed(hint = 'add --yes to confirm'): Promise<boolean>
   }
   const lines = createInterface({ input: process.stdin, output: process.stdout });
   try {
-    // The question stays unanswered after Ctrl-C or Ctrl-D; newer versions of Node reject it.
+    // After Ctrl-C or Ctrl-D, `question` never settles in older versions of Node, and rejects in newer ones.
     const closed = once(lines, 'close').then(() => '');
     const answer = await Promise.race([lines.question('Continue? [y/N] ').catch(() => ''), closed]);
     return /^y(?:es)?$/i.test(answer.trim());

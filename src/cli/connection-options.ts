@@ -51,7 +51,7 @@ export function connectionOf(
   return { servers, host: hostOfClient(nodeHost(), clientProtectionOf(values), mayBePlain) };
 }
 
-/** Reads the files that the options name. Throws UsageError or DqliteError CONFIGURATION. */
+/** Reads the files specified in the options. Throws UsageError or DqliteError CONFIGURATION. */
 export function protectionOf(values: ProtectionValues & { readonly 'tls-member-ca'?: string }): Protection {
   const { 'secret-file': secretFile, 'tls-cert': cert, 'tls-key': key, 'tls-ca': ca } = values;
   const memberCa = values['tls-member-ca'];
@@ -68,7 +68,7 @@ export function protectionOf(values: ProtectionValues & { readonly 'tls-member-c
   return { secret: secret === '' ? undefined : secret };
 }
 
-/** Like `protectionOf`, but falls back to DQLITE_SECRET_FILE. `serve` does not, because that would change who can connect. */
+/** Like `protectionOf`, but falls back to DQLITE_SECRET_FILE. Not for `serve`: it would change who can connect. */
 export function clientProtectionOf(values: ClientValues): Protection {
   const protection = protectionOf(values);
   if (Object.values(protection).some(value => value !== undefined)) return protection;
@@ -86,7 +86,7 @@ export function serversOf(values: ClientValues): string[] {
 /** Returns the secret and private key files that are world-readable. */
 export function openFiles(values: ProtectionValues): string[] {
   const files = [values['secret-file'], values['tls-key']].filter(file => file !== undefined);
-  // On Windows, the mode of a file does not show its permissions.
+  // On Windows, the file mode does not reflect the permissions.
   return process.platform === 'win32' ? [] : files.filter(isOpen);
 }
 

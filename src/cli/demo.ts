@@ -190,7 +190,7 @@ async function votersBecome(client: Client, count: number): Promise<void> {
   }
 }
 
-/** Kills the leader while a client writes, and prints what the client observed. `pauseMs`: see `WATCHED_MS`. */
+/** Kills the leader while a client writes, and prints what the client observed. For `pauseMs`, see `WATCHED_MS`. */
 async function failOver(client: Client, nodes: readonly DemoNode[], pauseMs: number): Promise<void> {
   const byAddress = (address: string): DemoNode => nodes.find(node => node.address === address)!;
   const watch = await FailoverWatch.start(client);

@@ -3,7 +3,7 @@
 import { addressList, decisive, optional } from '../lib/environment.ts';
 import { DqliteError } from '../lib/errors.ts';
 
-/** The variables of the synchronous driver, so that commands work in an application's environment. */
+/** The synchronous driver's variables are also read, so that commands work in an application's environment. */
 const DRIVER_SERVERS = ['DQLITE_JOIN', 'DQLITE_ADDRESS'];
 
 /** Throws DqliteError CONFIGURATION. */
@@ -15,7 +15,7 @@ function checked<T>(read: () => T): T {
   }
 }
 
-/** Reads a variable that selects the data to work on, so an empty one is an error. Throws DqliteError CONFIGURATION. */
+/** Reads a variable that selects the data to operate on. Throws DqliteError CONFIGURATION if it is empty. */
 export const targetVariable = (name: string): string | undefined => checked(() => decisive(process.env, name));
 
 /** Returns the first variable that lists servers, with its addresses. Throws DqliteError CONFIGURATION. */

@@ -1,4 +1,4 @@
-/** `dqlite-node fork`: copies a database of a running cluster to another name, as it is or as it was. */
+/** `dqlite-node fork`: copies the current or an earlier state of a database to a new name in a running cluster. */
 
 import { checkForkTarget } from '../admin/index.ts';
 import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';

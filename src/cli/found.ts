@@ -23,7 +23,7 @@ const ANSWER_MS = 60_000;
 const WAIT_MS = 60_000;
 /** How long to wait for the member list of an existing cluster, which may have no leader. */
 const MEMBERS_MS = 3000;
-/** How long to wait before printing the reason. Freshly started nodes are ready sooner. */
+/** The delay before the reason for waiting is printed. Newly started nodes are normally ready sooner. */
 const PATIENCE_MS = 3000;
 
 export async function run(args: string[]): Promise<number> {

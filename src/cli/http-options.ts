@@ -27,7 +27,7 @@ export const HTTP_USAGE = `HTTP (see docs/reference/http-api.md):
 
 type HttpValues = Values<typeof HTTP_OPTIONS>;
 
-/** Reads the files that the options name. Throws UsageError or DqliteError CONFIGURATION. */
+/** Reads the files specified in the options. Throws UsageError or DqliteError CONFIGURATION. */
 export function httpOf(values: HttpValues): NodeOptions['http'] {
   const { http } = values;
   if (http === undefined) {
@@ -61,7 +61,7 @@ function tokensIn(file: string): string[] {
   return lines.flatMap(({ text, line }) => {
     const token = withoutQuotes(text);
     if (token.length >= MIN_TOKEN_LENGTH && /^\S+$/.test(token)) {
-      // Scripts that read the same file send the quotes too.
+      // Also accept the quoted form, because scripts that read the same file send the line verbatim.
       return token === text ? [token] : [token, text];
     }
     throw new DqliteError(

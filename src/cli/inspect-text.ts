@@ -8,7 +8,7 @@ type Configuration = Survey['configurations'][number]['configuration'];
 
 const MAX_PAGES_SHOWN = 8;
 
-/** `entries`: lines from `entryText`. */
+/** `entries` holds lines returned by `entryText`. */
 export function inspectText(report: Survey, state: State, entries: readonly string[] | undefined): string {
   return [
     [`${report.directory}: ${stateText(state)}`, ...(state.kind === 'damaged' ? damageLines(state) : [])],

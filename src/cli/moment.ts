@@ -1,4 +1,4 @@
-/** The options that name a restore point: a time, or the number of a log entry. */
+/** The options that specify a restore point: a time, or the number of a log entry. */
 
 import { parseRestorePoint, timeText } from '../host/index.ts';
 import type { Moment } from '../admin/index.ts';

@@ -7,8 +7,8 @@ import { Node } from '../node/index.ts';
 /** How long to wait for a majority of the cluster. */
 const WAIT_MS = 60_000;
 /**
- * How long to wait for an application that is running the node to exit. One that failed to start exits soon and is
- * restarted by its supervisor, which would break the command's connection.
+ * How long to wait for the application to exit if it is running the node. An application that fails at startup exits
+ * quickly and is restarted by its supervisor, which would break the command's connection.
  */
 const PROGRAM_MS = 5000;
 const PAUSE_MS = 100;

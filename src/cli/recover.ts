@@ -35,7 +35,7 @@ const OPTIONS = {
 } as const;
 
 const ROLES = ['voter', 'standby', 'spare'] as const;
-/** Files of go-dqlite that also list members. */
+/** go-dqlite files that also list members. */
 const GO_FILES = ['cluster.yaml', 'info.yaml'];
 
 export async function run(args: string[]): Promise<number> {

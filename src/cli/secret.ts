@@ -55,7 +55,8 @@ export async function run(args: string[]): Promise<number> {
 const readFile = (file: string): SecretKeys => readSecret(fileText(file), file);
 
 /**
- * Prints the secret. A file that the shell redirects to is usually world-readable, so this restricts its permissions.
+ * Prints the secret. If the output is redirected to a file, restricts its permissions, which usually allow anyone to
+ * read it.
  */
 function print(secret: string): void {
   if (fstatSync(process.stdout.fd).isFile()) fchmodSync(process.stdout.fd, 0o600);

@@ -1,4 +1,4 @@
-/** `dqlite-node serve`: runs one node until it is told to stop. */
+/** `dqlite-node serve`: runs one node until it receives SIGTERM or SIGINT. */
 
 import {
   isLoopback,
@@ -195,7 +195,7 @@ function optionsOf(values: ServeValues, logger: Logger): NodeOptions {
     logger,
     latencyMs: durationOption('latency-ms', values['latency-ms'], [1, MAX_MS]),
     leases: values.leases === true,
-    // The process has nothing else to do.
+    // The process runs only the node, so the node can use the main thread.
     thread: false,
     dedicatedThread: true,
     snapshotThreshold: number('snapshot-threshold', 1, Number.MAX_SAFE_INTEGER),
@@ -267,7 +267,7 @@ function warnOfMissingPort(option: string, address: string, logger: Logger): voi
   logger.warn({ address }, `${option} has no port, so it means port ${target.port}: use host:port for a different one`);
 }
 
-/** Resolves at the first SIGTERM or SIGINT; the second one ends the process as usual. */
+/** Resolves on the first SIGTERM or SIGINT. A second signal terminates the process as usual. */
 export function stopSignal(): Promise<'stopped'> {
   return new Promise(resolve => {
     const stop = (): void => {

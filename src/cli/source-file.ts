@@ -13,8 +13,8 @@ export interface SourceFiles {
   readonly main: SyncFile;
   readonly wal: SyncFile | undefined;
   /**
-   * Throws DqliteError if the database can no longer be read as it was when the files were opened. Appending to the
-   * write-ahead log is harmless.
+   * Throws DqliteError if the database file changed or its WAL was reset after the files were opened. Appending to the
+   * WAL is harmless.
    */
   check(): void;
   close(): void;

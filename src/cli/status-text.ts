@@ -14,7 +14,7 @@ const STATES: Readonly<Record<MemberStatus['state'], string>> = {
   gone: 'down',
 };
 
-/** A shorter archive lag is normal. */
+/** Archive lag below this threshold is normal and is not shown. */
 const BEHIND_MS = 5000;
 
 export function statusText(status: ClusterStatus): string {
@@ -22,8 +22,8 @@ export function statusText(status: ClusterStatus): string {
   const lines = [isHealthy ? 'healthy' : 'not healthy:', ...problems.map(problem => `- ${problem}`), ''];
   if (members.length === 0) return ended(lines.slice(0, -1));
   const forMs = leader?.forMs;
-  // A leader that reports no version does not report its tenure either. `forMs` is then a lower bound from another
-  // node.
+  // A leader that reports no version also does not report how long it has been the leader. `forMs` is then a lower
+  // bound from another node.
   const isLeast = members.some(({ state, version }) => state === 'leader' && version === undefined);
   const leads =
     leader === undefined

@@ -1,4 +1,4 @@
-/** `dqlite-node undo`: restores tables, or a whole database, of a running cluster to a restore point. */
+/** `dqlite-node undo`: rolls back tables or a whole database in a running cluster to a restore point. */
 
 import { DqliteError } from '../lib/errors.ts';
 import { momentText } from '../lib/past-question.ts';
@@ -73,7 +73,7 @@ export async function run(args: string[]): Promise<number> {
   }
 }
 
-/** The messages are shared with the API and with the commands that take `--at`. */
+/** Rewrites option names in messages that are shared with the API and with the commands that take `--at`. */
 const withFlags = (text: string): string =>
   text
     .replaceAll(/the option (missing|force|trustKeys)/gi, (_all, name: string) => `--${name.replace('K', '-k')}`)

@@ -5,7 +5,7 @@ import { UsageError } from './usage.ts';
 const MS = { ms: 1, s: 1000, sec: 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000, w: 604_800_000 };
 const BYTES = { b: 1, kb: 1e3, mb: 1e6, gb: 1e9, tb: 1e12, kib: 2 ** 10, mib: 2 ** 20, gib: 2 ** 30, tib: 2 ** 40 };
 
-/** The unit of a bare number, by the last word of the option's name. */
+/** The unit of a bare number, keyed by the last word of the option's name. */
 const BARE_UNITS = { ms: 'ms', seconds: 's', days: 'd' } as const;
 
 /** Returns the value in multiples of `bare`, which is also the unit of a bare integer. NaN if the text is invalid. */
@@ -17,7 +17,7 @@ function parse(text: string, units: Readonly<Record<string, number>>, bare: numb
   return (Number(whole + fraction) * units[unit]!) / (bare * 10 ** fraction.length);
 }
 
-/** Returns bytes; undefined if the option is missing. Throws UsageError. */
+/** Returns a size in bytes; undefined if the option is missing. Throws UsageError. */
 export function sizeOption(name: string, text: string | undefined): number | undefined {
   if (text === undefined) return undefined;
   // Rounds up, because 0 turns a limit off.
@@ -26,7 +26,7 @@ export function sizeOption(name: string, text: string | undefined): number | und
   throw new UsageError(`--${name} must be a size such as 500MB or 2GiB, or a number of bytes, not "${text}"`);
 }
 
-/** Returns a duration in the unit that ends the option's name; undefined if the option is missing. Throws UsageError. */
+/** Returns a duration in the unit of the option's suffix; undefined if the option is missing. Throws UsageError. */
 export function durationOption(
   name: `${string}-${keyof typeof BARE_UNITS}`,
   text: string | undefined,

@@ -39,7 +39,7 @@ export function readArguments<O extends Options>(
   return parsed;
 }
 
-/** Returns a shorter message for an error of Node's parser. */
+/** Shortens an error message from Node's argument parser. */
 function inOwnWords(message: string, names: readonly string[]): string {
   const [, unknown] = /^Unknown option '(.*?)'/s.exec(message) ?? [];
   const long = names.map(name => `--${name}`);

@@ -34,7 +34,7 @@ export class PastServer {
   readonly index: number;
   /** See `Past.at`. */
   readonly at: number | Date;
-  /** For clients of this server, together with `servers`. */
+  /** Clients connect to this server by using `host` and `servers`. */
   readonly host: Host;
   readonly servers: readonly string[] = [ADDRESS];
   readonly engine: Engine;
@@ -77,7 +77,7 @@ export class PastServer {
     });
   }
 
-  /** Throws DqliteError CONFIGURATION if there was no such database: clients would create it. */
+  /** Throws DqliteError CONFIGURATION if the database does not exist, because connecting would create it. */
   check(database: string): void {
     imageOf(this.engine, database).release();
   }

@@ -154,7 +154,10 @@ function momentOf({ at }: PastOptions): Moment {
   throw new DqliteError('USAGE', `"at" must be a Date or a log entry number, not ${String(at)}`);
 }
 
-/** A time after the end of a lagging archive would resolve to its last entry, and an undo would remove all writes since. */
+/**
+ * Rejects a time that a lagging archive has not reached. It would resolve to the last archived entry, and an undo would
+ * then discard all later writes.
+ */
 async function checkArchived(options: PastOptions): Promise<void> {
   const [at, { servers, secret, secretFile, tls }] = [momentOf(options), options];
   if (!(at instanceof Date) || servers === undefined) return;
@@ -219,7 +222,7 @@ export class Past implements AsyncDisposable {
     return Client.create({ ...options, servers, database }, host);
   }
 
-  /** Returns what internal code needs to connect to a restored database. @internal */
+  /** Returns the host and addresses for connecting to a restored database. @internal */
   access(database: string): Access {
     this.#server.check(database);
     const { host, servers } = this.#server;
@@ -293,7 +296,7 @@ export class Past implements AsyncDisposable {
     );
   }
 
-  /** Frees the memory. Close its clients first. */
+  /** Frees the memory. First close any clients returned by `connect`. */
   close(): Promise<void> {
     return this.#server.close();
   }

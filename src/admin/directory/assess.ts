@@ -20,7 +20,7 @@ export type State =
       readonly lastIndex: number;
       /** The index of the snapshot; 0 if there is none. */
       readonly snapshotIndex: number;
-      /** The error from a newer, damaged snapshot. It is not needed, because the log still has its entries. */
+      /** The error from a newer, damaged snapshot. The log still has that snapshot's entries, so no data is lost. */
       readonly damagedSnapshot?: string;
     }
   | {
@@ -32,9 +32,9 @@ export type State =
       readonly snapshotIndex: number;
       /** The last entry that follows that snapshot without a gap; 0 if nothing can be read. */
       readonly salvageableIndex: number;
-      /** The last entry that any file mentions. */
+      /** The highest entry index that appears in any file. */
       readonly highestIndex: number;
-      /** Whether an unknown number of entries follow the damage. */
+      /** Whether more entries may follow the damaged part. */
       readonly mayHaveMore: boolean;
     };
 

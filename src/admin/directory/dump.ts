@@ -17,7 +17,7 @@ export interface DumpOptions {
   readonly path: string;
   /** Whether to replace an existing file. */
   readonly force: boolean;
-  /** Whether to use the data before the damage, if the directory is damaged. */
+  /** If the directory is damaged, whether to use the data that precedes the damage. */
   readonly salvage: boolean;
   readonly onProgress: (work: 'replaying' | 'writing', done: number, total: number) => void;
 }

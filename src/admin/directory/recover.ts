@@ -21,8 +21,8 @@ export interface Recoverable {
 }
 
 /**
- * Returns what `recover` will change, without changing anything. Rejects with DqliteError DAMAGED or CONFIGURATION, or
- * with `FileError`.
+ * Returns the current log position and membership, without changing anything. Rejects with DqliteError DAMAGED or
+ * CONFIGURATION, or with `FileError`.
  */
 export async function inspectRecoverable(host: Host, directory: string): Promise<Recoverable> {
   const log = await ReadOnlyLog.open({ ...host, directory, logger: silentLogger });

@@ -72,7 +72,7 @@ async function filledEngine(host: Host, fill: (engine: Engine) => Promise<void>)
   const engine = await Engine.create(defaultEngineOptions, clock, environment, silentLogger);
   try {
     await fill(engine);
-    // A large transaction whose last part is missing never takes effect. No entry has the term 0.
+    // Discard any large transaction whose last part is missing, by entering term 0, which no entry has.
     engine.unfinished.enterTerm(0);
     return engine;
   } catch (error) {

@@ -1,5 +1,5 @@
 /**
- * Reads what is left of a directory that no node can start from: the newest readable snapshot and the entries after it,
+ * Reads the intact data in a damaged directory: the newest readable snapshot and the entries after it,
  * up to the first damaged or missing one.
  */
 

@@ -84,7 +84,7 @@ export interface EntryReport {
 
 export interface DatabaseReport {
   readonly name: string;
-  /** The number of transactions in the log that change the database, and of the page images they contain. */
+  /** The number of transactions in the log that change the database. `pageImages` counts the pages they write. */
   readonly transactions: number;
   readonly pageImages: number;
   /** The number of pages in the newest readable snapshot. */
@@ -104,10 +104,10 @@ export interface Survey {
   readonly segments: readonly SegmentReport[];
   readonly configurations: readonly { readonly index: number; readonly configuration: Configuration }[];
   readonly databases: readonly DatabaseReport[];
-  /** The last log entry that shrinks a database. C dqlite 1.11.1 must not use the directory while it is in the log. */
+  /** The last log entry that shrinks a database. While it is in the log, C dqlite 1.11.1 must not use the directory. */
   readonly shrink?: ObstacleReport;
   /**
-   * The last log entry that is part of a large transaction. C dqlite cannot use the directory while it is in the log.
+   * The last log entry that is part of a large transaction. While it is in the log, C dqlite cannot use the directory.
    */
   readonly part?: ObstacleReport;
   readonly otherFiles: readonly { readonly file: string; readonly what: string }[];
@@ -404,7 +404,7 @@ const KNOWN_FILES: Readonly<Record<string, string>> = {
   database: 'folder of the experimental disk mode of dqlite 1.13 to 1.18',
 };
 
-/** Describes a file that is neither metadata, nor a segment, nor a complete snapshot. */
+/** Describes any file other than metadata, a segment or a complete snapshot. */
 function purposeOf(file: string, names: readonly string[]): string | undefined {
   const parsed = parseFileName(file);
   if (parsed === undefined) {

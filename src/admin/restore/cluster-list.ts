@@ -1,9 +1,9 @@
-/** Describes the clusters of an archive location, so that an operator can choose the right one. */
+/** Describes the clusters in an archive location, so that an operator can choose the right one. */
 
 import type { ArchivedCluster } from '../../archive/index.ts';
 import { bytesText } from '../../lib/bytes-text.ts';
 
-/** The prefix of a cluster ID that commands suggest. */
+/** Abbreviates a cluster ID for use in suggested commands. */
 export const shortId = (cluster: string): string => cluster.slice(0, 8);
 
 /** Describes each cluster in a few lines. The most recently written cluster must come first. */

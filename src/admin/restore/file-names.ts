@@ -34,7 +34,7 @@ export async function fileNamesFor(
   const isUsable = (name: string): boolean =>
     !/^\.\.?$/.test(name) && !(SIDE_FILE.test(name) && all.has(folded(name.replace(SIDE_FILE, ''))));
   const isUnchanged = (i: number): boolean => Buffer.compare(encodeUtf8(plain[i]!), databases[i]!) === 0;
-  // The order decides which database keeps a contested name, so it must not depend on the snapshot's order.
+  // If names collide, the first database keeps its name, so the order must not depend on the snapshot.
   const order = [...databases.keys()].toSorted(
     (a, b) => Number(isUnchanged(b)) - Number(isUnchanged(a)) || Buffer.compare(databases[a]!, databases[b]!),
   );

@@ -6,7 +6,7 @@ import { Cancellation, LeaderAccess, openBatches, Plan, STORED, type ClientHost 
 const MAX_ROWS = 1000;
 const MAX_MS = 60_000;
 
-/** `rows`: as `POST /<database>/read` returns them. */
+/** `rows` has the same format as in the response to `POST /<database>/read`. */
 export interface FirstRows {
   readonly columns: readonly string[];
   readonly rows: readonly unknown[][];

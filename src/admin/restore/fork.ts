@@ -21,7 +21,7 @@ export async function checkForkTarget(target: DatabaseAddress): Promise<void> {
 
 export async function fork(source: SourceDatabase, sourceName: string, target: DatabaseAddress): Promise<void> {
   await checkForkTarget(target);
-  // Upload directly: an import rejects what SQL cannot copy, such as a contentless FTS5 table, even if it could upload.
+  // Try an upload first: `importDatabase` always rejects tables that SQL cannot copy, such as contentless FTS5 tables.
   if (isSendable(source) && (await upload(target, { source, replaces: false }))) return;
   await importDatabase({ source, target, sourceName, replace: false, add: false, restart: false });
 }

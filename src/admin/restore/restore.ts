@@ -79,7 +79,7 @@ export async function restore(
       const first = logs[0]!;
       const { snapshot, reader } = first;
       if (snapshot === undefined || !reader.unreadable.has(snapshot.path)) throw error;
-      // An earlier base snapshot and a longer log lead to the same state.
+      // Fall back to an earlier base snapshot. Replaying more of the log produces the same state.
       logs[0] = await ArchivedLog.open(reader, first.timeline, first.lastIndex).catch(() => Promise.reject(error));
     }
   }
@@ -92,7 +92,7 @@ export function originOf({ timeline, lastIndex }: RestorePoint): RestoredFrom {
 
 const nameOf = (key: string): string => decodeUtf8(keyBytes(key));
 
-/** Returns the names of the databases that have pages. */
+/** Returns the names of the databases that contain at least one page. */
 export function databaseNames({ databases }: Engine): string[] {
   return [...databases.keys()].map(nameOf);
 }
@@ -107,7 +107,7 @@ export function imageOf(engine: Engine, database: string): DatabaseImage {
   });
 }
 
-/** Returns a database as a source for an import. It stays readable when the engine is closed. */
+/** Returns a database as a source for an import. It remains readable after the engine is closed. */
 export async function sourceOf(engine: Engine, database: string): Promise<SourceDatabase> {
   const image = imageOf(engine, database);
   const content = new Uint8Array(image.size);

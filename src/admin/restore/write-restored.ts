@@ -38,7 +38,7 @@ export async function writeDatabases(
 ): Promise<SavedDatabase[]> {
   const { files, random } = host;
   await files.makeDirectory(directory);
-  // Names need not be UTF-8, so only the engine's keys tell all databases apart.
+  // Names may be invalid UTF-8, so only the engine's keys identify databases uniquely.
   const keys = [...engine.databases.keys()];
   const paths = (await fileNamesFor(host, directory, keys.map(keyBytes))).map(name => files.join(directory, name));
   for (const path of paths) await checkOutput({ files, path, force });
@@ -56,7 +56,7 @@ async function writeImage(output: OutputOptions, image: DatabaseImage): Promise<
   }
 }
 
-/** Rejects with DqliteError if `writeDirectory` would certainly reject the directory. */
+/** A preliminary check for `writeDirectory`. Rejects with DqliteError if the directory is in use or contains data. */
 export async function checkDirectory({ files }: Host, directory: string): Promise<void> {
   const names = await files.list(directory).catch(() => undefined);
   if (names === undefined) return;
@@ -69,8 +69,8 @@ const hasDataAlready = (directory: string): DqliteError =>
   new DqliteError('CONFIGURATION', `${directory} already contains data`, { hint: 'specify an empty directory' });
 
 /**
- * Writes a data directory whose node is the only member of a new cluster. No node starts in it until `writeIdentity`
- * has resolved. Rejects with DqliteError or `FileError` if the directory is in use or has data.
+ * Writes a data directory whose node is the only member of a new cluster. No node can start from it until
+ * `writeIdentity` has resolved. Rejects with DqliteError or `FileError` if the directory is in use or has data.
  */
 export async function writeDirectory(
   host: Host,

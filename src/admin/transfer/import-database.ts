@@ -22,7 +22,7 @@ export interface ImportOptions {
   readonly target: DatabaseAddress;
   /** The file name to store in the marker table. */
   readonly sourceName: string;
-  /** Whether the database may already have tables, as long as their names are different. */
+  /** Whether the database may already have tables. Their names must not conflict with the imported ones. */
   readonly add: boolean;
   /** Whether to remove an unfinished import first. */
   readonly restart: boolean;
@@ -167,7 +167,7 @@ class ImportRun {
       await this.#make(table);
       if (large) await this.#commitAndBegin();
     }
-    // Create indexes before the rows. Building an index over many rows takes longer than a server allows for one step.
+    // Create indexes before inserting rows, because indexing a large table would exceed the time limit for one step.
     if (large) for (const index of indexes) await this.#make(index);
     for (const { copies } of tables) for (const copy of copies) await this.#copy(copy);
     if (!large) for (const index of indexes) await this.#make(index);
@@ -175,7 +175,7 @@ class ImportRun {
     for (const { make, copy } of ownTables) {
       if (make !== undefined) await this.server.exec(make);
       else if (!(await this.#has(copy.table))) continue;
-      // Replace only the rows for imported tables, and keep those for existing tables.
+      // Replace only the rows that describe imported tables, and keep those that describe existing tables.
       for (const [name] of this.#options.source.query(
         `SELECT DISTINCT ${firstColumn(copy)} FROM ${quoteName(copy.table)}`,
       )) {
@@ -282,7 +282,7 @@ class ImportRun {
     return (await this.server.rows(`SELECT 1 FROM sqlite_schema WHERE name = ${quoteText(table)}`)).length > 0;
   }
 
-  /** Removes what was created. Returns the error to throw, which describes the state of the database. */
+  /** Removes the objects created so far. Returns the error to throw, which describes the state of the database. */
   async #failed(error: unknown): Promise<unknown> {
     const isOver = this.#isOneTransaction || this.#made.length === 0;
     try {

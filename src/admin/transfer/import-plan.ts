@@ -36,7 +36,7 @@ export interface ImportPlan {
   /** The indexes, in an order in which they can be created. */
   readonly indexes: readonly SchemaObject[];
   readonly viewsAndTriggers: readonly SchemaObject[];
-  /** SQLite's own tables, which are filled last. */
+  /** SQLite's internal tables, which are filled last. */
   readonly ownTables: readonly OwnTable[];
   readonly pragmas: readonly string[];
   /** Notes for the user on what will differ after the import. */
@@ -130,7 +130,7 @@ function tableCopy(source: SourceDatabase, table: string, withoutRowid: boolean)
   const all = source
     .texts(`SELECT name FROM pragma_table_xinfo(${quoteText(table)})`)
     .map(([name]) => name!.toLowerCase());
-  // Copy the rowid, because other tables can refer to it, unless columns shadow all three of its names.
+  // Copy the rowid, because other tables can refer to it. It is inaccessible if columns shadow all three of its names.
   const rowid = withoutRowid ? undefined : ROWID_NAMES.find(name => !all.includes(name));
   return copyOf(table, rowid === undefined ? columns.map(quoteName) : [rowid, ...columns.map(quoteName)]);
 }

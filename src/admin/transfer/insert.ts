@@ -9,7 +9,7 @@ import { SourceText, type SourceValue } from './source-database.ts';
 
 /** The maximum number of parameters per request that every server accepts. */
 const MAX_PARAMETERS = 255;
-/** Rows are collected up to about this size. */
+/** The approximate maximum size of the rows in one statement. */
 const MAX_STATEMENT_BYTES = 256 * 1024;
 
 export interface Insert {

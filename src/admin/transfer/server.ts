@@ -45,7 +45,7 @@ export class Server {
     return rows as Value[][];
   }
 
-  /** Releases free pages for use by other databases. Skips C dqlite, because VACUUM can break its old versions. */
+  /** Releases free pages for use by other databases. Skipped on C dqlite, where VACUUM can break old versions. */
   async shrink(): Promise<void> {
     if (await acceptsFiles(this.#session.connection)) await this.exec('VACUUM');
   }

@@ -288,7 +288,7 @@ function fileMethods(instance: Instance, file: VirtualFile): Pointer {
   });
 }
 
-/** Registers the callbacks as the default VFS of this database's own SQLite instance. */
+/** Registers the callbacks as the default VFS of this database's dedicated SQLite instance. */
 function installVfs(instance: Instance, file: VirtualFile): void {
   const { heap } = instance;
   const methods = fileMethods(instance, file);

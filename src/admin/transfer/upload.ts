@@ -23,13 +23,13 @@ export interface UploadOptions {
 
 /** How many attempts to make if the leader changes. An upload has no effect until its last chunk. */
 const ATTEMPTS = 5;
-/** These errors show that the leader has changed, or was restarted. */
+/** These errors indicate that the leader has changed or restarted. */
 const LEADER_GONE: readonly unknown[] = ['NOT_LEADER', 'LEADERSHIP_LOST', 'CONNECTION'];
 
 /** Returns whether the pages of a file can be used unchanged in a replicated database. */
 export function isSendable(source: SourceDatabase): boolean {
   const first = new Uint8Array(PAGE_SIZE);
-  // Members that run old versions cannot apply the shrinking that auto_vacuum causes.
+  // auto_vacuum shrinks the database, and members that run old versions cannot apply such changes.
   const shrinks = source.texts('PRAGMA auto_vacuum')[0]?.[0] !== '0';
   return source.size > 0 && source.read(first, 0) && headerDefect(first) === undefined && !shrinks;
 }
@@ -69,7 +69,7 @@ async function send(
     const isLast = offset + content.length === size;
     if (isLast) checkSource?.();
     sent = sendPiece(connection, { database, content, isLast, replaces });
-    sent.catch(() => {}); // reported when the next piece is sent
+    sent.catch(() => {}); // reported before the next chunk is sent
     onProgress?.(offset + content.length);
   }
   try {

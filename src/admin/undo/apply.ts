@@ -22,7 +22,7 @@ export interface ApplyOptions {
   readonly onIndex: (index: SchemaObject | undefined) => void;
 }
 
-/** Adds what it finds to the notes and objections of the plan. Rejects with DqliteError. */
+/** Adds any problems to the plan's notes and objections. Rejects with DqliteError. */
 export async function applyPlan(server: Server, plan: Plan, options: ApplyOptions): Promise<void> {
   const { comparison, scope } = plan;
   const { created, dropped, result } = scope;
@@ -139,7 +139,7 @@ async function prepareReplays(server: Server, plan: Plan): Promise<[TriggerRepla
   return replays;
 }
 
-/** Updates an index that was restored exactly to match source tables that were not. */
+/** Updates an index copied from the restore point, to reflect source rows that still differ from that point. */
 async function catchUp(server: Server, plan: Plan, index: Table): Promise<void> {
   const { past } = plan.comparison;
   const comparison = plan.comparison.renewed(plan.scope.result);

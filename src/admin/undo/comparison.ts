@@ -30,12 +30,12 @@ export class Comparison {
     return new Comparison(await side(past), await side(present));
   }
 
-  /** Returns a comparison with the live database after it has changed. */
+  /** Returns a fresh comparison, for use after the live database has changed. */
   renewed(schema: Schema): Comparison {
     return new Comparison(this.past, { ...this.present, schema });
   }
 
-  /** `name` must be folded. A table that is missing on one side counts as empty. Results are cached. */
+  /** `name` must be case-folded. A table that is missing on one side counts as empty. Results are cached. */
   changes(name: string): Promise<RowChanges> {
     let changes = this.#changes.get(name);
     if (changes === undefined) this.#changes.set(name, (changes = this.#compare(name)));

@@ -8,7 +8,7 @@ import { fold } from './sql-text.ts';
 export const PRAGMAS = ['user_version', 'application_id'] as const;
 
 export interface Counters {
-  /** By folded table name. */
+  /** Keyed by case-folded table name. */
   readonly sequences: ReadonlyMap<string, bigint>;
   readonly pragmas: Readonly<Record<string, number>>;
 }

@@ -1,4 +1,4 @@
-/** Checks the foreign keys between restored tables and the others (design rules, "Undo"). */
+/** Checks the foreign keys between restored and unrestored tables (design rules, "Undo"). */
 
 import { DqliteError } from '../../lib/errors.ts';
 import { counted } from '../../lib/counted.ts';
@@ -10,7 +10,7 @@ import type { UndoOptions } from './scope.ts';
 
 export interface Findings {
   readonly notes: string[];
-  /** Reasons not to undo, unless the user forces it. */
+  /** Problems that block the undo unless `force` is set. */
   readonly objections: DqliteError[];
 }
 
@@ -86,7 +86,7 @@ async function describe(side: Side, child: Table, broken: readonly BrokenReferen
   return `${counted(ids.length, 'row')} of ${child.name} would refer to ${what}: ${await nameRows(side.reader, child, ids)}`;
 }
 
-/** A parent that was only edited usually keeps a child. One that was deleted has lost all of them. */
+/** An edited parent row usually keeps some of its child rows, whereas a deleted one loses all of them. */
 async function hasLostAllChildren(
   comparison: Comparison,
   { child, foreignKey }: References,

@@ -14,7 +14,7 @@ const PAGE_TERMS = 5000;
 const BATCH_ROWS = 250;
 const PRIME = 2_147_483_647;
 
-/** Runs `use` while each reader has a table with the tokens of the index. */
+/** Creates a temporary fts5vocab table for the index on each reader, runs `use`, and drops the tables. */
 async function withTerms<T>(readers: readonly Reader[], { name }: Table, use: () => Promise<T>): Promise<T> {
   for (const reader of readers) {
     await reader.exec(`DROP TABLE IF EXISTS ${VOCABULARY}`);
@@ -53,7 +53,7 @@ export function isEmptyIndex(reader: Reader, table: Table): Promise<boolean> {
   );
 }
 
-/** Returns whether an external-content index has as many documents as its table has rows; undefined if FTS5 does not count them. */
+/** Returns whether an external-content index has one document per table row; undefined if that is unknown. */
 export async function isCompleteIndex({ reader, schema }: Side, { name, sql }: Table): Promise<boolean | undefined> {
   const content = optionOf(sql, 'content')!;
   if (optionOf(sql, 'columnsize') === '0' || schema.table(content) === undefined) return undefined;
@@ -63,7 +63,7 @@ export async function isCompleteIndex({ reader, schema }: Side, { name, sql }: T
 export const clearIndex = (server: Server, { name }: Table): Promise<void> =>
   server.exec(`INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('delete-all')`);
 
-/** Does what FTS5's `rebuild` does, in statements that stay below the time limit for one step of a transaction. */
+/** Like FTS5's `rebuild`, but in batches, so that no statement exceeds the time limit for one step. */
 export async function fillFromContent(server: Server, { name, sql, columns }: Table): Promise<void> {
   const id = `t.${quoteName(optionOf(sql, 'content_rowid') ?? 'rowid')}`;
   const content = `${quoteName(optionOf(sql, 'content')!)} AS t`;

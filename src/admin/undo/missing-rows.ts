@@ -1,4 +1,4 @@
-/** Selects the rows that `missing` restores: those that are absent, whose keys are free and whose parents exist. */
+/** Selects the rows that the `missing` option restores: deleted rows whose keys are unused and whose parents exist. */
 
 import type { Comparison } from './comparison.ts';
 import { References } from './references.ts';
@@ -84,7 +84,7 @@ export class MissingRows {
     }
   }
 
-  /** Returns the rows of the restore point that have no equal row now. */
+  /** Returns the rows at the restore point that have no identical row in the live database. */
   async #candidates(table: Table): Promise<RowId[]> {
     const { past, present } = this.#comparison;
     const { inserted, deleted, updated } = await this.#comparison.changes(table.owner);

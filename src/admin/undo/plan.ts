@@ -17,12 +17,12 @@ export interface Plan extends Findings {
   readonly completed: readonly Table[];
   readonly missingRows: MissingRows;
   readonly indexes: readonly IndexStep[];
-  /** The AUTOINCREMENT counters to set. Undefined removes one. */
+  /** The AUTOINCREMENT counters to set. An undefined value removes the counter. */
   readonly sequences: ReadonlyMap<Table, bigint | undefined>;
   readonly pragmas: ReadonlyMap<string, number>;
 }
 
-/** Rejects with DqliteError CONFIGURATION, before it reads any row, if the schemas rule the undo out. */
+/** Rejects with DqliteError CONFIGURATION before reading any rows if the schemas make the undo impossible. */
 export async function planUndo(comparison: Comparison, options: UndoOptions): Promise<Plan> {
   const { missing = false } = options;
   const isWhole = options.tables === undefined;
@@ -61,7 +61,7 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
   };
 }
 
-/** Triggers do not run, so what they maintain in other tables, such as sums and audit trails, is not adjusted. */
+/** Triggers do not fire, so data that they maintain in other tables, such as totals or audit logs, is not updated. */
 function triggerNotes({ result }: Scope, changed: ReadonlySet<string>, named: ReadonlySet<string>): string[] {
   return [...changed].flatMap(owner => {
     const isLeft = (name: string): boolean => {
@@ -86,7 +86,7 @@ async function planCounters(
   const sequences = new Map<Table, bigint | undefined>();
   for (const table of tables) {
     const [before, after] = [then.sequences.get(table.owner), now.sequences.get(table.owner)];
-    // Other tables or systems may still hold keys assigned since then, so never lower a counter.
+    // Other tables or systems may still hold keys assigned after the restore point, so never lower a counter.
     const keepsCounter = !isWhole && after !== undefined && after > (before ?? 0n);
     const wanted = keepsCounter ? after : before;
     if (wanted !== after || (created.has(table) && wanted !== undefined)) sequences.set(table, wanted);

@@ -1,4 +1,4 @@
-/** Reads the database of the restore point and the live database through one interface, with exact values. */
+/** A common interface for reading exact values from the restore point and from the live database. */
 
 import type { Value } from '../../client/index.ts';
 import type { Server } from '../transfer/server.ts';
@@ -7,7 +7,7 @@ import { SourceText, textOf, type SourceDatabase, type SourceValue } from '../tr
 export type Row = SourceValue[];
 
 export interface Reader {
-  /** Runs `SELECT expressions rest`. */
+  /** Runs `SELECT <expressions> <rest>`. */
   select(expressions: readonly string[], rest: string): Promise<Row[]>;
   /** Creates or drops a temporary table. */
   exec(sql: string): Promise<void>;

@@ -1,4 +1,4 @@
-/** Follows foreign keys from one state into the other, to check whether each parent row is still the same row. */
+/** Checks whether foreign keys refer to the same parent rows at the restore point and in the live database. */
 
 import { quoteName } from '../../lib/sql/quote.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
@@ -13,7 +13,7 @@ export interface BrokenReference {
   readonly row: RowId;
   /** The values of the foreign key. */
   readonly values: Row;
-  /** The parent row in the child's own state. */
+  /** The parent row in the state that the child row was read from. */
   readonly parent: RowId | undefined;
   /** In the other state, the key is `absent` or appears to belong to a `different` row. */
   readonly parentIs: 'absent' | 'different';
@@ -33,7 +33,7 @@ export class References {
   readonly #verdicts = new Map<string, Verdict>();
   /** The foreign keys of ancestor tables. All references reachable from one child table share this map. */
   #ancestors = new Map<ForeignKey, References>();
-  /** Parent rows that are in doubt only because an ancestor is. */
+  /** Parent rows whose identity is uncertain only because an ancestor's identity is uncertain. */
   readonly #inherited = new Set<RowId>();
   #isJudging = false;
   #hasCountedKeys: Promise<boolean> | undefined = undefined;
@@ -89,7 +89,7 @@ export class References {
       const [own, other] = [owns[position]?.[0], others[position]?.[0]];
       const identity = own && other && this.#identity(tuple, columns, own.values, other.values);
       if (identity === 'similar') similar.set(own!.id, tuple);
-      // A reference that dangles in both states is not made worse.
+      // Ignore a reference that dangles in both states: the undo does not make it worse.
       const isSame = identity === undefined ? own === other : identity !== 'unknown' || (await this.#isKeyCounted());
       const parentIs = other === undefined ? 'absent' : 'different';
       this.#verdicts.set(idOf(tuple), isSame ? undefined : { parent: own?.id, parentIs });
@@ -126,7 +126,7 @@ export class References {
     return found;
   }
 
-  /** SQLite reuses a rowid only if all higher ones are free. `id` is a parent row whose identity is in doubt. */
+  /** SQLite reuses a rowid only if all higher ones are free. `id` is a parent row whose identity is uncertain. */
   async #mayBeReassigned(id: RowId): Promise<boolean> {
     const { table } = this.#parentIn(this.#own)!;
     if (this.#inherited.has(id)) return true;
@@ -143,7 +143,7 @@ export class References {
     return (await this.#own.reader.select([rowid], from)).find(row => !lost.has(idOf(row)))?.[0] as bigint | undefined;
   }
 
-  /** Returns undefined if the parent table is missing, or lacks the columns of the key. */
+  /** Returns undefined if the parent table or one of the referenced columns is missing. */
   #parentIn({ schema }: Side): { table: Table; key: readonly KeyColumn[] } | undefined {
     const { parent, parentColumns, columns } = this.foreignKey;
     const table = schema.table(parent);
@@ -156,8 +156,8 @@ export class References {
 
   /**
    * SQLite can reuse the rowid of a deleted row, so equal keys do not prove that two rows are the same. An edited row
-   * is recognized by a UUID or another unique value. Equal values, or a unique value that is itself a reference, make
-   * it `similar`: the same row, unless an ancestor was replaced.
+   * is recognized by a UUID or another unique value. Rows are `similar` if all their values match, or if only a unique
+   * foreign key does. They count as the same row unless an ancestor was replaced.
    */
   #identity(tuple: Row, columns: readonly string[], own: Row, other: Row): 'same' | 'similar' | 'unknown' {
     if (tuple.some(isUuid)) return 'same';

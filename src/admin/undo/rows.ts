@@ -1,4 +1,4 @@
-/** Reads rows in bounded batches, so that no statement runs long and no table has to fit into memory. */
+/** Reads rows in bounded batches, so that statements finish quickly and tables do not have to fit in memory. */
 
 import { moduleOf } from '../../lib/virtual-table.ts';
 import { quoteName, quoteText } from '../../lib/sql/quote.ts';
@@ -42,7 +42,7 @@ function keyComparison({ key }: Table, operator: string, id: RowId): string {
 export function rowsWith({ name, key }: Table, ids: readonly RowId[]): string {
   const from = `${quoteName(name)} AS t WHERE`;
   if (key.length === 1) return `${from} ${collated(column(key[0]!.name), key[0]!)} IN (${ids.join(', ')})`;
-  // SQLite searches the primary key for this form, and scans the table for a chain of ORs.
+  // This form uses the primary key index, whereas a chain of ORs would cause a full table scan.
   const values = key.map((part, position) => collated(`+column${position + 1}`, part)).join(', ');
   const wanted = `SELECT ${values} FROM (VALUES ${ids.map(id => `(${id})`).join(', ')})`;
   return `${from} (${key.map(part => column(part.name)).join(', ')}) IN (${wanted})`;
@@ -97,7 +97,7 @@ export async function* scanRows(
   }
 }
 
-/** An R-Tree would be scanned and sorted for each page. One of its shadow tables has the rowids in order. */
+/** Reads an R-Tree through its ordered `_rowid` shadow table, to avoid a full scan and sort for each page. */
 function orderedSource({ name, sql, key }: Table): string {
   if (moduleOf(sql)?.startsWith('rtree') !== true) return quoteName(name);
   const tables = `${quoteName(`${name}_rowid`)} AS k CROSS JOIN ${quoteName(name)} AS r ON r.${key[0]!.name} = k.rowid`;
@@ -111,7 +111,7 @@ export async function allIds(reader: Reader, table: Table): Promise<RowId[]> {
   return ids;
 }
 
-/** Returns, for each tuple of one batch, the rows that match it by SQL's rules for the columns of `key`. */
+/** For each tuple in a batch, returns the rows whose `key` columns match it under SQL comparison rules. */
 export async function lookUp(
   reader: Reader,
   table: Table,
@@ -122,7 +122,7 @@ export async function lookUp(
   const found = tuples.map((): StoredRow[] => []);
   if (tuples.length === 0) return found;
   const wanted = tuples.map((tuple, position) => `(${position}, ${idOf(tuple)})`).join(', ');
-  // The plus sign removes the affinity of the value, so that only that of the column applies.
+  // The unary plus removes the value's affinity, so that only the column's affinity applies.
   const match = key.map((part, position) => `${column(part.name)} = ${collated(`+w.column${position + 2}`, part)}`);
   const rows = await reader.select(
     ['w.column1', ...[...table.key.map(({ name }) => name), ...columns].map(column)],

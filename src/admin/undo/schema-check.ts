@@ -1,4 +1,4 @@
-/** Finds views, triggers and foreign keys that a schema change breaks. SQLite notices that only when they are used. */
+/** Finds views, triggers and foreign keys that a schema change breaks. SQLite checks them only when they are used. */
 
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
@@ -10,7 +10,7 @@ import type { Scope } from './scope.ts';
 
 interface Probe {
   readonly object: SchemaObject;
-  /** What fails if the statement does not compile. */
+  /** Describes the operation that would fail if `sql` does not compile. */
   readonly what: string;
   readonly sql: string;
 }

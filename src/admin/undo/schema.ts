@@ -1,4 +1,4 @@
-/** The schema of a database, as far as undo needs it: objects, keys, and which table feeds which virtual table. */
+/** The schema information that undo needs: objects, keys, and the source tables of each virtual table. */
 
 import { COPYABLE_MODULES, moduleOf } from '../../lib/virtual-table.ts';
 import { quoteName, quoteText } from '../../lib/sql/quote.ts';
@@ -9,22 +9,22 @@ import { fold, isSameSql, namesRead, optionOf, parseTrigger, wordsOf, type Trigg
 
 interface Definition {
   readonly name: string;
-  /** The folded name of the table or view that an index or trigger belongs to. Otherwise the object's own. */
+  /** The case-folded name of the table or view: the object itself, or the one that an index or trigger belongs to. */
   readonly owner: string;
   readonly sql: string;
 }
 
 export interface KeyColumn {
   readonly name: string;
-  /** Set if an index specifies one. */
+  /** Set if an index specifies a collation. */
   readonly collation?: string;
 }
 
 export interface ForeignKey {
   readonly columns: readonly string[];
-  /** Folded. */
+  /** The case-folded name of the parent table. */
   readonly parent: string;
-  /** Empty for the parent's primary key. */
+  /** Empty if the foreign key implicitly references the parent's primary key. */
   readonly parentColumns: readonly string[];
 }
 
@@ -70,7 +70,7 @@ export const hasRows = ({ kind }: Table): boolean => kind === 'ordinary' || kind
 
 const ROWID_NAMES = ['rowid', '_rowid_', 'oid'];
 
-/** Returns whether a SELECT can read a column of this name. */
+/** Returns whether a SELECT can read a column with this name. */
 export function hasColumn({ columns, generatedColumns, key }: Table, name: string): boolean {
   const isRowid = ROWID_NAMES.includes(fold(name)) && ROWID_NAMES.includes(key[0]?.name ?? '');
   return isRowid || [...columns, ...generatedColumns].some(column => fold(column) === fold(name));
@@ -95,7 +95,7 @@ export class Schema {
     return this.#byKey.get(keyOf(other));
   }
 
-  /** Returns the table, view or index of this name. */
+  /** Returns the table, view or index with this name. */
   named(name: string): SchemaObject | undefined {
     return this.counterpart({ type: 'table', name });
   }
@@ -110,14 +110,14 @@ export class Schema {
     return this.objects.filter(object => object.owner === fold(parent.name) && object !== parent);
   }
 
-  /** Returns the triggers on tables that write to a virtual table. */
+  /** Returns the triggers that write to a virtual table, excluding triggers on views. */
   feeders({ owner: name }: Table): Trigger[] {
     return this.triggers.filter(
       ({ owner, body }) => this.table(owner) !== undefined && body.statements.some(({ target }) => target === name),
     );
   }
 
-  /** Returns the folded names of everything that a table's triggers write to, directly or through triggers on views. */
+  /** Returns the case-folded names of all objects that a table's triggers write to, including through views. */
   triggerTargets(table: string): string[] {
     const targetsOf = (name: string): string[] =>
       this.triggers.flatMap(({ owner, body }) =>
@@ -129,7 +129,7 @@ export class Schema {
     return [...targets];
   }
 
-  /** Returns the folded names of the tables whose rows a virtual table indexes. */
+  /** Returns the case-folded names of the tables whose rows a virtual table indexes. */
   sources(table: Table): string[] {
     const names = new Set(table.kind === 'external' ? [optionOf(table.sql, 'content')!] : []);
     for (const name of names) for (const read of this.reads(this.named(name))) names.add(read);
@@ -137,7 +137,7 @@ export class Schema {
     return [...names].filter(name => this.named(name)?.type !== 'view');
   }
 
-  /** Returns the folded names of the tables and views that a view reads. */
+  /** Returns the case-folded names of the tables and views that a view reads. */
   reads(view: SchemaObject | undefined): string[] {
     if (view?.type !== 'view') return [];
     return namesRead(wordsOf(view.sql)).filter(name => name !== view.owner && this.named(name)?.owner === name);
@@ -181,7 +181,7 @@ function kindOf(sql: string): Table['kind'] {
 async function readTable(reader: Reader, definition: Definition): Promise<Table> {
   const { name, sql } = definition;
   const kind = kindOf(sql);
-  // The module of an opaque table may be missing, and then every access fails.
+  // The module of an opaque table may be unavailable, in which case any access to the table fails.
   const all =
     kind === 'opaque'
       ? []

@@ -22,11 +22,11 @@ export interface UndoOptions {
 }
 
 export interface Scope {
-  /** The objects that the user has named, as they were. All objects for a whole database. */
+  /** The requested objects as of the restore point, or all objects if the whole database is restored. */
   readonly named: ReadonlySet<SchemaObject>;
-  /** Current objects, including those that are dropped with their table. */
+  /** The live objects to drop, including those that are dropped along with their table. */
   readonly dropped: ReadonlySet<SchemaObject>;
-  /** Objects from the restore point, in creation order. */
+  /** The objects to recreate from the restore point, in creation order. */
   readonly created: ReadonlySet<SchemaObject>;
   /** The schema after the undo. */
   readonly result: Schema;

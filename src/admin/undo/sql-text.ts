@@ -1,4 +1,4 @@
-/** Extracts from CREATE statements what SQLite's pragmas do not report. */
+/** Parses CREATE statements for information that SQLite's pragmas do not report. */
 
 import { tokensOf } from '../../lib/sql/tokens.ts';
 import { unquoted } from '../../lib/sql/quote.ts';
@@ -30,7 +30,7 @@ export function isSameSql(a: string, b: string): boolean {
   return normal(a) === normal(b);
 }
 
-/** Returns names that may be tables or views that a statement reads. Some may be columns. */
+/** Returns the names of the tables and views that a statement may read. The result can also include column names. */
 export function namesRead(words: readonly Word[]): string[] {
   const from = words.findIndex(({ keyword }) => keyword === 'from');
   if (from === -1) return [];
@@ -53,9 +53,9 @@ export interface TriggerBody {
   readonly event: 'insert' | 'update' | 'delete';
   /** The columns of UPDATE OF. */
   readonly columns: readonly string[];
-  /** The WHEN clause with its keyword, or no words. */
+  /** The WHEN clause, including the keyword. Empty if there is none. */
   readonly condition: readonly Word[];
-  /** `target`: the table that a statement writes. */
+  /** `target` is the table that the statement writes to. */
   readonly statements: readonly { readonly target: string | undefined; readonly words: readonly Word[] }[];
 }
 

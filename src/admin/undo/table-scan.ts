@@ -21,7 +21,7 @@ export async function diffRows(
   const changes = { inserted: [] as RowId[], deleted: [] as RowId[], updated: [] as RowId[] };
   const columns = past.columns.filter(name => hasColumn(present, name));
   let after: RowId | undefined;
-  /** An empty page stands for all keys after the last one of the restore point. */
+  /** An empty page covers all keys above the highest key at the restore point. */
   const compare = async (page: readonly StoredRow[]): Promise<void> => {
     const unmatched = new Map(page.map(({ id, values }) => [id, values]));
     const last = page.at(-1)?.id;

@@ -12,7 +12,7 @@ import { batches, isSameValue, readRows, scanRows, type RowId } from './rows.ts'
 import { hasColumn, type Schema, type Table, type Trigger } from './schema.ts';
 import { fold, namesRead, type TriggerBody, type Word } from './sql-text.ts';
 
-/** The values of a row by folded column name. */
+/** The values of a row, keyed by case-folded column name. */
 type Values = ReadonlyMap<string, SourceValue>;
 
 interface Change {
@@ -20,7 +20,7 @@ interface Change {
   readonly new?: Values;
 }
 
-/** Each trigger is copied to this view as an INSTEAD OF trigger, and gets OLD and NEW as the columns of an inserted row. */
+/** Each trigger is copied to this view as an INSTEAD OF trigger, which reads OLD and NEW from the inserted row. */
 const VIEW = '"dqlite-node undo"';
 
 const wordsFor = (index: Table, { condition, statements }: TriggerBody): Word[] => [
@@ -33,7 +33,7 @@ export function tablesRead(schema: Schema, index: Table, { body }: Trigger): str
   return namesRead(wordsFor(index, body)).filter(name => name !== index.owner && schema.named(name)?.owner === name);
 }
 
-/** Returns whether the statements for the index depend on the insert that fired the trigger, or on its other statements. */
+/** Returns whether a trigger's writes to the index depend on its other statements or on the INSERT that fired it. */
 export function needsOtherStatements(schema: Schema, index: Table, trigger: Trigger): boolean {
   const others = trigger.body.statements.flatMap(({ target }) => (target === index.owner ? [] : (target ?? [])));
   const usesRowid = wordsFor(index, trigger.body).some(({ keyword }) => keyword === 'last_insert_rowid');
@@ -60,7 +60,7 @@ export class TriggerReplay {
   readonly #columns = new Set<string>();
   readonly #old = new Map<RowId, Values>();
 
-  /** `schema` is the one after the undo, and `reader` reads `server`. */
+  /** `schema` is the schema after the undo. `reader` must read from `server`. */
   constructor(server: Server, reader: Reader, schema: Schema, index: Table, source: Table) {
     this.#server = server;
     this.#reader = reader;

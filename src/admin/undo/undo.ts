@@ -1,4 +1,4 @@
-/** Restores tables, or a whole database, of a running cluster to a restore point (design rules, "Undo"). */
+/** Rolls back tables or a whole database in a running cluster to a restore point (design rules, "Undo"). */
 
 import { DqliteError, messageOf, TOO_SLOW } from '../../lib/errors.ts';
 import { connectServer, type DatabaseAddress, type Server } from '../transfer/server.ts';
@@ -17,7 +17,7 @@ export interface UndoPreview {
   readonly differences: readonly TableDifference[];
   /** What would still differ from the restore point afterwards, and other warnings. */
   readonly notes: readonly string[];
-  /** Set if `undo` would refuse. */
+  /** Set if `undo` would be rejected. */
   readonly refusal: { readonly message: string; readonly hint: string | undefined } | undefined;
 }
 
@@ -102,7 +102,7 @@ async function notesOf(plan: Plan, { force }: UndoOptions): Promise<string[]> {
   return [...(await plan.missingRows.notes()), ...plan.notes, ...forced];
 }
 
-/** Every check runs before the commit: nothing can fail once the database has changed. */
+/** All checks run before the commit, so a failed check leaves the database unchanged. */
 async function transaction(
   source: SourceDatabase,
   server: Server,
@@ -133,7 +133,7 @@ async function transaction(
   return notes;
 }
 
-/** The restored rows satisfied the indexes that existed at the restore point. */
+/** The restored rows satisfied the unique indexes at the restore point, so a newer index is the likely cause. */
 function constraintHint(error: unknown, { scope, comparison }: Plan): string | undefined {
   if (!(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE') return undefined;
   const { schema: past } = comparison.past;

@@ -13,23 +13,23 @@ export interface IndexStep {
   /** The definition after the undo. */
   readonly table: Table;
   /**
-   * - `copy`: gets the rows of the restore point. Then its triggers run for rows that still differ from the restore point.
-   * - `complete`: gets its missing rows.
-   * - `replay`: its triggers run for the rows that the undo changes.
-   * - `rebuild`: is emptied, and filled from the tables that it indexes.
-   * - `none`: should change, but SQL cannot do it.
+   * - `copy`: copy its rows from the restore point, then replay its triggers for source rows that still differ.
+   * - `complete`: restore its missing rows.
+   * - `replay`: replay its triggers for the rows that the undo changes.
+   * - `rebuild`: clear it, and repopulate it from the tables that it indexes.
+   * - `none`: it needs to change, but cannot be restored through SQL.
    */
   readonly method: 'copy' | 'complete' | 'replay' | 'rebuild' | 'none';
-  /** Whether it must equal the restore point afterwards, because everything that it indexes does. */
+  /** Whether the index must match the restore point afterwards, because all of its source tables will. */
   readonly isExact: boolean;
 }
 
-/** What the undo does to ordinary tables, by folded name. */
+/** What the undo does to ordinary tables, which are identified by case-folded name. */
 export interface TableEffects {
   readonly missing: boolean;
-  /** These will have exactly the rows of the restore point. */
+  /** The tables that will exactly match the restore point. */
   readonly exact: ReadonlySet<string>;
-  /** Rows of these are written or removed. */
+  /** The tables in which rows are written or deleted. */
   readonly changed: ReadonlySet<string>;
 }
 
@@ -71,9 +71,9 @@ class Index {
   readonly #sources: readonly string[];
   readonly #isNamed: boolean;
   readonly #isCreated: boolean;
-  /** Whether the definition after the undo is that of the restore point. */
+  /** Whether its definition after the undo matches the restore point. */
   readonly #isAsThen: boolean;
-  /** Whether its triggers have existed the whole time, judging by the two schemas. */
+  /** Whether its triggers have been in place since the restore point, as far as the two schemas show. */
   readonly #hasTriggersIntact: boolean;
   readonly #changedSources: readonly string[];
 
@@ -163,7 +163,7 @@ class Index {
   async #isOutOfDate(): Promise<boolean> {
     const { past, present } = this.#comparison;
     if (this.#table.kind !== 'external' || (await isCompleteIndex(present, this.#table)) !== false) return false;
-    // Otherwise it indexes only some of the rows on purpose.
+    // An index that was already incomplete at the restore point is assumed to be intentionally partial.
     return !this.#isAsThen || (await isCompleteIndex(past, this.#table)) === true;
   }
 
@@ -184,7 +184,7 @@ class Index {
         : 'rebuild';
     }
     if (!isFilledByTriggers(result, table)) return this.#objection('it is contentless, and no trigger can rebuild it');
-    // Rows that the application has added directly would be lost. An exact rebuild is verified instead.
+    // Rows that the application has added directly would be lost. An exact rebuild is verified afterwards.
     if (this.isExact || this.#isCreated || (await isEmptyIndex(this.#comparison.present.reader, table)))
       return 'rebuild';
     return this.#objection('it is contentless, and may be out of sync with the tables that it indexes');

@@ -8,7 +8,7 @@ import type { Row } from './reader.ts';
 import { batches, readRows, rowsWith, scanRows, type RowId } from './rows.ts';
 import type { Table } from './schema.ts';
 
-/** The current ids of the written rows, by folded table name. */
+/** The current ids of the written rows, keyed by case-folded table name. */
 type Written = ReadonlyMap<string, readonly RowId[]>;
 
 async function deleteRows(server: Server, table: Table, ids: readonly RowId[]): Promise<void> {

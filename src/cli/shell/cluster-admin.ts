@@ -1,6 +1,6 @@
 /**
- * Cluster administration for `dqlite-node cluster` and for the shell's dot-commands with the same names. Users can name
- * a server by its id or its address.
+ * Cluster administration for `dqlite-node cluster` and for the shell's dot-commands with the same names. Users can
+ * identify a server by its id or its address.
  */
 
 import type { Cluster, Server, ServerRole } from '../../client/index.ts';
@@ -47,7 +47,7 @@ export async function serverNamed(cluster: Cluster, name: string, signal?: Abort
   });
 }
 
-/** Transfers the leadership to a voter. Without a name, the leader chooses one. */
+/** Transfers leadership to a voter. Without a name, the leader chooses one. */
 export async function transferLeadership(
   cluster: Cluster,
   name: string | undefined,

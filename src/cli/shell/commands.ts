@@ -1,4 +1,4 @@
-/** The dot-commands: those of `sqlite3` that are useful here, and those of go-dqlite's shell. */
+/** The dot-commands: a subset of the `sqlite3` commands, plus the commands of go-dqlite's shell. */
 
 import { existsSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
@@ -30,7 +30,7 @@ import { displayWidth, onOneLine, padEnd } from './width.ts';
 interface Command {
   readonly usage: string;
   readonly help: string;
-  /** More lines of help. */
+  /** Additional lines of help text. */
   readonly more?: readonly string[];
   /** The minimum and maximum number of arguments. */
   readonly count: readonly [min: number, max: number];

@@ -15,7 +15,7 @@ export type Names = ReadonlyMap<string, readonly string[]>;
 export type Completions = [candidates: string[], word: string];
 
 const BEFORE_TABLES = /^(?:FROM|JOIN|INTO|UPDATE|TABLE|VIEW|REFERENCES)$/i;
-/** These commands have tables as arguments. */
+/** Commands that take table names as arguments. */
 const OF_TABLES = /^(?:dump|import|indexes|schema|tables)$/;
 /** A longer wait would make the terminal seem frozen. */
 const PATIENCE_MS = 1000;
@@ -74,7 +74,7 @@ export class Completion {
     this.#shell = shell;
   }
 
-  /** Completes the word before the cursor. `pending`: the lines of the statement before this one. Never rejects. */
+  /** Completes the word before the cursor. `pending` holds the statement's earlier lines. Never rejects. */
   async complete(pending: string, before: string, after: string): Promise<Completions> {
     try {
       if (pending !== '' || !/^\s*\./.test(before)) return completeSql(pending + before, after, await this.#names());

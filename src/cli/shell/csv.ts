@@ -13,7 +13,7 @@ export interface CsvOptions {
 
 export interface CsvRecord {
   readonly fields: readonly string[];
-  /** The number of its first line, from 1. */
+  /** The 1-based line number on which the record starts. */
   readonly line: number;
   /** Whether the line contains only whitespace. */
   readonly isBlank: boolean;

@@ -19,13 +19,13 @@ export async function texts(query: Query, sql: string): Promise<string[][]> {
   return rows.map(row => row.map(value => (typeof value === 'string' ? value : '')));
 }
 
-/** Returns a condition for any of these `LIKE` patterns. */
+/** Returns an SQL condition that is true if any column matches any of the `LIKE` patterns. */
 export function likeAny(columns: readonly string[], patterns: readonly string[]): string {
   if (patterns.length === 0) return '1';
   return `(${patterns.flatMap(pattern => columns.map(column => `${column} LIKE ${quoteText(pattern)}`)).join(' OR ')})`;
 }
 
-/** Returns a statement of the schema with a semicolon that is not inside a comment. */
+/** Terminates a schema statement with a semicolon, on a new line if the statement ends in a comment. */
 export function statementText(sql: string): string {
   const splitter = new StatementSplitter();
   splitter.push(`${sql};`);
@@ -78,8 +78,8 @@ export class SqlDump {
         await this.#define(statementText(sql));
         await this.#virtual(name, sql);
       } else {
-        // Insert the virtual table directly into the schema, which only sqlite3 can load. CREATE VIRTUAL TABLE would
-        // also create the shadow tables, which are already in this dump.
+        // CREATE VIRTUAL TABLE would also create the shadow tables, which are already in this dump, so write to
+        // sqlite_schema directly. Only sqlite3 can load such a dump.
         if (!isSchemaWritable) await this.#define('PRAGMA writable_schema=ON;\n');
         isSchemaWritable = true;
         const [type, text] = [quoteText('table'), quoteText(name)];
@@ -88,7 +88,7 @@ export class SqlDump {
         );
       }
     }
-    // Without such a table, the program that loads the dump has no sqlite_sequence.
+    // Without an AUTOINCREMENT table, sqlite_sequence will not exist in the database that loads the dump.
     if (patterns.length === 0 && !noSystem && tables.some(([, sql = '']) => /\bAUTOINCREMENT\b/i.test(sql))) {
       await this.#write('DELETE FROM sqlite_sequence;\n');
       await this.#rows({ table: 'sqlite_sequence', columns: ['name', 'seq'] });
@@ -112,7 +112,7 @@ export class SqlDump {
     if (moduleOf(sql) !== 'fts5') return this.#rows({ table: name });
     const columns = ['rowid', ...(await this.#columns(name))];
     await this.#rows({ table: name, columns, into: `(${columns.join(',')})` });
-    // FTS5 takes its settings as special rows.
+    // FTS5 options are set through special INSERT statements.
     const config = { table: `${name}_config`, columns: ['k', 'v'], where: "WHERE k <> 'version'" };
     await this.#rows({ ...config, into: `(${quoteName(name)},rank)`, target: name });
   }
@@ -171,12 +171,12 @@ function tablesBehind(name: string, sql: string): string[] {
 
 interface RowDump {
   readonly table: string;
-  /** The columns as SQL. By default all that can be inserted. */
+  /** The columns, as SQL expressions. Default: all insertable columns. */
   readonly columns?: readonly string[];
   readonly where?: string;
   /** The table to insert the rows into, if not `table`. */
   readonly target?: string;
-  /** The columns of that table. */
+  /** The column list for the INSERT statement. */
   readonly into?: string;
 }
 

@@ -15,7 +15,7 @@ function historyFile(): string | undefined {
   return file === '' ? undefined : file;
 }
 
-/** Returns the lines of earlier sessions, the oldest first; none if the file cannot be read. */
+/** Returns the history of earlier sessions, oldest first. It is empty if the file cannot be read. */
 function loadHistory(file: string | undefined): string[] {
   if (file === undefined) return [];
   try {
@@ -77,7 +77,7 @@ export class Editor {
     this.#readline.write(null, { ctrl: true, name: 'u' });
   }
 
-  /** Ends the current call of `line` with an empty line. */
+  /** Resolves the pending `line` call with an empty string. */
   skip(): void {
     this.#give('');
   }

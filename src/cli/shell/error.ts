@@ -8,7 +8,7 @@ export interface Place {
   readonly end: number;
 }
 
-/** Messages with a name that also occurs in the statement, perhaps after a dot. */
+/** Error messages that quote a name from the statement. The name may be qualified. */
 const NAMED = [
   /^no such (?:table|column|function|index|view|trigger|module|collation sequence|savepoint): (.+)$/s,
   /^ambiguous column name: (.+)$/s,
@@ -28,7 +28,7 @@ function plain(text: string): string {
   return (inside?.[1] ?? text).toLowerCase();
 }
 
-/** Returns all places where tokens form `name`, which may have dots. */
+/** Returns all occurrences of `name`, which may be qualified with dots. */
 function placesOf(sql: string, name: string): Place[] {
   const tokens = [...tokensOf(sql)];
   const wanted = plain(name);
@@ -59,7 +59,7 @@ export async function placeOf(
   if (message === 'incomplete input') return { start: sql.length, end: sql.length };
   const near = NEAR.exec(message)?.[1];
   if (near !== undefined) {
-    // The message has the token exactly as it is in the statement.
+    // The message quotes the token exactly as it appears in the statement.
     const places = placesOf(sql, near).filter(({ start, end }) => sql.slice(start, end) === near);
     if (places.length <= 1) return places[0];
     for (const place of places) {
@@ -103,11 +103,11 @@ export function hintFor(message: string): string | undefined {
   return HINTS.find(([pattern]) => pattern.test(message))?.[1];
 }
 
-/** The number of columns that are shown before and after the place. */
+/** The number of characters to show before and after the error position. */
 const BEFORE = 50;
 const AFTER = 25;
 
-/** Returns the line of a statement with the place, and a line that marks it. */
+/** Returns the line that contains the error, followed by a line that underlines it. */
 export function marked(sql: string, { start, end }: Place): string {
   const lineStart = sql.lastIndexOf('\n', start - 1) + 1;
   const lineEnd = sql.indexOf('\n', start) === -1 ? sql.length : sql.indexOf('\n', start);

@@ -16,7 +16,7 @@ export interface HeaderOptions extends Pick<CsvOptions, 'separator'> {
 
 export interface Column {
   readonly name: string;
-  /** As declared. */
+  /** The declared type. */
   readonly type: string;
 }
 
@@ -135,7 +135,7 @@ export function newColumns(
 
 /**
  * Returns the target columns in an existing table. `skipped` is the record before `first`. Throws DqliteError USAGE if
- * either lists the columns in a different order than the table.
+ * either record lists the columns in a different order than the table.
  */
 export function existingColumns(
   table: string,

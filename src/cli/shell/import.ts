@@ -12,7 +12,7 @@ import { existingColumns, newColumns, type Column, type HeaderOptions, type Impo
 export interface ImportOptions extends CsvOptions, HeaderOptions {
   /** The number of leading records to skip. */
   readonly skip: number;
-  /** The number of rows in one transaction. 0: all rows. */
+  /** The number of rows per transaction, or 0 for a single transaction. */
   readonly batch: number;
   /** Throws if the user has pressed Ctrl-C. */
   readonly checkInterrupt: () => void;
@@ -69,7 +69,7 @@ class Importer {
   #columns: ImportColumns | undefined = undefined;
   #skipped = 0;
   #lastSkipped: CsvRecord | undefined = undefined;
-  /** Rows without any value, which spreadsheets write below a table. */
+  /** The number of rows whose fields are all empty. Spreadsheets often export such rows below a table. */
   #empty = 0;
   #firstEmptyLine = 0;
   /** Empty lines that become rows if another row follows. */
@@ -99,7 +99,7 @@ class Importer {
       if (await this.#begin(record)) return;
     }
     const columns = this.#columns!;
-    // In a table of one column, an empty line is an empty value, unless only empty lines follow.
+    // In a single-column table, an empty line is an empty value, unless only empty lines follow.
     if (record.isBlank && columns.names.length > 1) return;
     if (record.isBlank && record.fields[0] === '') {
       this.#blankLines++;
@@ -187,7 +187,7 @@ class Importer {
   }
 }
 
-/** Returns whether an error concerns a single row: a constraint, a type, or a text that cannot be sent. */
+/** Returns whether an error concerns a single row: a constraint violation, a type mismatch or unsendable text. */
 function isAboutValues(error: unknown): boolean {
   if (!(error instanceof DqliteError)) return false;
   return error.code === 'USAGE' || [SQLITE_CONSTRAINT, SQLITE_MISMATCH].includes((error.sqliteCode ?? 0) & 0xff);

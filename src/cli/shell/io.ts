@@ -8,7 +8,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { TextStream } from '../../lib/user-text.ts';
 import { withoutControls } from './width.ts';
 
-/** The program that read the output has ended. */
+/** Thrown when the process that reads the output has exited. */
 export class OutputClosed extends Error {
   override readonly name = 'OutputClosed';
 }
@@ -48,7 +48,7 @@ export class Output {
 
   /**
    * Resolves when more can be written. Rejects with OutputClosed. On a terminal, control characters in the data are
-   * made visible instead of taking effect.
+   * escaped so that they have no effect.
    */
   async write(text: string): Promise<void> {
     if (text === '') return;

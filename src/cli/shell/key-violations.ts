@@ -6,7 +6,7 @@ import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { texts } from './dump.ts';
 import type { Query } from './session.ts';
 
-/** The number of violations, by their description. */
+/** Violation counts, keyed by description. */
 export type Violations = ReadonlyMap<string, number>;
 
 const MAX_LISTED = 5;
@@ -36,7 +36,7 @@ export async function newViolations(query: Query, before: Violations): Promise<s
   return found.length === 0 ? undefined : listed.join('; ');
 }
 
-/** Returns another table in which dropping `parent` would delete or change rows through an ON DELETE action. */
+/** Returns a child table whose rows an ON DELETE action would delete or change if `parent` were dropped. */
 export async function childAtRisk(query: Query, parent: string): Promise<string | undefined> {
   const name = `${quoteText(parent)} COLLATE NOCASE`;
   const actions = `k."table" = ${name} AND t.name <> ${name} AND k.on_delete NOT IN ('NO ACTION', 'RESTRICT')`;
@@ -58,8 +58,8 @@ export function isAboutKeys(error: unknown): error is DqliteError {
   if (!(error instanceof DqliteError)) return false;
   const { sqliteCode, message } = error;
   if (sqliteCode === SQLITE_CONSTRAINT_FOREIGNKEY) return true;
-  // ON DELETE RESTRICT has the code of a trigger.
+  // ON DELETE RESTRICT fails with the error code for trigger constraints.
   if (sqliteCode === SQLITE_CONSTRAINT_TRIGGER) return message.includes('FOREIGN KEY');
-  // SQLite qualifies a missing parent table with its schema. The server mentions a PRAGMA that a transaction ignored.
+  // SQLite prefixes a missing parent table with "main.". The server reports a PRAGMA ignored inside a transaction.
   return /no such table: main\.|foreign key mismatch|REFERENCES column|foreign_keys=OFF/.test(message);
 }

@@ -27,11 +27,11 @@ export type Mode = (typeof MODES)[number];
 
 export interface FormatSettings {
   readonly mode: Mode;
-  /** Whether to print the names of columns. Undefined: the default of the mode. */
+  /** Whether to print column names. If undefined, the mode's default applies. */
   readonly headers: boolean | undefined;
-  /** The text for NULL. Undefined: the default of the mode. */
+  /** The text to print for NULL. If undefined, the mode's default applies. */
   readonly nullText: string | undefined;
-  /** The column separator in csv and list modes. Undefined: the default of the mode. */
+  /** The column separator in csv and list modes. If undefined, the mode's default applies. */
   readonly separator?: string | undefined;
   /** The table name for insert mode. */
   readonly table?: string | undefined;
@@ -41,15 +41,15 @@ export interface FormatSettings {
 
 export interface Formatter {
   rows(rows: readonly (readonly SqlValue[])[]): string;
-  /** Returns any buffered text, although more rows may follow. */
+  /** Returns any buffered text. More rows may follow. */
   flush(): string;
   /** Returns the text after the last row. */
   end(): string;
 }
 
-/** The number of rows that determine the widths of columns. */
+/** The number of rows used to determine column widths. */
 const WIDTH_ROWS = 100;
-/** If a wide column would be narrower than this, each value is printed on its own line instead. */
+/** If a column would have to shrink below this width, each value is printed on its own line instead. */
 const LEAST_WIDTH = 8;
 
 export function formatter(columns: readonly string[], settings: FormatSettings): Formatter {
@@ -160,7 +160,7 @@ class Grid implements Formatter {
   readonly #room: number;
   #waiting: (readonly SqlValue[])[] = [];
   #widths: readonly number[] | undefined = undefined;
-  /** Prints the rows if the screen is too narrow for a table. */
+  /** The fallback formatter, used if the screen is too narrow for a table. */
   #instead: Formatter | undefined = undefined;
 
   constructor(columns: readonly string[], settings: FormatSettings, style: Style) {

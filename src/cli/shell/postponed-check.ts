@@ -38,7 +38,7 @@ const HINT =
 export const lastRowid = async (query: Query): Promise<string> =>
   (await texts(query, 'SELECT CAST(last_insert_rowid() AS TEXT)'))[0]![0]!;
 
-/** SQL can set `last_insert_rowid()` only by an INSERT. */
+/** The only way to set `last_insert_rowid()` from SQL is with an INSERT. */
 export const settingRowid = (rowid: string): string =>
   `CREATE TEMP TABLE dqlite_rowid (id INTEGER PRIMARY KEY); INSERT INTO dqlite_rowid VALUES (${rowid}); DROP TABLE dqlite_rowid`;
 
@@ -56,7 +56,7 @@ export class PostponedCheck {
     this.#before = before;
   }
 
-  /** Rolls back the open transaction, because SQLite ignores `PRAGMA foreign_keys` in one. The caller must run it again. */
+  /** Rolls back any open transaction, where `PRAGMA foreign_keys` has no effect. The caller must replay it. */
   static async begin(shell: SqlRunner, obstacle: Obstacle): Promise<PostponedCheck> {
     await shell.rollback();
     const before = await violationsIn(shell.query);
@@ -91,7 +91,7 @@ export class PostponedCheck {
     script.run(plan);
   }
 
-  /** Commits if the violations are resolved. Returns whether it did. */
+  /** Commits if the violations are resolved. Returns true if it committed. */
   async tryToEnd(): Promise<boolean> {
     if (this.#script.isOpen || this.#checks++ >= MAX_CHECKS) return false;
     if ((await newViolations(this.#shell.query, this.#before)) !== undefined) return false;

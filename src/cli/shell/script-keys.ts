@@ -1,9 +1,10 @@
 /**
- * Foreign keys in scripts: the SQL argument, standard input, and the files of `.read`.
+ * Foreign keys in scripts: the SQL argument, standard input, and files run by `.read`.
  *
- * They are on, so ON DELETE actions run and orphans are rejected. But sqlite3 has them off, and many scripts rely on that:
- * they load a child table before its parent, or rebuild a table (create, copy, drop, rename), where DROP TABLE would delete the
- * rows of child tables. So in a script that defines tables, a statement blocked by foreign keys starts a `PostponedCheck`.
+ * Foreign keys are enforced, so ON DELETE actions run and orphan rows are rejected. However, sqlite3 disables them by
+ * default, and many scripts rely on that: they load a child table before its parent, or rebuild a table (create, copy,
+ * drop, rename), where DROP TABLE would delete the rows of child tables. So in a script that defines tables, a
+ * statement blocked by foreign keys starts a `PostponedCheck`.
  *
  * A script that sets `PRAGMA foreign_keys` gets that setting, with warnings about orphans and lost rows.
  */
@@ -24,7 +25,7 @@ interface Runner extends SqlRunner {
   say(text: string): void;
 }
 
-/** A script that is running. Scripts can run others. */
+/** A running script. Scripts can be nested. */
 interface Scope {
   /** Whether its first change defines a table, as in a dump. Undefined until it changes something. */
   isDump?: boolean;
@@ -32,7 +33,7 @@ interface Scope {
   before?: { readonly areOn: boolean; readonly wanted: boolean | undefined };
 }
 
-/** Something that the script has run in its open transaction. It runs silently when it is replayed. */
+/** A statement or command in the script's open transaction. It prints nothing when replayed. */
 type Step = (isReplay: boolean) => Promise<unknown>;
 
 /** A transaction whose SQL exceeds this many characters is not kept for replay. */
@@ -42,16 +43,16 @@ const DROP_HINT = 'use --foreign-keys off to keep those rows, as sqlite3 does, o
 export class ScriptKeys {
   readonly #shell: Runner;
   readonly #scopes: Scope[] = [];
-  /** What the script has set by PRAGMA. */
+  /** The value that the script has set with `PRAGMA foreign_keys`. */
   #wanted: boolean | undefined = undefined;
   #definesTables = false;
   #postponed: PostponedCheck | undefined = undefined;
-  /** The violations from before the script switched foreign keys off. `isDump` is undefined until it changes something. */
+  /** The violations that existed before the script disabled foreign keys. `isDump` is set at its first change. */
   #unchecked: { readonly before: Violations; isDump?: boolean } | undefined = undefined;
   /** Undefined if the open transaction cannot be replayed. */
   #steps: Step[] | undefined = undefined;
   #stepsLength = 0;
-  /** `last_insert_rowid()` before those steps, and whether one uses it. A rollback does not restore it. */
+  /** `last_insert_rowid()` before `#steps`, and whether any step uses it. A rollback does not restore this value. */
   #rowid: { readonly value: string; isUsed: boolean } | undefined = undefined;
   /** The setting to restore as soon as no transaction is open. */
   #toRestore: boolean | undefined = undefined;
@@ -76,7 +77,7 @@ export class ScriptKeys {
     this.#definesTables = false;
   }
 
-  /** Must be called when a script ends. Rejects if it has left violations. */
+  /** Must be called when a script ends. Rejects if the script left foreign key violations. */
   async leave(isGood: boolean): Promise<void> {
     const { isDump, before } = this.#scopes.pop()!;
     if (isDump === true && before !== undefined && this.#postponed === undefined) {
@@ -102,7 +103,7 @@ export class ScriptKeys {
     await postponed?.end();
   }
 
-  /** Must be called when the script is done with a database. Reports the violations that it has left. */
+  /** Must be called when the script is done with a database. Reports any violations that the script left. */
   async finish(): Promise<void> {
     await this.settle();
     const unchecked = this.#unchecked;
@@ -123,7 +124,7 @@ export class ScriptKeys {
     for (const scope of this.#scopes) delete scope.before;
   }
 
-  /** Runs a statement. `where`: its position, for an error that is reported later. */
+  /** Runs a statement. `where` is its position in the script, for errors that are reported later. */
   async run(sql: string, where: string): Promise<void> {
     const shell = this.#shell;
     const [first] = scanSql(sql).statements;
@@ -157,7 +158,7 @@ export class ScriptKeys {
     return true;
   }
 
-  /** Runs a command that inserts rows. `isRepeatable`: it can run again after it has failed or was rolled back. */
+  /** Runs a command that inserts rows. `isRepeatable` means that it can be rerun after a failure or rollback. */
   async insert(command: () => Promise<void>, isRepeatable: boolean): Promise<void> {
     if (!this.#isActive) return command();
     this.#changes(false);
@@ -216,8 +217,8 @@ export class ScriptKeys {
   }
 
   /**
-   * Takes the write lock if a transaction is open, because one that reads first fails if another client writes in
-   * between. Returns false if the table is known not to exist.
+   * Takes the write lock if a transaction is open, because a transaction that starts with a read fails if another
+   * client writes first. Returns false if the table is known not to exist.
    */
   async #lock(table: string): Promise<boolean> {
     try {

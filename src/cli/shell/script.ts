@@ -16,12 +16,12 @@ const WORDS: ReadonlyMap<string, string> = new Map([
 const MAX_TOGETHER = 64 * 1024;
 
 /**
- * Statements that can be batched. OR ROLLBACK would end the batch's transaction. Outside a transaction, an UPDATE or
- * DELETE can be slow, so other clients should be able to write in between.
+ * Statements that can be batched. OR ROLLBACK is excluded because it would end the batch's transaction. UPDATE and
+ * DELETE can be slow, so outside a transaction they run individually, to let other clients write in between.
  */
 const INSERT = /^(?:INSERT|REPLACE)\b(?!\s+OR\s+ROLLBACK\b)/i;
 const CHANGE = /^(?:INSERT|REPLACE|UPDATE|DELETE)\b(?!\s+OR\s+ROLLBACK\b)/i;
-/** These depend on the previous statement, which would run twice if its batch failed. */
+/** These functions depend on the previous statement, which would run twice if its batch failed. */
 const COUNTERS = /\b(?:last_insert_rowid|changes|total_changes)\s*\(/i;
 
 /** File settings that other programs put at the start of a dump. They are skipped, because the server controls them. */
@@ -59,7 +59,7 @@ export class Script {
     this.#splitter = new StatementSplitter(this.#lineNumber + 1);
   }
 
-  /** Runs the statements that end in this line. Returns false if one failed, and the script must end. */
+  /** Runs the statements that end in this line. Returns false if a failure must stop the script. */
   async line(line: string): Promise<boolean> {
     this.#lineNumber++;
     if (this.#splitter.isIdle) {
@@ -85,14 +85,14 @@ export class Script {
     return true;
   }
 
-  /** Runs the last statement, which may lack its semicolon. Returns false if it failed. */
+  /** Runs the last statement, even without a final semicolon. Returns false if it failed. */
   async end(): Promise<boolean> {
     if (!(await this.#flush())) return false;
     const rest = this.#splitter.rest();
     return rest === undefined || this.#run(rest);
   }
 
-  /** Runs a script until a statement fails or the shell ends. Returns false if one failed. */
+  /** Runs a script until a statement fails or the shell exits. Returns false on failure. */
   async file(pieces: AsyncIterable<string>): Promise<boolean> {
     const { scriptKeys } = this.#shell;
     scriptKeys.enter();
@@ -166,7 +166,7 @@ export class Script {
       const work = async (): Promise<void> => void (areDone = await this.#shell.scriptKeys.runTogether(texts));
       if (!(await this.#attempt(work, { where }))) return false;
     }
-    // If the batch failed, nothing took effect. Run its statements one by one, so that the error has the right line.
+    // If the batch failed, nothing took effect. Run its statements one by one, so the error reports the right line.
     for (const statement of areDone ? [] : statements) {
       if (!(await this.#run(statement))) return false;
     }

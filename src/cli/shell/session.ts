@@ -35,7 +35,7 @@ export interface Outcome {
   readonly changed?: number;
 }
 
-/** Without IMMEDIATE, a transaction whose first write has to wait for another one could fail. */
+/** Without IMMEDIATE, the transaction could fail if its first write has to wait for another transaction. */
 const BEGIN_WRITE = 'BEGIN IMMEDIATE';
 
 export function isInterrupted(error: unknown): boolean {
@@ -137,7 +137,7 @@ export class SqlSession {
       try {
         await this.exec('ROLLBACK TO dqlite_shell; RELEASE dqlite_shell');
       } catch {
-        // The error has ended the whole transaction.
+        // The error rolled back the whole transaction.
         throw error;
       }
       return false;
@@ -166,8 +166,8 @@ export class SqlSession {
 
   /**
    * Must be called after a statement failed in a transaction. SQLite ends the transaction after some errors, and later
-   * statements would then be committed one by one. Returns whether the transaction has ended. After a rollback by the
-   * server, the server refuses all statements until ROLLBACK: then this returns false.
+   * statements would then be committed one by one. Returns whether the transaction has ended. Returns false if the
+   * server aborted the transaction, because it then rejects all statements until ROLLBACK.
    */
   async noticeEnd(error: unknown): Promise<boolean> {
     const code = error instanceof DqliteError ? error.sqliteCode : undefined;
@@ -181,7 +181,7 @@ export class SqlSession {
     return true;
   }
 
-  /** Runs a statement without rows. */
+  /** Runs a statement that returns no rows. */
   async exec(sql: string, parameters: readonly string[] = []): Promise<void> {
     await this.#collect(new Plan(sql), parameters);
   }

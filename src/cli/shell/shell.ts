@@ -1,6 +1,6 @@
 /**
- * The shell without its terminal. It runs SQL and dot-commands in one session, prints results and errors, and can be
- * interrupted. When the leader is lost, it opens a new session, and tells the user if a transaction is lost.
+ * The terminal-independent core of the shell. It runs SQL and dot-commands in one session, prints results and errors,
+ * and can be interrupted. When the leader is lost, it opens a new session, and reports any lost transaction.
  */
 
 import type { Cluster } from '../../client/index.ts';
@@ -16,7 +16,7 @@ import { isInterrupted, SqlSession, type Outcome, type Rows } from './session.ts
 import { ScriptKeys } from './script-keys.ts';
 import { withoutControls } from './width.ts';
 
-/** Thrown when a file that `.read` runs ends after an error. The error is already printed. */
+/** Thrown when a `.read` script stops at an error that has already been printed. */
 export class AlreadyReported extends Error {
   override readonly name = 'AlreadyReported';
 }
@@ -30,21 +30,21 @@ export interface ShellOptions {
   readonly say: (text: string) => void;
   readonly mode: Mode;
   readonly headers: boolean | undefined;
-  /** Whether a name in double quotes is a string if there is no such column. */
+  /** Whether to treat a double-quoted name as a string if it does not match a column. */
   readonly doubleQuotedStrings: boolean;
-  /** Whether foreign keys are enforced. Undefined: they are, and scripts may postpone the check (`ScriptKeys`). */
+  /** Whether foreign keys are enforced. By default they are, but scripts may postpone checks (`ScriptKeys`). */
   readonly foreignKeys: boolean | undefined;
-  /** The encoding of scripts without a byte-order mark. Undefined: UTF-8. */
+  /** The encoding of scripts without a byte-order mark. Default: UTF-8. */
   readonly encoding: string | undefined;
   /** Whether the session is interactive. If so, the shell continues after errors. */
   readonly isInteractive: boolean;
-  /** Whether to print how many rows each statement changed. Statements from files never do. */
+  /** Whether to print how many rows each statement changed. This never applies to statements from files. */
   readonly reportsChanges: boolean;
   /** Runs a line that begins with a dot. Rejects with DqliteError. */
   readonly command: (shell: Shell, line: string) => Promise<void>;
 }
 
-/** On a terminal, rows are held back to determine the widths of columns, but for at most this long. */
+/** On a terminal, rows are buffered for at most this long to determine column widths. */
 const SHOW_AFTER_MS = 300;
 
 /** The shell prints a notice if a statement is still running this long after Ctrl-C. */
@@ -65,7 +65,7 @@ export class Shell {
   /** The name of the database that is open. */
   database: string;
   format: FormatSettings;
-  /** Where results are printed: the output, or the file of `.output`. */
+  /** Where results are printed: standard output, or the file set by `.output`. */
   output: Output;
   /** Whether `output` was set by `.once`. */
   isOutputForOne = false;
@@ -74,14 +74,14 @@ export class Shell {
   isOver = false;
   /** The exit code if there was no error. */
   exitCode = 0;
-  /** Whether scripts end at the first error. */
+  /** Whether scripts stop at the first error. */
   stopsAtErrors = true;
   /** Whether a statement or command of a script has failed. */
   hasFailed = false;
   /** The nesting depth of `.read`. */
   depth = 0;
   readonly scriptKeys: ScriptKeys;
-  /** Whether foreign keys are enforced. Undefined: the server's default. */
+  /** Whether foreign keys are enforced. If undefined, the server's default applies. */
   #foreignKeys: boolean | undefined;
   #session: SqlSession | undefined = undefined;
   #lastAddress: string | undefined = undefined;
@@ -257,7 +257,7 @@ export class Shell {
       }
     } finally {
       clearInterval(timer);
-      // After an error, print the rows that have arrived before it.
+      // After an error, print the rows received so far.
       await output.write(format.flush());
     }
     if (columns.length > 0) await output.write(format.end());

@@ -7,24 +7,24 @@ import { stageAfter, type Stage } from '../../lib/sql/statements.ts';
 import { endOfQuoted, tokenAt } from '../../lib/sql/tokens.ts';
 
 export interface Statement {
-  /** The text from the first token to the semicolon. The last statement may lack the semicolon. */
+  /** The text from the first token to the semicolon. The last statement may omit the semicolon. */
   readonly sql: string;
-  /** The line of the first token, counted from 1 over all pieces. */
+  /** The 1-based line number of the first token in the whole input. */
   readonly line: number;
 }
 
 export class StatementSplitter {
-  /** The beginning of the statement in earlier pieces. */
+  /** The part of the statement that came from earlier chunks. */
   #before: string[] = [];
   #piece = '';
-  /** The offset up to which the piece was examined. */
+  /** The scan position in the current chunk. */
   #position = 0;
-  /** The offset of the next line end in this piece. Infinity if there is none. */
+  /** The offset of the next newline in the current chunk. Infinity if there is none. */
   #lineEnd = Infinity;
-  /** The offset where the statement begins in this piece. */
+  /** The offset where the statement begins in the current chunk. */
   #start = 0;
   #stage: Stage = 'none';
-  /** The closing delimiter of the string, name or comment that the last piece left open. */
+  /** The closing delimiter of the string, name or comment that the previous chunk left open. */
   #open: string | undefined = undefined;
   #line: number;
   #startLine = 0;
@@ -33,17 +33,17 @@ export class StatementSplitter {
     this.#line = line;
   }
 
-  /** Whether no statement has begun. Only spaces and complete comments follow the last one. */
+  /** Whether the splitter is between statements, with only whitespace and complete comments since the last one. */
   get isIdle(): boolean {
     return this.#stage === 'none' && this.#open === undefined;
   }
 
-  /** The text of the statement that has begun. */
+  /** The text of the incomplete statement. */
   get pending(): string {
     return this.#stage === 'none' ? '' : [...this.#before, this.#piece.slice(this.#start)].join('');
   }
 
-  /** Adds a piece: complete lines, or the last line. Before that, `next` must have returned undefined. */
+  /** Adds a chunk of complete lines, or the final line. Call it only after `next` has returned undefined. */
   push(piece: string): void {
     if (this.#stage !== 'none') this.#before.push(this.#piece.slice(this.#start));
     this.#piece = piece;

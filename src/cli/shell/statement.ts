@@ -1,23 +1,23 @@
-/** Extracts what the shell needs to know from the text of statements. */
+/** Extracts the information that the shell needs from SQL statements. */
 
 import type { Plan } from '../../client/internal.ts';
 import { isTransactionControl } from '../../lib/sql/statements.ts';
 import { tokensOf } from '../../lib/sql/tokens.ts';
 import { unquoted } from '../../lib/sql/quote.ts';
 
-/** Keeps track of whether a transaction is open, from the statements that have succeeded. */
+/** Tracks whether a transaction is open, based on the statements that have succeeded. */
 export class TransactionWords {
   #hasBegun = false;
   #hasRead = false;
   #hasChanged = false;
-  /** The names of savepoints, the outermost first. */
+  /** The savepoint names, outermost first. */
   #savepoints: string[] = [];
 
   get isOpen(): boolean {
     return this.#hasBegun || this.#savepoints.length > 0;
   }
 
-  /** Whether the open transaction consists of reads. */
+  /** Whether the open transaction has performed only reads. */
   get hasOnlyRead(): boolean {
     return this.#hasRead && !this.#hasChanged;
   }
@@ -27,7 +27,7 @@ export class TransactionWords {
     this.#hasRead = true;
   }
 
-  /** Must be called when a transaction was begun or ended without a call of `run`. */
+  /** Must be called when a transaction begins or ends other than through `run`. */
   set(isOpen: boolean): void {
     this.#hasBegun = isOpen;
     this.#savepoints = [];

@@ -1,4 +1,4 @@
-/** Splits the line of a dot-command into words. */
+/** Splits a dot-command into words. */
 
 /** The C escape sequences that sqlite3 accepts inside double quotes. */
 const ESCAPES: Readonly<Record<string, string>> = { a: '\x07', b: '\b', t: '\t', n: '\n', v: '\v', f: '\f', r: '\r' };
