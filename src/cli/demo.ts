@@ -238,7 +238,7 @@ Every commit is archived. Delete some rows, then restore them from here or on th
 
   npx dqlite-node sql -s ${list} ${DATABASE} "DELETE FROM visit"
   npx dqlite-node undo -s ${list} ${DATABASE} --find
-  npx dqlite-node undo -s ${list} ${DATABASE} --table visit --to ENTRY --yes     (--find names the entry)
+  npx dqlite-node undo -s ${list} ${DATABASE} --table visit --to ENTRY --yes     (ENTRY comes from --find)
 
 Press Ctrl-C to stop the demo and delete its data.`;
 }

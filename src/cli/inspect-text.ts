@@ -59,7 +59,7 @@ function shrinkLines({ index, database }: NonNullable<Survey['shrink']>): string
 function partLines({ index, database }: NonNullable<Survey['part']>): string[] {
   return [
     `Do not start C dqlite on this directory: entry ${index} is part of a large transaction in`,
-    `${JSON.stringify(database)}, which it cannot apply. Start this version on the directory and stop it`,
+    `${JSON.stringify(database)}, which C dqlite cannot apply. Start dqlite-node on the directory and stop it`,
     'with SIGTERM: that replaces the entry with a snapshot.',
   ];
 }

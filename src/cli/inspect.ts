@@ -20,7 +20,7 @@ It never writes to the directory, so the node can be running. Exits with 1 if th
   --dump                   save a database as an SQLite file, as of the last log entry. In a cluster, the last entries
                            may not be committed yet
   --force                  overwrite the file if it exists
-  --salvage                if the directory is damaged, use the data up to the damage`;
+  --salvage                if the directory is damaged, use the data that precedes the damage`;
 
 const OPTIONS = {
   entries: { type: 'boolean' },

@@ -10,7 +10,7 @@ Applies the pending migrations in a directory and prints their names. Each runs 
 migrate at the same time. The directory contains numbered .sql files, or migrations from Prisma, Drizzle, dbmate, goose,
 golang-migrate, sqlx, sql-migrate, wrangler, Diesel, Flyway, Postgrator or the npm package sqlite.
 
-  --status                 print the state of each migration and change nothing; exit with 1 if migrate would refuse
+  --status                 print each migration's state and change nothing; exit with 1 if migrate would refuse to run
   --dry-run                print what would be applied (or marked, with --baseline) and change nothing
   --baseline               mark the migrations as applied without running them
   --to NAME                with --baseline, stop after this name or version

@@ -12,7 +12,7 @@ export const ROLE_OPTIONS = {
   'manual-roles': { type: 'boolean' },
 } as const;
 
-export const ROLE_USAGE = `Roles (use the same options on all nodes, because the leader's apply; see docs/operations/membership.md):
+export const ROLE_USAGE = `Roles (the leader's options apply, so set the same ones on all nodes; see docs/operations/membership.md):
   --voters N               number of voting members (default: 3)
   --standbys N             number of non-voting members that replicate all data (default: 3)
   --replace-after-seconds DURATION

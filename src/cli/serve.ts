@@ -57,9 +57,9 @@ Node:
                            directory bootstraps a single-node cluster
   --bind ADDRESS           address to listen on, if not --address: host:port or @abstract-name (port 0 or @: any)
   --id N                   node id (default: the id stored in the directory; a new node generates one)
-  --new                    wait to be added with "cluster add". Use it only for the first start, with an --id that no
-                           member ever had, and never in a unit file: restarting a wiped node with --new can lose
-                           committed data
+  --new                    wait to be added with "cluster add". Use it only for the first start, with an --id that has
+                           never been used. Do not put it in a systemd unit file: restarting a wiped node with --new
+                           can lose committed data
 
 Security (see docs/operations/security.md):
   --secret-file FILE       cluster secret from "dqlite-node secret": encrypts all connections and authenticates nodes

@@ -33,7 +33,7 @@ ${CONNECTION_USAGE}
 ${PAST_USAGE}
 
 Exit codes: 0 on success, 1 if a statement or the connection failed, 2 for a usage error, 130 if interrupted.
-The shell history is stored in ~/.dqlite_node_history, or in the file that DQLITE_NODE_HISTORY names.`;
+The shell history is stored in ~/.dqlite_node_history, or in the file specified by DQLITE_NODE_HISTORY.`;
 
 const OPTIONS = {
   ...CONNECTION_OPTIONS,

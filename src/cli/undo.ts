@@ -76,7 +76,7 @@ export async function run(args: string[]): Promise<number> {
 /** Rewrites option names in messages that are shared with the API and with the commands that take `--at`. */
 const withFlags = (text: string): string =>
   text
-    .replaceAll(/the option (missing|force|trustKeys)/gi, (_all, name: string) => `--${name.replace('K', '-k')}`)
+    .replaceAll(/the "(missing|force|trustKeys)" option/gi, (_all, name: string) => `--${name.replace('K', '-k')}`)
     .replaceAll(/--at\b/g, '--to');
 
 /** `command` is set if the user must confirm. It is the equivalent command line with `--yes`. */

@@ -89,7 +89,9 @@ test('refuses, or names the search index, if its triggers cannot keep it in step
   const throughView = await withTriggers(`CREATE VIEW feed AS SELECT '' AS body;
     CREATE TRIGGER fed INSTEAD OF INSERT ON feed BEGIN INSERT INTO search VALUES (new.body); END;
     ${added('INSERT INTO feed VALUES (new.body)')}`);
-  assert.deepEqual(await throughView.undo(options), ['the triggers of note do not run, so search is not changed']);
+  assert.deepEqual(await throughView.undo(options), [
+    'the triggers on note will not fire, so search will not be updated',
+  ]);
 });
 
 test('rebuilds an index over a view that no trigger maintains, in several batches', async () => {
@@ -165,7 +167,7 @@ test('restores a table with its indexes, triggers, views, counter and statistics
     "CREATE INDEX newer ON guest (id, name); INSERT INTO guest (name) VALUES ('Alan'); PRAGMA user_version = 2",
   );
   assert.deepEqual(await scene.undo({ tables: ['guest'] }), [
-    'the index newer of guest is newer than the restore point and is kept',
+    'the index newer on guest is newer than the restore point and will be kept',
     'the AUTOINCREMENT counter of guest stays at 3, so that no key is reused',
     'user_version stays at 2; it was 0',
   ]);
@@ -179,7 +181,7 @@ test('restores an index alone, and says so if newer rows violate it', async () =
     scene.undo({ tables: ['one_name'] }),
     /UNIQUE constraint failed: guest.name; nothing was changed/,
   );
-  assert.match((await scene.undo({ tables: ['guest'], missing: true })).join(), /one_name is not restored/);
+  assert.match((await scene.undo({ tables: ['guest'], missing: true })).join(), /one_name was not restored/);
   await scene.db.exec('DELETE FROM guest WHERE rowid = 1');
   await scene.undo({ tables: ['one_name'] });
   assert.deepEqual(await scene.rows('SELECT name FROM guest INDEXED BY one_name'), ['Ada', 'Alan']);

@@ -197,7 +197,7 @@ class VirtualFile {
     if (!isDatabase && main.size > 0) {
       throw new DqliteError('UNSUPPORTED', 'the file is not an SQLite database', {
         hint: header.subarray(0, size).some(byte => byte < 9)
-          ? 'encrypted databases cannot be imported either'
+          ? 'if the database is encrypted, decrypt it first'
           : 'use "dqlite-node sql" to load an SQL script (from standard input) or a CSV file (with .import)',
       });
     }

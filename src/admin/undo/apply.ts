@@ -74,7 +74,7 @@ async function createIndexes(server: Server, { scope, notes }: Plan, options: Ap
     } catch (error) {
       if (!options.missing || !(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE')
         throw error;
-      notes.push(`the index ${index.name} is not restored because newer rows violate it: ${messageOf(error)}`);
+      notes.push(`the index ${index.name} was not restored because newer rows violate it: ${messageOf(error)}`);
     }
     options.onIndex(undefined);
   }
@@ -156,10 +156,10 @@ async function rebuild(server: Server, plan: Plan, { table, isExact }: IndexStep
   if (!isFilledByTriggers(plan.scope.result, table)) await fillFromContent(server, table);
   else for (const [replay] of replaysOf(server, plan, table)) await replay.fill();
   if (!isExact || (await isSameIndex(past.reader, present.reader, table))) return;
-  const message = `the rebuilt index ${table.name} differs from the restore point, where it did not match the tables that it indexes`;
+  const message = `the rebuilt index ${table.name} differs from the restore point: the original was out of sync with its source tables`;
   if (table.kind === 'external' || plan.scope.created.has(table)) plan.notes.push(message);
   else {
-    const hint = 'use the option missing, or restore the whole database. The option force keeps the rebuilt index';
+    const hint = 'use the "missing" option or restore the whole database. The "force" option keeps the rebuilt index';
     plan.objections.push(new DqliteError('CONFIGURATION', message, { hint }));
   }
 }

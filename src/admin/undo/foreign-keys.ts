@@ -36,12 +36,12 @@ export async function checkReferences(
         const way =
           comparison.past.schema.table(other) === undefined
             ? `${other} is newer than the restore point: delete these rows first`
-            : `restore ${other} too, or use the option missing`;
+            : `restore ${other} too, or use the "missing" option`;
 
         const dangling = broken.filter(({ parentIs, isNew }) => parentIs === 'absent' && (isNew || !isChildRestored));
         if (dangling.length > 0) {
           const message = await describe(side, child, dangling, `rows missing from ${parent}`);
-          object(message, `${way}. The option force skips this check`);
+          object(message, `${way}. The "force" option skips this check`);
         }
 
         const moved = trustKeys ? [] : broken.filter(({ parentIs }) => parentIs === 'different');
@@ -55,7 +55,7 @@ export async function checkReferences(
         const isLikely = isChildRestored
           ? moved.some(({ isNew }) => isNew)
           : await hasLostAllChildren(comparison, references, moved);
-        if (isLikely) object(message, `${way}. If those rows of ${parent} were only edited, use the option trustKeys`);
+        if (isLikely) object(message, `${way}. If those ${parent} rows were only edited, use the "trustKeys" option`);
         else notes.push(message);
       }
     }
@@ -133,7 +133,7 @@ export async function cascadeNotes(
         if (!named.has(child.owner) && (await report(deleted, 'lost', `restore ${child.name} too`))) {
           parents.add(child.owner);
         }
-        const advice = missing ? `restore ${child.name} without the option missing` : `restore ${child.name} too`;
+        const advice = missing ? `restore ${child.name} without the "missing" option` : `restore ${child.name} too`;
         await report(updated, 'a different foreign key in', advice);
       }
     }

@@ -18,7 +18,7 @@ interface TableRows {
 const TAKEN = 'their keys or UNIQUE values are already in use';
 const withoutParent = (parent: string): string => `their parent rows in ${parent} are missing`;
 const withOtherParent = (parent: string): string =>
-  `their parent rows in ${parent} have changed and may be different rows with reused keys (if not, use the option trustKeys)`;
+  `their parent rows in ${parent} have changed and may be different rows with reused keys (if not, use the "trustKeys" option)`;
 
 export class MissingRows {
   readonly #comparison: Comparison;

@@ -70,7 +70,7 @@ function triggerNotes({ result }: Scope, changed: ReadonlySet<string>, named: Re
       return table.kind === 'ordinary' || !result.sources(table).includes(owner);
     };
     const targets = result.triggerTargets(owner).filter(isLeft);
-    return targets.map(target => `the triggers of ${owner} do not run, so ${target} is not changed`);
+    return targets.map(target => `the triggers on ${owner} will not fire, so ${target} will not be updated`);
   });
 }
 

@@ -44,7 +44,7 @@ export class SchemaCheck {
       if (failure === undefined) continue;
       broken.add(object);
       const isBack = created.has(object) && ![...dropped].some(({ owner }) => owner === object.owner);
-      const hint = 'also restore or drop the objects named in this error. The option force skips this check';
+      const hint = 'also restore or drop the objects named in this error. The "force" option skips this check';
       // Restoring a dropped object is better than not restoring it, even if one of its dependencies is missing.
       if (isBack) notes.push(`${what} will fail: ${failure}`);
       else objections.push(new DqliteError('CONFIGURATION', `${what} would fail: ${failure}`, { hint }));

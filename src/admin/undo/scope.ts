@@ -130,8 +130,8 @@ function checkName(object: SchemaObject, now: SchemaObject, present: Schema): vo
     {
       hint:
         present.named(object.owner) === undefined
-          ? `${rename}. Otherwise free the name: ${drop}`
-          : `free the name first: ${drop}`,
+          ? `${rename}. Otherwise, drop the ${type}: ${drop}`
+          : `drop the ${type} first: ${drop}`,
     },
   );
 }
@@ -174,16 +174,16 @@ function remainingDifferences({ named, result }: Changes, covered: ReadonlySet<S
   const notes = past.objects.filter(isRelated).flatMap(object => {
     const { type, name } = object;
     const after = result.counterpart(object);
-    if (after === undefined) return [`the ${type} ${name} is also missing and is not restored`];
+    if (after === undefined) return [`the ${type} ${name} is also missing and will not be restored`];
     return isSameDefinition(object, after)
       ? []
-      : [`the ${type} ${name} has a different definition now and is not changed`];
+      : [`the ${type} ${name} has a different definition now and will not be changed`];
   });
   const newer = result.objects.filter(object => isNamed(object.owner) && past.counterpart(object) === undefined);
   return [
     ...notes,
     ...newer.map(
-      ({ type, name, owner }) => `the ${type} ${name} of ${owner} is newer than the restore point and is kept`,
+      ({ type, name, owner }) => `the ${type} ${name} on ${owner} is newer than the restore point and will be kept`,
     ),
   ];
 }

@@ -141,7 +141,7 @@ function constraintHint(error: unknown, { scope, comparison }: Plan): string | u
     object => object.type === 'index' && scope.named.has(past.named(object.owner)!) && !past.counterpart(object),
   );
   if (newer.length === 0) return 'remove the duplicates, or restore the indexed table';
-  return `the restored rows violate a newer index: drop ${newer.map(({ name }) => name).join(' or ')}, or use the option missing`;
+  return `the restored rows violate a newer index: drop ${newer.map(({ name }) => name).join(' or ')}, or use the "missing" option`;
 }
 
 function withOutcome(error: unknown, committed: false | 'unknown', hint?: string): unknown {
@@ -160,7 +160,7 @@ async function createDeferred(server: Server, indexes: ReadonlyMap<string, strin
   const notes: string[] = [];
   for (const [name, sql] of indexes) {
     await server.exec(sql).catch((error: unknown) => {
-      notes.push(`the index ${name} is not restored (${messageOf(error)}): create it with ${sql}`);
+      notes.push(`the index ${name} was not restored (${messageOf(error)}): create it with ${sql}`);
     });
   }
   return notes;

@@ -120,7 +120,7 @@ class Index {
   async #forStored(): Promise<IndexStep['method'] | DqliteError | undefined> {
     if (this.isExact || this.#isCreated || (this.#isNamed && !this.#missing)) return 'copy';
     const { name } = this.#table;
-    const advice = `restore ${name} without the option missing`;
+    const advice = `restore ${name} without the "missing" option`;
     // Its triggers cannot remove rows whose old values are no longer known.
     if (!this.#hasTriggersIntact)
       this.notes.push(`${name} may keep rows that were deleted while its triggers were missing: ${advice}`);
@@ -191,9 +191,9 @@ class Index {
   }
 
   #objection(reason: string): DqliteError {
-    const tables = this.#sources.length === 0 || this.isExact ? '' : `${this.#sources.join(', ')} completely, or `;
+    const tables = this.#sources.length === 0 || this.isExact ? '' : `${this.#sources.join(', ')} in full, or `;
     return new DqliteError('CONFIGURATION', `cannot restore the index ${this.#table.name}: ${reason}`, {
-      hint: `restore ${tables}the whole database. The option force leaves ${this.#table.name} unchanged`,
+      hint: `restore ${tables}the whole database. The "force" option leaves ${this.#table.name} unchanged`,
     });
   }
 }

@@ -169,7 +169,7 @@ function columnsNamed(table: string, columns: readonly Column[], { fields, line 
     });
   });
   const twice = named.find((column, i) => named.indexOf(column) < i);
-  if (twice !== undefined) throw new DqliteError('USAGE', `line ${line} has the column "${twice.name}" twice`);
+  if (twice !== undefined) throw new DqliteError('USAGE', `line ${line} lists the column "${twice.name}" twice`);
   return named;
 }
 

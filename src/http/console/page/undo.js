@@ -117,9 +117,9 @@ export function bringBack(database, { at, since, tables }, { table, type, state,
 export const inConsoleWords = text =>
   sentence(
     text
-      .replaceAll(/\. The option force [^.]*/g, '')
-      .replaceAll('use the option trustKeys', 'trust their keys')
-      .replaceAll('the option missing', '"Missing rows only"'),
+      .replaceAll(/\. The "force" option [^.]*/g, '')
+      .replaceAll('use the "trustKeys" option', 'trust their keys')
+      .replaceAll('the "missing" option', '"Missing rows only"'),
   );
 
 function previewOf({ tables = [], notes = [], refusal }, missing) {
