@@ -1,4 +1,4 @@
-/** The tables through which instances coordinate. They are created at first use, by a client that may create tables. */
+/** The tables that instances use to coordinate. They are created on first use, if the client has permission. */
 
 import { DqliteError } from '../lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_PERM } from '../lib/sqlite-codes.ts';
@@ -11,7 +11,7 @@ export const isTransient = ({ code, sqliteCode = 0 }: DqliteError): boolean =>
   ['CONNECTION', 'LEADERSHIP_LOST', 'NOT_LEADER'].includes(code) || (sqliteCode & 0xff) === SQLITE_BUSY;
 
 /**
- * Runs work that uses a table. If the table does not exist, creates it and runs the work again. `definition` must be
+ * Runs `work`, which uses `table`. If the table does not exist, creates it and retries. `definition` must be
  * idempotent.
  */
 export async function withTable<T>(
@@ -29,7 +29,7 @@ export async function withTable<T>(
   return work();
 }
 
-/** Errors have `committed: false`, because they describe the caller's work, which has not run. */
+/** Errors have `committed: false`, because that flag refers to the caller's work, which has not run. */
 async function create(db: Statements, table: string, definition: string): Promise<void> {
   for (let attempt = 1; ; attempt++) {
     try {

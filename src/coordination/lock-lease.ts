@@ -1,4 +1,4 @@
-/** The owner's side of a lock: renews the lease, and aborts a signal before it expires (design rules, "Locks"). */
+/** The owner's side of a lock: renews the lease, and aborts a signal before expiry (design rules, "Locks"). */
 
 import { DqliteError } from '../lib/errors.ts';
 import type { Timer, World } from './database.ts';
@@ -8,7 +8,7 @@ const RETRY_MS = 20;
 
 const LEASES = new WeakMap<AbortSignal, Lease>();
 
-/** Calls the listener with the remaining guaranteed time of the signal's lock, now and whenever it changes. */
+/** Calls `listener` with the time for which the lock is still guaranteed, immediately and after each change. */
 export function followLease(signal: AbortSignal, listener: (leftMs: number) => void): void {
   LEASES.get(signal)!.follow(listener);
 }
@@ -26,7 +26,7 @@ export class Lease {
   #isOver = false;
   #listener: ((leftMs: number) => void) | undefined = undefined;
 
-  /** `sentMs`: when the successful write that took or renewed the lock was sent. */
+  /** `sentMs` is the send time of the write that acquired or renewed the lock. */
   constructor(row: LockRow, clock: World['clock'], owner: string, leaseMs: number, sentMs: number) {
     this.#row = row;
     this.#clock = clock;
@@ -94,7 +94,7 @@ export class Lease {
     else this.#at('renewal', this.#clock.monotonicMs() + RETRY_MS, () => void this.#renew());
   }
 
-  /** A long write blocks renewals, but it also blocks the claim that a waiter must store before it takes over. */
+  /** Extends the lease by reading. A long write blocks renewals, but also the claim that precedes a takeover. */
   async #read(): Promise<void> {
     const sentMs = this.#clock.monotonicMs();
     this.#at('read', sentMs + TIMING.step * this.#leaseMs, () => void this.#read());

@@ -1,9 +1,9 @@
 /**
- * The table of locks. A held lock is a row with its owner and a counter of renewals.
+ * The lock table. Each held lock is a row with its owner and a renewal counter.
  *
- * Clients of version 0.3.0 use the same table and insert into it without column names, so it cannot get another column. The
- * lease is therefore part of the owner's id, and the silence that waiters have measured is a second row, whose name is a
- * BLOB and never equals the name of a lock.
+ * Version 0.3.0 clients insert into the same table without naming columns, so no column can be added. The lease
+ * duration is therefore part of the owner id. The silence (the time since the last renewal, as measured by waiters) is
+ * stored in a second row, whose name is a BLOB and so cannot collide with a lock name.
  */
 
 import type { CallOptions, Statements } from './database.ts';
@@ -22,30 +22,30 @@ const RECORD = `INSERT INTO ${TABLE} SELECT CAST(name AS BLOB), owner || ' ' || 
 const RELEASE = `DELETE FROM ${TABLE} WHERE name IN (?1, CAST(?1 AS BLOB)) AND (SELECT owner FROM ${TABLE} WHERE name = ?1) = ?2`;
 
 /**
- * The timing of a lock, in fractions of its lease (design rules, "Locks"). Waiters act at `claim` and at 1. The owner gives
- * up a tenth earlier, which covers late timers and clocks that run at different rates.
+ * Lock timings, as fractions of the lease (design rules, "Locks"). Waiters act at `claim` and at 1. The owner gives up
+ * a tenth of the lease earlier, to allow for late timers and clock drift.
  */
 export const TIMING: Readonly<Record<'renewal' | 'claim' | 'afterRenewal' | 'afterRead' | 'step', number>> = {
-  /** The owner renews this often. */
+  /** The interval between renewals. */
   renewal: 0.2,
-  /** A waiter stores this much silence as its claim. The rest of the lease counts from then. */
+  /** The silence after which a waiter stores its claim. The rest of the lease is measured from the claim. */
   claim: 0.4,
-  /** The owner holds the lock this long after it has sent a successful renewal. */
+  /** How long the owner holds the lock after sending a successful renewal. */
   afterRenewal: 0.9,
-  /** The owner holds the lock this long after it has sent a read that found no claim. */
+  /** How long the owner holds the lock after sending a read that found no claim. */
   afterRead: 0.5,
-  /** An owner that cannot renew reads this often, and waiters store the silence in such steps. */
+  /** The interval at which waiters store the silence, and at which an owner that cannot renew reads its row. */
   step: 0.1,
 };
 
 export interface LockState {
   readonly owner: string;
   readonly renewals: number;
-  /** A lower bound, stored by waiters, of the time since the last renewal. */
+  /** A lower bound on the time since the last renewal, as stored by waiters. */
   readonly silentMs: number;
 }
 
-/** Separate connections, so that writes which wait for the write lock do not delay reads. */
+/** Reads use a separate connection, so that they do not queue behind writes that are waiting for the write lock. */
 export interface LockConnections {
   readonly reads: Statements;
   readonly writes: Statements;
@@ -81,13 +81,13 @@ export class LockRow {
     return row && { owner: row[0] as string, renewals: Number(row[1]), silentMs: Number(row[2]) };
   }
 
-  /** Takes the lock if it is still in this state. Returns whether it did. */
+  /** Acquires the lock if its row still matches `state`. Returns true on success. */
   take(owner: string, state: LockState | undefined, options: CallOptions): Promise<boolean> {
     if (state === undefined) return this.#change(INSERT, [owner], options);
     return this.#change(REPLACE, [owner, state.owner, state.renewals], options);
   }
 
-  /** Returns false if the lock has another owner, or none. */
+  /** Returns false if the lock is free or has another owner. */
   renew(owner: string, options: CallOptions): Promise<boolean> {
     return this.#change(RENEW, [owner], options);
   }

@@ -1,7 +1,7 @@
 /**
- * The waiter's side of a lock: measures the time since the owner's last renewal (design rules, "Locks"). All calls of a
- * client share the measurement, and it is stored in the table, so the waits of different calls and processes add up.
- * Only durations are stored, never timestamps.
+ * The waiter's side of a lock: measures the silence, which is the time since the owner's last renewal (design rules,
+ * "Locks"). A client's calls share the measurement and store it in the table, so waiting time accumulates across calls
+ * and processes. Only durations are stored, never timestamps.
  */
 
 import { DqliteError } from '../lib/errors.ts';
@@ -15,7 +15,7 @@ const TIMER_SLACK_MS = 2;
 /** The state of a held lock when this client last read it. */
 interface Seen extends LockState {
   readonly leaseMs: number;
-  /** The owner has been silent at least since then, on the monotonic clock. */
+  /** The monotonic time since which the owner is known not to have renewed. */
   readonly sinceMs: number;
 }
 
@@ -31,7 +31,7 @@ export class LockWatch {
     this.#clock = clock;
   }
 
-  /** Reads the lock, and stores the silence if that is due. `leaseMs` applies to owners that do not state their lease. */
+  /** Reads the lock, and stores the silence when due. `leaseMs` is the default for owner ids that contain no lease. */
   async poll(leaseMs: number, options: CallOptions): Promise<LockState | undefined> {
     const seen = await this.#read(leaseMs, options);
     if (seen === undefined || this.hasExpired(seen)) return seen;
@@ -40,22 +40,22 @@ export class LockWatch {
     try {
       return isDue && (await this.#record(seen, options)) ? await this.#read(leaseMs, options) : seen;
     } catch (error) {
-      // The owner may be alive and release the lock. So a write that keeps failing matters only when the lease is over.
+      // The owner may still release the lock, so ignore write failures until the lease has expired.
       const isOverdue = this.#clock.monotonicMs() - seen.sinceMs >= seen.leaseMs;
       if (!(error instanceof DqliteError) || (isOverdue && !isTransient(error))) throw error;
       return seen;
     }
   }
 
-  /** Returns whether the lease of the owner in this state is over. */
+  /** Returns whether the lease described by `state` has expired. */
   hasExpired(state: LockState): boolean {
     const seen = this.#seen;
     return seen !== undefined && isSame(seen, state) && this.#silentMs(seen) >= seen.leaseMs;
   }
 
   /**
-   * Must be called when a call stops waiting. Stores what it has measured. If this client is still open when the claim
-   * is due, stores that too, so that its next call after the end of the lease succeeds. Never rejects.
+   * Must be called when a call stops waiting. Stores the measured silence and schedules the claim, so that the client's
+   * next call succeeds once the lease has expired. Never rejects.
    */
   async leave(): Promise<void> {
     const seen = this.#seen;
@@ -81,7 +81,7 @@ export class LockWatch {
     const sinceMs = this.#clock.monotonicMs() - state.silentMs;
     const leaseMs = leaseOf(state.owner) ?? defaultLeaseMs;
     const last = this.#seen;
-    // An owner that finds no claim keeps the lock, so the time between the claim being due and being stored does not count.
+    // The owner keeps the lock while it finds no claim, so any delay in storing the claim must not count as silence.
     const isNewClaim = last !== undefined && last.silentMs < claimMs(leaseMs) && state.silentMs >= claimMs(leaseMs);
     const continues = last !== undefined && isSame(last, state) && !isNewClaim;
     return (this.#seen = { ...state, leaseMs, sinceMs: continues ? Math.min(last.sinceMs, sinceMs) : sinceMs });

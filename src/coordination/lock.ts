@@ -1,4 +1,4 @@
-/** Locks that one instance of an application holds at a time (design rules, "Locks"). */
+/** Distributed locks, each held by one application instance at a time (design rules, "Locks"). */
 
 import { delayOf } from '../lib/backoff.ts';
 import { encodeHex } from '../lib/bytes.ts';
@@ -21,16 +21,16 @@ const LEASE_MS = 15_000;
 const MIN_LEASE_MS = 100;
 const MAX_LEASE_MS = 86_400_000;
 const BACKOFF = { firstMs: 20, maxMs: 250 };
-/** How long a call that gives up waits for its last writes, in case the process exits next. */
+/** How long a failed or aborted call waits for its final writes, in case the process is about to exit. */
 const LEAVE_MS = 200;
-/** How many locks the client tracks. For an evicted lock, measuring resumes from the stored silence. */
+/** The maximum number of locks that a client tracks. After eviction, measurement resumes from the stored silence. */
 const MAX_WATCHES = 1000;
 
-/** The calls of one client that hold a lock or wait for one. */
+/** Tracks a client's calls that hold or are waiting for a lock. */
 export class Locks {
   readonly #world: World;
   readonly #connections: LockConnections;
-  /** The least recently used one comes first. */
+  /** Ordered from least to most recently used. */
   readonly #watches = new Map<string, LockWatch>();
   /** For each call, a promise that resolves when it has ended. */
   readonly #calls = new Map<AbortController, Promise<unknown>>();
@@ -142,16 +142,16 @@ class Acquisition {
     if (!isOwner && state !== undefined && !watch.hasExpired(state)) return undefined;
     const sentMs = clock.monotonicMs();
     if (!(await this.#write(state, isOwner))) return undefined;
-    // After a slow write too little of the lease is left. The next attempt renews it.
+    // A slow write has used up most of the lease. The next attempt renews it.
     if (clock.monotonicMs() - sentMs > (TIMING.afterRenewal - TIMING.renewal) * this.#leaseMs) return undefined;
     return new Lease(watch.row, clock, this.#owner!, this.#leaseMs, sentMs);
   }
 
-  /** Takes or renews the lock. Returns whether that is known to have succeeded. */
+  /** Acquires or renews the lock. Returns true only if the write is known to have succeeded. */
   async #write(state: LockState | undefined, isOwner: boolean): Promise<boolean> {
     const { row } = this.#watch;
     const options = { signal: this.#signal };
-    // Use a new id each time, so that the row never repeats a state. Waiters would mistake that for silence.
+    // Use a new id for each attempt. If the row returned to an earlier state, waiters would mistake that for silence.
     const owner = isOwner ? this.#owner! : ownerId(uniqueId(this.#world), this.#leaseMs);
     this.#owner = owner;
     try {
@@ -177,7 +177,7 @@ async function within({ clock }: World, limitMs: number, work: Promise<unknown>)
   timer?.cancel();
 }
 
-/** Waits for `delayMs`. Throws the reason of the signal as soon as it is aborted. */
+/** Waits for `delayMs`. Throws `signal.reason` as soon as the signal is aborted. */
 async function pause(world: World, delayMs: number, signal: AbortSignal): Promise<void> {
   signal.throwIfAborted();
   let wake!: () => void;

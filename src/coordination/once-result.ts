@@ -1,7 +1,7 @@
 /** The type of a `once` result after a round trip through JSON. */
 
 type Json = string | number | boolean | null | undefined | void | readonly Json[] | { readonly [key: string]: Json };
-/** The values of an untyped row. They stay as they are, because the type promises nothing in particular. */
+/** The value type of an untyped row. It is left unchanged, because it is too broad to convert usefully. */
 type AnyValue = null | number | bigint | string | boolean | Uint8Array | Date;
 type Omitted = symbol | ((...args: never[]) => unknown);
 type IsOmitted<T> = unknown extends T ? false : [T] extends [never] ? false : [T] extends [Omitted] ? true : false;
@@ -27,7 +27,7 @@ type ParsedObject<T> = T extends ReadonlyMap<unknown, unknown> | ReadonlySet<unk
       ? ParsedArray<T>
       : { [Key in keyof T as IsOmitted<T[Key]> extends true ? never : Key]: Parsed<T[Key]> };
 
-/** A mapped type would expand a recursive array type without end, so it is used only for tuples. */
+/** A mapped type would expand a recursive array type infinitely, so it is used only for tuples. */
 type ParsedArray<T extends readonly unknown[]> = T[number][] extends T
   ? Parsed<T[number]>[]
   : { [Index in keyof T]: Parsed<T[Index]> };
@@ -35,10 +35,11 @@ type ParsedArray<T extends readonly unknown[]> = T[number][] extends T
 type IsUnchanged<T> = [Parsed<T>] extends [T] ? true : false;
 
 /**
- * What `once` returns for a function that returns `T`. This is `T` itself unless JSON changes it: a Date becomes a string,
- * `lastInsertId` a number or a string, and a Map or Set an empty object. Methods are left out.
+ * The result of `once` for a function that returns `T`. This is `T` unless JSON serialization changes it: a Date
+ * becomes a string, `lastInsertId` becomes a number or a string, and a Map or Set becomes an empty object. Methods are
+ * omitted.
  */
 export type OnceResult<T> = IsUnchanged<T> extends true ? T : Parsed<T>;
 
-/** `string`, but the compiler cannot resolve it while `T` depends on a type parameter. It then takes the next overload. */
+/** Resolves to `string` unless `T` depends on a type parameter, in which case the compiler picks the next overload. */
 export type KeyFor<T> = IsUnchanged<T> extends infer _Resolved ? string : never;

@@ -1,9 +1,9 @@
 /**
  * The table of idempotency keys, for the client's `once` and for HTTP requests with an `Idempotency-Key`.
  *
- * Clients and nodes of version 0.3.0 use the same table, and a client with the permission "write" cannot add a column. So
- * further data about a key is kept in rows of its own. Their keys are BLOBs, which never equal an application's key, and
- * every version deletes them when they expire.
+ * Version 0.3.0 uses the same table, and a client with only the "write" permission cannot add a column. Additional data
+ * about a key is therefore stored in separate rows. These rows have BLOB keys, which cannot collide with application
+ * keys, and every version deletes them when they expire.
  */
 
 const TABLE = 'dqlite_once';
@@ -27,16 +27,16 @@ export const ONCE: Readonly<Record<Name, string>> = {
   take: `INSERT INTO ${TABLE} (key, until) VALUES (?1, unixepoch() + ?2)
   ON CONFLICT (key) DO UPDATE SET until = excluded.until, answer = NULL WHERE until < unixepoch() - ?3
   RETURNING (SELECT answer FROM ${TABLE} WHERE key = ${FENCE})`,
-  /** Returns the stored result, and for how many seconds the key has been expired. */
+  /** Returns the stored result and the number of seconds since the key expired. */
   read: `SELECT answer, unixepoch() - until FROM ${TABLE} WHERE key = ?1`,
-  /** Deletes twice as many expired rows as a call can add, so the table shrinks and no call takes long. */
+  /** Deletes up to twice as many expired rows as a call can add, so the table shrinks without slowing down any call. */
   forget: `DELETE FROM ${TABLE} WHERE key IN (SELECT key FROM ${TABLE} WHERE until < unixepoch() ORDER BY until LIMIT 4)`,
   keep: `UPDATE ${TABLE} SET answer = ?2 WHERE key = ?1`,
-  /** Stores the fingerprint of the HTTP request that has taken the key. */
+  /** Stores the fingerprint of the HTTP request that claimed the key. */
   keepRequest: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) SELECT ${REQUEST}, until, ?2 FROM ${TABLE} WHERE key = ?1`,
-  /** Returns the result and the fingerprint. A fingerprint with another expiry belongs to an earlier use of the key. */
+  /** Returns the result and the fingerprint. A fingerprint with a different expiry is from an earlier request. */
   readRequest: `SELECT taken.answer, request.answer FROM ${TABLE} AS taken
   LEFT JOIN ${TABLE} AS request ON request.key = ${REQUEST} AND request.until = taken.until WHERE taken.key = ?1`,
-  /** Aborts every transaction that has taken the key but has not committed yet. */
+  /** Aborts every transaction that has claimed the key but has not committed yet. */
   fence: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) VALUES (${FENCE}, unixepoch() + ${KEEP_SECONDS}, hex(randomblob(8)))`,
 };

@@ -14,7 +14,7 @@ export interface OnceOptions extends CallOptions {
   readonly keepMs?: number | undefined;
 }
 
-/** Retries of a transaction that provably had no effect. */
+/** The maximum number of retries for a transaction that is known to have had no effect. */
 const RETRIES = 20;
 /** The pause after an unknown outcome. */
 const PAUSE_MS = 50;
@@ -25,7 +25,7 @@ const ARRAYS = { rows: 'array' } as const;
 /** A result as the table stores it: JSON, or null for `undefined`. */
 type Answer = string | null;
 
-/** Runs `work` in a transaction that takes effect once for each key. Returns the first result, parsed from its JSON. */
+/** Runs `work` in a transaction that takes effect once per key. Returns the first call's result, parsed from JSON. */
 export async function once<Transaction extends Statements>(
   db: Database<Transaction>,
   world: World,
@@ -47,11 +47,11 @@ class OnceCall<Transaction extends Statements> {
   readonly #keepSeconds: number;
   readonly #options: CallOptions;
   readonly #startMs: number;
-  /** Whether the latest attempt has reached its COMMIT. Errors before that say nothing about the key. */
+  /** Whether the latest attempt has reached its COMMIT. An earlier error does not reveal whether the key exists. */
   #isCommitting = false;
   /**
-   * The error of a COMMIT that may take effect. Only a later successful COMMIT settles that: a deposed leader answers
-   * the statements before it from a stale snapshot.
+   * The error from a COMMIT whose outcome is unknown. Only a later successful COMMIT can resolve the outcome, because a
+   * deposed leader may serve the preceding statements from a stale snapshot.
    */
   #doubt: DqliteError | undefined = undefined;
 
@@ -99,14 +99,14 @@ class OnceCall<Transaction extends Statements> {
     return answer;
   }
 
-  /** A key stored by an earlier attempt of this call still counts, even if it has since expired. */
+  /** Keeps a key stored by an earlier attempt of this call valid, even if the key has since expired. */
   get #graceSeconds(): number {
     return this.#doubt === undefined ? 0 : Math.ceil((this.#clock.monotonicMs() - this.#startMs) / 1000);
   }
 
   /**
-   * The retry after an unknown outcome has failed. Returns the result if the earlier attempt has committed. Otherwise
-   * fences that attempt, whose COMMIT may still be in flight, and throws the error of the retry.
+   * Handles a failed retry after an unknown outcome. Returns the result if the earlier attempt committed. Otherwise
+   * fences that attempt, whose COMMIT may still be in flight, and throws the retry's error.
    */
   async #settle(doubt: DqliteError, failure: unknown): Promise<Answer> {
     const readOrFence = async (transaction: Transaction): Promise<Answer | undefined> => {

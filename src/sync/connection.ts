@@ -57,7 +57,7 @@ export interface Changes {
 
 /** Returns rows one at a time. */
 export interface Cursor {
-  /** Known after the first call of `next`. */
+  /** Available after the first call to `next`. */
   readonly names: readonly string[];
   /** Returns undefined after the last row. */
   next(): SqlValue[] | undefined;
@@ -90,18 +90,18 @@ export interface UserAggregate extends FunctionOptions {
 /** A virtual table whose rows come from a generator. */
 export interface TableDefinition {
   readonly columns: readonly string[];
-  /** Hidden columns, which are arguments in `table(1, 2)`. */
+  /** Hidden columns, which receive the arguments of a call such as `table(1, 2)`. */
   readonly parameters: readonly string[];
   readonly isDirectOnly: boolean;
   readonly bigints: boolean;
-  /** Rows hold the values of the columns, without the parameters. */
+  /** Each row contains the column values but not the parameters. */
   rows(...values: SqlValue[]): Iterator<readonly unknown[]>;
 }
 
 /** A virtual table module. */
 export interface UserModule {
   readonly name: string;
-  /** The table exists without CREATE VIRTUAL TABLE, and cannot be created. */
+  /** Whether the table exists implicitly and cannot be created with CREATE VIRTUAL TABLE. */
   readonly isEponymous: boolean;
   make(...names: string[]): TableDefinition;
 }
@@ -109,8 +109,8 @@ export interface UserModule {
 export type Definition = UserFunction | UserAggregate | UserModule;
 
 /**
- * Integers are returned as numbers if that is exact, and otherwise as bigints. With `bigints`, all are bigints. Methods
- * throw SqlFailure, or the exception of a user function.
+ * Integers are returned as numbers if they fit exactly, and as bigints otherwise. With `bigints`, they are always
+ * bigints. Methods throw SqlFailure, or rethrow a user function's exception.
  */
 export interface SyncConnection {
   readonly inTransaction: boolean;

@@ -1,7 +1,7 @@
 /**
  * The signal that a `db.lock` callback can poll. A synchronous callback blocks its event loop, so the thread that
- * renews the lease stores the expiry in shared memory. The signal compares it with the clock, so it is correct even
- * while that thread is busy, and right after the process has been suspended.
+ * renews the lease stores the expiry time in shared memory. The signal compares that time with the clock, so it stays
+ * correct even if the renewing thread is busy or the process has just resumed from suspension.
  */
 
 import { DqliteError } from '../lib/errors.ts';
@@ -17,7 +17,7 @@ export interface LockSignal {
 /** For databases that no other instance can use. */
 export const NEVER_LOST: LockSignal = { aborted: false, throwIfAborted() {} };
 
-/** The time at which a lease expires, by `process.hrtime`, which is the same in all threads. */
+/** The lease's expiry time according to `process.hrtime`, a clock that all threads share. */
 export type Expiry = BigInt64Array;
 
 export const newExpiry = (): Expiry => new BigInt64Array(new SharedArrayBuffer(8));

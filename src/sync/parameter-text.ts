@@ -18,7 +18,7 @@ export function parametersOf(sql: string): Names {
   return Array.from(names);
 }
 
-/** SQLite rejects a larger number when the statement runs. */
+/** SQLite rejects a higher parameter number when the statement runs. */
 const MAX_PARAMETERS = 32_766;
 
 /** Returns the statement with a literal in place of each parameter. */

@@ -1,4 +1,4 @@
-/** Runs one migration and its records as one transaction (design rules, "Migrations"). */
+/** Runs and records a migration in a single transaction (design rules, "Migrations"). */
 
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CONSTRAINT_FOREIGNKEY } from '../../lib/sqlite-codes.ts';
@@ -31,12 +31,12 @@ type ForeignKeys = 'on' | 'off';
 const VIOLATIONS = '(SELECT count(*) FROM pragma_foreign_key_check)';
 const UPDATE_ACTION = `SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS k
   WHERE t.type = 'table' AND k.on_update NOT IN ('NO ACTION', 'RESTRICT') LIMIT 1`;
-/** With a trigger or ON CONFLICT REPLACE, any change of rows may delete or update others. */
+/** With a trigger or ON CONFLICT REPLACE, any write may delete or update other rows. */
 const INDIRECT_CHANGE = `SELECT 1 FROM sqlite_master WHERE type = 'trigger' OR sql LIKE '%CONFLICT%REPLACE%' LIMIT 1`;
 const PAUSE_MS = 100;
 const TRANSIENT: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
 const COULD_BE_STRING = /no such column: ("[^]*") - should this be a string literal/;
-/** The tools of all other formats use an SQLite that accepts strings in double quotes. */
+/** The tools for all other formats use SQLite builds that accept double-quoted strings. */
 const STRICT_NAMES: ReadonlySet<Format> = new Set(['plain', 'Drizzle']);
 
 /** Returns false if another instance applied the migration first. */
@@ -71,7 +71,7 @@ export async function apply(context: Context, recorder: Recorder, migration: Mig
   return true;
 }
 
-/** Returns the setting to try, and the one to try if foreign keys make that attempt fail. */
+/** Returns the `foreign_keys` setting to try first, and a fallback in case that fails with a foreign key error. */
 async function foreignKeysFor(
   { db, call }: Context,
   { format, sql }: Migration,
@@ -79,8 +79,8 @@ async function foreignKeysFor(
 ): Promise<readonly [ForeignKeys, ForeignKeys?]> {
   if (foreignKeys !== undefined) return [foreignKeys];
   if (format === 'plain' || format === 'Prisma') return ['on'];
-  // The other tools leave foreign keys off unless the application turns them on. Running without them requires a check
-  // of the whole database, which is rarely needed if the migration triggers no foreign key actions.
+  // The other tools leave foreign keys off by default. But running with foreign keys off requires checking the whole
+  // database afterwards, which can usually be avoided if the migration triggers no foreign key actions.
   const has = async (inFile: RegExp, inSchema: string): Promise<boolean> =>
     inFile.test(sql) || (await db.query(inSchema, [], { ...call, rows: 'array' })).length > 0;
   const mayTriggerAction =
@@ -105,8 +105,8 @@ function transactionOf(recorder: Recorder, migration: Migration, { statements }:
   const own = `name = ${literal(migration.name)}`;
   const count = (sign: string): string =>
     keys === 'on' ? '' : `UPDATE ${RECORDS} SET orphans = orphans ${sign} ${VIOLATIONS} WHERE ${own};`;
-  // In a transaction this PRAGMA only makes DROP TABLE fail if it would change rows of child tables (design rules,
-  // "Foreign keys that stay on").
+  // Inside a transaction, the only effect of this PRAGMA is that DROP TABLE fails if it would change rows in child
+  // tables (design rules, "Foreign keys that stay on").
   const body = statements.map(({ text, head }) =>
     keys === 'on' && head.startsWith('DROP TABLE')
       ? `PRAGMA foreign_keys=OFF; ${text} PRAGMA foreign_keys=ON;`
@@ -117,7 +117,7 @@ function transactionOf(recorder: Recorder, migration: Migration, { statements }:
     recorder.claim(migration),
     count('-'),
     ...body,
-    // The check for orphans is a CHECK constraint.
+    // Orphaned rows are detected by a CHECK constraint, so re-enable those constraints.
     statements.some(({ head }) => head.includes('IGNORE_CHECK')) ? 'PRAGMA ignore_check_constraints=OFF;' : '',
     count('+'),
     recorder.finish(migration),
@@ -126,8 +126,8 @@ function transactionOf(recorder: Recorder, migration: Migration, { statements }:
 }
 
 /**
- * A statement in a script must not return rows (wire spec section 3.5). A query still runs to its end, because some are
- * written to fail if the data is wrong. `own` selects one record.
+ * Rewrites a statement to return no rows, as scripts require (wire spec section 3.5). Queries still run to completion,
+ * because some are designed to fail on bad data. `own` is the condition that selects this migration's record.
  */
 function withoutRows(text: string, own: string): string {
   const { verb, isRead, returning } = scanSql(text).statements[0]!;
@@ -164,8 +164,8 @@ async function runWithQuotes(
 }
 
 /**
- * Runs a transaction that begins with a claim, and returns false if the claim fails. Retries while the leader changes or
- * the database is locked: the claim makes that safe.
+ * Runs a transaction that starts by claiming the migration, and returns false if the claim fails. The claim makes it
+ * safe to retry after a leader change or a lock timeout.
  */
 export async function commit({ db, world, call }: Context, keys: ForeignKeys, sql: string): Promise<boolean> {
   for (;;) {

@@ -1,4 +1,4 @@
-/** Recognizes the layout of a migration directory, and accounts for every entry in it. */
+/** Detects the layout of a migration directory, and classifies every entry in it. */
 
 import path from 'node:path';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
@@ -18,17 +18,17 @@ import {
 export interface Ignored {
   readonly name: string;
   readonly reason: string;
-  /** Whether the user may expect it to run. */
+  /** Whether the user might have intended it as a migration. */
   readonly isSuspect: boolean;
 }
 
 export interface MigrationDirectory {
   /** The path as the caller passed it. */
   readonly path: string;
-  /** In the order in which they are applied. */
+  /** Sorted in execution order. */
   readonly migrations: readonly Migration[];
   readonly ignored: readonly Ignored[];
-  /** Orders names, including those of files that are not in the directory. */
+  /** Compares migration names, including those whose files are not in the directory. */
   readonly compare: (a: string, b: string) => number;
 }
 
@@ -138,7 +138,7 @@ async function journalOf(root: string): Promise<ReadonlyMap<string, number | und
 
 // --- Flyway -------------------------------------------------------------------------------------------------------
 
-/** Versions in order, a baseline (B) after the migration (V) of its version, and repeatable migrations last. */
+/** Sorts by version. A baseline (B) follows the migration (V) with the same version. Repeatable migrations are last. */
 function compareFlyway(a: string, b: string): number {
   const [first, second] = [flywayVersion(a), flywayVersion(b)];
   if (first === undefined || second === undefined)
@@ -171,7 +171,7 @@ async function readFlyway(root: string, entries: readonly Entry[], depth = 0): P
   return found;
 }
 
-/** `settings` is the content of its `.conf` file. */
+/** `settings` is the content of the migration's `.conf` file. */
 function checkedForFlyway(migration: Migration, settings: string): Migration {
   const [condition] = /^\s*shouldExecute\b.*/m.exec(settings) ?? [];
   if (condition !== undefined) {
@@ -210,7 +210,7 @@ async function readNumbered(root: string, entries: readonly Entry[]): Promise<Fo
   const isWrangler = migrations.some(({ text }) => text.startsWith('-- Migration number:'));
   const stems = new Set(migrations.map(({ name }) => name.split('.', 1).join()));
   for (const entry of rest) {
-    // A script with the name of an SQL file only loads that file.
+    // Assume that a script named after an SQL file is just a loader for that file.
     const isTwin = stems.has(entry.name.split('.', 1).join());
     found.push(
       isTwin && CODE.test(entry.name) ? ignore(entry, 'is not an SQL file', true) : unrecognized(entry, isWrangler),
@@ -229,10 +229,10 @@ function isDown(name: string, names: ReadonlySet<string>): boolean {
   return SQL.test(name) && downWords(name).some(hasTwin);
 }
 
-/** The description in a name can have such a word too, as in `3_undo_history_down.sql`. */
+/** Returns all matches, because the description can contain a down keyword too, as in `3_undo_history_down.sql`. */
 const downWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WORD)];
 
-/** `1_rollback.sql` may undo `1_create.sql`, or be a migration of its own. */
+/** Rejects ambiguous names: `1_rollback.sql` could undo `1_create.sql` or be an independent migration. */
 function checkedForDown(migration: Migration, all: readonly Migration[]): Migration {
   const countOf = ({ name }: Migration): number => downWords(name).length + Number(CAMEL_CASE_DOWN.test(name));
   const length = countOf(migration);
@@ -251,7 +251,7 @@ async function readFile(root: string, { name }: Entry): Promise<Migration | unde
     const format = /^\d+\.do\./.test(name) ? 'Postgrator' : /\.up\.sql$/i.test(name) ? 'up/down' : 'plain';
     return readMigration(root, name, name, format);
   }
-  // Only sql-migrate runs files without a number. Any other file may have any content.
+  // Only sql-migrate runs unnumbered files. Ignore read errors, because an unrelated file can contain anything.
   const migration = await readMigration(root, name, name, 'plain').catch(() => undefined);
   return migration?.format === 'sql-migrate' ? migration : undefined;
 }
@@ -288,7 +288,7 @@ function unrecognized(entry: Entry, isWrangler: boolean): Found {
   return foreignMigration(entry, 'plain', { reason, hint: 'rename its SQL file, or move it out of the directory' });
 }
 
-/** yoyo orders migrations by their dependencies, which must agree with the order of the numbers here. */
+/** yoyo orders migrations by their dependencies, so reject any dependency that contradicts the numeric order. */
 function checkedForYoyo(migration: Migration, all: readonly Migration[]): Migration {
   const dependencies = /^-- depends:(.*)/m.exec(migration.sql)?.[1]!.trim().split(/\s+/) ?? [];
   const later = dependencies.find(

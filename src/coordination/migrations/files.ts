@@ -15,7 +15,7 @@ export interface Entry {
   readonly children: readonly string[] | undefined;
 }
 
-/** Only root can read `lost+found`, which a mounted volume has. */
+/** Mounted volumes have a `lost+found` directory that only root can read. */
 const isVisible = (name: string): boolean => !name.startsWith('.') && name !== 'lost+found';
 
 /** Lists a directory without its hidden entries. Follows symbolic links. Rejects with DqliteError CONFIGURATION. */
@@ -31,7 +31,7 @@ export async function entriesOf(root: string, below = ''): Promise<Entry[]> {
     try {
       if ((await stat(target)).isDirectory()) children = (await readdir(target)).filter(isVisible);
     } catch (cause) {
-      // A broken link without a number or an extension could still be a directory with a migration.
+      // Ignore a broken link only if its name rules out a migration: no leading number, and a non-SQL extension.
       if (!/^\D.*\.(?!sql$)\w+$/i.test(name)) throw unreadable(target, cause);
     }
     entries.push({ name, file: path.posix.join(below, name), children });
@@ -61,7 +61,7 @@ export async function readMigration(root: string, file: string, name: string, fo
   const sections = sectionsOf(lines);
   const read = { name, file, text, bytes, checksum };
   if (format === 'plain') return { ...read, ...sections, format: sections.format ?? format };
-  // The tool itself runs the whole file, so a comment such as "-- Down" is not a marker.
+  // The original tool runs the whole file, so a comment such as "-- Down" is not a marker.
   if (sections.format === undefined || sections.format === 'sqlite') return { ...read, format, sql: lines };
   return { ...read, ...sections, format };
 }

@@ -25,7 +25,7 @@ export interface History {
   /** The checksums in dqlite-node's records, by migration name. */
   readonly records: ReadonlyMap<string, string>;
   readonly tools: readonly ToolHistory[];
-  /** Other signs that migrations have run: nonempty tables, and `user_version`. */
+  /** Other evidence that migrations have run: nonempty history tables in an unknown format, and `user_version`. */
   readonly unknown: readonly string[];
   /** The names of all tables. */
   readonly tables: readonly string[];
@@ -33,7 +33,7 @@ export interface History {
 
 type Read = (sql: string) => PromiseLike<readonly (readonly unknown[])[]>;
 
-/** Writes nothing. `ignored` names tables, or `user_version`. */
+/** Read-only. `ignored` lists the tables to skip, and may include `user_version`. */
 export async function readHistory(db: Statements, ignored: readonly string[], call: CallOptions): Promise<History> {
   const read: Read = sql => db.query(sql, [], { ...call, rows: 'array' });
   const isIgnored = (name: string): boolean => ignored.some(other => other.toLowerCase() === name.toLowerCase());
@@ -46,7 +46,7 @@ export async function readHistory(db: Statements, ignored: readonly string[], ca
     );
     const [[version] = []] = await read('SELECT user_version FROM pragma_user_version');
     if (Number(version) > 0 && !isIgnored('user_version')) unknown.push('user_version');
-    // These reads are separate transactions. If another instance applied a migration in between, they do not agree.
+    // These reads are separate transactions, so start over if another instance applied a migration between them.
     const before = records;
     records = await readRecords(read);
     if (records.size === before.size) return { records, tools, unknown, tables };

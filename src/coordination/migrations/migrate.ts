@@ -1,4 +1,4 @@
-/** Applies the migrations of a directory, each exactly once, however many instances start together. */
+/** Applies each migration in a directory exactly once, even if many instances start at the same time. */
 
 import { DqliteError } from '../../lib/errors.ts';
 import type { CallOptions, Statements, World } from '../database.ts';
@@ -22,7 +22,7 @@ export interface MigrateOptions extends MigrationStatusOptions {
   readonly warning?: ((message: string) => void) | undefined;
   /** Marks migrations as applied without running them: all, or those up to and including this name or version. */
   readonly baseline?: boolean | string | undefined;
-  /** Returns the names that the call would return, without running any SQL from the files. */
+  /** Returns the names of the migrations that would be applied, without running them. */
   readonly dryRun?: boolean | undefined;
 }
 
@@ -55,7 +55,7 @@ export async function migrate(
   const context = { ...clients, world, call, warn };
   const directory = await readDirectory(folder);
   const applied: string[] = [];
-  /** Never tried twice, even if a local replica does not show their records yet. */
+  /** Migrations that must not be tried again, even if the local replica does not have their records yet. */
   const done = new Set<Migration>();
   // Plan again whenever another instance has applied a migration first.
   for (let isFirst = true; ; isFirst = false) {
@@ -97,14 +97,14 @@ function pendingOf(steps: readonly Step[], done: ReadonlySet<Migration>): Step[]
   return steps.filter(({ state, migration }) => state === 'pending' && !done.has(migration!));
 }
 
-/** A baseline overrides other tools and refusals, but not dqlite-node's own records. */
+/** A baseline overrides other tools' history and validation errors, but not dqlite-node's own records. */
 function baselineOf(steps: readonly Step[], last: true | string): Step[] {
   const problem = steps.find(step => isProblem(step) && (step.isRecorded || step.state === 'missing'));
   if (problem !== undefined) refuse(problem);
   const files = steps.filter(({ migration }) => migration !== undefined);
   const end = last === true ? files.length - 1 : indexOf(files, last);
   const marked = files.slice(0, end + 1).filter(({ isRecorded, state }) => !isRecorded && state !== 'ignored');
-  // Duplicate names are adjacent. Their records would conflict forever.
+  // Reject duplicate names, whose records would conflict on every retry. Sorting has made them adjacent.
   const second = marked.findIndex(({ name }, i) => name === marked[i - 1]?.name);
   if (second === -1) return marked;
   const [one, other] = marked.slice(second - 1, second + 1).map(({ migration }) => migration!.file);

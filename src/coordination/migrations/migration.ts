@@ -1,4 +1,4 @@
-/** The types and name orderings that all parts of `migrate` share. */
+/** Shared types and sort orders for migrations. */
 
 import { createHash } from 'node:crypto';
 
@@ -33,13 +33,13 @@ export interface Migration {
   readonly bytes: Uint8Array;
   /** The SQL of the up section. */
   readonly sql: string;
-  /** SHA-256 of `text` in hexadecimal, ignoring CRLF and trailing white space. Stored in records, so it must not change. */
+  /** The hex SHA-256 of `text`, ignoring CRLF and trailing whitespace. Persisted, so the format must not change. */
   readonly checksum: string;
   /** Drizzle's timestamp, in milliseconds. */
   readonly when?: number | undefined;
-  /** Why it cannot run. That matters only while it is pending. */
+  /** Why the migration cannot run. Relevant only while it is pending. */
   readonly refusal?: Refusal | undefined;
-  /** It is not an SQL migration, so releases up to 0.3.0 skipped it. */
+  /** Whether this is a non-SQL migration. Releases up to 0.3.0 skipped these. */
   readonly isForeign?: boolean;
 }
 

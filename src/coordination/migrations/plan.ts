@@ -33,14 +33,14 @@ export interface MigrationStatus {
   readonly state: MigrationState;
   /** The reason for the state, worded to follow the name in a sentence. */
   readonly reason?: string | undefined;
-  /** What to do about it. */
+  /** How to resolve the problem. */
   readonly hint?: string | undefined;
 }
 
 export interface Step extends MigrationStatus {
   /** Undefined for records without a file, and for entries that are not migrations. */
   readonly migration?: Migration;
-  /** Whether `dqlite_migration` has it. */
+  /** Whether the migration is recorded in `dqlite_migration`. */
   readonly isRecorded?: boolean;
   /** The history table of another tool, if it determined the state. */
   readonly table?: string;
@@ -102,7 +102,7 @@ export function planOf(directory: MigrationDirectory, history: History): Plan {
   };
 }
 
-/** Returns the states that follow from dqlite-node's own records. */
+/** Derives migration states from dqlite-node's own records. */
 function ownSteps(
   { migrations, ignored, compare, path }: MigrationDirectory,
   records: History['records'],
@@ -152,7 +152,7 @@ function foreignStep(migration: Migration, histories: readonly (ToolHistory & Fi
   return { name, migration, ...(finding ?? { state: 'pending' }) };
 }
 
-/** On a new database Flyway runs the latest baseline (B) in place of all versions up to it. Otherwise it runs none. */
+/** On a new database, Flyway's latest baseline (B) replaces all versions up to it. Otherwise baselines are ignored. */
 function withFlywayBaseline(steps: readonly Step[]): Step[] {
   const isNew = steps.every(({ state }) => state === 'pending');
   const baseline = steps.findLastIndex(
@@ -175,7 +175,7 @@ function uniqueVersion(migration: Migration): string | undefined {
   return format === 'goose' || format === 'Postgrator' ? numberOf(name)?.toString() : undefined;
 }
 
-/** Finds every reason why a pending migration cannot run, before any of them does. */
+/** Validates all pending migrations before any of them runs. */
 function checkPending(steps: readonly Step[]): Step[] {
   const newest = steps.findLastIndex(({ state, migration }) => state === 'applied' && !isRepeatable(migration!));
   const newestRecorded = steps.findLastIndex(({ isRecorded }) => isRecorded);

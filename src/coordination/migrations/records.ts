@@ -33,15 +33,15 @@ export class Recorder {
       this.#setup.push(`CREATE TABLE IF NOT EXISTS ${tool.table} (${definition});`);
       for (const { migration } of settled) this.#setup.push(foreignRecord(target, migration!));
     }
-    // Copy what other tools have applied, so that their tables can be dropped. The table that this layout keeps needs no copy.
+    // Copy other tools' records, so that their tables can be dropped. Skip the table that dqlite-node maintains.
     const isCopied = ({ isRecorded, table }: Step): boolean =>
       !isRecorded && table !== undefined && table !== tool?.table;
     for (const { migration } of settled.filter(isCopied)) this.#setup.push(ownRecord(migration!, 'OR IGNORE'));
   }
 
   /**
-   * Returns the statements that come first in the transaction of a migration. They violate a constraint of
-   * `dqlite_migration` if another instance or another tool has applied it since the plan was made.
+   * Returns the opening statements of a migration's transaction. They violate a constraint on `dqlite_migration` if
+   * another instance or tool has applied the migration since the plan was made.
    */
   claim(migration: Migration): string {
     const { name, checksum } = migration;
@@ -55,7 +55,7 @@ export class Recorder {
     ].join('\n');
   }
 
-  /** Returns the statements that come last in the transaction of a migration. */
+  /** Returns the closing statements of a migration's transaction. */
   finish(migration: Migration): string {
     const targets = this.#targets.filter(target => !mentions(migration, target));
     return targets.map(target => foreignRecord(target, migration)).join('\n');
@@ -67,7 +67,7 @@ export class Recorder {
     return !this.#targets.some(target => mentions(migration, target));
   }
 
-  /** Returns the statements that mark migrations as applied without running them. They can conflict like a claim. */
+  /** Returns SQL that marks migrations as applied without running them. Like a claim, they fail on conflict. */
   baseline(steps: readonly Step[]): string {
     const own = steps.map(({ migration }) => ownRecord(migration!, isRepeatable(migration!) ? 'OR REPLACE' : ''));
     const foreign = this.#targets.flatMap(target =>

@@ -5,7 +5,7 @@ import { tokenAt } from '../../lib/sql/tokens.ts';
 import type { Refusal } from './migration.ts';
 
 export interface Statement {
-  /** With its semicolon. */
+  /** Includes the semicolon. */
   readonly text: string;
   /** The first few tokens in upper case, separated by spaces. */
   readonly head: string;
@@ -13,7 +13,7 @@ export interface Statement {
 
 export interface Script {
   readonly statements: readonly Statement[];
-  /** What its PRAGMAs ask for: `off` if any of them turns foreign keys off. */
+  /** The setting that the script requests: `off` if any of its PRAGMAs turns foreign keys off. */
   readonly foreignKeys: 'on' | 'off' | undefined;
   /** Whether it may delete rows, which can trigger foreign key actions. */
   readonly mayDelete: boolean;
@@ -27,7 +27,7 @@ export interface Script {
 }
 
 const HEAD_TOKENS = 8;
-/** These end a statement that has no semicolon. After Drizzle's, the rest of the line is SQL. */
+/** Markers that end a statement even without a semicolon. Drizzle's marker can be followed by SQL on the same line. */
 const SEPARATOR = /--> statement-breakpoint|--\s*\+(?:goose|migrate)\s+StatementEnd\b/iy;
 const BEGIN = /^BEGIN\b/;
 const COMMIT = /^(?:COMMIT|END)\b/;
@@ -35,7 +35,7 @@ const VACUUM = /^VACUUM(?: MAIN)?$/;
 const FOREIGN_KEYS = /^PRAGMA (?:MAIN \. )?FOREIGN_KEYS [=(] ['"]?(\w+)/;
 /** PRAGMAs that only return rows. */
 const REPORT = /^PRAGMA (?:MAIN \. )?(?:\w+_(?:CHECK|X?INFO|LIST)\b|(?!OPTIMIZE)\w+$)/;
-/** Settings for a database file, which a server rejects in a script. They have no effect on the schema or the rows. */
+/** File-level settings, which the server rejects in a script. They affect neither the schema nor the data. */
 const FILE_SETTING =
   /^PRAGMA (?:MAIN \. )?(JOURNAL_\w+|SECURE_DELETE|INCREMENTAL_VACUUM|ANALYSIS_LIMIT|SYNCHRONOUS|BUSY_TIMEOUT|LOCKING_MODE|PAGE_SIZE|CACHE_SIZE|MMAP_SIZE|TEMP_STORE|WAL_\w+)\b/;
 
@@ -107,8 +107,8 @@ function textRefusal(sql: string, isComplete: boolean): Refusal | undefined {
 const isInTrigger = (stage: Stage): boolean => stage === 'trigger' || stage === 'trigger;';
 
 /**
- * BEGIN and COMMIT must come in pairs. A file may also start with COMMIT and end with BEGIN: that is how migrations leave
- * the transaction of sqlx to turn foreign keys off.
+ * BEGIN and COMMIT must come in pairs. A file may also start with COMMIT and end with BEGIN, which sqlx migrations do
+ * to escape the tool's transaction and turn foreign keys off.
  */
 function controlRefusal(statements: readonly Statement[]): Refusal | undefined {
   const hint = 'use BEGIN and COMMIT in pairs, or remove them: the migration and its record run in one transaction';

@@ -41,7 +41,7 @@ const OTHER_DOWN =
 const LABEL = /^--\W*(?:down\s*[:(]|(?:undo|rollback|revert)\s*:)/i;
 const UNDOES = /^(?:DROP|DELETE|ALTER|UPDATE)$/i;
 
-/** Directives that change what runs, and that dqlite-node does not implement. */
+/** Unsupported directives that would change which statements run. */
 const UNSUPPORTED: readonly (readonly [directive: RegExp, what: string])[] = [
   [/^--+\s*\+goose\s+(?!(?:up|down|statementbegin|statementend|no transaction|envsub off)$)/i, 'goose'],
   [/^--\s*atlas:(?:checkpoint|delimiter|txtar|import|assert)\b/, 'Atlas'],
@@ -105,10 +105,10 @@ function otherMarker(sql: string, comments: readonly Comment[]): Comment | undef
     if (!isMarker || !hasSql(sql.slice(0, start))) return false;
     const rest = sql.slice(start);
     const verbs = scanSql(rest).statements.map(({ verb }) => verb);
-    // If the comments themselves have SQL, they document how to undo the statements before them.
+    // Comments that contain SQL only document how to undo the preceding statements.
     const [next] = tokensOf(rest);
     const isDocumentation = /;\s*$/m.test(rest.slice(0, next?.start));
-    // If the up section drops or deletes, the down section only creates or inserts.
+    // Accept any statement: if the up section drops or deletes, the down section may only create or insert.
     if (!isDocumentation && hasLooseUp && OTHER_DOWN.test(words)) return verbs.length > 0;
     return (isDocumentation ? verbs.slice(0, 1) : verbs).some(verb => UNDOES.test(verb));
   });

@@ -1,16 +1,16 @@
-/** Relates the rows in another tool's history table to the migrations of a directory. */
+/** Matches the rows of another tool's history table to the migrations in a directory. */
 
 import type { Row, ToolHistory } from './history.ts';
 import { compareVersions, hashOf, isRepeatable, numberOf, type Migration, type Refusal } from './migration.ts';
 import { drizzle } from './tools.ts';
 
-/** What a table says about one migration. `skipped`: the tool never ran it, and never would. */
+/** A migration's state according to a history table. `skipped` means that the tool has not run it and never will. */
 export interface Finding extends Refusal {
   readonly state: 'applied' | 'skipped' | 'changed' | 'failed' | 'blocked';
 }
 
 export interface Findings {
-  /** Whether the table is about this directory at all. */
+  /** Whether the table tracks the migrations in this directory. */
   readonly isRelated: boolean;
   /** Migrations without an entry are pending. */
   readonly byMigration: ReadonlyMap<Migration, Finding>;
@@ -18,7 +18,7 @@ export interface Findings {
   readonly failed: readonly string[];
 }
 
-/** `recorded` holds the migrations that dqlite-node has recorded, and `names` the names in all its records. */
+/** `recorded` holds the migrations that dqlite-node has recorded. `names` holds the names in all of its records. */
 export function relate(
   history: ToolHistory,
   migrations: readonly Migration[],
@@ -30,7 +30,7 @@ export function relate(
   const matches = match(history, keyed);
   const matched = new Set(matches.values());
   const ownKeys = new Set(keyed.filter(one => recorded.has(one)).map(one => matches.get(one)?.key));
-  // dqlite-node applies migrations out of order, so only the tool's own rows can make a migration too old.
+  // dqlite-node allows out-of-order migrations, so only rows written by the other tool can mark a migration as too old.
   const foreign = rows.filter(({ key, name }) => !ownKeys.has(key) && !names.has(name ?? key));
   const matchedKeys = new Set([...matched].map(({ key }) => key));
   const withoutFile = foreign.filter(row => !matchedKeys.has(row.key));
@@ -58,7 +58,7 @@ type Keys = readonly [ofRow: (row: Row) => string | null, ofMigration: (migratio
 const secondOf = (ms: string | number | undefined): string => String(Math.floor(Number(ms) / 1000));
 const fileHash = ({ bytes }: Migration): string => hashOf('sha256', bytes);
 
-/** `drizzle-kit up` renames the migrations and cuts their timestamps to seconds. Only Drizzle 1.0 records names. */
+/** `drizzle-kit up` renames migrations and truncates their timestamps to seconds. Only Drizzle 1.0 records names. */
 const DRIZZLE_KEYS: readonly Keys[] = [
   [({ name }) => name, ({ name }) => name],
   [({ key, checksum }) => `${secondOf(key)} ${checksum}`, one => `${secondOf(one.when)} ${fileHash(one)}`],
@@ -105,7 +105,7 @@ function withRow({ tool }: ToolHistory, migration: Migration, row: Row): Finding
   if (row.state === 'failed') return { state: 'failed', reason: 'is marked as failed in TABLE', hint: FAILED_HINT };
   const { text, bytes, isForeign } = migration;
   const unix = text.replaceAll('\r\n', '\n');
-  // A checkout on another system may have other line endings.
+  // A checkout on another system may have different line endings.
   const forms = [text, Buffer.from(bytes).toString(), unix, unix.replaceAll('\n', '\r\n')];
   const isSame =
     tool.checksum === undefined ||

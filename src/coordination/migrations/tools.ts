@@ -21,7 +21,7 @@ export interface Table {
 
 export interface Tool {
   readonly name: string;
-  /** The default name of its table. Most tools can use another one, so the columns identify the tool. */
+  /** The default table name. Most tools make it configurable, so the tool is identified by its columns instead. */
   readonly table: string;
   /** The sorted names of the columns, separated by spaces. */
   readonly columns: RegExp;
@@ -29,17 +29,17 @@ export interface Tool {
   select(table: Table): string;
   /** Returns the key under which the tool records a migration; undefined if the tool would not run it. */
   keyOf(migration: Migration): string | undefined;
-  /** The column with the key. */
+  /** The name of the key column. */
   readonly key: string;
   /** For tools that verify checksums. */
   readonly checksum?: (text: string) => string;
   /** For tools that never run a migration older than their newest record. */
   readonly skipsOlder?: (migration: Migration) => boolean;
-  /** Returns the statements that record a migration, and that clear an earlier failure of it. */
+  /** Returns the statements that record a migration and clear any earlier failure. */
   record(table: Table, migration: Migration, key: string): string;
   /** Returns a condition that tests whether a migration is recorded, if the presence of its key is not enough. */
   readonly has?: (table: Table, migration: Migration, key: string) => string;
-  /** The table is created for migrations of this format. */
+  /** If set, dqlite-node creates the table when it applies migrations in this format. */
   readonly creates?: { readonly format: Format; definition(migration: Migration): string };
 }
 
@@ -121,7 +121,7 @@ const dbmate: Tool = {
   record: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES ('${key}')`,
 };
 
-/** Its only row is the current version. */
+/** The table has a single row, which holds the current version. */
 const golangMigrate: Tool = {
   name: 'golang-migrate',
   table: 'schema_migrations',
@@ -134,7 +134,7 @@ const golangMigrate: Tool = {
     INSERT INTO ${id} (version, dirty) SELECT ${key}, 0 WHERE NOT EXISTS (SELECT 1 FROM ${id})`,
 };
 
-/** Old versions of goose add a row when they roll back, so the last row of each version counts. */
+/** Old goose releases add a row on rollback, so only the last row for each version is valid. */
 const gooseApplied = (id: string): string =>
   `version_id > 0 AND ${isTrue('is_applied')} AND id IN (SELECT max(id) FROM ${id} GROUP BY version_id)`;
 
@@ -200,7 +200,7 @@ const flywayDescription = (name: string): string => (/__(.*)\.\w+$/.exec(name)?.
 const flywayChecksum = (text: string): string => String(crc32(text.replaceAll(/[\r\n]/g, '')) | 0);
 /** A repeatable migration has no version. */
 const FLYWAY_KEY = "coalesce(version, 'R ' || description)";
-/** The last row of each migration counts: it may undo, delete or repeat it. */
+/** Only the last row for each migration is valid, because it may record an undo, a deletion or a rerun. */
 const flywayCurrent = (
   id: string,
 ): string => `type NOT IN ('SCHEMA', 'DELETE') AND NOT (type LIKE 'UNDO%' AND ${isTrue('success')})
@@ -276,9 +276,9 @@ export const TOOLS: readonly Tool[] = [
   sqlite,
 ];
 
-/** Only tables with such names are compared with the tools above. */
+/** Only tables with matching names are checked against the tools above. */
 export const MAY_BE_HISTORY: RegExp = /migrat|goose|flyway|^(?:schema_?|db_?)?versions?$|schema_history$/i;
 
-/** The history tables of other tools, and common homemade ones. Their rows cannot be matched to files. */
+/** History tables of unsupported tools, and common homemade ones. Their rows cannot be matched to files. */
 export const OTHER_HISTORY: RegExp =
   /^(?:_*(?:(?:schema|db|knex|kysely|typeorm|mikro_orm|yoyo|django|seaql|applied)_)?migrations?(?:_history)?|schema_?versions?|SequelizeMeta|alembic_version|atlas_schema_revisions|DATABASECHANGELOG|__EFMigrationsHistory|refinery_schema_history)$/i;

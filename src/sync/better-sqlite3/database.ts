@@ -22,8 +22,8 @@ export interface DatabaseOptions extends ClusterOptions {
   /** Throws if the database does not exist in the cluster. */
   readonly fileMustExist?: boolean;
   /**
-   * How long a statement waits for the write lock, in milliseconds. 0 means no wait. Default 5,000. If there is no
-   * leader, it waits at least 5,000.
+   * How long a statement waits for the write lock, in milliseconds. 0 means no wait. Default 5,000. The wait for a
+   * leader is always at least 5,000 ms.
    */
   readonly timeout?: number;
   /** Called with each statement before it runs. */
@@ -146,7 +146,7 @@ export class Database {
     if (typeof name !== 'string' || name === '') throw new TypeError('lock() requires a name');
     if (typeof work !== 'function') throw new TypeError('lock() requires a function');
     checkReady(this.#state);
-    // A function such as `migrate(folder = 'migrations')` must keep its default.
+    // Pass the signal only if `work` declares it, so that it does not override a default as in `migrate(dir = 'sql')`.
     return translated(() => this.#state.connection.locked(name, work.length > 0 ? work : () => (work as () => T)()));
   }
 

@@ -39,7 +39,7 @@ function functionOptions(name: string, options: Options, count: () => number, bi
   return { ...own, argumentCount };
 }
 
-/** User functions receive bigints only if they ask for them, even if a number loses precision. */
+/** Converts bigints to numbers, even at the cost of precision, unless the user function requested bigints. */
 const passed = (values: readonly SqlValue[], { bigints }: { readonly bigints: boolean }): SqlValue[] =>
   values.map(value => (typeof value === 'bigint' && !bigints ? Number(value) : value));
 

@@ -25,7 +25,7 @@ function isPlain(value: object): boolean {
   );
 }
 
-/** `names` include their prefixes, and are undefined for `?`. Throws TypeError or RangeError. */
+/** `names` holds each parameter's name with its prefix, or undefined for `?`. Throws TypeError or RangeError. */
 export function orderParameters(names: readonly (string | undefined)[], given: readonly unknown[]): SqlValue[] {
   const hasNames = names.some(name => name !== undefined);
   const list: SqlValue[] = [];

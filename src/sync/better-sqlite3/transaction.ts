@@ -8,7 +8,7 @@ interface Owner {
 
 type Work = (...values: never[]) => unknown;
 
-/** TypeScript does not accept `Parameters` as compatible with the type that `@types/better-sqlite3` uses here. */
+/** Replaces `Parameters`, which TypeScript considers incompatible with the type in `@types/better-sqlite3`. */
 type ValuesOf<F extends Work> = F extends (...values: infer Values) => unknown ? Values : never;
 
 /**
@@ -48,7 +48,7 @@ export function transactional<F extends Work, Database extends Owner>(
         run(isInner ? `RELEASE ${SAVEPOINT}` : 'COMMIT');
         return result;
       } catch (error) {
-        // SQLite may have rolled back by itself.
+        // SQLite may have rolled back automatically.
         if (database.inTransaction) {
           run(isInner ? `ROLLBACK TO ${SAVEPOINT}` : 'ROLLBACK');
           if (isInner) run(`RELEASE ${SAVEPOINT}`);

@@ -1,4 +1,4 @@
-/** A prepared statement of a database in the cluster. */
+/** A prepared statement for a replicated database. */
 
 import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
 import { NO_STATEMENT, SEVERAL_STATEMENTS, type ColumnOrigin, type Compiled, type SqlValue } from '../connection.ts';
@@ -11,7 +11,7 @@ export class ClusterStatement implements Compiled {
   readonly sql: string;
   readonly text: StatementText;
   readonly pragma: Pragma | undefined;
-  /** The columns of a PRAGMA that the driver answers itself. */
+  /** The result columns, if this is a PRAGMA that the driver emulates. */
   readonly answered: readonly string[] | undefined;
   readonly isReadOnly: boolean;
   readonly returnsRows: boolean;

@@ -1,6 +1,6 @@
 /**
  * A synchronous connection to a replicated database. It consists of two SQLite connections: one in this thread and one
- * at the leader. `route.ts` decides which of them runs a statement.
+ * on the leader. `route.ts` decides which of them runs a statement.
  */
 
 import path from 'node:path';
@@ -56,9 +56,9 @@ export class ClusterConnection implements SyncConnection {
   /** The value of the `reads` option. */
   readonly #readMode: 'local' | 'leader';
   readonly #placement = new Placement(() => this.#schema.definitions);
-  /** The latest transaction began at the leader because the local replica was behind. */
+  /** Whether the latest transaction began on the leader because the local replica was behind. */
   #beganBehind = false;
-  /** The open transaction may have changed the schema. */
+  /** Whether the open transaction may have changed the schema. */
   #hasUncommittedSchema = false;
   /** The counters that the last statement reported. */
   #latest: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
@@ -113,7 +113,7 @@ export class ClusterConnection implements SyncConnection {
     try {
       return new ClusterStatement(sql, this.#schema);
     } catch (error) {
-      // A transaction at the leader cannot see local temporary objects.
+      // A transaction on the leader cannot see local temporary objects.
       const isAtLeader = error instanceof SqlFailure && this.#handle.transaction === 'leader';
       if (isAtLeader && this.#placement.placeOf(sql, scanSql(sql).statements[0]!) === 'local') throw this.#notLocal();
       throw error;
@@ -177,7 +177,7 @@ export class ClusterConnection implements SyncConnection {
     }
   }
 
-  /** Runs a statement that begins or ends a transaction, or a savepoint. */
+  /** Runs a transaction control statement, including savepoint statements. */
   #control(sql: string, text: StatementText): Changes {
     const { kind } = text;
     const begins = (kind === 'begin' || kind === 'savepoint') && !this.inTransaction;
@@ -186,7 +186,7 @@ export class ClusterConnection implements SyncConnection {
     if (begins) this.#beganBehind = false;
     if (begins && !this.#settings.isReadOnly && !/\bCONCURRENT\b/i.test(sql)) {
       if (this.#placement.home !== 'leader' && !this.#begin()) {
-        // The transaction is now open at the leader. For a SAVEPOINT, start over, so that its RELEASE commits.
+        // The transaction is now open on the leader. For a SAVEPOINT, start over, so that its RELEASE commits.
         if (kind === 'begin') return this.#unchanged;
         this.#handle.call('run', 'ROLLBACK', []);
       }
@@ -195,7 +195,7 @@ export class ClusterConnection implements SyncConnection {
     return this.#handle.call('run', sql, []);
   }
 
-  /** Takes the write lock. Returns false if the transaction is open at the leader and must run there. */
+  /** Takes the write lock. Returns false if the transaction was opened on the leader and must run there. */
   #begin(): boolean {
     const isLocal = this.#transaction.begin();
     this.#beganBehind = !isLocal && this.#local.hasReplica;
@@ -240,8 +240,8 @@ export class ClusterConnection implements SyncConnection {
   }
 
   /**
-   * Rejects the first temporary object while the replica is behind. Creating it at the leader would force all later
-   * transactions to run there, without the user functions.
+   * Refuses to create the first temporary object while the replica is behind. Creating it on the leader would force all
+   * later transactions to run there, where user functions are unavailable.
    */
   #checkFirstTemporary(sql: string, text: StatementText): void {
     const isBehindForNow = this.#beganBehind && !this.#handle.isLeaderOld && this.#placement.hasDefinitions;
@@ -449,10 +449,10 @@ export class ClusterConnection implements SyncConnection {
 
 /** An iterator reads up to this many rows locally. Larger results come from the leader in batches. */
 const LOCAL_ROWS = 10_000;
-/** The row limit of an iterator whose statement cannot run at the leader. */
+/** The row limit for an iterator whose statement cannot run on the leader. */
 const MANY_ROWS = 1_000_000;
 
-/** Outside a transaction, only the connection at the leader knows the values of these functions. */
+/** Outside a transaction, only the leader connection has the current values of these functions. */
 const COUNTERS = /\b(?:(?:total_)?changes|last_insert_rowid)\s*\(/i;
 const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$|\bCONCURRENT\b/i;
 

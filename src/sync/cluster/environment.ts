@@ -1,4 +1,4 @@
-/** Finds the data directory that DQLITE_DIRECTORY names. */
+/** Resolves the data directory from DQLITE_DIRECTORY. */
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
@@ -9,9 +9,9 @@ const hasNode = (directory: string): boolean =>
   ['dqlite-node-id', 'metadata1'].some(file => existsSync(path.join(directory, file)));
 
 /**
- * Returns the directory that DQLITE_DIRECTORY names. Version 0.3.0 took the value literally, so a node's data may be in
- * a directory with quotes or spaces in its name. If exactly one such directory exists, it is used. Throws TypeError if
- * there are several.
+ * Returns the directory specified by DQLITE_DIRECTORY. Version 0.3.0 took the value literally, so a node's data may be
+ * in a directory with quotes or spaces in its name. If exactly one such directory exists, it is used. Throws TypeError
+ * if there are several.
  */
 export function dataDirectoryOf(env: Environment): string | undefined {
   const name = 'DQLITE_DIRECTORY';

@@ -15,7 +15,7 @@ import { notesOf, type Notes } from './notes.ts';
 const FIND = 'SELECT path FROM file WHERE database = ?';
 const URIS = `SELECT database, path FROM file WHERE path GLOB '*[/\\]file:*'`;
 const DATA_DIRECTORY = '<data directory>';
-/** Records the paths if the database has none yet, already has one of them, or was named explicitly. */
+/** Records the paths if the database has no paths yet, already has one of these paths, or was named explicitly. */
 const ADD = `INSERT OR IGNORE INTO file SELECT ?1, value FROM json_each(?2) WHERE ?3
   OR NOT EXISTS (SELECT 1 FROM file WHERE database = ?1)
   OR EXISTS (SELECT 1 FROM file WHERE database = ?1 AND path IN (SELECT value FROM json_each(?2)))`;
@@ -24,7 +24,7 @@ class Files {
   readonly #notes: Notes;
   /** The node's data directory. */
   readonly #directory: string;
-  /** The pairs that have passed the check, as `name`, NUL, `file`. */
+  /** Database and file pairs that have passed the check, joined with NUL. */
   readonly #checked = new Set<string>();
   /** The databases that are named after a URI, each with the file that the URI refers to. */
   readonly #literal: (readonly [database: string, file: string | undefined])[];
@@ -70,8 +70,8 @@ class Files {
   }
 
   /**
-   * The same file may have a different absolute path on other machines, so also return it relative to the data
-   * directory.
+   * Returns both the absolute path and the path relative to the data directory, because the absolute path may differ
+   * between machines.
    */
   #pathsOf(absolute: string): string[] {
     const fromNode = path.relative(this.#directory, absolute).split(path.sep).join('/');

@@ -1,7 +1,7 @@
 /**
  * Creates a database on first use. The application may have an existing SQLite file, possibly on only one machine,
- * which must be imported first. So that no instance starts with an empty database, an instance that has the file
- * records that fact and refuses to start, and the others wait for the import.
+ * which must be imported first. To prevent any instance from starting with an empty database, an instance that has the
+ * file records this and refuses to start, and the others wait for the import.
  */
 
 import { existsSync, statSync } from 'node:fs';

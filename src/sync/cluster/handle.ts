@@ -9,7 +9,7 @@ type Arguments<M extends Method> = Calls[M] extends (id: number, ...values: infe
 
 export class Handle {
   #transaction: TransactionPlace = 'none';
-  /** Whether the leader of the last call runs C dqlite or a version before 0.3.0. */
+  /** Whether the leader that served the last call runs C dqlite or a version before 0.3.0. */
   isLeaderOld = false;
   isClosed = false;
   readonly #thread: NodeThread;
@@ -27,7 +27,7 @@ export class Handle {
     return this.#transaction;
   }
 
-  /** Moves the open transaction into this thread, or back to the leader. Responses do not end a local transaction. */
+  /** Moves the open transaction into this thread, or back to the leader. `call` never resets the `local` state. */
   moveTransaction(place: 'local' | 'leader'): void {
     this.#transaction = place;
   }

@@ -1,7 +1,7 @@
 /**
- * Version 0.3.0 treated a `file:` URI as a path. So the rows of `file:app.db?mode=rwc` may be in a database with
- * exactly that name, and those of `file::memory:` in a persistent database. Such a database stays in use as long as it
- * has tables.
+ * Version 0.3.0 treated a `file:` URI as a path. The data for `file:app.db?mode=rwc` may therefore be in a database
+ * with that literal name, and the data for `file::memory:` may be in a persistent database. The driver keeps using such
+ * a database as long as it has tables.
  */
 
 import path from 'node:path';
@@ -40,8 +40,8 @@ export function databaseForMemory(uri: string, options: ClusterOpening): string 
 }
 
 /**
- * Returns the database to use for `file`, or undefined if none of its URIs was ever taken literally. `name` is the name
- * that the application passed. Throws SqlFailure.
+ * Returns the database to use for `file`, or undefined if no URI for that file was ever treated as a path. `name` is
+ * the name that the application passed. Throws SqlFailure.
  */
 export function databaseForFile(name: string, file: string, options: ClusterOpening): string | undefined {
   const literal = literalNamesOf(name, file, options);

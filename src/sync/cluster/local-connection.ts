@@ -47,7 +47,7 @@ export class LocalConnection {
   readonly #replica: InProcessReplica;
   /** User functions and virtual tables, which every SQLite connection needs. */
   readonly #additions: Registration[] = [];
-  /** How many of `#additions` each connection has. */
+  /** The number of `#additions` registered on each connection. */
   readonly #added = new WeakMap<Connection, number>();
   /** Settings that each SQLite connection needs. */
   #settings: readonly string[] = [];
@@ -55,7 +55,7 @@ export class LocalConnection {
   #newSettings: readonly string[] = [];
   /** The values of `changes()`, `total_changes()` and `last_insert_rowid()` in a transaction. */
   #counters: ClientCounters = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
-  /** The connection that has all additions and settings. */
+  /** The connection to which all additions and settings have been applied. */
   #complete: Connection | undefined = undefined;
   /** The exception that a user function threw during the current call. */
   #thrown: Thrown | undefined = undefined;
@@ -65,12 +65,12 @@ export class LocalConnection {
   #hasNewCounters = false;
   /** The nesting depth of running statements. With node:sqlite, a user function can run statements too. */
   #depth = 0;
-  /** The connection of the running read, outside a transaction. */
+  /** The connection used by the current read, if that read is outside a transaction. */
   #reading: Connection | undefined = undefined;
   #isReadAbandoned = false;
-  /** The open transaction has tried to switch foreign keys off (design rules, "Foreign keys that stay on"). */
+  /** Whether the open transaction has tried to turn foreign keys off (design rules, "Foreign keys that stay on"). */
   wantsKeysOff = false;
-  /** `PRAGMA defer_foreign_keys` is waiting for the next transaction. */
+  /** Whether to apply `PRAGMA defer_foreign_keys` to the next transaction. */
   defersKeys = false;
 
   constructor(thread: NodeThread, database: string) {
@@ -156,7 +156,7 @@ export class LocalConnection {
     return this.#reading !== undefined;
   }
 
-  /** Discards the running read, because a user function wants to write. A read may run twice, and the write would too. */
+  /** Abandons the current read because a user function tried to write. Retrying the read would repeat the write. */
   abandonRead(): void {
     this.#isReadAbandoned = true;
   }
@@ -193,7 +193,7 @@ export class LocalConnection {
     this.#compiled.clear();
   }
 
-  /** Applies a setting that the connection at the leader has accepted. */
+  /** Applies a setting that the leader connection has accepted. */
   set(pragma: string): void {
     this.#settings = withLatest(this.#settings, pragma);
     this.#newSettings = withLatest(this.#newSettings, pragma);
@@ -230,7 +230,7 @@ export class LocalConnection {
     return this.#replica.hasLostLock;
   }
 
-  /** Whether SQLite has a transaction open. It can end one by itself, after an error. */
+  /** Whether SQLite has an open transaction. SQLite can roll back automatically after an error. */
   get isOpen(): boolean {
     try {
       return this.#replica.within(connection => !connection.autocommit);
@@ -276,7 +276,7 @@ export class LocalConnection {
   end(): { readonly written: WrittenPages | undefined; readonly counters: ClientCounters } {
     const before = this.#counters.totalChanges;
     this.wantsKeysOff = false;
-    // After an error that has ended the transaction, cursors are still open. They would keep its version pinned.
+    // If an error ended the transaction, its cursors are still open and would keep its version pinned.
     for (const cursor of this.#cursors) cursor.detach();
     const { written, counters } = this.#replica.end();
     if (counters !== undefined && !this.#hasNewCounters) this.#counters = counters;
@@ -325,8 +325,8 @@ export class LocalConnection {
     const known = this.#compiled.get(sql);
     if (known !== undefined) return work(known);
     const compiled = newStatement(connection, sql);
-    // Do not cache a PRAGMA. SQLite may recompile a cached statement while it runs, when changing settings is not
-    // allowed.
+    // Do not cache a PRAGMA. SQLite may recompile a cached statement during execution, and settings must not change at
+    // that point.
     if (scanSql(sql).statements[0]?.kind === 'pragma') return once(compiled, work);
     this.#compiled.set(sql, compiled);
     return work(compiled);

@@ -22,8 +22,8 @@ export class LocalReads {
   }
 
   /**
-   * Reads in this thread. Returns undefined if the leader must run the read. `mustBeLocal` means that the leader
-   * cannot.
+   * Runs a read in this thread. Returns undefined if the leader must run it instead. `mustBeLocal` means that the read
+   * cannot run on the leader.
    */
   read<T>(read: () => T | typeof INVALIDATED | undefined, mustBeLocal: boolean): T | undefined {
     if (this.#handle.transaction !== 'none') return undefined;
@@ -51,7 +51,7 @@ export class LocalReads {
   }
 
   /**
-   * Runs a read while other writers wait. This is for reads that the leader cannot run and that commits could
+   * Runs a read with writers blocked. Used for reads that cannot run on the leader and that concurrent commits could
    * invalidate.
    */
   withoutWriters<T>(read: () => T | typeof INVALIDATED | undefined): T | undefined {

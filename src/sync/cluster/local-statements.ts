@@ -105,7 +105,7 @@ export class LocalCursor implements Cursor {
   /** The rows that were read ahead because the transaction ended. */
   #rest: Cursor | undefined = undefined;
   #isOver = false;
-  /** A user function may be running. Stepping or finalizing the statement from there would corrupt SQLite's memory. */
+  /** While stepping, a user function may be running. Reentering or finalizing the statement would corrupt memory. */
   #isStepping = false;
 
   constructor(

@@ -1,7 +1,7 @@
 /**
- * Runs transactions in the application's thread. BEGIN takes the write lock at the leader and pins the newest version
- * of the local replica. COMMIT ships the changed pages. So a transaction takes two round trips, however many statements
- * it has (design rules, "Transactions in the application's thread").
+ * Runs transactions in the application's thread. BEGIN takes the write lock on the leader and pins the newest version
+ * of the local replica. COMMIT ships the changed pages. A transaction therefore takes two round trips, regardless of
+ * how many statements it has (design rules, "Transactions in the application's thread").
  */
 
 import type { StatementText } from '../../lib/sql/statements.ts';
@@ -23,7 +23,7 @@ export class LocalTransaction {
     this.#local = local;
   }
 
-  /** Takes the write lock. Returns false if the transaction is open at the leader and must run there. */
+  /** Takes the write lock. Returns false if the transaction was opened on the leader and must run there. */
   begin(): boolean {
     try {
       if (!this.#local.hasReplica) {
@@ -36,7 +36,7 @@ export class LocalTransaction {
       this.#handle.moveTransaction('local');
       return true;
     } catch (error) {
-      // Otherwise later writes would join a transaction that the application never commits.
+      // Roll back, or later writes would join a transaction that the application never commits.
       if (this.#handle.transaction !== 'none') this.#handle.call('run', 'ROLLBACK', []);
       throw error;
     }
@@ -55,7 +55,7 @@ export class LocalTransaction {
     return this.#work(() => this.#local.cursorWithin(sql, values, bigints));
   }
 
-  /** Runs a statement that begins or ends the transaction, or a savepoint. */
+  /** Runs a transaction control statement, including savepoint statements. */
   control(sql: string, text: StatementText): Changes {
     if (this.#local.hasLostLock) return this.#afterLoss(sql, text);
     let result: Changes;
@@ -79,7 +79,7 @@ export class LocalTransaction {
     this.#close();
   }
 
-  /** After `begin`, runs one statement in autocommit mode, so that SQLite decides what a failure leaves behind. */
+  /** Runs one statement in autocommit mode, so SQLite decides which changes survive a failure. Call `begin` first. */
   autocommit<T>(work: () => T): T {
     this.#isAutocommit = true;
     try {
@@ -96,7 +96,7 @@ export class LocalTransaction {
       return work();
     } catch (error) {
       if (this.#local.hasLostLock) throw lost();
-      // SQLite has ended the transaction by itself, for instance after OR ROLLBACK.
+      // SQLite may have rolled back automatically, for example because of OR ROLLBACK.
       if (!this.#local.isOpen) this.#end();
       throw error;
     } finally {
@@ -105,8 +105,8 @@ export class LocalTransaction {
   }
 
   /**
-   * Handles transaction control after the lock was lost. The transaction can only end, but ROLLBACK TO succeeds,
-   * because applications send it before ROLLBACK.
+   * Handles transaction control after the write lock was lost. The transaction cannot continue, but ROLLBACK TO
+   * succeeds, because applications send it before ROLLBACK.
    */
   #afterLoss(sql: string, text: StatementText): Changes {
     const isCommit = this.#savepoints.isEnd(sql, text);
@@ -119,9 +119,9 @@ export class LocalTransaction {
     return { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
   }
 
-  /** Ships the pages if SQLite has committed. Otherwise rolls back at the leader. */
+  /** Ships the pages if SQLite has committed. Otherwise rolls back on the leader. */
   #end(): void {
-    // A user function has ended its own transaction. The statement that called it still needs the lock.
+    // In autocommit mode, a user function has ended its own transaction. The calling statement still needs the lock.
     if (this.#isAutocommit) return;
     const { written, counters } = this.#close();
     if (written === undefined) this.#handle.call('rollBack', counters);

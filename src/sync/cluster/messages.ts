@@ -27,7 +27,7 @@ export interface Start {
 
 export interface Opening {
   readonly database: string;
-  /** How long a statement waits for a lock. It waits at least 5 s for a leader. */
+  /** How long a statement waits for a lock. The wait for a leader is always at least 5 s. */
   readonly timeoutMs: number;
   readonly isReadOnly: boolean;
 }
@@ -58,7 +58,7 @@ export interface Calls {
   schema(id: number): SchemaObject[];
   run(id: number, sql: string, values: readonly SqlValue[]): Changes;
   rows(id: number, sql: string, values: readonly SqlValue[], limit: number): Rows;
-  /** Begins to read rows in batches. Several results can be open. */
+  /** Starts reading rows in batches. Several cursors can be open at once. */
   iterate(id: number, sql: string, values: readonly SqlValue[]): Batch & { readonly cursor: number };
   more(id: number, cursor: number): Batch;
   stop(id: number, cursor: number): void;
@@ -93,7 +93,7 @@ export interface Request {
   readonly values: readonly unknown[];
 }
 
-/** Gives the application's thread direct read access to a database. It has no response. */
+/** Gives the application's thread direct read access to a database. This message has no response. */
 export interface Share {
   readonly kind: 'share';
   readonly database: string;
@@ -105,7 +105,7 @@ export interface Started {
   readonly kind: 'started';
 }
 
-/** The error of a call. */
+/** The error from a failed call. */
 export interface Failed {
   readonly message: string;
   readonly code: string;
@@ -122,9 +122,9 @@ export interface Notice {
 export interface Answer {
   readonly value: unknown;
   readonly failed: Failed | undefined;
-  /** Whether the database of the call is in a transaction. */
+  /** Whether the handle has an open transaction. */
   readonly inTransaction: boolean;
-  /** The local replica may be missing writes of the application, so the leader must run its reads. */
+  /** Whether the local replica may be missing the application's writes. If so, reads must go to the leader. */
   readonly isBehind: boolean;
   /** The leader runs C dqlite or a version before 0.3.0, so statements cannot run on the application's replica. */
   readonly isLeaderOld: boolean;

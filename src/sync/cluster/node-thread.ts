@@ -1,4 +1,4 @@
-/** The node's thread, as the application sees it. The application sends one request at a time and blocks until the response. */
+/** The application's interface to the node's thread. Sends one request at a time and blocks until the response. */
 
 import { MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
 import { NodeThreads, type Thread } from '../../host/index.ts';
@@ -69,8 +69,8 @@ export class NodeThread {
   }
 
   /**
-   * Blocks until the response arrives. Watches the other thread's pulse, because a blocked event loop gets no exit
-   * event.
+   * Blocks until the response arrives. Monitors the other thread's `PULSE` counter, because a blocked event loop cannot
+   * receive the exit event.
    */
   #wait(): Answer {
     let pulse = 0;
@@ -81,7 +81,7 @@ export class NodeThread {
       if (received !== undefined) {
         const message = received.message as Answer | Notice;
         if (!('notice' in message)) return message;
-        // A worker's output goes through this thread, so it cannot print while this thread is blocked.
+        // A worker's output goes through this thread, so the worker cannot print while this thread is blocked.
         console.error(message.notice);
         continue;
       }

@@ -39,8 +39,8 @@ export function nodeThread(given: Partial<ThreadNodeOptions>): NodeThread {
     const options = completed(given, process.env);
     const thread = new NodeThread(options);
     running = { options, thread };
-    // During startup, calls may block for a long time because no requests are waiting. The first turn of the event loop
-    // can deliver one.
+    // Long waits are acceptable during startup, because the application is not serving requests yet. That can change
+    // with the first turn of the event loop.
     process.nextTick(() => thread.started());
     // Transfer leadership before exiting, so that clients see no error.
     afterExitHandlers(() => thread.end());

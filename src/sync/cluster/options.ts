@@ -10,7 +10,7 @@ export type ThreadNodeOptions = Omit<NodeOptions, 'server' | 'dial' | 'host' | '
 /** The options of `Node.start`, except callbacks. Omitted options are read from the environment. */
 export interface ClusterOptions extends Partial<ThreadNodeOptions> {
   /**
-   * The database name in the cluster. The default is the file's base name, and then a second path with the same base
+   * The database name in the cluster. Defaults to the file's base name, in which case a second path with the same base
    * name is rejected.
    */
   readonly database?: string;
@@ -34,8 +34,8 @@ const REFUSED: Readonly<Record<string, string>> = {
 };
 
 /**
- * Returns the node options, if the application passed any. Like the original drivers, this ignores unknown options,
- * because libraries pass their whole configuration. Throws TypeError.
+ * Extracts the node options. Like better-sqlite3 and node:sqlite, this ignores unknown options, because libraries pass
+ * their whole configuration. Throws TypeError.
  */
 export function nodeOptionsOf(options: ClusterOptions): Partial<ThreadNodeOptions> {
   for (const name of Object.keys(options)) {

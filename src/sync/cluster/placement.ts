@@ -1,7 +1,7 @@
 /**
- * Decides which SQLite connection can run a statement. A `Database` has two: one in the application's thread and one at the
- * leader. User functions exist only on the first. Temporary objects all live on the connection that created the first one
- * (design rules, "Two connections, one state").
+ * Decides which SQLite connection can run a statement. A `Database` has two: a local one in the application's thread
+ * and one on the leader. User functions exist only on the local connection. All temporary objects live on the
+ * connection that created the first temporary object (design rules, "Two connections, one state").
  */
 
 import type { StatementText } from '../../lib/sql/statements.ts';
@@ -15,11 +15,11 @@ import { wordsOf } from './words.ts';
  */
 export type Place = 'any' | 'rather local' | 'local' | 'leader';
 
-/** Names whose rows depend on the temporary objects of the connection. */
+/** Catalog tables and PRAGMAs whose results depend on the connection's temporary objects. */
 const TEMPORARY_CATALOG: ReadonlySet<string> = new Set([
   ...['sqlite_temp_master', 'sqlite_temp_schema', 'table_list', 'pragma_table_list'],
 ]);
-/** Names whose rows depend on what the application has defined. */
+/** Catalog tables and PRAGMAs whose results depend on user-defined functions and modules. */
 const DEFINED_CATALOG = ['function_list', 'pragma_function_list', 'module_list', 'pragma_module_list'];
 const NOT_DEFINED = /(?:^|: )(?:no such (?:function|module)|unknown function|wrong number of arguments to function)\b/;
 const NAMED_OBJECTS: ReadonlySet<string | undefined> = new Set(['table', 'view', 'index', 'trigger']);
@@ -74,10 +74,10 @@ export class Placement {
    */
   readonly #overridden = new Set<string>();
   readonly #schema: () => readonly string[];
-  /** Whether an index, trigger, view or table of these definitions calls an overridden function. */
+  /** Caches whether any index, trigger, view or table in `definitions` calls an overridden function. */
   #searched: { readonly definitions: readonly string[]; readonly isFound: boolean } | undefined = undefined;
 
-  /** `schema` returns the SQL of the database's objects. It must return the same array until they change. */
+  /** `schema` returns the SQL of all schema objects. It must return the same array until the schema changes. */
   constructor(schema: () => readonly string[]) {
     this.#schema = schema;
   }
@@ -86,14 +86,14 @@ export class Placement {
     return this.#defined.size > 0;
   }
 
-  /** Records a function or virtual table module of the application. */
+  /** Records a user-defined function or virtual table module. */
   define(name: string, isBuiltIn: boolean): void {
     for (const one of [name.toLowerCase(), ...DEFINED_CATALOG]) this.#defined.add(one);
     if (isBuiltIn) this.#overridden.add(name.toLowerCase());
     this.#searched = undefined;
   }
 
-  /** Whether the leader has rejected a statement because it lacks a function or virtual table of the application. */
+  /** Whether the leader rejected a statement because it needs a user-defined function or virtual table. */
   lacksDefinition(error: unknown): error is SqlFailure {
     if (!(error instanceof SqlFailure) || !this.hasDefinitions) return false;
     const table = /no such table: (?:main\.)?(.*)$/.exec(error.message)?.[1];
@@ -113,7 +113,7 @@ export class Placement {
     if (this.#overridden.size > 0) {
       if (this.#callsOverridden(words)) return 'local';
       if (this.#isOverriddenInSchema()) return text.isRead || text.kind === 'pragma' ? 'rather local' : 'local';
-      // Another instance may have just created an index.
+      // Another instance may have just created an index that calls an overridden function.
       if (text.kind === 'change') return 'rather local';
     }
     const isPreferred = creationOf(words)?.isTemporary === true || words.some(word => this.#defined.has(word));
@@ -142,7 +142,7 @@ export class Placement {
     );
   }
 
-  /** Must be called after each CREATE or ALTER that has succeeded. */
+  /** Must be called after each successful CREATE or ALTER. */
   ran(sql: string, where: 'local' | 'leader'): void {
     if (this.home === undefined && !mayCreateTemporary(sql)) return;
     const words = wordsOf(sql);

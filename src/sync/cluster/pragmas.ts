@@ -1,4 +1,4 @@
-/** Runs PRAGMA statements. The driver answers some itself, and applies others to both SQLite connections. */
+/** Runs PRAGMA statements. The driver emulates some, and applies others to both SQLite connections. */
 
 import { SQLITE_IOERR_WRITE } from '../../lib/sqlite-codes.ts';
 import { SqlFailure, type Rows } from '../connection.ts';
@@ -69,7 +69,7 @@ export class Pragmas {
     const { name, value } = pragma;
     const setsAutoVacuum = name === 'auto_vacuum' && value !== undefined;
     if (!settings.mayWrite) {
-      // SQLite calls these read-only, although they may write.
+      // SQLite reports these PRAGMAs as read-only, although they may write.
       if (name === 'optimize' || setsAutoVacuum) return execution.answer(NO_ROWS);
       if (!statement.isReadOnly || name === 'delete_database') throw readOnly();
     }
@@ -111,7 +111,7 @@ export class Pragmas {
     try {
       handle.call('run', 'VACUUM', []);
     } catch (error) {
-      // Members that run C dqlite cannot shrink a database. Then the setting stays off, and reads as 0.
+      // Members that run C dqlite cannot shrink a database. In that case, `auto_vacuum` stays off and reads as 0.
       if (!(error instanceof SqlFailure) || error.sqliteCode !== SQLITE_IOERR_WRITE) throw error;
     }
   }

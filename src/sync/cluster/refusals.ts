@@ -10,13 +10,13 @@ const LEADER_TRANSACTION = 'this transaction is readonly or CONCURRENT, or the t
 /** Why a statement cannot run in the application's thread. */
 const reasonOf = (hasReplica: boolean): string => (hasReplica ? LEADER_TRANSACTION : NO_REPLICA);
 
-/** Adds the reason why a statement that needs a user function ran at the leader. */
+/** Extends the error to explain why a statement that needs a user function ran on the leader. */
 export function explained({ message, code, sqliteCode, committed }: SqlFailure, hasReplica: boolean): SqlFailure {
   const reason = `the leader ran this statement, because ${reasonOf(hasReplica)}`;
   return new SqlFailure(`${message}: ${reason}`, code, sqliteCode, committed);
 }
 
-/** The error for a statement that would return a wrong result at the leader. */
+/** The error for a statement that would return a wrong result on the leader. */
 export const onlyLocal = (hasReplica: boolean): SqlFailure =>
   sqliteFailure(
     SQLITE_ERROR,

@@ -20,7 +20,7 @@ export type ReplicaRead = 'replica' | 'replica only' | 'locked replica';
 export type Step = 'transaction' | 'autocommit' | 'leader';
 
 export interface Route {
-  /** How a query is first tried in this thread, without a transaction. */
+  /** For a query, the kind of local read to try before `steps`. */
   readonly read?: ReplicaRead;
   /** Tried in order. A step after `leader` runs only if the leader is missing a user function that the schema calls. */
   readonly steps: readonly Step[];

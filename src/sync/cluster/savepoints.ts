@@ -7,7 +7,7 @@ export class Savepoints {
   #hasBegin = false;
   #names: string[] = [];
 
-  /** Must be called after each statement that has succeeded. */
+  /** Must be called after each successful statement. */
   ran(sql: string, { kind }: StatementText): void {
     if (kind === 'begin') this.#hasBegin = true;
     else if (kind === 'savepoint') this.#names.push(nameIn(sql));

@@ -10,7 +10,7 @@ import { withLatest } from './settings.ts';
 
 type PlainStatement = ReturnType<PlainConnection['compile']>;
 
-/** Tables that SQLite creates itself, such as the shadow tables of a full-text index. */
+/** Matches the error for tables that SQLite has already created, such as the shadow tables of a full-text index. */
 const IS_THERE = /already exists/;
 /** SQLite stores these keywords in upper case, and drops TEMP. */
 const CREATE = /^CREATE (?:UNIQUE |VIRTUAL )?\w+ /;
@@ -38,7 +38,7 @@ export class SchemaCopy {
   /** Whether the schema came from the leader. The local replica may be missing recent schema changes. */
   #isNewest = false;
 
-  /** The argument of `load` is true if the schema must be the newest one. */
+  /** `load(true)` must return the latest schema. */
   constructor(load: (isNewest: boolean) => SchemaObject[], readsMayBeStale: boolean) {
     this.#load = load;
     this.#readsMayBeStale = readsMayBeStale;
@@ -50,7 +50,7 @@ export class SchemaCopy {
     return this.#definitions;
   }
 
-  /** Must be called when the schema has changed, or may have. */
+  /** Must be called whenever the schema may have changed. */
   forget(): void {
     this.#connection?.close();
     this.#connection = undefined;
@@ -81,7 +81,7 @@ export class SchemaCopy {
     }
   }
 
-  /** Compiles a statement that names no table. */
+  /** Compiles a statement that references no tables. */
   compileAlone(sql: string): PlainStatement {
     return this.#alone.compile(sql);
   }
@@ -95,7 +95,7 @@ export class SchemaCopy {
     return this.#alone.rows(this.compileAlone(BUILT_IN), [name], false, 1).rows.length > 0;
   }
 
-  /** Throws SQLITE_READONLY unless a CREATE or DROP has nothing to do, because of IF NOT EXISTS or IF EXISTS. */
+  /** Throws SQLITE_READONLY unless IF NOT EXISTS or IF EXISTS makes the CREATE or DROP a no-op. */
   checkChangesNothing(sql: string): void {
     this.forget();
     try {

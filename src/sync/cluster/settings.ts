@@ -1,6 +1,6 @@
 /**
- * PRAGMAs that applications run at startup. Most configure a database file, which a cluster does not have, and the server
- * rejects them. The driver answers those itself.
+ * PRAGMAs that applications run at startup. Most of them configure the database file. A cluster has no such file and
+ * the server rejects them, so the driver emulates them.
  */
 
 import { pragmaOf, type Pragma } from './words.ts';
@@ -11,11 +11,11 @@ interface Setting {
   /** Whether the statement that sets the value also returns it. */
   readonly answers?: true;
   /**
-   * The cluster cannot provide the effect, so the value never changes. SQLite does the same for a setting it cannot
-   * apply.
+   * The cluster cannot honor this setting, so its value never changes. SQLite behaves the same way when it cannot apply
+   * a setting.
    */
   readonly isFixed?: true;
-  /** The column name, if it differs from that of the PRAGMA. */
+  /** The column name, if it differs from the PRAGMA's name. */
   readonly column?: string;
   /** Keywords for the values 0, 1, 2 and so on. */
   readonly words?: readonly string[];
@@ -25,7 +25,7 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
   // The driver implements these.
   busy_timeout: { initial: 5000, answers: true, column: 'timeout' },
   query_only: { initial: 0 },
-  // Performance settings. They change no result, so they are only remembered.
+  // Performance settings. They do not affect results, so the driver only stores their values.
   journal_mode: { initial: 'wal', answers: true },
   synchronous: { initial: 2, words: ['off', 'normal', 'full', 'extra'] },
   temp_store: { initial: 0, words: ['default', 'file', 'memory'] },
@@ -69,7 +69,7 @@ const OF_CONNECTION: ReadonlySet<string> = new Set([
   'trusted_schema',
 ]);
 
-/** Whether a PRAGMA changes such a setting. Each new connection needs it. */
+/** Whether a PRAGMA changes a connection setting, which must then be reapplied to each new connection. */
 export function changesConnection(pragma: Pragma | undefined, inTransaction: boolean): boolean {
   if (pragma?.value === undefined || !OF_CONNECTION.has(pragma.name)) return false;
   // SQLite ignores this one in a transaction.
@@ -91,7 +91,7 @@ function numberOf(value: string): number {
   return Number.isFinite(number) ? number : Number(['on', 'yes', 'true'].includes(value));
 }
 
-/** Returns the columns of a PRAGMA that the driver answers, or undefined if SQLite must run it. */
+/** Returns the columns of a PRAGMA that the driver emulates, or undefined if SQLite must run it. */
 export function answeredColumns({ schema = 'main', name, value }: Pragma): readonly string[] | undefined {
   if (schema !== 'main' && schema !== 'temp') return undefined;
   if (name === 'wal_checkpoint') return ['busy', 'log', 'checkpointed'];
@@ -125,7 +125,7 @@ export class Settings {
     return !this.isReadOnly && !this.isQueryOnly;
   }
 
-  /** Runs a PRAGMA that the driver answers. Returns the row that reports its value. */
+  /** Emulates a PRAGMA. Returns the row that reports its value. */
   run({ schema, name, value }: Pragma): (string | number)[] {
     if (name === 'wal_checkpoint') {
       const frames = (this.#values.get('journal_mode') ?? 'wal') === 'wal' ? 0 : -1;

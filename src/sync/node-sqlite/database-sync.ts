@@ -20,8 +20,8 @@ export interface DatabaseSyncOptions extends ClusterOptions, StatementOptions {
   readonly open?: boolean;
   readonly readOnly?: boolean;
   /**
-   * How long a statement waits for the write lock, in milliseconds. 0 means no wait. Default 5,000. If there is no
-   * leader, it waits at least 5,000.
+   * How long a statement waits for the write lock, in milliseconds. 0 means no wait. Default 5,000. The wait for a
+   * leader is always at least 5,000 ms.
    */
   readonly timeout?: number;
   /** Default true. */

@@ -40,7 +40,7 @@ export class StatementSync {
   #options: StatementOptions;
   #last: readonly SqlValue[];
   #isClosed = false;
-  /** Counts runs: an iterator ends when the statement runs again. */
+  /** Counts executions, because running the statement again invalidates its iterator. */
   #runs = 0;
   /** The cursor of the latest iterator. */
   #cursor: Cursor | undefined = undefined;

@@ -42,7 +42,7 @@ const LIMITS = [
 ];
 
 export interface PlainOptions {
-  /** What `PRAGMA busy_timeout` returns. Nobody else can lock the database. */
+  /** The value that `PRAGMA busy_timeout` reports. It has no effect, because no other thread can lock the database. */
   readonly timeoutMs?: number;
   /** The content of a database file. */
   readonly content?: Uint8Array | undefined;
@@ -140,7 +140,7 @@ export class PlainConnection implements SyncConnection {
     this.#configure(FOREIGN_KEYS, true);
     for (const option of QUOTED_STRINGS) this.#configure(option, doubleQuotedStrings);
     this.setDefensive(true);
-    // A connection that holds the lock runs in this thread too, so waiting for it is useless.
+    // For a shared database, any lock holder is in this same thread, so waiting would be pointless.
     if (sharedName === undefined) this.exec(`PRAGMA busy_timeout = ${timeoutMs}`);
     if (content === undefined) this.exec(`${DEFAULTS}; PRAGMA query_only = ${isReadOnly}`);
     else this.#load(content, isReadOnly);
@@ -283,7 +283,7 @@ export class PlainConnection implements SyncConnection {
     return bytes;
   }
 
-  /** Runs `work` with permission to create everything a stored schema can contain: internal tables, quoted strings. */
+  /** Runs `work` with the checks relaxed, so that it can restore internal tables and double-quoted strings. */
   restoringSchema(work: () => void): void {
     const allow = (isOn: boolean): void => {
       this.setDefensive(!isOn);

@@ -8,7 +8,7 @@ const UTF8 = 1;
 const DETERMINISTIC = 0x800;
 const DIRECT_ONLY = 0x80000;
 
-/** Receives the exception of a user function. SQLite learns only that there was an error. */
+/** Receives the exception that a user function threw. SQLite sees only a generic error. */
 export type OnError = (error: unknown) => void;
 
 /** The state of one aggregation. */
@@ -18,7 +18,7 @@ interface State {
   hasFailed: boolean;
 }
 
-/** The user functions of all connections of an instance. SQLite refers to each by its id. */
+/** The user functions of all connections in a SQLite instance. SQLite refers to each function by its id. */
 export class Functions {
   readonly #sqlite: Instance;
   readonly #definitions = new Map<number, { definition: UserFunction | UserAggregate; onError: OnError }>();
@@ -72,7 +72,7 @@ export class Functions {
     return Array.from({ length: count }, (_, i) => argumentValue(this.#sqlite, heap.uint32(values + 4 * i), bigints));
   }
 
-  /** Exceptions must not unwind through SQLite, because it could not clean up. */
+  /** Exceptions must not unwind through SQLite, because that would skip its cleanup. */
   #guard<Kind extends FunctionOptions>(context: Pointer, work: (definition: Kind) => void): void {
     const { exports: c, out } = this.#sqlite;
     const { definition, onError } = this.#definitions.get(c.sqlite3_user_data(context))!;

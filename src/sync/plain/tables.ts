@@ -31,11 +31,11 @@ const DIRECT_ONLY = 3;
 const EQUAL = 2;
 const LIMIT = 73;
 const OFFSET = 74;
-/** `sqlite3_vtab` has three words, the last one with an error message. */
+/** `sqlite3_vtab` consists of three words. The last one points to an error message. */
 const TABLE_SIZE = 12;
 const MESSAGE = 8;
 const CURSOR_SIZE = 4;
-/** More than any real scan costs, so that SQLite does not run the generator in a loop if it can avoid that. */
+/** Higher than the cost of any real scan, so that the query planner avoids running the generator in an inner loop. */
 const COST = 1e9;
 
 const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`;
@@ -125,7 +125,7 @@ export class Tables {
     });
   }
 
-  /** Tells SQLite which constraints it must pass to the generator: those that give a value to a parameter. */
+  /** Selects the constraints that SQLite must pass to the generator: equality constraints on parameters. */
   #plan(pointer: Pointer, index: Pointer): number {
     const { heap } = this.#sqlite;
     const { parameters } = this.#tables.get(pointer)!.definition;

@@ -1,6 +1,7 @@
 /**
- * Chooses the replica that the application reads: the node's, if the node runs in this process, or else a mirror. Only
- * databases that are used often or in transactions are mirrored, because a few reads are faster as requests.
+ * Chooses the replica that the application reads: the node's replica if the node runs in this process, and otherwise a
+ * mirror. A database is mirrored only if it is used often or in transactions, because for a few reads it is faster to
+ * send requests.
  */
 
 import type { Client } from '../../client/index.ts';
@@ -11,11 +12,11 @@ import { NodeCopy } from './node-copy.ts';
 import type { OwnCopy } from './local-replica.ts';
 
 const ENOUGH_CALLS = 20;
-/** A larger database would take too much of the machine's memory in each process. */
+/** Larger databases would use too much memory, because each process has its own mirror. */
 const MAX_BYTES = 128 * 2 ** 20;
 /** How long to wait before requesting a database again after the node has refused to send it. */
 const PAUSE_MS = 2000;
-/** How long a mirror outlives its closed database, for applications that open the database for each request. */
+/** How long a mirror is kept after its database is closed. Some applications reopen the database for each request. */
 const UNUSED_MS = 60_000;
 
 export interface CopiesAccess extends Omit<CopySource, 'client'> {
@@ -54,7 +55,7 @@ export class Copies {
     return this.#ofNode ?? this.#followed.get(database);
   }
 
-  /** Marks all mirrors as behind until they have everything that is committed now. */
+  /** Marks all mirrors as behind until they have applied everything committed so far. */
   refresh(limitMs: number): void {
     for (const copy of this.#followed.values()) void copy.catchUp(this.#clock.monotonicMs() + limitMs, undefined);
   }
@@ -81,8 +82,8 @@ export class Copies {
   }
 
   /**
-   * Waits until the mirror is ready or has failed, or the node is silent after `endMs` on the monotonic clock. Resolves
-   * with true if the node has refused to send the database.
+   * Waits until the mirror is ready or has failed. After `endMs` on the monotonic clock, also gives up if the node
+   * stops sending. Resolves with true if the node refused to send the database.
    */
   async need(database: string, endMs: number): Promise<boolean> {
     this.#follow(database);

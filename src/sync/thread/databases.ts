@@ -1,6 +1,6 @@
 /**
- * The databases that a synchronous application has opened, and its calls on them. This class owns neither a thread nor
- * a node, so the simulator can run it too.
+ * Manages the databases that a synchronous application has opened, and handles its calls. This class owns neither a
+ * thread nor a node, so the simulator can run it too.
  */
 
 import type { Client, ConnectOptions } from '../../client/index.ts';
@@ -28,9 +28,9 @@ const CATCH_UP_MS = 1000;
 export interface NodeAccess extends LinkHost, Pick<CopySource, 'follow'> {
   /** Returns undefined if the node runs in another process or thread. */
   node(): Node | undefined;
-  /** Starts the node here, unless it runs elsewhere. Resolves with whether it runs here. Never rejects. */
+  /** Starts the node in this thread unless it runs elsewhere. Resolves with true if it runs here. Never rejects. */
   takeOver(): Promise<boolean>;
-  /** Calls `takeOver` while no leader answers, until the returned function is called. */
+  /** Keeps calling `takeOver` while no leader responds. Returns a function that stops the attempts. */
   takeOverIfLost(): () => void;
   connect(database: string, options: Omit<ConnectOptions, 'servers' | 'database'>): Promise<Client>;
   /** Prints why a call is waiting. */
@@ -58,7 +58,7 @@ export class Databases {
     this.#copies = new Copies(access, () => void access.takeOver());
   }
 
-  /** Ends the long timeouts of startup, because the application may now be serving requests. */
+  /** Replaces the long startup timeouts with the normal ones, because the application may now be serving requests. */
   started(): void {
     this.#isStarting = false;
     for (const { session } of this.#opened.values()) session.minWaitMs = 0;
@@ -85,7 +85,7 @@ export class Databases {
     return this.#copies.of(database);
   }
 
-  /** Answers any call except `start` and `end`. Never rejects. */
+  /** Handles any call except `start` and `end`. Never rejects. */
   call({ method, values }: Pick<Request, 'method' | 'values'>): Promise<Answer> {
     if (method === 'open') return this.answer(() => this.#open(values[0] as Opening));
     const [id, ...rest] = values as [number, ...never[]];
@@ -115,7 +115,7 @@ export class Databases {
       answer = { value: await work(), failed: undefined };
     } catch (error) {
       const failed = failedOf(error, session?.outcome);
-      // The process that ran the node may have exited without a successor.
+      // The process that ran the node may have exited, and no other process may have taken over yet.
       const isRepeatable = failed.code === 'SQLITE_BUSY' && failed.isWithoutLeader && access.node() === undefined;
       if (isRepeatable && (await access.takeOver())) return this.answer(work, opened);
       answer = { value: undefined, failed };
@@ -138,7 +138,7 @@ export class Databases {
     if (!hasWritten && (!copy.isBehind || copy.isCatchingUp)) return;
     const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + CATCH_UP_MS);
     const caughtUp = copy.catchUp(endMs, session.index);
-    // A mirror catches up in the background. Until then, the leader runs the reads.
+    // A mirror catches up in the background. Meanwhile, reads go to the leader.
     if (this.#access.node() !== undefined || session.isBlockingWriters) await caughtUp;
   }
 

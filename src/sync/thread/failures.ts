@@ -29,8 +29,8 @@ export function failedOf(error: unknown, outcome: 'rolled back' | undefined): Fa
 }
 
 /**
- * Applications retry after SQLITE_BUSY. So a write gets this code only if it certainly had no effect, and no
- * transaction was lost with it.
+ * Applications retry after SQLITE_BUSY, so a write fails with that code only if it definitely had no effect and did not
+ * abort a transaction.
  */
 function sqliteCodeOf(
   { code, sqliteCode, committed }: DqliteError,

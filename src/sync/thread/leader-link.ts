@@ -1,6 +1,6 @@
 /**
- * The connection of one open database to the leader. It is replaced when the leader changes. If the response to a write
- * is lost, the next leader reports whether the write was committed (design rules, "Receipts").
+ * An open database's connection to the leader. The connection is replaced when the leader changes. If the response to a
+ * write is lost, the next leader reports whether the write was committed (design rules, "Receipts").
  */
 
 import type { Client } from '../../client/index.ts';
@@ -21,7 +21,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { isLocked } from './repeats.ts';
 import { unlessSilent } from './silence.ts';
 
-/** The next leader needs all receipts since the tag's index. An older index might precede its last snapshot. */
+/** The next leader needs every receipt since the tag's index, and an old index might predate its latest snapshot. */
 const MAX_TAG_AGE_MS = 1000;
 const PAUSE_MS = 20;
 
@@ -38,7 +38,7 @@ export interface LinkOwner {
 }
 
 interface CurrentTag extends Tag {
-  /** A log index that was committed when the tag was set, and that time on the monotonic clock. */
+  /** The commit index and the monotonic time when the tag was set. */
   readonly since: number;
   readonly sinceMs: number;
 }
@@ -130,7 +130,7 @@ export class LeaderLink {
     }
     await this.#advance();
     if (lacksCounters && this.#connection === undefined) {
-      // The counters were lost with the next tag's response. Without a receipt, the new connection has the old ones.
+      // The lost response to the next tag request carried the counters. Recover them from the write's receipt.
       const lost = new DqliteError('CONNECTION', 'the connection was lost');
       await this.#receiptOf(tag, sql, lost).catch(() => this.disconnect());
     }
@@ -162,7 +162,7 @@ export class LeaderLink {
     }
   }
 
-  /** Rejects if the write was not committed, or if no leader can tell. */
+  /** Rejects if the write was not committed, or if no leader can report its outcome. */
   async #receiptOf(tag: CurrentTag, sql: string, lost: DqliteError): Promise<Receipt> {
     const { clock } = this.#host;
     // Replacing a hung leader takes longer than the normal timeout.
@@ -186,7 +186,7 @@ export class LeaderLink {
   }
 }
 
-/** Marks the error of a request that precedes the write as having no effect. */
+/** Sets `committed: false` on an error that occurred before the write was sent. */
 const unsent = (error: unknown): unknown =>
   error instanceof DqliteError ? withEffect(error, { committed: false }) : error;
 

@@ -11,7 +11,7 @@ export interface Held extends HeldVersion {
 }
 
 export interface OwnCopy {
-  /** The replica may be missing some of the application's writes. */
+  /** Whether the replica may be missing some of the application's writes. */
   readonly isBehind: boolean;
   readonly isCatchingUp: boolean;
   /** The member whose log the replica follows. Undefined until a mirror's initial transfer is complete. */

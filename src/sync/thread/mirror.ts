@@ -39,7 +39,7 @@ export class Mirror implements OwnCopy {
   readonly #store = new PageStore(new PageSlabs());
   readonly #changes = new Changes(this.#store);
   readonly #readers = new SharedReaders(this.#store, this.#changes, () => {});
-  /** The pages that have arrived since the last complete state. */
+  /** The pages received so far for an update that is still incomplete. */
   #arriving: WriteSet | undefined = undefined;
   /** The last log index that the mirror has applied, or 0 until the initial transfer is complete. */
   #index = 0;
@@ -132,7 +132,7 @@ export class Mirror implements OwnCopy {
     }
   }
 
-  /** Resolves with whether the mirror has applied a log entry in time. */
+  /** Resolves with true if the mirror applies `index` within the timeout. */
   #reach(index: number, timeoutMs: number): Promise<boolean> {
     const needed = Math.max(1, index);
     if (needed > this.#index && !this.#isClosed) this.#stream?.want(needed);

@@ -1,6 +1,6 @@
 /**
- * The replica of the node in this process. Whether that node believes it leads proves nothing, because it may have been
- * deposed. So the replica is up to date only when it has applied an index that the current leader returned.
+ * The replica of the node in this process. A node that believes it is the leader may have been deposed, so the replica
+ * counts as up to date only after it has applied an index that the current leader returned.
  */
 
 import type { Client } from '../../client/index.ts';

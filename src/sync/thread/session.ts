@@ -1,8 +1,8 @@
 /**
- * A database that the application has opened. It has a dedicated connection at the leader, because SQLite applications
+ * A database that the application has opened. It has a dedicated connection to the leader, because SQLite applications
  * expect temporary tables, settings, `changes()` and `last_insert_rowid()` to belong to one connection. After a leader
  * change, the next statement gets a new connection (`leader-link.ts`). If a transaction was lost with the old
- * connection, the application must end it first.
+ * connection, the application must end that transaction first.
  */
 
 import { real, type Client, type Parameter, type Value } from '../../client/index.ts';
@@ -110,7 +110,7 @@ export class DriverSession {
     this.#link = new LeaderLink(client, host, {
       patienceMs: () => this.#patienceMs,
       prepare: connection => this.#prepare(connection),
-      // Without this, open results would look complete although rows are missing.
+      // Otherwise, open cursors would appear to end normally even though rows are missing.
       disconnected: () => this.#cursors.clear(),
       progressed: progress => {
         this.index = progress.index;
@@ -170,7 +170,7 @@ export class DriverSession {
     const ask = (connection: Reserved): Promise<Result> => connection.query(COUNTERS, [], STORED_ROWS).result();
     let result: Result | void = undefined;
     if (this.#transaction.isOpen) result = await this.#execute(COUNTERS, ask);
-    // The counters would be lost with the connection.
+    // Fetch the counters now, because they are lost if the connection closes.
     else if (link.connection !== undefined) result = await link.call(ask).catch(() => link.disconnect());
     if (result !== undefined) {
       const [lastInsertId, changes] = result.rows[0] as [bigint, bigint];
@@ -197,7 +197,7 @@ export class DriverSession {
     const result = await this.#execute(sql, connection =>
       connection.query(sql, values.map(parameterOf), STORED_ROWS).result(),
     );
-    // The response with the counters also contains a log index.
+    // `index` is set only if the counters have arrived, because the same response carries both.
     this.#mayHaveCounted ||= this.index === undefined && scanSql(sql).statements[0]!.returning;
     return result;
   }
@@ -261,7 +261,7 @@ export class DriverSession {
     try {
       while (rest !== '' && scanSql(rest).statements.length > 0) rest = await run(rest);
     } catch (error) {
-      // The first statements are committed.
+      // The earlier statements have already committed.
       this.hasWritten = true;
       throw error instanceof DqliteError ? withEffect(error, { committed: 'unknown' }) : error;
     }
@@ -294,7 +294,10 @@ export class DriverSession {
     }
   }
 
-  /** If the leader is lost, resends the pages to the next one, which accepts them if nobody has written since. */
+  /**
+   * Ships the pages. If the leader is lost, resends them to the next leader, which accepts them if no other write has
+   * committed in the meantime.
+   */
   async #ship(shipped: ShippedPages, base: number): Promise<void> {
     const link = this.#link;
     const send = (commit: typeof commitOwn): Promise<void> =>
@@ -309,7 +312,7 @@ export class DriverSession {
         return await send(attempt === 0 && link.connection !== undefined ? commitOwn : recommitOwn);
       } catch (error) {
         if (!(error instanceof DqliteError) || error.committed !== false) throw error;
-        // Whatever stops a later attempt, the application must learn that its transaction was lost.
+        // Keep the first error: it reports the lost transaction, regardless of why later attempts fail.
         lost ??= error;
         if (!isLoss(error) || error.code === 'NO_LEADER' || error.code === 'TIMEOUT') break;
         await link.disconnect();
@@ -319,7 +322,8 @@ export class DriverSession {
   }
 
   /**
-   * Runs `work` to end the transaction on the current connection, if any. Closing the connection has the same effect.
+   * Runs `work` to end the transaction on the current connection, if any. If `work` fails, disconnects, which also ends
+   * the transaction.
    */
   async #tidy(work: (connection: Reserved) => Promise<unknown>): Promise<void> {
     if (this.#link.connection !== undefined) await this.#link.call(work).catch(() => this.#link.disconnect());
@@ -400,8 +404,8 @@ export class DriverSession {
   }
 
   /**
-   * Transactions take the write lock at BEGIN. Otherwise the first write could fail because another client wrote after
-   * the first read, which an application with its own SQLite file does not expect.
+   * Makes BEGIN take the write lock. Otherwise the first write could fail because another client wrote after the first
+   * read, which an application written for a local SQLite file does not expect.
    */
   #withLock(sql: string, { kind }: StatementText): string {
     if (kind !== 'begin' || this.#isReadOnly) return sql;
@@ -437,7 +441,7 @@ export class DriverSession {
     );
   }
 
-  /** Runs `work`, and retries it until the timeout if it is certain that it had no effect. */
+  /** Runs `work`. Retries failed attempts that definitely had no effect, until the timeout expires. */
   async #attempt<T>(sql: string, work: (statements: readonly StatementText[]) => Promise<T>): Promise<T> {
     const { statements } = scanSql(sql);
     const link = this.#link;
@@ -486,8 +490,8 @@ export class DriverSession {
   }
 
   /**
-   * Requests without SQL would wait forever behind unread rows. Running any statement makes the client buffer those
-   * rows.
+   * Makes the client buffer unread rows by running a trivial statement. Otherwise, requests that carry no SQL would
+   * wait forever behind those rows.
    */
   async #bufferCursors(): Promise<void> {
     if (this.#isStreaming && this.#cursors.size > 0)
@@ -532,10 +536,10 @@ export class DriverSession {
     const transaction = this.#transaction;
     const isEnd = statements.some(statement => transaction.isEnd(sql, statement));
     const { committed, sqliteCode = 0 } = error as Partial<DqliteError>;
-    // A COMMIT that was not answered may have taken effect.
+    // A COMMIT whose response was lost may have taken effect.
     if (!isEnd || committed !== 'unknown') this.outcome = 'rolled back';
     if (isEnd) transaction.failed();
-    // The application requested this with OR ROLLBACK.
+    // The application requested the rollback with OR ROLLBACK.
     else if ((sqliteCode & 0xff) === SQLITE_CONSTRAINT) transaction.ended();
     else transaction.lost(messageOf(error));
   }

@@ -1,6 +1,7 @@
 /**
  * Aborts calls to a leader that has stopped responding, for example because the network drops all packets. The
- * application is blocked until the call returns. A slow call can be legitimate, so only an unresponsive leader counts.
+ * application is blocked until the call returns. A slow call can be legitimate, so it is aborted only if the leader is
+ * unresponsive.
  */
 
 import type { Client } from '../../client/index.ts';
@@ -8,7 +9,7 @@ import { abandon, memberOf, probe, type Reserved } from '../../client/internal.t
 import type { ThreadHost } from '../../host/index.ts';
 
 const PAUSE_MS = 1000;
-/** A healthy leader answers this request immediately, however busy its other threads are. */
+/** The timeout for the leader check. A healthy leader responds immediately, even if its other threads are busy. */
 const ANSWER_MS = 3000;
 
 /** Calls `work`. After `patienceMs`, closes the connection as soon as its server stops responding as the leader. */

@@ -1,6 +1,6 @@
 /**
- * Waits for a leader at startup. After all instances have stopped, an election needs a majority of them, and machines
- * do not start at the same time. So the application waits, and prints which nodes it is waiting for.
+ * Waits for a leader at startup. After a full shutdown, an election needs a majority of the nodes, and their machines
+ * may start at different times. The application therefore waits, and prints which nodes it is waiting for.
  */
 
 import type { Client } from '../../client/index.ts';
@@ -48,7 +48,7 @@ export async function leaderFound({ clock, connect, founder, servers, report }: 
   for (;;) {
     const leftMs = Math.ceil(endMs - clock.monotonicMs());
     let client: Client | undefined;
-    // A frozen node accepts connections, so no error names it.
+    // A frozen node still accepts connections, so there is no error that would identify it.
     const silence = clock.setTimer(SILENCE_MS, () => waitsFor(`some of ${servers.join(', ')} are not responding`));
     const onWait = ({ sqliteName }: DqliteError): void => {
       if (sqliteName !== 'SQLITE_BUSY') return;

@@ -1,6 +1,6 @@
 /**
- * A secondary process is a client of the process that runs the node. If that process exits, a secondary process must
- * start the node, or its calls would wait for a leader in vain.
+ * A secondary process is a client of the process that runs the node. If the primary process exits, a secondary process
+ * must start the node, or its calls might never find a leader.
  */
 
 import { delayOf } from '../../lib/backoff.ts';

@@ -1,4 +1,4 @@
-/** The state of the transaction on the connection at the leader. */
+/** The transaction state of the leader connection. */
 
 import type { StatementText } from '../../lib/sql/statements.ts';
 import { Savepoints } from '../cluster/savepoints.ts';
@@ -25,12 +25,12 @@ export class TransactionState {
     return this.#phase === 'lost';
   }
 
-  /** Whether ROLLBACK has nothing to do. */
+  /** Whether ROLLBACK would be a no-op. */
   get isRolledBack(): boolean {
     return this.#phase === 'lost' || this.#phase === 'failed';
   }
 
-  /** Must be called after each statement that has succeeded. */
+  /** Must be called after each successful statement. */
   ran(text: string, statement: StatementText): void {
     const { kind } = statement;
     if (kind === 'rollback' || this.isEnd(text, statement)) return this.ended();
