@@ -107,7 +107,10 @@ test('a file beside the database of the cluster is reported once', async t => {
     assert.equal((await child.end()).code, 0, child.stderr);
     return child.stderr;
   };
-  assert.match(await open(), /is using the cluster database unused.db, not the file .*unused.db. Move the file away/);
+  assert.match(
+    await open(),
+    /is using the cluster database unused.db, not the file .*unused.db. Move the file elsewhere/,
+  );
   assert.equal(await open(), '');
 });
 

@@ -157,7 +157,7 @@ async function runWithQuotes(
     const isApplied = await commit({ ...context, db }, keys, sql);
     if (isApplied)
       context.warn(
-        `the migration ${name} has ${quoted} in double quotes, which is not a column name and was treated as a string`,
+        `the migration ${name} has ${quoted} in double quotes, which matches no column, so it was treated as a string`,
       );
     return isApplied;
   }

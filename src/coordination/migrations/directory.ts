@@ -72,7 +72,7 @@ function noMigrations(root: string, foreign: Migration | undefined, ignored: rea
       hint:
         foreign === undefined
           ? 'specify a directory of numbered SQL files, such as 0001_users.sql, or see docs/guides/migrations.md for other layouts'
-          : "only SQL files are supported: run these with their own tool, inside db.lock('migrations', ...)",
+          : "only SQL files are supported: run other migrations with their own tool, inside db.lock('migrations', ...)",
     },
   );
 }
@@ -120,7 +120,7 @@ async function readJournal(root: string, entries: readonly Entry[]): Promise<Fou
 async function journalOf(root: string): Promise<ReadonlyMap<string, number | undefined>> {
   try {
     const { entries } = JSON.parse((await readText(root, JOURNAL)).text) as { entries?: Record<string, unknown>[] };
-    if (!Array.isArray(entries)) throw new Error('it has no list of entries');
+    if (!Array.isArray(entries)) throw new Error('the "entries" array is missing');
     const times = new Map<string, number | undefined>();
     for (const [i, { tag, when }] of entries.entries()) {
       const time = when === undefined ? undefined : Number(when);
@@ -131,7 +131,7 @@ async function journalOf(root: string): Promise<ReadonlyMap<string, number | und
     }
     return times;
   } catch (cause) {
-    const message = `Drizzle's journal cannot be read: ${path.join(root, JOURNAL)}: ${messageOf(cause)}`;
+    const message = `cannot read Drizzle's journal ${path.join(root, JOURNAL)}: ${messageOf(cause)}`;
     throw new DqliteError('CONFIGURATION', message, { cause });
   }
 }
@@ -176,11 +176,11 @@ function checkedForFlyway(migration: Migration, settings: string): Migration {
   const [condition] = /^\s*shouldExecute\b.*/m.exec(settings) ?? [];
   if (condition !== undefined) {
     const reason = `has a condition in its .conf file, which is not supported: ${condition.trim()}`;
-    return { ...migration, refusal: { reason, hint: 'remove the condition, or the migration' } };
+    return { ...migration, refusal: { reason, hint: 'remove either the condition or the migration' } };
   }
   const [placeholder] = /\$\{[^}\n]+\}/.exec(migration.sql) ?? [];
   if (placeholder === undefined || /^\s*placeholderReplacement\s*=\s*false\b/m.test(settings)) return migration;
-  const reason = `has the Flyway placeholder ${placeholder}, which is not supported`;
+  const reason = `contains the Flyway placeholder ${placeholder}, which is not supported`;
   const hint = `replace it with its value; if it is meant literally, add placeholderReplacement=false to ${migration.name}.conf`;
   return { ...migration, refusal: { reason, hint } };
 }
@@ -241,7 +241,7 @@ function checkedForDown(migration: Migration, all: readonly Migration[]): Migrat
   const prefixOf = ({ name }: Migration): string | undefined => /^0*(\d+(?:[._-]\d+(?![\da-z]))*)/i.exec(name)?.[1];
   const up = all.find(other => prefixOf(other) === prefixOf(migration) && countOf(other) < length);
   if (up === undefined) return migration;
-  const hint = 'if it is, name it NUMBER.down.sql; otherwise give it a number of its own';
+  const hint = 'if so, rename it to NUMBER.down.sql; otherwise give it a unique number';
   return { ...migration, refusal: { reason: `may be the down migration of ${up.name}`, hint } };
 }
 

@@ -124,7 +124,7 @@ function ownSteps(
     } else {
       const changed = {
         state: 'changed',
-        reason: `has changed since it was applied, in ${path}`,
+        reason: `has changed since it was applied (directory: ${path})`,
         hint: RESTORE,
       } as const;
       own.set(migration, isRepeatable(migration) ? { name, migration, state: 'pending' } : { ...step, ...changed });
@@ -206,7 +206,7 @@ function unexplained(source: string, step: Step): Step {
   const what =
     source === 'user_version'
       ? 'PRAGMA user_version is set'
-      : `the table ${source} lists migrations that match no file here`;
+      : `the table ${source} lists migrations that match no file in this directory`;
   return {
     ...step,
     state: 'blocked',

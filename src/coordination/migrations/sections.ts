@@ -92,7 +92,7 @@ function unmarked(text: string, comments: readonly Comment[]): Sections {
   const doubtful = isUpBehindCut || (certain !== undefined && cut !== certain) ? cut : otherMarker(sql, comments);
   if (doubtful === undefined) return { format, sql };
   const reason = `may have a down section at ${quoted(text, doubtful)}`;
-  const hint = 'put the down section last, after a line "-- Down"; if this is an ordinary comment, reword it';
+  const hint = 'put the down section last, after a "-- Down" line; if this is an ordinary comment, reword it';
   return { format, sql, refusal: { reason, hint } };
 }
 

@@ -99,7 +99,7 @@ function match({ tool, rows }: ToolHistory, migrations: readonly Migration[]): M
 export const isFlywayBaseline = ({ format, name }: Migration): boolean => format === 'Flyway' && name.startsWith('B');
 
 export const FAILED_HINT =
-  'it may be partly applied. Finish it by hand and run --baseline --to with its name, or undo it by hand and remove the failure from that table';
+  'it may be partly applied. Finish it by hand and run --baseline --to with its name, or undo it by hand and delete its row from that table';
 
 function withRow({ tool }: ToolHistory, migration: Migration, row: Row): Finding | undefined {
   if (row.state === 'failed') return { state: 'failed', reason: 'is marked as failed in TABLE', hint: FAILED_HINT };
@@ -117,7 +117,7 @@ function withRow({ tool }: ToolHistory, migration: Migration, row: Row): Finding
   return {
     state: 'changed',
     reason: 'has changed since it was recorded in TABLE',
-    hint: 'restore the file, or accept it as it is with --baseline --to',
+    hint: 'restore the file, or accept the change with --baseline --to',
   };
 }
 
@@ -133,7 +133,7 @@ function withoutRow(
   const isNotOlder = (row: Row): boolean =>
     numberOf(row.key) !== undefined && numberOf(key) !== undefined && compareVersions(row.key, key) >= 0;
   if (foreign.some(row => row.state === 'baseline' && isNotOlder(row)))
-    return { state: 'applied', reason: 'is covered by the version in TABLE' };
+    return { state: 'applied', reason: 'is at or below the version recorded in TABLE' };
   if (isFlywayBaseline(migration)) return undefined;
   const twin =
     tool === drizzle

@@ -15,8 +15,8 @@ const MAX_ARGUMENTS = 100;
 const MAX_PARAMETERS = 32;
 
 function checkName(name: unknown, what: string): asserts name is string {
-  if (typeof name !== 'string') throw new TypeError(`the name of a ${what} must be a string`);
-  if (name === '') throw new TypeError(`the name of a ${what} cannot be empty`);
+  if (typeof name !== 'string') throw new TypeError(`the ${what} name must be a string`);
+  if (name === '') throw new TypeError(`the ${what} name cannot be empty`);
 }
 
 function lengthOf({ length }: { readonly length: unknown }): number {

@@ -51,7 +51,7 @@ export function orderParameters(names: readonly (string | undefined)[], given: r
     throw new TypeError('missing values for the named parameters');
   }
   if (list.length !== expected) {
-    throw new RangeError(`${list.length} parameters were given, but the statement has ${expected}`);
+    throw new RangeError(`wrong number of parameters: expected ${expected}, got ${list.length}`);
   }
   let next = 0;
   return names.map(marked => {

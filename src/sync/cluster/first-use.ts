@@ -32,7 +32,7 @@ export const hasData = (file: string): boolean => existsSync(file) && statSync(f
 export function importFirst(database: string, file: string): SqlFailure {
   const message = `${file} has data, but the cluster has no database ${database} yet`;
   return refused(
-    `${message}: load it with "${importCommandOf(runningNodeOptions(), database, file)}", or move the file away`,
+    `${message}: load it with "${importCommandOf(runningNodeOptions(), database, file)}", or move the file elsewhere`,
   );
 }
 
@@ -48,7 +48,7 @@ export function reportUnusedFile(file: string, options: ClusterOpening): void {
   const absolute = path.resolve(file);
   if (notes.rows(IS_KNOWN, database, address, absolute).length > 0) return;
   notes.run(OPEN, database, address, absolute);
-  const advice = 'Move the file away if its data is already in the cluster; otherwise import it under a new name';
+  const advice = 'Move the file elsewhere if its data is already in the cluster; otherwise import it under a new name';
   console.error(`dqlite-node is using the cluster database ${database}, not the file ${absolute}. ${advice}`);
 }
 

@@ -4,7 +4,7 @@ import { SQLITE_BUSY, SQLITE_ERROR, SQLITE_READONLY } from '../../lib/sqlite-cod
 import { SqlFailure, sqliteFailure } from '../connection.ts';
 
 const NO_REPLICA =
-  'this process has no mirror of the database: a database larger than 128 MiB is held only by the process that runs the node';
+  'this process has no mirror of the database: databases larger than 128 MiB are not mirrored to secondary processes';
 const LEADER_TRANSACTION = 'this transaction is readonly or CONCURRENT, or the temporary tables are on the leader';
 
 /** Why a statement cannot run in the application's thread. */
@@ -44,7 +44,7 @@ export function afterCommit(error: unknown): unknown {
 export const tooManyRows = (limit: number): SqlFailure =>
   sqliteFailure(
     SQLITE_ERROR,
-    `iterate() returns at most ${limit} rows of a query that the leader cannot run: iterate in a transaction`,
+    `iterate() returns at most ${limit} rows if the query cannot run on the leader: call it inside a transaction`,
   );
 
 export const readOnly = (): SqlFailure => sqliteFailure(SQLITE_READONLY, 'attempt to write a readonly database');

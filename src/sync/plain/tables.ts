@@ -193,7 +193,7 @@ export class Tables {
 
   #column({ table, values, row }: Scan, context: Pointer, column: number): void {
     const value = column < values.length ? values[column] : row![column - values.length];
-    giveResult(this.#sqlite, context, value, `a row of the virtual table "${table.module.name}" has`);
+    giveResult(this.#sqlite, context, value, `a row of the virtual table "${table.module.name}" contains`);
   }
 }
 

@@ -180,7 +180,7 @@ export class DriverSession {
     this.#counted({ lastInsertId: this.#lastInsertRowid, changes: rowCount });
     if (rowCount === 0 || verb === 'UPDATE' || verb === 'DELETE') return;
     const message =
-      'the statement was committed, but its lastInsertRowid was lost with the leader. Do not run it again';
+      'the statement was committed, but its lastInsertRowid was lost when the leader failed. Do not run it again';
     throw new DqliteError('CONNECTION', message, { committed: 'unknown' });
   }
 
