@@ -7,7 +7,7 @@ import { fileError } from './node-files.ts';
 import { FileError, type TemporaryFile } from './types.ts';
 
 const MIB = 1024 ** 2;
-/** The log and snapshots need the same disk, so this share of it stays free. */
+/** The log needs the same disk, so this share of it stays free. */
 const RESERVED_SHARE = 0.1;
 const MIN_RESERVED_BYTES = 1024 * MIB;
 /** Free space is checked whenever a file has grown by this much. */
@@ -68,9 +68,10 @@ export class NodeTemporaryFile implements TemporaryFile {
 
   #checkSpace(): void {
     const { bavail, blocks, bsize } = this.#call(() => fs.statfsSync(this.#directory));
-    const reserved = Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * blocks * bsize);
+    // The databases are in memory, so their next snapshot is smaller than this process.
+    const reserved = Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * blocks * bsize) + process.memoryUsage.rss();
     if (bavail * bsize >= reserved) return;
-    const reason = `the last ${Math.ceil(reserved / MIB)} MiB of the disk are reserved for the log`;
+    const reason = `the last ${Math.ceil(reserved / MIB)} MiB of the disk are reserved for the log and snapshots`;
     throw new FileError('ENOSPC', this.#directory, `${this.#directory}: ${reason}`);
   }
 
