@@ -174,7 +174,8 @@ function inSavepoint<T>(
     connection.savepoint('release');
     connection.continueCounting(after);
   } catch (error) {
-    if (!(error instanceof SqliteError)) throw error;
+    // A disk error during RELEASE can end the transaction too.
+    if (!(error instanceof SqliteError) || connection.autocommit) throw error;
     connection.savepoint('rollBack');
     connection.savepoint('release');
     // If the statement itself succeeded, SQLite has counted its changes, although they are rolled back here.
