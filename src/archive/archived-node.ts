@@ -1,4 +1,4 @@
-/** What archiving needs from its node and from the outside. */
+/** The interfaces through which the archiver uses its node and the host. */
 
 import type { Clock, Logger, Objects, Random, Threads } from '../host/types.ts';
 import type { Log } from '../log/index.ts';
@@ -11,11 +11,11 @@ export interface PinnedDatabases {
   release(): void;
 }
 
-/** The cluster and the entry that a restored cluster got its data from. */
+/** The source cluster and log entry from which a cluster was restored. */
 export interface RestoredFrom {
   readonly cluster: string;
   readonly entry: Index;
-  /** The timeline of that entry. Undefined after a restore by version 0.3.0, whose clusters number their entries from 1. */
+  /** The timeline of `entry`. Undefined if version 0.3.0 did the restore, because it restarts log indexes at 1. */
   readonly timeline?: number | undefined;
 }
 
@@ -23,12 +23,12 @@ export interface RestoredFrom {
 export interface MemberAnswer {
   readonly id: ServerId;
   readonly address: string;
-  /** `unknown`: it did not answer. `other`: C dqlite, which never touches the archive. */
+  /** `unknown`: the member did not respond. `other`: it runs C dqlite, which never accesses the archive. */
   readonly format: number | 'unknown' | 'other';
-  /** Whether it receives the log, has an archive, and can write to it. */
+  /** Whether the member receives the log, has an archive configured, and can write to it. */
   readonly canArchive: boolean;
   readonly clusterId: string | undefined;
-  /** The name under which it archives a cluster that has no identity. */
+  /** The ID under which the member archives a cluster that has no identity yet. */
   readonly provisionalId: string | undefined;
   readonly restoredFrom: RestoredFrom | undefined;
 }
@@ -42,24 +42,24 @@ export interface ArchivedNode {
   readonly restoredFrom: RestoredFrom | undefined;
   readonly term: Term;
   readonly leaderId: ServerId | undefined;
-  /** Whether this node believes that it leads, and has applied everything that was committed before. */
+  /** Whether this node believes that it is the leader, and has applied all entries committed in earlier terms. */
   readonly isLeading: boolean;
-  /** Resolves with whether a majority has confirmed this node's leadership since the call. */
+  /** Resolves with true if a majority confirms this node's leadership after the call. */
   confirmLeadership(): Promise<boolean>;
-  /** Whether this node leads and another one could verify the archive. */
+  /** Whether this node is the leader and could leave archive verification to another voter. */
   readonly isBusy: boolean;
   /** The addresses of all members in the committed configuration. */
   readonly addresses: readonly string[];
-  /** Asks all members, including this one. */
+  /** Queries all members, including this node. */
   askMembers(): Promise<readonly MemberAnswer[]>;
-  /** The last entry that is committed and applied here. */
+  /** The last entry that this node has committed and applied. */
   readonly appliedIndex: Index;
   readonly log: Pick<Log, 'firstIndex' | 'lastIndex' | 'snapshot' | 'readEntries' | 'openSnapshot' | 'bytesAfter'>;
   /** Returns the term of an entry, if the node has it. */
   termAt(index: Index): Term | undefined;
-  /** Asks for a snapshot of this entry or a later one. */
+  /** Requests a snapshot at this index or later. */
   wantSnapshot(index: Index): void;
-  /** Returns undefined while a large transaction is incomplete, or before there is anything. */
+  /** Returns undefined while a large transaction is incomplete, or if the node has no data yet. */
   pin(): PinnedDatabases | undefined;
 }
 
@@ -72,11 +72,11 @@ export interface ArchiverOptions {
   readonly logger: Logger;
   /** The cluster secrets that encrypt the archive's key. Without any, the archive is not encrypted. */
   readonly secrets: () => readonly Uint8Array[];
-  /** The retention period. */
+  /** The retention period, in days. */
   readonly days: number;
 }
 
-/** Background reads of a directory share Node's thread pool with the log's writes, so a node runs few at a time. */
+/** Directory reads share Node's thread pool with log writes, so few background reads may run concurrently. */
 export const BACKGROUND_REQUESTS = 8;
 export const MINUTE_MS = 60_000;
 export const HOUR_MS: number = 60 * MINUTE_MS;

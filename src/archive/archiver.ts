@@ -1,10 +1,10 @@
 /**
- * Keeps the archive of a cluster current. The leader, or its deputy (`duty.ts`), writes committed entries within a
- * second. Any other node writes what is still missing after a minute. Everything else runs beside that, on another
- * thread, and never delays it (`upkeep.ts`).
+ * Keeps a cluster's archive up to date. The leader, or its deputy (`duty.ts`), archives committed entries within a
+ * second. Any other node archives entries that are still missing after a minute. Maintenance (`upkeep.ts`) runs
+ * concurrently on another thread and never delays these writes.
  *
- * The entries are read from the log on disk. If the archive cannot be reached, they wait there for as long as the log
- * keeps them. Client writes never wait for the archive.
+ * Entries are read from the log on disk. If the archive is unreachable, the log acts as a queue for as long as it
+ * retains them. Client writes never wait for the archive.
  */
 
 import type { ArchiveProof } from '../client/index.ts';
@@ -22,20 +22,20 @@ import { Stamps } from './write/stamps.ts';
 
 /** A chunk is written at most this often, which limits the number of requests. */
 const INTERVAL_MS = 700;
-/** After this time any node writes what is missing. */
+/** Any node may archive entries that are still missing after this long. */
 const OVERDUE_MS = MINUTE_MS;
-/** How often a follower checks the end of the archive: with entries that it has not seen there, and without. */
+/** How often a follower checks the end of the archive: with unarchived entries (busy) and without (idle). */
 const BUSY_CHECK_MS = OVERDUE_MS / 2;
 const IDLE_CHECK_MS = 10 * MINUTE_MS;
 /** If the archive stays ahead of a writing node for this long, the node is not merely catching up. */
 const AHEAD_MS = 2 * MINUTE_MS;
-/** A follower that has had to write for this long also merges the archive and applies retention. */
+/** A follower that has been archiving overdue entries for this long also takes over merging and retention. */
 const ALONE_MS = 15 * MINUTE_MS;
-/** Followers may take turns, so another writer counts as the leader only if this one has not been needed for this long. */
+/** Followers may take turns, so a follower assumes that the leader is archiving only after being idle this long. */
 const TURN_MS = 5 * MINUTE_MS;
 /** After a failure, the pause before the next attempt doubles up to this time. */
 const MAX_PAUSE_MS = MINUTE_MS;
-/** How long a node that is being stopped continues to write. */
+/** How long a node keeps archiving during shutdown. */
 const LAST_WRITES_MS = 3000;
 /** Entries that wait for the archive stay in the log up to this size. Beyond it, the log drops them as usual. */
 const QUEUE_BYTES = 1024 ** 3;
@@ -53,12 +53,12 @@ export class Archiver {
   #termOnDuty: Term | undefined = undefined;
   #checkedMs = -Infinity;
   #aheadSinceMs: number | undefined = undefined;
-  /** Set while this follower writes entries that the leader does not. `lastMs` and `end` describe its last write. */
+  /** Set while this follower archives overdue entries. `lastMs` and `end` describe its last write. */
   #alone: Readonly<{ sinceMs: number; lastMs: number; end: Index; isLasting: boolean }> | undefined = undefined;
   #roundMs = -Infinity;
   #pauseMs = 0;
   #timer: Timer | undefined = undefined;
-  /** What ends the wait for the next round early: any event, only a new leadership, or nothing. */
+  /** Which events start the next round early: any event, only becoming leader, or none. */
   #wakesOn: 'anything' | 'leadership' | 'nothing' = 'nothing';
   #isStopped = false;
   #running: Promise<void> = Promise.resolve();
@@ -135,7 +135,7 @@ export class Archiver {
     };
   }
 
-  /** Writes what is missing, if that is this node's duty, and ends. Never rejects. */
+  /** Archives the remaining entries if this node is responsible for them, then stops. Never rejects. */
   async stop(): Promise<void> {
     const { clock } = this.#options;
     this.#isStopped = true;
@@ -184,7 +184,7 @@ export class Archiver {
       this.#failed(error);
     }
     if (this.#isStopped) return;
-    // Upkeep continues while writes fail: on a full disk it is what frees space.
+    // Maintenance continues while writes fail, because it frees space on a full disk.
     const dueMs = Math.min(this.#duty.tick(), this.#cluster?.upkeep.tick() ?? Infinity, this.#nextWorkMs);
     const earliestMs = this.#roundMs + INTERVAL_MS;
     const nowMs = clock.monotonicMs();
@@ -202,7 +202,7 @@ export class Archiver {
     return this.#options.node.isLeading || this.#duty.isDeputy;
   }
 
-  /** The monotonic time at which `#work` has something to do, unless more entries are applied before. */
+  /** The monotonic time at which `#work` is next due, unless more entries are applied first. */
   get #nextWorkMs(): number {
     const { node } = this.#options;
     const writer = this.#cluster?.writer;
@@ -235,7 +235,7 @@ export class Archiver {
     if (term !== this.#termOnDuty) this.#aheadSinceMs = undefined;
     this.#termOnDuty = term;
     if (term === undefined && !writer.isStale) return;
-    // The thread starts while the first requests are under way.
+    // Start the worker thread while the first requests are in flight.
     if (term !== undefined) this.#packer.start();
     if (writer.isStale) {
       await writer.findEnd();
@@ -253,7 +253,7 @@ export class Archiver {
     });
   }
 
-  /** Nodes that each have a directory of their own write all of it this way, and no leader would ever clean it up. */
+  /** If each node has a separate archive directory, followers fill theirs this way and must also maintain it. */
   async #writeOverdue(writer: ChunkWriter): Promise<void> {
     const { clock, logger, objects } = this.#options;
     if (this.#stamps.lastBy(clock.wallMs() - OVERDUE_MS) <= writer.end! || !(await writer.write())) return;
@@ -267,7 +267,7 @@ export class Archiver {
     );
   }
 
-  /** A provisional identity can be replaced by another one. */
+  /** Returns the writer for `cluster`. It creates a new one if the provisional identity has changed. */
   #writerOf(cluster: string | undefined): ChunkWriter | undefined {
     if (cluster !== undefined && cluster !== this.#cluster?.writer.cluster) {
       void this.#cluster?.upkeep.stop();

@@ -1,6 +1,6 @@
 /**
- * Describes a cluster in its archive: its members, when the archive began, and where its data came from. A record is
- * not encrypted, so that a node without the secret can still tell whose archive it has found.
+ * The cluster record in an archive: the members, when archiving began, and where the data came from. It is not
+ * encrypted, so a node without the secret can still identify the cluster that an archive belongs to.
  */
 
 import type { Objects } from '../host/types.ts';
@@ -12,11 +12,11 @@ import { SortedFolder, type Stored } from './read/sorted-folder.ts';
 export type Origin = { readonly kind: 'bootstrapped' } | ({ readonly kind: 'restored' } & RestoredFrom);
 
 export interface ClusterRecord {
-  /** Of all members, sorted. */
+  /** The addresses of all members, sorted. */
   readonly addresses: readonly string[];
-  /** The earliest time that the archive has had, even if retention has removed it since. */
+  /** When archiving began. Retention does not change this time. */
   readonly beganMs: number;
-  /** Undefined: unknown, because the archive began later than the cluster. */
+  /** Undefined if the origin is unknown because archiving was enabled after the cluster was created. */
   readonly origin?: Origin | undefined;
 }
 
@@ -28,12 +28,12 @@ function folderOf(objects: Objects, cluster: string): SortedFolder<{ readonly nu
   return new SortedFolder(objects, `${cluster}/about/`, parse);
 }
 
-/** Returns the newest readable record; undefined if there is none, as in an archive of version 0.3.0. */
+/** Returns the newest readable record, or undefined if there is none, as in archives written by version 0.3.0. */
 export async function readRecord(objects: Objects, cluster: string): Promise<ClusterRecord | undefined> {
   return newestOf(objects, await folderOf(objects, cluster).around(() => true));
 }
 
-/** Writes what `next` makes of the newest record, if that differs. The previous one stays, for listings that lag. */
+/** Updates the record with `next` and writes it if it changed. Keeps the previous record in case listings lag. */
 export async function updateRecord(
   objects: Objects,
   cluster: string,

@@ -1,4 +1,7 @@
-/** The archive of a cluster: every committed entry and base snapshots, in a directory or in S3 (docs/internals/archive-format.md). */
+/**
+ * A cluster's archive: base snapshots and every committed entry, stored in a directory or in S3
+ * (docs/internals/archive-format.md).
+ */
 
 export type { ArchivedNode, MemberAnswer, RestoredFrom } from './archived-node.ts';
 export { Archiver } from './archiver.ts';

@@ -15,13 +15,13 @@ import type { ChunkName, MergedName } from './format/names.ts';
 import { BLOCK_SLOTS, blockRanges, packPart, pagesOfBlock, PART_SLOTS } from './format/snapshot.ts';
 
 export interface Packed {
-  /** Where the bytes are from, for errors. */
+  /** The origin of the bytes, for error messages. */
   readonly source: string;
   readonly bytes: Uint8Array;
   readonly keys: readonly Uint8Array[];
 }
 
-/** Some of the entries of a log object. */
+/** A range of entries within a log object. */
 export interface Wanted {
   readonly object: ChunkName | MergedName;
   readonly first: Index;
@@ -29,7 +29,7 @@ export interface Wanted {
 }
 
 export interface Replayed {
-  /** The terms of the entry before the wanted ones, and of the last one. */
+  /** The term of the entry before the requested range. `term` is the term of the last entry in the range. */
   readonly previousTerm: Term | undefined;
   readonly term: Term | undefined;
   readonly entries: Entry[];
@@ -61,7 +61,7 @@ export class Jobs {
     });
   }
 
-  /** Returns entries that have the same effect on the databases as the wanted ones. */
+  /** Returns entries that have the same effect on the databases as the requested range. */
   replay(packed: Packed, { object, first, last }: Wanted): Replayed {
     return decoding(packed.source, () => {
       if (object.kind === 'merged') {
@@ -79,7 +79,7 @@ export class Jobs {
     });
   }
 
-  /** Decodes every entry of a merged object and compares them with the checksum of its sources. Returns their terms. */
+  /** Decodes every entry of a merged object, verifies them against the source checksum, and returns their terms. */
   verify(packed: Packed, object: MergedName): Terms {
     return decoding(packed.source, () => {
       const content = this.#merged(packed, object);
@@ -89,8 +89,8 @@ export class Jobs {
   }
 
   /**
-   * Adds entries to the merged object that is being built, and returns the last one that it took. It takes fewer if the
-   * object is full, and none if they do not continue it. If this throws, nothing was added.
+   * Adds entries to the merged object under construction, and returns the index of the last one added. Stops early if
+   * the object is full, and adds nothing if the entries are not contiguous with it. If this throws, nothing was added.
    */
   merge(packed: Packed, wanted: Wanted): Index {
     const { object, first } = wanted;
@@ -104,7 +104,7 @@ export class Jobs {
     return builder.last;
   }
 
-  /** Returns the merged object that is being built, if any. The next `merge` begins a new one. */
+  /** Finishes and returns the merged object under construction, if any. The next `merge` starts a new one. */
   finishMerge(key: Uint8Array | undefined): BuiltObject | undefined {
     const builder = this.#builder;
     this.#builder = undefined;
@@ -121,7 +121,7 @@ export class Jobs {
       return { previousTerm: termInChunk(chunk, first - 1)!, timeOf: commitTimes(chunk.moments), entries };
     }
     const content = this.#merged(packed, object);
-    // Otherwise the new object's checksum would vouch for entries that were decoded wrongly.
+    // Otherwise the new object's checksum could make incorrectly decoded entries look valid.
     content.verify();
     const [previousTerm, timeOf] = [termIn(content.index.terms, first - 1)!, commitTimes(content.commits.moments)];
     return { previousTerm, timeOf, entries: content.entries(first, last) };
@@ -138,13 +138,13 @@ export type RunJob = <Name extends keyof Jobs>(
   ...parameters: Parameters<Jobs[Name]>
 ) => Promise<ReturnType<Jobs[Name]>>;
 
-/** Returns a runner that works on the calling thread. */
+/** Returns a runner that executes jobs on the calling thread. */
 export function localRunner(): RunJob {
   const jobs = new Jobs();
   return async (name, ...parameters) => Reflect.apply(jobs[name], jobs, parameters) as ReturnType<Jobs[typeof name]>;
 }
 
-/** Decodes a chunk. Throws DecodeError, also if it does not match its name. */
+/** Decodes a chunk. Throws DecodeError if it is invalid or does not match its name. */
 export function checkedChunk({ first, last }: ChunkName, content: Uint8Array): Chunk {
   const chunk = decodeChunk(content);
   if (chunk.first !== first || chunk.entries.length !== last - first + 1) {

@@ -44,8 +44,9 @@ export async function readKeys(
 }
 
 /**
- * Creates a key if there is none that these secrets can read, and stores all keys for each secret that is missing them.
- * `known` keys are kept, even if the listing lags or their objects were lost. Without secrets there are no keys.
+ * Creates a key if these secrets cannot decrypt any existing one, and stores every key under each secret that does not
+ * have it yet. `known` keys are kept even if the listing lags or their objects were lost. Without secrets, there are no
+ * keys.
  */
 export async function ensureKeys(
   objects: Objects,

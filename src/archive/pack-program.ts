@@ -1,4 +1,4 @@
-/** The thread that runs the archive's `Jobs`. It has a low priority, so that client requests go first. */
+/** The thread that runs the archive's `Jobs`. It runs at low priority, so that client requests take precedence. */
 
 import type { ThreadMain } from '../host/index.ts';
 import { DqliteError, messageOf, type ErrorCode } from '../lib/errors.ts';
@@ -27,7 +27,7 @@ export const main: ThreadMain = port => {
       const result: unknown = Reflect.apply(jobs[name], jobs, parameters);
       port.post({ id, result } satisfies FromPacker, largeBuffers(result));
     } catch (error) {
-      // Other errors, such as a failed allocation, say nothing about the object.
+      // Other errors, such as a failed allocation, do not mean that the object is damaged.
       const { code, hint } = error instanceof DqliteError ? error : { code: 'IO' as const, hint: undefined };
       port.post({ id, error: { code, hint, message: messageOf(error) } } satisfies FromPacker);
     }

@@ -32,8 +32,8 @@ export class Packer {
     });
 
   /**
-   * Runs a small job on the calling thread. On a saturated machine the background thread can wait a second for CPU time.
-   * Only for jobs that keep no state.
+   * Runs a small job on the calling thread, because on a saturated machine the background thread can wait a second for
+   * CPU time. Use it only for stateless jobs.
    */
   readonly runPromptly: RunJob = (name, ...parameters) =>
     (largeBuffers(parameters).length === 0 ? this.#local : this.run)(name, ...parameters);
@@ -47,7 +47,7 @@ export class Packer {
     }));
   }
 
-  /** Ends the thread, which frees its memory. Jobs that are running or come later reject. */
+  /** Terminates the thread to free its memory. Pending and future jobs are rejected. */
   close(): void {
     this.#isClosed = true;
     this.#thread?.stop();

@@ -12,11 +12,11 @@ export interface ArchiveOptions extends PlaceOptions {
   /** The retention period for point-in-time recovery, in days. Default 30. */
   readonly days?: number | undefined;
   /**
-   * If all nodes start with empty directories and the archive has their data, one of them restores it. Default false,
-   * in which case they refuse to bootstrap (docs/operations/disaster-recovery.md).
+   * Restore automatically if all nodes start with empty directories and the archive has their data. Default false: the
+   * nodes then refuse to bootstrap (docs/operations/disaster-recovery.md).
    */
   readonly autoRestore?: boolean | undefined;
-  /** Ids (at least 8 digits each) of archived clusters to ignore when bootstrapping or restoring automatically. */
+  /** IDs (at least 8 hex digits each) of archived clusters to ignore when bootstrapping or restoring automatically. */
   readonly ignore?: readonly string[] | undefined;
 }
 

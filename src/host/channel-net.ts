@@ -65,7 +65,7 @@ export class ChannelNet implements Net {
       return;
     }
     const connection = this.#connection(stream, prepareStream(stream), kind);
-    // The stream starts one tick after `start`, so `head` comes first.
+    // The stream starts flowing one tick after `start`, so `head` is delivered first.
     if (head.length > 0) process.nextTick(() => connection.received(head));
     connection.start(this.#accept(connection));
   }

@@ -1,4 +1,4 @@
-/** The first module of each thread. In a bundle, `thread.ts` takes its place. */
+/** The entry point of each worker thread. In a bundle, `thread.ts` replaces it. */
 
 import { runThread } from './run-thread.ts';
 

@@ -32,9 +32,9 @@ export class NodeConnection implements Connection, OutboxMember {
   readonly #keeps: boolean;
   #handlers: ConnectionHandlers | undefined = undefined;
   /**
-   * Runs after each write, because Node's own drain event comes only after a write above its high-water mark. Node
-   * calls this function for failed writes too, before it destroys the socket. Then `drained` must not be called: a
-   * sender that reacts with another write would cause an endless loop.
+   * Runs after each write, because Node emits `drain` only after a write that exceeds the high-water mark. Node also
+   * calls this function for failed writes, before it destroys the socket. In that case `drained` must not be called: a
+   * sender that reacts with another write would loop forever.
    */
   readonly #written = (error?: Error | null): void => {
     if (error || !this.#isHeld || this.#socket.writableLength > 0 || this.#socket.destroyed) return;

@@ -1,6 +1,6 @@
 /**
- * Packs content that is stored elsewhere: compressed, encrypted if there is a key, and with a checksum. The form is in
- * docs/internals/archive-format.md.
+ * Packs content for external storage: compresses it, encrypts it if there is a key, and adds a checksum. The format is
+ * described in docs/internals/archive-format.md.
  */
 
 import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto';

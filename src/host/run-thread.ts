@@ -34,8 +34,8 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
 }
 
 /**
- * Lowers a thread to a tenth of the normal weight. At the lowest priority it would starve on a busy machine. Only Linux
- * has per-thread priorities.
+ * Lowers a thread's scheduling weight to a tenth of the default. At the lowest priority it would starve on a busy
+ * machine. Only Linux has per-thread priorities.
  */
 function yieldProcessor(thread: number): void {
   try {

@@ -93,7 +93,7 @@ export class S3Objects implements Objects {
       parse: response => (isDenied(response) ? 'denied' : parse(response)),
     });
     if (result !== 'denied') return result ?? undefined;
-    // If a policy limits listings to a prefix, some servers deny the request for a missing object.
+    // If a policy restricts listing to a prefix, some servers report a missing object as access denied.
     if (await this.#isUnlisted(request.key)) return undefined;
     return (await this.#client.run({ ...request, parse })) ?? undefined;
   }

@@ -19,7 +19,8 @@ export interface ThreadStart {
 
 /**
  * Node.js reserves 512 MiB of address space for each thread's compiled JavaScript. In newer releases this counts toward
- * `ulimit -d`, so a process with that limit would crash when starting a thread. SQLite's code is separate.
+ * `ulimit -d`, so a process with that limit would crash when starting a thread. SQLite's code is not stored in this
+ * range.
  */
 const CODE_RANGE_MIB = 64;
 
@@ -41,7 +42,7 @@ export class NodeThreads implements Threads {
       failure = error instanceof Error ? error : new Error(String(error));
     });
     worker.on('exit', () => handlers.ended(failure));
-    // Adding a message listener references the worker again, so this comes last.
+    // Adding a message listener calls `ref()` on the worker, so `unref()` must come last.
     if (!keepsProcess) worker.unref();
     return {
       id: worker.threadId,

@@ -108,7 +108,7 @@ function absoluteMs(word: string, option: string, nowMs: number | undefined): nu
   const dayMs = date === undefined ? Math.floor((nowMs! + zone(nowMs!)) / DAY_MS) * DAY_MS : midnightMs(date);
   const wallMs = dayMs + (clock === undefined ? 0 : sinceMidnightMs(clock));
   if (Number.isNaN(wallMs)) return undefined;
-  // Around a daylight saving time change, a local time has two offsets or none.
+  // Around a daylight saving time change, a local time can have two valid offsets or none.
   const nearby = [...new Set([zone(wallMs - DAY_MS), zone(wallMs + DAY_MS)])];
   const offsets = nearby.filter(offset => zone(wallMs - offset) === offset);
   if (offsets.length === 1) return wallMs - offsets[0]!;

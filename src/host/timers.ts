@@ -1,4 +1,4 @@
-/** Promises on top of a `Clock`. */
+/** Promise-based timers built on a `Clock`. */
 
 import type { Clock, Timer } from './types.ts';
 

@@ -66,13 +66,13 @@ export interface File {
 }
 
 /**
- * A file without a name, which disappears when it is closed or its thread ends. Its methods block the thread, and throw
+ * An anonymous file that is deleted when it is closed or its thread exits. Its methods are synchronous and throw
  * `FileError`.
  */
 export interface TemporaryFile {
   /** Fills `target`. Bytes that were never written are zeros. */
   read(target: Uint8Array, offset: number): void;
-  /** Announces that the file will grow. Throws ENOSPC well before the disk is full, so that the log keeps its space. */
+  /** Must be called before the file grows. Throws ENOSPC well before the disk is full, to leave space for the log. */
   reserve(size: number): void;
   write(source: Uint8Array, offset: number): void;
   truncate(size: number): void;
@@ -96,7 +96,7 @@ export interface Files {
   rename(from: string, to: string): Promise<void>;
   /** Like `rename`, but rejects with EEXIST if the new name is taken. */
   renameToNew?(from: string, to: string): Promise<void>;
-  /** Returns what has this name, without following a symbolic link; undefined if nothing does. */
+  /** Returns the file type without following symbolic links, or undefined if the path does not exist. */
   kindOf?(path: string): Promise<'file' | 'directory' | 'other' | undefined>;
   /** Durable after `syncDirectory`. */
   remove(path: string): Promise<void>;
@@ -180,9 +180,9 @@ export interface WriteOptions {
 }
 
 /**
- * An object store. Objects are written once and never changed. Slashes in a name separate folders. Methods may run
- * concurrently, retry transient failures, and reject with DqliteError or `FileError`. `test/support/archive/object-store.ts`
- * checks this contract.
+ * An object store. Objects are written once and never changed. Slashes in a name separate directories. Methods may run
+ * concurrently. They retry transient failures, and reject with DqliteError or `FileError`.
+ * `test/support/archive/object-store.ts` checks this contract.
  */
 export interface Objects {
   /** The location, for messages. It contains no credentials. */
@@ -435,13 +435,13 @@ export interface Host {
   readonly clock: Clock;
   readonly random: Random;
   readonly files: Files;
-  /** Creates a file on the disk that has this directory. Throws `FileError`. */
+  /** Creates a temporary file on the file system that contains `directory`. Throws `FileError`. */
   readonly temporaryFile?: ((directory: string) => TemporaryFile) | undefined;
   /** Opens an object store. Rejects with DqliteError CONFIGURATION. */
   objectsAt(location: ObjectsLocation): Promise<Objects>;
   readonly net: Net;
   readonly threads: Threads;
-  /** Undefined if memory use cannot be measured. No limit applies then. */
+  /** Undefined if memory use cannot be measured, in which case no limit applies. */
   readonly memory?: Memory | undefined;
   /** Returns this thread's CPU time on Linux, and the elapsed time elsewhere. */
   computedMs(): number;

@@ -70,7 +70,7 @@ export class SharedPages implements SqlitePages {
   #cookie = -1;
   /** Whether a transaction of this thread is open. */
   #isHeld = false;
-  /** What SQLite has committed under the lock. It can commit several times, when user functions write. */
+  /** The pages that SQLite has committed while holding the lock. It can commit repeatedly if user functions write. */
   #written: WriteSet | undefined = undefined;
   readonly #mark = new Mark(new Nodes(), 0);
   readonly #own = new Int32Array(new SharedArrayBuffer(4));

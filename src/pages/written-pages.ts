@@ -11,7 +11,7 @@ export interface WrittenPages {
   readonly pages: Uint8Array;
 }
 
-/** Moves the pages of a commit into the set that has those of the commits before it. */
+/** Moves the pages of one commit from `set` into `all`, which accumulates the pages of earlier commits. */
 export function addWritten(all: WriteSet, set: WriteSet, slabs: PageSlabs): void {
   const { images, size, baseLimit } = set;
   all.truncate(Math.max(1, baseLimit));

@@ -77,7 +77,7 @@ export function termInChunk({ first, previousTerm, entries }: Chunk, index: Inde
   return index === first - 1 ? previousTerm : entries[index - first]?.term;
 }
 
-/** Returns a function for the commit time of an entry. It is fastest when consecutive calls are for nearby entries. */
+/** Returns a function that looks up an entry's commit time. It is fastest for nearly sequential lookups. */
 export function commitTimes(moments: readonly Moment[]): (index: Index) => number {
   let position = 0;
   return index => {

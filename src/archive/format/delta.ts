@@ -1,18 +1,18 @@
 /**
- * The difference between two byte strings of equal length (docs/internals/archive-format.md, "Deltas"): first moves within the old
- * bytes, then runs of new bytes.
+ * Encodes the difference between two byte strings of equal length (docs/internals/archive-format.md, "Deltas"). A delta
+ * consists of moves within the old bytes, followed by runs of new bytes.
  */
 
 import { DecodeError, type Reader, type Writer } from '../../lib/bytes.ts';
 import { readVarint, writeVarint } from './varint.ts';
 
-/** Fewer equal bytes than this cost less inside a run than the header of a new run. */
+/** For fewer unchanged bytes than this, extending a run is cheaper than starting a new one. */
 const MIN_GAP = 4;
 /** SQLite shifts a page's array of 2-byte cell pointers whenever it inserts or removes a cell. */
 const SHIFTS = [2, -2];
 const MIN_MOVE = 12;
 
-/** Writes what turns `image` into `next`, and applies it to `image`. */
+/** Writes the delta from `image` to `next`, and applies it to `image`. */
 export function writeDelta(writer: Writer, image: Uint8Array, next: Uint8Array): void {
   let runs = changedRuns(image, next);
   if (writeMoves(writer, image, next, runs)) runs = changedRuns(image, next);
@@ -44,7 +44,7 @@ function changedRuns(image: Uint8Array, next: Uint8Array): Run[] {
   }
 }
 
-/** Looks for a shifted stretch around the middle of each run, and applies it. Returns whether there was one. */
+/** Looks for a shifted byte range around the middle of each run and applies the move. Returns true if it found any. */
 function writeMoves(writer: Writer, image: Uint8Array, next: Uint8Array, runs: readonly Run[]): boolean {
   const before = writer.offset;
   for (const [start, end] of runs) {

@@ -1,8 +1,8 @@
 /**
- * Marks an archive as format 2. Version 0.3.0 ignores names that it does not know, so it would restore an older state
- * from whatever chunks are left. The marker is named like a chunk that holds every entry in the highest term, and its
- * content has a format number that 0.3.0 rejects. So 0.3.0 reads it first, and refuses. Its time of 1970 also keeps
- * 0.3.0's retention from deleting anything.
+ * Marks an archive as format 2. Version 0.3.0 ignores unknown object names, so it would restore an outdated state from
+ * the remaining chunks. To prevent this, the marker is named like a chunk that holds every entry in the highest term.
+ * Version 0.3.0 therefore reads it first, and rejects its format number. The marker's 1970 timestamp also stops
+ * retention in 0.3.0 from deleting anything.
  */
 
 import { pack, type Objects } from '../../host/index.ts';
@@ -15,7 +15,7 @@ export async function hasFormatMarker(objects: Objects, cluster: string): Promis
   return (await objects.read(pathOf(cluster))) !== undefined;
 }
 
-/** Must be durable before any object of format 2 is written. */
+/** The marker must be durable before any format 2 object is written. */
 export function writeFormatMarker(objects: Objects, cluster: string): Promise<void> {
   const content = new Writer();
   content.safeUint64(ARCHIVE_FORMAT);

@@ -1,4 +1,4 @@
-/** Builds one merged object from consecutive entries, in bounded memory. It keeps every byte of every entry. */
+/** Builds one merged object from consecutive entries, losslessly and in bounded memory. */
 
 import { pack } from '../../host/index.ts';
 import { DecodeError, Writer } from '../../lib/bytes.ts';
@@ -19,13 +19,13 @@ import type { MergedName } from './names.ts';
 import { writeVersions } from './page-block.ts';
 import { writeBytes, writeVarint } from './varint.ts';
 
-/** An object is full when it reaches any of these limits. One entry is never split, so it can exceed them. */
+/** An object is full when it reaches any of these limits. Entries are never split, so one entry can exceed them. */
 const MAX_DELTA_BYTES = 24 * 1024 * 1024;
 const MAX_PAGES = 8192;
 const MAX_VERSIONS = 500_000;
-/** Uncompressed size at which a block ends. The versions of one page are always in one block. */
+/** The target uncompressed size of a block. All versions of a page are always in the same block. */
 const BLOCK_BYTES = 256 * 1024;
-/** Brotli's quality. Higher ones save a few percent and take several times as long. */
+/** The Brotli quality level. Higher levels save a few percent but take several times as long. */
 const QUALITY = 5;
 
 export interface BuiltObject {
@@ -46,7 +46,7 @@ class DatabaseHistory {
   readonly boundaries: Boundary[] = [];
   /** The previous command without its page numbers and pages. */
   envelope: Uint8Array = new Uint8Array();
-  /** The size in pages, if a command in this object has shown it. */
+  /** The database size in pages, if it is known from a command in this object. */
   #size: number | undefined = undefined;
 
   constructor(number: number, name: Uint8Array) {
@@ -198,7 +198,7 @@ export class MergedBuilder {
   }
 }
 
-/** Returns undefined for any other entry, also for a command that this version cannot decode. */
+/** Returns undefined if the entry is not a FRAMES command, or if this version cannot decode it. */
 export function framesOf({ type, data }: Entry): FramesCommand | undefined {
   if (type !== 'command') return undefined;
   try {

@@ -19,11 +19,11 @@ import type { LogRange, MergedName } from './names.ts';
 import { decodeBlock, PageCursor, type PageVersions } from './page-block.ts';
 import { readBytes, readVarint } from './varint.ts';
 
-/** Limits the time that applying one combined command takes. */
+/** Limits how long it takes to apply one combined command. */
 const COMBINED_PAGES = 256;
 const PAGE_NUMBER_SIZE = 8;
 
-/** One database during a pass over the entries. */
+/** The state of one database during a pass over the entries. */
 interface DatabaseState {
   readonly name: Uint8Array;
   readonly boundaries: ReadonlySet<Index>;
@@ -31,7 +31,7 @@ interface DatabaseState {
   envelope: Uint8Array;
 }
 
-/** An entry whose pages the cursors have not reached yet. The consumer must call `advance` or `entryOf`. */
+/** An entry that has not been applied to the page cursors yet. The consumer must call `advance` or `entryOf`. */
 type Step = { readonly index: Index; readonly term: Term } & (
   | { readonly database: undefined; readonly entry: Entry }
   | { readonly database: DatabaseState; readonly pages: readonly number[] }
@@ -63,8 +63,8 @@ export class MergedContent {
   }
 
   /**
-   * Returns commands that have the same effect on the databases as the entries from `first` to `last`. They skip page
-   * versions that are overwritten, so a restore takes time for the changed bytes, not for the number of commits.
+   * Returns commands that have the same effect on the databases as the entries from `first` to `last`. Overwritten page
+   * versions are skipped, so restore time depends on the amount of changed data, not on the number of commits.
    */
   combined(first: Index, last: Index): Entry[] {
     const entries: Entry[] = [];
@@ -115,7 +115,7 @@ export class MergedContent {
     }
   }
 
-  /** Finds the pages through the index, as a range reader does, so that `verify` checks the index too. */
+  /** Looks up pages through the index, like `PageReader`, so that `verify` also checks the index. */
   #stateOf({ name, boundaries, pages, blocks }: DatabaseIndex, number: number): DatabaseState {
     const cursors = new Map<number, PageCursor>();
     const blockOfPage = new Map(pages.map((page, position) => [page, blocks[position]]));
@@ -129,7 +129,7 @@ export class MergedContent {
   }
 }
 
-/** Decodes the index of a merged object. Throws DecodeError, also if it does not match the object's name. */
+/** Decodes the index of a merged object. Throws DecodeError if it is invalid or does not match the object's name. */
 export function checkedIndex({ first, last }: LogRange, content: Uint8Array): MergedIndex {
   const index = decodeIndex(content);
   if (index.first !== first || index.last !== last) {
@@ -165,7 +165,7 @@ function entryOf(step: Step): Entry {
   return { term, type: 'command', data };
 }
 
-/** Pages ascend, so page 1 sets the size of the database before the other commands write below it. */
+/** Pages are in ascending order, so page 1 sets the database size before later commands write the other pages. */
 function* newestVersions(database: DatabaseState, changed: Iterable<number>, term: Term): Generator<Entry> {
   const all = [...changed].toSorted((a, b) => a - b);
   for (let start = 0; start < all.length; start += COMBINED_PAGES) {

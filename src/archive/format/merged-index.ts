@@ -1,6 +1,6 @@
 /**
- * The index and the commit table of a merged object (docs/internals/archive-format.md, "Merged objects"). Decoders throw
- * DecodeError.
+ * The index and the commit table of a merged object (docs/internals/archive-format.md, "Merged objects"). Decoders
+ * throw DecodeError.
  */
 
 import { DecodeError, Reader, Writer } from '../../lib/bytes.ts';
@@ -27,22 +27,22 @@ const FORMAT = 2;
  */
 export interface Boundary {
   readonly entry: Index;
-  /** Both are true for a whole transaction. */
+  /** `isFirst` and `isLast` are both true if the command is a complete transaction. */
   readonly isFirst: boolean;
   readonly isLast: boolean;
-  /** The size in pages to which the transaction cuts the database. 0: this command does not set it. */
+  /** The size in pages to which the transaction truncates the database, or 0 if this command does not set it. */
   readonly size: number;
 }
 
 export interface DatabaseIndex {
   readonly name: Uint8Array;
   readonly boundaries: readonly Boundary[];
-  /** The pages that the object has versions of, ascending, and for each one the block that holds them. */
+  /** The page numbers stored in this object, in ascending order. `blocks` has the block that holds each page. */
   readonly pages: readonly number[];
   readonly blocks: readonly number[];
 }
 
-/** From `starts[i]` on, entries have the term `values[i]`. The first start is the entry before the object's first one. */
+/** Entries from `starts[i]` onward have the term `values[i]`. `starts[0]` is the entry just before the object. */
 export interface Terms {
   readonly starts: readonly Index[];
   readonly values: readonly Term[];
@@ -51,7 +51,7 @@ export interface Terms {
 export interface MergedIndex {
   readonly first: Index;
   readonly last: Index;
-  /** `entrySum` chained over all entries, computed from the sources before they were encoded. */
+  /** The running `entrySum` of all entries, computed from the source objects before encoding. */
   readonly sum: number;
   /** `entrySum` of the last entry alone. */
   readonly lastSum: number;
@@ -64,12 +64,12 @@ export interface MergedIndex {
 
 export interface CommitTable {
   readonly moments: readonly Moment[];
-  /** For each entry: its position in `ENTRY_TYPES`, or for FRAMES `FIRST_DATABASE` plus the position of the database. */
+  /** For each entry, its index in `ENTRY_TYPES`. For a FRAMES command, `FIRST_DATABASE` plus the database's index. */
   readonly kinds: readonly number[];
-  /** The number of pages of each FRAMES command, and all their page numbers in order. */
+  /** The page count of each FRAMES command. `pages` has all their page numbers, in order. */
   readonly counts: readonly number[];
   readonly pages: readonly number[];
-  /** For each entry, the bytes that the other fields and the page blocks do not describe. */
+  /** The remaining bytes of each entry, which are not covered by the other fields or the page blocks. */
   readonly rest: Uint8Array;
 }
 
@@ -161,7 +161,7 @@ export function decodeCommits(bytes: Uint8Array): CommitTable {
   };
 }
 
-/** Returns where a page block is in its object. */
+/** Returns the byte range of a page block within its object. */
 export function blockRange(index: MergedIndex, indexSize: number, block: number): { offset: number; size: number } {
   const before = index.blockSizes.slice(0, block).reduce((sum, size) => sum + size, 0);
   return { offset: indexSize + index.commitsSize + before, size: index.blockSizes[block] ?? 0 };

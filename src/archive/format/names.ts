@@ -1,6 +1,6 @@
 /**
- * Object names (docs/internals/archive-format.md, "Names"). A name describes the object's content and begins with an entry index,
- * so a listing can start at any entry.
+ * Object names (docs/internals/archive-format.md, "Names"). A name describes the object's content and begins with a log
+ * index, so a listing can start at any entry.
  */
 
 import type { Index, ServerId, Term } from '../../raft/index.ts';
@@ -16,7 +16,7 @@ export interface LogRange {
   /** The earliest and the latest commit time. */
   readonly fromMs: number;
   readonly toMs: number;
-  /** Some commit times are estimates, because the writer did not see those entries commit. */
+  /** Whether some commit times are estimates, because the writer did not observe those commits. */
   readonly isLate: boolean;
 }
 
@@ -29,9 +29,9 @@ export interface MergedName extends LogRange {
   readonly kind: 'merged';
   readonly node: ServerId;
   readonly writtenMs: number;
-  /** How full the object is, in percent of the limits of one merge. */
+  /** How full the object is, as a percentage of the size limits for merged objects. */
   readonly load: number;
-  /** The size of the index, with which the object begins. */
+  /** The size of the index at the start of the object. */
   readonly indexSize: number;
 }
 
@@ -43,7 +43,7 @@ export interface SnapshotName {
   readonly node: ServerId;
 }
 
-/** `part` and `last` make up a snapshot of format 1, `pages` and `index` one of format 2. */
+/** Format 1 snapshots consist of `part` and `last` objects, and format 2 snapshots of `pages` and `index` objects. */
 export type PartKind = 'part' | 'last' | 'pages' | 'index';
 
 /** The newest archive format that this version reads and writes. */
@@ -57,7 +57,7 @@ const MERGED = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d
 export const sortKey = (index: Index): string => String(index).padStart(INDEX_DIGITS, '0');
 export const numbered = (number: number): string => String(number).padStart(NUMBER_DIGITS, '0');
 
-/** Looks like a chunk with all entries to version 0.3.0: see `format-marker.ts`. */
+/** Version 0.3.0 parses this name as a chunk that contains every entry: see `format-marker.ts`. */
 export const MARKER_NAME: string = `${sortKey(1)}-${Number.MAX_SAFE_INTEGER}-0-${Number.MAX_SAFE_INTEGER}-0-253402300799000-0.log`;
 
 const suffixOf = ({ isLate }: LogRange): string => (isLate ? 'late' : 'log');
@@ -67,14 +67,14 @@ export function formatChunk(name: ChunkName): string {
   return `${[sortKey(first), sortKey(last), previousTerm, term, fromMs, toMs, node].join('-')}.${suffixOf(name)}`;
 }
 
-/** The parsers return undefined for any other name. */
+/** The parsers return undefined if the name does not match their format. */
 export function parseChunk(name: string): ChunkName | undefined {
   const match = name === MARKER_NAME ? null : CHUNK.exec(name);
   const range = match && rangeOf(match, Number(match[1]), Number(match[2]));
   return range ? { kind: 'chunk', ...range, node: BigInt(match[7]!) } : undefined;
 }
 
-/** The last entry comes first, so a listing that starts at an entry starts with the object that contains it. */
+/** The name begins with the last index, so a listing from any entry starts with the object that contains it. */
 export function formatMerged(name: MergedName): string {
   const { first, last, previousTerm, term, fromMs, toMs, node, writtenMs, load, indexSize } = name;
   const numbers = [sortKey(last), sortKey(first), previousTerm, term, fromMs, toMs, node, writtenMs, load, indexSize];
@@ -95,7 +95,7 @@ function rangeOf(match: RegExpExecArray, first: Index, last: Index): LogRange | 
   return { first, last, previousTerm, term, fromMs, toMs, isLate: match.at(-1) === 'late' };
 }
 
-/** A snapshot is a folder. */
+/** Returns the name of the directory that holds the snapshot's parts. */
 export function formatSnapshot({ index, term, timeMs, node }: SnapshotName): string {
   return `${[sortKey(index), term, timeMs, node].join('-')}/`;
 }

@@ -1,4 +1,4 @@
-/** A page block of a merged object: for each of its pages, all versions as a chain of deltas that starts from zeros. */
+/** A page block of a merged object. It stores each page's versions as a chain of deltas from an all-zero page. */
 
 import { DecodeError, Reader, type Writer } from '../../lib/bytes.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
@@ -50,7 +50,7 @@ export class PageCursor {
     this.#deltas = new Reader(deltas);
   }
 
-  /** Moves to the next version. Throws DecodeError unless `entry` wrote it. */
+  /** Advances to the next version. Throws DecodeError if that version was not written by `entry`. */
   advance(entry: Index): Uint8Array {
     if (this.#entries[this.#position++] !== entry) throw new DecodeError(`no page version for entry ${entry}`, 0);
     applyDelta(this.#deltas, this.image);

@@ -1,6 +1,7 @@
 /**
- * A base snapshot of format 2 (docs/internals/archive-format.md, "Base snapshots"). The pages of all databases occupy consecutive
- * slots. A part holds a fixed number of slots, in blocks that can be read alone. Decoders throw DecodeError.
+ * A format 2 base snapshot (docs/internals/archive-format.md, "Base snapshots"). The pages of all databases occupy
+ * consecutive slots. Each part holds a fixed number of slots, in blocks that can be read independently. Decoders throw
+ * DecodeError.
  */
 
 import { pack } from '../../host/index.ts';
@@ -16,7 +17,7 @@ export const PART_SLOTS: number = BLOCK_SLOTS * PART_BLOCKS;
 /** A part begins with the stored size of each block. */
 export const BLOCK_TABLE_SIZE: number = 4 * PART_BLOCKS;
 
-/** Its slots hold the pages 1 to `mainPages`, then `walPages`. Only snapshots that C dqlite took have a WAL. */
+/** A database's slots hold pages 1 to `mainPages`, then `walPages`. Only C dqlite snapshots have a WAL. */
 export interface SnapshotDatabase {
   readonly name: Uint8Array;
   readonly mainPages: number;
@@ -51,7 +52,7 @@ export function decodeSnapshotIndex(bytes: Uint8Array): SnapshotDatabase[] {
   }));
 }
 
-/** `number` counts parts from 1. */
+/** `number` is the 1-based part number. */
 export function packPart(number: number, pages: Uint8Array, quality: number, key: Uint8Array | undefined): Uint8Array {
   const table = new Writer(BLOCK_TABLE_SIZE);
   const blocks: Uint8Array[] = [];
@@ -65,7 +66,7 @@ export function packPart(number: number, pages: Uint8Array, quality: number, key
   return joined([table.bytes, ...blocks]);
 }
 
-/** Returns where the blocks are in a part that begins with `table`. */
+/** Returns the byte ranges of a part's blocks, given its block table. */
 export function blockRanges(table: Uint8Array): { offset: number; size: number }[] {
   if (table.length < BLOCK_TABLE_SIZE) throw new DecodeError('the block table is truncated', table.length);
   let end = BLOCK_TABLE_SIZE;

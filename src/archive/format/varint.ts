@@ -18,7 +18,7 @@ export function readVarint(reader: Reader, what: string): number {
   throw new DecodeError(`${what}: number too large`, reader.offset);
 }
 
-/** Reads the number of items that follow. Each takes at least one byte, which bounds what a bad count can allocate. */
+/** Reads an item count. Each item takes at least one byte, so a corrupt count cannot cause a huge allocation. */
 export function readCount(reader: Reader, what: string): number {
   const count = readVarint(reader, what);
   if (count > reader.remaining) throw new DecodeError(`${count} ${what} do not fit`, reader.offset);

@@ -17,7 +17,7 @@ import { ArchiveReader } from './reader.ts';
 import { oldestObjects, spansOf, type Span } from './spans.ts';
 import { readTimelines, type Timeline } from './timeline.ts';
 
-/** The number of an entry, or a time. Undefined: the newest entry. */
+/** A log index or a time. Undefined means the newest entry. */
 export type Moment = number | Date | undefined;
 
 /** History that was abandoned when the cluster reverted to an older copy of its data. Restore from it by time. */
@@ -32,12 +32,12 @@ export interface RestorePoint {
   readonly lastIndex: Index;
 }
 
-/** With 100 ms for each request, this reads the chunks that await merging in about a second. */
+/** At 100 ms per request, this is enough to read all unmerged chunks in about a second. */
 const PARALLEL_REQUESTS = 64;
 
 /** The cluster that this one was restored from. */
 interface Predecessor extends RestoredFrom {
-  /** Earlier times belong to it. */
+  /** Restore points before this time belong to the predecessor. */
   readonly untilMs: number;
 }
 
@@ -45,7 +45,7 @@ interface Opening {
   readonly secrets: readonly Uint8Array[];
   readonly clock: Clock;
   readonly restoredFrom: RestoredFrom | undefined;
-  /** The clusters through which this one was reached. */
+  /** The clusters that were restored from this one and led to it. Used to detect cycles. */
   readonly successors: readonly string[];
 }
 
@@ -65,7 +65,7 @@ export class Archive {
     this.#opening = opening;
   }
 
-  /** `secrets`: see `archiveSecrets`. `restoredFrom`: what a running node reports, in case it is not recorded yet. */
+  /** For `secrets`, see `archiveSecrets`. `restoredFrom` comes from a running node, in case it is not archived yet. */
   static open(
     objects: Objects,
     cluster: string,
@@ -83,22 +83,22 @@ export class Archive {
     return new Archive(cluster, new ArchiveReader(options), timelines, opening);
   }
 
-  /** Returns the log up to a restore point of this cluster itself. */
+  /** Returns the log up to a restore point, without consulting the cluster's predecessors. */
   async logAt(moment: Moment): Promise<ArchivedLog> {
     const timeline = this.#timelineOf(moment);
     return ArchivedLog.open(this.reader, timeline, await this.#entryOf(timeline, moment));
   }
 
   /**
-   * Returns the logs that lead to a restore point, to be replayed in order. That is one log, unless a restored cluster
-   * has no base snapshot yet: then its entries continue the logs of its predecessor.
+   * Returns the logs to replay, in order, to reach a restore point. There is usually one. If a restored cluster has no
+   * base snapshot yet, its predecessor's logs come first.
    */
   async logsAt(moment: Moment): Promise<ArchivedLog[]> {
     const [archive, timeline] = await this.#locate(moment);
     return archive.#logsIn(timeline, moment);
   }
 
-  /** Returns whether the entry number of a restore point leads back to it. Otherwise only its time does. */
+  /** Returns whether a restore point can be addressed by its log index. If not, it can be addressed only by time. */
   async isNumbered(point: RestorePoint, lastTimeline: number = Infinity): Promise<boolean> {
     const { timeline, lastIndex } = point;
     if (timeline.cluster === this.cluster) return this.#timelineOf(lastIndex, lastTimeline) === timeline;
@@ -107,7 +107,7 @@ export class Archive {
     return (await this.#archiveOf(from)).isNumbered(point, from.timeline);
   }
 
-  /** Yields the changes of a database up to a restore point, the newest first. */
+  /** Yields the changes to a database up to a restore point, newest first. */
   async *changesUpTo(moment: Moment, database: string): AsyncGenerator<Change> {
     const [archive, timeline] = await this.#locate(moment);
     const { lastIndex } = (await archive.#logsIn(timeline, moment)).at(-1)!;
@@ -116,7 +116,7 @@ export class Archive {
     }
   }
 
-  /** Yields the changes of a database that were committed after a restore point, the newest first. */
+  /** Yields the changes to a database that were committed after a restore point, newest first. */
   async *changesAfter(point: RestorePoint, database: string): AsyncGenerator<Change> {
     const isOwn = point.timeline.cluster === this.cluster;
     const start = isOwn ? point : { timeline: this.#timelines[0]!, lastIndex: 0 };
@@ -191,14 +191,14 @@ export class Archive {
     return [this, this.#timelineOf(moment, lastTimeline)];
   }
 
-  /** An entry number refers to the current history. A time refers to the history that was current at that time. */
+  /** A log index refers to the current history. A time refers to the history that was current at that time. */
   #timelineOf(moment: Moment, lastTimeline = Infinity): Timeline {
     const includes = ({ start }: Timeline): boolean =>
       moment instanceof Date ? start.beganMs <= moment.getTime() : start.firstEntry <= (moment ?? Infinity);
     return this.#timelines.slice(0, lastTimeline + 1).findLast(includes)!;
   }
 
-  /** Returns the predecessor if the timeline's log continues its log without a gap. */
+  /** Returns the predecessor cluster if this timeline starts directly after the entry that was restored from it. */
   async #continued(timeline: Timeline): Promise<Predecessor | undefined> {
     const from = await this.#from();
     if (from?.timeline === undefined) return undefined;

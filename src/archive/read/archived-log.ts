@@ -1,6 +1,7 @@
 /**
- * What a restore to one entry reads: the newest base snapshot before it, and the log in between. Merging can replace
- * log objects at any time. The entries stay the same, so a reader that misses an object lists again and continues.
+ * The data needed to restore to an entry: the newest base snapshot before it, and the log in between. Merging can
+ * replace log objects at any time but never changes entries, so if an object disappears, the reader lists the objects
+ * again and continues.
  */
 
 import { DqliteError } from '../../lib/errors.ts';
@@ -16,14 +17,14 @@ import type { BaseSnapshot, Timeline } from './timeline.ts';
 export interface Progress {
   /** The last entry that was read. */
   readonly entry: Index;
-  /** The share of the stored bytes that was read, from 0 to 1. */
+  /** The fraction of the stored bytes read so far, from 0 to 1. */
   readonly share: number;
 }
 
-/** May pause, by returning a promise. */
+/** The callback can return a promise to pause reading. */
 export type OnProgress = (progress: Progress) => Promise<void> | void;
 
-/** The newest usable snapshot up to an entry, and the log from there. Without a snapshot, the log must start at 1. */
+/** The newest usable snapshot up to an entry, and the log after it. Without a snapshot, the log must start at 1. */
 export interface Basis {
   readonly snapshot: BaseSnapshot | undefined;
   readonly chain: readonly Slice[];
@@ -35,12 +36,12 @@ export async function basisOf(reader: ArchiveReader, timeline: Timeline, last: I
     const chain = reader.unreadable.has(snapshot.path) ? undefined : await logAfter(reader, timeline, snapshot, last);
     if (chain !== undefined) return { snapshot, chain };
   }
-  // Unless the log starts at 1, it cannot be used, and its first object shows that.
+  // A log that does not start at 1 is unusable without a snapshot, so list only its first object in that case.
   const start = (await oldestObjects(timeline))[0]?.first ?? 1;
   return { snapshot: undefined, chain: clipped(await reader.chain(timeline, 1, start === 1 ? last : start), 1, last) };
 }
 
-/** Returns the chain from a snapshot up to `last`; undefined if the log shows that the snapshot's history was abandoned. */
+/** Returns the chain from a snapshot up to `last`, or undefined if the snapshot belongs to an abandoned history. */
 export async function logAfter(
   reader: ArchiveReader,
   timeline: Timeline,
@@ -55,7 +56,7 @@ export async function logAfter(
   try {
     if (near !== undefined && (await reader.termAt(near.object, index)) !== term) return undefined;
   } catch (error) {
-    // An unreadable log is no evidence against the snapshot.
+    // An unreadable log does not mean that the snapshot is invalid.
     if (!isDamage(error)) throw error;
   }
   return clipped(chain, index + 1, last);
@@ -108,7 +109,7 @@ export class ArchivedLog {
     });
   }
 
-  /** Opens only the entries after `base`, for a caller that has that state from elsewhere. Rejects like `open`. */
+  /** Opens only the entries after `base`, for a caller that already has the state at `base`. Rejects like `open`. */
   static async after(reader: ArchiveReader, timeline: Timeline, base: Index, last: Index): Promise<ArchivedLog> {
     const chain = last > base ? await reader.retrying(() => listedWithoutGaps(reader, timeline, base + 1, last)) : [];
     return new ArchivedLog(reader, timeline, { snapshot: undefined, chain }, last);

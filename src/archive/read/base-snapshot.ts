@@ -9,7 +9,7 @@ import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { BaseSnapshot } from './timeline.ts';
 
-/** The sink gets this much between two calls of `onRead`, which takes about a millisecond. */
+/** The number of bytes passed to the sink between `onRead` calls: about a millisecond of work. */
 const SLICE_BYTES = 1024 * 1024;
 
 interface ContentReader {
@@ -17,7 +17,7 @@ interface ContentReader {
   finish(): void;
 }
 
-/** `onRead` gets the stored bytes processed so far. It may pause. Rejects with DqliteError. */
+/** `onRead` receives the number of stored bytes processed so far, and can pause reading. Rejects with DqliteError. */
 export function readSnapshot(
   reader: ArchiveReader,
   { path, parts, indexPath }: BaseSnapshot,

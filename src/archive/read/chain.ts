@@ -9,7 +9,7 @@ import type { Stored } from './sorted-folder.ts';
 
 export type LogObject = Stored<ChunkName> | Stored<MergedName>;
 
-/** The entries to take from one object. */
+/** The range of entries to read from one object. */
 export interface Slice {
   readonly object: LogObject;
   readonly first: Index;
@@ -21,7 +21,7 @@ export interface Gap {
   readonly last: Index;
 }
 
-/** Returns ascending slices that cover all entries once. An object in `avoided` is used only where no other one is. */
+/** Returns ascending slices that cover each entry exactly once. Objects in `avoided` are used only as a last resort. */
 export function chainOf(objects: readonly LogObject[], avoided?: { has(path: string): boolean }): Slice[] {
   const waiting = survivors(objects);
   const rank = ({ object, last }: Slice): number[] => [
@@ -51,8 +51,8 @@ function outranks(a: readonly number[], b: readonly number[]): boolean {
 }
 
 /**
- * Returns the objects, sorted by their first entry, without entries of abandoned histories. Version 0.3.0 had no
- * timelines, and wrote a second history next to the first. Where names contradict each other, the later commit wins.
+ * Returns the objects sorted by first entry, excluding entries of abandoned histories. Version 0.3.0 had no timelines,
+ * so one directory can hold two histories. If object names conflict, the later commit wins.
  */
 function survivors(objects: readonly LogObject[]): Slice[] {
   const sorted = objects.toSorted((a, b) => a.first - b.first || b.toMs - a.toMs);
@@ -93,7 +93,7 @@ function contradict(a: LogRange, b: LogRange): boolean {
   });
 }
 
-/** Returns the term of an entry if the name of an object shows it. */
+/** Returns the term of an entry if it can be derived from the object's name. */
 export function termByName({ first, last, previousTerm, term }: LogRange, index: Index): Term | undefined {
   if (index === first - 1) return previousTerm;
   return index === last || (index >= first && index < last && previousTerm === term) ? term : undefined;
@@ -106,7 +106,7 @@ export function clipped(chain: readonly Slice[], first: Index, last: Index): Sli
     .filter(slice => slice.first <= slice.last);
 }
 
-/** Returns the entries from `first` to `last` that a chain does not have. */
+/** Returns the ranges between `first` and `last` that are missing from a chain. */
 export function gapsIn(chain: readonly Slice[], first: Index, last: Index): Gap[] {
   const gaps: Gap[] = [];
   let next = first;

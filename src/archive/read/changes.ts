@@ -1,4 +1,4 @@
-/** Walks the commits of one database, newest first. Of a merged object it reads only the index and the commit table. */
+/** Walks the commits of one database, newest first. It reads only the index and commit table of merged objects. */
 
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import type { Index } from '../../raft/index.ts';
@@ -21,7 +21,7 @@ export interface Change {
   readonly isAbandoned?: true;
 }
 
-/** A large transaction counts at its last part, where it takes effect, with the pages of all its parts. */
+/** A large transaction is reported at its last part, where it takes effect, with the page count of all its parts. */
 export interface Commit {
   readonly entry: Index;
   readonly timeMs: number;
@@ -37,7 +37,7 @@ interface Command extends Commit {
 const MAX_LISTED = 4000;
 const GROWTH = 8;
 
-/** Yields the commits after one entry and up to another, back to the first gap. Rejects with DqliteError. */
+/** Yields the commits in a range of entries, newest first, stopping at the first gap. Rejects with DqliteError. */
 export async function* commitsBetween(
   reader: ArchiveReader,
   timeline: Timeline,
@@ -53,7 +53,7 @@ export async function* commitsBetween(
     last,
     encodeUtf8(database),
   )) {
-    // A part without a last part belongs to a transaction that never took effect.
+    // If the last part is missing, the transaction never took effect.
     if (isLast) unfinished = command;
     else if (unfinished !== undefined) {
       unfinished = { ...unfinished, pageNumbers: command.pageNumbers.concat(unfinished.pageNumbers) };
@@ -101,7 +101,7 @@ async function* commandsBetween(
   }
 }
 
-/** Estimates the memory that the commands of a slice take. */
+/** Estimates the memory needed for the commands of a slice. */
 const memoryOf = ({ object }: Slice): number =>
   object.kind === 'chunk' ? object.size : 200 * (object.last - object.first);
 

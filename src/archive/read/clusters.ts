@@ -15,9 +15,7 @@ export interface ArchivedCluster {
    * entries belong to the current timeline, but `fromMs` includes abandoned ones.
    */
   readonly extent: Extent | undefined;
-  /**
-   * The log's size is exact up to 1,000 objects and extrapolated beyond. Each snapshot counts as the newest one's size.
-   */
+  /** Exact for up to 1,000 log objects, then extrapolated. All snapshots are assumed to be as large as the newest. */
   readonly approximateBytes: number;
   /** This and the next two fields are undefined if only version 0.3.0 has written to the archive. */
   readonly addresses: readonly string[] | undefined;
@@ -25,13 +23,13 @@ export interface ArchivedCluster {
   readonly origin: Origin | undefined;
 }
 
-/** Returns the identities of the clusters, with one request for each thousand. */
+/** Returns the cluster IDs. Makes one request per 1,000 clusters. */
 export async function clustersIn(objects: Objects): Promise<string[]> {
   return (await objects.list('')).flatMap(({ name }) => /^([\da-f]{32})\/$/.exec(name)?.[1] ?? []);
 }
 
 /**
- * Returns the clusters, the most recently written first. Each takes about 15 requests, and up to 30 more if it has
+ * Returns the clusters, most recently written first. Each cluster takes about 15 requests, and up to 30 more if it has
  * millions of unmerged chunks.
  */
 export async function listClusters(objects: Objects): Promise<ArchivedCluster[]> {

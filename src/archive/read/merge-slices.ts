@@ -6,9 +6,9 @@ import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 
 /**
- * A new object begins when one is full, and after a gap. An error ends the merge unless `maySkip` accepts it. What was
- * merged before is still yielded, so that a long merge advances on an unreliable store. Only one merge at a time may
- * use the reader's job runner.
+ * Starts a new object when the current one is full, and after a gap. An error ends the merge unless `maySkip` accepts
+ * it. Entries merged before the error are still yielded, so a long merge makes progress on an unreliable store. Only
+ * one merge at a time may use the reader's job runner.
  */
 export async function* mergeSlices(
   reader: ArchiveReader,
@@ -17,7 +17,7 @@ export async function* mergeSlices(
   maySkip: (slice: Slice, error: unknown) => boolean = () => false,
 ): AsyncGenerator<BuiltObject> {
   if (slices.length === 0) return;
-  // Discard what an interrupted merge has left.
+  // Discard any leftovers from an interrupted merge.
   await reader.run('finishMerge', undefined);
   let failure: { error: unknown } | undefined;
   const fetch = ({ object }: Slice): ReturnType<ArchiveReader['fetch']> => reader.fetch(object.path);

@@ -1,4 +1,4 @@
-/** Finds the entry that was the newest one at a given time. */
+/** Finds the last entry that was committed at or before a given time. */
 
 import { DqliteError } from '../../lib/errors.ts';
 import type { Index } from '../../raft/index.ts';
@@ -8,7 +8,7 @@ import type { ArchiveReader } from './reader.ts';
 import { extentOf } from './spans.ts';
 import type { Timeline } from './timeline.ts';
 
-/** Consecutive entries that were all committed by the time, or all after it. */
+/** Consecutive entries that were all committed on the same side of the target time. */
 interface Stretch {
   readonly first: Index;
   readonly last: Index;
@@ -16,9 +16,9 @@ interface Stretch {
 }
 
 /**
- * Rejects with DqliteError: DAMAGED if the time falls into a gap; CONFIGURATION if the archive begins later, or if the
- * archiving nodes' clocks passed this time more than once. The search looks at several hundred objects on each side,
- * and does not notice a clock that was set back further away.
+ * Rejects with DqliteError: DAMAGED if the time falls in a gap; CONFIGURATION if it precedes the archive, or is
+ * ambiguous because a clock was set back. The search examines several hundred objects on each side, so it does not
+ * detect a clock change outside that window.
  */
 export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: number): Promise<Index> {
   const time = new Date(timeMs).toISOString();
@@ -41,7 +41,7 @@ export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: numbe
     }
     const { entry, next } = crossings[0] ?? { entry: undefined, next: stretches[0]?.first };
     if (entry !== undefined && next === entry + 1) return entry;
-    // Where the log has no entries, a snapshot may.
+    // A snapshot may cover a time for which the log has no entries.
     const taken = (await timeline.snapshots.around(name => name.timeMs <= timeMs)).findLast(
       name => name.timeMs <= timeMs,
     );

@@ -1,6 +1,7 @@
 /**
- * Reads single pages of one database at a restore point, through range requests. Opening reads the index of each merged
- * object since the base snapshot. After that, a page costs one block of a merged object or of the snapshot.
+ * Reads individual pages of one database at a restore point, using range requests. It first reads the index of each
+ * merged object since the base snapshot. After that, each page takes one block read from a merged object or the
+ * snapshot.
  */
 
 import { encodeUtf8 } from '../../lib/bytes.ts';
@@ -42,21 +43,21 @@ interface Source {
 
 /** The log since the snapshot. */
 interface History {
-  /** The newest first. */
+  /** Sorted newest first. */
   readonly sources: readonly Source[];
   /** Parts of transactions that had not taken effect at the restore point. */
   readonly unfinished: ReadonlySet<Index>;
-  /** Entries at which pages beyond `size` were dropped, ascending. */
+  /** The entries that truncated the database to `size` pages, in ascending order. */
   readonly cuts: readonly { readonly entry: Index; readonly size: number }[];
 }
 
-/** Methods reject with DqliteError. It caches no pages. */
+/** Pages are not cached. Methods reject with DqliteError. */
 export class PageReader {
   readonly #reader: ArchiveReader;
   readonly #log: ArchivedLog;
   readonly #name: Uint8Array;
   #history: Promise<History> | undefined = undefined;
-  /** The first history uses the listing that opened the log. */
+  /** The listing from when the log was opened. Only the first `#readHistory` call uses it. */
   #chain: readonly Slice[] | undefined;
   #databases: readonly SnapshotDatabase[] | undefined = undefined;
 
@@ -68,8 +69,8 @@ export class PageReader {
   }
 
   /**
-   * Returns the page as the log or the snapshot stores it, or zeros if it was never written or is beyond the end. Page 1
-   * has the size of the database, and a size field of 0 if the database did not exist.
+   * Returns the page as stored in the log or the snapshot, or zeros if it was never written or is past the end of the
+   * database. Page 1 contains the database size, which is 0 if the database did not exist.
    */
   page(page: number): Promise<Uint8Array> {
     return this.#reader.retrying(async () => {

@@ -19,7 +19,7 @@ export function* prefetched<Item, Result>(
       const size = sizeOf(items[next]!);
       if (started.length > 0 && bytes + size > MAX_BYTES) break;
       const result = fetch(items[next++]!);
-      // The consumer may stop before it reaches this one.
+      // Avoid an unhandled rejection if the consumer stops before this item.
       result.catch(() => {});
       started.push(result);
       bytes += size;

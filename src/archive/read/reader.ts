@@ -1,4 +1,4 @@
-/** Reads single objects of an archive, and remembers which ones cannot be read. Methods reject with DqliteError. */
+/** Reads individual archive objects and remembers which ones are unreadable. Methods reject with DqliteError. */
 
 import type { ByteRange, Clock, Objects } from '../../host/types.ts';
 import { DqliteError } from '../../lib/errors.ts';
@@ -21,13 +21,13 @@ export interface ReaderOptions {
   readonly clock: Clock;
   readonly keys: readonly Uint8Array[];
   readonly run: RunJob;
-  /** The number of requests that may run at a time. */
+  /** The maximum number of concurrent requests. */
   readonly parallel: number;
   /** Paths of objects that were missing or damaged. Readers can share the set. */
   readonly unreadable?: Set<string>;
 }
 
-/** Something that a later listing may explain: a missing object, or a gap between objects. */
+/** A missing object or a gap between objects. Listing the objects again may resolve it. */
 export class MissingError extends DqliteError {
   readonly mayAppear = true;
 }
@@ -54,7 +54,7 @@ export class ArchiveReader {
     this.#keys = keys;
   }
 
-  /** Returns the chain through the entries from `first` to `last`, and some entries around them. */
+  /** Returns a chain that covers the entries from `first` to `last`, and possibly some neighboring entries. */
   async chain(timeline: Timeline, first: Index, last: Index): Promise<Slice[]> {
     return chainOf(await timeline.logBetween(first, last), this.unreadable);
   }
@@ -68,7 +68,7 @@ export class ArchiveReader {
     });
   }
 
-  /** Runs work that reads one object. If the object is missing or damaged, later chains avoid it. */
+  /** Runs `work`, which reads the object at `path`. If the object is missing or damaged, later chains avoid it. */
   async using<Result>(path: string, work: () => Promise<Result>): Promise<Result> {
     try {
       return await work();
@@ -90,8 +90,8 @@ export class ArchiveReader {
   }
 
   /**
-   * Returns a function to call after each failed attempt at one step. It resolves when another attempt makes sense,
-   * with a new listing, and otherwise rejects with the error.
+   * Returns a function to call after each failed attempt. It resolves when the caller should retry with a fresh
+   * listing, and otherwise rejects with the error.
    */
   retries(): (error: unknown) => Promise<void> {
     let [failures, pauses] = [this.#failures, 0];
@@ -105,7 +105,7 @@ export class ArchiveReader {
     };
   }
 
-  /** Repeats an attempt that lists and reads, as `retries` describes. */
+  /** Retries an operation that lists and reads objects. See `retries`. */
   async retrying<Result>(attempt: () => Promise<Result>): Promise<Result> {
     const retry = this.retries();
     for (;;) {
@@ -147,7 +147,7 @@ export class ArchiveReader {
       .moments;
   }
 
-  /** Returns the term of an entry of the object, or of the entry before it. */
+  /** Returns the term of an entry in the object, or of the entry just before the object. */
   async termAt(object: LogObject, index: Index): Promise<Term | undefined> {
     const term = termByName(object, index);
     if (term !== undefined) return term;

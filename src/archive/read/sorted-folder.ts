@@ -1,19 +1,20 @@
 /**
- * A folder whose names begin with an entry index. Object stores list only forwards, so finding the end of a large
- * folder, or a time in it, takes a search: a logarithmic number of requests, and never more than two pages in memory.
+ * A directory whose object names begin with a log index. Object stores list only in ascending order, so finding the
+ * last object, or the one for a given time, requires a search. It takes a logarithmic number of requests and keeps at
+ * most two pages in memory.
  */
 
 import type { Objects } from '../../host/types.ts';
 import type { Index } from '../../raft/index.ts';
 import { sortKey } from '../format/names.ts';
 
-/** What S3 returns in one request. */
+/** The maximum number of names that S3 returns per request. */
 const PAGE_NAMES = 1000;
 
 export type Stored<Name> = Name & { readonly path: string; readonly size: number };
 
 export interface Page<Name> {
-  /** Without names that the folder's parser does not know. */
+  /** Excludes names that the parser does not recognize. */
   readonly items: Stored<Name>[];
   /** Where the next page starts; undefined if this is the last one. */
   readonly next: string | undefined;
@@ -49,7 +50,7 @@ export class SortedFolder<Name> {
     }
   }
 
-  /** Returns whole pages from `start` on, until one ends with an item that is not wanted. */
+  /** Returns the items of whole pages from `start` onward. Stops after a page whose last item fails `isWanted`. */
   async from(start: Index, isWanted: (item: Name) => boolean = () => true): Promise<Stored<Name>[]> {
     const found: Stored<Name>[] = [];
     for await (const items of this.pages(start)) {
@@ -59,7 +60,7 @@ export class SortedFolder<Name> {
     return found;
   }
 
-  /** Returns the items around the position where `isBefore` turns false, including the one on each side of it. */
+  /** Returns the items around the point where `isBefore` becomes false, including the nearest item on each side. */
   async around(isBefore: (item: Name) => boolean, start: Index = 0): Promise<Stored<Name>[]> {
     const continues = (page: Page<Name>): page is Page<Name> & { next: string } =>
       page.next !== undefined && (page.items.length === 0 || isBefore(page.items.at(-1)!));
@@ -78,7 +79,7 @@ export class SortedFolder<Name> {
     return [...earlier, ...page.items];
   }
 
-  /** Returns the index of an item that is before the position and within `span` of it. `start` is before it. */
+  /** Returns the index of an item at most `span` before the point where `isBefore` becomes false, after `start`. */
   async #search(isBefore: (item: Name) => boolean, start: Index, span: number): Promise<Index> {
     let [low, high, step] = [start, Infinity, span];
     while (high - low > span) {

@@ -1,4 +1,4 @@
-/** Which entries of a timeline can be restored. */
+/** Determines which entries of a timeline can be restored. */
 
 import type { Index } from '../../raft/index.ts';
 import type { SnapshotName } from '../format/names.ts';
@@ -18,7 +18,7 @@ export interface Span {
   readonly isLate: boolean;
 }
 
-/** The oldest and the newest entry of a timeline, whatever is missing in between. */
+/** The oldest and newest entries of a timeline, ignoring any gaps between them. */
 export interface Extent {
   readonly first: Index;
   readonly last: Index;
@@ -28,16 +28,16 @@ export interface Extent {
 
 type Run = { -readonly [Field in keyof Extent]: Extent[Field] } & { isLate: boolean };
 
-/** Enough to get past the format marker and stray files. */
+/** Enough names to skip the format marker and any stray files. */
 const OLDEST_NAMES = 20;
 
-/** Returns the oldest log objects of both kinds. */
+/** Returns the oldest chunks and merged objects. */
 export async function oldestObjects({ chunks, merged }: Timeline): Promise<LogObject[]> {
   const pages = await Promise.all([chunks.page(0, OLDEST_NAMES), merged.page(0, OLDEST_NAMES)]);
   return [...pages[0].items, ...pages[1].items].toSorted((a, b) => a.first - b.first);
 }
 
-/** Returns undefined if the timeline is empty. It lists only both ends. */
+/** Lists only the start and end of the timeline. Returns undefined if the timeline is empty. */
 export async function extentOf(timeline: Timeline): Promise<Extent | undefined> {
   const [[oldest], head, { items: early }, late] = await Promise.all([
     oldestObjects(timeline),
@@ -58,7 +58,7 @@ function extentOfSnapshot({ index, timeMs }: SnapshotName): Extent {
   return { first: index, last: index, fromMs: timeMs, toMs: timeMs };
 }
 
-/** Finding every gap takes a listing of the whole timeline. It holds one page at a time. */
+/** Lists the whole timeline to find every gap, but keeps only one page of names in memory at a time. */
 export async function spansOf(timeline: Timeline): Promise<Span[]> {
   let runs: Run[] = [];
   for (const folder of [timeline.chunks, timeline.merged]) {

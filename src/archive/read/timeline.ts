@@ -1,8 +1,8 @@
 /**
- * One linear history of a cluster in its archive. A cluster that goes back to an older copy of its data uses entry
- * indexes again, so it begins a new timeline, which is complete in itself (docs/internals/archive-format.md, "Timelines").
+ * One linear history of a cluster in its archive. A cluster that reverts to an older copy of its data reuses log
+ * indexes, so it starts a new, self-contained timeline (docs/internals/archive-format.md, "Timelines").
  *
- * A listing can lag behind: it never proves that an object is missing.
+ * Listings can lag, so a listing never proves that an object is missing.
  */
 
 import type { Objects } from '../../host/types.ts';
@@ -25,9 +25,9 @@ import { chainOf, type LogObject, type Slice } from './chain.ts';
 import { SortedFolder, type Stored } from './sorted-folder.ts';
 
 export interface TimelineStart {
-  /** Earlier times belong to the previous timeline. */
+  /** Restore points before this time belong to the previous timeline. */
   readonly beganMs: number;
-  /** Earlier entries are only in previous timelines. */
+  /** Entries before this index exist only in previous timelines. */
   readonly firstEntry: Index;
 }
 
@@ -37,7 +37,7 @@ export interface SnapshotPart {
   readonly size: number;
 }
 
-/** A base snapshot whose objects all exist. `size` is their sum. */
+/** A base snapshot whose objects all exist. `size` is their total size in bytes. */
 export interface BaseSnapshot extends Stored<SnapshotName> {
   readonly parts: readonly SnapshotPart[];
   /** Undefined for format 1. */
@@ -64,7 +64,7 @@ export class Timeline {
     this.snapshots = new SortedFolder(objects, `${folder}state/`, parseSnapshot);
   }
 
-  /** Returns the timelines after this one. It reads their records by name, which does not lag as a listing can. */
+  /** Returns the timelines after this one. Reads their records directly by name, because a listing could lag. */
   async later(): Promise<Timeline[]> {
     const { objects, cluster } = this;
     const found: Timeline[] = [];
@@ -91,7 +91,7 @@ export class Timeline {
     return [...chunks, ...(await this.merged.from(first, object => object.first <= last))];
   }
 
-  /** Returns the end of the log. `hint`: an entry that is probably a little older than the newest one. */
+  /** Returns the last slices of the log. `hint` is an index that is probably just before the newest entry. */
   async tail(hint: Index = 0): Promise<Slice[]> {
     const newest = await Promise.all([this.chunks.around(() => true, hint), this.merged.around(() => true, hint)]);
     const chain = chainOf(newest.flat());
@@ -103,7 +103,7 @@ export class Timeline {
     return (await this.tail(hint)).at(-1)?.object;
   }
 
-  /** Yields the complete snapshots of entries up to `last`, the newest first. */
+  /** Yields the complete snapshots taken at or before `last`, newest first. */
   async *snapshotsUpTo(last: Index): AsyncGenerator<BaseSnapshot> {
     for (let limit = last; ;) {
       const isEarly = ({ index }: SnapshotName): boolean => index <= limit;
@@ -135,7 +135,7 @@ export class Timeline {
   }
 }
 
-/** Returns all timelines of a cluster, the current one last. */
+/** Returns all timelines of a cluster, oldest first. */
 export async function readTimelines(objects: Objects, cluster: string): Promise<Timeline[]> {
   const first = new Timeline(objects, cluster);
   return [first, ...(await first.later())];

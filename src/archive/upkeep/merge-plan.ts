@@ -1,4 +1,4 @@
-/** Decides which log objects to merge, and which ones merged objects have replaced. Pure functions of names. */
+/** Decides which log objects to merge and which are redundant. These are pure functions of the object names. */
 
 import type { Index } from '../../raft/index.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../archived-node.ts';
@@ -8,20 +8,20 @@ import type { Stored } from '../read/sorted-folder.ts';
 
 export const SHORTEST_PERIOD_MS: number = 5 * MINUTE_MS;
 const PERIODS_MS = [DAY_MS, HOUR_MS, SHORTEST_PERIOD_MS];
-/** A period is merged this long after its end, when its chunks are in listings. */
+/** A period is merged this long after it ends, so that its chunks have time to appear in listings. */
 export const SETTLE_MS: number = MINUTE_MS;
-/** A fuller object is never merged again. Any two others fit into one. */
+/** Objects above this load are never merged again. Any two objects at or below it fit into one. */
 const MAX_MERGED_LOAD = 50;
 
 export interface Replacement {
   readonly object: LogObject;
-  /** Together they contain all its entries. The last one contains its last entry. */
+  /** The merged objects that together contain all entries of `object`. The last of them contains its last entry. */
   readonly by: readonly Stored<MergedName>[];
 }
 
 /**
- * Returns groups of consecutive slices, each from one past day, hour or five minutes. A group does not reach across a
- * base snapshot, so that retention can remove everything before the snapshot.
+ * Groups consecutive slices by elapsed period: a day, an hour or five minutes. A group never spans a base snapshot, so
+ * retention can remove everything before the snapshot.
  */
 export function planMerges(chain: readonly Slice[], snapshots: readonly Index[], nowMs: number): Slice[][] {
   const groups: Slice[][] = [];
@@ -44,7 +44,7 @@ export function planMerges(chain: readonly Slice[], snapshots: readonly Index[],
   return groups.filter(slices => slices.length > 1 || slices[0]!.object.kind === 'chunk');
 }
 
-/** Names the longest period that contains the time and is over. Future times from a wrong clock count as over too. */
+/** Returns a key for the longest elapsed period containing the time. Future times (clock skew) count as elapsed. */
 function periodOf(timeMs: number, nowMs: number): string | undefined {
   if (Math.abs(nowMs - timeMs) < SETTLE_MS) return undefined;
   const length = PERIODS_MS.find(ms => Math.floor(timeMs / ms) !== Math.floor((nowMs - SETTLE_MS) / ms));
@@ -67,7 +67,7 @@ export function replacedBy(objects: readonly LogObject[], merged: readonly Store
     const isCovered = gapsIn(slices, object.first, object.last).length === 0;
     return isCovered ? [{ object, by: slices.map(slice => slice.object as Stored<MergedName>) }] : [];
   });
-  // The newest replaced chunk stays. A reader whose listing misses a merged object then sees a gap, not an earlier end.
+  // Keep the newest replaced chunk, so that a listing that misses a merged object shows a gap, not a shorter log.
   const chunks = replaced.filter(({ object }) => object.kind === 'chunk');
   const newest = chunks.reduce((a, b) => (b.object.last > a!.object.last ? b : a), chunks[0]);
   return replaced.filter(replacement => replacement !== newest);

@@ -1,6 +1,6 @@
 /**
- * Merges chunks into large objects, and removes what they replace. It keeps no state that matters: each pass lists the
- * chunks and the recent merged objects, so any node can continue after a crash at any point.
+ * Merges chunks into large objects and removes the sources. It needs no persistent state: each pass lists the chunks
+ * and the recent merged objects, so any node can resume after a crash at any point.
  *
  * A source is removed only when its replacement appears in a listing, is `GRACE_MS` old, and has been read back and
  * decoded completely.
@@ -18,11 +18,11 @@ import type { Stored } from '../read/sorted-folder.ts';
 import type { Timeline } from '../read/timeline.ts';
 import { planMerges, replacedBy } from './merge-plan.ts';
 
-/** Lets the listings of other machines catch up, and most running restores finish with the sources. */
+/** Gives listings on other machines time to catch up, and most running restores time to finish reading the sources. */
 export const GRACE_MS = 30_000;
-/** The number of chunk names that a pass holds at a time. */
+/** The maximum number of chunk names that a pass keeps in memory. */
 const WINDOW_CHUNKS = 5000;
-/** Older merged objects have been merged with the rest of their day. */
+/** Merged objects older than this have already been merged into daily objects. */
 const RECENT_MS = 2 * DAY_MS;
 
 export interface MergePass {
@@ -33,7 +33,7 @@ export interface MergePass {
   readonly shouldYield: () => boolean;
 }
 
-/** `waiting`: sources wait for the grace period. `interrupted`: the pass yielded before its end. */
+/** `waiting`: some sources are still in their grace period. `interrupted`: the pass yielded before it finished. */
 export type MergeOutcome = 'done' | 'waiting' | 'interrupted';
 
 export class Merger {
@@ -77,7 +77,7 @@ export class Merger {
     return recent?.first ?? Infinity;
   }
 
-  /** Handles these chunks and the merged objects from `first` to `last`. Returns whether sources now wait for removal. */
+  /** Processes `chunks` and the merged objects from `first` to `last`. Returns whether any sources await removal. */
   async #process(pass: MergePass, chunks: readonly LogObject[], first: Index, last: Index): Promise<boolean> {
     if (first === Infinity) return false;
     const { clock } = this.#options;
@@ -110,7 +110,7 @@ export class Merger {
       this.#skip(reader, object, error),
     )) {
       const { first, last } = built.name;
-      // Sources that do not continue each other come out one by one.
+      // Non-contiguous sources are yielded separately. Do not rewrite one that is already a merged object.
       if (slices.some(({ object }) => object.kind === 'merged' && object.first <= first && object.last >= last))
         continue;
       const name = formatMerged({ ...built.name, node: node.id, writtenMs: Math.floor(clock.wallMs()) });
@@ -121,12 +121,12 @@ export class Merger {
     return hasWritten;
   }
 
-  /** Returns whether the error is about the object itself. An unreadable object stays until retention removes it. */
+  /** Returns true if the error is specific to this object. An unreadable object stays until retention removes it. */
   #skip(reader: ArchiveReader, { path }: LogObject, error: unknown): boolean {
     const hasNoKey = error instanceof DqliteError && error.code === 'CONFIGURATION';
     if (!isDamage(error) && !hasNoKey) return false;
     reader.avoid(path);
-    // Another node may have merged and removed a missing one.
+    // If the object is missing, another node may have merged and removed it.
     if (!isMissing(error))
       this.#options.logger.error({ error: messageOf(error) }, 'an object in the archive is unreadable');
     return true;
@@ -146,7 +146,7 @@ export class Merger {
         if (!verified.has(replacement.path)) verified.set(replacement.path, await this.#verify(reader, replacement));
       }
       if (by.some(({ path }) => verified.get(path) === undefined)) continue;
-      // An object of an abandoned history has the same indexes, but other entries.
+      // An object from an abandoned history has the same indexes but different entries.
       if (termIn(verified.get(by.at(-1)!.path)!, object.last) === object.term) removable.push(object.path);
       else if (this.#foreign.size < WINDOW_CHUNKS) this.#foreign.add(object.path);
     }
@@ -157,7 +157,7 @@ export class Merger {
     try {
       return await reader.using(object.path, async () => reader.run('verify', await reader.fetch(object.path), object));
     } catch (error) {
-      // Failing the pass makes the next one wait, in case the store damages everything. That one merges again.
+      // Fail the pass to back off, in case the store corrupts every object. The next pass redoes the merge.
       if (!this.#skip(reader, object, error) || (isDamage(error) && !isMissing(error))) throw error;
       return undefined;
     }

@@ -1,6 +1,6 @@
 /**
- * Proves once a day that the databases can be restored (`trial.ts`). A node does it that does not lead, or the only one: so
- * the leader has no work with it.
+ * Verifies once a day that the databases can be restored (`trial.ts`). To keep this load off the leader, it runs on
+ * followers, unless the leader is the only voter.
  */
 
 import type { ArchiveProof } from '../../client/index.ts';
@@ -24,7 +24,7 @@ export interface ProofLinks {
   readonly isOnTimeline: () => boolean;
   /** Called while the archive does not have the entry that is being verified. */
   readonly onMissing: () => void;
-  /** Gets the entry that cannot be restored, because an object is damaged or missing. */
+  /** Called with the index that cannot be restored because an object is damaged or missing. */
   readonly onUnreadable: (index: Index) => void;
 }
 
@@ -93,7 +93,7 @@ export class Proofs {
     const at = new Date(clock.wallMs()).toISOString();
     let defect: string | undefined;
     let trial: Trial | undefined;
-    // A thread of its own, so that decoding large objects does not delay new chunks.
+    // Use a dedicated thread, so that decoding large objects does not delay new chunks.
     const packer = (this.#packer = new Packer(threads));
     try {
       const keys = [...(await readKeys(objects, cluster, secrets())).values()];

@@ -1,7 +1,7 @@
 /**
- * Removes what is older than the retention period. What stays begins with a base snapshot that was read back in full,
- * so every later entry can be restored. Removal only ever takes what precedes such a snapshot, so it is safe for
- * several nodes at once and with any delay.
+ * Removes objects older than the retention period. The remaining archive begins with a base snapshot that was read back
+ * in full, so every later entry can be restored. Only objects before such a snapshot are removed, so this is safe even
+ * if several nodes run it concurrently or with arbitrary delays.
  */
 
 import { DqliteError, messageOf } from '../../lib/errors.ts';
@@ -16,7 +16,7 @@ import type { Stored } from '../read/sorted-folder.ts';
 import { oldestObjects } from '../read/spans.ts';
 import type { BaseSnapshot, Timeline } from '../read/timeline.ts';
 
-/** A restore of the oldest promised point has at least this long to finish. */
+/** A restore from the oldest point in the retention period has at least this long to finish. */
 const GRACE_MS = HOUR_MS;
 const DISCARD: SnapshotSink = { beginDatabase() {}, page() {}, endDatabase() {} };
 
@@ -29,13 +29,15 @@ export class Retention {
     this.#options = options;
   }
 
-  /** Advances by one day or one snapshot. It runs hourly, so a wrong clock does little harm before it is noticed. */
+  /**
+   * Removes one day or one snapshot per run. It runs hourly, so a wrong clock does little harm before it is noticed.
+   */
   async run(reader: ArchiveReader, timelines: readonly Timeline[]): Promise<void> {
     for (const timeline of timelines.slice(this.#oldest).toReversed()) {
       const base = await this.#newBase(reader, timeline);
       if (base === undefined) continue;
       let removed = await this.#removeBefore(timeline, base.index);
-      // They ended before this snapshot was taken.
+      // Earlier timelines ended before this snapshot was taken.
       for (const earlier of timelines.slice(this.#oldest, timeline.number))
         removed += await this.#removeBefore(earlier, Infinity);
       this.#oldest = timeline.number;
@@ -45,7 +47,7 @@ export class Retention {
     }
   }
 
-  /** Returns an expired snapshot that is intact and that has something to remove before it. */
+  /** Returns an intact, expired snapshot that has removable objects before it. */
   async #newBase(reader: ArchiveReader, timeline: Timeline): Promise<BaseSnapshot | undefined> {
     const { clock, days, logger } = this.#options;
     const { items: names } = await timeline.snapshots.page();
@@ -70,7 +72,7 @@ export class Retention {
     return undefined;
   }
 
-  /** Removes earlier snapshots, and log objects that end at `index` or before. Returns the number of objects. */
+  /** Removes earlier snapshots, and log objects that end at or before `index`. Returns the number removed. */
   async #removeBefore({ objects, snapshots, chunks, merged }: Timeline, index: Index): Promise<number> {
     let removed = 0;
     const remove = async (paths: readonly string[]): Promise<void> => {
@@ -91,9 +93,9 @@ export class Retention {
 }
 
 /**
- * Returns the expired snapshots in the order in which to try them: the newest within a day of the oldest one first, so
- * that a run advances by a day; then later ones; then the oldest itself. A snapshot whose time is out of order came from
- * a wrong clock, and says nothing about the age of what precedes it.
+ * Returns the expired snapshots in order of preference. First come those within a day of the oldest, newest first, so
+ * that a run advances by a day. Later snapshots follow, and the oldest comes last. Snapshots with out-of-order times
+ * are skipped: their clock was wrong, so the age of the objects before them is unknown.
  */
 function candidates(
   names: readonly Stored<SnapshotName>[],

@@ -5,17 +5,17 @@ import type { Basis } from '../read/archived-log.ts';
 
 /** A log of this size restores quickly, however small the databases are. */
 const MIN_LOG_BYTES = 32 * 1024 * 1024;
-/** Bounds what a restore lists and fetches while chunks are not being merged. */
+/** Limits the number of objects that a restore must list and fetch if chunks are not being merged. */
 const MAX_LOG_OBJECTS = 20_000;
 /** A snapshot of this size is cheap enough to write daily for any change. */
 const SMALL_BYTES = 4 * 1024 * 1024;
-/** A larger one is written daily if the log has this share of its size. */
+/** A larger snapshot is written daily only if the log has grown to this fraction of its size. */
 const DAILY_SHARE = 1 / 8;
 
 /**
- * Sizes are those in the archive. A snapshot is due when the log since the last one outweighs it, which bounds restore
- * time and doubles the storage at most. It is also due for retention, which can remove only what precedes a snapshot:
- * daily if that is cheap, and otherwise once per retention period.
+ * A snapshot is due when the log since the last snapshot is larger than that snapshot, as stored in the archive. This
+ * bounds restore time and at most doubles storage. Retention can remove only objects that precede a snapshot, so one is
+ * also due daily if that is cheap, and otherwise once per retention period.
  */
 export function isSnapshotDue({ snapshot, chain }: Basis, nowMs: number, days: number): boolean {
   if (chain.length === 0) return false;
@@ -25,7 +25,7 @@ export function isSnapshotDue({ snapshot, chain }: Basis, nowMs: number, days: n
     0,
   );
   if (logBytes >= Math.max(MIN_LOG_BYTES, size) || chain.length >= MAX_LOG_OBJECTS) return true;
-  // A time in the future comes from a wrong clock, and must not postpone the next snapshot for ever.
+  // A future timestamp comes from a wrong clock, and must not postpone the next snapshot indefinitely.
   const ageMs = Math.abs(nowMs - (snapshot?.timeMs ?? chain[0]!.object.fromMs));
   return ageMs >= (size <= SMALL_BYTES || logBytes >= DAILY_SHARE * size ? 1 : days) * DAY_MS;
 }

@@ -1,4 +1,4 @@
-/** Uploads the node's own snapshot as a base snapshot, so the archive needs no work from the engine and little memory. */
+/** Uploads the node's local snapshot as a base snapshot. This does not involve the engine and uses little memory. */
 
 import { assert } from '../../lib/assert.ts';
 import { DqliteError } from '../../lib/errors.ts';
@@ -20,7 +20,7 @@ export interface SnapshotUpload {
   readonly key: Uint8Array | undefined;
 }
 
-/** Continues an unfinished upload of the same snapshot. The object that completes it is written last. */
+/** Resumes any unfinished upload of the same snapshot. The object that marks it as complete is written last. */
 export async function uploadSnapshot(
   { objects, node, clock, logger }: ArchiverOptions,
   upload: SnapshotUpload,
@@ -64,7 +64,7 @@ export async function uploadSnapshot(
   }
 }
 
-/** Cuts bytes into parts. A part counts as full only when more bytes follow, so the last one stays in `rest`. */
+/** Splits bytes into parts. A part is emitted only once more bytes follow, so the last part stays in `rest`. */
 class Parts {
   readonly full: Uint8Array[] = [];
   #part: Uint8Array;

@@ -1,6 +1,6 @@
 /**
- * A trial restore: reads the archive up to an entry, and compares the checksum of each page with this node's databases
- * at the same entry. This needs no disk space, and shows more than an integrity check: the archive equals the live data.
+ * Verifies the archive: replays it up to an entry, and compares each page's checksum with this node's databases at the
+ * same entry. This needs no disk space and, unlike an integrity check, proves that the archive matches the live data.
  */
 
 import type { Clock } from '../../host/types.ts';
@@ -15,10 +15,10 @@ import type { ArchiveReader } from '../read/reader.ts';
 import { oldestObjects } from '../read/spans.ts';
 import { readTimelines, type Timeline } from '../read/timeline.ts';
 
-/** Bytes that are checksummed at once, which takes about a millisecond, and the pause after them. */
+/** Checksum this many bytes at a time (about a millisecond of work), then pause for `PAUSE_MS`. */
 const SLICE_BYTES = 1024 * 1024;
 const PAUSE_MS = 10;
-/** How long the archive may take to get the entry. The pause between checks doubles up to the maximum. */
+/** How long to wait for the entry to be archived. The polling interval doubles up to `MAX_POLL_MS`. */
 const ARCHIVED_MS = 120_000;
 const MIN_POLL_MS = 500;
 const MAX_POLL_MS = 8000;
@@ -37,7 +37,7 @@ export interface TrialOptions {
 export interface Trial {
   readonly index: Index;
   readonly pages: number;
-  /** The first difference, as a sentence; undefined: the archive equals the databases. */
+  /** A description of the first difference, or undefined if the archive matches the databases. */
   readonly difference: string | undefined;
 }
 
@@ -117,7 +117,7 @@ async function hasEntry(timeline: Timeline, index: Index): Promise<boolean> {
   return snapshot?.index === index;
 }
 
-/** The entry is in the archive, so a missing base snapshot is damage. */
+/** The entry is in the archive, so a missing base snapshot means that the archive is damaged. */
 async function openLog(reader: ArchiveReader, timeline: Timeline, index: Index): Promise<ArchivedLog> {
   try {
     return await ArchivedLog.open(reader, timeline, index);

@@ -1,6 +1,6 @@
 /**
- * Everything but writing chunks: base snapshots, the cluster record, retention and merging. The node on duty runs these
- * steps in cycles, beside the chunk writer and on a thread that exists only during a cycle. Each step is safe at any
+ * Archive maintenance: base snapshots, the cluster record, retention and merging. The archiving node runs these steps
+ * in cycles, concurrently with the chunk writer, on a thread that exists only during a cycle. Each step is safe at any
  * time on any node, so a deposed leader may finish its cycle.
  */
 
@@ -25,19 +25,19 @@ import { Retention } from './retention.ts';
 import { isSnapshotDue } from './snapshot-policy.ts';
 import { uploadSnapshot } from './snapshot-writer.ts';
 
-/** A long backlog of chunks yields to the other steps after this time. */
+/** With a long backlog of chunks, merging yields to the other steps after this long. */
 const MERGE_BUDGET_MS = 5 * MINUTE_MS;
-/** A gap that is listed for less time may be a listing that lags. */
+/** A gap must persist this long before it counts, because the listing may just be lagging. */
 const GAP_MS = 10_000;
-/** After a failure, the pause doubles from the first of these times up to the second. */
+/** The bounds of the exponential backoff after a failure. */
 const MIN_PAUSE_MS = 2000;
 const MAX_PAUSE_MS = 5 * MINUTE_MS;
-/** Failures are a problem of the cluster once they have lasted this long. */
+/** Failures are reported as a cluster problem once they have lasted this long. */
 const PATIENCE_MS = 15 * MINUTE_MS;
 
 export interface UpkeepLinks {
   readonly isOnDuty: () => boolean;
-  /** Asks for a call of `tick` soon. */
+  /** Requests that `tick` be called soon. */
   readonly wake: () => void;
 }
 
@@ -101,7 +101,7 @@ export class Upkeep {
     const isAwaited = this.#wanted !== undefined && !this.#hasWantedSnapshot;
     if (isAwaited) node.wantSnapshot(this.#wanted!);
     const isUrgent = this.#hasWantedSnapshot || (isOnDuty && this.#addresses.join() !== this.#recordedAddresses);
-    // New entries end an hour-long idle wait.
+    // New entries cut the hour-long idle wait short.
     if (this.#failure === undefined && node.appliedIndex !== this.#previous?.end) {
       this.#nextMs = Math.min(this.#nextMs, this.#nextPeriodMs);
     }
@@ -129,7 +129,7 @@ export class Upkeep {
     return this.#options.node.addresses.toSorted();
   }
 
-  /** The monotonic time at which the next five minutes can be merged. */
+  /** The monotonic time at which the next five-minute period can be merged. */
   get #nextPeriodMs(): number {
     const { clock } = this.#options;
     return clock.monotonicMs() + SHORTEST_PERIOD_MS - ((clock.wallMs() - SETTLE_MS) % SHORTEST_PERIOD_MS);
@@ -167,7 +167,7 @@ export class Upkeep {
       throw new DqliteError('CONFIGURATION', 'another node has started a new timeline in the archive');
     }
     if (clock.monotonicMs() >= this.#forgetMs) {
-      // A read may have failed by chance.
+      // The read failures may have been transient.
       this.#unreadable.clear();
       this.#forgetMs = clock.monotonicMs() + DAY_MS;
     }
@@ -264,7 +264,7 @@ export class Upkeep {
     });
   }
 
-  /** Switches the archive to format 2, for good, once every member reports that it can read it. */
+  /** Permanently switches the archive to format 2 once every member reports that it can read that format. */
   async #mayUseNewFormat(): Promise<boolean> {
     const { objects, node, logger } = this.#options;
     const { cluster } = this.#writer;

@@ -1,9 +1,9 @@
 /**
  * Appends the node's committed entries to the archive of one cluster, as chunks.
  *
- * Two writers do no harm. Committed entries are the same on all nodes, and no object is overwritten. So there is no
- * lease, and nothing to clean up after a crash. The exception is a cluster that has gone back to an older copy of its
- * data. So before a node continues the archive, it checks that the newest entry there is its own.
+ * Concurrent writers are safe: committed entries are identical on all nodes, and no object is overwritten. No lease or
+ * crash cleanup is needed. The exception is a cluster that has reverted to an older copy of its data, so before a node
+ * appends, it checks that the newest archived entry belongs to its own history.
  */
 
 import type { ArchiveReport } from '../../cluster/index.ts';
@@ -21,18 +21,18 @@ import { Timeline } from '../read/timeline.ts';
 import { landmarkOf, relationByTerm, relationOf, type Landmark } from './history-check.ts';
 import type { Stamps } from './stamps.ts';
 
-/** Entry data in one chunk. */
+/** The target amount of entry data per chunk. */
 const CHUNK_BYTES = 4 * 1024 * 1024;
-/** Brotli's quality: the usual one, and the one while more than `BEHIND_BYTES` wait. */
+/** Brotli quality levels. `QUICK_QUALITY` applies while the backlog exceeds `BEHIND_BYTES`. */
 const QUALITY = 3;
 const QUICK_QUALITY = 1;
 const BEHIND_BYTES = 4 * CHUNK_BYTES;
-/** A node that has just started expects the end of the archive within this many entries of its own. */
+/** After startup, the search for the end of the archive begins this many entries before the applied index. */
 const HINT_ENTRIES = 500;
 
 export class ChunkWriter {
   readonly cluster: string;
-  /** The current one is the last. */
+  /** The last element is the current timeline. */
   readonly timelines: Timeline[];
   /** The last archived entry; undefined until the first `findEnd`. */
   end: Index | undefined = undefined;
@@ -51,7 +51,7 @@ export class ChunkWriter {
   #hasBranched = false;
   #keys: (Keys & { readonly secrets: string }) | undefined = undefined;
 
-  /** `needsSnapshot` gets the entry from which the log continues after a gap. */
+  /** `needsSnapshot` is called with the index after which the archived log resumes following a gap. */
   constructor(
     options: ArchiverOptions,
     cluster: string,
@@ -71,19 +71,19 @@ export class ChunkWriter {
     return this.timelines.at(-1)!;
   }
 
-  /** Whether, as far as this node has looked, the current timeline is its own history. */
+  /** Whether the current timeline matches this node's history, as far as the node has checked. */
   get isOnTimeline(): boolean {
     const { node } = this.#options;
     return this.end !== undefined && this.#unchecked.every(landmark => relationByTerm(node, landmark) === 'own');
   }
 
-  /** Makes the next write start from what the archive has then. `suspect`: an entry that may be foreign. */
+  /** Forces `findEnd` to run before the next write. `suspect` is an entry that may belong to another history. */
   distrust(suspect?: Landmark): void {
     this.isStale = true;
     this.#suspect ??= suspect;
   }
 
-  /** Returns the keys. Stores them for a new secret, and with `isFresh` checks that they are still stored. */
+  /** Returns the keys, and stores them under any new secret. With `isFresh`, also checks that they are still stored. */
   async keys(isFresh = false): Promise<Keys> {
     const { objects, random } = this.#options;
     const secrets = this.#options.secrets();
@@ -94,7 +94,7 @@ export class ChunkWriter {
     return this.#keys;
   }
 
-  /** Finds where to continue the archived log, with a few requests for the newest names. */
+  /** Finds the index at which to resume archiving. Takes a few requests to list the newest objects. */
   async findEnd(): Promise<void> {
     const { node } = this.#options;
     const hint = this.#hint ?? Math.max(0, node.appliedIndex - HINT_ENTRIES);
@@ -117,13 +117,13 @@ export class ChunkWriter {
     if (!node.isLeading) this.#stamps.forget(Math.min(this.end, node.appliedIndex));
   }
 
-  /** Writes the entries that are applied now. Returns false if the archive is ahead of this node. */
+  /** Archives the entries applied so far. Returns false if the archive is ahead of this node. */
   async write(): Promise<boolean> {
     const { node } = this.#options;
     if (!(await this.#checkHistory())) return false;
-    // A new secret must open the archive before anything is written under it.
+    // Store the keys under a new secret before writing anything else, so that this secret can decrypt the archive.
     if (this.end! < node.appliedIndex) await this.keys();
-    // Chasing later entries would write a chunk for every round trip, and never end under steady writes.
+    // Use a fixed target. Otherwise a steady write load would cause one chunk per round trip and an endless loop.
     for (const target = node.appliedIndex; this.end! < target;) {
       if (this.end! < node.log.firstIndex - 1) this.#skipGap();
       else await this.#writeChunk(this.end! + 1);
@@ -174,7 +174,7 @@ export class ChunkWriter {
     return true;
   }
 
-  /** The entries up to the node's snapshot are left out, because nothing before that snapshot can be restored. */
+  /** Skips the entries up to the node's snapshot, because the gap makes them impossible to restore. */
   #skipGap(): void {
     const { node, logger } = this.#options;
     const { index, term } = node.log.snapshot!;
@@ -195,7 +195,7 @@ export class ChunkWriter {
     const seen = isLate
       ? [{ index: first, ms: stamps.firstMs ?? Math.floor(clock.wallMs()) }]
       : stamps.between(first, first + all.length - 1);
-    // Times ascend within a chunk, so a clock that was set back begins another one.
+    // Times must not decrease within a chunk, so start a new chunk if the clock was set back.
     const cut = seen.findIndex(({ ms }, position) => position > 0 && ms < seen[position - 1]!.ms);
     const moments = cut === -1 ? seen : seen.slice(0, cut);
     const entries = cut === -1 ? all : all.slice(0, seen[cut]!.index - first);

@@ -1,10 +1,10 @@
 /**
- * Decides whether a follower does the leader's archiving. If the leader does not archive, because it runs C dqlite,
- * has no archive or cannot reach it, the capable member with the lowest id is its deputy. Two
- * members that both believe this only duplicate work.
+ * Decides whether a follower archives on behalf of the leader. If the leader runs C dqlite, has no archive or cannot
+ * reach it, the capable member with the lowest ID becomes its deputy. If two members both act as deputy, they only
+ * duplicate work.
  *
- * A cluster that C dqlite bootstrapped has no identity until a dqlite-node member leads. Until then its members agree
- * on a provisional one, which names the archive and which that leader later proposes.
+ * A cluster bootstrapped by C dqlite has no identity until a dqlite-node member becomes leader. Until then, the members
+ * agree on a provisional identity, which names the archive. The first dqlite-node leader proposes it as the real one.
  */
 
 import { encodeHex } from '../../lib/bytes.ts';
@@ -21,7 +21,7 @@ const ID_BYTES = 16;
 export class Duty {
   readonly #options: ArchiverOptions;
   readonly #changed: () => void;
-  /** The leader for which `#isDeputy` holds. */
+  /** The leader under which `#isDeputy` was determined. */
   #leaderId: ServerId | undefined = undefined;
   #isDeputy = false;
   #askedUnder: ServerId | undefined = undefined;
@@ -41,12 +41,12 @@ export class Duty {
     return this.#isDeputy && node.leaderId === this.#leaderId && node.leaderId !== node.id;
   }
 
-  /** Whether this node has asked the members since the present leader was elected. */
+  /** Whether this node has queried the members since the current leader was elected. */
   get hasAsked(): boolean {
     return this.#askedUnder !== undefined && this.#askedUnder === this.#options.node.leaderId;
   }
 
-  /** Asks the members if that is due. Returns the monotonic time at which to call it again. */
+  /** Queries the members if a query is due. Returns the monotonic time at which to call it again. */
   tick(): number {
     const { node, clock } = this.#options;
     const nowMs = clock.monotonicMs();
@@ -85,7 +85,7 @@ export class Duty {
     }
   }
 
-  /** Members that were cut off from each other may have chosen different ids. They converge on the lowest. */
+  /** Partitioned members may have chosen different IDs. They converge on the lowest. */
   async #agreeOnId(members: readonly MemberAnswer[], mayCreate: boolean): Promise<void> {
     const { node, random } = this.#options;
     const real = members.find(({ clusterId }) => clusterId !== undefined)?.clusterId;

@@ -7,7 +7,7 @@ import { entrySum } from '../format/merged-index.ts';
 import type { LogObject } from '../read/chain.ts';
 import type { ArchiveReader } from '../read/reader.ts';
 
-/** An archived entry: the last one of `object`, or that of a base snapshot. */
+/** The last entry of `object`, or of a base snapshot if `object` is undefined. */
 export interface Landmark {
   readonly last: Index;
   readonly term: Term;
@@ -16,18 +16,18 @@ export interface Landmark {
 
 export const landmarkOf = (object: LogObject): Landmark => ({ last: object.last, term: object.term, object });
 
-/** `ahead`: this node has not applied the entry, and cannot tell yet. */
+/** `ahead`: this node has not applied the entry yet, so it cannot compare it. */
 export type Relation = 'own' | 'ahead' | 'foreign';
 
-/** Compares by term alone. An entry that the log has dropped counts as this node's. */
+/** Compares terms only. An entry that was compacted out of the log is assumed to match. */
 export function relationByTerm(node: ArchivedNode, { last, term }: Landmark): Relation {
   if (last > node.appliedIndex) return 'ahead';
   return (node.termAt(last) ?? term) === term ? 'own' : 'foreign';
 }
 
 /**
- * Also compares the content, because a cluster whose members all go back to older copies uses the same terms again.
- * The leader learns more than a follower: once it is confirmed, its log has every entry that was committed before.
+ * Also compares the content, because a cluster reuses terms if all its members revert to older copies. A confirmed
+ * leader has every committed entry, so unlike a follower it can conclude that an entry beyond its log is foreign.
  */
 export async function relationOf(node: ArchivedNode, reader: ArchiveReader, landmark: Landmark): Promise<Relation> {
   const isInLog = (): boolean => node.termAt(landmark.last) === landmark.term;
@@ -46,7 +46,7 @@ async function contentDiffers(
 ): Promise<boolean> {
   if (object === undefined || last < log.firstIndex || last > log.lastIndex) return false;
   const [entry] = await log.readEntries(last, last, 0);
-  // Other entries can be encoded differently on different nodes.
+  // Only commands are encoded identically on all nodes.
   if (entry?.type !== 'command') return false;
   try {
     const archived =
@@ -55,7 +55,7 @@ async function contentDiffers(
         : entrySum((await reader.chunk(object)).entries.at(-1)!);
     return archived !== entrySum(entry);
   } catch (error) {
-    // Damage, or a key that this node does not have, is no evidence.
+    // A damaged object or a missing key does not prove that the entries differ.
     if (error instanceof DqliteError && (error.code === 'DAMAGED' || error.code === 'CONFIGURATION')) return false;
     throw error;
   }

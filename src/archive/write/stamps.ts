@@ -3,7 +3,7 @@
 import type { Index } from '../../raft/index.ts';
 import type { Moment } from '../format/chunk.ts';
 
-/** Limits the memory for commit times that wait to be archived. Beyond it, the times become coarser. */
+/** Limits the number of unarchived commit times in memory. Beyond this limit, their resolution is reduced. */
 const MAX_MOMENTS = 100_000;
 
 export class Stamps {
@@ -11,8 +11,8 @@ export class Stamps {
   /** The newest entry that was seen committed. */
   #last: Index;
   /**
-   * Entries within one interval of this length share the latest of their times. So a restore point can omit a commit
-   * from just before it, but never includes a later one.
+   * Entries committed within the same interval all get the latest of their commit times. A restore can therefore omit a
+   * commit made just before the restore point, but never includes a later one.
    */
   #intervalMs = 1;
 
@@ -47,7 +47,7 @@ export class Stamps {
     return this.#moments[0]?.index ?? this.#last + 1;
   }
 
-  /** The commit time of that entry, if it has been committed. */
+  /** The commit time of the entry at `first`, if it has been committed. */
   get firstMs(): number | undefined {
     return this.#moments[0]?.ms;
   }

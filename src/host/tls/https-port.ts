@@ -1,6 +1,6 @@
 /**
- * Connections between nodes through the HTTPS servers of their applications: one port for users and for the database
- * (docs/guides/lxd.md). LXD and microcluster do the same, under the same path.
+ * Tunnels connections between nodes through their applications' HTTPS servers, so that users and the database share one
+ * port (docs/guides/lxd.md). LXD and microcluster do the same, with the same URL path.
  */
 
 import type http from 'node:http';

@@ -1,4 +1,4 @@
-/** Encodes and decodes the files of a data directory, and the commands in the log (docs/internals/raft-and-disk-format.md). */
+/** Encodes and decodes data directory files and log commands (docs/internals/raft-and-disk-format.md). */
 
 export {
   type Command,
