@@ -263,7 +263,7 @@ export class Archiver {
     if (!isLasting || wasLasting) return;
     logger.warn(
       { place: objects.name },
-      'the leader does not write to this archive location, so it lags by a minute or more: give all nodes the same bucket or shared directory',
+      'this archive location lags by a minute or more, because the leader does not write to it: use the same bucket or shared directory on all nodes',
     );
   }
 

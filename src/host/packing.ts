@@ -73,6 +73,6 @@ export function decrypted(content: Uint8Array, name: string, keys: readonly Uint
     }
   }
   throw new DqliteError('CONFIGURATION', `${name} is encrypted, and none of the given secrets decrypts it`, {
-    hint: 'pass the cluster secret from that time, or a later one, with --secret-file. A client secret cannot decrypt the archive',
+    hint: 'use --secret-file to pass the cluster secret that was in use when it was written, or a later one. A client secret cannot decrypt the archive',
   });
 }

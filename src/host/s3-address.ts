@@ -30,7 +30,7 @@ export function parseS3Url(url: string): S3Url {
     );
   }
   const [, bucket, path = '', query] = /^s3:\/\/([^/?]+)(?:\/(.*?))?(?:\?([\w-]+=.*))?$/s.exec(url) ?? [];
-  if (bucket === undefined) throw invalid(`${url} does not specify a bucket`, 'write s3://bucket/path');
+  if (bucket === undefined) throw invalid(`${url} does not specify a bucket`, 'use s3://bucket/path');
   if (/:\d+$|\.amazonaws\.com$/.test(bucket)) {
     throw invalid(`${url} begins with a host name`, 'use s3://bucket/path, and pass the host as the endpoint');
   }

@@ -21,7 +21,7 @@ const TRANSIENT =
 const EXPIRED = /^(?:ExpiredToken|InvalidToken|TokenRefreshRequired)$/;
 
 const HINTS: Readonly<Record<string, string>> = {
-  AccessDenied: 'check the credentials, and allow them to list, read, write and delete objects of the bucket',
+  AccessDenied: 'check the credentials, and allow them to list, read, write and delete objects in the bucket',
   InvalidAccessKeyId: 'the server does not recognize this access key: check the credentials and the endpoint',
   SignatureDoesNotMatch:
     'the secret key is wrong, or a proxy modifies the request: proxies must preserve the Host header',

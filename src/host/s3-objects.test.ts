@@ -57,7 +57,7 @@ test('follows a listing to its end', async t => {
 
 test('rejects a listing that is incomplete or never ends', async t => {
   for (const [reply, message] of [
-    [[200, '<ListBucketResult><Contents><Key>f/a</Key></Contents>'], /the listing ends early/],
+    [[200, '<ListBucketResult><Contents><Key>f/a</Key></Contents>'], /the listing is incomplete/],
     [listing(['f/a'], TRUNCATED), /truncated, and the server did not return the next page/],
     [listing(['f/a'], TRUNCATED + token('same')), /truncated, and the server did not return the next page/],
     [listing(['other/a']), /the listing of f\/ contains other\/a/],

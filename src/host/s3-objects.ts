@@ -156,7 +156,7 @@ function pageOf({ status, body }: HttpResponse): Page | undefined {
   const xml = body.toString();
   if (status !== 200 || !xml.includes('<ListBucketResult')) return undefined;
   // The API reference warns that a response with status 200 can contain invalid XML.
-  if (!/<\/ListBucketResult>|<ListBucketResult[^>]*\/>/.test(xml)) throw new Error('the listing ends early');
+  if (!/<\/ListBucketResult>|<ListBucketResult[^>]*\/>/.test(xml)) throw new Error('the listing is incomplete');
   const isEncoded = element(xml, 'EncodingType') === 'url';
   const objects = [...xml.matchAll(/<(Contents|CommonPrefixes)>(.*?)<\/\1>/gs)].flatMap(([, kind, item]) => {
     // Some servers put all prefixes into one element.

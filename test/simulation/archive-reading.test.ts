@@ -198,7 +198,7 @@ test('after a gap, a base snapshot follows, and restore points in the gap are re
     world.objects.faults = { failures: 0, listLagMs: 0 };
     await world.sleep(MINUTE_MS);
     node.kill();
-    await assert.rejects(world.restore(undefined), /entries 6 to 15 are missing in restore/);
+    await assert.rejects(world.restore(undefined), /entries 6 to 15 are missing from restore/);
     world.objects.served = () => {};
     await world.sleep(MINUTE_MS);
     node.start();

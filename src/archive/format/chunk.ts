@@ -44,23 +44,23 @@ export function encodeChunk({ first, previousTerm, moments, entries }: Chunk): U
 export function decodeChunk(bytes: Uint8Array): Chunk {
   const reader = new Reader(bytes);
   const format = reader.safeUint64('format');
-  if (format !== FORMAT) throw new DecodeError(`a log chunk of format ${format}, written by a later version`, 0);
+  if (format !== FORMAT) throw new DecodeError(`log chunk format ${format} requires a later version`, 0);
   const first = reader.safeUint64('first entry');
   const previousTerm = reader.safeUint64('term');
-  const momentCount = countOf(reader, 16, 'moments');
+  const momentCount = countOf(reader, 16, 'commit times');
   const entryCount = countOf(reader, 24, 'entries');
   const moments: Moment[] = [];
   for (let i = 0; i < momentCount; i++) {
-    moments.push({ index: reader.safeUint64('entry of a moment'), ms: reader.safeUint64('time') });
+    moments.push({ index: reader.safeUint64('commit time index'), ms: reader.safeUint64('time') });
   }
   const entries: Entry[] = [];
   for (let i = 0; i < entryCount; i++) {
     const term = reader.safeUint64('term');
     const type = ENTRY_TYPES[reader.safeUint64('type')];
-    if (type === undefined) throw new DecodeError('an entry of an unknown type', reader.offset - 8);
+    if (type === undefined) throw new DecodeError('unknown entry type', reader.offset - 8);
     entries.push({ term, type, data: reader.slice(reader.safeUint64('size'), 'data') });
   }
-  if (reader.remaining > 0) throw new DecodeError('bytes after the last entry', reader.offset);
+  if (reader.remaining > 0) throw new DecodeError('unexpected bytes after the last entry', reader.offset);
   return { first, previousTerm, moments, entries };
 }
 
@@ -68,7 +68,7 @@ export function decodeChunk(bytes: Uint8Array): Chunk {
 function countOf(reader: Reader, size: number, what: string): number {
   const start = reader.offset;
   const count = reader.safeUint64(`number of ${what}`);
-  if (count * size > reader.remaining) throw new DecodeError(`${count} ${what} do not fit`, start);
+  if (count * size > reader.remaining) throw new DecodeError(`not enough data for ${count} ${what}`, start);
   return count;
 }
 

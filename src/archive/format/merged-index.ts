@@ -111,13 +111,13 @@ export function encodeIndex(index: MergedIndex): Uint8Array {
 export function decodeIndex(bytes: Uint8Array): MergedIndex {
   const reader = new Reader(bytes);
   const format = readVarint(reader, 'format');
-  if (format !== FORMAT) throw new DecodeError(`a merged object of format ${format}, written by a later version`, 0);
+  if (format !== FORMAT) throw new DecodeError(`merged object format ${format} requires a later version`, 0);
   return {
     first: readVarint(reader, 'first entry'),
     last: readVarint(reader, 'last entry'),
     sum: readVarint(reader, 'checksum'),
     lastSum: readVarint(reader, 'checksum of the last entry'),
-    terms: { starts: readSeries(reader, 'starts of terms'), values: readList(reader, 'terms') },
+    terms: { starts: readSeries(reader, 'term start indexes'), values: readList(reader, 'terms') },
     commitsSize: readVarint(reader, 'size of the commit table'),
     blockSizes: readList(reader, 'block sizes'),
     databases: Array.from({ length: readCount(reader, 'databases') }, () => readDatabase(reader)),

@@ -43,7 +43,7 @@ export function encodeSnapshotIndex(databases: readonly SnapshotDatabase[]): Uin
 export function decodeSnapshotIndex(bytes: Uint8Array): SnapshotDatabase[] {
   const reader = new Reader(bytes);
   const format = readVarint(reader, 'format');
-  if (format !== FORMAT) throw new DecodeError(`a base snapshot of format ${format}, written by a later version`, 0);
+  if (format !== FORMAT) throw new DecodeError(`base snapshot format ${format} requires a later version`, 0);
   return Array.from({ length: readCount(reader, 'databases') }, () => ({
     name: readBytes(reader, 'database name'),
     mainPages: readVarint(reader, 'page count'),
@@ -78,7 +78,7 @@ export function blockRanges(table: Uint8Array): { offset: number; size: number }
 export function pagesOfBlock(content: Uint8Array, slot: number): Uint8Array {
   const reader = new Reader(content);
   if (reader.safeUint64('slot') !== slot || reader.remaining % PAGE_SIZE !== 0) {
-    throw new DecodeError(`not the block of slot ${slot}`, 0);
+    throw new DecodeError(`expected the block for slot ${slot}`, 0);
   }
   return reader.slice(reader.remaining, 'pages');
 }

@@ -21,7 +21,7 @@ export function readVarint(reader: Reader, what: string): number {
 /** Reads an item count. Each item takes at least one byte, so a corrupt count cannot cause a huge allocation. */
 export function readCount(reader: Reader, what: string): number {
   const count = readVarint(reader, what);
-  if (count > reader.remaining) throw new DecodeError(`${count} ${what} do not fit`, reader.offset);
+  if (count > reader.remaining) throw new DecodeError(`not enough data for ${count} ${what}`, reader.offset);
   return count;
 }
 

@@ -178,7 +178,7 @@ export async function listedWithoutGaps(
 
 export function missingEntries(location: string, first: Index, last: Index): MissingError {
   const entries = first === last ? `entry ${first} is` : `entries ${first} to ${last} are`;
-  return new MissingError('DAMAGED', `${entries} missing in ${location}`, {
+  return new MissingError('DAMAGED', `${entries} missing from ${location}`, {
     hint: `--at ${first - 1} restores the state before the gap; --list shows all restore points`,
   });
 }

@@ -66,7 +66,7 @@ class SlotReader implements ContentReader {
   push(pages: Uint8Array): void {
     for (let offset = 0; offset < pages.length; offset += PAGE_SIZE) {
       const database = this.#databases[this.#database];
-      if (database === undefined) throw new DecodeError('pages after the last database', offset);
+      if (database === undefined) throw new DecodeError('unexpected pages after the last database', offset);
       const { name, mainPages, walPages, pageCount } = database;
       if (this.#slot === 0) this.#sink.beginDatabase(name, mainPages);
       const page = this.#slot < mainPages ? this.#slot + 1 : walPages[this.#slot - mainPages]!;

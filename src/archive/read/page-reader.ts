@@ -158,7 +158,7 @@ export class PageReader {
     if (snapshot.indexPath === undefined) {
       throw new DqliteError(
         'UNSUPPORTED',
-        `${reader.objects.name}/${snapshot.path} has format 1, which has no page index`,
+        `${reader.objects.name}/${snapshot.path} uses format 1, which has no page index`,
       );
     }
     const databases = (this.#databases ??= await reader.decoded(snapshot.indexPath, undefined, decodeSnapshotIndex));

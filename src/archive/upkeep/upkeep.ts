@@ -276,7 +276,7 @@ export class Upkeep {
     const reason =
       behind && `${behind.address} ${behind.format === 'unknown' ? 'is not responding' : 'runs an earlier version'}`;
     if (reason !== undefined && reason !== this.#waitsFor) {
-      logger.warn({ reason }, 'the archive is not merged until every member reports the new format');
+      logger.warn({ reason }, 'archive merging is paused until every member reports support for the new format');
     }
     this.#waitsFor = reason;
     if (!isMarked && reason === undefined) await writeFormatMarker(objects, cluster);

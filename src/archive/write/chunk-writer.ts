@@ -155,7 +155,7 @@ export class ChunkWriter {
         `entry ${foreign.last} in ${objects.name} belongs to a different history of this cluster`,
         {
           hint: this.#hasBranched
-            ? 'a copy of this cluster writes to the same archive: stop one of them, and restart the other'
+            ? 'a copy of this cluster writes to the same archive: stop one of the two clusters, and restart the other'
             : 'if the cluster was restored from an older copy of its data, transfer leadership to a node that runs with --archive',
         },
       );

@@ -160,7 +160,7 @@ export class CertificateCredentials implements Credentials {
   }
 
   kindOf(): PeerKind {
-    throw new Error('certificates of authorities are not simulated');
+    throw new Error('CA-issued certificates are not supported in simulation');
   }
 
   identify(socket: tls.TLSSocket): Pick<Connection, 'kind' | 'client'> {

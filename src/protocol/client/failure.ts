@@ -24,9 +24,9 @@ export const KEPT_ROWS_SCHEMA = 1;
 export function decodeFailure(body: Uint8Array, schema = 0): Failure {
   const lastWord = body.length - WORD_SIZE;
   const length = lastWord < 0 ? -1 : textLength(body, lastWord, body.length);
-  if (length === -1) throw new DecodeError('failure without message', Math.max(0, lastWord));
+  if (length === -1) throw new DecodeError('failure response without a message', Math.max(0, lastWord));
   const nul = lastWord === 0 ? -1 : body.lastIndexOf(0, lastWord - 1);
-  if (nul === -1) throw new DecodeError('failure without code', 0);
+  if (nul === -1) throw new DecodeError('failure response without a code', 0);
   const start = pad8(nul + 1);
   const code = new Reader(body, start - WORD_SIZE).safeUint64('failure code');
   const message = decodeUtf8(body.subarray(start, lastWord + length));

@@ -44,10 +44,10 @@ export class ParameterTuple {
     const size = reader.remaining;
     // Without parameters the message has no tuple at all.
     if (size === 0) return new ParameterTuple(reader.bytes, start, schema, 0);
-    if (size < WORD_SIZE) throw new ParameterHeaderError('parameter header shorter than a word', start);
+    if (size < WORD_SIZE) throw new ParameterHeaderError('truncated parameter header', start);
     const count = schema === 0 ? reader.uint8('parameter count') : reader.uint32('parameter count');
     if (pad8(countSize(schema) + count) > size) {
-      throw new ParameterHeaderError(`${count} parameters announced, ${size} bytes left`, start);
+      throw new ParameterHeaderError(`${count} parameters do not fit in ${size} bytes`, start);
     }
     return new ParameterTuple(reader.bytes, start, schema, count);
   }
@@ -110,7 +110,7 @@ export class ParameterCursor extends ValueCursor {
   next(): boolean {
     if (this.#typeOffset === this.#typesEnd) return false;
     const type = this.bytes[this.#typeOffset] as number;
-    if (type === valueType.unixtime) throw new DecodeError('UNIXTIME parameter', this.#typeOffset);
+    if (type === valueType.unixtime) throw new DecodeError('unsupported UNIXTIME parameter', this.#typeOffset);
     this.enter(type);
     this.#typeOffset++;
     return true;

@@ -68,7 +68,7 @@ export class RowsReader extends ValueCursor {
     if (this.position === this.end) return false;
     if (this.columnCount === 0) throw new DecodeError('row in a result without columns', this.position);
     const size = rowHeaderSize(this.columnCount);
-    if (size > this.end - this.position) throw new DecodeError('row header ends early', this.position);
+    if (size > this.end - this.position) throw new DecodeError('truncated row header', this.position);
     this.#header = this.position;
     this.position += size;
     this.#column = 0;

@@ -10,7 +10,7 @@ import { DqliteError } from '../../lib/errors.ts';
 /** Throws `DqliteError` USAGE if the text has a NUL. */
 export function writeText(writer: Writer, text: Uint8Array): void {
   if (text.includes(0)) {
-    throw new DqliteError('USAGE', 'text with a NUL character inside cannot be sent', {
+    throw new DqliteError('USAGE', 'text that contains a NUL character cannot be sent', {
       hint: 'Send it as a BLOB.',
     });
   }

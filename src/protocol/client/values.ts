@@ -104,7 +104,7 @@ export class ValueCursor {
       }
       case valueType.countedText:
       case valueType.blob: {
-        if (this.end - start < WORD_SIZE) throw new DecodeError('value ends early', start);
+        if (this.end - start < WORD_SIZE) throw new DecodeError('truncated value', start);
         const length = uint32At(this.bytes, start) + uint32At(this.bytes, start + 4) * 2 ** 32;
         this.#take(start + WORD_SIZE, length, pad8(length));
         break;
@@ -116,7 +116,7 @@ export class ValueCursor {
   }
 
   #take(offset: number, length: number, size: number): void {
-    if (size > this.end - offset) throw new DecodeError('value ends early', offset);
+    if (size > this.end - offset) throw new DecodeError('truncated value', offset);
     this.offset = offset;
     this.length = length;
     this.position = offset + size;

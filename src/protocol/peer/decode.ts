@@ -77,7 +77,7 @@ export function decodeHeader(type: number, bytes: Uint8Array): Header {
         lastTerm: reader.safeUint64('last term'),
       };
     default:
-      throw new DecodeError(`message type ${type}`, 0);
+      throw new DecodeError(`unknown message type ${type}`, 0);
   }
 }
 
@@ -103,7 +103,7 @@ function decodeEntryHeaders(reader: Reader): EntryHeader[] {
   const countOffset = reader.offset;
   const count = reader.safeUint64('entry count');
   if (count > reader.remaining / ENTRY_HEADER_SIZE) {
-    throw new DecodeError(`${count} entries in ${reader.remaining} bytes`, countOffset);
+    throw new DecodeError(`${count} entries do not fit in ${reader.remaining} bytes`, countOffset);
   }
   const entries: EntryHeader[] = [];
   while (entries.length < count) {
@@ -111,13 +111,13 @@ function decodeEntryHeaders(reader: Reader): EntryHeader[] {
     const typeOffset = reader.offset;
     const code = reader.uint8('entry type');
     const type = ENTRY_TYPES[code];
-    if (type === undefined) throw new DecodeError(`entry type ${code}`, typeOffset);
+    if (type === undefined) throw new DecodeError(`unknown entry type ${code}`, typeOffset);
     reader.skip(3, 'unused bytes');
     const sizeOffset = reader.offset;
     const size = reader.uint32('entry size');
-    if (size % 8 !== 0) throw new DecodeError(`entry of ${size} bytes, not a multiple of 8`, sizeOffset);
+    if (size % 8 !== 0) throw new DecodeError(`invalid entry size ${size} (not a multiple of 8)`, sizeOffset);
     if (size > ENTRY_SIZE_MAX)
-      throw new DecodeError(`entry of ${size} bytes, the limit is ${ENTRY_SIZE_MAX}`, sizeOffset);
+      throw new DecodeError(`oversized entry (${size} bytes; the limit is ${ENTRY_SIZE_MAX})`, sizeOffset);
     entries.push({ term, type, size });
   }
   return entries;
@@ -138,7 +138,7 @@ function decodeRequestVote(reader: Reader): Header {
   const term = reader.safeUint64('term');
   const candidateOffset = reader.offset;
   const candidate = reader.uint64('candidate');
-  if (candidate === 0n) throw new DecodeError('candidate 0', candidateOffset);
+  if (candidate === 0n) throw new DecodeError('invalid candidate 0', candidateOffset);
   const lastIndex = reader.safeUint64('last index');
   const lastTerm = reader.safeUint64('last term');
   const flags = reader.remaining >= 8 ? reader.uint8('flags') : 0;
@@ -164,7 +164,7 @@ function decodeInstallSnapshot(reader: Reader): Header {
   const term = reader.safeUint64('term');
   const lastIndexOffset = reader.offset;
   const lastIndex = reader.safeUint64('last index');
-  if (lastIndex === 0) throw new DecodeError('snapshot of nothing', lastIndexOffset);
+  if (lastIndex === 0) throw new DecodeError('invalid snapshot index 0', lastIndexOffset);
   const lastTerm = reader.safeUint64('last term');
   const configurationIndex = reader.safeUint64('configuration index');
   const configurationSize = reader.safeUint64('configuration size');

@@ -84,7 +84,7 @@ export class PeerParser {
     preamble.skip(4, 'message type');
     const size = preamble.safeUint64('header size');
     if (size === 0) throw new DecodeError('empty header', 8);
-    if (size > HEADER_SIZE_MAX) throw new DecodeError(`header of ${size} bytes, the limit is ${HEADER_SIZE_MAX}`, 8);
+    if (size > HEADER_SIZE_MAX) throw new DecodeError(`oversized header (${size} bytes; limit ${HEADER_SIZE_MAX})`, 8);
     if (this.#bytes.size < PREAMBLE_SIZE + size) return undefined;
     this.#bytes.skip(PREAMBLE_SIZE);
     const header = decodeHeader(type, this.#bytes.take(size));
