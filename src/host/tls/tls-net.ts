@@ -184,7 +184,7 @@ function cannotConnect(
 /** Error codes from servers that do not speak TLS: they end the connection, or answer in plain text. */
 const NOT_TLS: readonly string[] = ['ECONNRESET', 'ERR_SSL_WRONG_VERSION_NUMBER'];
 
-const WRONG_CREDENTIALS = 'use the secret or a certificate from this server's cluster';
+const WRONG_CREDENTIALS = "use the secret or a certificate from this server's cluster";
 
 /** The server probably does not speak TLS. */
 class NotSecure extends Error {}

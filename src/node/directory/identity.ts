@@ -36,7 +36,7 @@ export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
   const isUsed = !isEmpty || (idFile.self !== undefined && state === undefined);
   if (isUsed && options.new === true) {
     throw new DqliteError('CONFIGURATION', `${directory} already belongs to a node`, {
-      hint: "remove --new (new: true): use it only the first time that a node starts",
+      hint: 'remove --new (new: true): use it only the first time that a node starts',
     });
   }
   if (!isEmpty && state === 'joining') {
