@@ -30,7 +30,7 @@ test('SQL without the name of a database does not open a database with that name
   }
   // These are names. Nothing listens there.
   for (const name of ['selection', 'my data.db', './app.db']) {
-    assert.match((await commandLine.run(['sql', '-s', '127.0.0.1:1', name])).stderr, /no server leads/);
+    assert.match((await commandLine.run(['sql', '-s', '127.0.0.1:1', name])).stderr, /no leader found/);
   }
 });
 

@@ -110,7 +110,7 @@ test('without a leader it ends with 1 and every answer, with a wrong command lin
   // Who answers nothing will hardly be elected soon.
   const nobody = await within(silence, 'nobody answers: no wait for an election', 5000);
   assert.equal(nobody.code, 1);
-  assert.match(nobody.stderr, new RegExp(`no server leads: 127\\.0\\.0\\.1:${port}: .*ECONNREFUSED.*\\n {2}hint: `));
+  assert.match(nobody.stderr, new RegExp(`no leader found: 127\\.0\\.0\\.1:${port}: .*ECONNREFUSED.*\\n {2}hint: `));
   const bytes = createServer(socket => socket.end('HTTP/1.1 400 Bad Request\r\n\r\n').on('error', () => {}));
   t.after(() => void bytes.close());
   await new Promise<void>(resolve => bytes.listen(0, '127.0.0.1', resolve));
@@ -118,7 +118,7 @@ test('without a leader it ends with 1 and every answer, with a wrong command lin
     ...[MAIN, 'sql', '-s', `127.0.0.1:${(bytes.address() as { port: number }).port}`, 'x.db', 'SELECT 1'],
   ]);
   assert.equal(web.code, 1);
-  assert.match(web.stderr, /no server leads/);
+  assert.match(web.stderr, /no leader found/);
 });
 
 test('input of other bytes than UTF-8', async t => {

@@ -99,7 +99,7 @@ async function serveThree(t: Scope, thread: boolean): Promise<void> {
       .on('error', reject);
   });
   assert.equal(page, 200);
-  await assert.rejects(connect({ servers, database: 'x.db', acquireTimeoutMs: 500 }), /no server leads/);
+  await assert.rejects(connect({ servers, database: 'x.db', acquireTimeoutMs: 500 }), /no leader found/);
   await assert.rejects(
     connect({ servers, database: 'x.db', dial: dialAs('client'), secret: 'x' }),
     /dial cannot be combined with secret/,

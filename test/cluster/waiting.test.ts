@@ -43,7 +43,7 @@ test('the reason names what each server has answered', async () => {
   const servers = await SimulatedServers.start(2);
   servers.elect('');
   const { error, hint } = await warningOf(servers);
-  assert.equal(error, 'no server leads: s1:9001 reports no leader; s2:9001 reports no leader');
+  assert.equal(error, 'no leader found: s1:9001 reports no leader; s2:9001 reports no leader');
   assert.match(hint!, /majority/);
 });
 
@@ -56,7 +56,7 @@ test('a new cluster has to be founded', async () => {
   const { error, hint } = await warningOf(servers);
   assert.equal(
     error,
-    'no server leads: s1:9001 does not belong to a cluster yet; s2:9001 does not belong to a cluster yet',
+    'no leader found: s1:9001 does not belong to a cluster yet; s2:9001 does not belong to a cluster yet',
   );
   assert.match(hint!, /then run dqlite-node bootstrap -s s1:9001$/);
 });

@@ -139,7 +139,7 @@ async function prepareReplays(server: Server, plan: Plan): Promise<[TriggerRepla
   return replays;
 }
 
-/** Updates an index copied from the restore point, to reflect source rows that still differ from that point. */
+/** After an index was copied from the restore point, reindexes the source rows that have changed since then. */
 async function catchUp(server: Server, plan: Plan, index: Table): Promise<void> {
   const { past } = plan.comparison;
   const comparison = plan.comparison.renewed(plan.scope.result);

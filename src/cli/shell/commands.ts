@@ -93,7 +93,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   dump: {
     usage: '[PATTERN...]',
-    help: 'print the database, or tables LIKE a pattern, as SQL',
+    help: 'dump the database as SQL, or only tables that match a LIKE pattern',
     more: [
       '--data-only: only INSERT statements; --nosys: omit sqlite_sequence and statistics',
       '--newlines: do not escape newlines; --preserve-rowids: include rowids',

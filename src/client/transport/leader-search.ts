@@ -94,7 +94,7 @@ function noLeader(answers: Answers): DqliteError {
       committed: false,
     });
   }
-  return new DqliteError('NO_LEADER', `no server leads: ${list}`, { hint: hintOf(answers), committed: false });
+  return new DqliteError('NO_LEADER', `no leader found: ${list}`, { hint: hintOf(answers), committed: false });
 }
 
 function hintOf(answers: Answers): string {
