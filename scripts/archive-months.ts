@@ -10,7 +10,7 @@ Simulates the archive of three nodes with leader changes, outages and 30 days of
 restores random commits, and fails if the last month costs a tenth more than the second. By default it simulates a year with
 a commit every three hours, which takes a few minutes.
 
-  --busy                  90 days with one commit a second instead, which takes about an hour`;
+  --busy                  90 days with one commit a second instead, which takes about 100 minutes`;
 
 const { values } = scriptArguments({ busy: { type: 'boolean' } }, USAGE);
 const months = values.busy === true ? { count: 3, commitEveryMs: 1000 } : { count: 12, commitEveryMs: 3 * HOUR_MS };
