@@ -6,6 +6,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { connect } from '../../src/client/index.ts';
 import { Child } from '../support/child.ts';
+import { withoutRestartWarnings } from '../support/cluster/warnings.ts';
 import { ROOT } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
@@ -35,7 +36,7 @@ class Instance {
   async start(): Promise<void> {
     this.#child = this.#start();
     const isReady = async (): Promise<boolean> => {
-      assert.equal(this.#child!.stderr, '');
+      assert.equal(withoutRestartWarnings(this.#child!.stderr), '');
       return fetch(`${this.url}/health`).then(
         ({ ok }) => ok,
         () => false,
@@ -50,7 +51,7 @@ class Instance {
     await until(() => this.requests === 0, 'its users have their answers', DEADLINE_MS);
     this.#child!.signal('SIGTERM');
     const end = await this.#child!.end(DEADLINE_MS);
-    assert.deepEqual([end, this.#child!.stderr], [{ code: 0, signal: null }, '']);
+    assert.deepEqual([end, withoutRestartWarnings(this.#child!.stderr)], [{ code: 0, signal: null }, '']);
   }
 
   async ask<T>(to: string, init: RequestInit = {}): Promise<{ readonly body: T; readonly cookie: string }> {

@@ -6,6 +6,7 @@ import https from 'node:https';
 import path from 'node:path';
 import { test } from 'node:test';
 import { Child } from '../support/child.ts';
+import { withoutRestartWarnings } from '../support/cluster/warnings.ts';
 import { CLIENTS } from '../support/builds/packages.ts';
 import { ROOT } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
@@ -65,7 +66,7 @@ class Instance {
   async stop(): Promise<void> {
     this.child!.signal('SIGTERM');
     const end = await this.child!.end(DEADLINE_MS);
-    assert.deepEqual([end, this.child!.stderr], [{ code: 0, signal: null }, '']);
+    assert.deepEqual([end, withoutRestartWarnings(this.child!.stderr)], [{ code: 0, signal: null }, '']);
   }
 }
 
