@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { simulateRecovery } from './recovery-simulation.ts';
 
-const SEEDS = [1, 6, 7];
+const SEEDS = [1, 3, 6, 7];
 
 test('empty nodes refuse to bootstrap, or exactly one of them restores the archive, under random faults', async () => {
   const seen = new Set<string>();
