@@ -4,11 +4,10 @@
  * unknown keys are kept, because a later version may have written them.
  */
 
-import type { Files } from '../../host/types.ts';
+import { FileError, type Files } from '../../host/types.ts';
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { decodeAscii } from '../../lib/user-text.ts';
-import { readSmallFile } from '../../log/index.ts';
 import type { ServerId } from '../../raft/index.ts';
 
 /**
@@ -113,6 +112,18 @@ export class IdFile {
 
 /** Reads a small file, which users may have corrected. Returns undefined if it does not exist. */
 export async function readText(files: Files, path: string): Promise<string | undefined> {
-  const bytes = await readSmallFile(files, path);
-  return bytes && decodeAscii(bytes);
+  // The log has such a function too, but importing it would load Raft into the application's thread.
+  try {
+    const file = await files.open(path, { mode: 'read' });
+    try {
+      const bytes = new Uint8Array(await file.size());
+      await file.read(bytes, 0);
+      return decodeAscii(bytes);
+    } finally {
+      await file.close();
+    }
+  } catch (error) {
+    if (error instanceof FileError && error.code === 'ENOENT') return undefined;
+    throw error;
+  }
 }
