@@ -92,7 +92,11 @@ test('import and export', async t => {
         Buffer.from('key,value\n1,2\n'),
         /the file is not an SQLite database\n {2}hint: use "dqlite-node sql" to load an SQL script/,
       ],
-      ['noise', Buffer.from('x\0'.repeat(100)), /the file is not an SQLite database\n {2}hint: if the database is encrypted/],
+      [
+        'noise',
+        Buffer.from('x\0'.repeat(100)),
+        /the file is not an SQLite database\n {2}hint: if the database is encrypted/,
+      ],
       ['cut', readFileSync(source).subarray(0, 5000), /the file cannot be read: .*malformed/],
       ['missing', undefined, /missing cannot be opened: no such file or directory \(ENOENT\)$/m],
     ];

@@ -79,8 +79,10 @@ class Player {
       await this.#step(plain('DROP TABLE IF EXISTS temp.d'));
     }
     // SQLite rejects some ALTER TABLE statements without noticing that another connection has changed the schema.
-    if ((unit.kind === 'statement' || unit.kind === 'other') && unit.step.sql.startsWith('ALTER TABLE')) {
-      await this.#unit({ kind: unit.kind, step: plain('SELECT count(*) FROM main.a') });
+    const steps = unit.kind === 'transaction' ? unit.steps : unit.kind === 'upload' ? [] : [unit.step];
+    if (steps.some(({ sql }) => sql.startsWith('ALTER TABLE'))) {
+      const step = plain('SELECT count(*) FROM main.a');
+      await this.#unit({ kind: unit.kind === 'other' ? 'other' : 'statement', step });
     }
     if (unit.kind === 'statement') await this.#step(unit.step);
     else if (unit.kind === 'other')
