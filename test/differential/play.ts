@@ -63,7 +63,7 @@ class Player {
   async play(): Promise<void> {
     this.#other.exec(SCHEMA);
     assert.ok(!hasFailed(await this.#stage.other.script!(SCHEMA, [])));
-    for (let i = 0; i < UNITS; i++) await this.#unit(this.#workload.next());
+    for (let i = 0; i < UNITS; i++) await this.#unit(withFlushes(this.#workload.next()));
     const [ours, theirs] = [new Reference(await this.#stage.download()), new Reference(this.#mine.file)];
     assert.deepEqual(ours.dump(), theirs.dump());
     ours.close(true);
@@ -208,5 +208,20 @@ class Player {
     if (mine.inTransaction) mine.exec('ROLLBACK');
   }
 }
+
+/**
+ * When an UPDATE or DELETE makes FTS5 flush pending rows, SQLite's `last_insert_rowid()` becomes 10, the rowid of an
+ * internal record. A savepoint flushes them without that bug, and the server puts one around each write.
+ */
+function withFlushes(unit: Unit): Unit {
+  if (unit.kind !== 'transaction') return unit;
+  const first = unit.steps.findIndex(({ sql }) => /^(?:INSERT INTO|UPDATE|DELETE FROM) note\b/.test(sql));
+  const steps = unit.steps.flatMap((step, i) =>
+    i > first && /^(?:UPDATE|DELETE FROM) note\b/.test(step.sql) ? [{ ...step, ...FLUSH }, step] : [step],
+  );
+  return { ...unit, steps };
+}
+
+const FLUSH = { sql: 'SAVEPOINT flush', parameters: [] };
 
 const endOf = (begin: TransactionUnit['begin']): string => (begin.startsWith('BEGIN') ? 'COMMIT' : 'RELEASE outermost');
