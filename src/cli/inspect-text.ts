@@ -8,6 +8,22 @@ type Configuration = Survey['configurations'][number]['configuration'];
 
 const MAX_PAGES_SHOWN = 8;
 
+/** Labels that replace a file's `what` in the text report. `what` cannot be reworded, because `--json` prints it. */
+const FILE_LABELS: readonly (readonly [name: RegExp, label: string])[] = [
+  [/^dqlite-lock$/, 'lock file of a running C dqlite or dqlite-node process'],
+  [/^dqlite-node-id$/, 'identifies the node that owns this directory'],
+  [/^dqlite-node-lock$/, 'dqlite-node lock file: the node is running or was killed'],
+  [/^info\.yaml$/, 'node id, address and role (go-dqlite)'],
+  [/^cluster\.yaml$/, 'cluster addresses (go-dqlite)'],
+  [/^server-info$/, 'node id and address (C dqlite_server)'],
+  [/^node-store$/, 'cluster addresses (C dqlite_server)'],
+  [/^torn-/, 'an interrupted or damaged write; kept until the next clean start'],
+  [/^damaged-/, 'damaged files that were moved aside at startup; safe to delete'],
+  [/^corrupt-/, 'a damaged segment that C dqlite moved aside and does not read'],
+];
+
+const fileLabel = (file: string): string | undefined => FILE_LABELS.find(([name]) => name.test(file))?.[1];
+
 /** `entries` holds lines returned by `entryText`. */
 export function inspectText(report: Survey, state: State, entries: readonly string[] | undefined): string {
   return [
@@ -23,7 +39,13 @@ export function inspectText(report: Survey, state: State, entries: readonly stri
     ...(entries === undefined ? [] : [section('entries', entries, 'none')]),
     ...(report.otherFiles.length === 0
       ? []
-      : [section('other files', aligned(report.otherFiles.map(({ file, what }) => [file, what])), '')]),
+      : [
+          section(
+            'other files',
+            aligned(report.otherFiles.map(({ file, what }) => [file, fileLabel(file) ?? what])),
+            '',
+          ),
+        ]),
   ]
     .map(lines => lines.join('\n'))
     .join('\n\n');

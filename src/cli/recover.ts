@@ -122,9 +122,8 @@ function plan(dir: string, present: Recoverable, next: Configuration): string {
     gone.length === 0
       ? 'No members are removed.'
       : `Removed: ${gone.map(({ id }) => String(id)).join(', ')}. Never start them again with their current data.`,
-    `Transactions that are not in this directory (entries up to ${lastIndex}) will be lost. If another remaining node`,
-    `has a last entry with a term above ${lastTerm}, or with term ${lastTerm} and an index above ${lastIndex}, recover its`,
-    'directory instead of this one.',
+    'Transactions that are not in this directory will be lost. If another remaining node has a more recent log, recover',
+    `its directory instead. A log is more recent if it ends in a term above ${lastTerm}, or in term ${lastTerm} after entry ${lastIndex}.`,
     '',
   ];
   return lines.join('\n');

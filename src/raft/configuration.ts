@@ -86,7 +86,7 @@ function decodeServer(reader: Reader): Server {
   const id = reader.uint64('server id');
   const addressOffset = reader.offset;
   const length = textLength(reader.bytes, addressOffset, reader.end);
-  if (length < 0) throw new DecodeError('address without end', addressOffset);
+  if (length < 0) throw new DecodeError('unterminated address', addressOffset);
   const address = decodeAddress(reader.slice(length, 'address'), addressOffset);
   reader.skip(1, 'end of the address');
   const roleOffset = reader.offset;

@@ -31,7 +31,7 @@ export function oddityOf(from: Peer, message: Message, term: Term): string | und
         ? `its last entry has term ${message.lastTerm}, but its own term is ${message.term}`
         : undefined;
     case 'installSnapshot':
-      if (message.lastIndex > MAX_INDEX) return `its snapshot ends at the impossible entry ${message.lastIndex}`;
+      if (message.lastIndex > MAX_INDEX) return `its snapshot's last index ${message.lastIndex} is out of range`;
       if (message.lastTerm > message.term) {
         return `its snapshot ends with term ${message.lastTerm}, but its own term is ${message.term}`;
       }

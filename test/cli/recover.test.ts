@@ -31,7 +31,8 @@ test('a node of three goes on alone with what it has, and nothing happens withou
   assert.equal(refused.code, 1);
   assert.match(refused.stdout, /the log ends with entry 68 of term 3\./);
   assert.match(refused.stdout, /Removed: 3287592638544079449, 13186195581393062085\. Never start them again/);
-  assert.match(refused.stdout, /not in this directory \(entries up to 68\) will be lost/);
+  assert.match(refused.stdout, /not in this directory will be lost\. If/);
+  assert.match(refused.stdout, /in a term above 3, or in term 3 after entry 68\./);
   assert.match(
     refused.stderr,
     /cannot ask for confirmation without a terminal; nothing was changed\n {2}hint: add --yes/,

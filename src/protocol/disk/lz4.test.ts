@@ -96,12 +96,12 @@ test('content is not copied into a stored frame', () => {
   assert.deepEqual([first?.buffer, second?.buffer], [chunk.buffer, chunk.buffer]);
 });
 
-test('stored blocks of more content than announced are refused', () => {
+test('stored blocks of content exceeds the declared size are refused', () => {
   const frame = store(new Uint8Array(70_000));
   const header = store(new Uint8Array(69_999)).subarray(0, 15);
   assert.throws(
     () => decode(Buffer.concat([header, frame.subarray(15)])),
-    /more content than announced at offset 65559/,
+    /content exceeds the declared size at offset 65559/,
   );
 });
 
@@ -137,7 +137,7 @@ test('blocks: literals, overlapping matches, history, checksums', () => {
   assert.deepEqual(decode(frameOf(0x48, content, [first, linked])), content, 'without content checksum');
   assert.deepEqual(decode(frameOf(0x5c, content, [first, linked])), content, 'with block checksums');
   assert.deepEqual(decode(frameOf(0x7c, content, [first, first])), content, 'independent blocks');
-  assert.throws(() => decode(frameOf(0x6c, content, [first, linked])), /match at distance 11 at offset 31/);
+  assert.throws(() => decode(frameOf(0x6c, content, [first, linked])), /invalid match distance 11 at offset 31/);
 });
 
 test('refuses what is not a frame that dqlite reads', () => {
@@ -172,16 +172,16 @@ test('refuses what is not a frame that dqlite reads', () => {
     ['block checksum', checked, /wrong block checksum at offset 25/],
     ['content checksum', patched(valid.length - 1, 0), /wrong content checksum at offset 29/],
     ['too little content', blocks('4061616161'), /ends 1 bytes before the content does/],
-    ['too many literals', blocks('60616161616161'), /more content than allowed at offset 20/],
-    ['too long a match', blocks('1f6101000000'), /more content than allowed at offset 24/],
-    ['too many blocks', blocks('506161616161', '1061'), /more content than allowed at offset 30/],
-    ['no token', blocks('10610100'), /ends without literals/],
-    ['cut literals', blocks('50616161'), /ends inside literals/],
-    ['cut length', blocks('f0ffff'), /ends inside a length/],
-    ['cut distance', blocks('106101'), /ends inside a distance/],
-    ['distance 0', blocks('1061000000'), /match at distance 0/],
-    ['distance before the start', blocks('1061020000'), /match at distance 2 at offset 21/],
-    ['distance before an independent block', independent, /match at distance 2 at offset 21/],
+    ['too many literals', blocks('60616161616161'), /content exceeds the size limit at offset 20/],
+    ['too long a match', blocks('1f6101000000'), /content exceeds the size limit at offset 24/],
+    ['too many blocks', blocks('506161616161', '1061'), /content exceeds the size limit at offset 30/],
+    ['no token', blocks('10610100'), /missing final literals/],
+    ['cut literals', blocks('50616161'), /truncated literals/],
+    ['cut length', blocks('f0ffff'), /truncated length/],
+    ['cut distance', blocks('106101'), /truncated match distance/],
+    ['distance 0', blocks('1061000000'), /invalid match distance 0/],
+    ['distance before the start', blocks('1061020000'), /invalid match distance 2 at offset 21/],
+    ['distance before an independent block', independent, /invalid match distance 2 at offset 21/],
   ];
   for (const [name, frame, message] of cases) {
     assert.throws(() => decode(frame), { name: 'DecodeError', message }, name);

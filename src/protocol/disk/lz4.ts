@@ -39,8 +39,8 @@ const NATIVE_COPY_MIN_SIZE = 32;
 const STORED_BLOCK_CODE = 4;
 const STORED_BLOCK_SIZE = 65536;
 
-const CUT_LENGTH = 'ends inside a length';
-const TOO_MUCH = 'more content than allowed';
+const CUT_LENGTH = 'truncated length';
+const TOO_MUCH = 'content exceeds the size limit';
 
 /** Returns whether a file with this beginning is an LZ4 frame. */
 export function isLz4Frame(bytes: Uint8Array): boolean {
@@ -160,7 +160,7 @@ export class Lz4FrameDecoder {
       const end = decompress(block, this.#window, oldest, HISTORY_SIZE + sizeMax, this.#pieces.offset);
       content = this.#window.subarray(HISTORY_SIZE, end);
     } else {
-      if (block.length > sizeMax) this.#fail('more content than announced');
+      if (block.length > sizeMax) this.#fail('content exceeds the declared size');
       if (isLinked) this.#window.set(block, HISTORY_SIZE);
     }
     this.#produced += content.length;
@@ -188,12 +188,12 @@ function decompress(block: Uint8Array, window: Uint8Array, oldest: number, limit
   let from = 0;
   let to = HISTORY_SIZE;
   for (;;) {
-    const token = block[from++] ?? failAt(blockOffset + from, 'ends without literals');
+    const token = block[from++] ?? failAt(blockOffset + from, 'missing final literals');
     let size = token >>> 4;
     if (size === 15) {
       for (let more = 255; more === 255; size += more) more = block[from++] ?? failAt(blockOffset + from, CUT_LENGTH);
     }
-    if (size > block.length - from) failAt(blockOffset + from, 'ends inside literals');
+    if (size > block.length - from) failAt(blockOffset + from, 'truncated literals');
     if (size > limit - to) failAt(blockOffset + from, TOO_MUCH);
     if (size < NATIVE_COPY_MIN_SIZE) {
       for (let i = 0; i < size; i++) window[to + i] = block[from + i]!;
@@ -204,9 +204,9 @@ function decompress(block: Uint8Array, window: Uint8Array, oldest: number, limit
     to += size;
     if (from === block.length) return to;
 
-    if (block.length - from < 2) failAt(blockOffset + from, 'ends inside a distance');
+    if (block.length - from < 2) failAt(blockOffset + from, 'truncated match distance');
     const distance = block[from]! | (block[from + 1]! << 8);
-    if (distance === 0 || distance > to - oldest) failAt(blockOffset + from, `match at distance ${distance}`);
+    if (distance === 0 || distance > to - oldest) failAt(blockOffset + from, `invalid match distance ${distance}`);
     from += 2;
     size = token & 15;
     if (size === 15) {

@@ -154,7 +154,7 @@ export class SnapshotContentReader {
     for (let i = 0; i < frameCount; i++) {
       const { pageNumber, commitPages, page } = wal.frame(yield WAL_FRAME_SIZE, this.#offset);
       if (Math.max(pageNumber, commitPages) > maxPages) {
-        throw new DecodeError('WAL with pages that nobody has written', this.#offset);
+        throw new DecodeError('WAL leaves too many pages unwritten', this.#offset);
       }
       this.#sink.page(pageNumber, page);
       isInTransaction = commitPages === 0;

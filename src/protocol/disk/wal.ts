@@ -33,13 +33,16 @@ export class WalReader {
   constructor(header: Uint8Array, pageSize: number, offset: number) {
     const view = viewOf(header);
     const magic = view.getUint32(0);
-    if (magic !== MAGIC_LITTLE_ENDIAN && magic !== MAGIC_BIG_ENDIAN) throw new DecodeError('WAL magic', offset);
-    if (view.getUint32(4) !== VERSION) throw new DecodeError(`WAL version ${view.getUint32(4)}`, offset + 4);
-    if (view.getUint32(8) !== pageSize) throw new DecodeError(`WAL page size ${view.getUint32(8)}`, offset + 8);
+    if (magic !== MAGIC_LITTLE_ENDIAN && magic !== MAGIC_BIG_ENDIAN)
+      throw new DecodeError('invalid WAL magic number', offset);
+    if (view.getUint32(4) !== VERSION)
+      throw new DecodeError(`unsupported WAL version ${view.getUint32(4)}`, offset + 4);
+    if (view.getUint32(8) !== pageSize)
+      throw new DecodeError(`unexpected WAL page size ${view.getUint32(8)}`, offset + 8);
     this.#salts = view.getBigUint64(16);
     this.#littleEndian = magic === MAGIC_LITTLE_ENDIAN;
     this.#sum(view, 0, 24);
-    if (!this.#matches(view, 24)) throw new DecodeError('WAL header checksum', offset + 24);
+    if (!this.#matches(view, 24)) throw new DecodeError('WAL header checksum mismatch', offset + 24);
   }
 
   frame(frame: Uint8Array, offset: number): WalFrame {
@@ -49,7 +52,7 @@ export class WalReader {
     if (view.getBigUint64(8) !== this.#salts) throw new DecodeError('WAL frame with mismatched salts', offset + 8);
     this.#sum(view, 0, 8);
     this.#sum(view, WAL_FRAME_HEADER_SIZE, frame.length);
-    if (!this.#matches(view, 16)) throw new DecodeError('WAL frame checksum', offset + 16);
+    if (!this.#matches(view, 16)) throw new DecodeError('WAL frame checksum mismatch', offset + 16);
     return { pageNumber, commitPages: view.getUint32(4), page: frame.subarray(WAL_FRAME_HEADER_SIZE) };
   }
 

@@ -121,7 +121,8 @@ export class LocalTransaction {
 
   /** Ships the pages if SQLite has committed. Otherwise rolls back on the leader. */
   #end(): void {
-    // In autocommit mode, a user function has ended its own transaction. The calling statement still needs the lock.
+    // During an autocommit statement, only a user-defined function can end a transaction. Keep the write lock, because
+    // the statement that called the function is still running.
     if (this.#isAutocommit) return;
     const { written, counters } = this.#close();
     if (written === undefined) this.#handle.call('rollBack', counters);
