@@ -35,7 +35,9 @@ import { Retries } from './pool/retries.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
 import { StatementRunner } from './query/statement-runner.ts';
 import type { LeaderSession } from './transport/session.ts';
-import { rejection, SoleCaller } from './pool/sole-caller.ts';
+import { rejection } from './pool/connection-state.ts';
+import { SoleCaller } from './pool/sole-caller.ts';
+import { TemporaryObjects } from './pool/temporary-objects.ts';
 import { isTransactionControl } from '../lib/sql/statements.ts';
 import { resultOf, withJson } from './values/result.ts';
 import { runTransaction, type TransactionOwner } from './transactions/transaction-runner.ts';
@@ -96,8 +98,9 @@ export class Client extends Executor implements AsyncDisposable {
     this.#host = host;
     this.#channels = channels;
     this.#closed = closed;
-    this.#soleCaller = settings.maxConnections > 1 ? new SoleCaller() : undefined;
-    this.#pool = new Pool({ ...settings, host, soleCaller: this.#soleCaller }, finder, channels);
+    const temporaryObjects = new TemporaryObjects();
+    this.#soleCaller = settings.maxConnections > 1 ? new SoleCaller(temporaryObjects) : undefined;
+    this.#pool = new Pool({ ...settings, host, soleCaller: this.#soleCaller, temporaryObjects }, finder, channels);
     this.#replica = embedded && new LocalReplica(settings, embedded, host, finder, channels);
     const retries = new Retries(settings, host, channels, this.#pool, this.#replica);
     this.#statements = new StatementRunner({
@@ -107,6 +110,7 @@ export class Client extends Executor implements AsyncDisposable {
       retries,
       pool: this.#pool,
       soleCaller: this.#soleCaller,
+      temporaryObjects,
       replica: this.#replica,
       format: options => this.format(options),
     });

@@ -98,6 +98,68 @@ test('each temporary table that was lost with the leader is reported', () =>
     }
   }));
 
+const LOST = /the temporary object t was lost/;
+
+test('a lost temporary table is reported until the application creates it again or drops it', () =>
+  play(async ({ world, open, count }) => {
+    const recoveries = ['CREATE TEMP TABLE t (v)', 'DROP TABLE t', "DROP TABLE IF EXISTS'T'", 'DROP TABLE temp.t'];
+    for (const recovery of recoveries) {
+      const session = await open('CREATE TEMP TABLE t (v)');
+      await interrupt(world, session.run('SELECT 1', []), 0.5);
+      for (const sql of ['DELETE FROM t', 'DELETE FROM t', "DELETE FROM 't'", 'ALTER TABLE t RENAME TO u']) {
+        await assert.rejects(session.run(sql, []), LOST, sql);
+      }
+      await assert.rejects(session.iterate('SELECT * FROM t', []), LOST);
+      await assert.rejects(session.run('CREATE TEMP TABLE t AS SELECT * FROM missing', []), /no such table/);
+      for (const sql of ['SELECT 1 AS t', 'UPDATE main.t SET v = t.id', 'BEGIN', recovery, 'ROLLBACK']) {
+        await session.run(sql, []);
+      }
+      await assert.rejects(session.run('DELETE FROM t', []), LOST, recovery);
+      await session.run(recovery, []);
+      const { rows } = await session.rows('SELECT * FROM t', [], Infinity);
+      assert.deepEqual([rows.length, await count()], [recovery.startsWith('DROP') ? 1 : 0, 1], recovery);
+    }
+  }));
+
+test('an interrupted DROP of a temporary table is not repeated on the permanent one', () =>
+  play(async ({ world, open, count }) => {
+    const session = await open('CREATE TEMP TABLE t (v)');
+    await interrupt(world, session.run('DROP TABLE t', []), 0.5);
+    assert.equal(await count(), 1);
+    await session.run('SELECT * FROM t', []);
+  }));
+
+test('a temporary table counts as lost only if it existed after the last commit', () =>
+  play(async ({ world, open }) => {
+    const drop = 'DROP TABLE t';
+    for (const [isLost, ...steps] of [
+      [true, 'BEGIN', drop],
+      [true, 'BEGIN', 'SAVEPOINT s', drop, 'RELEASE s', 'ROLLBACK'],
+      [true, 'BEGIN', 'SAVEPOINT s', drop, 'ROLLBACK TO s', 'COMMIT'],
+      [true, 'ALTER TABLE t RENAME TO u', 'ALTER TABLE u RENAME TO t'],
+      [false, 'BEGIN', drop, 'SAVEPOINT s', 'ROLLBACK TO s', 'COMMIT'],
+      [false, 'SAVEPOINT s', drop, 'RELEASE s'],
+      [false, 'ALTER TABLE t RENAME TO u'],
+    ] as const) {
+      const session = await open('CREATE TEMP TABLE t (v)', ...steps);
+      await interrupt(world, session.run('SELECT 1', []), 0.5);
+      if (session.inTransaction) await session.run('ROLLBACK', []);
+      const read = session.run('SELECT * FROM t', []);
+      await (isLost ? assert.rejects(read, LOST, steps.join()) : read);
+    }
+  }));
+
+test('a lost temporary trigger stops the first write, and all writes to its table', () =>
+  play(async ({ world, open }) => {
+    const trigger = 'CREATE TEMP TRIGGER t AFTER DELETE ON t BEGIN SELECT 1; END';
+    const session = await open('CREATE TABLE u (v)', trigger);
+    await interrupt(world, session.run('SELECT 1', []), 0.5);
+    await assert.rejects(session.run('INSERT INTO u SELECT v FROM t', []), LOST);
+    await session.run('INSERT INTO u SELECT v FROM t', []);
+    await assert.rejects(session.run('DELETE FROM main.t', []), LOST);
+    for (const sql of ['DROP TRIGGER t', 'DELETE FROM t']) await session.run(sql, []);
+  }));
+
 test('the outermost RELEASE of a lost transaction fails, even if its savepoints share a name', () =>
   play(async ({ world, open, count }) => {
     const session = await open('SAVEPOINT s', INSERT, 'SAVEPOINT s');

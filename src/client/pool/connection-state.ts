@@ -3,8 +3,10 @@
  * client's calls share a pool, so the next call may see another caller's state.
  */
 
+import { DqliteError } from '../../lib/errors.ts';
 import { isTransactionControl, stageAfter, type Stage, type StatementText } from '../../lib/sql/statements.ts';
 import { tokensOf } from '../../lib/sql/tokens.ts';
+import { objectUses, type SchemaObject } from './object-use.ts';
 
 /** Why a SQL string would produce wrong results on a pooled connection. */
 export interface Defect {
@@ -16,10 +18,8 @@ export interface Defect {
 export interface ConnectionUse {
   /** Undefined if the SQL can run on any connection. */
   readonly defect: Defect | undefined;
-  /** The temporary objects that the SQL creates, with lowercase names. */
-  readonly created: readonly { readonly name: string; readonly isTrigger: boolean }[];
-  /** The lowercase name of the object, if the SQL is a single DROP statement. */
-  readonly dropped: string | undefined;
+  /** The temporary objects that the SQL creates. */
+  readonly created: readonly SchemaObject[];
 }
 
 /**
@@ -32,11 +32,8 @@ const SETTING =
 /** A quick filter: most SQL contains none of these words and needs no further analysis. */
 const SUSPICIOUS = /\b(?:last_insert_rowid|changes|total_changes|temp|temporary)\b/i;
 const COUNTER = /\b(last_insert_rowid|changes|total_changes) \( \)/i;
-const TEMPORARY = /^CREATE (?:TEMP|TEMPORARY) |^CREATE (?:UNIQUE )?\w+ (?:IF NOT EXISTS )?temp \. /i;
-const OBJECT =
-  /\b(TABLE|VIEW|INDEX|TRIGGER) (?:IF (?:NOT )?EXISTS )?(?:temp \. )?("(?:[^"]|"")*"|`[^`]*`|\[[^\]]*\]|\S+)/i;
 
-const NONE: ConnectionUse = { defect: undefined, created: [], dropped: undefined };
+const NONE: ConnectionUse = { defect: undefined, created: [] };
 const RESERVE = 'reserve() for a dedicated connection';
 export const TEMPORARY_HINT: string = `use ${RESERVE}, or transaction()`;
 
@@ -44,48 +41,32 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
   const setting = statements.some(({ kind }) => kind === 'pragma') ? SETTING.exec(sql)?.[1] : undefined;
   if (setting !== undefined)
     return { ...NONE, defect: defect('setting', `PRAGMA ${setting} changes`, `use ${RESERVE}`) };
-  if (statements.length === 1 && statements[0]!.verb === 'DROP') {
-    return { ...NONE, dropped: objectOf(plainStatements(sql)[0]!).name };
-  }
   if (!SUSPICIOUS.test(sql)) return NONE;
-  const created: ReturnType<typeof objectOf>[] = [];
+  const uses = objectUses(sql);
+  const created = uses.flatMap(use => use.created ?? []);
   let hasInserted = false;
   let hasChanged = false;
   let isUnused = false;
   for (const [i, text] of plainStatements(sql).entries()) {
     const statement = statements[i]!;
     if (isTransactionControl(statement)) continue;
-    isUnused = TEMPORARY.test(text);
-    if (isUnused) created.push(objectOf(text));
+    isUnused = uses[i]!.created !== undefined;
     if (statement.verb === 'CREATE') continue; // a trigger has counters of its own
     const counter = COUNTER.exec(text)?.[1]!.toLowerCase();
     if (counter !== undefined && !(counter === 'last_insert_rowid' ? hasInserted : hasChanged)) {
       const result = counter === 'last_insert_rowid' ? 'lastInsertId' : 'rowsAffected';
       const hint = `use the result's ${result}, RETURNING, transaction(), or ${RESERVE}`;
-      return { ...NONE, created, defect: defect('counters', `${counter}() reads the state of`, hint) };
+      return { created, defect: defect('counters', `${counter}() reads the state of`, hint) };
     }
     hasChanged ||= statement.kind === 'change';
     hasInserted ||= statement.verb === 'INSERT' || statement.verb === 'REPLACE';
   }
   if (!isUnused) return { ...NONE, created };
-  return { ...NONE, created, defect: defect('temporary', 'temporary objects belong to', TEMPORARY_HINT) };
+  return { created, defect: defect('temporary', 'temporary objects belong to', TEMPORARY_HINT) };
 }
 
-/** Returns whether the SQL contains this lowercase name outside strings and comments. */
-export function mentions(sql: string, name: string): boolean {
-  for (const { kind, start, end } of tokensOf(sql)) {
-    if ((kind === 'word' || kind === 'name') && nameOf(sql.slice(start, end)) === name) return true;
-  }
-  return false;
-}
-
-/** Returns the target of a CREATE or DROP statement, given its normalized text. */
-function objectOf(text: string): { readonly name: string; readonly isTrigger: boolean } {
-  const [, type = '', name = ''] = OBJECT.exec(text) ?? [];
-  return { name: nameOf(name), isTrigger: type.toUpperCase() === 'TRIGGER' };
-}
-
-const nameOf = (token: string): string => (/^["`[]/.test(token) ? token.slice(1, -1) : token).toLowerCase();
+export const rejection = ({ message, hint }: Pick<Defect, 'message' | 'hint'>, sql: string): DqliteError =>
+  new DqliteError('USAGE', message, { hint, sql });
 
 function defect(state: Defect['state'], what: string, hint: string): Defect {
   return { state, message: `${what} a single connection, but calls share a connection pool`, hint };

@@ -201,7 +201,7 @@ export class Pool {
   get hasConnectionState(): boolean {
     if (this.#settings.maxConnections > 1) return false;
     const [session] = this.#all;
-    return session?.hasState === true;
+    return session?.hasState === true || this.#settings.temporaryObjects?.exist === true;
   }
 
   /**

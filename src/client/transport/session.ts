@@ -30,6 +30,7 @@ import { ProvisionalIds } from '../values/provisional-ids.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import { RowStream } from '../query/row-stream.ts';
 import type { SoleCaller } from '../pool/sole-caller.ts';
+import type { TemporaryObjects } from '../pool/temporary-objects.ts';
 import type { DateParameters, TransactionOptions } from '../types.ts';
 
 /** The maximum number of prepared statements per connection. The oldest is evicted first. */
@@ -55,6 +56,7 @@ export interface SessionOptions {
   readonly lockTimeoutMs?: number | undefined;
   /** Set if the session's pool can have several connections. */
   readonly soleCaller?: SoleCaller | undefined;
+  readonly temporaryObjects?: TemporaryObjects;
   /** Runs short reads in this thread. */
   readonly localCalls?: LocalCalls | undefined;
   /** If true, the server serves reads from its replica, even as a follower, and rejects everything else. */
@@ -186,7 +188,29 @@ export class LeaderSession {
    * Runs a statement to completion. Rejects with DqliteError, or with RangeError for a value that JavaScript cannot
    * represent in the requested format.
    */
-  async execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+  execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+    if (this.#options.temporaryObjects?.concern(this, bound.plan) !== true) return this.#execute(bound, format, cancellation);
+    return this.#tracked(bound, sent => this.#execute(sent, format, cancellation), (_, end) => end(true));
+  }
+
+  /** Runs `send`, and tells `TemporaryObjects` the outcome. `watch` must call `end` once the statement has finished. */
+  async #tracked<T>(
+    bound: Bound,
+    send: (bound: Bound) => Promise<T>,
+    watch: (result: T, end: (isDone: boolean) => void) => void,
+  ): Promise<T> {
+    const { plan, end } = this.#options.temporaryObjects!.begin(this, bound.plan);
+    try {
+      const result = await send({ ...bound, plan });
+      watch(result, end);
+      return result;
+    } catch (error) {
+      end(false);
+      throw error;
+    }
+  }
+
+  async #execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
     const { plan } = bound;
     this.#note(plan);
     const { localCalls } = this.#options;
@@ -213,7 +237,16 @@ export class LeaderSession {
   }
 
   /** Starts a statement and streams its rows. Rejects with DqliteError. */
-  async stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
+  stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
+    if (this.#options.temporaryObjects?.concern(this, bound.plan) !== true) return this.#stream(bound, format, cancellation);
+    return this.#tracked(
+      bound,
+      sent => this.#stream(sent, format, cancellation),
+      (stream, end) => void stream.ended.then(({ kind }) => end(kind === 'done')),
+    );
+  }
+
+  async #stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
     this.#note(bound.plan);
     if (this.#needsCare(bound)) await this.#withCare(bound, format, cancellation);
     const stream = this.#startStream(bound, format, true);

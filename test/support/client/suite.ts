@@ -745,6 +745,25 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await rejects(client.exec('DELETE FROM t'), { code: 'USAGE', message: /was lost with its connection$/ });
   });
 
+  suiteTest('a lost temporary table never resolves to the permanent one, with any pool size', async () => {
+    for (const maxConnections of [1, 2]) {
+      await using client = await fresh({ maxConnections });
+      await client.exec("INSERT INTO t (v) VALUES ('permanent')");
+      await client.exec('CREATE TEMP TABLE t (v)');
+      for (const recovery of ['DROP TABLE IF EXISTS t; CREATE TEMP TABLE t (v)', 'DROP TABLE t']) {
+        const reserved = await client.reserve();
+        await reserved.exec('PRAGMA foreign_keys = OFF');
+        await reserved.release();
+        for (const text of ['DELETE FROM t', 'DELETE FROM t', 'DELETE FROM t; CREATE TEMP TABLE t (v)']) {
+          await rejects(client.exec(text), { code: 'USAGE', message: /was lost with its connection$/ });
+        }
+        assert.deepEqual(await client.sql`SELECT v AS t FROM main.t`, [{ t: 'permanent' }]);
+        await client.exec(recovery);
+        assert.deepEqual(await values(client), recovery.includes('CREATE') ? [] : ['permanent']);
+      }
+    }
+  });
+
   suiteTest('counters and temporary tables work within one script, batch or transaction', async () => {
     await using client = await fresh();
     await using single = await fresh({ maxConnections: 1 });

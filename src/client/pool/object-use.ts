@@ -1,0 +1,125 @@
+/** Finds the schema objects that SQL creates, drops and refers to, as far as a temporary object could be involved. */
+
+import { unquoted } from '../../lib/sql/quote.ts';
+import { stageAfter, type Stage } from '../../lib/sql/statements.ts';
+import { tokensOf } from '../../lib/sql/tokens.ts';
+
+/** All names in this file are in lower case. */
+export interface SchemaObject {
+  /** `table`, `view`, `index` or `trigger`. */
+  readonly type: string;
+  readonly name: string;
+  /** The table of a trigger or an index. */
+  readonly table?: string | undefined;
+}
+
+export interface ObjectUse {
+  /** The temporary object that the statement creates. */
+  readonly created: SchemaObject | undefined;
+  /** The target of DROP. `start` and `end` enclose its name in the SQL, including IF EXISTS and the schema. */
+  readonly dropped: (SchemaObject & { readonly start: number; readonly end: number }) | undefined;
+  /** The new name in ALTER TABLE ... RENAME TO. */
+  readonly renamedTo: string | undefined;
+  /** The tables and views that SQLite looks up among the temporary objects first. */
+  readonly tables: readonly string[];
+  /** The table that INSERT, UPDATE or DELETE changes, in any schema. */
+  readonly written: string | undefined;
+  /** The last token, which is the savepoint in SAVEPOINT, RELEASE and ROLLBACK TO. */
+  readonly lastName: string;
+}
+
+interface Word {
+  /** Empty if the token is quoted. */
+  readonly keyword: string;
+  /** SQLite accepts a string where it expects a name. */
+  readonly name: string;
+  readonly start: number;
+  readonly end: number;
+}
+
+const TYPES: ReadonlySet<string> = new Set(['table', 'view', 'index', 'trigger']);
+/** After these, a comma does not separate tables. */
+const ENDS_FROM: ReadonlySet<string> = new Set('select values set where group order limit returning ;'.split(' '));
+
+/** Returns one entry for each statement. */
+export function objectUses(sql: string): ObjectUse[] {
+  const uses: ObjectUse[] = [];
+  const words: Word[] = [];
+  let stage: Stage = 'none';
+  for (const token of tokensOf(sql)) {
+    const next = stageAfter(stage, sql, token);
+    stage = next === 'end' ? 'none' : next;
+    if (next === 'end') uses.push(useOf(words.splice(0)));
+    else if (next !== 'none') {
+      const { kind, start, end } = token;
+      const text = sql.slice(start, end).toLowerCase();
+      words.push({ keyword: kind === 'name' || kind === 'string' ? '' : text, name: unquoted(text), start, end });
+    }
+  }
+  if (words.length > 0) uses.push(useOf(words));
+  return uses;
+}
+
+/** Reads `name` or `schema.name`. `last` is the position of the name. */
+function nameAt(words: readonly Word[], position: number): { schema: string | undefined; name: string; last: number } {
+  const isQualified = words[position + 1]?.keyword === '.';
+  const last = Math.min(isQualified ? position + 2 : position, words.length - 1);
+  return { schema: isQualified ? words[position]!.name : undefined, name: words[last]!.name, last };
+}
+
+function useOf(words: readonly Word[]): ObjectUse {
+  const keyword = (position: number): string => words[position]?.keyword ?? '';
+  const verb = keyword(0);
+  const positions = tablePositions(words);
+  const write = words.findIndex(word => ['into', 'update', 'delete'].includes(word.keyword));
+  const target = write === -1 ? undefined : positions.find(position => position > write);
+  let created: ObjectUse['created'];
+  let dropped: ObjectUse['dropped'];
+  let renamedTo: string | undefined;
+  const typeAt = TYPES.has(keyword(1)) ? 1 : 2;
+  const type = keyword(typeAt);
+  if (['create', 'drop', 'alter'].includes(verb) && TYPES.has(type) && words.length > typeAt + 1) {
+    const condition = keyword(typeAt + 1) === 'if' ? (verb === 'create' ? 3 : 2) : 0;
+    const position = typeAt + 1 + condition;
+    const { schema, name, last } = nameAt(words, position);
+    if (verb === 'create') {
+      const on = type === 'trigger' || type === 'index' ? words.findIndex(word => word.keyword === 'on') : -1;
+      if (on !== -1) positions.push(on + 1);
+      const table = on === -1 ? undefined : nameAt(words, on + 1).name;
+      if (schema === 'temp' || keyword(1) === 'temp' || keyword(1) === 'temporary') created = { type, name, table };
+    } else if ((schema ?? 'temp') === 'temp') {
+      if (type !== 'trigger') positions.unshift(position);
+      if (verb === 'drop') dropped = { type, name, start: words[typeAt + 1]!.start, end: words[last]!.end };
+      else if (keyword(last + 1) === 'rename' && keyword(last + 2) === 'to') renamedTo = words[last + 3]?.name;
+    }
+  }
+  const tables = positions.map(position => nameAt(words, position)).filter(({ schema = 'temp' }) => schema === 'temp');
+  const written = target === undefined ? undefined : nameAt(words, target).name;
+  return { created, dropped, renamedTo, tables: tables.map(({ name }) => name), written, lastName: words.at(-1)!.name };
+}
+
+/** Returns the positions at which queries and row changes name a table. */
+function tablePositions(words: readonly Word[]): number[] {
+  const positions: number[] = [];
+  /** For each level of parentheses, whether it is inside a FROM clause. */
+  const inFrom = [false];
+  let isTableNext = false;
+  for (const [i, { keyword }] of words.entries()) {
+    const isTable: boolean = isTableNext;
+    isTableNext = false;
+    if (keyword === '(') {
+      isTableNext = isTable && words[i - 1]!.keyword !== 'in';
+      inFrom.push(isTableNext);
+    } else if (keyword === ')') inFrom.pop();
+    else if (keyword === ',') isTableNext = inFrom.at(-1) === true;
+    else if (ENDS_FROM.has(keyword)) inFrom.splice(-1, 1, false);
+    else if (keyword === 'from' && words[i - 1]?.keyword !== 'distinct') {
+      inFrom.splice(-1, 1, true);
+      isTableNext = true;
+    } else if (['join', 'into', 'update', 'in'].includes(keyword)) isTableNext = true;
+    // UPDATE OR REPLACE t
+    else if (isTable && (keyword === 'or' || words[i - 1]!.keyword === 'or')) isTableNext = true;
+    else if (isTable) positions.push(i);
+  }
+  return positions;
+}

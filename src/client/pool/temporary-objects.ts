@@ -1,0 +1,177 @@
+/**
+ * Tracks a client's temporary objects, and rejects statements that need one on a connection that does not have it.
+ * SQLite would use a permanent table of the same name instead, or skip a trigger. An object that was lost with its
+ * connection stays known until the application creates it again or drops it. When in doubt, an object stays known.
+ */
+
+import { quoteName } from '../../lib/sql/quote.ts';
+import type { StatementText } from '../../lib/sql/statements.ts';
+import { Plan } from '../query/plan.ts';
+import { rejection, TEMPORARY_HINT } from './connection-state.ts';
+import { objectUses, type ObjectUse, type SchemaObject } from './object-use.ts';
+
+/** The parts of a session that this class uses. */
+export interface Connection {
+  readonly isBroken: boolean;
+  /** The temporary objects that statements on it have created. */
+  readonly temporary: readonly SchemaObject[];
+  readonly isResumed: boolean;
+}
+
+interface Tracked extends SchemaObject {
+  readonly connection: Connection;
+  isReported?: boolean;
+}
+
+/** A statement or script that is about to be sent. */
+interface TrackedRun {
+  /** What to send. A DROP of a lost object is rewritten, so that it cannot drop a permanent one. */
+  readonly plan: Plan;
+  /** Must be called with whether it succeeded. */
+  readonly end: (isDone: boolean) => void;
+}
+
+/** A transaction or a savepoint, with the objects that were dropped or replaced in it. */
+interface Level {
+  /** Undefined for BEGIN. */
+  readonly name: string | undefined;
+  readonly removed: Tracked[];
+}
+
+/** Triggers have a namespace of their own. */
+const keyOf = ({ type, name }: SchemaObject): string => `${type === 'trigger' ? type : 'table'} ${name}`;
+
+export class TemporaryObjects {
+  #home: Connection | undefined = undefined;
+  #objects = new Map<string, Tracked>();
+  readonly #transactions = new Map<Connection, Level[]>();
+  readonly #uses = new WeakMap<Plan, readonly ObjectUse[]>();
+
+  /** The connection that holds the objects. Objects of any other connection are lost. */
+  get home(): Connection | undefined {
+    if (this.#home?.isBroken === true) this.#home = undefined;
+    return this.#home;
+  }
+
+  /** Whether there are objects, including lost ones. */
+  get exist(): boolean {
+    return this.#objects.size > 0;
+  }
+
+  /** Makes this the home connection, unless `objects` is empty. Lost objects are replaced by `begin`. */
+  adopt(connection: Connection, objects: readonly SchemaObject[]): void {
+    if (objects.length > 0) this.#home = connection;
+    for (const object of objects) {
+      if (!this.#objects.has(keyOf(object))) this.#objects.set(keyOf(object), { ...object, connection });
+    }
+  }
+
+  /** Whether a statement must go through `begin`. */
+  concern(connection: Connection, { connectionUse }: Plan): boolean {
+    return this.exist || this.#transactions.size > 0 || (connection.isResumed && connectionUse.created.length > 0);
+  }
+
+  /** Throws DqliteError USAGE if the statement needs an object that the connection does not have. */
+  begin(connection: Connection, plan: Plan): TrackedRun {
+    if (connection.isResumed) this.adopt(connection, plan.connectionUse.created);
+    for (const [other, levels] of this.#transactions) {
+      if (!other.isBroken) continue;
+      this.#undo(levels);
+      this.#transactions.delete(other);
+    }
+    const uses = this.#uses.get(plan) ?? objectUses(plan.sql);
+    this.#uses.set(plan, uses);
+    // The changes apply at once, because the next statement may be sent before this one has finished.
+    const objects = plan.altersConnection ? new Map(this.#objects) : this.#objects;
+    let sql = '';
+    let copied = 0;
+    const removed = uses.map((use, i) => {
+      const { dropped } = use;
+      const target = dropped && objects.get(keyOf(dropped));
+      const isLostTarget = target !== undefined && target.type === dropped!.type && target.connection !== this.home;
+      if (isLostTarget) {
+        sql += `${plan.sql.slice(copied, dropped!.start)} IF EXISTS temp.${quoteName(target.name)}`;
+        copied = dropped!.end;
+      } else this.#check(objects, connection, plan, use, plan.statements[i]!);
+      return this.#apply(objects, connection, use);
+    });
+    this.#objects = objects;
+    return {
+      plan: copied === 0 ? plan : new Plan(sql + plan.sql.slice(copied), { isAtomic: plan.isSingle }),
+      end: isDone => {
+        if (!isDone) return this.#undo([{ name: undefined, removed: removed.flat() }]);
+        for (const [i, use] of uses.entries()) this.#ran(connection, plan.statements[i]!, use, removed[i]!);
+      },
+    };
+  }
+
+  #check(objects: Map<string, Tracked>, connection: Connection, plan: Plan, use: ObjectUse, text: StatementText): void {
+    const { created } = plan.connectionUse;
+    const isChange = text.kind === 'change';
+    for (const object of objects.values()) {
+      const { type, name, table, isReported } = object;
+      const isTrigger = type === 'trigger';
+      if (isTrigger ? !isChange : !use.tables.includes(name)) continue;
+      if (object.connection === this.home) {
+        if (connection === this.home || connection.temporary.length > 0 || created.length > 0) continue;
+        const message = `the temporary object ${name} belongs to a single connection, but calls share a connection pool`;
+        throw rejection({ message, hint: TEMPORARY_HINT }, plan.sql);
+      }
+      // Any write might reach the trigger's table through a cascade, so the first one reports the loss.
+      if (isTrigger && isReported === true && use.written !== table) continue;
+      // A view may be created before its tables.
+      const isRecreated = use.created?.type === 'view' ? created.some(one => one.name === name) : false;
+      if (!isTrigger && (isRecreated || use.created?.name === name)) continue;
+      for (const other of objects.values()) other.isReported ||= isChange && other.connection !== this.home;
+      const message = `the temporary object ${name} was lost with its connection`;
+      const hint = `create it again, or run DROP ${type.toUpperCase()} IF EXISTS temp.${quoteName(name)}`;
+      throw rejection({ message, hint }, plan.sql);
+    }
+  }
+
+  /** Applies a statement to `objects`, and returns those that it drops or replaces. */
+  #apply(objects: Map<string, Tracked>, connection: Connection, use: ObjectUse): Tracked[] {
+    const { created, dropped, renamedTo, tables } = use;
+    const { home } = this;
+    const removed: Tracked[] = [];
+    const added: Tracked[] = [];
+    for (const object of objects.values()) {
+      const isLost = object.connection !== home;
+      if (!isLost && connection !== home) continue;
+      if (dropped !== undefined) {
+        const isAttached = object.table === dropped.name && (dropped.type === 'table' || dropped.type === 'view');
+        if (isAttached || (object.type === dropped.type && object.name === dropped.name)) removed.push(object);
+      } else if (created !== undefined && isLost && keyOf(created) === keyOf(object)) removed.push(object);
+      else if (renamedTo !== undefined && (object.table ?? object.name) === tables[0]) {
+        removed.push(object);
+        added.push({ ...object, [object.table === undefined ? 'name' : 'table']: renamedTo });
+      }
+    }
+    // A script may drop an object and create it again.
+    const isKnown = created !== undefined && this.#objects.has(keyOf(created));
+    if (isKnown && connection === home) added.push({ ...created, connection });
+    for (const object of removed) objects.delete(keyOf(object));
+    for (const object of added) objects.set(keyOf(object), object);
+    return removed;
+  }
+
+  /** Follows the connection's transaction, because a rollback brings removed objects back. */
+  #ran(connection: Connection, { kind }: StatementText, { lastName }: ObjectUse, removed: readonly Tracked[]): void {
+    const levels = this.#transactions.get(connection) ?? [];
+    const named = levels.findLastIndex(({ name }) => name === lastName);
+    // If BEGIN succeeds, an error has ended the previous transaction.
+    if (kind === 'begin' || kind === 'rollback') this.#undo(levels.splice(0));
+    else if (kind === 'commit') levels.length = 0;
+    else if (kind === 'rollbackTo' && named !== -1) this.#undo(levels.splice(named));
+    else if (kind === 'release' && named !== -1) removed = levels.splice(named).flatMap(level => level.removed);
+    levels.at(-1)?.removed.push(...removed);
+    if (kind === 'begin') levels.push({ name: undefined, removed: [] });
+    else if (kind === 'savepoint' || kind === 'rollbackTo') levels.push({ name: lastName, removed: [] });
+    if (levels.length === 0) this.#transactions.delete(connection);
+    else this.#transactions.set(connection, levels);
+  }
+
+  #undo(levels: readonly Level[]): void {
+    for (const object of levels.flatMap(({ removed }) => removed).toReversed()) this.#objects.set(keyOf(object), object);
+  }
+}
