@@ -226,6 +226,11 @@ export class InProcessReplica {
     return this.#pages.hasLostLock;
   }
 
+  /** Whether SQLite has committed pages that `end` has not returned yet. */
+  get hasCommitted(): boolean {
+    return this.#pages.hasCommitted;
+  }
+
   /** Ends the transaction. `written` contains the pages that SQLite has committed. */
   end(): { readonly written: WrittenPages | undefined; readonly counters: ClientCounters | undefined } {
     const connection = this.#connection!;

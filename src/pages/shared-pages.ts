@@ -197,6 +197,11 @@ export class SharedPages implements SqlitePages {
     return !this.#isOpen || this.#isOvertaken;
   }
 
+  /** Whether SQLite has committed pages that `letGo` has not returned yet. */
+  get hasCommitted(): boolean {
+    return this.#written !== undefined;
+  }
+
   /** Ends the transaction. Returns what SQLite has committed; undefined if that is nothing. */
   letGo(): WrittenPages | undefined {
     const written = this.#written && takeWritten(this.#written, this.slabs);

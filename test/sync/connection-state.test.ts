@@ -240,6 +240,48 @@ test('the function of an iterator may use savepoints, and ends the iterator by e
   assert.equal(db.prepare(LOG).all().length, 3);
 });
 
+test('a function cannot end the transaction of its query and go on', () => {
+  const db = new DatabaseSync('restart.db', options);
+  const other = new DatabaseSync('restart.db', options);
+  let scripts: readonly string[] = [];
+  db.function('act', () => scripts.map(sql => db.exec(sql)).length);
+  db.exec(SCHEMA);
+  const select = db.prepare('SELECT act() FROM parent');
+  const write = 'INSERT INTO log VALUES (1)';
+  const state = (): unknown[] => [db.isTransaction, db.prepare(LOG).all().length, other.prepare(LOG).all().length];
+  for (const [begin, script] of [
+    ['BEGIN', 'COMMIT; BEGIN'],
+    ['BEGIN', 'ROLLBACK; BEGIN'],
+    ['SAVEPOINT s', 'SAVEPOINT s; RELEASE s; RELEASE s; BEGIN'],
+  ]) {
+    db.exec(`${begin}; ${write}`);
+    scripts = [`${write}; ${script}; ${write}`];
+    assert.throws(() => select.all(), /the script did not run/);
+    assert.throws(() => select.iterate().next(), /the script did not run/);
+    assert.deepEqual(state(), [true, 1, 0]);
+    db.exec('ROLLBACK');
+  }
+  for (const next of ['BEGIN', write, LOG]) {
+    db.exec(`DELETE FROM log; BEGIN; ${write}`);
+    scripts = ['COMMIT', next];
+    assert.throws(() => select.all(), /a function has ended the transaction/);
+    assert.deepEqual(state(), [false, 1, 1]);
+  }
+});
+
+test('the commits of a function do not depend on a transaction that it leaves open', () => {
+  const db = new DatabaseSync('left-open.db', options);
+  let sql = 'BEGIN; INSERT INTO log VALUES (1); COMMIT; BEGIN; INSERT INTO log VALUES (2)';
+  db.function('act', () => (db.exec(sql), 0));
+  db.exec(SCHEMA);
+  assert.throws(() => db.prepare('SELECT act()').get(), /only that transaction was rolled back/);
+  sql = 'BEGIN; INSERT INTO log VALUES (3)';
+  db.prepare('SELECT act()').get();
+  db.exec('COMMIT');
+  const other = new DatabaseSync('left-open.db', options);
+  assert.deepEqual(other.prepare(LOG, { returnArrays: true }).all(), [[1], [3]]);
+});
+
 test('expandedSQL works after the schema has changed', () => {
   const db = new DatabaseSync('expanded.db', options);
   db.exec(SCHEMA);

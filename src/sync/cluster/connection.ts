@@ -110,6 +110,7 @@ export class ClusterConnection implements SyncConnection {
   }
 
   compile(sql: string): ClusterStatement {
+    this.#transaction.checkNotEnded();
     try {
       return new ClusterStatement(sql, this.#schema);
     } catch (error) {
@@ -203,6 +204,7 @@ export class ClusterConnection implements SyncConnection {
   }
 
   #route(sql: string, text: StatementText, isQuery = false): Route {
+    this.#transaction.checkNotEnded();
     const { transaction } = this.#handle;
     const place = transaction === 'local' ? 'local' : this.#placement.placeOf(sql, text);
     return route({ isQuery, isDrop: text.verb === 'DROP', place }, transaction, this.#readMode);
@@ -255,6 +257,7 @@ export class ClusterConnection implements SyncConnection {
 
   /** Returns false if the statement is a no-op on a read-only connection. Throws if it is not allowed to run now. */
   #mustRun(sql: string, text: StatementText): boolean {
+    this.#transaction.checkNotEnded();
     if (this.#local.isReading) {
       this.#local.abandonRead();
       throw busy('a function cannot write during a read: the query will be restarted in a transaction');
@@ -335,6 +338,7 @@ export class ClusterConnection implements SyncConnection {
 
   exec(sql: string, log?: (sql: string) => void): void {
     const single = statementsOf(sql);
+    this.#transaction.checkScript(single);
     const pieces = log === undefined ? joined(single) : single;
     let hasCommitted = false;
     const ran = ({ statements }: Piece): void => {
@@ -426,6 +430,7 @@ export class ClusterConnection implements SyncConnection {
   }
 
   serialize(schema: string): Uint8Array {
+    this.#transaction.checkNotEnded();
     if (schema !== 'main') throw sqliteFailure(SQLITE_ERROR, `only the main database can be copied, not ${schema}`);
     const bytes = this.#reads.read(() => this.#local.serialize(), true);
     if (bytes !== undefined) return bytes;

@@ -230,6 +230,16 @@ export class LocalConnection {
     return this.#replica.hasLostLock;
   }
 
+  /** Whether SQLite has committed pages that have not been shipped yet. */
+  get hasCommitted(): boolean {
+    return this.#replica.hasCommitted;
+  }
+
+  /** Whether the caller is a user function inside a statement that began under the write lock. */
+  get isRunning(): boolean {
+    return this.#depth > 0;
+  }
+
   /** Whether SQLite has an open transaction. SQLite can roll back automatically after an error. */
   get isOpen(): boolean {
     try {

@@ -9,7 +9,9 @@ import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { sqliteFailure, type Changes, type Cursor, type Rows, type SqlFailure, type SqlValue } from '../connection.ts';
 import type { LocalConnection } from './local-connection.ts';
 import type { Handle } from './handle.ts';
+import { afterEnd, endInScript, leftOpen } from './refusals.ts';
 import { Savepoints } from './savepoints.ts';
+import type { Piece } from './script.ts';
 
 export class LocalTransaction {
   readonly #handle: Handle;
@@ -86,7 +88,33 @@ export class LocalTransaction {
       return work();
     } finally {
       this.#isAutocommit = false;
-      if (!this.#local.isOpen) this.#end();
+      this.#endAutocommit();
+    }
+  }
+
+  #endAutocommit(): void {
+    const { isOpen, hasCommitted } = this.#local;
+    // A user function may leave a transaction open, but its earlier commits must not wait for the end of that one.
+    if (isOpen && !hasCommitted) return;
+    this.#end();
+    if (isOpen) throw leftOpen();
+  }
+
+  /**
+   * Throws if a user function has ended the transaction in which its statement runs. That statement still reads the
+   * old version, so the connection cannot move to a newer one.
+   */
+  checkNotEnded(): void {
+    if (this.#local.isRunning && this.#handle.transaction !== 'local') throw afterEnd();
+  }
+
+  /** Throws if a user function's script would fail `checkNotEnded` after it has committed. */
+  checkScript(pieces: readonly Piece[]): void {
+    if (!this.#local.isRunning || this.#isAutocommit) return;
+    const savepoints = this.#savepoints.copy();
+    for (const { text, statements } of pieces.slice(0, -1)) {
+      if (statements[0]!.kind === 'rollback' || savepoints.isEnd(text, statements[0]!)) throw endInScript();
+      savepoints.ran(text, statements[0]!);
     }
   }
 

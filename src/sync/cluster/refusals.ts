@@ -47,4 +47,16 @@ export const tooManyRows = (limit: number): SqlFailure =>
     `iterate() returns at most ${limit} rows if the query cannot run on the leader: call it inside a transaction`,
   );
 
+const functionError = (message: string): SqlFailure =>
+  sqliteFailure(SQLITE_ERROR, `${message}. End transactions outside of user-defined functions`);
+
+export const endInScript = (): SqlFailure =>
+  functionError('a function cannot end the transaction and then run more statements: the script did not run');
+
+export const afterEnd = (): SqlFailure =>
+  functionError('a function has ended the transaction, and cannot run more statements until its query finishes');
+
+export const leftOpen = (): SqlFailure =>
+  functionError('a function committed changes and then left a transaction open: only that transaction was rolled back');
+
 export const readOnly = (): SqlFailure => sqliteFailure(SQLITE_READONLY, 'attempt to write a readonly database');
