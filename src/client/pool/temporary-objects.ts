@@ -172,6 +172,7 @@ export class TemporaryObjects {
   }
 
   #undo(levels: readonly Level[]): void {
-    for (const object of levels.flatMap(({ removed }) => removed).toReversed()) this.#objects.set(keyOf(object), object);
+    for (const object of levels.flatMap(({ removed }) => removed).toReversed())
+      this.#objects.set(keyOf(object), object);
   }
 }

@@ -189,8 +189,13 @@ export class LeaderSession {
    * represent in the requested format.
    */
   execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
-    if (this.#options.temporaryObjects?.concern(this, bound.plan) !== true) return this.#execute(bound, format, cancellation);
-    return this.#tracked(bound, sent => this.#execute(sent, format, cancellation), (_, end) => end(true));
+    if (this.#options.temporaryObjects?.concern(this, bound.plan) !== true)
+      return this.#execute(bound, format, cancellation);
+    return this.#tracked(
+      bound,
+      sent => this.#execute(sent, format, cancellation),
+      (_, end) => end(true),
+    );
   }
 
   /** Runs `send`, and tells `TemporaryObjects` the outcome. `watch` must call `end` once the statement has finished. */
@@ -238,7 +243,8 @@ export class LeaderSession {
 
   /** Starts a statement and streams its rows. Rejects with DqliteError. */
   stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
-    if (this.#options.temporaryObjects?.concern(this, bound.plan) !== true) return this.#stream(bound, format, cancellation);
+    if (this.#options.temporaryObjects?.concern(this, bound.plan) !== true)
+      return this.#stream(bound, format, cancellation);
     return this.#tracked(
       bound,
       sent => this.#stream(sent, format, cancellation),

@@ -759,7 +759,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
         }
         assert.deepEqual(await client.sql`SELECT v AS t FROM main.t`, [{ t: 'permanent' }]);
         await client.exec(recovery);
-        assert.deepEqual(await values(client), recovery.includes('CREATE') ? [] : ['permanent']);
+        assert.deepEqual(await client.sql`SELECT v FROM t`, recovery.includes('CREATE') ? [] : [{ v: 'permanent' }]);
       }
     }
   });
