@@ -127,7 +127,7 @@ class Process {
       await this.#call('ensureReplica');
       near.reopen();
     }
-    const begun = await this.#call('begin');
+    const begun = await this.#call('begin', true);
     const pause = (): Promise<void> => this.#alive(sleep(this.#host.clock, pauseMs));
     const results: unknown[] = [];
     if (begun === undefined || !near.begin(begun, begun.counters)) {

@@ -198,7 +198,8 @@ export class ClusterConnection implements SyncConnection {
 
   /** Takes the write lock. Returns false if the transaction was opened on the leader and must run there. */
   #begin(): boolean {
-    const isLocal = this.#transaction.begin();
+    const { hasDefinitions, home } = this.#placement;
+    const isLocal = this.#transaction.begin(hasDefinitions || home === 'local');
     this.#beganBehind = !isLocal && this.#local.hasReplica;
     return isLocal;
   }

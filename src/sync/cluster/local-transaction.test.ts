@@ -14,8 +14,11 @@ test('a BEGIN that fails leaves no transaction at the leader', () => {
   // The leader has begun it before the error.
   const handle = { call, transaction: 'leader' } as unknown as Handle;
   const transaction = new LocalTransaction(handle, { hasReplica: true } as unknown as LocalConnection);
-  assert.throws(() => transaction.begin(), /the copy was lost/);
-  assert.deepEqual(calls, [['begin'], ['run', 'ROLLBACK', []]]);
+  assert.throws(() => transaction.begin(true), /the copy was lost/);
+  assert.deepEqual(calls, [
+    ['begin', true],
+    ['run', 'ROLLBACK', []],
+  ]);
 });
 
 test('a COMMIT that notices the loss of the lock ends the transaction', () => {
@@ -38,7 +41,7 @@ test('a COMMIT that notices the loss of the lock ends the transaction', () => {
     },
   };
   const transaction = new LocalTransaction(handle, local as unknown as LocalConnection);
-  transaction.begin();
+  transaction.begin(true);
   const run = (sql: string): unknown => transaction.control(sql, scanSql(sql).statements[0]!);
   run('BEGIN');
   assert.throws(() => run('COMMIT'), { code: 'SQLITE_ABORT_ROLLBACK', committed: false });

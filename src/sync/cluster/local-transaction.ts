@@ -26,14 +26,14 @@ export class LocalTransaction {
   }
 
   /** Takes the write lock. Returns false if the transaction was opened on the leader and must run there. */
-  begin(): boolean {
+  begin(needsReplica: boolean): boolean {
     try {
       if (!this.#local.hasReplica) {
         // A secondary process starts its mirror now.
         this.#handle.call('ensureReplica');
         this.#local.reopen();
       }
-      const begun = this.#handle.call('begin');
+      const begun = this.#handle.call('begin', needsReplica);
       if (begun === undefined || !this.#local.begin(begun, begun.counters)) return false;
       this.#handle.moveTransaction('local');
       return true;

@@ -68,9 +68,9 @@ export interface Calls {
   setLockTimeout(id: number, timeoutMs: number): void;
   /**
    * Takes the write lock for a transaction in the application's thread. Returns undefined if the transaction is open
-   * but the leader must run its statements.
+   * but the leader must run its statements. Only with `needsReplica` does it wait again for a replica that is stalled.
    */
-  begin(id: number): Begun | undefined;
+  begin(id: number, needsReplica: boolean): Begun | undefined;
   /** Commits a transaction that ran in the application's thread. */
   commit(id: number, shipped: ShippedPages): void;
   rollBack(id: number, counters: Omit<ShippedPages, 'size' | 'pages'>): void;

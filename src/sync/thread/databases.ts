@@ -95,7 +95,7 @@ export class Databases {
     if (method === 'close') return this.answer(() => this.#close(id, opened));
     if (this.#access.node() === undefined) this.#copies.used(database);
     return this.answer(() => {
-      if (method === 'begin') return this.#begin(opened);
+      if (method === 'begin') return this.#begin(opened, rest[0]!);
       if (method === 'commit') return session.commit(rest[0]!, opened.held!.index);
       if (method === 'ensureReplica') return this.#ensureReplica(opened);
       if (method === 'setLockTimeout') return this.#setLockTimeout(opened, rest[0]!);
@@ -136,6 +136,8 @@ export class Databases {
     const { hasWritten } = session;
     session.hasWritten = false;
     if (!hasWritten && (!copy.isBehind || copy.isCatchingUp)) return;
+    // The leader serves reads while the replica is behind, so a second timeout would only delay the application.
+    if (copy.isBehind && !session.isBlockingWriters && (await copy.isStalled?.()) === true) return;
     const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + CATCH_UP_MS);
     const caughtUp = copy.catchUp(endMs, session.index);
     // A mirror catches up in the background. Meanwhile, reads go to the leader.
@@ -147,12 +149,13 @@ export class Databases {
   }
 
   /** Takes the write lock, waits for the replica to catch up, and pins its version for the transaction. */
-  async #begin(opened: Opened): Promise<Begun | undefined> {
+  async #begin(opened: Opened, needsReplica: boolean): Promise<Begun | undefined> {
     const { session, database } = opened;
     const endMs = this.#endOfWait(session);
     const copy = this.#copyOf(database);
     const begun = await session.begin(copy?.member);
     if (begun === undefined || copy === undefined) return undefined;
+    if (copy.isBehind && !needsReplica && (await copy.isStalled?.()) === true) return undefined;
     await copy.catchUp(Math.max(endMs, this.#clock.monotonicMs() + CATCH_UP_MS), begun.index);
     opened.held = copy.isBehind ? undefined : copy.hold(database);
     return opened.held && { table: opened.held.table, version: opened.held.version, counters: begun.counters };

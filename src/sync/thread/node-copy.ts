@@ -25,6 +25,8 @@ export class NodeCopy implements OwnCopy {
   isBehind = true;
   /** Never observed as true, because each call waits for `catchUp`. */
   readonly isCatchingUp = false;
+  /** The index of the first wait that timed out since the replica was last up to date. */
+  #missed: number | undefined = undefined;
 
   /** `database` can be any open database. */
   constructor(node: Node, clock: ThreadHost['clock'], database: string) {
@@ -46,6 +48,14 @@ export class NodeCopy implements OwnCopy {
     if (needed === undefined) return;
     const leftMs = Math.max(0, Math.ceil(endMs - this.#clock.monotonicMs()));
     this.isBehind = (await runningNodeOf(this.#node).reach(needed, leftMs)).index < needed;
+    this.#missed = this.isBehind ? (this.#missed ?? needed) : undefined;
+  }
+
+  async isStalled(): Promise<boolean> {
+    const missed = this.#missed;
+    if (missed !== undefined && (await runningNodeOf(this.#node).reach(missed, 0)).index < missed) return true;
+    this.#missed = undefined;
+    return false;
   }
 
   async #committedIndex(endMs: number): Promise<number | undefined> {

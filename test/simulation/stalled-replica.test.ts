@@ -1,0 +1,58 @@
+/** The synchronous driver, while its node receives no entries but the application can reach the leader. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Client } from '../../src/client/client.ts';
+import type { Answer, Request } from '../../src/sync/cluster/messages.ts';
+import { Databases } from '../../src/sync/thread/databases.ts';
+import { ClusterWorld } from './cluster-world.ts';
+
+const TIMEOUT_MS = 5000;
+
+test('an application waits for a stalled replica once, unless it needs that replica', async () => {
+  const options = { seed: 1, nodes: 3, snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20 };
+  const world = new ClusterWorld({ ...options, fileLatencyMs: () => 0.1, latencyMs: () => 1 }, () => {});
+  const live = async (): Promise<void> => {
+    await world.found();
+    const member = world.members.find(one => one !== world.leader())!;
+    const databases = new Databases({
+      clock: member.host.clock,
+      random: member.host.random,
+      node: () => member.node,
+      takeOver: async () => true,
+      takeOverIfLost: () => () => {},
+      connect: async (database, more) => Client.create({ ...more, servers: world.servers, database }, world.clientHost),
+      follow: () => assert.fail('a primary process has no mirror'),
+      report: () => {},
+    });
+    const opening = { database: 'app.db', timeoutMs: TIMEOUT_MS, isReadOnly: false };
+    const { value: id } = await databases.call({ method: 'open', values: [opening] });
+    const call = async (method: Request['method'], ...values: unknown[]): Promise<Answer & { waits: number }> => {
+      const startMs = world.scheduler.nowMs;
+      const answer = await databases.call({ method, values: [id, ...values] });
+      assert.equal(answer.failed, undefined);
+      return { ...answer, waits: Math.round((world.scheduler.nowMs - startMs) / TIMEOUT_MS) };
+    };
+    await call('run', 'CREATE TABLE t (v)', []);
+    const others = world.members.filter(one => one !== member).map(({ machine }) => machine);
+    world.network.partition([member.machine], others);
+    const insert = ['run', 'INSERT INTO t VALUES (1)', []] as const;
+    for (const [waits, method, ...values] of [
+      [1, ...insert],
+      [0, ...insert],
+      [0, 'rows', 'SELECT * FROM t', [], 1],
+      [0, 'begin', false],
+      [0, ...insert],
+      [0, 'run', 'COMMIT', []],
+      [1, 'begin', true],
+      [0, 'run', 'ROLLBACK', []],
+    ] as const) {
+      const answer = await call(method, ...values);
+      assert.deepEqual([answer.waits, answer.isBehind], [waits, true], `${method} ${values[0]}`);
+    }
+    world.network.heal();
+    await world.sleep(10_000);
+    assert.equal((await call(...insert)).isBehind, false);
+  };
+  await world.scheduler.run(Promise.race([live(), world.violation]));
+});
