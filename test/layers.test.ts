@@ -35,7 +35,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   'protocol/disk': { may: ['lib', 'raft'], pure: true },
   log: { may: ['lib', 'host', 'protocol/disk', 'raft'] },
   pages: { may: ['lib'], pure: true },
-  sqlite: { may: ['lib', 'host:types', 'pages', 'sqlite/internals'] },
+  sqlite: { may: ['lib', 'lib/sql', 'host:types', 'pages', 'sqlite/internals'] },
   'sqlite/internals': { may: ['lib'], node: true, open: true },
   local: { may: ['lib', 'host', 'pages', 'sqlite'] },
   archive: {

@@ -14,6 +14,7 @@ export { LOG_LEVELS, stderrLogger, type LogLevel } from './stderr-logger.ts';
 export { systemText } from './system-text.ts';
 export { sleep, within } from './timers.ts';
 export { absolutePath } from './node-files.ts';
+export { readExactly, readSmallFile, type Readable } from './read-file.ts';
 export { nodeHost, sameBytes } from './node.ts';
 export { usableMemory } from './memory.ts';
 export { answerKeys, RemoteKeys, withoutKeySource, type KeysMessage } from './s3-credentials.ts';

@@ -2,7 +2,7 @@ export { FrozenFiles } from './frozen-files.ts';
 export { describe } from './load-segments.ts';
 export { Log, type LogOptions } from './log.ts';
 export { isDirectoryFile, UNFINISHED } from './own-files.ts';
-export { readExactly, readSmallFile, runScan } from './read.ts';
+export { runScan } from './read.ts';
 export { ReadOnlyLog, type LogContent } from './read-only-log.ts';
 export type { Retention } from './retention.ts';
 export { SegmentIndex } from './segment-index.ts';

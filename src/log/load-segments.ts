@@ -15,11 +15,11 @@ import {
   SEGMENT_HEADER_SIZE,
   type SegmentVerdict,
 } from '../protocol/disk/index.ts';
-import type { File, Files, Logger } from '../host/types.ts';
+import { readExactly, type File, type Files, type Logger } from '../host/index.ts';
 import type { Index, Term } from '../raft/index.ts';
 import { damaged } from './damage.ts';
 import { lowestFirstIndex } from './next-segment.ts';
-import { readExactly, runScan } from './read.ts';
+import { runScan } from './read.ts';
 import { SegmentIndex } from './segment-index.ts';
 import { removeFromEnd } from './truncation.ts';
 

@@ -11,10 +11,9 @@ import {
   type Metadata,
   type MetadataFile,
 } from '../protocol/disk/index.ts';
-import { isOutOfResources, type File, type Files } from '../host/types.ts';
+import { isOutOfResources, readSmallFile, type File, type Files } from '../host/index.ts';
 import type { ServerId, Term } from '../raft/index.ts';
 import { damaged } from './damage.ts';
-import { readSmallFile } from './read.ts';
 
 const NAMES: readonly MetadataFile[] = ['metadata1', 'metadata2'];
 

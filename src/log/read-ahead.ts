@@ -4,7 +4,7 @@
  * writes.
  */
 
-import type { Readable } from './read.ts';
+import type { Readable } from '../host/index.ts';
 
 const WINDOW_SIZE = 512 * 1024;
 

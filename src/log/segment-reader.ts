@@ -5,11 +5,11 @@
  */
 
 import { findLaterBatch } from '../protocol/disk/index.ts';
-import { FileError, type File, type Files } from '../host/types.ts';
+import { FileError, readExactly, type File, type Files } from '../host/index.ts';
 import type { Entry, Index } from '../raft/index.ts';
 import { damaged } from './damage.ts';
 import { ReadAhead } from './read-ahead.ts';
-import { readExactly, runScan } from './read.ts';
+import { runScan } from './read.ts';
 import type { SegmentIndex } from './segment-index.ts';
 
 export interface WantedEntry {

@@ -17,12 +17,11 @@ import {
   lz4ContentSize,
   Lz4FrameDecoder,
 } from '../protocol/disk/index.ts';
-import type { Clock, File, Files, Logger } from '../host/types.ts';
+import { readExactly, readSmallFile, type Clock, type File, type Files, type Logger } from '../host/index.ts';
 import { DecodeError } from '../lib/bytes.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { Index } from '../raft/index.ts';
 import { damaged } from './damage.ts';
-import { readExactly, readSmallFile } from './read.ts';
 import { removeIfThere } from './remove.ts';
 import { SnapshotFile } from './snapshot-file.ts';
 

@@ -1,5 +1,7 @@
 /** The virtual tables that a connection has found in its schema. */
 
+import { quoteName } from '../lib/sql/quote.ts';
+
 /** How the names of tables end in which SQLite's modules keep the content of a virtual table. */
 const SHADOW = /^(.+)_(?:config|content|data|docsize|idx|node|parent|rowid|segdir|segments|stat)$/;
 
@@ -30,6 +32,6 @@ export class VirtualTables {
 
   /** Returns queries that read a row of each full-text table. */
   get probes(): string[] {
-    return Array.from(this.fullText, name => `SELECT 1 FROM main."${name.replaceAll('"', '""')}" LIMIT 1`);
+    return Array.from(this.fullText, name => `SELECT 1 FROM main.${quoteName(name)} LIMIT 1`);
   }
 }

@@ -12,10 +12,10 @@ import {
   type SegmentVerdict,
   type SnapshotName,
 } from '../../protocol/disk/index.ts';
-import type { Clock, Files, Logger } from '../../host/types.ts';
+import { readExactly, readSmallFile, type Clock, type Files, type Logger } from '../../host/index.ts';
 import { DecodeError, decodeUtf8 } from '../../lib/bytes.ts';
 import { messageOf } from '../../lib/errors.ts';
-import { describe, FrozenFiles, isDirectoryFile, readExactly, readSmallFile, runScan } from '../../log/index.ts';
+import { describe, FrozenFiles, isDirectoryFile, runScan } from '../../log/index.ts';
 import { DatabaseSizes, SegmentIndex, SnapshotStore } from '../../log/index.ts';
 import { decodeConfiguration, type Configuration, type EntryType } from '../../raft/index.ts';
 

@@ -1,12 +1,13 @@
 /** Runs and records a migration in a single transaction (design rules, "Migrations"). */
 
+import { quoteText } from '../../lib/sql/quote.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CONSTRAINT_FOREIGNKEY } from '../../lib/sqlite-codes.ts';
 import { scanSql } from '../../lib/sql/statements.ts';
 import { tokensOf } from '../../lib/sql/tokens.ts';
 import { sleep, type CallOptions, type Statements, type World } from '../database.ts';
 import { RECORDS } from './history.ts';
-import { literal, type Format, type Migration } from './migration.ts';
+import { type Format, type Migration } from './migration.ts';
 import { ORPHANS, type Recorder } from './records.ts';
 import { scriptOf, type Script } from './script.ts';
 
@@ -102,7 +103,7 @@ function isAboutForeignKeys(error: unknown): boolean {
 
 /** Builds a single SQL string, so that the server can move a slow statement to another thread. */
 function transactionOf(recorder: Recorder, migration: Migration, { statements }: Script, keys: ForeignKeys): string {
-  const own = `name = ${literal(migration.name)}`;
+  const own = `name = ${quoteText(migration.name)}`;
   const count = (sign: string): string =>
     keys === 'on' ? '' : `UPDATE ${RECORDS} SET orphans = orphans ${sign} ${VIOLATIONS} WHERE ${own};`;
   // Inside a transaction, the only effect of this PRAGMA is that DROP TABLE fails if it would change rows in child

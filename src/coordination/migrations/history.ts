@@ -1,8 +1,8 @@
 /** Reads the applied migrations from dqlite-node's records and from the history tables of other tools. */
 
+import { quoteText } from '../../lib/sql/quote.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { CallOptions, Statements } from '../database.ts';
-import { literal } from './migration.ts';
 import { MAY_BE_HISTORY, OTHER_HISTORY, TOOLS, type Table, type Tool } from './tools.ts';
 
 export const RECORDS = 'dqlite_migration';
@@ -67,7 +67,7 @@ async function readOthers(read: Read, names: readonly string[]): Promise<{ tools
   const tools: ToolHistory[] = [];
   const unknown: string[] = [];
   for (const name of names.filter(name => MAY_BE_HISTORY.test(name) || OTHER_HISTORY.test(name))) {
-    const described = await read(`SELECT lower(name) FROM pragma_table_info(${literal(name)}) ORDER BY 1`);
+    const described = await read(`SELECT lower(name) FROM pragma_table_info(${quoteText(name)}) ORDER BY 1`);
     const table = {
       name,
       id: `\`${name.replaceAll('`', '``')}\``,

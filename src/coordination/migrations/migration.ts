@@ -46,8 +46,6 @@ export interface Migration {
 export const hashOf = (algorithm: string, content: Uint8Array | string): string =>
   createHash(algorithm).update(content).digest('hex');
 
-export const literal = (value: string): string => `'${value.replaceAll("'", "''")}'`;
-
 /** Returns the number at the start of a name. */
 export function numberOf(name: string): bigint | undefined {
   const digits = /^\d+/.exec(name)?.[0];

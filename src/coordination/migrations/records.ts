@@ -1,7 +1,8 @@
 /** Builds the statements that record migrations: in `dqlite_migration`, and in the history tables of other tools. */
 
+import { quoteText } from '../../lib/sql/quote.ts';
 import { RECORDS, type ToolHistory } from './history.ts';
-import { isRepeatable, literal, type Migration } from './migration.ts';
+import { isRepeatable, type Migration } from './migration.ts';
 import type { Plan, Step } from './plan.ts';
 import { TOOLS } from './tools.ts';
 
@@ -45,13 +46,13 @@ export class Recorder {
    */
   claim(migration: Migration): string {
     const { name, checksum } = migration;
-    const outdated = `DELETE FROM ${RECORDS} WHERE name = ${literal(name)} AND checksum <> '${checksum}';`;
+    const outdated = `DELETE FROM ${RECORDS} WHERE name = ${quoteText(name)} AND checksum <> '${checksum}';`;
     const conditions = this.#targets.map(target => isRecordedIn(target, migration));
     return [
       isRepeatable(migration) ? outdated : '',
       ownRecord(migration, ''),
       ...this.#setup,
-      `UPDATE ${RECORDS} SET checksum = NULL WHERE name = ${literal(name)} AND (${['0', ...conditions].join(' OR ')});`,
+      `UPDATE ${RECORDS} SET checksum = NULL WHERE name = ${quoteText(name)} AND (${['0', ...conditions].join(' OR ')});`,
     ].join('\n');
   }
 
@@ -83,7 +84,7 @@ export class Recorder {
 }
 
 const ownRecord = ({ name, checksum }: Migration, onConflict: string): string =>
-  `INSERT ${onConflict} INTO ${RECORDS} (name, checksum) VALUES (${literal(name)}, '${checksum}');`;
+  `INSERT ${onConflict} INTO ${RECORDS} (name, checksum) VALUES (${quoteText(name)}, '${checksum}');`;
 
 function foreignRecord({ tool, table }: Target, migration: Migration): string {
   const key = tool.keyOf(migration);
@@ -93,7 +94,9 @@ function foreignRecord({ tool, table }: Target, migration: Migration): string {
 function isRecordedIn({ tool, table }: Target, migration: Migration): string {
   const key = tool.keyOf(migration);
   if (key === undefined) return '0';
-  return tool.has?.(table, migration, key) ?? `EXISTS (SELECT 1 FROM ${table.id} WHERE ${tool.key} = ${literal(key)})`;
+  return (
+    tool.has?.(table, migration, key) ?? `EXISTS (SELECT 1 FROM ${table.id} WHERE ${tool.key} = ${quoteText(key)})`
+  );
 }
 
 /** Some migrations write their own row into the history table, or drop that table. */

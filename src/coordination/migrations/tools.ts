@@ -1,12 +1,12 @@
 /** The history tables of other migration tools: how to recognize them, read them, and add to them. */
 
+import { quoteText } from '../../lib/sql/quote.ts';
 import { crc32 } from 'node:zlib';
 import {
   dieselVersion,
   flywayVersion,
   hashOf,
   isRepeatable,
-  literal,
   numberOf,
   type Format,
   type Migration,
@@ -68,11 +68,11 @@ const prisma: Tool = {
     rows(table, 'migration_name', { state: failedIf('finished_at IS NULL'), where: 'rolled_back_at IS NULL' }),
   keyOf: ({ name, file }) => (file.endsWith('/migration.sql') ? name : undefined),
   has: ({ id }, _, key) =>
-    `EXISTS (SELECT 1 FROM ${id} WHERE migration_name = ${literal(key)} AND finished_at IS NOT NULL AND rolled_back_at IS NULL)`,
+    `EXISTS (SELECT 1 FROM ${id} WHERE migration_name = ${quoteText(key)} AND finished_at IS NOT NULL AND rolled_back_at IS NULL)`,
   record: ({ id }, { bytes }, key) => `
-    UPDATE ${id} SET rolled_back_at = unixepoch() * 1000 WHERE migration_name = ${literal(key)} AND finished_at IS NULL;
+    UPDATE ${id} SET rolled_back_at = unixepoch() * 1000 WHERE migration_name = ${quoteText(key)} AND finished_at IS NULL;
     INSERT INTO ${id} (id, checksum, finished_at, migration_name, started_at, applied_steps_count)
-    VALUES (lower(hex(randomblob(16))), '${hashOf('sha256', bytes)}', unixepoch() * 1000, ${literal(key)}, unixepoch() * 1000, 1)`,
+    VALUES (lower(hex(randomblob(16))), '${hashOf('sha256', bytes)}', unixepoch() * 1000, ${quoteText(key)}, unixepoch() * 1000, 1)`,
   creates: {
     format: 'Prisma',
     definition: () => `id TEXT PRIMARY KEY NOT NULL, checksum TEXT NOT NULL, finished_at DATETIME,
@@ -100,7 +100,7 @@ export const drizzle: Tool = {
     if (hasJournal(migration) || !columns.includes('name'))
       return `INSERT INTO ${id} (hash, created_at) VALUES (${values})`;
     return `INSERT INTO ${id} (hash, created_at, name, applied_at)
-      VALUES (${values}, ${literal(migration.name)}, strftime('%Y-%m-%dT%H:%M:%fZ'))`;
+      VALUES (${values}, ${quoteText(migration.name)}, strftime('%Y-%m-%dT%H:%M:%fZ'))`;
   },
   creates: {
     format: 'Drizzle',
@@ -156,7 +156,7 @@ const sqlMigrate: Tool = {
   key: 'id',
   select: table => rows(table, 'id'),
   keyOf: ({ name, format }) => (format === 'sql-migrate' ? name : undefined),
-  record: ({ id }, _, key) => `INSERT INTO ${id} (id, applied_at) VALUES (${literal(key)}, datetime())`,
+  record: ({ id }, _, key) => `INSERT INTO ${id} (id, applied_at) VALUES (${quoteText(key)}, datetime())`,
 };
 
 const sqlx: Tool = {
@@ -171,7 +171,7 @@ const sqlx: Tool = {
   record({ id }, { name, bytes }, key) {
     const description = name.replace(/^\d+_?|(?:\.up)?\.sql$/g, '').replaceAll('_', ' ');
     return `REPLACE INTO ${id} (version, description, success, checksum, execution_time)
-      VALUES (${key}, ${literal(description)}, 1, x'${hashOf('sha384', bytes)}', 0)`;
+      VALUES (${key}, ${quoteText(description)}, 1, x'${hashOf('sha384', bytes)}', 0)`;
   },
 };
 
@@ -183,7 +183,7 @@ const wrangler: Tool = {
   key: 'name',
   select: table => rows(table, 'name'),
   keyOf: ({ file }) => file,
-  record: ({ id }, _, key) => `INSERT INTO ${id} (name, applied_at) VALUES (${literal(key)}, datetime())`,
+  record: ({ id }, _, key) => `INSERT INTO ${id} (name, applied_at) VALUES (${quoteText(key)}, datetime())`,
 };
 
 const diesel: Tool = {
@@ -193,7 +193,7 @@ const diesel: Tool = {
   key: 'version',
   select: table => rows(table, 'version'),
   keyOf: ({ name, format }) => (format === 'Diesel' ? dieselVersion(name) : undefined),
-  record: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES (${literal(key)})`,
+  record: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES (${quoteText(key)})`,
 };
 
 const flywayDescription = (name: string): string => (/__(.*)\.\w+$/.exec(name)?.[1] ?? '').replaceAll('_', ' ');
@@ -222,14 +222,14 @@ const flyway: Tool = {
   },
   checksum: flywayChecksum,
   has: ({ id }, { text }, key) => `EXISTS (SELECT 1 FROM ${id}
-    WHERE ${FLYWAY_KEY} = ${literal(key)} AND checksum = ${flywayChecksum(text)} AND ${flywayCurrent(id)})`,
+    WHERE ${FLYWAY_KEY} = ${quoteText(key)} AND checksum = ${flywayChecksum(text)} AND ${flywayCurrent(id)})`,
   record({ id }, migration, key) {
     const { name, file, text } = migration;
-    const version = isRepeatable(migration) ? 'NULL' : literal(key);
-    return `DELETE FROM ${id} WHERE ${FLYWAY_KEY} = ${literal(key)} AND NOT ${isTrue('success')};
+    const version = isRepeatable(migration) ? 'NULL' : quoteText(key);
+    return `DELETE FROM ${id} WHERE ${FLYWAY_KEY} = ${quoteText(key)} AND NOT ${isTrue('success')};
       INSERT INTO ${id} (installed_rank, version, description, type, script, checksum, installed_by, execution_time, success)
-      SELECT coalesce(max(installed_rank), 0) + 1, ${version}, ${literal(flywayDescription(name))},
-        '${name.startsWith('B') ? 'SQL_BASELINE' : 'SQL'}', ${literal(file)}, ${flywayChecksum(text)}, '', 0, 1 FROM ${id}`;
+      SELECT coalesce(max(installed_rank), 0) + 1, ${version}, ${quoteText(flywayDescription(name))},
+        '${name.startsWith('B') ? 'SQL_BASELINE' : 'SQL'}', ${quoteText(file)}, ${flywayChecksum(text)}, '', 0, 1 FROM ${id}`;
   },
 };
 
@@ -243,7 +243,7 @@ const postgrator: Tool = {
   checksum: text => hashOf('md5', text),
   skipsOlder: () => true,
   record: ({ id }, { name, bytes }, key) => `INSERT INTO ${id} (version, name, md5, run_at)
-    VALUES (${key}, ${literal(name.split('.').slice(2, -1)[0] ?? '')}, '${hashOf('md5', bytes)}', datetime())`,
+    VALUES (${key}, ${quoteText(name.split('.').slice(2, -1)[0] ?? '')}, '${hashOf('md5', bytes)}', datetime())`,
 };
 
 const sqlite: Tool = {
@@ -256,7 +256,7 @@ const sqlite: Tool = {
   skipsOlder: () => true,
   record({ id }, { name, text, sql }, key) {
     const down = text.slice(sql.length).replace(/^.*/, '');
-    const values = [name.replace(/^\d+.|\.sql$/g, ''), sql.trim(), down.trim()].map(literal);
+    const values = [name.replace(/^\d+.|\.sql$/g, ''), sql.trim(), down.trim()].map(quoteText);
     return `INSERT INTO ${id} (id, name, up, down) VALUES (${key}, ${values.join(', ')})`;
   },
 };

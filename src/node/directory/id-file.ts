@@ -4,7 +4,7 @@
  * unknown keys are kept, because a later version may have written them.
  */
 
-import { FileError, type Files } from '../../host/types.ts';
+import { readSmallFile, type Files } from '../../host/index.ts';
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { decodeAscii } from '../../lib/user-text.ts';
@@ -44,9 +44,11 @@ export class IdFile {
   /** Reads the file, which may be missing. Rejects with DqliteError CONFIGURATION if it is damaged. */
   static async open(files: Files, directory: string): Promise<IdFile> {
     const path = files.join(directory, NAME);
-    const text = await readText(files, path);
-    if (text === undefined) return new IdFile(files, directory, undefined, new Map());
-    const [first = '', ...further] = text.split('\n').map(line => line.trimEnd());
+    const bytes = await readSmallFile(files, path);
+    if (bytes === undefined) return new IdFile(files, directory, undefined, new Map());
+    const [first = '', ...further] = decodeAscii(bytes)
+      .split('\n')
+      .map(line => line.trimEnd());
     const [, id, address] = FIRST_LINE.exec(first) ?? [];
     const notes = further.filter(line => line !== '').map(line => FURTHER_LINE.exec(line));
     if (id === undefined || address === undefined || notes.includes(null)) {
@@ -107,23 +109,5 @@ export class IdFile {
     }
     await files.rename(temporary, path);
     await files.syncDirectory(this.#directory);
-  }
-}
-
-/** Reads a small file, which users may have corrected. Returns undefined if it does not exist. */
-export async function readText(files: Files, path: string): Promise<string | undefined> {
-  // The log has such a function too, but importing it would load Raft into the application's thread.
-  try {
-    const file = await files.open(path, { mode: 'read' });
-    try {
-      const bytes = new Uint8Array(await file.size());
-      await file.read(bytes, 0);
-      return decodeAscii(bytes);
-    } finally {
-      await file.close();
-    }
-  } catch (error) {
-    if (error instanceof FileError && error.code === 'ENOENT') return undefined;
-    throw error;
   }
 }

@@ -3,10 +3,10 @@
  * writes one field per line, so no YAML library (1.4 MB) is needed.
  */
 
-import type { Files } from '../../host/types.ts';
+import { readSmallFile, type Files } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
+import { decodeAscii } from '../../lib/user-text.ts';
 import type { ServerId } from '../../raft/index.ts';
-import { readText } from './id-file.ts';
 import type { NodeOptions } from '../options.ts';
 
 const NAME = 'info.yaml';
@@ -25,9 +25,9 @@ export async function readInfo(
   files: Files,
   { directory, ...asked }: Pick<NodeOptions, 'directory' | 'id' | 'address'>,
 ): Promise<Info | undefined> {
-  const text = await readText(files, files.join(directory, NAME));
-  if (text === undefined) return undefined;
-  const fields = fieldsOf(directory, text);
+  const bytes = await readSmallFile(files, files.join(directory, NAME));
+  if (bytes === undefined) return undefined;
+  const fields = fieldsOf(directory, decodeAscii(bytes));
   const id = fields.get('ID');
   const address = fields.get('Address') ?? asked.address;
   if ((id === undefined || asked.id === undefined || id === String(asked.id)) && address === asked.address) {

@@ -3,6 +3,7 @@
 import { access, open } from 'node:fs/promises';
 import path from 'node:path';
 import { setImmediate } from 'node:timers/promises';
+import { quoteName } from '../../lib/sql/quote.ts';
 import { SQLITE_NOTADB } from '../../lib/sqlite-codes.ts';
 import { sqliteFailure, writeBackup } from '../connection.ts';
 import { translatedError } from './error.ts';
@@ -72,6 +73,6 @@ async function report(state: State, schema: string, progress: Progress): Promise
 }
 
 function pagesOf({ connection }: State, schema: string): number {
-  const statement = connection.compile(`PRAGMA "${schema.replaceAll('"', '""')}".page_count`);
+  const statement = connection.compile(`PRAGMA ${quoteName(schema)}.page_count`);
   return connection.rows(statement, [], false, 1).rows[0]![0] as number;
 }

@@ -1,5 +1,6 @@
 /** Formats parameter values for logs. SQLite's own expansion would fail after a schema change. */
 
+import { quoteText } from '../../lib/sql/quote.ts';
 import type { SqlValue } from '../connection.ts';
 
 /** Strings and blobs are truncated to this length, as in better-sqlite3. */
@@ -15,8 +16,7 @@ export function shownValue(value: SqlValue): string {
   // Do not split a UTF-8 character.
   while (typeof value === 'string' && (bytes[end]! & 0xc0) === 0x80) end++;
   const short = bytes.subarray(0, end);
-  const text =
-    typeof value === 'string' ? `'${short.toString().replaceAll("'", "''")}'` : `x'${short.toString('hex')}'`;
+  const text = typeof value === 'string' ? quoteText(short.toString()) : `x'${short.toString('hex')}'`;
   return end === bytes.length ? text : `${text}/*+${bytes.length - end} bytes*/`;
 }
 

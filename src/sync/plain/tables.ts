@@ -3,6 +3,7 @@
  * file follow the layout of SQLite's public structs.
  */
 
+import { quoteName } from '../../lib/sql/quote.ts';
 import { SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_OK } from '../../lib/sqlite-codes.ts';
 import type { SqlValue, TableDefinition, UserModule } from '../connection.ts';
 import type { OnError } from './functions.ts';
@@ -37,8 +38,6 @@ const MESSAGE = 8;
 const CURSOR_SIZE = 4;
 /** Higher than the cost of any real scan, so that the query planner avoids running the generator in an inner loop. */
 const COST = 1e9;
-
-const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`;
 
 export class Tables {
   readonly #sqlite: Instance;
@@ -115,7 +114,7 @@ export class Tables {
       const texts = Array.from({ length: count }, (_, i) => heap.string(heap.uint32(names + 4 * i))!);
       const definition = module.make(...texts);
       const { columns, parameters } = definition;
-      const all = [...parameters.map(name => `${quoted(name)} HIDDEN`), ...columns.map(quoted)];
+      const all = [...parameters.map(name => `${quoteName(name)} HIDDEN`), ...columns.map(quoteName)];
       const code = withText(this.#sqlite, `CREATE TABLE x(${all.join(', ')})`, sql => c.sqlite3_declare_vtab(db, sql));
       if (code !== SQLITE_OK) throw new Error(`SQLite rejected the columns of the virtual table ${module.name}`);
       if (definition.isDirectOnly) c.sqlite3__wasm_vtab_config(db, DIRECT_ONLY);
