@@ -11,6 +11,7 @@ import type { UndoOptions } from '../../src/admin/index.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { RandomSchema } from '../support/archive/random-accidents.ts';
+import { RandomOwners } from '../support/archive/random-owners.ts';
 import { UndoScene } from '../support/archive/undo.ts';
 
 const RUNS = Number(process.env['UNDO_RUNS'] ?? 60);
@@ -189,4 +190,81 @@ test('undo after random accidents restores, names what it does not restore, or c
   for (let seed = first; seed < first + RUNS; seed++) counts[await run(cluster, seed)]++;
   t.diagnostic(JSON.stringify(counts));
   assert.ok(counts.restored > counts.refused, `undo refuses too often: ${JSON.stringify(counts)}`);
+});
+
+/** For each row, keyed like `t0 5`: when it was inserted, its name, and its parents. */
+type Rows = Map<string, { readonly birth: string; readonly name: string; readonly parents: string[] }>;
+
+async function ownedRows(scene: UndoScene, { tables }: RandomOwners): Promise<Rows> {
+  const rows: Rows = new Map();
+  for (const { name: table, parents } of tables) {
+    const born = `(SELECT max(number) FROM birth WHERE source = '${table}' AND id = t.id)`;
+    const columns = parents.map((parent, i) => `'${parent} ' || p${i}`).join(', ');
+    for (const row of await scene.rows(`SELECT id, ${born}, name, ${columns} FROM ${table} AS t`)) {
+      const [id, birth, name, ...keys] = row.split('|') as [string, string, string, ...string[]];
+      rows.set(`${table} ${id}`, { birth, name, parents: keys.filter(key => key !== 'null') });
+    }
+  }
+  return rows;
+}
+
+function ancestorsOf(rows: Rows, row: string): string[] {
+  const found = new Set(rows.get(row)!.parents);
+  for (const key of found) for (const parent of rows.get(key)!.parents) found.add(parent);
+  return [...found];
+}
+
+/** Returns the number of restored rows, and of rows that were skipped because a distant ancestor was replaced. */
+async function runWithOwners(cluster: TestCluster, seed: number): Promise<[number, number]> {
+  const schema = new RandomOwners(new SeededRandom(seed));
+  const scene = await UndoScene.play(cluster, `BEGIN; ${schema.setup.join(';\n')}; COMMIT`);
+  const accidents = schema.accidents();
+  let notes: string[] = [];
+  try {
+    const then = await ownedRows(scene, schema);
+    await scene.db.exec(`BEGIN; ${accidents.join(';\n')}; COMMIT`);
+    const before = await ownedRows(scene, schema);
+    notes = await scene.undo({ tables: schema.tables.map(({ name }) => name), missing: true });
+    const after = await ownedRows(scene, schema);
+    await scene.assertSound();
+    const isNoted = (row: string, text: string): boolean => {
+      const [table, id] = row.split(' ');
+      return notes.some(note => new RegExp(`^${table}: ${text}.*(id ${id}\\b|more$)`).test(note));
+    };
+    const differs = (key: string): boolean => before.has(key) && before.get(key)!.name !== then.get(key)!.name;
+    const isReplaced = (key: string): boolean => differs(key) && before.get(key)!.birth !== then.get(key)!.birth;
+    let [restored, distant] = [0, 0];
+    for (const row of [...then.keys()].filter(key => !before.has(key))) {
+      const ancestors = ancestorsOf(then, row);
+      if (after.has(row)) {
+        restored++;
+        // A restored parent is covered by the note about its own parent.
+        const isWarned = [row, ...ancestors].some(key => isNoted(key, 'some restored rows .*sqlite_sequence'));
+        assert.ok(isWarned || !ancestors.some(isReplaced), `${row} is given to a new owner`);
+      } else {
+        assert.ok(isNoted(row, 'some rows are skipped'), `${row} is skipped, and no note says so`);
+        assert.ok(ancestors.some(differs), `${row} is skipped although none of its ancestors has changed`);
+        if (ancestors.some(isReplaced) && then.get(row)!.parents.every(key => before.has(key) && !differs(key))) distant++;
+      }
+    }
+    return [restored, distant];
+  } catch (error) {
+    const story = [`seed ${seed}`, ...schema.setup, '-- accidents', ...accidents, ...notes].join('\n');
+    throw new Error(`${messageOf(error)}\n${story}`, { cause: error });
+  } finally {
+    await scene.close();
+  }
+}
+
+test('undo gives no row to a new owner whose rows have reused keys and look like the deleted ones', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const counts = { restored: 0, distant: 0 };
+  const first = freshSeed();
+  for (let seed = first; seed < first + 2 * RUNS; seed++) {
+    const [restored, distant] = await runWithOwners(cluster, seed);
+    counts.restored += restored;
+    counts.distant += distant;
+  }
+  t.diagnostic(JSON.stringify(counts));
+  assert.ok(counts.restored > 0 && counts.distant > 0, `the accidents miss a case: ${JSON.stringify(counts)}`);
 });

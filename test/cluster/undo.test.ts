@@ -266,6 +266,83 @@ test('does not attach rows to a parent that looks the same, but belongs to whoev
   }
 });
 
+const FILES = 'CREATE TABLE file (id INTEGER PRIMARY KEY, folder REFERENCES folder ON DELETE CASCADE)';
+
+test('does not attach rows to identical parents, however often the path passes through one foreign key', async () => {
+  const home = (id: number, name: string): string =>
+    `INSERT INTO folder VALUES (${id}, NULL, '${name}'), (${id + 1}, ${id}, 'docs'), (${id + 2}, ${id + 1}, 'tax')`;
+  const tree = `CREATE TABLE folder (id INTEGER PRIMARY KEY, parent REFERENCES folder ON DELETE CASCADE, name); ${FILES};
+    ${home(1, 'Ada')}; ${home(4, 'Grace')}; INSERT INTO file VALUES (6, 3), (7, 6)`;
+  const thread = (columns: string, key = 'id INTEGER PRIMARY KEY, name', options = ''): string =>
+    `CREATE TABLE user (${key}) ${options}; INSERT INTO user VALUES (1, 'Ada'), (2, 'Grace'); ${FILES};
+     CREATE TABLE folder (id INTEGER PRIMARY KEY, parent REFERENCES folder ON DELETE CASCADE, ${columns});
+     INSERT INTO folder (parent, owner) VALUES (NULL, 1), (NULL, 2), (2, 1), (3, NULL); INSERT INTO file VALUES (6, 1), (7, 4)`;
+  const owner = 'owner REFERENCES user ON DELETE CASCADE';
+  const signUp = `DELETE FROM user WHERE id = 2; INSERT INTO user VALUES (2, 'Alan');
+    INSERT INTO folder (parent, owner) VALUES (NULL, 2), (2, 1), (3, NULL)`;
+  for (const [setup, accident] of [
+    [tree, `DELETE FROM folder WHERE id = 4; ${home(4, 'Alan')}`],
+    [thread(owner), signUp],
+    [thread(`${owner}, editor DEFAULT 1 REFERENCES user`), signUp],
+    [thread(owner, 'id TEXT PRIMARY KEY, name'), signUp],
+    [thread(owner, 'id PRIMARY KEY, name', 'WITHOUT ROWID'), signUp],
+  ] as const) {
+    const scene = await play(setup, accident, 'DELETE FROM file');
+    assert.match((await scene.undo({ tables: ['file'], missing: true })).join(), /^file: .* reused keys .*: id 7$/, setup);
+    assert.deepEqual(await scene.rows('SELECT id FROM file'), ['6']);
+    await assert.rejects(scene.undo({ tables: ['file'] }), /1 row of file would refer to changed rows of folder/);
+  }
+
+  // Grace's folders have higher ids and have existed all along, so Ada's folder was only renamed.
+  const renamed = await play(tree, "DELETE FROM file; UPDATE folder SET name = 'A.' WHERE id = 1");
+  assert.deepEqual(await renamed.undo({ tables: ['file'], missing: true }), []);
+});
+
+test('follows a long chain of parents', async () => {
+  const chain = 'WITH n(i) AS (SELECT 2 UNION ALL SELECT i + 1 FROM n WHERE i < 5000) INSERT INTO folder SELECT i, i - 1, 0 FROM n';
+  const scene = await play(
+    `CREATE TABLE folder (id INTEGER PRIMARY KEY, parent REFERENCES folder, name); ${FILES};
+     INSERT INTO folder VALUES (1, NULL, 'Grace'); ${chain}; INSERT INTO file VALUES (7, 5000)`,
+    `DELETE FROM folder; INSERT INTO folder VALUES (1, NULL, 'Alan'); ${chain}`,
+  );
+  assert.match((await scene.undo({ tables: ['file'], missing: true })).join(), /^file: .* reused keys .*: id 7$/);
+});
+
+test('does not take the UUID of a tenant as proof that a key was not reused', async () => {
+  const tenant = "'0b5f3f0e-6f0a-4c53-9d53-1c1f6f6f2a10'";
+  const scene = await play(
+    `CREATE TABLE tenant (id PRIMARY KEY); CREATE TABLE user (tenant REFERENCES tenant, n, name, PRIMARY KEY (tenant, n));
+     CREATE TABLE post (tenant, n, FOREIGN KEY (tenant, n) REFERENCES user ON DELETE CASCADE);
+     INSERT INTO tenant VALUES (${tenant}); INSERT INTO user VALUES (${tenant}, 1, 'Grace'); INSERT INTO post VALUES (${tenant}, 1)`,
+    `DELETE FROM user; INSERT INTO user VALUES (${tenant}, 1, 'Alan')`,
+  );
+  assert.match((await scene.undo({ tables: ['post'], missing: true })).join(), /^post: .* reused keys/);
+});
+
+test('skips or names rows whose parent may have a key that a lowered AUTOINCREMENT counter has reused', async () => {
+  const setup = `CREATE TABLE user (id INTEGER PRIMARY KEY AUTOINCREMENT, name, role); CREATE TABLE log (id INTEGER PRIMARY KEY AUTOINCREMENT);
+    CREATE TABLE folder (id INTEGER PRIMARY KEY AUTOINCREMENT, user REFERENCES user ON DELETE CASCADE); ${FILES};
+    INSERT INTO user VALUES (1, 'Ada', 'admin'), (2, 'Grace', 'admin'); INSERT INTO log VALUES (1);
+    INSERT INTO folder VALUES (1, 1), (2, 2); INSERT INTO file VALUES (6, 1), (7, 2)`;
+  const reuse = (reset: string, role: string): string =>
+    `DELETE FROM user WHERE id = 2; ${reset}; INSERT INTO user VALUES (NULL, 'Alan', '${role}'); INSERT INTO folder VALUES (NULL, 2)`;
+  const lower = 'UPDATE sqlite_sequence SET seq = 1';
+  for (const [accident, note, files] of [
+    [reuse(lower, 'guest'), /^file: some rows are skipped .*: id 7$/, ['6']],
+    [reuse('DELETE FROM sqlite_sequence', 'admin'), /^file: some rows are skipped .*: id 7$/, ['6']],
+    // An edit of Grace's name has exactly the same result.
+    [reuse(lower, 'admin'), /^file: some restored rows .* sqlite_sequence was lowered .*: id 7$/, ['6', '7']],
+    ["UPDATE user SET name = 'A.', role = 'guest' WHERE id = 1", /^$/, ['6', '7']],
+  ] as const) {
+    const scene = await play(setup, accident, 'DELETE FROM file');
+    assert.match((await scene.undo({ tables: ['file'], missing: true })).join(), note);
+    assert.deepEqual(await scene.rows('SELECT id FROM file'), files);
+  }
+  const exact = await play(setup, reuse(lower, 'admin'));
+  assert.deepEqual((await exact.preview({ tables: ['file'], missing: true, trustKeys: true })).notes, []);
+  assert.match((await exact.undo({ tables: ['file'] })).join(), /^1 row of file .* sqlite_sequence was lowered .*: id 7$/);
+});
+
 test('restores rows whose ancestors refer to each other', async () => {
   const scene = await play(
     `CREATE TABLE team (id INTEGER PRIMARY KEY, head REFERENCES person); CREATE TABLE task (person REFERENCES person);

@@ -3,7 +3,7 @@
 import { DqliteError } from '../../lib/errors.ts';
 import { counted } from '../../lib/counted.ts';
 import { isUnchanged, type Comparison, type Side } from './comparison.ts';
-import { References, type BrokenReference } from './references.ts';
+import { References, unprovenParents, type BrokenReference } from './references.ts';
 import { allIds, batches, idOf, lookUp, nameRows } from './rows.ts';
 import type { ForeignKey, Table } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
@@ -44,7 +44,11 @@ export async function checkReferences(
           object(message, `${way}. The "force" option skips this check`);
         }
 
-        const moved = trustKeys ? [] : broken.filter(({ parentIs }) => parentIs === 'different');
+        if (trustKeys) continue;
+        const unproven = broken.filter(({ parentIs, isNew }) => parentIs === 'unproven' && isNew && isChildRestored);
+        if (unproven.length > 0) notes.push(await describe(side, child, unproven, unprovenParents(parent)));
+
+        const moved = broken.filter(({ parentIs }) => parentIs === 'different');
         if (moved.length === 0) continue;
         const message = await describe(
           side,
@@ -122,7 +126,8 @@ export async function cascadeNotes(
         const { deleted, updated } = await comparison.changes(child.owner);
         const references = new References(comparison, 'past', child, foreignKey);
         const report = async (ids: readonly string[], what: string, advice: string): Promise<boolean> => {
-          const rows = (await references.broken(ids)).filter(({ isNew }) => isNew).map(({ row }) => row);
+          const broken = await references.broken(ids);
+ const rows = broken.filter(({ isNew, parentIs }) => isNew && parentIs !== 'unproven').map(({ row }) => row);
           if (rows.length === 0) return false;
           const names = await nameRows(past.reader, child, rows);
           notes.push(

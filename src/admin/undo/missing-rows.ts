@@ -1,7 +1,7 @@
 /** Selects the rows that the `missing` option restores: deleted rows whose keys are unused and whose parents exist. */
 
 import type { Comparison } from './comparison.ts';
-import { References } from './references.ts';
+import { References, unprovenParents } from './references.ts';
 import { idOf, lookUp, nameRows, readRows, type RowId } from './rows.ts';
 import type { Table } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
@@ -11,6 +11,8 @@ interface TableRows {
   readonly restorable: Set<RowId>;
   /** The skipped rows, grouped by reason. */
   readonly leftOut: Map<string, RowId[]>;
+  /** The rows whose parent's identity rests on an AUTOINCREMENT counter, grouped by parent table. */
+  readonly unproven: Map<string, Set<RowId>>;
   /** For each restorable row, the rows that cannot be restored without it. */
   readonly children: Map<RowId, [TableRows, RowId][]>;
 }
@@ -56,10 +58,16 @@ export class MissingRows {
 
   async notes(): Promise<string[]> {
     const notes: string[] = [];
-    for (const { table, leftOut } of this.#tables.values()) {
+    for (const { table, restorable, leftOut, unproven } of this.#tables.values()) {
       for (const [reason, ids] of leftOut) {
         const names = await nameRows(this.#comparison.past.reader, table, ids);
         notes.push(`${table.name}: some rows are skipped because ${reason}: ${names}`);
+      }
+      for (const [parent, all] of unproven) {
+        const ids = [...all].filter(id => restorable.has(id));
+        if (ids.length === 0) continue;
+        const names = await nameRows(this.#comparison.past.reader, table, ids);
+        notes.push(`${table.name}: some restored rows refer to ${unprovenParents(parent)}: ${names}`);
       }
     }
     return notes;
@@ -68,7 +76,7 @@ export class MissingRows {
   async #add(table: Table): Promise<void> {
     const { past, present } = this.#comparison;
     const candidates = await this.#candidates(table);
-    const rows: TableRows = { table, restorable: new Set(candidates), leftOut: new Map(), children: new Map() };
+    const rows: TableRows = { table, restorable: new Set(candidates), leftOut: new Map(), unproven: new Map(), children: new Map() };
     this.#tables.set(table.owner, rows);
     const now = present.schema.table(table.name);
     if (now === undefined) return;
@@ -117,6 +125,9 @@ export class MissingRows {
         for (const { row, parent, parentIs } of await references.broken([...rows.restorable])) {
           if (parentIs === 'different') {
             if (!trustKeys) leaveOut(rows, row, withOtherParent(foreignKey.parent));
+          } else if (parentIs === 'unproven') {
+            const ids = rows.unproven.get(foreignKey.parent) ?? new Set();
+            if (!trustKeys) rows.unproven.set(foreignKey.parent, ids.add(row));
           } else if (parents?.restorable.has(parent!) === true) {
             if (!parents.children.has(parent!)) parents.children.set(parent!, []);
             parents.children.get(parent!)!.push([rows, row]);

@@ -1,0 +1,166 @@
+/** Decides whether a referenced key belongs to the same row in both states (design rules, "Undo"). */
+
+import type { Comparison } from './comparison.ts';
+import { ParentKey, type Likeness } from './parent-key.ts';
+import type { Row } from './reader.ts';
+import { batches, idOf, type RowId } from './rows.ts';
+import type { ForeignKey } from './schema.ts';
+
+export interface Verdict {
+  /** The parent row in the state that the child row was read from. */
+  readonly parent: RowId | undefined;
+  /**
+   * In the other state, the key is `absent` or may belong to a `different` row. If it is `unproven`, the row is the same
+   * unless an AUTOINCREMENT counter was lowered in between.
+   */
+  readonly parentIs: 'absent' | 'different' | 'unproven';
+}
+
+interface ParentRow {
+  readonly key: ParentKey;
+  readonly tuple: Row;
+  id: RowId | undefined;
+  likeness: Likeness;
+  /** Whether the row that has the key in the other state has another rowid. */
+  isMoved: boolean;
+  /** The rows that it refers to in both states. */
+  parents: [ForeignKey, ParentRow][];
+}
+
+/**
+ * Deleting a row usually deletes its descendants too, and their replacements can look identical, such as the empty cart
+ * of a new customer. So this class follows the references of each parent row up to its last ancestor.
+ */
+export class ParentRows {
+  readonly #comparison: Comparison;
+  readonly #state: 'past' | 'present';
+  readonly #keys = new Map<string, ParentKey>();
+  readonly #rows = new Map<ParentKey, Map<string, ParentRow>>();
+  /** For each table, its unchanged rows with the highest rowids, in descending order. */
+  readonly #newest = new Map<string, ParentRow[]>();
+
+  constructor(comparison: Comparison, state: 'past' | 'present') {
+    this.#comparison = comparison;
+    this.#state = state;
+  }
+
+  /** Returns a verdict for each value of the foreign key, or undefined if it refers to the same row in both states. */
+  async judge(foreignKey: ForeignKey, tuples: readonly Row[]): Promise<(Verdict | undefined)[]> {
+    const rows = await this.#load(await this.#keyOf(foreignKey), tuples);
+    const replaced = await this.#replaced(false);
+    const unproven = await this.#replaced(true);
+    return rows.map(row => {
+      const { id: parent, likeness } = row;
+      if (likeness === 'absent') return { parent, parentIs: 'absent' };
+      if (likeness === 'changed' || replaced.has(row)) return { parent, parentIs: 'different' };
+      return unproven.has(row) ? { parent, parentIs: 'unproven' } : undefined;
+    });
+  }
+
+  async #keyOf(reference: ForeignKey): Promise<ParentKey> {
+    const name = JSON.stringify([reference.parent, reference.parentColumns, reference.columns.length]);
+    if (!this.#keys.has(name)) {
+      const key = await ParentKey.of(this.#comparison, this.#state, reference);
+      this.#keys.set(name, key);
+      this.#rows.set(key, new Map());
+    }
+    return this.#keys.get(name)!;
+  }
+
+  /** Finds all ancestors first, which takes no request to the cluster, so that even a long chain is compared in batches. */
+  async #load(first: ParentKey, tuples: readonly Row[]): Promise<ParentRow[]> {
+    const unread = new Map<ParentKey, ParentRow[]>();
+    const added = new Map<ParentKey, ParentRow[]>();
+    const rowOf = (key: ParentKey, tuple: Row): ParentRow => {
+      const known = this.#rows.get(key)!.get(idOf(tuple));
+      if (known !== undefined) return known;
+      const row: ParentRow = { key, tuple, id: undefined, likeness: 'same', isMoved: false, parents: [] };
+      this.#rows.get(key)!.set(idOf(tuple), row);
+      for (const lists of [unread, added]) append(lists, key, row);
+      return row;
+    };
+    const wanted = tuples.map(tuple => rowOf(first, tuple));
+    // A loop over a Map also visits the entries that are added meanwhile.
+    for (const [key, rows] of this.#state === 'past' ? unread : []) {
+      unread.delete(key);
+      for (const foreignKey of key.foreignKeys) {
+        const parentKey = await this.#keyOf(foreignKey);
+        for (const batch of batches(rows)) {
+          for (const [position, tuple] of (await key.references(foreignKey, tuplesOf(batch))).entries()) {
+            if (tuple !== undefined) batch[position]!.parents.push([foreignKey, rowOf(parentKey, tuple)]);
+          }
+        }
+      }
+    }
+    for (const [key, rows] of added) {
+      for (const batch of batches(rows)) {
+        for (const [position, { changedKeys, ...found }] of (await key.compare(tuplesOf(batch))).entries()) {
+          const row = Object.assign(batch[position]!, found);
+          row.parents = row.parents.filter(([foreignKey]) => !changedKeys.includes(foreignKey));
+        }
+      }
+    }
+    return wanted;
+  }
+
+  /**
+   * Returns the rows that may have been deleted and replaced. SQLite reuses a rowid only if all higher ones are free,
+   * so a row that has existed all along clears the rows below it. That in turn can clear their descendants.
+   */
+  async #replaced(distrustsCounters: boolean): Promise<Set<ParentRow>> {
+    const highestKept = new Map<string, bigint>();
+    for (;;) {
+      const asked = new Map<string, ParentKey>();
+      const suspects = this.#suspects(distrustsCounters, ({ key, id, isMoved }) => {
+        if (!key.hasRowid || isMoved) return true;
+        const highest = highestKept.get(key.table);
+        const isAbove = highest === undefined || BigInt(id!) > highest;
+        if (isAbove) asked.set(key.table, key);
+        return isAbove;
+      });
+      let isFinal = true;
+      for (const [table, key] of asked) {
+        if (!this.#newest.has(table)) {
+          const { reference, tuples } = await key.newestUnchanged();
+          this.#newest.set(table, await this.#load(await this.#keyOf(reference), tuples));
+          isFinal = false;
+          continue;
+        }
+        const kept = this.#newest.get(table)!.find(row => !suspects.has(row));
+        if (kept === undefined || BigInt(kept.id!) === highestKept.get(table)) continue;
+        highestKept.set(table, BigInt(kept.id!));
+        isFinal = false;
+      }
+      if (isFinal) return suspects;
+    }
+  }
+
+  /** Returns the changed rows whose keys can have been reused, and their descendants. */
+  #suspects(distrustsCounters: boolean, isReusable: (row: ParentRow) => boolean): Set<ParentRow> {
+    const suspects = new Set<ParentRow>();
+    const children = new Map<ParentRow, ParentRow[]>();
+    for (const rows of this.#rows.values()) {
+      for (const row of rows.values()) {
+        const { id, likeness, parents } = row;
+        if (id === undefined || likeness === 'same' || likeness === 'absent') continue;
+        for (const [, parent] of parents) append(children, parent, row);
+        if (likeness !== 'similar' && (likeness !== 'edited' || distrustsCounters) && isReusable(row)) suspects.add(row);
+      }
+    }
+    for (const parent of suspects) {
+      for (const child of children.get(parent) ?? []) {
+        const { counter } = child.key;
+        // If one counter was lowered, the others probably were too.
+        const isDistrusted = distrustsCounters || counter === 'suspect' || parent.key.counter !== 'none';
+        if (counter === 'none' || (isDistrusted && isReusable(child))) suspects.add(child);
+      }
+    }
+    return suspects;
+  }
+}
+
+const tuplesOf = (rows: readonly ParentRow[]): Row[] => rows.map(({ tuple }) => tuple);
+
+function append<Key, Item>(lists: Map<Key, Item[]>, key: Key, item: Item): void {
+  if (lists.get(key)?.push(item) === undefined) lists.set(key, [item]);
+}
