@@ -86,12 +86,75 @@ test('refuses, or names the search index, if its triggers cannot keep it in step
   const neverRemoved = await withTriggers(added('INSERT INTO search VALUES (new.body)'));
   assert.match((await neverRemoved.undo(options)).join(), /^search may contain the restored rows of note twice/);
 
-  const throughView = await withTriggers(`CREATE VIEW feed AS SELECT '' AS body;
-    CREATE TRIGGER fed INSTEAD OF INSERT ON feed BEGIN INSERT INTO search VALUES (new.body); END;
+  const withAudit = await withTriggers(`CREATE VIEW feed AS SELECT '' AS body; CREATE TABLE audit (body);
+    CREATE TRIGGER fed INSTEAD OF INSERT ON feed BEGIN INSERT INTO search VALUES (new.body); INSERT INTO audit VALUES (1); END;
     ${added('INSERT INTO feed VALUES (new.body)')}`);
-  assert.deepEqual(await throughView.undo(options), [
-    'the triggers on note will not fire, so search will not be updated',
+  assert.deepEqual(await withAudit.undo(options), [
+    'the triggers on note will not fire, so search will not be updated (restore search too)',
+    'the triggers on note will not fire, so audit will not be updated',
   ]);
+});
+
+for (const options of ['', ', content=note, content_rowid=id', ", content=''"]) {
+  test(`updates fts5(body${options}) if triggers write to it through a view`, async () => {
+    const remove =
+      options === '' ? 'DELETE FROM search WHERE rowid = old.id' : "INSERT INTO feed VALUES ('delete', old.id, old.body)";
+    const setup = `CREATE TABLE note (id INTEGER PRIMARY KEY, body); CREATE VIRTUAL TABLE search USING fts5(body${options});
+      CREATE VIEW feed AS SELECT NULL AS command, id, body FROM note;
+      CREATE TRIGGER fed INSTEAD OF INSERT ON feed BEGIN
+        INSERT INTO search (search, rowid, body) VALUES (new.command, new.id, replace(new.body, 'tea', 'chai')); END;
+      CREATE TRIGGER added AFTER INSERT ON note BEGIN INSERT INTO feed VALUES (NULL, new.id, new.body); END;
+      CREATE TRIGGER removed AFTER DELETE ON note BEGIN ${remove}; END;
+      INSERT INTO note VALUES (1, 'green tea'), (2, 'black tea')`;
+    for (const accident of ['', 'DROP VIEW feed']) {
+      for (const missing of [false, true]) {
+        const scene = await play(setup, `DELETE FROM note WHERE id = 1; INSERT INTO note VALUES (3, 'tea'); ${accident}`);
+        assert.deepEqual(await scene.undo({ tables: ['note'], missing }), []);
+        assert.deepEqual(await scene.rows("SELECT rowid FROM search('chai')"), missing ? ['1', '2', '3'] : ['1', '2']);
+        await scene.db.exec('DELETE FROM note');
+        assert.deepEqual(await scene.rows("SELECT rowid FROM search('chai')"), []);
+      }
+    }
+  });
+}
+
+test('names an index that the application writes together with its table, through a view', async () => {
+  const scene = await play(
+    `CREATE TABLE note (id INTEGER PRIMARY KEY, body); CREATE VIRTUAL TABLE search USING fts5(body); CREATE VIEW api AS SELECT * FROM note;
+     CREATE TRIGGER added INSTEAD OF INSERT ON api BEGIN
+       INSERT INTO note VALUES (new.id, new.body); INSERT INTO search (rowid, body) VALUES (new.id, new.body); END;
+     INSERT INTO api VALUES (1, 'tea')`,
+    'DELETE FROM note; DELETE FROM search',
+  );
+  assert.deepEqual((await scene.preview({ tables: ['note'], missing: true })).notes, [
+    'the triggers on api will not fire, so search will not be updated (restore search too)',
+  ]);
+  assert.deepEqual(await scene.undo({ tables: ['note', 'search'], missing: true }), []);
+  assert.deepEqual(await scene.rows("SELECT rowid FROM search('tea')"), ['1']);
+});
+
+test('rebuilds or reports an index that a REPLACE has corrupted, before or after the restore point', async () => {
+  const replace = "REPLACE INTO note VALUES (2, 'milk')";
+  const remove = 'DELETE FROM note WHERE id = 1';
+  const external = notes('content=note, content_rowid=id');
+  const unique = `${external}; CREATE UNIQUE INDEX one_body ON note (body); REPLACE INTO note VALUES (3, 'black tea')`;
+  for (const [setup, accident] of [
+    [external, `${replace}; ${remove}`],
+    [`${external}; ${replace}`, remove],
+    [`${external}; ${replace}`, 'SELECT 1'],
+    [unique, remove],
+  ] as const) {
+    for (const missing of [false, true]) {
+      const scene = await play(setup, accident);
+      await scene.undo({ tables: ['note'], missing });
+      await scene.assertSound();
+    }
+  }
+  const contentless = await play(notes("content=''"), `${replace}; ${remove}`);
+  assert.match(
+    (await contentless.undo({ tables: ['note'], missing: true })).join(),
+    /search has entries of rows that were replaced .*: run INSERT INTO "search" \("search"\) VALUES \('delete-all'\)/,
+  );
 });
 
 test('rebuilds an index over a view that no trigger maintains, in several batches', async () => {

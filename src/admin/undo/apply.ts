@@ -46,6 +46,9 @@ export async function applyPlan(server: Server, plan: Plan, options: ApplyOption
   await writeCounters(server, plan);
   await writeStatistics(server, plan);
 
+  const triggers = result.triggers.filter(({ owner }) => touched.has(owner));
+  // A replayed statement may write to an index through a view.
+  for (const { owner, sql } of triggers) if (result.table(owner) === undefined) await server.exec(sql);
   for (const [replay, source] of replays) {
     const hasGap = result.feeders(replay.index).some(trigger => trigger.owner === source && created.has(trigger));
     await replay[hasGap && replay.index.kind === 'stored' ? 'resync' : 'run'](written.get(source) ?? []);
@@ -54,7 +57,7 @@ export async function applyPlan(server: Server, plan: Plan, options: ApplyOption
     if (step.method === 'rebuild') await rebuild(server, plan, step);
     else if (step.method === 'copy' && !step.isExact) await catchUp(server, plan, step.table);
   }
-  for (const { owner, sql } of result.triggers) if (touched.has(owner)) await server.exec(sql);
+  for (const { owner, sql } of triggers) if (result.table(owner) !== undefined) await server.exec(sql);
   await check.after(plan);
 }
 
@@ -107,9 +110,7 @@ function replaysOf(server: Server, { comparison, scope: { result } }: Plan, inde
   const createsEntries = (trigger: Trigger): boolean =>
     trigger.body.event === 'insert' &&
     tablesRead(result, index, trigger).every(name => name === trigger.owner) &&
-    trigger.body.statements.some(
-      ({ target, words }) => target === index.owner && /^(?:insert|replace)$/.test(words[0]!.keyword ?? ''),
-    );
+    result.statementsFor(index, trigger).some(({ words }) => /^(?:insert|replace)$/.test(words[0]!.keyword ?? ''));
   const owners = [...feeders.filter(createsEntries), ...feeders].map(({ owner }) => owner);
   const sources = parentsFirst(result, owners);
   const { reader } = comparison.present;

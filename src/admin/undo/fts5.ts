@@ -12,6 +12,8 @@ import { optionOf } from './sql-text.ts';
 const VOCABULARY = 'temp."dqlite-node undo terms"';
 const PAGE_TERMS = 5000;
 const BATCH_ROWS = 250;
+/** The record of the `_data` table that begins with the number of indexed rows. */
+const TOTALS_ID = 1;
 const PRIME = 2_147_483_647;
 
 /** Creates a temporary fts5vocab table for the index on each reader, runs `use`, and drops the tables. */
@@ -58,6 +60,29 @@ export async function isCompleteIndex({ reader, schema }: Side, { name, sql }: T
   const content = optionOf(sql, 'content')!;
   if (optionOf(sql, 'columnsize') === '0' || schema.table(content) === undefined) return undefined;
   return (await countOf(reader, quoteName(`${name}_docsize`))) === (await countOf(reader, quoteName(content)));
+}
+
+/**
+ * Returns whether an index has entries of rows that were overwritten or deleted. REPLACE leaves them behind, because it
+ * does not fire delete triggers. FTS5 then counts a row twice, or has more documents than its content table has rows.
+ */
+export async function hasStaleEntries({ reader, schema }: Side, { name, sql }: Table): Promise<boolean> {
+  // With `contentless_delete`, FTS5 handles REPLACE itself, and does not count deletions.
+  if (optionOf(sql, 'columnsize') === '0' || optionOf(sql, 'contentless_delete') === '1') return false;
+  const documents = await countOf(reader, quoteName(`${name}_docsize`));
+  const [totals] = await reader.select(['block'], `FROM ${quoteName(`${name}_data`)} WHERE id = ${TOTALS_ID}`);
+  if (totals?.[0] instanceof Uint8Array && firstVarint(totals[0]) !== documents) return true;
+  const content = schema.table(optionOf(sql, 'content')!);
+  return content !== undefined && documents > (await countOf(reader, quoteName(content.name)));
+}
+
+function firstVarint(bytes: Uint8Array): number {
+  let value = 0;
+  for (const byte of bytes) {
+    value = value * 128 + (byte & 0x7f);
+    if (byte < 0x80) break;
+  }
+  return value;
 }
 
 export const clearIndex = (server: Server, { name }: Table): Promise<void> =>

@@ -1,5 +1,6 @@
 /** Plans an undo without writing anything: schema changes, rows, indexes, counters and warnings. */
 
+import { quoteName } from '../../lib/sql/quote.ts';
 import { isUnchanged, type Comparison } from './comparison.ts';
 import { PRAGMAS, readCounters } from './counters.ts';
 import { cascadeNotes, checkReferences, type Findings } from './foreign-keys.ts';
@@ -46,10 +47,10 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
   }
   if (!isWhole) {
     if (!missing) await checkReferences(comparison, names, options, findings);
-    findings.notes.push(...(await cascadeNotes(comparison, names, missing)), ...triggerNotes(scope, changed, names));
+    findings.notes.push(...(await cascadeNotes(comparison, names, missing)), ...triggerNotes(comparison, scope, changed));
   }
 
-  const indexes = await planIndexes(comparison, scope, { missing, exact, changed }, findings);
+  const indexes = await planIndexes(comparison, scope, { missing, isWhole, exact, changed }, findings);
   const indexesBy = (method: IndexStep['method']): Table[] =>
     indexes.filter(step => step.method === method).map(({ table }) => comparison.past.schema.table(table.name)!);
   await missingRows.addTables(indexesBy('complete'));
@@ -62,16 +63,30 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
 }
 
 /** Triggers do not fire, so data that they maintain in other tables, such as totals or audit logs, is not updated. */
-function triggerNotes({ result }: Scope, changed: ReadonlySet<string>, named: ReadonlySet<string>): string[] {
+function triggerNotes({ past }: Comparison, { result, named }: Scope, changed: ReadonlySet<string>): string[] {
+  const views = result.objects.filter(({ type }) => type === 'view').map(({ owner }) => owner);
   return [...changed].flatMap(owner => {
-    const isLeft = (name: string): boolean => {
-      const table = result.table(name);
-      if (table === undefined || named.has(name)) return false;
-      return table.kind === 'ordinary' || !result.sources(table).includes(owner);
-    };
-    const targets = result.triggerTargets(owner).filter(isLeft);
-    return targets.map(target => `the triggers on ${owner} will not fire, so ${target} will not be updated`);
+    const isLeft = (table: Table | undefined): table is Table =>
+      table !== undefined &&
+      !named.has(past.schema.named(table.name)!) &&
+      (table.kind === 'ordinary' || !result.sources(table).includes(owner));
+    // The application may write the table and its index together, through a view.
+    const writers = [owner, ...views.filter(view => result.triggerTargets(view).includes(owner))];
+    return writers.flatMap(writer =>
+      result
+        .triggerTargets(writer)
+        .map(name => result.table(name))
+        .filter(isLeft)
+        .filter(({ kind }) => writer === owner || kind !== 'ordinary')
+        .map(table => `the triggers on ${writer} will not fire, so ${table.owner} will not be updated${adviceFor(table)}`),
+    );
   });
+}
+
+function adviceFor({ name, kind }: Table): string {
+  if (kind === 'ordinary' || kind === 'opaque') return '';
+  if (kind === 'external') return ` (run INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('rebuild'))`;
+  return kind === 'stored' ? ` (restore ${name} too)` : ' (index the restored rows again, or restore the whole database)';
 }
 
 async function planCounters(

@@ -5,7 +5,7 @@ import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal } from '../transfer/insert.ts';
 import { textOf } from '../transfer/source-database.ts';
 import { selectTexts, type Reader } from './reader.ts';
-import { fold, isSameSql, namesRead, optionOf, parseTrigger, wordsOf, type TriggerBody } from './sql-text.ts';
+import { fold, isSameSql, namesRead, optionOf, parseTrigger, wordsOf, type TriggerBody, type Word } from './sql-text.ts';
 
 interface Definition {
   readonly name: string;
@@ -111,9 +111,33 @@ export class Schema {
   }
 
   /** Returns the triggers that write to a virtual table, excluding triggers on views. */
-  feeders({ owner: name }: Table): Trigger[] {
+  feeders(index: Table): Trigger[] {
     return this.triggers.filter(
-      ({ owner, body }) => this.table(owner) !== undefined && body.statements.some(({ target }) => target === name),
+      trigger => this.table(trigger.owner) !== undefined && this.statementsFor(index, trigger).length > 0,
+    );
+  }
+
+  /** Returns the statements of a trigger that write to a virtual table, directly or through a view that does nothing else. */
+  statementsFor(index: Table, { body }: Trigger): TriggerBody['statements'] {
+    return body.statements.filter(({ target }) => this.#leadsTo(index, target, []));
+  }
+
+  /** A view qualifies if writing to it reads and writes only the index, so that the write can be repeated at any time. */
+  #leadsTo(index: Table, name: string | undefined, views: readonly string[]): boolean {
+    if (name === index.owner) return true;
+    if (name === undefined || views.includes(name) || this.named(name)?.type !== 'view') return false;
+    const bodies = this.triggers.filter(({ owner }) => owner === name).map(({ body }) => body);
+    const statements = bodies.flatMap(body => body.statements);
+    const texts = [...bodies.map(({ condition }) => condition), ...statements.map(({ words }) => words)];
+    const isSelfContained = (words: readonly Word[]): boolean =>
+      !words.some(({ keyword }) => keyword === 'last_insert_rowid') &&
+      namesRead(words).every(read => read === index.owner || this.named(read)?.owner !== read);
+    return (
+      statements.length > 0 &&
+      statements.every(({ target }) => this.#leadsTo(index, target, [...views, name])) &&
+      texts.every(isSelfContained) &&
+      // An UPDATE or DELETE also reads the view.
+      (bodies.every(({ event }) => event === 'insert') || isSelfContained(wordsOf(this.named(name)!.sql)))
     );
   }
 

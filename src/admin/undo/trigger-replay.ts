@@ -23,20 +23,24 @@ interface Change {
 /** Each trigger is copied to this view as an INSTEAD OF trigger, which reads OLD and NEW from the inserted row. */
 const VIEW = '"dqlite-node undo"';
 
-const wordsFor = (index: Table, { condition, statements }: TriggerBody): Word[] => [
-  ...condition,
-  ...statements.filter(({ target }) => target === index.owner).flatMap(({ words }) => words),
+const wordsFor = (schema: Schema, index: Table, trigger: Trigger): Word[] => [
+  ...trigger.body.condition,
+  ...schema.statementsFor(index, trigger).flatMap(({ words }) => words),
 ];
 
 /** Returns the tables that a trigger reads to compute what it writes to the index. */
-export function tablesRead(schema: Schema, index: Table, { body }: Trigger): string[] {
-  return namesRead(wordsFor(index, body)).filter(name => name !== index.owner && schema.named(name)?.owner === name);
+export function tablesRead(schema: Schema, index: Table, trigger: Trigger): string[] {
+  const targets = schema.statementsFor(index, trigger).map(({ target }) => target);
+  return namesRead(wordsFor(schema, index, trigger)).filter(
+    name => name !== index.owner && !targets.includes(name) && schema.named(name)?.owner === name,
+  );
 }
 
 /** Returns whether a trigger's writes to the index depend on its other statements or on the INSERT that fired it. */
 export function needsOtherStatements(schema: Schema, index: Table, trigger: Trigger): boolean {
-  const others = trigger.body.statements.flatMap(({ target }) => (target === index.owner ? [] : (target ?? [])));
-  const usesRowid = wordsFor(index, trigger.body).some(({ keyword }) => keyword === 'last_insert_rowid');
+  const own = schema.statementsFor(index, trigger);
+  const others = trigger.body.statements.filter(statement => !own.includes(statement)).map(({ target }) => target);
+  const usesRowid = wordsFor(schema, index, trigger).some(({ keyword }) => keyword === 'last_insert_rowid');
   return usesRowid || tablesRead(schema, index, trigger).some(name => others.includes(name));
 }
 
@@ -54,6 +58,7 @@ function rewritten(words: readonly Word[], replace: (row: keyof Change, column: 
 export class TriggerReplay {
   readonly #server: Server;
   readonly #reader: Reader;
+  readonly #schema: Schema;
   readonly index: Table;
   readonly #source: Table;
   readonly #triggers: readonly Trigger[];
@@ -64,6 +69,7 @@ export class TriggerReplay {
   constructor(server: Server, reader: Reader, schema: Schema, index: Table, source: Table) {
     this.#server = server;
     this.#reader = reader;
+    this.#schema = schema;
     this.index = index;
     this.#source = source;
     // SQLite runs the newest trigger first.
@@ -73,9 +79,9 @@ export class TriggerReplay {
       .reverse()
       .sort((a, b) => Number(b.body.isBefore) - Number(a.body.isBefore));
     for (const { name } of source.primaryKey) this.#columns.add(fold(name));
-    for (const { body } of this.#triggers) {
-      for (const column of body.columns) this.#columns.add(column);
-      rewritten(wordsFor(index, body), (_row, column) => (this.#columns.add(column), ''));
+    for (const trigger of this.#triggers) {
+      for (const column of trigger.body.columns) this.#columns.add(column);
+      rewritten(wordsFor(schema, index, trigger), (_row, column) => (this.#columns.add(column), ''));
     }
   }
 
@@ -146,13 +152,14 @@ export class TriggerReplay {
   }
 
   async #fire(event: TriggerBody['event'], all: readonly Change[]): Promise<void> {
-    for (const { body } of this.#triggers.filter(trigger => trigger.body.event === event)) {
+    for (const trigger of this.#triggers.filter(({ body }) => body.event === event)) {
+ const { body } = trigger;
       const changes = body.columns.length === 0 ? all : all.filter(change => differsIn(body.columns, change));
       if (changes.length === 0) continue;
       const references: [keyof Change, string][] = [];
       const sqlOf = (words: readonly Word[]): string =>
         rewritten(words, (row, column) => `new.c${references.push([row, column])}`);
-      const statements = body.statements.filter(({ target }) => target === this.index.owner);
+      const statements = this.#schema.statementsFor(this.index, trigger);
       const program = `${sqlOf(body.condition)} BEGIN ${statements.map(({ words }) => `${sqlOf(words)};`).join(' ')} END`;
       // Selecting from the table makes the view's columns inherit its collations.
       const columns = ['0', ...references.map(([, column]) => `t.${quoteName(column)}`)];

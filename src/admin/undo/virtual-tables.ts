@@ -1,8 +1,9 @@
 /** Decides how each FTS5 or R-Tree table stays consistent with the tables that it indexes (design rules, "Undo"). */
 
 import { DqliteError } from '../../lib/errors.ts';
+import { quoteName } from '../../lib/sql/quote.ts';
 import { isUnchanged, type Comparison } from './comparison.ts';
-import { isCompleteIndex, isEmptyIndex, isSameIndex } from './fts5.ts';
+import { hasStaleEntries, isCompleteIndex, isEmptyIndex, isSameIndex } from './fts5.ts';
 import type { Findings } from './foreign-keys.ts';
 import { isSameDefinition, type Schema, type Table } from './schema.ts';
 import type { Scope } from './scope.ts';
@@ -27,6 +28,7 @@ export interface IndexStep {
 /** What the undo does to ordinary tables, which are identified by case-folded name. */
 export interface TableEffects {
   readonly missing: boolean;
+  readonly isWhole: boolean;
   /** The tables that will exactly match the restore point. */
   readonly exact: ReadonlySet<string>;
   /** The tables in which rows are written or deleted. */
@@ -51,7 +53,9 @@ export async function planIndexes(
   for (const table of scope.result.tables.filter(({ kind }) => kind !== 'ordinary')) {
     const index = new Index(comparison, scope, effects, table);
     if (!index.isAffected) continue;
-    const method = await index.method();
+    const planned = await index.method();
+    // A whole database is restored as it was, with any faults that it had.
+    const method = effects.isWhole ? planned : await index.withRepair(planned);
     findings.notes.push(...index.notes);
     if (method instanceof DqliteError) findings.objections.push(method);
     if (method !== undefined)
@@ -59,6 +63,9 @@ export async function planIndexes(
   }
   return steps;
 }
+
+/** An error is an objection. Undefined: the index needs no change. */
+type Method = IndexStep['method'] | DqliteError | undefined;
 
 class Index {
   readonly isAffected: boolean;
@@ -104,7 +111,7 @@ class Index {
     return this.#changedSources.length > 0;
   }
 
-  async method(): Promise<IndexStep['method'] | DqliteError | undefined> {
+  async method(): Promise<Method> {
     if (this.#table.kind === 'stored') return this.#forStored();
     if (this.#table.kind === 'opaque') return this.#hasChangedSource ? this.#replay() : undefined;
     const { past, present } = this.#comparison;
@@ -117,20 +124,36 @@ class Index {
     return isSuspect && !(await isEqual()) ? this.#rebuild() : undefined;
   }
 
-  async #forStored(): Promise<IndexStep['method'] | DqliteError | undefined> {
+  /** Rebuilds an index that is already corrupt if that cannot lose entries, and otherwise reports it. */
+  async withRepair(method: Method): Promise<Method> {
+    const table = this.#table;
+    const { name, kind } = table;
+    const isKept = (method === undefined || method === 'replay') && (kind === 'external' || kind === 'contentless');
+    if (!isKept || !(await hasStaleEntries(this.#comparison.present, table))) return method;
+    const fault = `${name} has entries of rows that were replaced or deleted without its triggers`;
+    if (kind === 'external' && isFilledByTriggers(this.#scope.result, table)) {
+      this.notes.push(`${fault}, so it will be rebuilt`);
+      return this.#rebuild();
+    }
+    const command = (word: string): string => `INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('${word}')`;
+    const advice = kind === 'external' ? command('rebuild') : `${command('delete-all')}, and insert all rows again`;
+    this.notes.push(`${fault}, and undo does not remove them: run ${advice}`);
+    return method;
+  }
+
+  async #forStored(): Promise<Method> {
     if (this.isExact || this.#isCreated || (this.#isNamed && !this.#missing)) return 'copy';
     const { name } = this.#table;
     const advice = `restore ${name} without the "missing" option`;
     // Its triggers cannot remove rows whose old values are no longer known.
     if (!this.#hasTriggersIntact)
       this.notes.push(`${name} may keep rows that were deleted while its triggers were missing: ${advice}`);
-    const feeders = this.#scope.result.feeders(this.#table);
+    const { result } = this.#scope;
     for (const source of this.#changedSources) {
-      const own = feeders.filter(({ owner }) => owner === source).map(({ body }) => body);
-      const isAdded = own.some(({ statements }) =>
-        statements.some(({ target, words }) => target === this.#table.owner && words[0]!.keyword === 'insert'),
-      );
-      if (isAdded && !own.some(({ event }) => event === 'delete')) {
+      const own = result.feeders(this.#table).filter(({ owner }) => owner === source);
+      const statements = own.flatMap(trigger => result.statementsFor(this.#table, trigger));
+      const isAdded = statements.some(({ words }) => words[0]!.keyword === 'insert');
+      if (isAdded && !own.some(({ body }) => body.event === 'delete')) {
         this.notes.push(
           `${name} may contain the restored rows of ${source} twice, because no trigger removes rows from it`,
         );
