@@ -200,7 +200,7 @@ async function ownedRows(scene: UndoScene, { tables }: RandomOwners): Promise<Ro
   for (const { name: table, parents } of tables) {
     const born = `(SELECT max(number) FROM birth WHERE source = '${table}' AND id = t.id)`;
     const columns = parents.map((parent, i) => `'${parent} ' || p${i}`).join(', ');
-    for (const row of await scene.rows(`SELECT id, ${born}, name, ${columns} FROM ${table} AS t`)) {
+    for (const row of await scene.rows(`SELECT id, ${born}, name, ${columns} FROM ${table} AS t ORDER BY id`)) {
       const [id, birth, name, ...keys] = row.split('|') as [string, string, string, ...string[]];
       rows.set(`${table} ${id}`, { birth, name, parents: keys.filter(key => key !== 'null') });
     }
@@ -233,6 +233,13 @@ async function runWithOwners(cluster: TestCluster, seed: number): Promise<[numbe
     };
     const differs = (key: string): boolean => before.has(key) && before.get(key)!.name !== then.get(key)!.name;
     const isReplaced = (key: string): boolean => differs(key) && before.get(key)!.birth !== then.get(key)!.birth;
+    // The documented limit: an exact copy of a deleted row, with the same owners, hides the reuse of lower keys.
+    const reborn = [...then.keys()].filter(key => before.has(key) && before.get(key)!.birth !== then.get(key)!.birth);
+    const hasNewOwner = (key: string): boolean => [key, ...ancestorsOf(then, key)].some(isReplaced);
+    const isHidden = reborn.some(
+      (key, i) =>
+        hasNewOwner(key) && reborn.slice(i).some(copy => copy.startsWith(key.slice(0, 3)) && !hasNewOwner(copy)),
+    );
     let [restored, distant] = [0, 0];
     for (const row of [...then.keys()].filter(key => !before.has(key))) {
       const ancestors = ancestorsOf(then, row);
@@ -240,11 +247,16 @@ async function runWithOwners(cluster: TestCluster, seed: number): Promise<[numbe
         restored++;
         // A restored parent is covered by the note about its own parent.
         const isWarned = [row, ...ancestors].some(key => isNoted(key, 'some restored rows .*sqlite_sequence'));
-        assert.ok(isWarned || !ancestors.some(isReplaced), `${row} is given to a new owner`);
+        assert.ok(isWarned || isHidden || !ancestors.some(isReplaced), `${row} is given to a new owner`);
       } else {
         assert.ok(isNoted(row, 'some rows are skipped'), `${row} is skipped, and no note says so`);
         assert.ok(ancestors.some(differs), `${row} is skipped although none of its ancestors has changed`);
-        if (ancestors.some(isReplaced) && then.get(row)!.parents.every(key => before.has(key) && !differs(key))) distant++;
+        if (
+          !isHidden &&
+          ancestors.some(isReplaced) &&
+          then.get(row)!.parents.every(key => before.has(key) && !differs(key))
+        )
+          distant++;
       }
     }
     return [restored, distant];
@@ -260,7 +272,8 @@ test('undo gives no row to a new owner whose rows have reused keys and look like
   const cluster = await TestCluster.start(t, 1);
   const counts = { restored: 0, distant: 0 };
   const first = freshSeed();
-  for (let seed = first; seed < first + 2 * RUNS; seed++) {
+  // Few runs replace a distant ancestor, so continue until one has.
+  for (let seed = first; seed < first + (counts.distant > 0 ? 2 : 20) * RUNS; seed++) {
     const [restored, distant] = await runWithOwners(cluster, seed);
     counts.restored += restored;
     counts.distant += distant;

@@ -98,7 +98,9 @@ test('refuses, or names the search index, if its triggers cannot keep it in step
 for (const options of ['', ', content=note, content_rowid=id', ", content=''"]) {
   test(`updates fts5(body${options}) if triggers write to it through a view`, async () => {
     const remove =
-      options === '' ? 'DELETE FROM search WHERE rowid = old.id' : "INSERT INTO feed VALUES ('delete', old.id, old.body)";
+      options === ''
+        ? 'DELETE FROM search WHERE rowid = old.id'
+        : "INSERT INTO feed VALUES ('delete', old.id, old.body)";
     const setup = `CREATE TABLE note (id INTEGER PRIMARY KEY, body); CREATE VIRTUAL TABLE search USING fts5(body${options});
       CREATE VIEW feed AS SELECT NULL AS command, id, body FROM note;
       CREATE TRIGGER fed INSTEAD OF INSERT ON feed BEGIN
@@ -108,7 +110,10 @@ for (const options of ['', ', content=note, content_rowid=id', ", content=''"]) 
       INSERT INTO note VALUES (1, 'green tea'), (2, 'black tea')`;
     for (const accident of ['', 'DROP VIEW feed']) {
       for (const missing of [false, true]) {
-        const scene = await play(setup, `DELETE FROM note WHERE id = 1; INSERT INTO note VALUES (3, 'tea'); ${accident}`);
+        const scene = await play(
+          setup,
+          `DELETE FROM note WHERE id = 1; INSERT INTO note VALUES (3, 'tea'); ${accident}`,
+        );
         assert.deepEqual(await scene.undo({ tables: ['note'], missing }), []);
         assert.deepEqual(await scene.rows("SELECT rowid FROM search('chai')"), missing ? ['1', '2', '3'] : ['1', '2']);
         await scene.db.exec('DELETE FROM note');
@@ -141,7 +146,7 @@ test('rebuilds or reports an index that a REPLACE has corrupted, before or after
   for (const [setup, accident] of [
     [external, `${replace}; ${remove}`],
     [`${external}; ${replace}`, remove],
-    [`${external}; ${replace}`, 'SELECT 1'],
+    [`${external}; ${replace}`, 'PRAGMA user_version = 0'],
     [unique, remove],
   ] as const) {
     for (const missing of [false, true]) {
@@ -351,7 +356,11 @@ test('does not attach rows to identical parents, however often the path passes t
     [thread(owner, 'id PRIMARY KEY, name', 'WITHOUT ROWID'), signUp],
   ] as const) {
     const scene = await play(setup, accident, 'DELETE FROM file');
-    assert.match((await scene.undo({ tables: ['file'], missing: true })).join(), /^file: .* reused keys .*: id 7$/, setup);
+    assert.match(
+      (await scene.undo({ tables: ['file'], missing: true })).join(),
+      /^file: .* reused keys .*: id 7$/,
+      setup,
+    );
     assert.deepEqual(await scene.rows('SELECT id FROM file'), ['6']);
     await assert.rejects(scene.undo({ tables: ['file'] }), /1 row of file would refer to changed rows of folder/);
   }
@@ -362,7 +371,8 @@ test('does not attach rows to identical parents, however often the path passes t
 });
 
 test('follows a long chain of parents', async () => {
-  const chain = 'WITH n(i) AS (SELECT 2 UNION ALL SELECT i + 1 FROM n WHERE i < 5000) INSERT INTO folder SELECT i, i - 1, 0 FROM n';
+  const chain =
+    'WITH n(i) AS (SELECT 2 UNION ALL SELECT i + 1 FROM n WHERE i < 5000) INSERT INTO folder SELECT i, i - 1, 0 FROM n';
   const scene = await play(
     `CREATE TABLE folder (id INTEGER PRIMARY KEY, parent REFERENCES folder, name); ${FILES};
      INSERT INTO folder VALUES (1, NULL, 'Grace'); ${chain}; INSERT INTO file VALUES (7, 5000)`,
@@ -403,7 +413,10 @@ test('skips or names rows whose parent may have a key that a lowered AUTOINCREME
   }
   const exact = await play(setup, reuse(lower, 'admin'));
   assert.deepEqual((await exact.preview({ tables: ['file'], missing: true, trustKeys: true })).notes, []);
-  assert.match((await exact.undo({ tables: ['file'] })).join(), /^1 row of file .* sqlite_sequence was lowered .*: id 7$/);
+  assert.match(
+    (await exact.undo({ tables: ['file'] })).join(),
+    /^1 row of file .* sqlite_sequence was lowered .*: id 7$/,
+  );
 });
 
 test('restores rows whose ancestors refer to each other', async () => {

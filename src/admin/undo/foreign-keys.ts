@@ -127,7 +127,7 @@ export async function cascadeNotes(
         const references = new References(comparison, 'past', child, foreignKey);
         const report = async (ids: readonly string[], what: string, advice: string): Promise<boolean> => {
           const broken = await references.broken(ids);
- const rows = broken.filter(({ isNew, parentIs }) => isNew && parentIs !== 'unproven').map(({ row }) => row);
+          const rows = broken.filter(({ isNew, parentIs }) => isNew && parentIs !== 'unproven').map(({ row }) => row);
           if (rows.length === 0) return false;
           const names = await nameRows(past.reader, child, rows);
           notes.push(

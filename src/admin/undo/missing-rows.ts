@@ -76,7 +76,13 @@ export class MissingRows {
   async #add(table: Table): Promise<void> {
     const { past, present } = this.#comparison;
     const candidates = await this.#candidates(table);
-    const rows: TableRows = { table, restorable: new Set(candidates), leftOut: new Map(), unproven: new Map(), children: new Map() };
+    const rows: TableRows = {
+      table,
+      restorable: new Set(candidates),
+      leftOut: new Map(),
+      unproven: new Map(),
+      children: new Map(),
+    };
     this.#tables.set(table.owner, rows);
     const now = present.schema.table(table.name);
     if (now === undefined) return;

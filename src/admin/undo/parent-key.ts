@@ -41,7 +41,7 @@ const NEWEST_ROWS = 1000;
 
 export class ParentKey {
   /** The case-folded name of the parent table. */
-  readonly table: string;
+  readonly #table: string;
   readonly counter: Counter;
   readonly #comparison: Comparison;
   readonly #own: Parent | undefined;
@@ -51,7 +51,7 @@ export class ParentKey {
   #hasUnchangedRow: Promise<boolean> | undefined = undefined;
 
   private constructor(comparison: Comparison, table: string, counter: Counter, own?: Parent, other?: Parent) {
-    this.table = table;
+    this.#table = table;
     this.counter = counter;
     this.#comparison = comparison;
     this.#own = own;
@@ -109,17 +109,15 @@ export class ParentKey {
   }
 
   /** Returns the keys of the unchanged rows with the highest rowids, in descending order. Requires `hasRowid`. */
-  async newestUnchanged(): Promise<{ reference: ForeignKey; tuples: Row[] }> {
-    const { side, table } = this.#own!;
-    const { inserted, deleted, updated } = await this.#comparison.changes(this.table);
+  async newestUnchanged(): Promise<Row[]> {
+    const { side, table, key } = this.#own!;
+    const { inserted, deleted, updated } = await this.#comparison.changes(this.#table);
     const changed = new Set([...(side === this.#comparison.past ? deleted : inserted), ...updated]);
-    const { name } = table.key[0]!;
-    const from = `FROM ${quoteName(table.name)} ORDER BY ${quoteName(name)} DESC LIMIT ${changed.size + NEWEST_ROWS}`;
-    const rows = await side.reader.select([quoteName(name)], from);
-    return {
-      reference: { parent: this.table, columns: [name], parentColumns: table.hasHiddenKey ? [name] : [] },
-      tuples: rows.filter(row => !changed.has(idOf(row))).slice(0, NEWEST_ROWS),
-    };
+    const rowid = quoteName(table.key[0]!.name);
+    const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${changed.size + NEWEST_ROWS}`;
+    const rows = await side.reader.select([rowid, ...key.map(({ name }) => quoteName(name))], from);
+    const unchanged = rows.filter(row => !changed.has(idOf(row.slice(0, 1))) && !row.includes(null));
+    return unchanged.slice(0, NEWEST_ROWS).map(row => row.slice(1));
   }
 
   /** `kept` and `changed` are case-folded column names. A column that is NULL in both states is in neither. */
@@ -139,8 +137,8 @@ export class ParentKey {
   }
 
   async #findUnchangedRow(): Promise<boolean> {
-    const { deleted, updated } = await this.#comparison.changes(this.table);
-    return deleted.length + updated.length < (await countOf(this.#comparison.past.reader, quoteName(this.table)));
+    const { deleted, updated } = await this.#comparison.changes(this.#table);
+    return deleted.length + updated.length < (await countOf(this.#comparison.past.reader, quoteName(this.#table)));
   }
 }
 

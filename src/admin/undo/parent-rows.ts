@@ -36,8 +36,8 @@ export class ParentRows {
   readonly #state: 'past' | 'present';
   readonly #keys = new Map<string, ParentKey>();
   readonly #rows = new Map<ParentKey, Map<string, ParentRow>>();
-  /** For each table, its unchanged rows with the highest rowids, in descending order. */
-  readonly #newest = new Map<string, ParentRow[]>();
+  /** For each key, the unchanged rows with the highest rowids, in descending order. */
+  readonly #newest = new Map<ParentKey, ParentRow[]>();
 
   constructor(comparison: Comparison, state: 'past' | 'present') {
     this.#comparison = comparison;
@@ -108,27 +108,26 @@ export class ParentRows {
    * so a row that has existed all along clears the rows below it. That in turn can clear their descendants.
    */
   async #replaced(distrustsCounters: boolean): Promise<Set<ParentRow>> {
-    const highestKept = new Map<string, bigint>();
+    const highestKept = new Map<ParentKey, bigint>();
+    const isAboveKept = ({ key, id }: ParentRow): boolean =>
+      !highestKept.has(key) || rowidOf(id!) > highestKept.get(key)!;
     for (;;) {
-      const asked = new Map<string, ParentKey>();
-      const suspects = this.#suspects(distrustsCounters, ({ key, id, isMoved }) => {
-        if (!key.hasRowid || isMoved) return true;
-        const highest = highestKept.get(key.table);
-        const isAbove = highest === undefined || BigInt(id!) > highest;
-        if (isAbove) asked.set(key.table, key);
-        return isAbove;
+      const asked = new Set<ParentKey>();
+      const suspects = this.#suspects(distrustsCounters, row => {
+        if (!row.key.hasRowid || row.isMoved) return true;
+        asked.add(row.key);
+        return isAboveKept(row);
       });
       let isFinal = true;
-      for (const [table, key] of asked) {
-        if (!this.#newest.has(table)) {
-          const { reference, tuples } = await key.newestUnchanged();
-          this.#newest.set(table, await this.#load(await this.#keyOf(reference), tuples));
+      for (const key of asked) {
+        if (!this.#newest.has(key)) {
+          this.#newest.set(key, await this.#load(key, await key.newestUnchanged()));
           isFinal = false;
           continue;
         }
-        const kept = this.#newest.get(table)!.find(row => !suspects.has(row));
-        if (kept === undefined || BigInt(kept.id!) === highestKept.get(table)) continue;
-        highestKept.set(table, BigInt(kept.id!));
+        const kept = this.#newest.get(key)!.find(row => row.id !== undefined && !suspects.has(row));
+        if (kept === undefined || !isAboveKept(kept)) continue;
+        highestKept.set(key, rowidOf(kept.id!));
         isFinal = false;
       }
       if (isFinal) return suspects;
@@ -144,7 +143,8 @@ export class ParentRows {
         const { id, likeness, parents } = row;
         if (id === undefined || likeness === 'same' || likeness === 'absent') continue;
         for (const [, parent] of parents) append(children, parent, row);
-        if (likeness !== 'similar' && (likeness !== 'edited' || distrustsCounters) && isReusable(row)) suspects.add(row);
+        if (likeness !== 'similar' && (likeness !== 'edited' || distrustsCounters) && isReusable(row))
+          suspects.add(row);
       }
     }
     for (const parent of suspects) {
@@ -158,6 +158,9 @@ export class ParentRows {
     return suspects;
   }
 }
+
+/** The literal of the lowest integer is an expression in parentheses. */
+const rowidOf = (id: RowId): bigint => (id.startsWith('(') ? -(2n ** 63n) : BigInt(id));
 
 const tuplesOf = (rows: readonly ParentRow[]): Row[] => rows.map(({ tuple }) => tuple);
 

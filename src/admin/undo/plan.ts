@@ -47,7 +47,10 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
   }
   if (!isWhole) {
     if (!missing) await checkReferences(comparison, names, options, findings);
-    findings.notes.push(...(await cascadeNotes(comparison, names, missing)), ...triggerNotes(comparison, scope, changed));
+    findings.notes.push(
+      ...(await cascadeNotes(comparison, names, missing)),
+      ...triggerNotes(comparison, scope, changed),
+    );
   }
 
   const indexes = await planIndexes(comparison, scope, { missing, isWhole, exact, changed }, findings);
@@ -78,7 +81,9 @@ function triggerNotes({ past }: Comparison, { result, named }: Scope, changed: R
         .map(name => result.table(name))
         .filter(isLeft)
         .filter(({ kind }) => writer === owner || kind !== 'ordinary')
-        .map(table => `the triggers on ${writer} will not fire, so ${table.owner} will not be updated${adviceFor(table)}`),
+        .map(
+          table => `the triggers on ${writer} will not fire, so ${table.owner} will not be updated${adviceFor(table)}`,
+        ),
     );
   });
 }
@@ -86,7 +91,9 @@ function triggerNotes({ past }: Comparison, { result, named }: Scope, changed: R
 function adviceFor({ name, kind }: Table): string {
   if (kind === 'ordinary' || kind === 'opaque') return '';
   if (kind === 'external') return ` (run INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('rebuild'))`;
-  return kind === 'stored' ? ` (restore ${name} too)` : ' (index the restored rows again, or restore the whole database)';
+  return kind === 'stored'
+    ? ` (restore ${name} too)`
+    : ' (index the restored rows again, or restore the whole database)';
 }
 
 async function planCounters(

@@ -5,7 +5,16 @@ import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal } from '../transfer/insert.ts';
 import { textOf } from '../transfer/source-database.ts';
 import { selectTexts, type Reader } from './reader.ts';
-import { fold, isSameSql, namesRead, optionOf, parseTrigger, wordsOf, type TriggerBody, type Word } from './sql-text.ts';
+import {
+  fold,
+  isSameSql,
+  namesRead,
+  optionOf,
+  parseTrigger,
+  wordsOf,
+  type TriggerBody,
+  type Word,
+} from './sql-text.ts';
 
 interface Definition {
   readonly name: string;

@@ -153,7 +153,7 @@ export class TriggerReplay {
 
   async #fire(event: TriggerBody['event'], all: readonly Change[]): Promise<void> {
     for (const trigger of this.#triggers.filter(({ body }) => body.event === event)) {
- const { body } = trigger;
+      const { body } = trigger;
       const changes = body.columns.length === 0 ? all : all.filter(change => differsIn(body.columns, change));
       if (changes.length === 0) continue;
       const references: [keyof Change, string][] = [];
