@@ -1,7 +1,7 @@
 /** The archive with the real version 0.3.0: before, during and after a rolling upgrade. */
 
 import assert from 'node:assert/strict';
-import { existsSync, readdirSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { listClusters } from '../../src/archive/index.ts';
@@ -63,6 +63,12 @@ class Cluster {
     const child = new Child(this.#t, process.execPath, [this.#main, 'serve', ...options, '--secret-file', secretFile]);
     this.#stops.set(number, () => (child.signal('SIGTERM'), child.end()));
     await child.line(/^ready /, DEADLINE_MS);
+  }
+
+  async stop(number: number): Promise<void> {
+    await this.disconnect();
+    await this.#stops.get(number)!();
+    this.#stops.delete(number);
   }
 
   /** A client stays with the cluster that it has first met. */
@@ -238,4 +244,34 @@ test('a cluster that 0.3.0 restored and archived from a base snapshot is continu
       [origin.cluster, undefined, undefined],
     ],
   );
+});
+
+test('0.3.0 refuses to restore an archive that has a new timeline, although nothing is merged', async t => {
+  const cluster = await clusterOf(t, 1);
+  const { archive, folder } = cluster;
+  const copy = path.join(folder, 'copy');
+  await cluster.write();
+  await cluster.stop(0);
+  cpSync(path.join(folder, 'n0'), copy, { recursive: true });
+  await cluster.start(0, 'old');
+  for (let i = 0; i < 3; i++) await cluster.write();
+  const [abandoned, abandonedMs] = [await cluster.restored(), Date.now()];
+  await cluster.stop(0);
+
+  await cluster.start(0, 'new', copy);
+  await cluster.write();
+  await until(() => cluster.files.some(file => /timelines.*\.(?:log|late)$/.test(file)), 'the timeline', DEADLINE_MS);
+  await cluster.stop(0);
+  assert.deepEqual([abandoned.rows, cluster.files.filter(file => file.includes('merged'))], [4, []]);
+  const target = path.join(folder, 'refused');
+  for (const words of [
+    ['--database', 'app.db', target],
+    ['--at', String(abandoned.entry), target],
+    ['--at', new Date(abandonedMs).toISOString(), target],
+    ['--dir', target, '--address', '127.0.0.1:1'],
+  ]) {
+    const { code, stderr } = await cluster.old('restore', '--from', archive, ...words);
+    assert.deepEqual([code, existsSync(target)], [1, false]);
+    assert.match(stderr, /format 2, which a later version has written/);
+  }
 });
