@@ -23,8 +23,21 @@ export interface Keys {
   readonly byId: ReadonlyMap<string, Uint8Array>;
 }
 
-/** Returns all keys of a cluster's archive that these secrets can read. `secrets`: see `archiveSecrets`. */
-export async function readKeys(
+/**
+ * Returns the keys to decrypt with. `secrets`: see `archiveSecrets`. If they open no key, the result is a placeholder,
+ * because an empty list makes `unpack` report that no secret was given. Unencrypted objects stay readable either way.
+ */
+export async function decryptionKeys(
+  objects: Objects,
+  cluster: string,
+  secrets: readonly Uint8Array[],
+): Promise<Uint8Array[]> {
+  const keys = [...(await readKeys(objects, cluster, secrets)).values()];
+  return keys.length === 0 && secrets.length > 0 ? [new Uint8Array(KEY_BYTES)] : keys;
+}
+
+/** Returns all keys of a cluster's archive that these secrets can read. */
+async function readKeys(
   objects: Objects,
   cluster: string,
   secrets: readonly Uint8Array[],

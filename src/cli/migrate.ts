@@ -1,6 +1,7 @@
 /** `dqlite-node migrate`: applies migrations, for deployments. */
 
 import { connect, type Client, type MigrateOptions, type MigrationState } from '../client/index.ts';
+import { counted } from '../lib/counted.ts';
 import { clientProtectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE, serversOf } from './connection-options.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
@@ -50,6 +51,11 @@ export async function run(args: string[]): Promise<number> {
     applying: name => console.log(name),
     warning: message => console.error(`dqlite-node: warning: ${message}`),
   });
+  if (dryRun && names.length > 0) {
+    // Scripts read the names from standard output.
+    const count = counted(names.length, 'migration');
+    console.error(`Dry run: would ${baseline ? `mark ${count} as applied` : `apply ${count}`}. Nothing was changed.`);
+  }
   if (names.length === 0) console.log(baseline ? 'nothing to mark' : 'nothing to apply');
   else if (baseline || dryRun) console.log(names.join('\n'));
   return 0;

@@ -66,6 +66,12 @@ test('a leader that does not tell how long it has led', () => {
   assert.equal(fact('leader', status([{ version: undefined }], 9_000_000)), 'a:1, for at least 3h, term 3');
 });
 
+test('a member that keeps up is not called behind', () => {
+  const lag = { entries: 3, bytes: 12_000, ms: 4 };
+  assert.match(statusText(status([{ state: 'upToDate', lag }])), / up to date, 3 entries in flight \(/);
+  assert.match(statusText(status([{ state: 'gone', lag }])), / down, 3 entries behind \(/);
+});
+
 test('what a server says cannot move the cursor', () => {
   assert.ok(!statusText(status([{ version: '\u001B[2J' }])).includes('\u001B'));
 });

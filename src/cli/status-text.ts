@@ -68,7 +68,10 @@ function stateText({ state, lag, silentMs, hasAnswered }: MemberStatus): string 
   if (!hasAnswered && state !== 'gone') parts.push('not reachable from here');
   if (lag !== undefined && lag.entries > 0) {
     const entries = counted(lag.entries, 'entry', 'entries');
-    parts.push(`${entries} behind (${bytesText(lag.bytes)}, ${durationText(lag.ms)})`);
+    // Under load, a member that keeps up always has some entries on their way.
+    parts.push(
+      `${entries} ${state === 'upToDate' ? 'in flight' : 'behind'} (${bytesText(lag.bytes)}, ${durationText(lag.ms)})`,
+    );
   }
   return parts.join(', ');
 }

@@ -62,6 +62,11 @@ export function encrypted(content: Uint8Array, key: Uint8Array): Uint8Array {
 
 /** Throws DqliteError CONFIGURATION if none of the keys has encrypted the content. */
 export function decrypted(content: Uint8Array, name: string, keys: readonly Uint8Array[]): Uint8Array {
+  if (keys.length === 0) {
+    throw new DqliteError('CONFIGURATION', `${name} is encrypted, and no secret was given`, {
+      hint: 'pass the cluster secret with --secret-file or DQLITE_SECRET_FILE, or with the "secretFile" option in the API',
+    });
+  }
   const tagEnd = NONCE_BYTES + TAG_BYTES;
   for (const key of keys) {
     const decipher = createDecipheriv(CIPHER, key, content.subarray(0, NONCE_BYTES));

@@ -32,7 +32,16 @@ test('takes over a database: status, baseline, dry run, apply', async t => {
   const [code, blocked] = await migrate('--status');
   assert.equal(code, 1);
   assert.match(blocked, /^blocked {2}1.sql may already be applied: PRAGMA user_version is set\n +hint: /);
-  assert.deepEqual(await migrate('--dry-run', '--ignore-history', 'user_version'), [0, '1.sql\n2.sql\n', skipped]);
+  assert.deepEqual(await migrate('--dry-run', '--ignore-history', 'user_version'), [
+    0,
+    '1.sql\n2.sql\n',
+    `${skipped}Dry run: would apply 2 migrations. Nothing was changed.\n`,
+  ]);
+  assert.deepEqual(await migrate('--dry-run', '--baseline', '--to', '1'), [
+    0,
+    '1.sql\n',
+    `${skipped}Dry run: would mark 1 migration as applied. Nothing was changed.\n`,
+  ]);
   assert.equal((await migrate('--to', '1'))[0], 2);
   assert.deepEqual(await migrate('--baseline', '--to', '1'), [0, '1.sql\n', skipped]);
   const status = `applied  1.sql

@@ -308,6 +308,8 @@ test('a new secret opens the whole archive as soon as an entry is written under 
   await world.run(async () => {
     world.commit();
     await world.sleep(20 * MINUTE_MS);
+    world.secrets = [];
+    await assert.rejects(world.restore(undefined), { message: /no secret was given/, hint: /--secret-file/ });
     world.secrets = [new Uint8Array(32).fill(1)];
     await assert.rejects(world.restore(undefined), /is encrypted, and none of the given secrets decrypts it/);
     world.commit();

@@ -50,6 +50,13 @@ test('the last instance can stop, and the first one that starts again waits for 
   await Promise.all([early.line(/^serves$/), late.line(/^serves$/)]);
 });
 
+test('the first instance of a new cluster does not ask for a manual bootstrap', async t => {
+  const machines = await twoMachines(t);
+  const first = program(t, machines[0]!, SERVE);
+  await first.line(/waits to become a member.*hint=.*bootstrapped automatically/, 60_000);
+  await Promise.all([first, program(t, machines[1]!, SERVE)].map(child => child.line(/^serves$/)));
+});
+
 test('no instance begins with an empty database beside the file of another machine', async t => {
   const machines = await twoMachines(t);
   const file = path.join(temporaryDirectory(t), 'app.db');

@@ -9,7 +9,7 @@ import type { Index } from '../../raft/index.ts';
 import type { RestoredFrom } from '../archived-node.ts';
 import { readRecord } from '../cluster-record.ts';
 import { localRunner } from '../jobs.ts';
-import { readKeys } from '../keys.ts';
+import { decryptionKeys } from '../keys.ts';
 import { ArchivedLog } from './archived-log.ts';
 import { changesBetween, type Change } from './changes.ts';
 import { entryAt } from './moments.ts';
@@ -78,8 +78,11 @@ export class Archive {
 
   static async #open(objects: Objects, cluster: string, opening: Opening): Promise<Archive> {
     const { secrets, clock } = opening;
-    const [keys, timelines] = await Promise.all([readKeys(objects, cluster, secrets), readTimelines(objects, cluster)]);
-    const options = { objects, clock, keys: [...keys.values()], run: localRunner(), parallel: PARALLEL_REQUESTS };
+    const [keys, timelines] = await Promise.all([
+      decryptionKeys(objects, cluster, secrets),
+      readTimelines(objects, cluster),
+    ]);
+    const options = { objects, clock, keys, run: localRunner(), parallel: PARALLEL_REQUESTS };
     return new Archive(cluster, new ArchiveReader(options), timelines, opening);
   }
 

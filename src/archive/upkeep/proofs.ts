@@ -8,7 +8,7 @@ import type { Timer } from '../../host/types.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import type { Index } from '../../raft/index.ts';
 import { BACKGROUND_REQUESTS, type ArchiverOptions } from '../archived-node.ts';
-import { readKeys } from '../keys.ts';
+import { decryptionKeys } from '../keys.ts';
 import { Packer } from '../packer.ts';
 import { ArchiveReader, isDamage } from '../read/reader.ts';
 import { tryRestore, type Trial } from './trial.ts';
@@ -96,7 +96,7 @@ export class Proofs {
     // Use a dedicated thread, so that decoding large objects does not delay new chunks.
     const packer = (this.#packer = new Packer(threads));
     try {
-      const keys = [...(await readKeys(objects, cluster, secrets())).values()];
+      const keys = await decryptionKeys(objects, cluster, secrets());
       const reader = new ArchiveReader({ objects, clock, keys, run: packer.run, parallel: BACKGROUND_REQUESTS });
       trial = await tryRestore(
         { reader, cluster, clock, isOnTimeline, onMissing, isStopped: () => this.#isStopped },

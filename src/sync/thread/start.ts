@@ -5,7 +5,7 @@
 
 import type { Client } from '../../client/index.ts';
 import { sleep } from '../../client/internal.ts';
-import type { ThreadHost } from '../../host/index.ts';
+import { stderrLogger, type Logger, type LogLevel, type ThreadHost } from '../../host/index.ts';
 import { DqliteError, type ErrorCode } from '../../lib/errors.ts';
 
 /** How long startup waits for the other nodes. */
@@ -33,6 +33,20 @@ export interface Surroundings {
   readonly servers: readonly string[];
   /** Prints why startup is waiting. */
   report(text: string): void;
+}
+
+/** Returns the node's logger. A node that waits for its cluster advises a manual bootstrap, which the driver does not need. */
+export function nodeLogger(level: LogLevel = 'warn'): Logger {
+  const logger = stderrLogger(level, 'dqlite-node');
+  const hint =
+    'start the application on every machine in the join list: the cluster is then bootstrapped automatically';
+  const corrected = (fields: { readonly hint?: unknown }): object =>
+    typeof fields.hint === 'string' && fields.hint.includes('dqlite-node bootstrap') ? { ...fields, hint } : fields;
+  return {
+    ...logger,
+    info: (fields, message) => logger.info(corrected(fields), message),
+    warn: (fields, message) => logger.warn(corrected(fields), message),
+  };
 }
 
 /** Resolves when there is a leader. Bootstraps the cluster if necessary. Rejects with DqliteError. */

@@ -24,7 +24,7 @@ import {
 } from '../cluster/messages.ts';
 import type { ThreadNodeOptions } from '../cluster/options.ts';
 import { Databases, type NodeAccess } from './databases.ts';
-import { leaderFound } from './start.ts';
+import { leaderFound, nodeLogger } from './start.ts';
 import { succeedTo } from './succession.ts';
 
 const PULSE_MS = 500;
@@ -147,7 +147,8 @@ class SyncThread implements NodeAccess {
       process.exit(1);
     };
     try {
-      this.#node = await Node.start({ ...this.#options, thread: false, dedicatedThread: true, onFailure });
+      const logger = nodeLogger(this.#options.stderrLevel);
+      this.#node = await Node.start({ ...this.#options, logger, thread: false, dedicatedThread: true, onFailure });
       return true;
     } catch (error) {
       if (error instanceof DqliteError && error.code === 'LOCKED') return false;
