@@ -169,6 +169,15 @@ test('the outermost RELEASE of a lost transaction fails, even if its savepoints 
     assert.deepEqual([session.inTransaction, await count()], [false, 1]);
   }));
 
+test('ROLLBACK succeeds after a local COMMIT has found that the write lock was lost', () =>
+  play(async ({ open }) => {
+    const session = await open();
+    await session.begin(undefined);
+    await session.rollBack({ lastInsertId: 0n, changes: 0, totalChanges: 0 }, true);
+    await session.run('ROLLBACK', []);
+    await assert.rejects(session.run('ROLLBACK', []), /no transaction is active/);
+  }));
+
 test('a query that writes leaves no receipt that the next write could be mistaken for', () =>
   play(async ({ world, open, count }) => {
     const session = await open('SELECT * FROM pragma_optimize(0x10002)');

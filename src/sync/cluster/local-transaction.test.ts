@@ -23,8 +23,8 @@ test('a BEGIN that fails leaves no transaction at the leader', () => {
 
 test('a COMMIT that notices the loss of the lock ends the transaction', () => {
   const calls: unknown[] = [];
-  const call = (method: string): object => {
-    calls.push(method);
+  const call = (...values: unknown[]): object => {
+    calls.push(values);
     return {};
   };
   const places: string[] = [];
@@ -46,7 +46,10 @@ test('a COMMIT that notices the loss of the lock ends the transaction', () => {
   run('BEGIN');
   assert.throws(() => run('COMMIT'), { code: 'SQLITE_ABORT_ROLLBACK', committed: false });
   assert.deepEqual(places, ['local', 'leader']);
-  assert.deepEqual(calls, ['begin', 'rollBack']);
+  assert.deepEqual(calls, [
+    ['begin', true],
+    ['rollBack', {}, true],
+  ]);
 });
 
 test('after the write lock is lost, the outermost RELEASE fails, even if the savepoints share a name', () => {

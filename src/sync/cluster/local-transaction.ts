@@ -138,7 +138,7 @@ export class LocalTransaction {
    */
   #afterLoss(sql: string, text: StatementText): Changes {
     const isCommit = this.#savepoints.isEnd(sql, text);
-    if (isCommit || text.kind === 'rollback') this.#end();
+    if (isCommit || text.kind === 'rollback') this.#end(isCommit);
     if (isCommit || text.kind === 'savepoint' || text.kind === 'begin') {
       throw lost();
     }
@@ -148,12 +148,12 @@ export class LocalTransaction {
   }
 
   /** Ships the pages if SQLite has committed. Otherwise rolls back on the leader. */
-  #end(): void {
+  #end(isFailedCommit = false): void {
     // During an autocommit statement, only a user-defined function can end a transaction. Keep the write lock, because
     // the statement that called the function is still running.
     if (this.#isAutocommit) return;
     const { written, counters } = this.#close();
-    if (written === undefined) this.#handle.call('rollBack', counters);
+    if (written === undefined) this.#handle.call('rollBack', counters, isFailedCommit);
     else this.#handle.call('commit', { ...written, ...counters });
   }
 

@@ -73,7 +73,8 @@ export interface Calls {
   begin(id: number, needsReplica: boolean): Begun | undefined;
   /** Commits a transaction that ran in the application's thread. */
   commit(id: number, shipped: ShippedPages): void;
-  rollBack(id: number, counters: Omit<ShippedPages, 'size' | 'pages'>): void;
+  /** `isFailedCommit` means that the application may still send ROLLBACK. */
+  rollBack(id: number, counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit?: boolean): void;
   /** Blocks other writers and waits until the local replica has caught up. */
   blockWriters(id: number): void;
   unblockWriters(id: number): void;

@@ -330,11 +330,12 @@ export class DriverSession {
   }
 
   /** Ends a transaction that changed nothing. This must not fail, because the application considers it ended. */
-  async rollBack(counters: Omit<ShippedPages, 'size' | 'pages'>): Promise<void> {
+  async rollBack(counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit = false): Promise<void> {
     this.outcome = undefined;
     this.hasWritten = false;
     this.#counted(counters);
-    this.#transaction.ended();
+    if (isFailedCommit) this.#transaction.failed();
+    else this.#transaction.ended();
     await this.#tidy(connection => leaveOwn(connection, counters));
   }
 
