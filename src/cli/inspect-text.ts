@@ -17,12 +17,16 @@ const FILE_LABELS: readonly (readonly [name: RegExp, label: string])[] = [
   [/^cluster\.yaml$/, 'cluster addresses (go-dqlite)'],
   [/^server-info$/, 'node id and address (C dqlite_server)'],
   [/^node-store$/, 'cluster addresses (C dqlite_server)'],
+  [/^join$/, 'marks a node that is joining its cluster'],
+  [/^database$/, 'directory of the experimental disk mode (dqlite 1.13 to 1.18)'],
+  [/^snapshot-\d+-\d+-\d+\.meta$/, 'metadata of an unfinished snapshot; removed at the next start'],
   [/^torn-/, 'an interrupted or damaged write; kept until the next clean start'],
   [/^damaged-/, 'damaged files that were moved aside at startup; safe to delete'],
   [/^corrupt-/, 'a damaged segment that C dqlite moved aside and does not read'],
 ];
 
-const fileLabel = (file: string): string | undefined => FILE_LABELS.find(([name]) => name.test(file))?.[1];
+const fileLabel = (file: string, what: string): string =>
+  FILE_LABELS.find(([name]) => name.test(file))?.[1] ?? what.replace('not a file of dqlite', 'not a dqlite file');
 
 /** `entries` holds lines returned by `entryText`. */
 export function inspectText(report: Survey, state: State, entries: readonly string[] | undefined): string {
@@ -31,7 +35,7 @@ export function inspectText(report: Survey, state: State, entries: readonly stri
     ...(state.kind === 'opens' && state.damagedSnapshot !== undefined ? [olderLines(state.damagedSnapshot)] : []),
     ...(report.shrink === undefined ? [] : [shrinkLines(report.shrink)]),
     ...(report.part === undefined ? [] : [partLines(report.part)]),
-    section('metadata', report.metadata.map(metadataText), 'none: no vote was ever stored'),
+    section('metadata', report.metadata.map(metadataText), 'none (this node has never stored a term or vote)'),
     section('configuration', configurationLines(report), 'none'),
     section('snapshots', report.snapshots.flatMap(snapshotLines), 'none'),
     section('segments', segmentLines(report.segments), 'none'),
@@ -40,11 +44,7 @@ export function inspectText(report: Survey, state: State, entries: readonly stri
     ...(report.otherFiles.length === 0
       ? []
       : [
-          section(
-            'other files',
-            aligned(report.otherFiles.map(({ file, what }) => [file, fileLabel(file) ?? what])),
-            '',
-          ),
+          section('other files', aligned(report.otherFiles.map(({ file, what }) => [file, fileLabel(file, what)])), ''),
         ]),
   ]
     .map(lines => lines.join('\n'))
@@ -58,10 +58,10 @@ function section(title: string, lines: readonly string[], otherwise: string): st
 function stateText(state: State): string {
   switch (state.kind) {
     case 'empty':
-      return 'no log found: this is a new data directory, or not a data directory';
+      return 'no log found: the directory is new, or is not a data directory';
     case 'opens': {
       const { term, firstIndex, lastIndex, snapshotIndex } = state;
-      const snapshot = snapshotIndex === 0 ? '' : `a snapshot of entry ${snapshotIndex}, `;
+      const snapshot = snapshotIndex === 0 ? '' : `snapshot at entry ${snapshotIndex}, `;
       const entries = lastIndex < firstIndex ? 'no entries' : `entries ${firstIndex} to ${lastIndex}`;
       return `a node can start from it: ${snapshot}${entries}, term ${term}`;
     }
@@ -96,11 +96,10 @@ function olderLines(damage: string): string[] {
 
 function damageLines(state: Extract<State, { kind: 'damaged' }>): string[] {
   const { message, hint, snapshotIndex, salvageableIndex, highestIndex } = state;
-  const from =
-    snapshotIndex === 0 ? 'the log from its beginning' : `the snapshot of entry ${snapshotIndex} and the log`;
+  const from = snapshotIndex === 0 ? 'the log' : `the snapshot at entry ${snapshotIndex} and the log`;
   const can =
     salvageableIndex === 0
-      ? 'nothing: neither a snapshot nor the beginning of the log can be read'
+      ? 'nothing: there is no readable snapshot, and the start of the log is unreadable'
       : `${from} up to entry ${salvageableIndex}; inspect --dump --salvage extracts a database at that point`;
   const after = salvageableIndex + 1;
   const lost = state.mayHaveMore
@@ -121,7 +120,7 @@ function damageLines(state: Extract<State, { kind: 'damaged' }>): string[] {
 
 function metadataText({ file, damage, version, term, vote }: MetadataReport): string {
   if (damage !== undefined) return `${file}  DAMAGED: ${damage}`;
-  return `${file}  version ${version}, term ${term}, ${vote === 0n ? 'no vote' : `vote for ${vote}`}`;
+  return `${file}  version ${version}, term ${term}, ${vote === 0n ? 'no vote' : `voted for ${vote}`}`;
 }
 
 /** Describes the configuration that a node would start with, and where it is stored. */

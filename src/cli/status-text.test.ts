@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ClusterStatus, MemberStatus } from '../cluster/index.ts';
-import { statusText } from './status-text.ts';
+import { restartCheckText, statusText } from './status-text.ts';
 
 function status(members: readonly Partial<MemberStatus>[], forMs = 0): ClusterStatus {
   const usual = { id: 1n, address: 'a:1', role: 'voter', state: 'leader', answer: '', hasAnswered: true } as const;
@@ -43,7 +43,7 @@ test('encryption: on, off, or off on some; the certificate that expires first', 
     [[{ encryption: { isOn: true } }, { address: 'b:1', encryption: { isOn: false } }], 'off on b:1'],
     [
       [{ encryption: encrypted }, { address: 'b:1', encryption: sooner }],
-      'on; the certificate of b:1 expires first, on 2027-01-31; any accepted certificate can act as a node',
+      'on; the certificate of b:1 expires first, on 2027-01-31; any trusted certificate can act as a member',
     ],
   ];
   for (const [members, text] of cases) assert.equal(fact('encryption', status(members)), text);
@@ -74,4 +74,19 @@ test('a member that keeps up is not called behind', () => {
 
 test('what a server says cannot move the cursor', () => {
   assert.ok(!statusText(status([{ version: '\u001B[2J' }])).includes('\u001B'));
+});
+
+test('rewords the values that --json prints', () => {
+  const problems = [
+    'no server leads; writes are stopped: no server leads',
+    'b:1 is not following the leader: it leads in term 2',
+    'c:1: it belongs to cluster without identity',
+  ];
+  assert.deepEqual(restartCheckText({ ...status([{}]), problems, writes: '2 more nodes may fail' }).split('\n'), [
+    'ready for the next restart (can tolerate 2 node failures)',
+    'warning: there is no leader; writes are stopped',
+    'warning: b:1 is not following the leader: it claims to be the leader in term 2',
+    'warning: c:1: it belongs to a cluster that has no ID',
+    '',
+  ]);
 });

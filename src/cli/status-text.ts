@@ -14,12 +14,26 @@ const STATES: Readonly<Record<MemberStatus['state'], string>> = {
   gone: 'down',
 };
 
+/** Rewords `writes` and `problems` for the text report. Their values cannot change, because `--json` prints them. */
+const PHRASES: readonly (readonly [value: RegExp, text: string])[] = [
+  [/^one more node may fail/, 'can tolerate 1 node failure'],
+  [/^(\d+) more nodes may fail/, 'can tolerate $1 node failures'],
+  [/^no further node may fail/, 'cannot tolerate a node failure'],
+  [/no server leads/, 'there is no leader'],
+  [/: no server leads$/, ''],
+  [/^(\S+) is gone:/, '$1 is down:'],
+  [/(: |: it )leads( in term \d+)?$/, '$1claims to be the leader$2'],
+  [/cluster without identity$/, 'a cluster that has no ID'],
+];
+
+const reworded = (value: string): string => PHRASES.reduce((text, [from, to]) => text.replace(from, to), value);
+
 /** Archive lag below this threshold is normal and is not shown. */
 const BEHIND_MS = 5000;
 
 export function statusText(status: ClusterStatus): string {
   const { isHealthy, problems, writes, leader, term, cluster, members } = status;
-  const lines = [isHealthy ? 'healthy' : 'not healthy:', ...problems.map(problem => `- ${problem}`), ''];
+  const lines = [isHealthy ? 'healthy' : 'not healthy:', ...problems.map(problem => `- ${reworded(problem)}`), ''];
   if (members.length === 0) return ended(lines.slice(0, -1));
   const forMs = leader?.forMs;
   // A leader that reports no version also does not report how long it has been the leader. `forMs` is then a lower
@@ -30,7 +44,7 @@ export function statusText(status: ClusterStatus): string {
       ? 'none'
       : `${leader.address}${forMs === undefined ? '' : `, for ${isLeast ? 'at least ' : ''}${durationText(forMs)}`}`;
   const facts = [
-    ['writes', writes],
+    ['writes', reworded(writes)],
     ['leader', `${leads}${term === undefined ? '' : `, term ${term}`}`],
     ['cluster', cluster ?? 'no ID'],
     ['encryption', encryptionText(members)],
@@ -48,9 +62,11 @@ export function statusText(status: ClusterStatus): string {
 
 export function restartCheckText({ problems, restartBlockers, writes }: ClusterStatus): string {
   return ended([
-    restartBlockers.length === 0 ? `ready for the next restart (${writes})` : 'not ready for the next restart:',
-    ...restartBlockers.map(problem => `- ${problem}`),
-    ...problems.filter(problem => !restartBlockers.includes(problem)).map(problem => `warning: ${problem}`),
+    restartBlockers.length === 0
+      ? `ready for the next restart (${reworded(writes)})`
+      : 'not ready for the next restart:',
+    ...restartBlockers.map(problem => `- ${reworded(problem)}`),
+    ...problems.filter(problem => !restartBlockers.includes(problem)).map(problem => `warning: ${reworded(problem)}`),
   ]);
 }
 
@@ -81,7 +97,7 @@ function archiveText({ place, entry, lagMs, problem, mergeWaitsFor, gap, proof }
   const parts = [`${place}: ${reach}`];
   if (lagMs >= BEHIND_MS) parts.push(`${durationText(lagMs)} behind`);
   if (problem !== undefined) parts.push(`CANNOT BE WRITTEN: ${problem}`);
-  if (mergeWaitsFor !== undefined) parts.push(`not merged while ${mergeWaitsFor}`);
+  if (mergeWaitsFor !== undefined) parts.push(`merging is paused because ${mergeWaitsFor}`);
   if (gap !== undefined) parts.push(`entries ${gap.first} to ${gap.last} are missing`);
   if (proof?.defect !== undefined) parts.push(`CANNOT BE RESTORED: ${proof.defect}`);
   parts.push(proof === undefined ? 'not verified yet' : `verified at ${proof.at}, entry ${proof.entry}`);
@@ -110,7 +126,7 @@ function encryptionText(members: readonly MemberStatus[]): string {
     .toSorted((a, b) => (a.expires! < b.expires! ? -1 : 1));
   if (first !== undefined)
     parts.push(`the certificate of ${first.address} expires first, on ${first.expires!.slice(0, 10)}`);
-  if (known.some(({ isOpenToMembers }) => isOpenToMembers)) parts.push('any accepted certificate can act as a node');
+  if (known.some(({ isOpenToMembers }) => isOpenToMembers)) parts.push('any trusted certificate can act as a member');
   const [late] = known.filter(({ plainTextUntil }) => plainTextUntil !== undefined);
   if (late !== undefined) parts.push(`unencrypted connections are accepted until ${late.plainTextUntil!}`);
   return parts.join('; ');

@@ -421,7 +421,10 @@ test('metadata: damage that can be seen is refused', async () => {
 test('metadata older than the log, or missing, is refused', async () => {
   const files = killed(example.files);
   for (const name of ['metadata1', 'metadata2']) await files.remove(files.join(DIRECTORY, name));
-  await assertDamaged(openLog(files), /metadata1 and metadata2: they have term 0, but the log has entries of term 1/);
+  await assertDamaged(
+    openLog(files),
+    /metadata1 and metadata2: the stored term is 0, but the log has entries from term 1/,
+  );
 });
 
 test('missing files', async () => {

@@ -65,7 +65,7 @@ function checkTerm(
   throw damaged({
     directory,
     file: 'metadata1 and metadata2',
-    what: `they have term ${term}, but the log has entries of term ${newest}`,
+    what: `the stored term is ${term}, but the log has entries from term ${newest}`,
     lost: 'the current term and vote are unknown, and voting again could elect two leaders',
   });
 }

@@ -100,7 +100,7 @@ export class SegmentLoader {
     const stale = this.#stale[0];
     if (stale !== undefined && this.#open.some(({ segment }) => !segment.isEmpty)) {
       // A truncation is always finished before the next append, so no open segment can follow it.
-      const what = 'it overlaps with another segment, and an open one follows';
+      const what = 'it overlaps with another segment and is followed by an open segment';
       throw this.#damage(stale.name, undefined, what, stale.first);
     }
     this.#checkNumbers(closed[closed.length - 1]?.last ?? 0, snapshotIndex, neededIndex);
@@ -223,7 +223,7 @@ export class SegmentLoader {
       throw this.#damage(name, offset, describe(verdict), segment.lastIndex + 1, last);
     }
     if (segment.lastIndex !== last) {
-      const what = `it holds entries up to ${segment.lastIndex}, not ${last}`;
+      const what = `it ends at entry ${segment.lastIndex}, but its name indicates ${last}`;
       const doubtful = Math.min(segment.lastIndex, last) + 1;
       throw this.#damage(name, verdict.end, what, doubtful, Math.max(segment.lastIndex, last));
     }
@@ -363,7 +363,7 @@ function whereTornWritesEnd(verdict: SegmentVerdict): number | undefined {
 export function describe(verdict: SegmentVerdict): string {
   switch (verdict.kind) {
     case 'unused':
-      return 'the segment is empty or all zero';
+      return 'the segment is empty or contains only zeros';
     case 'wrongFormat':
       return `unknown segment format ${verdict.format}`;
     case 'malformed':
@@ -371,9 +371,9 @@ export function describe(verdict: SegmentVerdict): string {
     case 'invalid':
       return `wrong ${verdict.check}`;
     case 'truncated':
-      return 'the file ends inside a batch';
+      return 'the file is truncated in the middle of a batch';
     case 'zeroTail':
-      return 'zeros follow the last batch of a closed segment';
+      return 'the closed segment has unexpected zeros after its last batch';
     case 'complete':
       return 'the segment is complete';
   }

@@ -151,9 +151,13 @@ function contradiction(
   for (const [file, bytes] of contents) {
     if (bytes === undefined) continue;
     const { version, term } = decodeMetadata(bytes);
-    if (metadataFile(version) !== file) return { file, what: `version ${version} belongs in the other file` };
+    if (metadataFile(version) !== file)
+      return { file, what: `version ${version} is stored in the wrong metadata file` };
     if (term > current.term)
-      return { file, what: `version ${version} has term ${term}, but the later version has term ${current.term}` };
+      return {
+        file,
+        what: `the term decreases from ${term} in version ${version} to ${current.term} in the next version`,
+      };
   }
   return undefined;
 }

@@ -92,7 +92,7 @@ export class NextSegment {
       await removeIfThere(files, files.join(directory, writer.name));
       await files.syncDirectory(directory);
     } catch (error) {
-      logger.warn({ error: messageOf(error) }, 'a prepared segment could not be removed');
+      logger.warn({ error: messageOf(error) }, 'a preallocated segment could not be removed');
     }
   }
 }

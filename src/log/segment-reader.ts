@@ -98,8 +98,7 @@ export class SegmentReader {
     const { segment } = open;
     const { offset, end } = segment.batchOf(index);
     if (open.checkedOffset === offset) return;
-    if ((await file.size()) < end)
-      throw this.#damage(segment, offset, index, 'the file ends inside the batch at this offset');
+    if ((await file.size()) < end) throw this.#damage(segment, offset, index, 'the batch at this offset is truncated');
     const intact = await runScan(file, findLaterBatch(end, offset));
     if (intact !== offset)
       throw this.#damage(segment, offset, index, 'the batch at this offset differs from what was written');

@@ -74,9 +74,9 @@ test('refuses what cannot be a configuration', () => {
   const cases: [string, Uint8Array, RegExp][] = [
     ['nothing', new Uint8Array(0), /configuration format/],
     ['format', patched(0, 2), /configuration format 2 at offset 0/],
-    ['no servers', patched(1, 0), /configuration of 0 servers/],
-    ['more servers than bytes', patched(1, 200), /configuration of 200 servers/],
-    ['an absurd count', patched(8, 0x80), /servers in 88 bytes at offset 1/],
+    ['no servers', patched(1, 0), /invalid server count 0 for/],
+    ['more servers than bytes', patched(1, 200), /invalid server count 200 for/],
+    ['an absurd count', patched(8, 0x80), /invalid server count \d+ for a configuration of 88 bytes at offset 1/],
     ['id 0', patched(9, 0, 0, 0, 0, 0, 0, 0, 0), /server id 0 at offset 9/],
     ['role', patched(secondServer - 1, 3), /role 3 at offset 33/],
     ['duplicate id', patched(secondServer, ...valid.subarray(9, 17)), /duplicate server id .* at offset 34/],

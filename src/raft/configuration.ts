@@ -56,11 +56,14 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
 export function decodeConfiguration(bytes: Uint8Array, start = 0): Configuration {
   const reader = new Reader(bytes, start);
   const format = reader.uint8('configuration format');
-  if (format !== FORMAT) throw new DecodeError(`configuration format ${format}`, start);
+  if (format !== FORMAT) throw new DecodeError(`unsupported configuration format ${format}`, start);
   const countOffset = reader.offset;
   const count = reader.uint64('server count');
   if (count === 0n || count > Math.floor(reader.remaining / SERVER_SIZE_MIN)) {
-    throw new DecodeError(`configuration of ${count} servers in ${bytes.length - start} bytes`, countOffset);
+    throw new DecodeError(
+      `invalid server count ${count} for a configuration of ${bytes.length - start} bytes`,
+      countOffset,
+    );
   }
   const servers: Server[] = [];
   const ids = new Set<bigint>();
@@ -68,7 +71,7 @@ export function decodeConfiguration(bytes: Uint8Array, start = 0): Configuration
   while (servers.length < count) {
     const offset = reader.offset;
     const server = decodeServer(reader);
-    if (server.id === 0n) throw new DecodeError('server id 0', offset);
+    if (server.id === 0n) throw new DecodeError('invalid server id 0', offset);
     if (ids.has(server.id)) throw new DecodeError(`duplicate server id ${server.id}`, offset);
     if (addresses.has(server.address)) throw new DecodeError(`duplicate address "${server.address}"`, offset);
     ids.add(server.id);
@@ -77,7 +80,7 @@ export function decodeConfiguration(bytes: Uint8Array, start = 0): Configuration
   }
   // Do not check the content of the padding: C writes uninitialised memory there.
   if (reader.remaining > PADDING_SIZE_MAX) {
-    throw new DecodeError(`${reader.remaining} bytes after the configuration`, reader.offset);
+    throw new DecodeError(`${reader.remaining} unexpected bytes after the configuration`, reader.offset);
   }
   return { servers };
 }
@@ -92,7 +95,7 @@ function decodeServer(reader: Reader): Server {
   const roleOffset = reader.offset;
   const code = reader.uint8('role');
   const role = ROLES[code];
-  if (role === undefined) throw new DecodeError(`role ${code}`, roleOffset);
+  if (role === undefined) throw new DecodeError(`unknown role ${code}`, roleOffset);
   return { id, address, role };
 }
 

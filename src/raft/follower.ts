@@ -31,7 +31,7 @@ function tryDecode(data: Uint8Array): Configuration | undefined {
 
 /** The only cause of a difference between committed entries that is known, and what to do. */
 const OLDER_COPY =
-  ': the directory of one of the two was restored from an older copy, so give the one with less data an empty directory';
+  ': one of the two nodes was restored from an older copy. Restart the node that has less data with an empty directory';
 
 export class Follower {
   readonly #core: Core;
@@ -77,7 +77,7 @@ export class Follower {
       if (previousIndex <= core.commitIndex) {
         this.#violation(
           from,
-          `its entry ${previousIndex} has term ${message.previousTerm}, not that of the committed one${OLDER_COPY}`,
+          `its entry ${previousIndex} has term ${message.previousTerm}, which differs from the committed entry${OLDER_COPY}`,
         );
       } else {
         this.#answer(from, previousIndex, this.#hint(message));
@@ -252,11 +252,11 @@ export class Follower {
   #follow(from: Peer, term: Term): boolean {
     const core = this.#core;
     if (term === core.term && core.role === 'leader') {
-      this.#violation(from, `it claims to lead term ${term}, which this node leads`);
+      this.#violation(from, `it claims to be the leader in term ${term}, but this node is the leader`);
       return false;
     }
     if (term === core.term && core.leader !== undefined && core.leader.id !== from.id) {
-      this.#violation(from, `it claims to lead term ${term}, which node ${core.leader.id} leads`);
+      this.#violation(from, `it claims to be the leader in term ${term}, but node ${core.leader.id} is the leader`);
       return false;
     }
     if (term > core.term || core.role !== 'follower') this.#transitions.becomeFollower(term, from);
@@ -313,7 +313,7 @@ export class Follower {
         configuration = decodeConfiguration(data);
       } catch (error) {
         if (!(error instanceof DecodeError)) throw error;
-        this.#violation(from, `its entry ${at} is not a configuration: ${error.message}`);
+        this.#violation(from, `its entry ${at} is not a valid configuration: ${error.message}`);
         return undefined;
       }
       if (voters(configuration).length === 0) {

@@ -23,10 +23,12 @@ export function oddityOf(from: Peer, message: Message, term: Term): string | und
     case 'appendEntries': {
       let newest = message.previousTerm;
       for (const entry of message.entries) newest = Math.max(newest, entry.term);
-      return newest > message.term ? `it sent an entry of term ${newest} in term ${message.term}` : undefined;
+      return newest > message.term
+        ? `it sent an entry from term ${newest}, but its own term is ${message.term}`
+        : undefined;
     }
     case 'requestVote':
-      if (message.candidate !== from.id) return `it asked for votes for node ${message.candidate}`;
+      if (message.candidate !== from.id) return `it requested votes on behalf of node ${message.candidate}`;
       return message.lastTerm > message.term
         ? `its last entry has term ${message.lastTerm}, but its own term is ${message.term}`
         : undefined;

@@ -19,9 +19,9 @@ import type { Entry, Index, Input, Output, Peer, RaftRole, Sender, ServerId, Sna
 
 /** Why this node neither follows nor elects a peer whose cluster has none of the members that this node knows. */
 const unknownCluster = (peer: Peer, self: ServerId): string =>
-  'its cluster has a member with the address of this node, but no other member that this node knows. If all of them were ' +
-  'replaced while this node was away, this node has to join again: stop it, move its directory away, and start it with ' +
-  `"dqlite-node serve --join ${peer.address}" and its other options. If it is another cluster, remove the member there: ` +
+  'its cluster has a member with the address of this node, but this node knows none of the other members. If they were all ' +
+  'replaced while this node was down, this node must rejoin: stop it, move its directory aside, and start it with ' +
+  `"dqlite-node serve --join ${peer.address}" and its usual options. If that is a different cluster, remove the member from it: ` +
   `"dqlite-node cluster -s ${peer.address} remove ${self}"`;
 
 /**

@@ -74,7 +74,7 @@ test('a damaged snapshot that an older one and the log make up for', async t => 
   truncateSync(path.join(directory, 'snapshot-1-96-1048063'), 3000);
   const { code, stdout } = await dqliteNode('inspect', directory);
   assert.equal(code, 0);
-  assert.match(stdout, /a node can start from it: a snapshot of entry 64, entries 65 to 104/);
+  assert.match(stdout, /a node can start from it: snapshot at entry 64, entries 65 to 104/);
   assert.match(stdout, /The newest snapshot is damaged\. Nothing is lost/);
 });
 

@@ -24,11 +24,11 @@ test('a member without an identity that knows none of the others any more says h
   const writes = await NumberedWrites.start(await cluster.client('x.db'), 2);
   await writes.more(20);
   await away.start();
-  const isTold = (): boolean => away.warnings.some(warning => warning.includes('has to join again'));
+  const isTold = (): boolean => away.warnings.some(warning => warning.includes('must rejoin'));
   await until(isTold, 'the message', DEADLINE_MS);
-  const message = away.warnings.find(warning => warning.includes('has to join again'))!;
+  const message = away.warnings.find(warning => warning.includes('must rejoin'))!;
   const commands = others.map(({ address }) => [
-    `move its directory away, and start it with "dqlite-node serve --join ${address}"`,
+    `move its directory aside, and start it with "dqlite-node serve --join ${address}"`,
     `"dqlite-node cluster -s ${address} remove ${away.id}"`,
   ]);
   assert.ok(

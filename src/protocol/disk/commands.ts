@@ -83,17 +83,18 @@ export class FramesCommand implements PageImages {
   /** `reader` must be at the end of the command header. */
   constructor(reader: Reader, isPart: boolean) {
     this.name = reader.textBytes('database name');
-    if (this.name.length > NAME_SIZE_MAX) throw new DecodeError(`database name of ${this.name.length} bytes`, 8);
+    if (this.name.length > NAME_SIZE_MAX)
+      throw new DecodeError(`database name is too long (${this.name.length} bytes)`, 8);
     const pagesBefore = reader.uint32('transaction id');
     reader.skip(4 + 4, 'transaction id and truncate');
     const isCommitOffset = reader.offset;
     const isLast = reader.uint8('is_commit') !== 0;
-    if (!isLast && !isPart) throw new PartialFramesError('part of a transaction', isCommitOffset);
+    if (!isLast && !isPart) throw new PartialFramesError('unsupported partial transaction', isCommitOffset);
     this.part = isPart ? { pagesBefore, isLast } : undefined;
     reader.skip(3, 'unused');
     this.count = reader.uint32('page count');
     const pageSize = reader.uint16('page size');
-    if (pageSize !== PAGE_SIZE) throw new DecodeError(`page size ${pageSize}`, reader.offset - 2);
+    if (pageSize !== PAGE_SIZE) throw new DecodeError(`unsupported page size ${pageSize}`, reader.offset - 2);
     reader.skip(2, 'unused');
     this.#bytes = reader.bytes;
     this.#view = new DataView(reader.bytes.buffer, reader.bytes.byteOffset, reader.bytes.byteLength);

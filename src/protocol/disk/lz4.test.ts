@@ -121,10 +121,10 @@ test('every shorter frame ends too early, every longer one too late', () => {
   for (let size = 0; size < snapshotOfC.length; size += 13) {
     assert.throws(() => decode(snapshotOfC.subarray(0, size)), {
       name: 'DecodeError',
-      message: `LZ4 frame: ends too early at offset ${size}`,
+      message: `LZ4 frame: unexpected end of data at offset ${size}`,
     });
   }
-  assert.throws(() => decode(Buffer.concat([snapshotOfC, Buffer.of(0)])), /bytes after the end at offset 5539/);
+  assert.throws(() => decode(Buffer.concat([snapshotOfC, Buffer.of(0)])), /unexpected trailing bytes at offset 5539/);
 });
 
 test('blocks: literals, overlapping matches, history, checksums', () => {
@@ -159,19 +159,19 @@ test('refuses what is not a frame that dqlite reads', () => {
   checked[25]! ^= 0xff;
   assert.deepEqual(decode(valid), content);
   const cases: [string, Buffer, RegExp][] = [
-    ['magic', patched(0, 5), /wrong magic at offset 0/],
+    ['magic', patched(0, 5), /invalid magic number at offset 0/],
     ['version', patched(4, 0x8c), /unknown version at offset 4/],
     ['reserved flag', patched(4, 0x4e), /unknown version at offset 4/],
-    ['dictionary', patched(4, 0x4d), /needs a dictionary at offset 4/],
-    ['content size missing', patched(4, 0x44), /no content size at offset 4/],
+    ['dictionary', patched(4, 0x4d), /dictionaries are not supported at offset 4/],
+    ['content size missing', patched(4, 0x44), /missing content size at offset 4/],
     ['block size code', patched(5, 0x30), /unknown block size at offset 5/],
     ['reserved bits', patched(5, 0x41), /unknown block size at offset 5/],
     ['content size too large', patched(13, 0xff), /content size: number too large at offset 6/],
-    ['header checksum', patched(14, 0), /wrong header checksum at offset 14/],
-    ['block size', patched(17, 2), /block of 131078 bytes at offset 15/],
-    ['block checksum', checked, /wrong block checksum at offset 25/],
-    ['content checksum', patched(valid.length - 1, 0), /wrong content checksum at offset 29/],
-    ['too little content', blocks('4061616161'), /ends 1 bytes before the content does/],
+    ['header checksum', patched(14, 0), /header checksum mismatch at offset 14/],
+    ['block size', patched(17, 2), /oversized block \(131078 bytes\) at offset 15/],
+    ['block checksum', checked, /block checksum mismatch at offset 25/],
+    ['content checksum', patched(valid.length - 1, 0), /content checksum mismatch at offset 29/],
+    ['too little content', blocks('4061616161'), /content is 1 bytes shorter than declared/],
     ['too many literals', blocks('60616161616161'), /content exceeds the size limit at offset 20/],
     ['too long a match', blocks('1f6101000000'), /content exceeds the size limit at offset 24/],
     ['too many blocks', blocks('506161616161', '1061'), /content exceeds the size limit at offset 30/],

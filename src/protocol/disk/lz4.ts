@@ -87,7 +87,7 @@ export class Lz4FrameDecoder {
 
   /** Must be called after the last chunk. Throws DecodeError if the frame is not complete. */
   finish(): void {
-    if (this.#state !== 'end') this.#fail('ends too early', this.#pieces.gathered);
+    if (this.#state !== 'end') this.#fail('unexpected end of data', this.#pieces.gathered);
   }
 
   #consume(piece: Uint8Array): void {
@@ -99,7 +99,7 @@ export class Lz4FrameDecoder {
       this.#readBlock(piece);
       this.#expect('blockSize', WORD_SIZE);
     } else if (this.#state === 'end') {
-      this.#fail('bytes after the end');
+      this.#fail('unexpected trailing bytes');
     } else {
       this.#check(this.#checksum.digest(), piece, 0, 'content');
       this.#expect('end', 0);
@@ -117,15 +117,15 @@ export class Lz4FrameDecoder {
 
   #readHeader(header: Uint8Array): void {
     const reader = new Reader(header);
-    if (reader.uint32('magic') !== MAGIC) this.#fail('wrong magic');
+    if (reader.uint32('magic') !== MAGIC) this.#fail('invalid magic number');
     this.#flags = reader.uint8('flags');
     if ((this.#flags & VERSION_MASK) !== VERSION) this.#fail('unknown version', 4);
-    if (this.#has(FLAG_DICTIONARY_ID)) this.#fail('needs a dictionary', 4);
-    if (!this.#has(FLAG_CONTENT_SIZE)) this.#fail('no content size', 4);
+    if (this.#has(FLAG_DICTIONARY_ID)) this.#fail('dictionaries are not supported', 4);
+    if (!this.#has(FLAG_CONTENT_SIZE)) this.#fail('missing content size', 4);
     const blockCode = reader.uint8('block descriptor') / 16;
     if (!BLOCK_CODES.includes(blockCode)) this.#fail('unknown block size', 5);
     this.#contentSize = reader.safeUint64('LZ4 frame: content size');
-    if (reader.uint8('checksum') !== headerChecksum(header)) this.#fail('wrong header checksum', HEADER_SIZE - 1);
+    if (reader.uint8('checksum') !== headerChecksum(header)) this.#fail('header checksum mismatch', HEADER_SIZE - 1);
     this.#blockSizeMax = 4 ** (blockCode + 4);
     this.#pieces.grow(this.#blockSizeMax + WORD_SIZE);
     this.#window = new Uint8Array(HISTORY_SIZE + this.#blockSizeMax);
@@ -135,14 +135,14 @@ export class Lz4FrameDecoder {
   #readBlockSize(word: number): void {
     if (word === 0) {
       const missing = this.#contentSize - this.#produced;
-      if (missing > 0) this.#fail(`ends ${missing} bytes before the content does`);
+      if (missing > 0) this.#fail(`content is ${missing} bytes shorter than declared`);
       if (this.#has(FLAG_CONTENT_CHECKSUM)) this.#expect('contentChecksum', WORD_SIZE);
       else this.#expect('end', 0);
       return;
     }
     this.#isBlockStored = word >= STORED;
     const size = word % STORED;
-    if (size > this.#blockSizeMax) this.#fail(`block of ${size} bytes`);
+    if (size > this.#blockSizeMax) this.#fail(`oversized block (${size} bytes)`);
     this.#expect('block', size + (this.#has(FLAG_BLOCK_CHECKSUM) ? WORD_SIZE : 0));
   }
 
@@ -171,7 +171,7 @@ export class Lz4FrameDecoder {
 
   /** Throws DecodeError if the checksum at `position` of the current piece is another one. */
   #check(checksum: number, piece: Uint8Array, position: number, what: string): void {
-    if (new Reader(piece, position).uint32(what) !== checksum) this.#fail(`wrong ${what} checksum`, position);
+    if (new Reader(piece, position).uint32(what) !== checksum) this.#fail(`${what} checksum mismatch`, position);
   }
 
   /** `position`: the offset in the current piece. */

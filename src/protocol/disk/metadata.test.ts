@@ -99,11 +99,11 @@ test('damage is named', () => {
     return copy;
   };
   const cases: [Uint8Array, Uint8Array, string, string][] = [
-    [file(3), patched(0, 2), 'metadata2', 'metadata format 2 at offset 0'],
-    [file(3), patched(8, 0), 'metadata2', 'metadata version 0 at offset 8'],
+    [file(3), patched(0, 2), 'metadata2', 'unsupported metadata format 2 at offset 0'],
+    [file(3), patched(8, 0), 'metadata2', 'invalid metadata version 0 at offset 8'],
     [file(3), patched(23, 1), 'metadata2', 'term: number too large at offset 16'],
-    [Buffer.concat([file(3), Buffer.of(0)]), file(2), 'metadata1', 'bytes after the metadata at offset 32'],
-    [file(4), file(4), 'metadata2', 'version 4, the same as metadata1'],
+    [Buffer.concat([file(3), Buffer.of(0)]), file(2), 'metadata1', 'unexpected bytes after the metadata at offset 32'],
+    [file(4), file(4), 'metadata2', 'it has the same version as metadata1 (4)'],
   ];
   for (const [first, second, damaged, reason] of cases) {
     assert.deepEqual(chooseMetadata(first, second), { kind: 'damaged', file: damaged, reason });

@@ -45,12 +45,12 @@ export function encodeMetadata(metadata: Metadata): Uint8Array {
 export function decodeMetadata(bytes: Uint8Array): Metadata {
   const reader = new Reader(bytes);
   const format = reader.uint64('metadata format');
-  if (format !== BigInt(FORMAT)) throw new DecodeError(`metadata format ${format}`, 0);
+  if (format !== BigInt(FORMAT)) throw new DecodeError(`unsupported metadata format ${format}`, 0);
   const version = reader.safeUint64('metadata version');
-  if (version === 0) throw new DecodeError('metadata version 0', 8);
+  if (version === 0) throw new DecodeError('invalid metadata version 0', 8);
   const term = reader.safeUint64('term');
   const vote = reader.uint64('vote');
-  if (reader.remaining > 0) throw new DecodeError('bytes after the metadata', METADATA_SIZE);
+  if (reader.remaining > 0) throw new DecodeError('unexpected bytes after the metadata', METADATA_SIZE);
   return { version, term, vote };
 }
 
@@ -73,7 +73,7 @@ export function chooseMetadata(metadata1: Uint8Array | undefined, metadata2: Uin
   if (second.kind === 'brandNew') return first;
   const { version } = first.metadata;
   if (version === second.metadata.version) {
-    return { kind: 'damaged', file: 'metadata2', reason: `version ${version}, the same as metadata1` };
+    return { kind: 'damaged', file: 'metadata2', reason: `it has the same version as metadata1 (${version})` };
   }
   return version > second.metadata.version ? first : second;
 }
@@ -90,5 +90,5 @@ function chooseFrom(file: MetadataFile, bytes: Uint8Array | undefined): Metadata
 }
 
 function shortened(file: MetadataFile): MetadataChoice {
-  return { kind: 'damaged', file, reason: `shorter than ${METADATA_SIZE} bytes, although it was complete before` };
+  return { kind: 'damaged', file, reason: `the file was truncated to less than ${METADATA_SIZE} bytes` };
 }

@@ -48,7 +48,7 @@ export function decodeReceipts(reader: Reader): Receipt[] {
     const sequence = reader.safeUint64('sequence');
     const tail = reader.safeUint64('tail');
     const size = reader.safeUint64('response size');
-    if (size % WORD_SIZE !== 0) throw new DecodeError(`response of ${size} bytes`, reader.offset - WORD_SIZE);
+    if (size % WORD_SIZE !== 0) throw new DecodeError(`invalid response size ${size}`, reader.offset - WORD_SIZE);
     receipts.push({ writer, sequence, tail, response: reader.slice(size, 'response') });
   }
   return receipts;

@@ -98,7 +98,7 @@ test('one verdict for each way to end', () => {
     [
       'entry type',
       Buffer.concat([three, badType, data]),
-      { kind: 'malformed', end: 176, reason: 'entry type 7 at offset 24' },
+      { kind: 'malformed', end: 176, reason: 'unknown entry type 7 at offset 24' },
     ],
   ];
   for (const [name, file, verdict] of cases) assert.deepEqual(scanFile(file).verdict, verdict, name);

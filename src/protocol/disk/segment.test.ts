@@ -80,8 +80,8 @@ test('refuses descriptors of impossible entries', () => {
   };
   assert.throws(() => decodeDescriptors(patched(24, 4), 0), /entry type 4 at offset 24/);
   assert.throws(() => decodeDescriptors(patched(24, 0), 0), /entry type 0 at offset 24/);
-  assert.throws(() => decodeDescriptors(patched(28, 9), 0), /entry of 9 bytes at offset 28/);
-  assert.throws(() => decodeDescriptors(patched(23, 1), 0), /term \d+ at offset 16/);
+  assert.throws(() => decodeDescriptors(patched(28, 9), 0), /invalid entry size 9 at offset 28/);
+  assert.throws(() => decodeDescriptors(patched(23, 1), 0), /term \d+ is out of range at offset 16/);
   assert.equal(decodeDescriptors(patched(25, 0xff), 0).length, 1, 'garbage after the type');
 });
 

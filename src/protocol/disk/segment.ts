@@ -104,9 +104,9 @@ export function decodeDescriptors(header: Uint8Array, dataOffset: number): Store
     const code = view.getUint8(offset + 8);
     const dataSize = view.getUint32(offset + 12, true);
     const type = ENTRY_TYPES[code];
-    if (term > Number.MAX_SAFE_INTEGER) throw new DecodeError(`term ${term}`, offset);
-    if (type === undefined) throw new DecodeError(`entry type ${code}`, offset + 8);
-    if (dataSize % WORD_SIZE !== 0) throw new DecodeError(`entry of ${dataSize} bytes`, offset + 12);
+    if (term > Number.MAX_SAFE_INTEGER) throw new DecodeError(`term ${term} is out of range`, offset);
+    if (type === undefined) throw new DecodeError(`unknown entry type ${code}`, offset + 8);
+    if (dataSize % WORD_SIZE !== 0) throw new DecodeError(`invalid entry size ${dataSize}`, offset + 12);
     entries.push({ term: Number(term), type, dataOffset: nextDataOffset, dataSize });
     nextDataOffset += dataSize;
   }

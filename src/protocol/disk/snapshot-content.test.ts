@@ -127,7 +127,7 @@ test('every shorter snapshot ends too early, every longer one too late', () => {
   for (let size = 0; size < twoDatabases.length; size += 37) {
     assert.throws(() => readSnapshotContent(twoDatabases.subarray(0, size), 1000), {
       name: 'DecodeError',
-      message: `snapshot ends too early at offset ${size}`,
+      message: `truncated snapshot at offset ${size}`,
     });
   }
   assert.throws(() => readSnapshotContent(Buffer.concat([twoDatabases, Buffer.of(0)])), /bytes after the snapshot/);
@@ -154,25 +154,37 @@ test('refuses what cannot be a snapshot', () => {
   readSnapshotContent(valid);
   const cases: [string, Buffer, RegExp][] = [
     ['format', patched(0, 2), /snapshot format 2 at offset 0/],
-    ['name without end', Buffer.concat([valid.subarray(0, 16), Buffer.alloc(600, 97)]), /name of more .* offset 520/],
-    ['name too long', snapshotOf(databaseOf('n'.repeat(512), [1])), /name of more than 511 bytes/],
-    ['main size 0', patched(mainSize, 0, 0), /database of 0 bytes at offset 24/],
-    ['main size not of whole pages', patched(mainSize, 8), /database of 4104 bytes at offset 24/],
-    ['main size too large', patched(mainSize + 7, 1), /database of \d+ bytes at offset 24/],
-    ['WAL size', patched(walSize, 0x40), /WAL of 4160 bytes at offset 32/],
-    ['WAL smaller than its header', patched(walSize, 8, 0), /WAL of 8 bytes at offset 32/],
+    [
+      'name without end',
+      Buffer.concat([valid.subarray(0, 16), Buffer.alloc(600, 97)]),
+      /name is longer than .* offset 520/,
+    ],
+    ['name too long', snapshotOf(databaseOf('n'.repeat(512), [1])), /name is longer than 511 bytes/],
+    ['main size 0', patched(mainSize, 0, 0), /invalid database size 0 at offset 24/],
+    ['main size not of whole pages', patched(mainSize, 8), /invalid database size 4104 at offset 24/],
+    ['main size too large', patched(mainSize + 7, 1), /invalid database size \d+ at offset 24/],
+    ['WAL size', patched(walSize, 0x40), /invalid WAL size 4160 at offset 32/],
+    ['WAL smaller than its header', patched(walSize, 8, 0), /invalid WAL size 8 at offset 32/],
     ['WAL magic', patched(wal + 3, 0x84), /invalid WAL magic number at offset 4136/],
     ['WAL version', patched(wal + 7, 0), /unsupported WAL version \d+ at offset 4140/],
     ['WAL page size', patched(wal + 10, 0x20), /unexpected WAL page size 8192 at offset 4144/],
     ['WAL header checksum', patched(wal + 15, 1), /WAL header checksum mismatch at offset 4160/],
-    ['page 0', snapshotOf(databaseOf('demo', [1], pageZero)), /WAL frame of page 0 at offset 4168/],
+    ['page 0', snapshotOf(databaseOf('demo', [1], pageZero)), /WAL frame has the invalid page number 0 at offset 4168/],
     ['salts', patched(frame + 8, 9), /WAL frame with mismatched salts at offset 4176/],
     ['page number', patched(frame + 3, 2), /WAL frame checksum mismatch at offset 4184/],
     ['page of the WAL', patched(frame + 24 + 4095, 3), /WAL frame checksum mismatch at offset 4184/],
-    ['no commit', snapshotOf(databaseOf('demo', [1], unfinished)), /WAL ends inside a transaction at offset 8288/],
-    ['a size out of nowhere', snapshotOf(databaseOf('demo', [1], gap)), /WAL leaves too many pages unwritten/],
-    ['one name twice', snapshotOf(databaseOf('a', [1]), databaseOf('a', [2])), /a second database with the same name/],
-    ['more databases than there are', patched(8, 2), /ends too early/],
+    [
+      'no commit',
+      snapshotOf(databaseOf('demo', [1], unfinished)),
+      /WAL ends with an incomplete transaction at offset 8288/,
+    ],
+    [
+      'a size out of nowhere',
+      snapshotOf(databaseOf('demo', [1], gap)),
+      /WAL page number is too far beyond the end of the database/,
+    ],
+    ['one name twice', snapshotOf(databaseOf('a', [1]), databaseOf('a', [2])), /duplicate database name/],
+    ['more databases than there are', patched(8, 2), /truncated snapshot/],
   ];
   assert.equal(valid.toString('latin1', nameOffset, nameOffset + 5), 'demo\0');
   for (const [name, content, message] of cases) {

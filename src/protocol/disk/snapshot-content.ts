@@ -88,7 +88,7 @@ export class SnapshotContentReader {
   }
 
   #consume(piece: Uint8Array): void {
-    if (this.#pieces.wanted === 0) throw new DecodeError('bytes after the snapshot', this.#offset);
+    if (this.#pieces.wanted === 0) throw new DecodeError('unexpected bytes after the snapshot', this.#offset);
     this.#pieces.wanted = this.#parser.next(piece).value ?? 0;
   }
 
@@ -100,13 +100,13 @@ export class SnapshotContentReader {
   /** Must be called after the last chunk. Throws DecodeError if the snapshot is not complete. */
   finish(): void {
     const { wanted, gathered } = this.#pieces;
-    if (wanted !== 0) throw new DecodeError('snapshot ends too early', this.#offset + gathered);
+    if (wanted !== 0) throw new DecodeError('truncated snapshot', this.#offset + gathered);
   }
 
   *#content(): Parser<void> {
     const header = new Reader(yield HEADER_SIZE);
     const format = header.uint64('format');
-    if (format !== FORMAT) throw new DecodeError(`snapshot format ${format}`, 0);
+    if (format !== FORMAT) throw new DecodeError(`unsupported snapshot format ${format}`, 0);
     const databaseCount = header.uint64('database count');
     for (let i = 0n; i < databaseCount; i++) yield* this.#database();
   }
@@ -114,17 +114,17 @@ export class SnapshotContentReader {
   *#database(): Parser<void> {
     const name = yield* this.#name();
     const key = String.fromCharCode(...name);
-    if (this.#names.has(key)) throw new DecodeError('a second database with the same name', this.#offset);
+    if (this.#names.has(key)) throw new DecodeError('duplicate database name', this.#offset);
     this.#names.add(key);
     const sizes = new Reader(yield SIZES_SIZE);
     const mainSize = sizes.uint64('main size');
     const walSize = sizes.uint64('WAL size');
     if (mainSize === 0n || mainSize % BigInt(PAGE_SIZE) !== 0n || mainSize > PAGES_MAX * PAGE_SIZE) {
-      throw new DecodeError(`database of ${mainSize} bytes`, this.#offset);
+      throw new DecodeError(`invalid database size ${mainSize}`, this.#offset);
     }
     const framesSize = walSize - BigInt(WAL_HEADER_SIZE);
     if (walSize !== 0n && (framesSize < 0n || framesSize % BigInt(WAL_FRAME_SIZE) !== 0n)) {
-      throw new DecodeError(`WAL of ${walSize} bytes`, this.#offset + 8);
+      throw new DecodeError(`invalid WAL size ${walSize}`, this.#offset + 8);
     }
 
     const mainPages = Number(mainSize) / PAGE_SIZE;
@@ -142,7 +142,7 @@ export class SnapshotContentReader {
       const length = textLength(text, size, size + WORD_SIZE);
       if (length >= 0) return text.subarray(0, size + length);
     }
-    throw new DecodeError(`database name of more than ${NAME_SIZE_MAX} bytes`, this.#offset);
+    throw new DecodeError(`database name is longer than ${NAME_SIZE_MAX} bytes`, this.#offset);
   }
 
   /** Passes the pages of the WAL to the sink. Returns the size of the database in pages. */
@@ -154,7 +154,7 @@ export class SnapshotContentReader {
     for (let i = 0; i < frameCount; i++) {
       const { pageNumber, commitPages, page } = wal.frame(yield WAL_FRAME_SIZE, this.#offset);
       if (Math.max(pageNumber, commitPages) > maxPages) {
-        throw new DecodeError('WAL leaves too many pages unwritten', this.#offset);
+        throw new DecodeError('WAL page number is too far beyond the end of the database', this.#offset);
       }
       this.#sink.page(pageNumber, page);
       isInTransaction = commitPages === 0;
@@ -162,7 +162,7 @@ export class SnapshotContentReader {
     }
     // SQLite would ignore such frames. But C nodes write only whole transactions into snapshots, so some frames are
     // missing.
-    if (isInTransaction) throw new DecodeError('WAL ends inside a transaction', this.#offset);
+    if (isInTransaction) throw new DecodeError('WAL ends with an incomplete transaction', this.#offset);
     return pageCount;
   }
 }

@@ -30,8 +30,8 @@ test('refuses what cannot be snapshot metadata', () => {
     ['format', patched(0, 2), /format 2 at offset 0/],
     ['checksum', Buffer.concat([ofC.subarray(0, 8), Buffer.of(0), ofC.subarray(9)]), /checksum .* at offset 8/],
     ['upper half of the checksum', patched(15, 1), /checksum .* at offset 8/],
-    ['size', patched(24, 0x30), /configuration of 48 bytes where 40 follow at offset 24/],
-    ['more bytes', Buffer.concat([ofC, Buffer.of(0)]), /configuration of 40 bytes where 41 follow/],
+    ['size', patched(24, 0x30), /invalid configuration size 48 \(40 bytes remain\) at offset 24/],
+    ['more bytes', Buffer.concat([ofC, Buffer.of(0)]), /invalid configuration size 40 \(41 bytes remain\)/],
     ['configuration', patched(32 + 33, 9), /role 9 at offset 65/],
   ];
   for (const [name, bytes, message] of cases) {

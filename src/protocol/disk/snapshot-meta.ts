@@ -39,15 +39,15 @@ export function encodeSnapshotMeta(meta: SnapshotMeta): Uint8Array {
 export function decodeSnapshotMeta(bytes: Uint8Array): SnapshotMeta {
   const reader = new Reader(bytes);
   const format = reader.uint64('snapshot metadata format');
-  if (format !== FORMAT) throw new DecodeError(`snapshot metadata format ${format}`, 0);
+  if (format !== FORMAT) throw new DecodeError(`unsupported snapshot metadata format ${format}`, 0);
   const crc = reader.uint64('checksum');
   const configurationIndex = reader.safeUint64('configuration index');
   const size = reader.safeUint64('configuration size');
   if (size > CONFIGURATION_SIZE_MAX || size !== reader.remaining) {
-    throw new DecodeError(`configuration of ${size} bytes where ${reader.remaining} follow`, 24);
+    throw new DecodeError(`invalid configuration size ${size} (${reader.remaining} bytes remain)`, 24);
   }
   if (crc !== BigInt(crc32(bytes.subarray(CHECKED_OFFSET)))) {
-    throw new DecodeError('wrong checksum of the snapshot metadata', CRC_OFFSET);
+    throw new DecodeError('snapshot metadata checksum mismatch', CRC_OFFSET);
   }
   return { configurationIndex, configuration: decodeConfiguration(bytes, CONFIGURATION_OFFSET) };
 }

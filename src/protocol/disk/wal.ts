@@ -48,7 +48,7 @@ export class WalReader {
   frame(frame: Uint8Array, offset: number): WalFrame {
     const view = viewOf(frame);
     const pageNumber = view.getUint32(0);
-    if (pageNumber === 0) throw new DecodeError('WAL frame of page 0', offset);
+    if (pageNumber === 0) throw new DecodeError('WAL frame has the invalid page number 0', offset);
     if (view.getBigUint64(8) !== this.#salts) throw new DecodeError('WAL frame with mismatched salts', offset + 8);
     this.#sum(view, 0, 8);
     this.#sum(view, WAL_FRAME_HEADER_SIZE, frame.length);

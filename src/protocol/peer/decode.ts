@@ -95,7 +95,7 @@ function decodeAppendEntries(reader: Reader): Header {
   reader.skip(16, 'previous term and commit index');
   const countOffset = reader.offset;
   const count = reader.uint64('entry count');
-  if (count !== 0n) throw new DecodeError(`${count} entries in a read probe`, countOffset);
+  if (count !== 0n) throw new DecodeError(`read probe unexpectedly contains ${count} entries`, countOffset);
   return { kind: 'readProbe', term, number };
 }
 
@@ -138,7 +138,7 @@ function decodeRequestVote(reader: Reader): Header {
   const term = reader.safeUint64('term');
   const candidateOffset = reader.offset;
   const candidate = reader.uint64('candidate');
-  if (candidate === 0n) throw new DecodeError('invalid candidate 0', candidateOffset);
+  if (candidate === 0n) throw new DecodeError('invalid candidate id 0', candidateOffset);
   const lastIndex = reader.safeUint64('last index');
   const lastTerm = reader.safeUint64('last term');
   const flags = reader.remaining >= 8 ? reader.uint8('flags') : 0;

@@ -33,7 +33,7 @@ function view(status, page) {
     all.length > 0 &&
       h(
         'section.tree',
-        { 'aria-label': 'Members of the cluster' },
+        { 'aria-label': 'Cluster members' },
         h('div.top', {}, leader === undefined ? vacancy() : card(leader, status, page)),
         others.length > 0 && h('ul.rest', {}, ...others.map(member => h('li', {}, card(member, status, page)))),
       ),
@@ -51,11 +51,12 @@ function headline(status, brakes, isBlocked) {
   const level = canWrite ? (isWell ? 'good' : 'warn') : 'bad';
   return h(
     `section.headline.${level}`,
-    { 'aria-label': 'State of the cluster' },
+    { 'aria-label': 'Cluster status' },
     h('h1', {}, canWrite ? (isBlocked ? 'The cluster is up' : 'Accepting writes') : 'Not accepting writes'),
     h('p.lead', {}, consequence(status)),
     voters(status.members),
-    others.length > 0 && h('ul.problems', {}, ...others.map(problem => h('li', {}, sentence(problem)))),
+    others.length > 0 &&
+      h('ul.problems', {}, ...others.map(problem => h('li', {}, sentence(problem.replace(' is gone:', ' is down:'))))),
   );
 }
 

@@ -81,7 +81,7 @@ export function bringBack(database, { at, since, tables }, { table, type, state,
   const trust = h(
     'div',
     { hidden: true },
-    checkbox('trust', 'yes', 'The parent rows were only edited: trust their keys'),
+    checkbox('trust', 'yes', 'Trust keys: the parent rows were edited, not replaced'),
   );
   let latest;
   const update = async () => {
