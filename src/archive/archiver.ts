@@ -263,7 +263,7 @@ export class Archiver {
     if (!isLasting || wasLasting) return;
     logger.warn(
       { place: objects.name },
-      'this archive location lags by a minute or more, because the leader does not write to it: use the same bucket or shared directory on all nodes',
+      'this archive location is at least a minute behind, because the leader does not write to it: use the same bucket or shared directory on all nodes',
     );
   }
 

@@ -39,7 +39,7 @@ export async function loadPast(options: PastOptions): Promise<Past> {
   );
   if (past.at !== past.entry) {
     console.error(
-      `this restore point is entry ${past.entry} of an earlier timeline (cluster ${past.cluster}): refer to it by time, not by number`,
+      `this restore point is entry ${past.entry} of an earlier timeline (cluster ${past.cluster}): specify it by time, not by entry number`,
     );
   }
   return past;

@@ -213,7 +213,9 @@ async function failOver(client: Client, nodes: readonly DemoNode[], pauseMs: num
   const { acknowledged, doubtful, found, lost } = await watch.end();
   console.log(
     `Rows acknowledged: ${acknowledged}; found: ${found}; lost: ${lost}.` +
-      (doubtful === 0 ? '' : ` Outcome unknown when the leader died (may be among those found): ${doubtful}.`),
+      (doubtful === 0
+        ? ''
+        : ` Writes in flight when the leader died (may or may not have been committed): ${doubtful}.`),
   );
   console.log('');
 }

@@ -40,7 +40,7 @@ export async function run(args: string[]): Promise<number> {
   const isNew = await cluster.found({ timeoutMs: ANSWER_MS, onWait }).catch((error: unknown) => {
     if (!(error instanceof DqliteError) || error.code !== 'TIMEOUT') throw error;
     throw new DqliteError('TIMEOUT', `${servers[0]} did not answer within ${ANSWER_MS / 1000}s`, {
-      hint: 'check its log and that it can reach the other nodes and the archive, then run this command again',
+      hint: 'check its log, make sure that it can reach the other nodes and the archive, then run this command again',
       cause: error,
     });
   });

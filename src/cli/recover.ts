@@ -14,7 +14,7 @@ import { idOption, readOptions, requiredOption, UsageError } from './usage.ts';
 export const USAGE = `dqlite-node recover --dir <path> --member <id>,<address>,<role> [--member ...] [--yes]
 
 A cluster that has permanently lost a majority of its voters cannot elect a leader. This command replaces the membership
-in the data directory of a stopped dqlite-node or C dqlite node. Writes that only the lost nodes had are lost.
+in the data directory of a stopped dqlite-node or C dqlite node. Writes stored only on the lost nodes are lost.
 
   1. Stop all remaining nodes and back up their directories.
   2. Choose the directory with the most recent log: the highest term of the last entry, then the highest index.

@@ -264,7 +264,10 @@ function keepRenewed<T>(read: () => T, renew: (read: T) => void, logger: Logger)
 function warnOfMissingPort(option: string, address: string, logger: Logger): void {
   const target = parseAddress(address);
   if (target.kind !== 'tcp' || address.endsWith(`:${target.port}`)) return;
-  logger.warn({ address }, `${option} has no port, so it means port ${target.port}: use host:port for a different one`);
+  logger.warn(
+    { address },
+    `${option} has no port, so it means port ${target.port}: use host:port to specify another port`,
+  );
 }
 
 /** Resolves on the first SIGTERM or SIGINT. A second signal terminates the process as usual. */

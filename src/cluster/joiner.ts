@@ -193,7 +193,7 @@ export class Joiner {
   async #replace({ id, address }: Server, signal: AbortSignal): Promise<void> {
     const { host, logger, node } = this.#options;
     if (!(await dial(host, node.address, connection => this.#isSelf(connection)))) {
-      throw new DqliteError('CONFIGURATION', `${node.address} reaches a different server, not this node`);
+      throw new DqliteError('CONFIGURATION', `another server is responding at this node's address, ${node.address}`);
     }
     const leader = await this.#cluster.leader({ signal, timeoutMs: MEMBERS_MS });
     const report = await dial(host, leader.address, askReport);
@@ -229,7 +229,8 @@ export class Joiner {
       );
       throw this.#refusal;
     }
-    if (!isSelf) throw new DqliteError('CONFIGURATION', `${address} reaches a different server, not this node`);
+    if (!isSelf)
+      throw new DqliteError('CONFIGURATION', `another server is responding at this node's address, ${address}`);
     if (this.#removing !== id) {
       logger.warn({ id: String(id), address }, 'removing the member that this node was before it lost its data');
     }

@@ -77,7 +77,7 @@ export function decrypted(content: Uint8Array, name: string, keys: readonly Uint
       // Another key has encrypted it.
     }
   }
-  throw new DqliteError('CONFIGURATION', `${name} is encrypted, and none of the given secrets decrypts it`, {
+  throw new DqliteError('CONFIGURATION', `${name} is encrypted, and none of the supplied secrets can decrypt it`, {
     hint: 'use --secret-file to pass the cluster secret that was in use when it was written, or a later one. A client secret cannot decrypt the archive',
   });
 }

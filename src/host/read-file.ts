@@ -26,7 +26,8 @@ export async function readExactly(file: Readable, offset: number, size: number):
   const bytes = new Uint8Array(size);
   for (let done = 0; done < size;) {
     const count = await file.read(bytes.subarray(done), offset + done);
-    if (count === 0) throw new FileError('EIO', file.path, `${file.path} ended at ${offset + done} while being read`);
+    if (count === 0)
+      throw new FileError('EIO', file.path, `${file.path}: unexpected end of file at offset ${offset + done}`);
     done += count;
   }
   return bytes;

@@ -10,7 +10,7 @@ export function checkRuntime(): void {
     const version = process.versions[key];
     if (version === undefined) continue;
     throw new DqliteError('UNSUPPORTED', `a node requires Node.js, but this runtime is ${name} ${version}`, {
-      hint: 'run "dqlite-node serve" with Node.js, and connect to it with dqlite-node/client, which works here',
+      hint: 'run "dqlite-node serve" with Node.js, and connect to it with dqlite-node/client, which supports this runtime',
     });
   }
 }

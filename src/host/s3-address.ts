@@ -32,10 +32,16 @@ export function parseS3Url(url: string): S3Url {
   const [, bucket, path = '', query] = /^s3:\/\/([^/?]+)(?:\/(.*?))?(?:\?([\w-]+=.*))?$/s.exec(url) ?? [];
   if (bucket === undefined) throw invalid(`${url} does not specify a bucket`, 'use s3://bucket/path');
   if (/:\d+$|\.amazonaws\.com$/.test(bucket)) {
-    throw invalid(`${url} begins with a host name`, 'use s3://bucket/path, and pass the host as the endpoint');
+    throw invalid(
+      `${url} has a host name in place of the bucket name`,
+      'use s3://bucket/path, and pass the host as the endpoint',
+    );
   }
   if (bucket.endsWith('--x-s3')) {
-    throw invalid(`${bucket} is a directory bucket, whose listings are not sorted`, 'use a general purpose bucket');
+    throw invalid(
+      `${bucket} is a directory bucket, which is not supported because its listings are unsorted`,
+      'use a general purpose bucket',
+    );
   }
   const found: { -readonly [Name in keyof S3Url]: S3Url[Name] } = { bucket, prefix: path };
   for (const [name, value] of new URLSearchParams(query)) {

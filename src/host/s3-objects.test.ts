@@ -60,7 +60,7 @@ test('rejects a listing that is incomplete or never ends', async t => {
     [[200, '<ListBucketResult><Contents><Key>f/a</Key></Contents>'], /the listing is incomplete/],
     [listing(['f/a'], TRUNCATED), /truncated, and the server did not return the next page/],
     [listing(['f/a'], TRUNCATED + token('same')), /truncated, and the server did not return the next page/],
-    [listing(['other/a']), /the listing of f\/ contains other\/a/],
+    [listing(['other/a']), /the listing of f\/ contains the unexpected key other\/a/],
     [[200, '<html>Sign in</html>'], /could not be listed/],
     [s3Error(200, 'InternalError'), /InternalError/],
   ] as [Reply, RegExp][]) {
@@ -90,7 +90,7 @@ test('does not take the pages of a proxy for a missing object or a stored one', 
     /could not be written/,
   );
   const [shifted] = await bucket(t, [206, 'abc', { 'content-range': 'bytes 0-2/10' }]);
-  await assert.rejects(shifted.read('a', { offset: 4, size: 3 }), /sent 3 bytes from offset 0/);
+  await assert.rejects(shifted.read('a', { offset: 4, size: 3 }), /sent 3 bytes at offset 0/);
 });
 
 test('retries transient errors only, and follows no redirect', async t => {
@@ -106,7 +106,7 @@ test('retries transient errors only, and follows no redirect', async t => {
   }
   const elsewhere = await FakeS3.start(t);
   for (const [reply, hint, listings = 0] of [
-    [s3Error(403, 'AccessDenied'), /allow them to list/, 1],
+    [s3Error(403, 'AccessDenied'), /make sure that they can list/, 1],
     [s3Error(403, 'InvalidObjectState'), /lifecycle rule/],
     [
       [307, '', { location: elsewhere.endpoint, 'x-amz-bucket-region': 'eu-west-1' }],
@@ -166,8 +166,8 @@ test('rejects locations that would reach the wrong place, without repeating cred
     [{ url: 's3://id:hush/hush@bucket/a' }, /^the s3:\/\/ URL contains credentials$/],
     [{ url: 's3://bucket?secretKey=hush' }, /^the s3:\/\/ URL has the unsupported parameter "secretKey"$/],
     [{ url: 's3://bucket', endpoint: 'https://id:hush@s3.example' }, /^the S3 endpoint contains credentials$/],
-    [{ url: 's3://s3.example:9000/bucket' }, /begins with a host name/],
-    [{ url: 's3://bucket.s3.amazonaws.com/a' }, /begins with a host name/],
+    [{ url: 's3://s3.example:9000/bucket' }, /has a host name in place of the bucket name/],
+    [{ url: 's3://bucket.s3.amazonaws.com/a' }, /has a host name in place of the bucket name/],
     [{ url: 's3://bucket--use1-az4--x-s3' }, /directory bucket/],
     [{ url: 's3://bucket?endpoint=s3.example:9000' }, /invalid S3 endpoint/],
     [{ url: 's3://bucket', region: 'EU (Frankfurt)' }, /invalid S3 region/],

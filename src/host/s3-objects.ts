@@ -46,7 +46,8 @@ export class S3Objects implements Objects {
       const { size: before } = found;
       let isNested = false;
       for (const { name: key, size } of page.objects) {
-        if (!key.startsWith(prefix)) throw this.#client.failure('listed', `the listing of ${prefix} contains ${key}`);
+        if (!key.startsWith(prefix))
+          throw this.#client.failure('listed', `the listing of ${prefix} contains the unexpected key ${key}`);
         // A server that ignores the delimiter returns the content of subfolders.
         const name = key.slice(prefix.length).replace(/\/.*/s, '/');
         isNested = prefix + name !== key;
@@ -149,7 +150,9 @@ function checkedRange({ headers, body }: HttpResponse, { offset, size }: ByteRan
   const [, first, total] = /^bytes (\d+)-\d+\/(\d+|\*)$/.exec(headers['content-range'] ?? '') ?? [];
   const expected = total === '*' ? body.length : Math.min(size, Number(total) - offset);
   if (first === undefined || (Number(first) === offset && body.length === expected)) return body;
-  throw new Error(`the server sent ${body.length} bytes from offset ${first}, not ${expected} from ${offset}`);
+  throw new Error(
+    `the server sent ${body.length} bytes at offset ${first}, but ${expected} bytes at offset ${offset} were expected`,
+  );
 }
 
 function pageOf({ status, body }: HttpResponse): Page | undefined {

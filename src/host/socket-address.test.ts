@@ -5,7 +5,7 @@ import { connectHint } from './socket-address.ts';
 test('an address without a port means port 8080: who cannot connect there is told so', () => {
   const refused = Object.assign(new Error('refused'), { code: 'ECONNREFUSED' });
   for (const address of ['db.example', '127.0.0.1', '[::1]']) {
-    assert.equal(connectHint(address, refused), `${address} has no port, so it means port 8080: write host:port`);
+    assert.equal(connectHint(address, refused), `${address} has no port and defaults to port 8080: use host:port`);
   }
   for (const address of ['db.example:9001', '127.0.0.1:8080', '[::1]:8080', '@node']) {
     assert.equal(connectHint(address, refused), undefined, address);

@@ -29,7 +29,7 @@ export function connectHint(address: string, error: unknown): string | undefined
   if (isServiceName(address)) return 'the SRV record was not found in DNS: correct its name, or use host:port';
   const parsed = parseAddress(address);
   if (parsed.kind === 'tcp' && !address.endsWith(`:${parsed.port}`)) {
-    return `${address} has no port, so it means port ${parsed.port}: write host:port`;
+    return `${address} has no port and defaults to port ${parsed.port}: use host:port`;
   }
   return codeOf(error) === 'ENOTFOUND' ? 'correct the host name, or use the IP address' : undefined;
 }

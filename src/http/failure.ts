@@ -68,7 +68,7 @@ export class LeaderGone extends Failure {
 export class NoHttp extends Failure {
   constructor(address: string) {
     // Short, because the reason for closing a WebSocket has at most 123 bytes.
-    const message = `${address} runs C dqlite or a version without HTTP: transfer leadership, or upgrade it`;
+    const message = `${address} runs C dqlite or a version without HTTP support: upgrade it, or transfer leadership to another node`;
     super('UNSUPPORTED', message, 501);
   }
 }

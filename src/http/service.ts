@@ -398,7 +398,7 @@ function segmentsOf(url: string): string[] {
 function checkDatabase(name: string): void {
   if (name === '' || /^v\d(?:-protobuf)?$/.test(name)) {
     const example = 'http://127.0.0.1:8081/app/';
-    const message = `no database in the URL: the name comes first in the path and needs a trailing slash: ${example}`;
+    const message = `the URL has no database name: start the path with the name and a trailing slash, as in ${example}`;
     throw new Failure('NO_DATABASE', message, 404);
   }
   const defect = nameDefect(encodeUtf8(name));

@@ -36,7 +36,7 @@ const RENEWAL_MS = 10_000;
 /** The line of `dqlite-node-id` that says that the node is encrypted. */
 const NOTE = 'encryption';
 
-const dialsNowhere: Dial = () => Promise.reject(new Error('these channels only accept streams'));
+const dialsNowhere: Dial = () => Promise.reject(new Error('this transport accepts only incoming connections'));
 
 export class Encryption {
   /** The given host. Its network is replaced by `channels` with the option `dial`, or by an encrypted one. */

@@ -73,7 +73,7 @@ export function gatewayNode(
       const silent = members.filter(({ hasAnswered }) => !hasAnswered);
       return [
         ...rights.obstacles,
-        ...silent.map(({ address }) => `${address} is not responding, and might not enforce them`),
+        ...silent.map(({ address }) => `${address} is not responding, so its support for permissions is unknown`),
       ];
     },
     greeted: id => joiner?.greeted(id),

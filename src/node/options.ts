@@ -200,7 +200,7 @@ function address(name: string, value: unknown): void {
 function unsigned(from: bigint): Check {
   return (name, value) => {
     if (typeof value === 'bigint' && value >= from && value < 1n << 64n) return;
-    const hint = typeof value === 'number' ? `write ${value}n` : undefined;
+    const hint = typeof value === 'number' ? `use a bigint literal: ${value}n` : undefined;
     refuse(`${name} must be a bigint from ${from} to 2^64 - 1, not ${String(value)}`, hint);
   };
 }
@@ -260,7 +260,7 @@ const NEEDED = ['address', 'directory'] as const;
 /** Throws DqliteError USAGE, or CONFIGURATION for an invalid address. */
 export function checkOptions(options: NodeOptions): void {
   if (typeof options !== 'object' || options === null)
-    refuse('Node.start requires an options object', `at least ${NEEDED.join(', ')}`);
+    refuse('Node.start requires an options object', `the required options are ${NEEDED.join(', ')}`);
   checkNames(options, OPTION_NAMES);
   for (const [name, check] of Object.entries(CHECKS)) {
     const value = options[name as keyof NodeOptions];

@@ -24,7 +24,7 @@ export class CatchUp {
         entries = await log.readEntries(firstIndex, Math.min(lastIndex, newest), maxBytes);
       }
     } catch (error) {
-      logger.warn({ firstIndex, error: messageOf(error) }, 'old entries could not be read');
+      logger.warn({ firstIndex, error: messageOf(error) }, 'log entries for a lagging follower could not be read');
     }
     this.#loop.guardedStep({ kind: 'entriesRead', peer, firstIndex, entries });
   }

@@ -144,7 +144,7 @@ export class ClusterIdentity {
     if (cluster === undefined || this.#id === undefined || cluster === this.#id) return false;
     const reason =
       `it belongs to cluster ${cluster}, but this node belongs to ${this.#id}: if one cluster was bootstrapped ` +
-      'by mistake, stop its nodes, move their directories away, and start them with --join; otherwise remove ' +
+      'by mistake, stop its nodes, move their directories aside, and start them with --join; otherwise remove ' +
       'the member whose address belongs to the other cluster';
     this.#complaints.warn(address, reason, 'a peer was refused');
     return true;

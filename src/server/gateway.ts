@@ -160,7 +160,7 @@ export class Gateway implements Responder {
 
   #serve(frame: Frame): void {
     if (frame.body.length === 0) {
-      this.#dispatcher.fail(DQLITE_PARSE, 'a request must have a body');
+      this.#dispatcher.fail(DQLITE_PARSE, 'the request has no body');
       return;
     }
     let request: Request;

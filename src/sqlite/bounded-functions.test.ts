@@ -59,7 +59,7 @@ test('JSON functions with paths', async () => {
   const columns = (count: number, column: (i: number) => string): string =>
     Array.from({ length: count }, (_, i) => column(i)).join();
   const large = "'[' || replace(hex(zeroblob(2000000)), '0', '1,') || '1]'";
-  const refusal = 'evaluating this many paths in a JSON value of this size takes too long';
+  const refusal = 'too many paths for a JSON value of this size: evaluating them would take too long';
   for (const name of ['json_set', 'jsonb_set', 'json_insert', 'json_replace', 'json_array_insert']) {
     const paths = columns(400, i => `'$[${i}]',1`);
     assert.equal(failure(connection, `SELECT ${name}(${large}, ${paths})`).message, refusal, name);
@@ -85,11 +85,11 @@ test('json_patch', async () => {
   for (const name of ['json_patch', 'jsonb_patch']) {
     assert.equal(
       failure(connection, `SELECT ${name}(${members(30_000, 'a')}, ${members(30_000, 'b')})`).message,
-      'merging this many JSON members takes too long',
+      'too many JSON members: merging them would take too long',
     );
     assert.equal(
       failure(connection, `SELECT ${name}(jsonb(${members(30_000, 'a')}), jsonb(${members(30_000, 'b')}))`).message,
-      'merging this many JSON members takes too long',
+      'too many JSON members: merging them would take too long',
     );
   }
 });

@@ -133,7 +133,7 @@ export class BoundedFunctions {
         return refuseCall(
           this.#instance,
           context,
-          'evaluating this many paths in a JSON value of this size takes too long',
+          'too many paths for a JSON value of this size: evaluating them would take too long',
         );
       }
       return original(context, count, values);
@@ -158,7 +158,7 @@ export class BoundedFunctions {
       const { sqlite3_value_bytes: size } = this.#exports;
       const isLarge = size(target) * size(patch) > MAX_MEMBER_PAIRS;
       if (isLarge && this.#members(target) * this.#members(patch) > MAX_MEMBER_PAIRS) {
-        return refuseCall(this.#instance, context, 'merging this many JSON members takes too long');
+        return refuseCall(this.#instance, context, 'too many JSON members: merging them would take too long');
       }
       return original(context, count, values);
     };

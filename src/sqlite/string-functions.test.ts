@@ -98,7 +98,7 @@ test('values for which SQLite would need hours', { timeout: 120_000 }, async () 
   assert.equal(value(connection, `SELECT trim(${zeros(2e5)}, replace(${zeros(2e5)}, '0', 'a') || '0')`), '');
   const many = "(SELECT group_concat(char(value), '') FROM " + numbers(20_000, 256) + ')';
   const error = failure(connection, `SELECT trim(${zeros(2e5)}, ${many} || '0')`);
-  assert.equal(error.message, 'trimming a string of this size with this many characters takes too long');
+  assert.equal(error.message, 'too many characters to trim from a string of this size: it would take too long');
   assert.equal(
     failure(connection, `SELECT replace(${zeros(1e6)}, '0', ${zeros(1e6)})`).message,
     'string or blob too big',

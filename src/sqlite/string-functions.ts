@@ -190,7 +190,7 @@ export class StringFunctions {
           return refuseCall(
             this.#instance,
             context,
-            'trimming a string of this size with this many characters takes too long',
+            'too many characters to trim from a string of this size: it would take too long',
           );
         }
         if (found === undefined) break;

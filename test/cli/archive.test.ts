@@ -44,7 +44,7 @@ test('undo --missing leaves all rows that are there, and names those whose keys 
   const before = String(Number(entries[3]) - 1);
   assert.match(
     found.stdout,
-    new RegExp(`use the previous entry: --\\w+ ${Number(entries[0]) - 1} for entry ${entries[0]}`),
+    new RegExp(`use the previous entry: --\\w+ ${Number(entries[0]) - 1} is the state before entry ${entries[0]}`),
   );
   const listed = await dqliteNode('restore', '--from', archive, '--list', '--database', 'shop.db', '--at', before);
   assert.match(listed.stdout, new RegExp(`newest first:\n {2}entry ${before}, `));

@@ -76,7 +76,7 @@ async function tryUndo(scope: Scope, stdout: string): Promise<void> {
     return finished.stdout;
   };
   await succeed(remove!);
-  const entry = /--to (\d+) for entry/.exec(await succeed(find!))![1]!;
+  const entry = /--to (\d+) is the state before entry/.exec(await succeed(find!))![1]!;
   await succeed(undo!.map(word => word.replace('ENTRY', entry)));
   assert.equal(await succeed([...remove!.slice(0, -1), 'SELECT count(*) > 0 FROM visit']), '1\n');
 }

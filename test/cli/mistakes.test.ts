@@ -60,7 +60,10 @@ test('the address of --http and that of --address are taken for each other', asy
 
   const { code, stderr } = await commandLine.run(['sql', '-s', http, 'app.db', 'SELECT 1']);
   assert.equal(code, 1);
-  assert.match(stderr, new RegExp(`: ${http} speaks HTTP\n {2}hint: connect to the node's --address, not its --http`));
+  assert.match(
+    stderr,
+    new RegExp(`: ${http} is an HTTP port\n {2}hint: connect to the node's --address, not its --http`),
+  );
 
   const response = await fetch(`http://${node.address}/app/query`, { method: 'POST', body: '{"sql":"SELECT 1"}' });
   assert.equal(response.status, 400);

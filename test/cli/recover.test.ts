@@ -93,7 +93,10 @@ test('several members: the others get copies, and are started once with their id
   assert.ok(stdout.includes(next), stdout);
   const command = ['serve', '--dir', directory, '--address', address];
   const refused = await dqliteNode(...command);
-  assert.match(refused.stderr, /it belongs to node 1 .*\n {2}hint: .* after "dqlite-node recover", add --id 2 once/);
+  assert.match(
+    refused.stderr,
+    /it belongs to node 1 .*\n {2}hint: .* after "dqlite-node recover", add --id 2 for the first start/,
+  );
   for (const id of [['--id', '2'], []]) {
     const child = new Child(t, process.execPath, [MAIN, ...command, ...id]);
     await child.line(/^ready /, 20_000);

@@ -100,7 +100,10 @@ test('what is no request of the protocol gets an error that names the field', as
   assert.match(await errorOf(closing('{"type":"execute"}')), /stmt.* in the request must be an object/);
   const deep = '{"type":"not","cond":'.repeat(5000) + '{}' + '}'.repeat(5000);
   const steps = `{"condition":${deep},"stmt":{"sql":"SELECT 1"}}`;
-  assert.match(await errorOf(closing(`{"type":"batch","batch":{"steps":[${steps}]}}`)), /nested more than 100 deep/);
+  assert.match(
+    await errorOf(closing(`{"type":"batch","batch":{"steps":[${steps}]}}`)),
+    /nested more than 100 levels deep/,
+  );
   for (const path of ['/%', '/a/%ff/b', '/:memory:/v2', '//v2/pipeline', '/app', '/v2/pipeline']) {
     const { status, headers } = await ask(address, path, { body });
     assert.deepEqual([status >= 400 && status < 500, headers['content-type']], [true, 'application/json'], path);

@@ -431,7 +431,7 @@ test('a client that does not read the rows of its write transaction releases the
 test('a URL that names no database says how it should look', async () => {
   const { status, text } = await ask(address, '/v2/pipeline', { body: '{}' });
   assert.equal(status, 404);
-  assert.match(text, /needs a trailing slash/);
+  assert.match(text, /start the path with the name and a trailing slash/);
 });
 
 test('a path may have two slashes where one belongs, as the Go client sends it', async () => {

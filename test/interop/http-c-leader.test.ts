@@ -8,7 +8,7 @@ import { needPrograms } from '../support/cluster/peers.ts';
 import { within } from '../support/wait.ts';
 import { HranaClient } from '../support/http/websocket.ts';
 
-const REASON = /runs C dqlite or a version without HTTP: transfer leadership, or upgrade it/;
+const REASON = /runs C dqlite or a version without HTTP support: upgrade it, or transfer leadership to another node/;
 const WRITE = { sql: 'CREATE TABLE t (a)' };
 const BATCH = { batch: { steps: [{ stmt: WRITE }] } };
 const POSTS: Readonly<Record<string, object>> = {

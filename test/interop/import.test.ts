@@ -71,7 +71,7 @@ for (const kind of ['ours', 'theirs'] as const) {
     const printed = ok(await dqliteNode(t, 'import', '-s', address, 'x.db', source));
     assert.match(
       printed,
-      /^x\.db: 11 tables with \d+ rows imported from .*\nnote: the page size changes from 1024 to 4096 bytes\n$/,
+      /^x\.db: 11 tables with \d+ rows imported from .*\nnote: the page size will change from 1024 to 4096 bytes\n$/,
     );
     assert.ok(readFileSync(source).equals(before), 'the source is only read');
     const target = path.join(folder, 'target.db');

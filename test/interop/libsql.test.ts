@@ -75,7 +75,7 @@ describe('@libsql/client on three nodes', { timeout: 120_000 }, () => {
     }
     const [address] = await httpAddresses(cluster);
     const wrong = libsql.createClient({ url: `http://${address}/app.db` });
-    await assert.rejects(wrong.execute('SELECT 1'), /needs a trailing slash/);
+    await assert.rejects(wrong.execute('SELECT 1'), /start the path with the name and a trailing slash/);
   });
 
   test('behind a balancer a killed leader costs a transaction one error, and leaves no lock', async t => {

@@ -141,7 +141,7 @@ const REFUSED: readonly (readonly [Files, RegExp])[] = [
   [{ 'V1__a.sql': ONE, 'V1__a.sql.conf': 'shouldExecute=false' }, /has a condition/],
   [{ 'V1__a.sql': ONE, 'V2__b.java': '' }, /V2__b.java is not an SQL file/],
   [{ 'V1__a.sql': ONE, 'afterMigrate.sql': TWO }, /is a Flyway callback/],
-  [{ ...journal({ a: 1, b: 2 }), 'a.sql': ONE }, /names a migration that cannot be read: b.sql/],
+  [{ ...journal({ a: 1, b: 2 }), 'a.sql': ONE }, /lists a migration that cannot be read: b.sql/],
   [
     { 'meta/_journal.json': '{"entries":[{"tag":"a","when":"soon"}]}', 'a.sql': ONE },
     /entry 0 needs a "tag" and a numeric "when"/,

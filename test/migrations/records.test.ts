@@ -117,6 +117,6 @@ test('a baseline refuses two files with one name', async () => {
   const folder = directory({ 'a/V1__a.sql': log(1), 'b/V1__a.sql': log(2), 'V2__b.sql': log(3) });
   await assert.rejects(db.migrate(folder, { baseline: true, signal: AbortSignal.timeout(20_000) }), {
     code: 'CONFIGURATION',
-    message: 'the migration V1__a.sql exists twice: a/V1__a.sql and b/V1__a.sql',
+    message: 'the migration V1__a.sql is defined twice: a/V1__a.sql and b/V1__a.sql',
   });
 });

@@ -34,7 +34,7 @@ test('refuses a file that is cut off, or whose transactions are not paired', asy
     [`BEGIN; ${TWO}`, /2.sql contains an unmatched BEGIN/],
     [`BEGIN; BEGIN; ${TWO} COMMIT; COMMIT;`, /2.sql contains an unmatched BEGIN/],
     [`BEGIN; ${TWO} ROLLBACK;`, /2.sql contains a ROLLBACK/],
-    [`${TWO} -- \0`, /2.sql has a NUL character/],
+    [`${TWO} -- \0`, /2.sql contains a NUL character/],
   ] as const) {
     await assert.rejects(db.migrate(directory({ '1.sql': ONE, '2.sql': sql })), { message, committed: false });
   }
@@ -75,7 +75,7 @@ test('a string in double quotes is accepted where the tool accepts it, with a wa
     warning: text => warnings.push(text),
   });
   assert.deepEqual(await logOf(db), [1, 2]);
-  assert.match(warnings.join(), /^the migration 1 has "ab" in double quotes/);
+  assert.match(warnings.join(), /^the migration 1 uses the double-quoted name "ab", which is not a column/);
   await assert.rejects(db.query('SELECT "ab"'), /no such column/);
 });
 

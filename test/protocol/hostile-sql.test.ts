@@ -46,7 +46,7 @@ const CASES: readonly (readonly [sql: string, failure: RegExp | undefined])[] = 
   [
     `${ENDLESS}, s(c) AS (SELECT group_concat(char(i + 255), '') FROM (SELECT i FROM n LIMIT 20000))
      SELECT trim(${zeros(1_000_000)}, c || '0') FROM s`,
-    /takes too long|maxStatementMs/,
+    /would take too long|maxStatementMs/,
   ],
   [`SELECT ${zeros(50_000)} LIKE '${'%0'.repeat(400)}%1'`, undefined],
   [`SELECT ${zeros(50_000)} GLOB '${'*[0-9]'.repeat(150)}*x'`, undefined],
@@ -103,7 +103,7 @@ const CASES: readonly (readonly [sql: string, failure: RegExp | undefined])[] = 
   [
     `${ENDLESS}, o(j) AS (SELECT json_group_object('a' || i, 1) FROM (SELECT i FROM n LIMIT 30000))
      SELECT json_patch(j, replace(j, 'a', 'b')) FROM o`,
-    /takes too long/,
+    /would take too long/,
   ],
   // Triggers and foreign keys without end
   [

@@ -48,7 +48,7 @@ test('a request without a body is refused, and the connection goes on', async ()
   const connection = await server.connect('empty');
   for (let type = 0; type < 256; type++) {
     connection.write(message(type, Buffer.alloc(0)));
-    await fails(connection.response(), 1005, 'a request must have a body');
+    await fails(connection.response(), 1005, 'the request has no body');
   }
   assert.equal(await connection.value('SELECT 1'), 1);
 });
@@ -57,7 +57,7 @@ test('sizes beyond the limit are refused as soon as they are announced', async (
   for (const count of [2 ** 25 + 1, 0x1fffffff, 0x20000000, 0x20000001, 0xffffffff]) {
     const connection = await server.connect('large');
     connection.write(message(requestType.querySql, Buffer.alloc(0), { words: count }));
-    await fails(connection.response(), 18, `message body of ${count * 8} bytes, the limit is ${256 * MIB}`);
+    await fails(connection.response(), 18, `message body of ${count * 8} bytes exceeds the limit of ${256 * MIB}`);
     await connection.ended();
   }
   await expectUnharmed();
@@ -78,7 +78,7 @@ test('the limit of a request is exact, and answers before it are not lost', asyn
   );
   await connection.result();
   assert.equal((await connection.response()).kind, 'server');
-  await fails(connection.response(), 18, `message body of ${64 * KIB + 8} bytes, the limit is ${64 * KIB}`);
+  await fails(connection.response(), 18, `message body of ${64 * KIB + 8} bytes exceeds the limit of ${64 * KIB}`);
   await connection.ended();
   await own.close();
 });

@@ -79,7 +79,7 @@ test('pages are refused without the lock, beside other writes, and if they are n
   await client.exec('ROLLBACK');
   const [first] = pagesOf(file);
   const defects: readonly (readonly [Page, number, RegExp])[] = [
-    [{ number: 0, content: first!.content }, 26, /page 0 cannot be written/],
+    [{ number: 0, content: first!.content }, 26, /invalid page number 0/],
     [{ number: 1, content: new Uint8Array(4096) }, 778, /magic string/],
   ];
   for (const [page, code, message] of defects) {

@@ -311,7 +311,7 @@ test('a new secret opens the whole archive as soon as an entry is written under 
     world.secrets = [];
     await assert.rejects(world.restore(undefined), { message: /no secret was given/, hint: /--secret-file/ });
     world.secrets = [new Uint8Array(32).fill(1)];
-    await assert.rejects(world.restore(undefined), /is encrypted, and none of the given secrets decrypts it/);
+    await assert.rejects(world.restore(undefined), /is encrypted, and none of the supplied secrets can decrypt it/);
     world.commit();
     await world.sleep(1000);
     await world.assertRestores(world.checkpoint(), undefined);

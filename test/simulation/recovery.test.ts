@@ -13,7 +13,7 @@ test('empty nodes refuse to bootstrap, or exactly one of them restores the archi
     assert.equal(failure, undefined, `npm run sim -- --kind recovery --seed ${seed}: ${failure?.stack}`);
     for (const what of Object.keys(counts)) seen.add(what);
   }
-  for (const what of ['restores', 'refusals', 'a disk survived', 'killed after "this node restores the archive"']) {
+  for (const what of ['restores', 'refusals', 'a disk survived', 'killed after "all nodes are empty: restoring"']) {
     assert.ok(seen.has(what), `${what}: ${[...seen].join('; ')}`);
   }
 });

@@ -235,7 +235,7 @@ test('the function of an iterator may use savepoints, and ends the iterator by e
   sql = 'COMMIT';
   const rows = select.iterate();
   assert.deepEqual(rows.next().value, [1]);
-  assert.throws(() => rows.next(), /a function has ended the transaction/);
+  assert.throws(() => rows.next(), /a user-defined function ended the transaction during iteration/);
   db.exec('INSERT INTO log VALUES (2)');
   assert.equal(db.prepare(LOG).all().length, 3);
 });
@@ -264,7 +264,7 @@ test('a function cannot end the transaction of its query and go on', () => {
   for (const next of ['BEGIN', write, LOG]) {
     db.exec(`DELETE FROM log; BEGIN; ${write}`);
     scripts = ['COMMIT', next];
-    assert.throws(() => select.all(), /a function has ended the transaction/);
+    assert.throws(() => select.all(), /a function that has ended the transaction cannot run/);
     assert.deepEqual(state(), [false, 1, 1]);
   }
 });

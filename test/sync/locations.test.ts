@@ -158,5 +158,5 @@ test('a data directory with quotes or blanks in its name is used, or refused if 
   assert.equal(warn.mock.callCount(), 0);
   assert.deepEqual(['"quoted"', 'quoted', 'blank ', 'blank'].map(used), ['"quoted"', '"quoted"', 'blank ', 'blank ']);
   assert.equal(warn.mock.callCount(), 4);
-  assert.throws(() => used('"both"'), /DQLITE_DIRECTORY.*both.*contain the data of a node/);
+  assert.throws(() => used('"both"'), /DQLITE_DIRECTORY.*both.*contain node data/);
 });

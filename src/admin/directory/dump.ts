@@ -64,7 +64,11 @@ async function openLog(
   const log = await SalvagedLog.open(options, await survey(options));
   if (log.lastIndex > 0) return log;
   await log.close();
-  throw new DqliteError('DAMAGED', `${directory}: neither a snapshot nor the beginning of the log can be read`, {
-    hint: 'restore the directory from a backup',
-  });
+  throw new DqliteError(
+    'DAMAGED',
+    `${directory}: no data can be recovered: there is no readable snapshot, and the start of the log is unreadable`,
+    {
+      hint: 'restore the directory from a backup',
+    },
+  );
 }

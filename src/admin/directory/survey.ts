@@ -347,7 +347,7 @@ async function surveySegment(
   const verdict = await runScan(file, scan);
   const endWords = describe(verdict);
   const whole = verdict.kind === 'complete' && index.lastIndex === last;
-  const counted = `it holds entries up to ${index.lastIndex}, not ${last}`;
+  const counted = `it ends at entry ${index.lastIndex}, but its name indicates ${last}`;
   const damage = last === undefined || whole ? undefined : verdict.kind === 'complete' ? counted : endWords;
   const report: SegmentReport = {
     file: name,

@@ -146,7 +146,7 @@ class ImportRun {
 
   #cannotReplace(): DqliteError {
     const { source } = this.#options;
-    const message = `the file has ${source.size} bytes, but an import through SQL can replace at most ${ONE_TRANSACTION_BYTES} in one transaction`;
+    const message = `the file is ${source.size} bytes, but --replace is limited to ${ONE_TRANSACTION_BYTES} bytes when it imports through SQL`;
     const conversion = 'PRAGMA journal_mode=DELETE; PRAGMA auto_vacuum=0; PRAGMA page_size=4096; VACUUM';
     const hint = isSendable(source)
       ? 'the leader does not support file uploads: upgrade it, or import the file under a new name'

@@ -82,7 +82,7 @@ export function planImport(source: SourceDatabase): ImportPlan {
   }
   const number = (pragma: string): string => source.texts(`PRAGMA ${pragma}`)[0]?.[0] ?? '0';
   const pageSize = number('page_size');
-  if (pageSize !== '4096') notes.push(`the page size changes from ${pageSize} to 4096 bytes`);
+  if (pageSize !== '4096') notes.push(`the page size will change from ${pageSize} to 4096 bytes`);
   if (number('auto_vacuum') !== '0') notes.push('auto_vacuum is not imported');
   return {
     tables,

@@ -44,7 +44,7 @@ export function encodeChunk({ first, previousTerm, moments, entries }: Chunk): U
 export function decodeChunk(bytes: Uint8Array): Chunk {
   const reader = new Reader(bytes);
   const format = reader.safeUint64('format');
-  if (format !== FORMAT) throw new DecodeError(`log chunk format ${format} requires a later version`, 0);
+  if (format !== FORMAT) throw new DecodeError(`log chunk format ${format} requires a newer version of dqlite-node`, 0);
   const first = reader.safeUint64('first entry');
   const previousTerm = reader.safeUint64('term');
   const momentCount = countOf(reader, 16, 'commit times');

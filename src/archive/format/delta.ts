@@ -65,7 +65,8 @@ function writeMoves(writer: Writer, image: Uint8Array, next: Uint8Array, runs: r
 /** Throws DecodeError. */
 export function applyDelta(reader: Reader, image: Uint8Array): void {
   const check = (offset: number, size: number): void => {
-    if (offset < 0 || offset + size > image.length) throw new DecodeError('delta out of page bounds', reader.offset);
+    if (offset < 0 || offset + size > image.length)
+      throw new DecodeError('a delta extends beyond its page', reader.offset);
   };
   for (let done = 0; ;) {
     const header = readVarint(reader, 'size of a run');

@@ -135,6 +135,6 @@ test('packed content: each changed byte is found, with and without a key; other 
   }
   assert.throws(
     () => unpack(pack(content, 3, key), 'a', [other]),
-    /a is encrypted, and none of the given secrets decrypts it/,
+    /a is encrypted, and none of the supplied secrets can decrypt it/,
   );
 });

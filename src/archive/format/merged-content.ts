@@ -102,7 +102,7 @@ export class MergedContent {
       let step: Step;
       if (database === undefined) {
         const type = ENTRY_TYPES[kind];
-        if (type === undefined) throw new DecodeError(`entry ${index} belongs to no database`, 0);
+        if (type === undefined) throw new DecodeError(`entry ${index} does not belong to any database`, 0);
         step = { index, term, database, entry: { term, type, data: readBytes(rest, 'entry data') } };
       } else {
         const size = readVarint(rest, 'size of a command');
@@ -152,7 +152,7 @@ function entryOf(step: Step): Entry {
   if (step.database === undefined) return step.entry;
   const { index, term, database, pages } = step;
   const headerSize = framesSize(database.name, 0);
-  if (database.envelope.length < headerSize) throw new DecodeError(`the command of entry ${index} is too short`, 0);
+  if (database.envelope.length < headerSize) throw new DecodeError(`the command in entry ${index} is truncated`, 0);
   const data = new Uint8Array(database.envelope.length + pages.length * (PAGE_NUMBER_SIZE + PAGE_SIZE));
   const view = new DataView(data.buffer);
   data.set(database.envelope.subarray(0, headerSize));

@@ -111,7 +111,8 @@ export function encodeIndex(index: MergedIndex): Uint8Array {
 export function decodeIndex(bytes: Uint8Array): MergedIndex {
   const reader = new Reader(bytes);
   const format = readVarint(reader, 'format');
-  if (format !== FORMAT) throw new DecodeError(`merged object format ${format} requires a later version`, 0);
+  if (format !== FORMAT)
+    throw new DecodeError(`merged object format ${format} requires a newer version of dqlite-node`, 0);
   return {
     first: readVarint(reader, 'first entry'),
     last: readVarint(reader, 'last entry'),

@@ -43,7 +43,8 @@ export function encodeSnapshotIndex(databases: readonly SnapshotDatabase[]): Uin
 export function decodeSnapshotIndex(bytes: Uint8Array): SnapshotDatabase[] {
   const reader = new Reader(bytes);
   const format = readVarint(reader, 'format');
-  if (format !== FORMAT) throw new DecodeError(`base snapshot format ${format} requires a later version`, 0);
+  if (format !== FORMAT)
+    throw new DecodeError(`base snapshot format ${format} requires a newer version of dqlite-node`, 0);
   return Array.from({ length: readCount(reader, 'databases') }, () => ({
     name: readBytes(reader, 'database name'),
     mainPages: readVarint(reader, 'page count'),

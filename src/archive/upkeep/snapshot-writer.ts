@@ -29,7 +29,8 @@ export async function uploadSnapshot(
   const { index, term } = node.log.snapshot!;
   const stream = await node.log.openSnapshot();
   try {
-    if (node.log.snapshot?.index !== index) throw new DqliteError('IO', 'the node has replaced its snapshot');
+    if (node.log.snapshot?.index !== index)
+      throw new DqliteError('IO', 'a newer snapshot replaced the one that was being archived');
     const { items } = await timeline.snapshots.page(index);
     const begun = items.findLast(name => name.index === index && name.term === term && name.node === node.id);
     const isResumed = begun !== undefined && (await timeline.complete(begun)) === undefined;

@@ -180,7 +180,7 @@ export class ChunkWriter {
     const { index, term } = node.log.snapshot!;
     if (this.end! > 0) {
       this.gap = { first: this.end! + 1, last: index };
-      logger.warn(this.gap, 'the log dropped entries before they were archived: writing a new base snapshot');
+      logger.warn(this.gap, 'log entries were compacted before they were archived: writing a new base snapshot');
     }
     [this.end, this.#endTerm] = [index, term];
     this.#needsSnapshot(index);

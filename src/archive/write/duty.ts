@@ -78,7 +78,7 @@ export class Duty {
       if (node.clusterId === undefined)
         await this.#agreeOnId(members, isFirst && clock.monotonicMs() >= this.#createMs);
     } catch (error) {
-      logger.warn({ error: messageOf(error) }, 'could not ask the members which node writes the archive');
+      logger.warn({ error: messageOf(error) }, 'could not determine which node is writing the archive');
     } finally {
       [this.#isAsking, this.#askedUnder] = [false, leaderId];
       this.#changed();

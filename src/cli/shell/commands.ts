@@ -161,7 +161,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   nullvalue: {
     usage: 'TEXT',
-    help: 'print TEXT for NULL',
+    help: 'print TEXT in place of NULL values',
     count: [1, 1],
     run: (shell, [nullText]) => {
       shell.format = { ...shell.format, nullText };

@@ -29,7 +29,7 @@ test('other separators and titles are not taken for names of columns', () => {
   assert.throws(() => named('id\tname'), { hint: /--tsv$/ });
   assert.deepEqual(named('id;name', { ...OPTIONS, separator: ',' }), ['id;name']);
   for (const title of ['Report,,', 'Report,', ',,', ',Q1,,Q2']) {
-    assert.throws(() => named(title), { message: /^line 1 has no name for/, hint: /--skip 1;/ });
+    assert.throws(() => named(title), { message: /^line 1 is missing \d+ of \d+ column names/, hint: /--skip 1;/ });
   }
   const columns = newColumns('t', record('Report'), 1, OPTIONS);
   assert.throws(() => values(columns, 'id,name'), {

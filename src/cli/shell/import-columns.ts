@@ -121,7 +121,7 @@ export function newColumns(
     throw new DqliteError('USAGE', `line ${line} has only one column name, "${fields[0]}"`, { hint });
   const missing = fields.filter(name => name.trim() === '').length;
   if (missing > 1 || (missing > 0 && fields.length === 2 && fields[0] !== '')) {
-    throw new DqliteError('USAGE', `line ${line} has no name for ${missing} of ${fields.length} columns`, {
+    throw new DqliteError('USAGE', `line ${line} is missing ${missing} of ${fields.length} column names`, {
       hint: `${skip}; for columns without names, create the table first`,
     });
   }

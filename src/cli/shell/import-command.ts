@@ -12,7 +12,7 @@ import type { Shell } from './shell.ts';
 export const IMPORT_USAGE = '[OPTION...] FILE TABLE';
 
 export const IMPORT_HELP: readonly string[] = [
-  'a missing table is created, with column names from the first record',
+  'creates the table if needed, with column names from the first record',
   '--csv, --tsv, --separator C   field separator (default: comma)',
   '--header                      the first record contains column names',
   '--skip N                      skip the first N records',

@@ -18,6 +18,9 @@ export async function absentDatabase(cluster: Cluster, database: string): Promis
   if (names.includes(database)) return undefined;
   const more = names.length > MAX_NAMES ? `, and ${names.length - MAX_NAMES} more` : '';
   return new DqliteError('CONFIGURATION', `the cluster has no database "${database}"`, {
-    hint: names.length === 0 ? 'it has no databases yet' : `it has ${names.slice(0, MAX_NAMES).join(', ')}${more}`,
+    hint:
+      names.length === 0
+        ? 'it has no databases yet'
+        : `its databases are ${names.slice(0, MAX_NAMES).join(', ')}${more}`,
   });
 }

@@ -80,7 +80,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   async run(): Promise<ExecResult> {
     if (this.#bound.plan.givesRows) {
       throw new DqliteError('USAGE', 'run() is only for statements that return no rows', {
-        hint: 'await the query itself',
+        hint: 'await the query directly, without run()',
         sql: this.sql,
       });
     }

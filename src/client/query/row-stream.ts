@@ -61,7 +61,7 @@ export class RowStream extends Call {
   #giveUp(): void {
     this.#tooMuch = new DqliteError(
       'LIMIT',
-      `cannot buffer more than ${MAX_SPOOLED_BYTES} bytes of unread rows to run another statement in the transaction`,
+      `cannot run another statement in this transaction: an open query has more than ${MAX_SPOOLED_BYTES} bytes of unread rows`,
       { hint: 'read all rows first, or fetch them in smaller batches' },
     );
     this.#drop();

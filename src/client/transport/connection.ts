@@ -188,7 +188,7 @@ export class ServerConnection implements ConnectionHandlers {
       }
     } catch (error) {
       const isHttp = this.receivedBytes === bytes.length && String.fromCharCode(...bytes.subarray(0, 5)) === 'HTTP/';
-      const message = isHttp ? `${this.address} speaks HTTP` : `${this.address} sent an invalid message`;
+      const message = isHttp ? `${this.address} is an HTTP port` : `${this.address} sent an invalid message`;
       const hint = isHttp ? "connect to the node's --address, not its --http address" : undefined;
       this.close(new DqliteError('PROTOCOL', message, { cause: error, hint }));
     }

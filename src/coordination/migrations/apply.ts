@@ -53,7 +53,9 @@ export async function apply(context: Context, recorder: Recorder, migration: Mig
       if (second === undefined || !isAboutForeignKeys(error)) throw error;
       const isApplied = await run(second);
       if (isApplied && second === 'on')
-        warn(`the migration ${name} ran with foreign keys on, because it would leave orphaned rows without them`);
+        warn(
+          `the migration ${name} ran with foreign keys on, because running it with them off would leave orphaned rows`,
+        );
       return isApplied;
     });
     if (!isApplied) return false;
@@ -158,7 +160,7 @@ async function runWithQuotes(
     const isApplied = await commit({ ...context, db }, keys, sql);
     if (isApplied)
       context.warn(
-        `the migration ${name} has ${quoted} in double quotes, which matches no column, so it was treated as a string`,
+        `the migration ${name} uses the double-quoted name ${quoted}, which is not a column, so it was treated as a string`,
       );
     return isApplied;
   }

@@ -108,7 +108,7 @@ async function readJournal(root: string, entries: readonly Entry[]): Promise<Fou
     try {
       migrations.push({ ...(await readMigration(root, `${tag}.sql`, tag, 'Drizzle')), when });
     } catch (cause) {
-      const message = `${file} names a migration that cannot be read: ${tag}.sql`;
+      const message = `${file} lists a migration that cannot be read: ${tag}.sql`;
       throw new DqliteError('CONFIGURATION', message, { cause, hint: messageOf(cause) });
     }
   }
@@ -159,7 +159,11 @@ async function readFlyway(root: string, entries: readonly Entry[], depth = 0): P
       });
     } else if (!FLYWAY.test(name)) {
       const isCode = flywayVersion(name) !== undefined && CODE.test(name);
-      found.push(isCode ? codeMigration(entry, 'Flyway') : leftOver(entry, 'is not named like V1__users.sql'));
+      found.push(
+        isCode
+          ? codeMigration(entry, 'Flyway')
+          : leftOver(entry, 'does not have a Flyway file name, such as V1__users.sql'),
+      );
     } else if (name.startsWith('U')) {
       found.push(ignore(entry, 'is a down migration'));
     } else {

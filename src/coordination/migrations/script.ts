@@ -98,7 +98,7 @@ function split(sql: string): { all: Statement[]; isComplete: boolean; mayDelete:
 
 function textRefusal(sql: string, isComplete: boolean): Refusal | undefined {
   if (sql.includes('\0'))
-    return { reason: 'has a NUL character', hint: 'the file may be corrupt, or it may mix UTF-8 and UTF-16' };
+    return { reason: 'contains a NUL character', hint: 'the file may be corrupt, or it may mix UTF-8 and UTF-16' };
   return isComplete
     ? undefined
     : { reason: 'ends inside a comment, a string or a trigger', hint: 'check whether the file is complete' };

@@ -142,7 +142,7 @@ function withoutRow(
           other => other !== migration && !isFlywayBaseline(other) && normalized(tool.keyOf(other)) === normalized(key),
         );
   if (twin !== undefined) {
-    const reason = `has the same version as ${twin.name}, and TABLE cannot tell them apart`;
+    const reason = `has the same version as ${twin.name}, so TABLE cannot distinguish them`;
     return { state: 'blocked', reason, hint: 'give it a new version, or mark it as applied with --baseline --to' };
   }
   if (tool.skipsOlder?.(migration) && foreign.some(isNotOlder)) {

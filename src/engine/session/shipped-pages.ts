@@ -63,7 +63,7 @@ function write(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: numbe
   while (reader.remaining >= PAGE_SIZE) {
     const page = reader.safeUint64('page number');
     const content = reader.slice(PAGE_SIZE, 'page');
-    if (page === 0 || page === LOCK_BYTE_PAGE) throw new SqliteError(SQLITE_NOTADB, `page ${page} cannot be written`);
+    if (page === 0 || page === LOCK_BYTE_PAGE) throw new SqliteError(SQLITE_NOTADB, `invalid page number ${page}`);
     const refusal = page === 1 ? file.headerRefusal(content, 0) : undefined;
     if (refusal !== undefined) throw new SqliteError(SQLITE_IOERR_WRITE, refusal);
     const isFull = set.imageOf(page) === undefined ? file.sizeRefusal(set, maxPages) : undefined;

@@ -125,7 +125,7 @@ export function ownClientFile(
   if (pair !== undefined && new X509Certificate(pair.cert).issuer !== `CN=${AUTHORITY}`) {
     throw new DqliteError(
       'CONFIGURATION',
-      'the previous file contains the key shared by all clients, not a per-client key',
+      'the --former file contains the key shared by all clients, not a per-client key',
     );
   }
   const key = pair === undefined ? generateKeyPairSync('ed25519').privateKey : createPrivateKey(pair.key);

@@ -279,7 +279,7 @@ export class HranaStream {
   }
 
   #holds(condition: Fields, succeeded: readonly (boolean | undefined)[], depth: number): boolean {
-    if (depth > MAX_DEPTH) throw new Failure('LIMIT', `conditions are nested more than ${MAX_DEPTH} deep`);
+    if (depth > MAX_DEPTH) throw new Failure('LIMIT', `conditions are nested more than ${MAX_DEPTH} levels deep`);
     const holds = (inner: unknown): boolean => this.#holds(object(inner, 'condition'), succeeded, depth + 1);
     switch (condition['type']) {
       case 'ok':

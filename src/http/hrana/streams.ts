@@ -130,7 +130,7 @@ export class Streams {
   }
 }
 
-const GONE = 'this node has no stream for the baton: any open transaction was rolled back';
+const GONE = 'the baton does not match any stream on this node: any open transaction was rolled back';
 
 const idle = (): Failure => {
   const limits = `${WRITER_IDLE_MS / 1000} s in a write transaction, otherwise ${IDLE_MS / 1000} s`;

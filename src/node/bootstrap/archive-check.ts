@@ -27,7 +27,7 @@ export async function checkArchive(
 ): Promise<ArchivedCluster | undefined> {
   const objects = await openPlace(host, archive);
   const unreadable = (error: unknown): DqliteError =>
-    new DqliteError('IO', `cannot tell whether ${objects.name} has this cluster's data: ${messageOf(error)}`, {
+    new DqliteError('IO', `cannot determine whether ${objects.name} has this cluster's data: ${messageOf(error)}`, {
       cause: error,
       hint: 'the cluster can be bootstrapped only when the archive is readable',
     });
@@ -51,7 +51,7 @@ export async function checkArchive(
   if (source === undefined && clusters.length > 0) {
     logger.warn(
       { place: objects.name, clusters: clusters.map(describe).join('; ') },
-      'BOOTSTRAPPING AN EMPTY CLUSTER although the archive has clusters with other addresses: if one is yours, stop the nodes and restore it',
+      'BOOTSTRAPPING AN EMPTY CLUSTER although the archive contains clusters with other addresses: if you need the data of one, stop the nodes and restore it',
     );
   }
   return source;

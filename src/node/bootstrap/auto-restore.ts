@@ -37,7 +37,7 @@ export async function stageRestore(
   const tools = await import('../../admin/index.ts');
   logger.warn(
     { cluster: source.cluster, bytes: source.approximateBytes },
-    'all nodes are empty: this node restores the archive',
+    'all nodes are empty: restoring the cluster from the archive',
   );
   let loggedMs = clock.monotonicMs();
   const opened = await tools.openArchive({ host, place: archive, cluster: source.cluster, secrets: context.secrets() });

@@ -26,7 +26,10 @@ const CASES: readonly (readonly [Given, Beginning | RegExp])[] = [
   [{ file: JOINING }, /has not joined its cluster yet/],
   [{ file: JOINING, id: 1n }, /has not joined its cluster yet/],
   [{ file: JOINING, join: ['b:1'] }, 'join'],
-  [{ file: JOINING, join: ['b:1'], isEmpty: false }, /has not joined its cluster yet, but has a log/],
+  [
+    { file: JOINING, join: ['b:1'], isEmpty: false },
+    /has not joined its cluster yet, but the directory already contains a log/,
+  ],
   [{ file: '5 a:1\nstate founding\n', join: ['b:1'] }, 'join'],
   [{ file: '5 a:1\nstate founding\n', isEmpty: false }, 'continue'],
   [{ file: '5 a:1\n', id: 5n }, 'continue'],
@@ -75,14 +78,15 @@ test('a node with another address is told how it keeps its data', async t => {
   };
   for (const file of ['5 n5:1\n', undefined]) assert.ok((await hintFor(file, {}, 1)).includes(recover), file);
   assert.ok((await hintFor(undefined, { id: 5n }, 1)).includes(recover));
-  assert.match(await hintFor('5 n5:1\n', {}, 3), /start it with --join .* without --id: it keeps its data/);
-  assert.match(await hintFor('5 n5:1\n', { id: 5n, join: ['n6:1'] }, 3), /without --id: it keeps its data/);
+  assert.match(await hintFor('5 n5:1\n', {}, 3), /start it with --join .* without --id\. Its data is preserved/);
+  assert.match(await hintFor('5 n5:1\n', { id: 5n, join: ['n6:1'] }, 3), /without --id\. Its data is preserved/);
   const alone = await hintFor('5 n5:1\n', { join: ['n6:1'] }, 2);
   assert.ok(
-    alone.startsWith('the other members cannot replace it: start it with --address n5:1') && alone.includes(recover),
+    alone.startsWith('the other members cannot accept the address change: start it with --address n5:1') &&
+      alone.includes(recover),
   );
   assert.match(await hintFor('5 n5:1\n', { id: 6n }, 3), /omit --id \(id\)/);
-  assert.match(await hintFor(undefined, {}, 3), /start it with --id \(id\) and the address of the member/);
+  assert.match(await hintFor(undefined, {}, 3), /start it with the --id \(id\) and address of the member/);
 });
 
 test('a command that may found a second cluster one day', () => {

@@ -40,9 +40,13 @@ export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
     });
   }
   if (!isEmpty && state === 'joining') {
-    throw new DqliteError('CONFIGURATION', `${directory}: this node has not joined its cluster yet, but has a log`, {
-      hint: 'move all files except dqlite-node-id out of the directory',
-    });
+    throw new DqliteError(
+      'CONFIGURATION',
+      `${directory}: this node has not joined its cluster yet, but the directory already contains a log`,
+      {
+        hint: 'move all files except dqlite-node-id out of the directory',
+      },
+    );
   }
   // A node that moves to another address has a log, but is not yet a member under its new id.
   const isWaiting = isEmpty ? state !== undefined && state !== RESTORING : state === 'moving';
@@ -102,7 +106,7 @@ export function knownSelf(
     const what = `no member of the cluster in this directory has the address ${address}; the members are ${members}`;
     const [only, ...others] = servers;
     if (only !== undefined && others.length === 0) throw refusal(what, newAddress(options, only, servers));
-    throw refusal(what, 'start it with --id (id) and the address of the member that this directory belongs to');
+    throw refusal(what, 'start it with the --id (id) and address of the member that owns this directory');
   }
   const self = { id, address };
   const byId = servers.find(server => server.id === id);
@@ -116,14 +120,14 @@ export function knownSelf(
     const copied =
       owner === undefined
         ? ''
-        : `. If it is a copy that was made for this node after "dqlite-node recover", add --id ${owner.id} once`;
+        : `. If you copied the directory to this node after "dqlite-node recover", add --id ${owner.id} for the first start`;
     throw refusal(`it belongs to node ${noted.id} ${noted.address}, not ${id} ${address}`, `${hint}${copied}`);
   }
   if (servers.length === 0 || (byId === undefined && noted !== undefined)) return self;
   if (byId === undefined) {
     throw refusal(
       `id ${id} is not a member of the cluster in this directory; the members are ${members}`,
-      'start it with --id (id) and the address of the member that this directory belongs to',
+      'start it with the --id (id) and address of the member that owns this directory',
     );
   }
   throw refusal(
@@ -141,16 +145,16 @@ function newAddress(
   if (length > 1 && (join === undefined || id !== undefined)) {
     return (
       'if its address has changed, start it with --join (join: [...]) and the addresses of its cluster, and ' +
-      `without --id: it keeps its data. Otherwise start it with --address ${former.address}`
+      `without --id. Its data is preserved. Otherwise start it with --address ${former.address}`
     );
   }
   const path = /\s/.test(directory) ? `"${directory}"` : directory;
   const recover = `dqlite-node recover --dir ${path} --member ${former.id},${address},voter`;
   return length > 1
-    ? `the other members cannot replace it: start it with --address ${former.address}. If that address is ` +
-        `permanently unavailable, keep the data with "${recover}", then start the other nodes with --join on ` +
+    ? `the other members cannot accept the address change: start it with --address ${former.address}. If that address is ` +
+        `permanently unavailable, keep the data with "${recover}", then start the other nodes with --join and ` +
         'empty directories'
-    : `if its address has changed, run "${recover}" and start it again: it keeps its data`;
+    : `if its address has changed, run "${recover}" and start it again. Its data is preserved`;
 }
 
 /**

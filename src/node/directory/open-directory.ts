@@ -54,7 +54,7 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
   };
   const names: string[] = await files.list(directory).catch(() => []);
   if (names.includes(UNFINISHED)) {
-    throw new DqliteError('CONFIGURATION', `${directory} was not restored completely`, {
+    throw new DqliteError('CONFIGURATION', `${directory} contains an incomplete restore`, {
       hint: 'delete it, and run the restore again',
     });
   }

@@ -58,7 +58,7 @@ export function exposition(report: NodeReport, observed: Observations, process: 
   to.gauge('dqlite_leader_known', 'Whether this node knows the current leader.', report.leader === undefined ? 0 : 1);
   to.gauge('dqlite_term', 'The current Raft term.', metrics.term);
   to.gauge('dqlite_log_last_index', "Index of the last entry in this node's log.", metrics.lastIndex);
-  to.gauge('dqlite_commit_index', 'Index of the last entry that this node knows to be committed.', metrics.commitIndex);
+  to.gauge('dqlite_commit_index', 'Index of the last committed entry known to this node.', metrics.commitIndex);
   to.gauge('dqlite_applied_index', "Index of the last entry applied to this node's databases.", metrics.appliedIndex);
   writeMembers(to, members);
   to.gauge(
@@ -88,7 +88,7 @@ export function exposition(report: NodeReport, observed: Observations, process: 
     "Time that writes waited for other clients' transactions.",
     lockWaits,
   );
-  to.histogram('dqlite_commit_duration_seconds', 'Time from proposing an entry to its commit by a majority.', commits);
+  to.histogram('dqlite_commit_duration_seconds', 'Time from proposing an entry until a majority commits it.', commits);
   to.histogram('dqlite_log_write_duration_seconds', 'Time to write log entries durably to disk.', logWrites);
   to.gauge('process_resident_memory_bytes', 'Resident memory size in bytes.', process.residentBytes);
   to.gauge(
@@ -112,7 +112,7 @@ function writeArchive(to: Exposition, archive: NodeReport['archive']): void {
     problem === undefined ? 1 : 0,
   );
   if (entry !== undefined)
-    to.gauge('dqlite_archive_entry', 'Index of the last entry that this node knows to be archived.', entry);
+    to.gauge('dqlite_archive_entry', 'Index of the last archived entry known to this node.', entry);
   to.gauge('dqlite_archive_lag_seconds', 'Age of the oldest entry waiting to be archived.', lagMs / 1000);
   if (proof === undefined) return;
   to.gauge(

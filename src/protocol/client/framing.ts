@@ -33,7 +33,7 @@ export class MessageTooLargeError extends Error {
   readonly size: number;
 
   constructor(size: number, limit: number) {
-    super(`message body of ${size} bytes, the limit is ${limit}`);
+    super(`message body of ${size} bytes exceeds the limit of ${limit}`);
     this.size = size;
   }
 }

@@ -58,7 +58,7 @@ export function decodeResponse(type: number, schema: number, body: Uint8Array, v
   const codec = variant !== undefined && responseType[variant] === type ? codecs[variant] : usual[type];
   if (codec === undefined) throw new DecodeError(`unknown response type ${type}`, 0);
   const maxSchema = codec === codecs.failure ? KEPT_ROWS_SCHEMA : codec.maxSchema;
-  if (schema > maxSchema) throw new DecodeError(`unknown schema ${schema} of response type ${type}`, 0);
+  if (schema > maxSchema) throw new DecodeError(`unknown schema ${schema} for response type ${type}`, 0);
   if (codec === codecs.failure) return { kind: 'failure', ...decodeFailure(body, schema) };
   return codec.decode(body, schema) as Response;
 }

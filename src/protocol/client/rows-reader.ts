@@ -66,7 +66,7 @@ export class RowsReader extends ValueCursor {
   nextRow(): boolean {
     while (this.nextValue());
     if (this.position === this.end) return false;
-    if (this.columnCount === 0) throw new DecodeError('row in a result without columns', this.position);
+    if (this.columnCount === 0) throw new DecodeError('unexpected row in a result without columns', this.position);
     const size = rowHeaderSize(this.columnCount);
     if (size > this.end - this.position) throw new DecodeError('truncated row header', this.position);
     this.#header = this.position;

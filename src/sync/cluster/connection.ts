@@ -261,7 +261,7 @@ export class ClusterConnection implements SyncConnection {
     this.#transaction.checkNotEnded();
     if (this.#local.isReading) {
       this.#local.abandonRead();
-      throw busy('a function cannot write during a read: the query will be restarted in a transaction');
+      throw busy('a user-defined function cannot write during a read: the query will be restarted in a transaction');
     }
     const { mayWrite, isQueryOnly } = this.#settings;
     if (mayWrite || text.isRead || text.kind === 'pragma') return true;

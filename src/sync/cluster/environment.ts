@@ -28,7 +28,7 @@ export function dataDirectoryOf(env: Environment): string | undefined {
   const shown = (directory: string): string => JSON.stringify(path.resolve(directory));
   if (others.length > 0) {
     throw new TypeError(
-      `${name} is ${JSON.stringify(literal)}, and both ${shown(used)} and ${shown(others[0]!)} contain the data of a node: ` +
+      `${name} is ${JSON.stringify(literal)}, and both ${shown(used)} and ${shown(others[0]!)} contain node data: ` +
         `keep the correct one as ${shown(meant)}, and move the other one elsewhere`,
     );
   }

@@ -55,7 +55,7 @@ export function databaseForFile(name: string, file: string, options: ClusterOpen
   if (others.length > 0) {
     throw sqliteFailure(
       SQLITE_CANTOPEN,
-      `an earlier version stored ${file} in several databases, because it took file: URIs literally: ` +
+      `an earlier version stored ${file} in several databases, because it treated file: URIs as plain names: ` +
         `${[used, ...others].map(database => `"${database}"`).join(', ')}. Choose one with the "database" option`,
     );
   }

@@ -162,7 +162,7 @@ export class LocalCursor implements Cursor {
   /** Must be called when the transaction has ended. */
   detach(): void {
     if (!this.#isStepping) return this.readAhead();
-    const message = 'a function has ended the transaction during iteration: use all() instead of iterate()';
+    const message = 'a user-defined function ended the transaction during iteration: use all() instead of iterate()';
     const thrown = { error: sqliteFailure(SQLITE_ABORT_ROLLBACK, message) };
     this.#rest = cursorOf({ names: this.names, rows: [], thrown });
   }

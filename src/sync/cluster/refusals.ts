@@ -12,7 +12,7 @@ const reasonOf = (hasReplica: boolean): string => (hasReplica ? LEADER_TRANSACTI
 
 /** Extends the error to explain why a statement that needs a user function ran on the leader. */
 export function explained({ message, code, sqliteCode, committed }: SqlFailure, hasReplica: boolean): SqlFailure {
-  const reason = `the leader ran this statement, because ${reasonOf(hasReplica)}`;
+  const reason = `this statement ran on the leader, because ${reasonOf(hasReplica)}`;
   return new SqlFailure(`${message}: ${reason}`, code, sqliteCode, committed);
 }
 
@@ -54,7 +54,7 @@ export const endInScript = (): SqlFailure =>
   functionError('a function cannot end the transaction and then run more statements: the script did not run');
 
 export const afterEnd = (): SqlFailure =>
-  functionError('a function has ended the transaction, and cannot run more statements until its query finishes');
+  functionError('a function that has ended the transaction cannot run more statements until its query finishes');
 
 export const leftOpen = (): SqlFailure =>
   functionError('a function committed changes and then left a transaction open: only that transaction was rolled back');

@@ -135,7 +135,7 @@ export class Tables {
       const kind = heap.bytes[constraint + 4];
       if (kind === LIMIT || kind === OFFSET || parameter >= parameters.length) continue;
       if (kind !== EQUAL) {
-        const message = `the virtual table parameter "${parameters[parameter]}" can be constrained only with =`;
+        const message = `the virtual table parameter "${parameters[parameter]}" supports only equality (=) constraints`;
         this.#sqlite.exports.sqlite3_free(heap.uint32(pointer + MESSAGE));
         heap.setUint32(pointer + MESSAGE, this.#sqlite.text(message));
         return SQLITE_ERROR;

@@ -116,7 +116,7 @@ export async function tryArchive(
     const unfinished = path.join(next, 'dqlite-node-unfinished');
     writeFileSync(unfinished, '');
     const refused = await run(t, process.execPath, [MAIN, 'serve', '--dir', next, '--address', nextAddress], settings);
-    assert.match(refused.stderr, /was not restored completely/);
+    assert.match(refused.stderr, /contains an incomplete restore/);
     rmSync(unfinished);
     const restored = await serve(t, {
       directory: next,
