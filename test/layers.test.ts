@@ -33,7 +33,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   'protocol/client': { may: ['lib'], pure: true },
   'protocol/peer': { may: ['lib', 'raft'], pure: true },
   'protocol/disk': { may: ['lib', 'raft'], pure: true },
-  log: { may: ['lib', 'host', 'protocol/disk', 'raft'] },
+  log: { may: ['lib', 'host', 'pages', 'protocol/disk', 'raft'] },
   pages: { may: ['lib'], pure: true },
   sqlite: { may: ['lib', 'lib/sql', 'host:types', 'pages', 'sqlite/internals'] },
   'sqlite/internals': { may: ['lib'], node: true, open: true },
@@ -132,7 +132,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   'drivers/kysely': { may: ['lib/sql', 'client', 'drivers'], packages: ['kysely'] },
   'drivers/prisma': { may: ['client', 'drivers'], packages: ['@prisma/driver-adapter-utils'] },
   cluster: { may: ['lib', 'host:types', 'client'] },
-  replica: { may: ['lib', 'host', 'engine', 'raft', 'log', 'peers', 'cluster:types'] },
+  replica: { may: ['lib', 'host', 'pages', 'engine', 'raft', 'log', 'peers', 'cluster:types'] },
   node: {
     may: [
       'lib',

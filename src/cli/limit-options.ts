@@ -1,6 +1,5 @@
 /** The `serve` options for engine limits. */
 
-import { usableMemory } from '../host/index.ts';
 import type { NodeOptions } from '../node/index.ts';
 import { durationOption, sizeOption } from './units.ts';
 import { numberOption, type Values } from './usage.ts';
@@ -29,9 +28,9 @@ export const LIMIT_USAGE = `Limits:
                            0: no limit)
   --max-database-bytes SIZE
                            total size of all databases. Above it, writes that need more space fail, but DELETE and
-                           VACUUM still work (default: limited by memory only)
-  --max-memory-bytes SIZE  process memory. Above it, the same writes fail (default: 80% of the memory of the machine,
-                           container or systemd unit; 0: no limit)
+                           VACUUM still work (default: limited by the disk only)
+  --max-memory-bytes SIZE  memory that the node plans with. Its cache sizes are derived from it (default: 80% of the
+                           memory of the machine, container or systemd unit)
   --max-prepared-bytes SIZE
                            total size of the SQL of all prepared statements (default: 64MiB)
   --max-schema-bytes SIZE  memory for one database's schema. Above it, CREATE statements fail (default: 16MiB)
@@ -43,23 +42,17 @@ type LimitValues = Values<typeof LIMIT_OPTIONS>;
 
 const MAX_MS = 3_600_000;
 
-/** The default share of memory that the process may use. The rest absorbs spikes between checks. */
-const MEMORY_SHARE = 0.8;
-
 /** Throws UsageError. */
 export function limitsOf(values: LimitValues): NodeOptions['engine'] {
   const size = (name: keyof LimitValues): number | undefined => sizeOption(name, values[name]);
   const duration = (name: keyof LimitValues & `${string}-ms`): number | undefined =>
     durationOption(name, values[name], [0, MAX_MS]);
-  const maxDatabaseBytes = size('max-database-bytes');
-  // Disabling the database size limit also disables the default memory limit.
-  const usualMemoryBytes = maxDatabaseBytes === 0 ? 0 : Math.floor(usableMemory() * MEMORY_SHARE);
   return {
     busyTimeoutMs: duration('busy-timeout-ms'),
     maxStatementMs: duration('max-statement-ms'),
     maxStepMs: duration('max-step-ms'),
-    maxDatabaseBytes,
-    maxMemoryBytes: size('max-memory-bytes') ?? usualMemoryBytes,
+    maxDatabaseBytes: size('max-database-bytes'),
+    maxMemoryBytes: size('max-memory-bytes'),
     maxPreparedBytes: size('max-prepared-bytes'),
     maxSchemaBytes: size('max-schema-bytes'),
     maxUnreadBytes: size('max-unread-bytes'),

@@ -11,10 +11,13 @@ import { assert } from '../lib/assert.ts';
 import { messageOf } from '../lib/errors.ts';
 import type { Observer } from '../lib/observer.ts';
 import { SQLITE_ERROR, SQLITE_IOERR_NOT_LEADER } from '../lib/sqlite-codes.ts';
-import { PAGE_SIZE, PageSlabs, type HeldVersion } from '../pages/index.ts';
+import { PAGE_SIZE, PagePool, type HeldVersion, type PageFile } from '../pages/index.ts';
 import { InstanceBroken, Sqlite, SqliteError, type Environment } from '../sqlite/index.ts';
 import { decodeCommand } from '../protocol/disk/index.ts';
 import { ReplicatedDatabase } from './database/database.ts';
+import { DatabaseImage } from './database/database-image.ts';
+import { Databases, type DatabaseSize } from './database/databases.ts';
+import { Flusher } from './database/flusher.ts';
 import { EntryBuffers } from './database/entry-buffers.ts';
 import { notLeader } from './failure.ts';
 import { HeapRoom } from './upkeep/heap-room.ts';
@@ -26,10 +29,11 @@ import type {
   OldReader,
   ProposerEngine,
   Replicator,
+  RestingDatabase,
   SessionEngine,
 } from './interfaces.ts';
 import { Maintenance } from './maintenance.ts';
-import type { EngineOptions } from './options.ts';
+import { RESIDENT_TRANSACTION_BYTES, type EngineOptions } from './options.ts';
 import { DedicatedConnections } from './upkeep/dedicated-connections.ts';
 import { Pause } from './database/pause.ts';
 import { Unfinished } from './database/pieces.ts';
@@ -43,13 +47,9 @@ import { Session, type Dialect } from './session/session.ts';
 import { bytesKey } from './text/sql-text.ts';
 import { UnreadAnswers } from './unread.ts';
 import { Upload } from './database/upload.ts';
-import { DatabaseImage, EngineSnapshot, SnapshotRestorer } from './database/snapshot.ts';
+import { EngineSnapshot, SnapshotRestorer } from './database/snapshot.ts';
 
 const DRAIN_POLL_MS = 2;
-
-function isWritten({ store }: ReplicatedDatabase): boolean {
-  return store.committed > 1;
-}
 
 export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine, ProposerEngine, MaintenanceEngine {
   readonly clock: Clock;
@@ -58,7 +58,13 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   preparedBytes = 0;
   concurrentBytes = 0;
   readonly options: EngineOptions;
-  readonly slabs: PageSlabs = new PageSlabs();
+  readonly pool: PagePool = new PagePool();
+  readonly catalog: Databases = new Databases(
+    this.pool,
+    key => this.#newDatabase(key),
+    key => key === RIGHTS_DATABASE,
+  );
+  readonly flusher: Flusher = new Flusher(this);
   readonly unread: UnreadAnswers;
   readonly heapRoom: HeapRoom;
   readonly pause: Pause;
@@ -69,7 +75,6 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Replaced when it breaks, or when it is idle and its heap has grown. */
   sqlite: Sqlite;
   #replicator: Replicator | undefined = undefined;
-  readonly #databases = new Map<string, ReplicatedDatabase>();
   readonly proposer: Proposer;
   #state: 'following' | 'starting' | 'leading' = 'following';
   #isRestarting = false;
@@ -85,6 +90,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readRunners: ReadRunners | undefined = undefined;
   writeRunners: WriteRunners | undefined = undefined;
   #mayShrink = true;
+  #isPaged = true;
   /** The last command that was applied, or the last entry of the snapshot that was restored. */
   #appliedIndex = 0;
   readonly rights: Rights = new Rights(this);
@@ -98,7 +104,9 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   private constructor(options: EngineOptions, clock: Clock, environment: Environment, logger: Logger, sqlite: Sqlite) {
     this.options = options;
-    if (options.maxDatabaseBytes > 0) this.slabs.maxDatabasePages = Math.floor(options.maxDatabaseBytes / PAGE_SIZE);
+    const { limits } = this.pool;
+    if (options.maxDatabaseBytes > 0) limits.maxDatabasePages = Math.floor(options.maxDatabaseBytes / PAGE_SIZE);
+    limits.spillPages = Math.max(1, Math.floor(options.spillBytes / PAGE_SIZE));
     this.clock = clock;
     this.pause = new Pause(clock);
     this.#environment = environment;
@@ -113,9 +121,15 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Enables worker threads for long statements. Their large temporary files spill to `directory`. */
   useThreads(threads: Threads, directory?: string): void {
     this.readRunners = new ReadRunners(threads, this.clock, this.options, this.#logger, this.unread);
-    this.writeRunners = new WriteRunners(threads, this.clock, this.options, this.#logger, this.slabs.usedByThread);
+    this.writeRunners = new WriteRunners(threads, this.clock, this.options, this.#logger);
     if (directory === undefined) return;
     this.readRunners.spill = this.writeRunners.spill = { directory, afterBytes: this.options.tempSpillBytes };
+  }
+
+  /** Lets pages leave the memory. Must be called before any database exists. `sync` makes the file durable. */
+  usePageFile(file: PageFile, sync: () => Promise<void>): void {
+    this.pool.file = file;
+    this.flusher.sync = sync;
   }
 
   start(replicator: Replicator): void {
@@ -129,13 +143,19 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return this.#state === 'leading';
   }
 
+  /** The databases that are not dormant. */
   get databases(): ReadonlyMap<string, ReplicatedDatabase> {
-    return this.#databases;
+    return this.catalog.active;
+  }
+
+  /** Returns the databases that have content, and that a client may read. */
+  readableBy(user: string): DatabaseSize[] {
+    return this.catalog.sizes().filter(({ key, bytes }) => bytes > 0 && !this.rights.refusal(user, key, 'read'));
   }
 
   /** Size of all databases, in bytes. */
   get databaseBytes(): number {
-    return this.slabs.databasePages * PAGE_SIZE;
+    return this.pool.databasePages * PAGE_SIZE;
   }
 
   // --- Leadership -----------------------------------------------------------------------------------------------
@@ -161,7 +181,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   stopLeading(proposed: () => SqliteError): void {
     this.#state = 'following';
     this.#undo(proposed, notLeader, true);
-    for (const database of this.#databases.values()) {
+    for (const database of this.databases.values()) {
       // Empty the queue for the lock before the sessions end. Otherwise an ended session would pass the lock to the
       // next one, whose write would still run.
       for (const waiter of database.lock.reset()) waiter.expired();
@@ -177,11 +197,11 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    */
   async drain(graceMs: number, limitMs: number): Promise<boolean> {
     this.#isHandingOver = true;
-    for (const { lock } of this.#databases.values()) lock.pause('handover');
+    for (const { lock } of this.databases.values()) lock.pause('handover');
     const startMs = this.clock.monotonicMs();
     for (;;) {
       const elapsedMs = this.clock.monotonicMs() - startMs;
-      const all = [...this.#databases.values()];
+      const all = [...this.databases.values()];
       if (this.#state !== 'leading') return false;
       if (all.every(({ lock, hasUncommitted }) => lock.owner === undefined && !hasUncommitted)) return true;
       if (elapsedMs > limitMs) return false;
@@ -201,17 +221,28 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   set mayShrink(mayShrink: boolean) {
     if (mayShrink === this.#mayShrink) return;
     this.#mayShrink = mayShrink;
-    for (const { store } of this.#databases.values()) store.mayShrink = mayShrink;
+    for (const { store } of this.databases.values()) store.mayShrink = mayShrink;
   }
 
   /** Whether all members that receive the log can apply parts of transactions (design rules, "Large transactions"). */
   set acceptsParts(acceptsParts: boolean) {
-    this.slabs.maxWholePages = acceptsParts ? Infinity : Math.floor(this.options.maxEntryBytes / PAGE_SIZE);
+    this.pool.limits.maxWholePages = acceptsParts ? Infinity : Math.floor(this.options.maxEntryBytes / PAGE_SIZE);
+  }
+
+  /** Whether all members that receive the log have a page file. Otherwise the default limits protect their memory. */
+  set hasPagedMembers(isPaged: boolean) {
+    const isLimited = !isPaged && this.options.sqlite.maxTransactionBytes === Infinity;
+    this.pool.limits.maxResidentPages = isLimited ? RESIDENT_TRANSACTION_BYTES / PAGE_SIZE : Infinity;
+    this.#isPaged = isPaged;
+  }
+
+  get hasPagedMembers(): boolean {
+    return this.#isPaged;
   }
 
   handoverEnded(): void {
     this.#isHandingOver = false;
-    for (const { lock } of this.#databases.values()) lock.resume('handover');
+    for (const { lock } of this.databases.values()) lock.resume('handover');
     this.proposer.resume();
   }
 
@@ -282,19 +313,19 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Opens a database for a client, and creates it if necessary. `peer` is the client's address, for messages. */
   open(key: string, dialect: Dialect, user: string, peer?: string): Session {
     this.rights.check(user, key, 'read');
-    return new Session(this, this.#database(key), dialect, user, peer);
+    return new Session(this, this.catalog.open(key), dialect, user, peer);
   }
 
   /** Pins the committed content of a database. Returns undefined if there is none with that name. */
   image(key: string, user: string): DatabaseImage | undefined {
     this.rights.check(user, key, 'read');
-    const database = this.#databases.get(key);
+    const database = this.catalog.find(key);
     return database && new DatabaseImage(database, this, undefined, () => this.rights.refusal(user, key, 'read'));
   }
 
   /** Returns the threads of this process that read a database directly. */
   sharedReaders(key: string): SharedReaders {
-    return this.#database(key).sharedReaders;
+    return this.catalog.open(key).sharedReaders;
   }
 
   /**
@@ -302,7 +333,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    * if there is no such thread.
    */
   hold(key: string): (HeldVersion & { readonly release: () => void }) | undefined {
-    const database = this.#database(key);
+    const database = this.catalog.open(key);
     const { newest } = database.sharedReaders;
     if (newest === undefined) return undefined;
     const image = new DatabaseImage(database);
@@ -312,15 +343,19 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Starts uploading an SQLite file, either into an empty database or to replace the existing contents. */
   upload(key: string, user: string, replaces: boolean): Upload {
     this.rights.check(user, key, 'owner');
+    const { maxWholePages, maxResidentPages } = this.pool.limits;
     return new Upload({
       replaces,
-      database: () => this.#database(key),
-      slabs: this.slabs,
+      database: () => this.catalog.open(key),
+      pool: this.pool,
       runners: this.readRunners,
       clock: this.clock,
       refusal: () => this.writeRefusal(),
       rightRefusal: () => this.rights.refusal(user, key, 'owner'),
-      maxBytes: Math.min(this.options.sqlite.maxTransactionBytes, this.slabs.maxWholePages * PAGE_SIZE),
+      maxBytes: Math.min(
+        this.options.sqlite.maxTransactionBytes,
+        Math.min(maxWholePages, maxResidentPages) * PAGE_SIZE,
+      ),
     });
   }
 
@@ -331,11 +366,15 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Removes a database that is empty and not in use any more (wire spec section 5.12). */
   dropIfUnused(database: ReplicatedDatabase): void {
-    if (!database.isUnused || this.#databases.get(database.key) !== database) return;
-    database.close();
+    if (!database.isIdle || !database.isEmpty || this.databases.get(database.key) !== database) return;
     this.proposer.remove(database);
-    this.#databases.delete(database.key);
-    database.store.destroy();
+    this.catalog.remove(database);
+  }
+
+  putToSleep(resting: RestingDatabase): void {
+    const database = resting as ReplicatedDatabase;
+    const isLocked = database.lock.owner !== undefined || database.lock.waiting > 0;
+    if (!isLocked && this.catalog.putToSleep(database)) this.proposer.remove(database);
   }
 
   // --- Replication ----------------------------------------------------------------------------------------------
@@ -364,7 +403,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     assert(data !== undefined, `entry ${index} has no data`);
     const command = decodeCommand(data);
     if (command.kind !== 'frames') return undefined;
-    const database = this.#database(bytesKey(command.name));
+    const database = this.catalog.open(bytesKey(command.name));
     database.changedIndex = index;
     this.receipts.add(database.key, index, command.receipts);
     const obstacle = database.apply(command);
@@ -372,23 +411,19 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return obstacle;
   }
 
-  #database(key: string): ReplicatedDatabase {
-    let database = this.#databases.get(key);
-    if (database === undefined) {
-      database = new ReplicatedDatabase(key, this);
-      // An earlier database with this name may have been deleted.
-      database.changedIndex = this.#appliedIndex;
-      database.store.mayShrink = this.#mayShrink;
-      if (this.#isHandingOver) database.lock.pause('handover');
-      if (key === RIGHTS_DATABASE) database.changes.listen({ committed: () => this.rights.renew() });
-      this.#databases.set(key, database);
-    }
+  #newDatabase(key: string): ReplicatedDatabase {
+    const database = new ReplicatedDatabase(key, this);
+    // An earlier database with this name may have been deleted.
+    database.changedIndex = this.#appliedIndex;
+    database.store.mayShrink = this.#mayShrink;
+    if (this.#isHandingOver) database.lock.pause('handover');
+    if (key === RIGHTS_DATABASE) database.changes.listen({ committed: () => this.rights.renew() });
     return database;
   }
 
   #undo(proposed: () => SqliteError, executed: () => SqliteError, keepsParts: boolean): void {
     this.proposer.clear();
-    for (const database of this.#databases.values()) {
+    for (const database of this.databases.values()) {
       if (database.hasUncommitted) database.undo(proposed, executed, keepsParts);
     }
   }
@@ -398,41 +433,39 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Pins the committed state of all databases. No transaction may be `unfinished`. */
   snapshot(): EngineSnapshot {
     assert(this.unfinished.size === 0, 'a snapshot between the parts of a transaction');
-    return new EngineSnapshot([...this.#databases.values()].filter(isWritten));
+    return new EngineSnapshot(this.pool, this.catalog, this.flusher);
   }
 
   /** Whether a snapshot would contain a database. */
   get hasContent(): boolean {
-    return [...this.#databases.values()].some(isWritten);
+    return this.catalog.count > this.databases.size || [...this.databases.values()].some(({ isWritten }) => isWritten);
   }
 
   /** Returns a receiver for another node's snapshot, which replaces the databases of this follower. */
   installer(): SnapshotRestorer {
     assert(this.#state === 'following', 'a leader installs no snapshot');
-    return new SnapshotRestorer(key => this.#database(key));
+    return this.restorer();
   }
 
   /** Deletes the databases that are not in the snapshot. Called once the whole snapshot is restored. */
   snapshotInstalled({ keys }: SnapshotRestorer): void {
-    for (const database of this.#databases.values()) {
+    for (const database of this.databases.values()) {
       if (!keys.has(database.key)) database.empty();
       this.dropIfUnused(database);
     }
+    for (const { key } of this.catalog.sizes()) if (!keys.has(key)) this.catalog.dropDormant(key);
   }
 
   /** Must be called when the databases have the content of a snapshot that ends with this entry. */
   restored(index: number): void {
     this.#appliedIndex = index;
     this.receipts.restored(index);
-    for (const database of this.#databases.values()) database.changedIndex = index;
+    this.catalog.restored(index);
   }
 
   /** Returns a receiver for the content of a snapshot, for an engine without databases. */
   restorer(): SnapshotRestorer {
-    return new SnapshotRestorer(key => {
-      assert(!this.#databases.has(key), 'a database is twice in a snapshot');
-      return this.#database(key);
-    });
+    return new SnapshotRestorer(this.pool, this.catalog, this.options.flushBytes);
   }
 
   // --- Failures of SQLite ---------------------------------------------------------------------------------------
@@ -448,7 +481,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     const broken = this.sqlite;
     broken.abandon();
     this.connections.clear();
-    for (const database of this.#databases.values()) {
+    for (const database of this.databases.values()) {
       const cause = new SqliteError(SQLITE_ERROR, error.message);
       for (const session of database.sessions) session.connectionLost(cause);
       database.instanceLost(cause);
@@ -497,11 +530,12 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Ends all sessions and timers. */
   close(): void {
     this.#maintenance.stop();
+    this.flusher.stop();
     this.readRunners?.close();
-    for (const database of this.#databases.values()) {
+    for (const database of this.databases.values()) {
       for (const session of database.sessions) session.forget(notLeader());
       database.close();
     }
-    this.writeRunners?.close();
+    void this.writeRunners?.close();
   }
 }

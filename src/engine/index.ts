@@ -9,7 +9,6 @@ export { columnsOf, frame, headOf, type RowStyle, type ValueStyle } from './rows
 export * from './failure.ts';
 export { commandDefect } from './database/foreign-command.ts';
 export { LongWrite } from './session/long-write.ts';
-export { MemoryKeeper } from './upkeep/memory-keeper.ts';
 export { defaultEngineOptions, type EngineOptions } from './options.ts';
 export { main as runnerMain } from './runners/read-program.ts';
 export { main as writerMain } from './runners/write-program.ts';
@@ -26,7 +25,7 @@ export {
   type RightsState,
 } from './rights.ts';
 export { Session, type Dialect } from './session/session.ts';
-export { DatabaseImage } from './database/snapshot.ts';
+export { DatabaseImage } from './database/database-image.ts';
 export { bytesKey, keyBytes } from './text/sql-text.ts';
 export { UPLOAD_PIECE_BYTES, type Upload } from './database/upload.ts';
 export { UnreadAnswer, UnreadAnswers } from './unread.ts';

@@ -5,7 +5,7 @@
 
 import type { Clock } from '../host/types.ts';
 import type { Observer } from '../lib/observer.ts';
-import type { PageSlabs, PageStore, TableNotice } from '../pages/index.ts';
+import type { PagePool, PageStore, TableNotice } from '../pages/index.ts';
 import type { Connection, InstanceBroken, Sqlite, SqliteError } from '../sqlite/index.ts';
 import type { Changes } from './database/changes.ts';
 import type { EntryBuffers } from './database/entry-buffers.ts';
@@ -50,6 +50,8 @@ export interface Replicator {
    * `confirmLeadership` call during the read.
    */
   confirmBeside(read: () => void): void;
+  /** Stops the node because of this error. */
+  fail(error: unknown): void;
 }
 
 // --- Databases --------------------------------------------------------------------------------------------------
@@ -58,7 +60,8 @@ export interface DatabaseEngine<Database> {
   readonly clock: Clock;
   readonly pause: Pause;
   readonly observer: Observer | undefined;
-  readonly slabs: PageSlabs;
+  readonly pool: PagePool;
+  readonly flusher: { consider(): void };
   readonly options: EngineOptions;
   readonly unfinished: Set<DividedDatabase>;
   readonly proposer: { add(database: Database): void; answerWaitedForCommit(): void };
@@ -175,6 +178,8 @@ export interface SessionEngine extends StreamEngine {
   readonly rights: { levelOf(client: string, key: string): number };
   readonly observer: Observer | undefined;
   readonly unread: UnreadAnswers;
+  /** Whether all members have a page file. */
+  readonly hasPagedMembers: boolean;
   /** The total size of all prepared SQL, in bytes. */
   preparedBytes: number;
   /** The memory used by optimistic transactions, in bytes. */
@@ -220,22 +225,11 @@ export interface RestingDatabase {
   closeShared(): void;
 }
 
-/** A database whose pages can move within the memory. */
-export interface MovableDatabase {
-  readonly changes: Pick<Changes, 'moveImages' | 'released'>;
-  /** Whether any thread is reading page images by their numbers. */
-  readonly hasImages: boolean;
-}
-
-export interface CompactionEngine {
-  readonly clock: Clock;
-  readonly slabs: PageSlabs;
-  readonly databases: ReadonlyMap<string, MovableDatabase>;
-}
-
 export interface MaintenanceEngine extends HeapEngine {
   readonly clock: Clock;
   readonly databases: ReadonlyMap<string, RestingDatabase>;
+  /** Makes a database dormant if that is possible. */
+  putToSleep(database: RestingDatabase): void;
   /** Creates a new SQLite instance, and switches to it if `mayReplace` returns true. */
   replaceSqlite(mayReplace: () => boolean): void;
 }

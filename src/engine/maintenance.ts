@@ -91,15 +91,17 @@ export class Maintenance {
   }
 
   /**
-   * Closes the shared connections of unused databases. Replaces an idle SQLite instance whose heap has grown, because a
-   * heap never shrinks.
+   * Closes the shared connections of unused databases, and makes them dormant. Replaces an idle SQLite instance whose
+   * heap has grown, because a heap never shrinks.
    */
   #reclaimMemory(): void {
     const { clock, databases, sqlite } = this.#engine;
     const beforeMs = clock.monotonicMs() - IDLE_MS;
     for (const database of databases.values()) {
       const { unusedSinceMs } = database;
-      if (unusedSinceMs !== undefined && unusedSinceMs < beforeMs) database.closeShared();
+      if (unusedSinceMs !== undefined && unusedSinceMs >= beforeMs) continue;
+      if (unusedSinceMs !== undefined) database.closeShared();
+      this.#engine.putToSleep(database);
     }
     if (sqlite.heap.size > LARGE_HEAP_BYTES && this.#closeAll()) this.#engine.replaceSqlite(() => this.#closeAll());
   }

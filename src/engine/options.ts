@@ -27,8 +27,17 @@ export interface EngineOptions {
   readonly maxRowBytes: number;
   /** Writes that grow a database are rejected once all databases together exceed this many bytes; 0: no limit. */
   readonly maxDatabaseBytes: number;
-  /** Writes that grow a database are rejected once the process uses more than this many bytes; 0: no limit. */
+  /** The memory that the node plans with, in bytes; 0: 80% of the machine or container. Caches are derived from it. */
   readonly maxMemoryBytes: number;
+  /** The size of the page cache. By default half of `maxMemoryBytes` beyond 400 MiB, and at least 16 MiB. */
+  readonly cacheBytes: number;
+  /**
+   * Up to this total size, databases stay in memory and snapshots are in C dqlite's format. Above it, they are in the
+   * page file, and about this many bytes of changed pages stay in memory.
+   */
+  readonly flushBytes: number;
+  /** A transaction that has changed more than this many bytes of pages writes them to the page file. */
+  readonly spillBytes: number;
   /** Once a database's parsed schema uses this much memory, no more schema objects can be created in it. */
   readonly maxSchemaBytes: number;
   /** The maximum size of unread responses across all connections, in bytes. */
@@ -39,7 +48,10 @@ export interface EngineOptions {
   readonly maxPreparedBytes: number;
   /** When old page versions exceed this many bytes, the oldest reads are canceled. */
   readonly maxOldVersionBytes: number;
-  /** VACUUM is rejected for databases larger than this, because it copies the database in memory. */
+  /**
+   * VACUUM is rejected for databases larger than this. By default there is no limit, except 64 MiB while a member runs a
+   * version before 0.5.0.
+   */
   readonly maxVacuumBytes: number;
   /** On a worker thread, a temporary file larger than this spills to the data directory. */
   readonly tempSpillBytes: number;
@@ -63,18 +75,21 @@ export const defaultEngineOptions: EngineOptions = {
   maxRowBytes: 256 * MIB,
   maxDatabaseBytes: 0,
   maxMemoryBytes: 0,
+  cacheBytes: 64 * MIB,
+  flushBytes: 64 * MIB,
+  spillBytes: 16 * MIB,
   maxSchemaBytes: 16 * MIB,
   maxUnreadBytes: 256 * MIB,
   maxStatements: 10_000,
   maxPreparedBytes: 64 * MIB,
   maxOldVersionBytes: 256 * MIB,
-  maxVacuumBytes: 64 * MIB,
+  maxVacuumBytes: Infinity,
   tempSpillBytes: 16 * MIB,
   divideBytes: 8 * MIB,
   maxEntryBytes: 64 * MIB,
   sqlite: {
     maxValueBytes: 128 * MIB,
-    maxTransactionBytes: 1024 * MIB,
+    maxTransactionBytes: Infinity,
     heapBytes: 1024 * MIB,
     tempBytesPerConnection: 256 * MIB,
     tempBytes: 1024 * MIB,
@@ -83,6 +98,9 @@ export const defaultEngineOptions: EngineOptions = {
   },
 };
 
+/** The default limits of a transaction and of VACUUM where they need memory, as on members before version 0.5.0. */
+export const RESIDENT_TRANSACTION_BYTES: number = 1024 * MIB;
+export const RESIDENT_VACUUM_BYTES: number = 64 * MIB;
 /** A batch is sealed at this many bytes of pages. Later transactions go into the next one. */
 export const BATCH_BYTES: number = 4 * MIB;
 /** When a database's sealed batches exceed this size, its writes wait for the log. */

@@ -49,6 +49,10 @@ class ImmediateReplicator implements Replicator {
   confirmBeside(read: () => void): void {
     read();
   }
+
+  fail(error: unknown): void {
+    throw error;
+  }
 }
 
 /**

@@ -2,7 +2,7 @@
 
 import { opendir, rmdir, stat } from 'node:fs/promises';
 import { DqliteError } from '../lib/errors.ts';
-import { fileError } from './node-files.ts';
+import { fileError } from './file-error.ts';
 import { codeOf } from './system-text.ts';
 import {
   FileError,

@@ -16,7 +16,6 @@ export { sleep, within } from './timers.ts';
 export { absolutePath } from './node-files.ts';
 export { readExactly, readSmallFile, type Readable } from './read-file.ts';
 export { nodeHost, sameBytes } from './node.ts';
-export { usableMemory } from './memory.ts';
 export { answerKeys, RemoteKeys, withoutKeySource, type KeysMessage } from './s3-credentials.ts';
 export { keysFrom, s3LocationOf, type S3Options } from './s3-keys.ts';
 export { decrypted, encrypted, pack, unpack } from './packing.ts';

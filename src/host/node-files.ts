@@ -3,9 +3,10 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
+import { NodeBlockingFile } from './blocking-file.ts';
+import { fileError } from './file-error.ts';
 import { lockDirectory } from './node-lock.ts';
-import { codeOf, systemText } from './system-text.ts';
-import { FileError, type DirectoryLock, type File, type FileErrorCode, type Files, type OpenOptions } from './types.ts';
+import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from './types.ts';
 
 /** Limit of buffers in one vectored write. Operating systems accept 1024. */
 const MAX_PIECES = 512;
@@ -14,16 +15,6 @@ const DIRECTORY_MODE = 0o700;
 
 const isLinux = process.platform === 'linux';
 const isWindows = process.platform === 'win32';
-
-/** An exhausted quota is handled like a full disk. */
-const ALIASES: Readonly<Record<string, FileErrorCode>> = { EDQUOT: 'ENOSPC', ENFILE: 'EMFILE' };
-const KNOWN_CODES: ReadonlySet<string> = new Set(['ENOENT', 'EEXIST', 'ENOSPC', 'EMFILE', 'EIO', 'EACCES']);
-
-export function fileError(error: Error & { readonly code?: string | undefined }, target: string): FileError {
-  const errno = ALIASES[codeOf(error)] ?? codeOf(error);
-  const code = KNOWN_CODES.has(errno) ? (errno as FileErrorCode) : 'OTHER';
-  return new FileError(code, target, `${target}: ${systemText(error)}`, error);
-}
 
 /** Calls a function of node:fs that takes a callback. */
 function call<T = void>(
@@ -72,6 +63,7 @@ class NodeFile implements File {
   /** Whether each write needs a sync, because the file could not be opened with O_DSYNC. */
   readonly #syncWrites: boolean;
   readonly #blockingWrites: BlockingWrites;
+  #blocking: NodeBlockingFile | undefined = undefined;
 
   constructor(target: string, descriptor: number, syncWrites: boolean, blockingWrites: BlockingWrites) {
     this.path = target;
@@ -127,7 +119,12 @@ class NodeFile implements File {
     return stats.size;
   }
 
+  blocking(): NodeBlockingFile {
+    return (this.#blocking ??= new NodeBlockingFile({ descriptor: this.#descriptor, path: this.path }));
+  }
+
   close(): Promise<void> {
+    this.#blocking?.invalidate();
     return call(this.path, done => fs.close(this.#descriptor, done));
   }
 }

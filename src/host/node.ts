@@ -9,6 +9,7 @@ import { NodeFiles } from './node-files.ts';
 import { NodeNet } from './node-net.ts';
 import { ownNumber, processorMs } from './processor-time.ts';
 import { objectsAt } from './objects.ts';
+import { NodeBlockingFile } from './blocking-file.ts';
 import { NodeTemporaryFile } from './temporary-file.ts';
 import { NodeThreads } from './threads.ts';
 import { TlsNet } from './tls/tls-net.ts';
@@ -60,6 +61,7 @@ export function nodeHost(): Host {
     sameBytes,
     objectsAt: location => objectsAt(own, location),
     temporaryFile: directory => new NodeTemporaryFile(directory),
+    blockingFile: handle => new NodeBlockingFile(handle),
     net: new NodeNet(),
     threads: new NodeThreads(),
     memory: new NodeMemory(),

@@ -3,6 +3,8 @@
  * so that the simulator can run whole nodes with its own time, disks and networks. `host/node.ts` has the real ones.
  */
 
+import type { BlockingFile, OpenBlocking } from '../lib/blocking-file.ts';
+
 /** The authenticated role of a connection's peer. */
 export type PeerKind = 'member' | 'client';
 
@@ -62,6 +64,8 @@ export interface File {
   /** Sets the size. Durable only after `sync`, even if the file was opened as durable. */
   truncate(size: number): Promise<void>;
   size(): Promise<number>;
+  /** Returns blocking access until `close`. It may be used while other operations are in progress. */
+  blocking(): BlockingFile;
   close(): Promise<void>;
 }
 
@@ -69,13 +73,9 @@ export interface File {
  * An anonymous file that is deleted when it is closed or its thread exits. Its methods are synchronous and throw
  * `FileError`.
  */
-export interface TemporaryFile {
-  /** Fills `target`. Bytes that were never written are zeros. */
-  read(target: Uint8Array, offset: number): void;
+export interface TemporaryFile extends Pick<BlockingFile, 'read' | 'write' | 'truncate'> {
   /** Must be called before the file grows. Throws ENOSPC well before the disk is full, to leave space for the log. */
   reserve(size: number): void;
-  write(source: Uint8Array, offset: number): void;
-  truncate(size: number): void;
   close(): void;
 }
 
@@ -365,7 +365,7 @@ export interface ThreadPort {
 }
 
 /** The part of `Host` that code on another thread can use. */
-export type ThreadHost = Pick<Host, 'clock' | 'random' | 'sameBytes' | 'computedMs' | 'temporaryFile'>;
+export type ThreadHost = Pick<Host, 'clock' | 'random' | 'sameBytes' | 'computedMs' | 'temporaryFile' | 'blockingFile'>;
 
 /** The code of a thread: returns the receiver of the messages that the thread gets. */
 export type ThreadMain = (port: ThreadPort, host: ThreadHost) => (message: unknown) => void;
@@ -410,8 +410,8 @@ export interface Threads {
 export interface Memory {
   /** The memory that the system has given to this process. */
   residentBytes(): number;
-  /** Collects the garbage of this thread now, which takes some milliseconds. An idle thread collects none by itself. */
-  collect(): void;
+  /** The memory of the machine, or the limit of the container or service. */
+  usableBytes(): number;
 }
 
 export interface Host {
@@ -437,11 +437,13 @@ export interface Host {
   readonly files: Files;
   /** Creates a temporary file on the file system that contains `directory`. Throws `FileError`. */
   readonly temporaryFile?: ((directory: string) => TemporaryFile) | undefined;
+  /** Returns access to a file that another thread of this process keeps open. */
+  readonly blockingFile: OpenBlocking;
   /** Opens an object store. Rejects with DqliteError CONFIGURATION. */
   objectsAt(location: ObjectsLocation): Promise<Objects>;
   readonly net: Net;
   readonly threads: Threads;
-  /** Undefined if memory use cannot be measured, in which case no limit applies. */
+  /** Undefined if memory use cannot be measured, as in the simulator. */
   readonly memory?: Memory | undefined;
   /** Returns this thread's CPU time on Linux, and the elapsed time elsewhere. */
   computedMs(): number;

@@ -50,7 +50,7 @@ export class LocalSqlite {
   readonly host: ThreadHost;
   readonly #limits: SqliteLimits;
   /** Memory for the pages of transactions. */
-  readonly spare: SharedArrayBuffer[] = [];
+  readonly spare: Uint8Array[] = [];
   #sqlite: Sqlite | undefined = undefined;
 
   constructor(host: ThreadHost, limits: Partial<SqliteLimits> = {}) {
@@ -105,7 +105,11 @@ export class InProcessReplica {
     this.#ownsConnection = options.ownsConnection ?? false;
     this.#send = send;
     this.#mailbox = this.#openMailbox();
-    this.#pages = new SharedPages(() => this.#mailbox.take() as TableNotice | undefined, owner.spare);
+    this.#pages = new SharedPages(
+      () => this.#mailbox.take() as TableNotice | undefined,
+      owner.host.blockingFile,
+      owner.spare,
+    );
   }
 
   #openMailbox(): Mailbox {

@@ -115,6 +115,10 @@ class SharedFile implements File {
     return Promise.resolve();
   }
 
+  blocking(): never {
+    return refuse(this.path);
+  }
+
   write(): Promise<void> {
     return refuse(this.path);
   }

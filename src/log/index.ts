@@ -1,7 +1,7 @@
 export { FrozenFiles } from './frozen-files.ts';
 export { describe } from './load-segments.ts';
 export { Log, type LogOptions } from './log.ts';
-export { isDirectoryFile, UNFINISHED } from './own-files.ts';
+export { isDirectoryFile, PAGES, UNFINISHED } from './own-files.ts';
 export { runScan } from './read.ts';
 export { ReadOnlyLog, type LogContent } from './read-only-log.ts';
 export type { Retention } from './retention.ts';
@@ -14,5 +14,6 @@ export {
   type Restore,
   type Snapshot,
   type SnapshotContent,
-  type SnapshotStream,
 } from './snapshot-store.ts';
+export type { SnapshotStream } from './snapshot-data.ts';
+export type { PageStorage } from './page-storage.ts';

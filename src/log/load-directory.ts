@@ -5,7 +5,9 @@ import { DqliteError } from '../lib/errors.ts';
 import { damaged } from './damage.ts';
 import { SegmentLoader } from './load-segments.ts';
 import { MetadataStore } from './metadata-store.ts';
-import { SnapshotStore, type DamagedSnapshot, type Latest, type Restore, type Snapshot } from './snapshot-store.ts';
+import type { PageStorageOptions } from './page-storage.ts';
+import type { DamagedSnapshot } from './snapshot-inventory.ts';
+import { SnapshotStore, type Latest, type Restore, type Snapshot } from './snapshot-store.ts';
 
 export interface LoadedDirectory extends Latest {
   /** All file names in the directory. */
@@ -22,14 +24,29 @@ export interface LoadOptions {
   readonly logger: Logger;
   /** Receives the content of the newest readable snapshot. Without this option the content is not read yet. */
   readonly restore?: Restore | undefined;
+  /** Opens the page file for writing. A large whole snapshot is then restored into it. */
+  readonly pages?: PageStorageOptions | undefined;
 }
 
-/** Rejects with DqliteError DAMAGED, or with `FileError`. */
+/** Rejects with DqliteError DAMAGED or IO, or with `FileError`. */
 export async function loadDirectory(options: LoadOptions): Promise<LoadedDirectory> {
-  const { files, clock, directory, logger, restore } = options;
+  const { files, clock, directory, logger, pages } = options;
   const names = await files.list(directory);
   const metadata = await MetadataStore.load(files, directory);
   const snapshots = new SnapshotStore(files, directory, clock, logger);
+  const isPageFileUsed = pages !== undefined && (await snapshots.openPages(names, pages));
+  try {
+    return await loadContent(options, { names, metadata, snapshots });
+  } catch (error) {
+    await snapshots.closePages(isPageFileUsed).catch(() => {});
+    throw error;
+  }
+}
+
+async function loadContent(
+  { files, directory, logger, restore }: LoadOptions,
+  { names, metadata, snapshots }: Pick<LoadedDirectory, 'names' | 'metadata' | 'snapshots'>,
+): Promise<LoadedDirectory> {
   const latest = await snapshots.latest(names, restore);
   const segments = new SegmentLoader(files, directory, logger);
   const neededIndex = Math.max(latest.unfinishedIndex, ...latest.damaged.map(({ index }) => index));

@@ -14,7 +14,7 @@
 
 import { assert } from '../lib/assert.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
-import { encodeBatchHeader, OPEN_SEGMENT_SIZE, parseFileName, type SnapshotSink } from '../protocol/disk/index.ts';
+import { encodeBatchHeader, OPEN_SEGMENT_SIZE, parseFileName } from '../protocol/disk/index.ts';
 import {
   FileError,
   isOutOfResources,
@@ -33,6 +33,7 @@ import {
   type ServerId,
   type Term,
 } from '../raft/index.ts';
+import type { StoredDatabase } from '../pages/index.ts';
 import { dataChecksum, SLICE_SIZE } from './data-checksum.ts';
 import { loadDirectory } from './load-directory.ts';
 import type { SegmentLoader } from './load-segments.ts';
@@ -40,6 +41,8 @@ import { loadState } from './load-state.ts';
 import type { MetadataStore } from './metadata-store.ts';
 import { NextSegment } from './next-segment.ts';
 import { LockedFiles } from './locked-files.ts';
+import { PAGES_SUSPECT } from './own-files.ts';
+import type { PageStorage, PageStorageOptions } from './page-storage.ts';
 import { firstKept, type Retention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
 import { SegmentIndex } from './segment-index.ts';
@@ -50,8 +53,9 @@ import type {
   Snapshot,
   SnapshotContent,
   SnapshotStore,
-  SnapshotStream,
+  StoredSink,
 } from './snapshot-store.ts';
+import type { SnapshotStream } from './snapshot-data.ts';
 import { removeFromEnd, writeClosedSegment } from './truncation.ts';
 import { UselessSegments } from './useless-segments.ts';
 
@@ -67,6 +71,8 @@ export interface LogOptions {
   readonly segmentSize?: number | undefined;
   /** Receives the content of the newest snapshot. Without this option call `readSnapshot` later. */
   readonly restore?: Restore | undefined;
+  /** Opens the page file. Without this option, all new snapshots are in C dqlite's format. */
+  readonly pages?: PageStorageOptions | undefined;
 }
 
 /**
@@ -184,9 +190,13 @@ export class Log {
         const fields = { files: await snapshots.moveAside(unusable), error: unusable[0]!.error.message };
         logger.warn(fields, 'a damaged snapshot was moved aside; nothing is lost, because the log has all its entries');
       }
+      if (names.includes(PAGES_SUSPECT) && options.restore !== undefined) {
+        await files.remove(files.join(directory, PAGES_SUSPECT));
+      }
       return new Log(options, files, lock, metadata, snapshots, snapshot, segments);
     } catch (error) {
       await metadata.close();
+      await snapshots.closePages(true);
       throw error;
     }
   }
@@ -202,6 +212,47 @@ export class Log {
   /** The newest snapshot. */
   get snapshot(): Snapshot | undefined {
     return this.#snapshot;
+  }
+
+  /** The page file, if it is open. */
+  get pages(): PageStorage | undefined {
+    return this.#snapshots.pages;
+  }
+
+  /** The databases of the newest snapshot, if it is a root file and the page file is open. */
+  get storedDatabases(): readonly StoredDatabase[] | undefined {
+    return this.#snapshot && this.#snapshots.storedIn(this.#snapshot);
+  }
+
+  /** Makes the next start verify all pages. Rejects with `FileError`. */
+  async markPagesSuspect(): Promise<void> {
+    await (await this.#files.open(this.#path(PAGES_SUSPECT), { mode: 'create' })).close();
+    await this.#files.syncDirectory(this.#options.directory);
+  }
+
+  /** Replaces the snapshots by a copy of the newest one in C dqlite's format, and removes the page file. */
+  async convertSnapshot(onProgress: (done: number, total: number) => void): Promise<void> {
+    assert(this.pages === undefined && this.#snapshot !== undefined, 'a snapshot is converted offline');
+    const stream = await this.openSnapshot();
+    let copy: ReceivedSnapshot | undefined;
+    try {
+      copy = await this.receiveSnapshot(this.#snapshot, stream.size);
+      let done = 0;
+      for await (const chunk of stream.chunks()) {
+        await copy.push(chunk);
+        onProgress((done += chunk.length), stream.size);
+      }
+      await copy.finish();
+    } catch (error) {
+      await copy?.discard();
+      throw error;
+    } finally {
+      await stream.close();
+    }
+    await this.#snapshots.publish(copy);
+    await this.#snapshots.settle();
+    this.#snapshot = copy.snapshot;
+    await this.#snapshots.keepOnly(copy.snapshot);
   }
 
   get lastIndex(): Index {
@@ -246,7 +297,7 @@ export class Log {
   }
 
   /** Reads the newest snapshot. Rejects with DqliteError DAMAGED. */
-  async readSnapshot(sink: SnapshotSink): Promise<void> {
+  async readSnapshot(sink: StoredSink): Promise<void> {
     assert(this.snapshot !== undefined, 'there is no snapshot');
     await this.#snapshots.read(this.snapshot, sink);
   }
@@ -456,6 +507,7 @@ export class Log {
       await this.#closer.abandon();
       await this.#reader.close();
       await this.#metadata.close();
+      await this.#snapshots.closePages();
     } finally {
       await this.#lock.release();
     }

@@ -4,9 +4,14 @@ import { parseFileName } from '../protocol/disk/index.ts';
 
 const METADATA: ReadonlySet<string> = new Set(['metadata1', 'metadata2']);
 
+/** The page file (raft and disk spec section 5.11). */
+export const PAGES = 'pages';
+/** An empty file that makes the next start verify all pages, because a running node has found a damaged one. */
+export const PAGES_SUSPECT = 'pages-suspect';
+
 /** Whether a start reads the file. `info.yaml`, locks and other files do not belong to the log. */
 export function isDirectoryFile(name: string): boolean {
-  return METADATA.has(name) || parseFileName(name) !== undefined;
+  return METADATA.has(name) || name === PAGES || name === PAGES_SUSPECT || parseFileName(name) !== undefined;
 }
 
 /** A file that is there while a directory is being restored. What is written so far looks like an empty cluster. */

@@ -1,11 +1,11 @@
 /**
  * The snapshots on disk (raft and disk spec section 5.8). Each has a `.meta` file with the configuration, and a data
- * file, which is an LZ4 frame of stored blocks. Both are written to a temporary file first. The two newest snapshots
- * are kept.
+ * file (`snapshot-data.ts`). Both are written to a temporary file first. The two newest snapshots are kept.
  */
 
 import {
   decodeSnapshotMeta,
+  encodeRootFile,
   encodeSnapshotMeta,
   formatFileName,
   parseFileName,
@@ -13,26 +13,30 @@ import {
   type SnapshotMeta,
   type SnapshotName,
   type SnapshotSink,
-  isLz4Frame,
-  lz4ContentSize,
-  Lz4FrameDecoder,
 } from '../protocol/disk/index.ts';
-import { readExactly, readSmallFile, type Clock, type File, type Files, type Logger } from '../host/index.ts';
+import { readSmallFile } from '../host/index.ts';
+import type { Clock, Files, Logger } from '../host/types.ts';
 import { DecodeError } from '../lib/bytes.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
-import type { Index } from '../raft/index.ts';
+import { DamagedSlot, type StoredDatabase } from '../pages/index.ts';
 import { damaged } from './damage.ts';
+import { PAGES, PAGES_SUSPECT } from './own-files.ts';
+import { PageStorage, type PageStorageOptions } from './page-storage.ts';
+import { ReceivedPages } from './received-pages.ts';
 import { removeIfThere } from './remove.ts';
+import { isWholeSnapshot, openSnapshotData, openStored, type SnapshotStream } from './snapshot-data.ts';
 import { SnapshotFile } from './snapshot-file.ts';
+import { dataFileOf, inventoryOf, lostOf, metaFileOf } from './snapshot-inventory.ts';
+import type { DamagedSnapshot, Leftovers } from './snapshot-inventory.ts';
+import { SnapshotRoots } from './snapshot-roots.ts';
 
 /** The number of snapshots that stay on disk. */
 const KEPT = 2;
-const META_SUFFIX = '.meta';
 const DAMAGED_PREFIX = 'damaged-';
-/** Bytes that are read and decoded at once, which takes a few milliseconds. */
-const READ_SIZE = 1024 * 1024;
-/** The first bytes of a file: they show whether it is an LZ4 frame, and the size of its content. */
-const FRAME_START_SIZE = 32;
+/** A received snapshot is synced in steps of this size, so that it does not delay the writes of the log. */
+const SYNC_BYTES = 8 * 1024 * 1024;
+/** The page file needs this much more space than a whole snapshot, for its tables and for the log after the start. */
+const CONVERSION_RATIO = 1.05;
 
 export interface Snapshot extends SnapshotName, SnapshotMeta {}
 
@@ -40,15 +44,8 @@ export interface Snapshot extends SnapshotName, SnapshotMeta {}
 export interface SnapshotContent {
   readonly size: number;
   pieces(): Iterable<Uint8Array>;
-}
-
-/** A snapshot that is read to be sent to another node. */
-export interface SnapshotStream {
-  /** The size of the uncompressed content. */
-  readonly size: number;
-  /** Returns the content in order, uncompressed. Rejects with DqliteError DAMAGED. */
-  chunks(): AsyncIterable<Uint8Array>;
-  close(): Promise<void>;
+  /** Writes the pages that are only in memory to the page file, and returns all databases. */
+  store?(): Promise<StoredDatabase[]>;
 }
 
 /** A snapshot from another node. It is in a temporary file until it is published or discarded. */
@@ -64,20 +61,6 @@ export interface ReceivedSnapshot {
   discard(): Promise<void>;
 }
 
-interface Leftovers {
-  /** Single files of incomplete snapshots, to be removed. */
-  readonly leftovers: readonly string[];
-  /** The highest index of a snapshot that was not finished; 0 if there is none. */
-  readonly unfinishedIndex: Index;
-}
-
-/** A snapshot that cannot be read. */
-export interface DamagedSnapshot extends SnapshotName {
-  /** Its files: the `.meta` file, unless it is missing, and then the data file. */
-  readonly files: readonly string[];
-  readonly error: DqliteError;
-}
-
 export interface Latest extends Leftovers {
   /** The newest snapshot that can be read. */
   readonly snapshot: Snapshot | undefined;
@@ -85,18 +68,16 @@ export interface Latest extends Leftovers {
   readonly damaged: readonly DamagedSnapshot[];
 }
 
+export interface StoredSink extends SnapshotSink {
+  /** Receives a database that is in the page file already, instead of its pages. */
+  adopt?(database: StoredDatabase): void;
+}
+
 /** Returns a new sink for the content of a snapshot. Data that an earlier sink received was damaged: forget it. */
-export type Restore = () => SnapshotSink | Promise<SnapshotSink>;
+export type Restore = (pages?: PageStorage) => StoredSink | Promise<StoredSink>;
 
 /** A sink that ignores the content, to check a snapshot only. */
-export const checkOnly: Restore = () => ({ beginDatabase() {}, page() {}, endDatabase() {} });
-
-interface Inventory extends Leftovers {
-  /** The snapshots with both files, oldest first. */
-  readonly complete: SnapshotName[];
-  /** Data files without a `.meta` file that are newer than all complete snapshots. */
-  readonly damaged: DamagedSnapshot[];
-}
+export const checkOnly = (): SnapshotSink => ({ beginDatabase() {}, page() {}, endDatabase() {} });
 
 export class SnapshotStore {
   readonly #files: Files;
@@ -104,6 +85,8 @@ export class SnapshotStore {
   readonly #logger: Logger;
   readonly #clock: Clock;
   #lastTimestampMs = 0;
+  /** Undefined unless the page file is open for writing. All new snapshots are whole then. */
+  #roots: SnapshotRoots | undefined = undefined;
 
   constructor(files: Files, directory: string, clock: Clock, logger: Logger) {
     this.#files = files;
@@ -112,32 +95,75 @@ export class SnapshotStore {
     this.#logger = logger;
   }
 
+  get pages(): PageStorage | undefined {
+    return this.#roots?.pages;
+  }
+
+  /** Returns the databases of a snapshot if it is a root file, and the page file is open. */
+  storedIn(snapshot: SnapshotName): readonly StoredDatabase[] | undefined {
+    return this.#roots?.get(dataFileOf(snapshot));
+  }
+
+  /** Opens the page file, and protects the slots of all root files. Returns whether a snapshot may depend on it. */
+  async openPages(names: readonly string[], options: PageStorageOptions): Promise<boolean> {
+    const exists = names.includes(PAGES);
+    let isUsed = false;
+    for (const name of exists ? names : []) {
+      isUsed ||= parseFileName(name)?.kind === 'snapshot' && !(await isWholeSnapshot(this.#files, this.#path(name)));
+    }
+    const content = isUsed ? 'used' : exists ? 'unused' : 'missing';
+    this.#roots = new SnapshotRoots(await PageStorage.open(this.#files, this.#directory, content, options));
+    for (const snapshot of isUsed ? inventoryOf(this.#directory, names).complete : []) {
+      try {
+        const data = await openSnapshotData(this.#files, this.#path(dataFileOf(snapshot)));
+        if (Array.isArray(data)) this.#roots.add(dataFileOf(snapshot), data);
+        else await data.close();
+      } catch (error) {
+        // `latest` reports the damage if this snapshot is needed.
+        if (error instanceof DecodeError) continue;
+        await this.closePages(true);
+        throw error;
+      }
+    }
+    return isUsed;
+  }
+
+  /** Closes the page file. Unless it `isUsed`, removes it, which leaves a directory in C dqlite's format. */
+  async closePages(isUsed: boolean = this.#roots?.names.length !== 0): Promise<void> {
+    if (this.#roots === undefined) return;
+    await this.#roots.pages.close();
+    if (!isUsed) await removeIfThere(this.#files, this.#path(PAGES)).catch(() => {});
+  }
+
   /**
    * Finds the newest readable snapshot. With `restore`, its content goes to the sink. Without `restore`, the content is
    * not read, except to check an older snapshot when a newer one is damaged. Changes no file.
    */
   async latest(names: readonly string[], restore: Restore | undefined): Promise<Latest> {
-    const { complete, damaged: found, leftovers, unfinishedIndex } = this.#inventory(names);
+    const { complete, damaged: found, leftovers, unfinishedIndex } = inventoryOf(this.#directory, names);
     // The name of a snapshot contains a time. A newer snapshot must have a later one, even if the clock was set back.
     this.#lastTimestampMs = Math.max(0, ...[...complete, ...found].map(({ timestampMs }) => timestampMs));
     for (const name of complete.toReversed()) {
       try {
         const meta = await this.#readMeta(name);
-        if (restore !== undefined || found.length > 0) await this.read(name, await (restore ?? checkOnly)());
+        // A start does not read the pages of a root file, unless it has a reason for doubt.
+        const isDoubtful = found.length > 0 || names.includes(PAGES_SUSPECT);
+        const isRead = restore !== undefined && this.storedIn(name) === undefined;
+        if (isDoubtful && !isRead) await this.read(name, checkOnly());
+        if (restore !== undefined) await this.read(name, await restore(this.pages));
         return { snapshot: { ...name, ...meta }, damaged: found, leftovers, unfinishedIndex };
       } catch (error) {
         if (!(error instanceof DqliteError) || error.code !== 'DAMAGED') throw error;
-        const files = (['snapshotMeta', 'snapshot'] as const).map(kind => formatFileName({ kind, ...name }));
-        found.push({ ...name, files, error });
+        found.push({ ...name, files: [metaFileOf(name), dataFileOf(name)], error });
       }
     }
     // No snapshot is readable, so the log must have all entries. Forget what a damaged snapshot has restored.
-    if (found.length > 0) await restore?.();
+    if (found.length > 0) await restore?.(this.pages);
     return { snapshot: undefined, damaged: found, leftovers, unfinishedIndex };
   }
 
   async #readMeta(snapshot: SnapshotName): Promise<SnapshotMeta> {
-    const file = formatFileName({ kind: 'snapshotMeta', ...snapshot });
+    const file = metaFileOf(snapshot);
     const bytes = await readSmallFile(this.#files, this.#path(file));
     try {
       return decodeSnapshotMeta(bytes ?? new Uint8Array(0));
@@ -156,68 +182,79 @@ export class SnapshotStore {
       await this.#files.rename(this.#path(name), this.#path(aside));
       // Rename the `.meta` file first, durably. Alone it would look like an unfinished snapshot.
       await this.#files.syncDirectory(this.#directory);
+      this.#roots?.delete(name);
       names.push(aside);
     }
     return names;
   }
 
   /** Passes the content of a snapshot to a sink. Other work can run in between. */
-  async read(snapshot: SnapshotName, sink: SnapshotSink): Promise<void> {
+  async read(snapshot: SnapshotName, sink: StoredSink): Promise<void> {
+    const pages = sink.adopt && this.pages;
+    const stored = pages && this.storedIn(snapshot);
+    if (stored !== undefined) {
+      await pages!.checkEnd(stored).catch((error: unknown) => Promise.reject(this.#explained(snapshot, error)));
+      for (const database of stored) sink.adopt!(database);
+      return;
+    }
     const stream = await this.open(snapshot);
     try {
+      if (pages !== undefined && stream.size > pages.flushBytes) this.#checkConversion(pages, stream.size);
       const reader = new SnapshotContentReader(sink);
-      for await (const chunk of stream.chunks()) this.#checked(snapshot, () => reader.push(chunk));
-      this.#checked(snapshot, () => reader.finish());
+      for await (const chunk of stream.chunks()) reader.push(chunk);
+      reader.finish();
+    } catch (error) {
+      throw this.#explained(snapshot, error);
     } finally {
       await stream.close();
     }
   }
 
-  /** Opens a snapshot. Its content stays readable even if the snapshot is removed meanwhile. */
+  /** Throws DqliteError IO if the page file has no room for the content of a whole snapshot. */
+  #checkConversion({ file }: PageStorage, size: number): void {
+    const [needed, free] = [Math.ceil(size * CONVERSION_RATIO), file.file.freeBytes()];
+    if (free >= needed) return;
+    const reason = `converting its snapshot to the page file needs ${needed} bytes of free disk space, but ${free} are free`;
+    throw new DqliteError('IO', `${this.#directory} cannot be opened: ${reason}`, {
+      hint: 'free some space or enlarge the disk. The directory is unchanged, so the previous version can still use it',
+    });
+  }
+
+  /**
+   * Opens a snapshot. Its content stays readable even if this store removes the snapshot meanwhile. Reading it rejects
+   * with DqliteError DAMAGED.
+   */
   async open(snapshot: SnapshotName): Promise<SnapshotStream> {
-    const name = formatFileName({ kind: 'snapshot', ...snapshot });
-    const file = await this.#files.open(this.#path(name), { mode: 'read' });
+    const stored = this.storedIn(snapshot);
+    const explain = (error: unknown): unknown => this.#explained(snapshot, error);
+    const release = (): void => this.pages?.release(stored ?? []);
+    this.pages?.retain(stored ?? []);
     try {
-      const fileSize = await file.size();
-      const start = await readExactly(file, 0, Math.min(fileSize, FRAME_START_SIZE));
-      const isFrame = isLz4Frame(start);
-      const size = isFrame ? this.#checked(snapshot, () => lz4ContentSize(start)) : fileSize;
+      const data = stored ?? (await openSnapshotData(this.#files, this.#path(dataFileOf(snapshot))));
+      const stream = 'chunks' in data ? data : await openStored(this.#files, this.#directory, data);
       return {
-        size,
-        chunks: () => this.#chunks(snapshot, file, fileSize, isFrame),
-        close: () => file.close(),
+        size: stream.size,
+        async *chunks() {
+          try {
+            yield* stream.chunks();
+          } catch (error) {
+            throw explain(error);
+          }
+        },
+        close: () => stream.close().finally(release),
       };
     } catch (error) {
-      await file.close();
-      throw error;
+      release();
+      throw explain(error);
     }
   }
 
-  async *#chunks(snapshot: SnapshotName, file: File, fileSize: number, isFrame: boolean): AsyncGenerator<Uint8Array> {
-    const content: Uint8Array[] = [];
-    // The decoder reuses its memory, so copy the pieces.
-    const decoder = isFrame ? new Lz4FrameDecoder(piece => content.push(piece.slice())) : undefined;
-    for (let offset = 0; offset < fileSize; offset += READ_SIZE) {
-      const bytes = await readExactly(file, offset, Math.min(fileSize - offset, READ_SIZE));
-      if (decoder === undefined) {
-        yield bytes;
-        continue;
-      }
-      this.#checked(snapshot, () => decoder.push(bytes));
-      yield* content.splice(0);
-    }
-    this.#checked(snapshot, () => decoder?.finish());
-    yield* content.splice(0);
-  }
-
-  #checked<Result>(snapshot: SnapshotName, work: () => Result): Result {
-    try {
-      return work();
-    } catch (error) {
-      if (!(error instanceof DecodeError)) throw error;
-      const file = formatFileName({ kind: 'snapshot', ...snapshot });
-      throw damaged({ directory: this.#directory, file, what: error.message, lost: lostOf(snapshot) }, error);
-    }
+  /** Converts an error about the content of a snapshot to DqliteError DAMAGED. */
+  #explained(snapshot: SnapshotName, error: unknown): unknown {
+    if (!(error instanceof DecodeError || error instanceof DamagedSlot)) return error;
+    if (error instanceof DamagedSlot) this.pages?.file.suspect(error.slot);
+    const file = dataFileOf(snapshot);
+    return damaged({ directory: this.#directory, file, what: error.message, lost: lostOf(snapshot) }, error);
   }
 
   /**
@@ -225,13 +262,12 @@ export class SnapshotStore {
    */
   async write(meta: Omit<Snapshot, 'timestampMs'>, content: SnapshotContent): Promise<Snapshot> {
     const snapshot = this.#named(meta);
-    const file = await this.#createTemporary(snapshot, content.size);
     try {
-      for (const piece of content.pieces()) await file.push(piece);
-      await file.finish();
+      const stored = this.#isLarge(content.size) ? await content.store?.() : undefined;
+      if (stored !== undefined) await this.#writeRoots(snapshot, stored);
+      else await this.#writeWhole(snapshot, content.size, content.pieces());
       await this.#publish(snapshot);
     } catch (error) {
-      await file.abandon();
       await this.#removeUnfinished(snapshot);
       throw error;
     }
@@ -240,11 +276,43 @@ export class SnapshotStore {
     return snapshot;
   }
 
+  #isLarge(size: number): boolean {
+    return size > (this.pages?.flushBytes ?? Infinity);
+  }
+
+  async #writeWhole(snapshot: Snapshot, size: number, pieces: Iterable<Uint8Array>): Promise<void> {
+    const file = await this.#createTemporary(snapshot, size);
+    try {
+      for (const piece of pieces) await file.push(piece);
+      await file.finish();
+    } finally {
+      await file.abandon();
+    }
+  }
+
+  /** Writes a root file under its temporary name. The caller must protect the slots until this resolves. */
+  async #writeRoots(snapshot: Snapshot, databases: readonly StoredDatabase[]): Promise<void> {
+    await this.pages!.sync();
+    await this.#writeTemporary(dataFileOf(snapshot), encodeRootFile(databases));
+    this.#roots!.add(dataFileOf(snapshot), databases);
+  }
+
+  async #writeTemporary(name: string, bytes: Uint8Array): Promise<void> {
+    const file = await this.#files.open(this.#temporaryPath(name), { mode: 'create', durable: true });
+    try {
+      await file.write([bytes], 0);
+      await file.sync();
+    } finally {
+      await file.close();
+    }
+  }
+
   /** Starts to receive a snapshot of `size` bytes. */
   async receive(meta: Omit<Snapshot, 'timestampMs'>, size: number): Promise<ReceivedSnapshot> {
     const snapshot = this.#named(meta);
+    if (this.#isLarge(size)) return this.#receivePages(snapshot, this.pages!);
     const file = await this.#createTemporary(snapshot, size);
-    const reader = new SnapshotContentReader({ beginDatabase() {}, page() {}, endDatabase() {} });
+    const reader = new SnapshotContentReader(checkOnly());
     return {
       snapshot,
       push: async bytes => {
@@ -262,6 +330,48 @@ export class SnapshotStore {
     };
   }
 
+  #receivePages(snapshot: Snapshot, pages: PageStorage): ReceivedSnapshot {
+    const sink = new ReceivedPages(pages.file);
+    const reader = new SnapshotContentReader(sink);
+    let unsyncedBytes = 0;
+    let isDiscarded = false;
+    let finished = Promise.resolve();
+    return {
+      snapshot,
+      push: async bytes => {
+        if (isDiscarded) return;
+        reader.push(bytes);
+        unsyncedBytes += bytes.length;
+        if (unsyncedBytes < SYNC_BYTES) return;
+        unsyncedBytes = 0;
+        await pages.sync();
+      },
+      finish: async () => {
+        if (isDiscarded) throw new Error('the snapshot was discarded');
+        reader.finish();
+        finished = this.#writeRoots(snapshot, [...sink.databases]).then(() => sink.close());
+        await finished;
+      },
+      discard: async () => {
+        isDiscarded = true;
+        await finished.catch(() => {});
+        sink.close();
+        this.#roots!.delete(dataFileOf(snapshot));
+        await this.#removeUnfinished(snapshot);
+      },
+    };
+  }
+
+  /** Removes all snapshots but this one, and then the page file. The snapshot must be whole. */
+  async keepOnly(kept: SnapshotName): Promise<void> {
+    const { complete } = inventoryOf(this.#directory, await this.#files.list(this.#directory));
+    const others = complete.filter(snapshot => dataFileOf(snapshot) !== dataFileOf(kept));
+    for (const name of [...others.map(metaFileOf), ...others.map(dataFileOf), PAGES, PAGES_SUSPECT]) {
+      await removeIfThere(this.#files, this.#path(name));
+      await this.#files.syncDirectory(this.#directory);
+    }
+  }
+
   /** Gives a received snapshot its final name. Call `settle` next, or `unpublish` if this rejects. */
   publish({ snapshot }: ReceivedSnapshot): Promise<void> {
     return this.#publish(snapshot);
@@ -269,13 +379,12 @@ export class SnapshotStore {
 
   /** Removes a snapshot whose `publish` has rejected; durable when it resolves. Can be called again after a failure. */
   async unpublish({ snapshot }: ReceivedSnapshot): Promise<void> {
-    const name = formatFileName({ kind: 'snapshot', ...snapshot });
-    const metaName = formatFileName({ kind: 'snapshotMeta', ...snapshot });
     // Remove the data file first: without its `.meta` file it would count as damage.
-    for (const path of [this.#path(name), this.#path(metaName)]) {
-      await removeIfThere(this.#files, path);
+    for (const name of [dataFileOf(snapshot), metaFileOf(snapshot)]) {
+      await removeIfThere(this.#files, this.#path(name));
       await this.#files.syncDirectory(this.#directory);
     }
+    this.#roots?.delete(dataFileOf(snapshot));
     await this.#removeUnfinished(snapshot);
   }
 
@@ -292,80 +401,44 @@ export class SnapshotStore {
   }
 
   async #createTemporary(snapshot: Snapshot, size: number): Promise<SnapshotFile> {
-    const path = this.#temporaryPath(formatFileName({ kind: 'snapshot', ...snapshot }));
+    const path = this.#temporaryPath(dataFileOf(snapshot));
     return SnapshotFile.create(await this.#files.open(path, { mode: 'create', durable: true }), size);
   }
 
   /** Writes the `.meta` file and then renames the data file, which is complete in its temporary file. */
   async #publish(snapshot: Snapshot): Promise<void> {
-    const name = formatFileName({ kind: 'snapshot', ...snapshot });
-    const metaName = formatFileName({ kind: 'snapshotMeta', ...snapshot });
-    const meta = await this.#files.open(this.#temporaryPath(metaName), { mode: 'create', durable: true });
-    try {
-      await meta.write([encodeSnapshotMeta(snapshot)], 0);
-      await meta.sync();
-    } finally {
-      await meta.close();
-    }
+    const [name, metaName] = [dataFileOf(snapshot), metaFileOf(snapshot)];
+    await this.#writeTemporary(metaName, encodeSnapshotMeta(snapshot));
     await this.#files.rename(this.#temporaryPath(metaName), this.#path(metaName));
     await this.#files.syncDirectory(this.#directory);
     await this.#files.rename(this.#temporaryPath(name), this.#path(name));
   }
 
   async #removeUnfinished(snapshot: Snapshot): Promise<void> {
-    const name = formatFileName({ kind: 'snapshot', ...snapshot });
-    const metaName = formatFileName({ kind: 'snapshotMeta', ...snapshot });
+    const [name, metaName] = [dataFileOf(snapshot), metaFileOf(snapshot)];
     await this.#removeQuietly(this.#temporaryPath(name), this.#temporaryPath(metaName), this.#path(metaName));
   }
 
   async #removeOld(): Promise<void> {
     try {
       const names = await this.#files.list(this.#directory);
-      for (const { term, index, timestampMs } of this.#inventory(names).complete.slice(0, -KEPT)) {
-        const name = formatFileName({ kind: 'snapshot', term, index, timestampMs });
-        await this.#removeQuietly(this.#path(name), this.#path(`${name}${META_SUFFIX}`));
+      for (const snapshot of inventoryOf(this.#directory, names).complete.slice(0, -KEPT)) {
+        await this.#removeQuietly(this.#path(dataFileOf(snapshot)), this.#path(metaFileOf(snapshot)));
       }
+      await this.#releaseRemoved();
     } catch (error) {
       // The new snapshot is complete, so this is only a warning.
       this.#logger.warn({ error: messageOf(error) }, 'older snapshots could not be removed');
     }
   }
 
-  /**
-   * Sorts the files into complete snapshots, leftovers and damaged ones. A `.meta` file alone is left from a snapshot
-   * that was not finished. A data file alone is left from the removal of an old snapshot, if there is a newer complete
-   * one; otherwise it is damage.
-   */
-  #inventory(names: readonly string[]): Inventory {
-    const all = new Set(names);
-    const complete: SnapshotName[] = [];
-    const dataOnly: { name: string; snapshot: SnapshotName }[] = [];
-    const leftovers: string[] = [];
-    let unfinishedIndex = 0;
-    for (const name of names) {
-      const parsed = parseFileName(name);
-      if (parsed?.kind === 'snapshot') {
-        const { term, index, timestampMs } = parsed;
-        const snapshot = { term, index, timestampMs };
-        if (all.has(`${name}${META_SUFFIX}`)) complete.push(snapshot);
-        else dataOnly.push({ name, snapshot });
-      } else if (parsed?.kind === 'snapshotMeta' && !all.has(name.slice(0, -META_SUFFIX.length))) {
-        leftovers.push(name);
-        unfinishedIndex = Math.max(unfinishedIndex, parsed.index);
-      }
-    }
-    complete.sort(compareAge);
-    const newest = complete[complete.length - 1];
-    const damagedOnes: DamagedSnapshot[] = [];
-    for (const { name, snapshot } of dataOnly) {
-      if (newest === undefined || compareAge(snapshot, newest) > 0) {
-        const what = `its ${META_SUFFIX} file is missing`;
-        const error = damaged({ directory: this.#directory, file: name, what, lost: lostOf(snapshot) });
-        damagedOnes.push({ ...snapshot, files: [name], error });
-      } else leftovers.push(name);
-    }
-    damagedOnes.sort((a, b) => compareAge(b, a));
-    return { complete, damaged: damagedOnes, leftovers, unfinishedIndex };
+  /** Lets a sweep free the slots of the root files that are gone. */
+  async #releaseRemoved(): Promise<void> {
+    const names = this.#roots?.names ?? [];
+    if (names.length === 0) return;
+    const removed = SnapshotRoots.missing(names, await this.#files.list(this.#directory));
+    if (removed.length > 0) await this.#files.syncDirectory(this.#directory);
+    for (const name of removed) this.#roots!.delete(name);
   }
 
   /** Removes unneeded files. If that fails, it only logs a warning. */
@@ -386,12 +459,4 @@ export class SnapshotStore {
   #path(name: string): string {
     return this.#files.join(this.#directory, name);
   }
-}
-
-function compareAge(a: SnapshotName, b: SnapshotName): number {
-  return a.term - b.term || a.index - b.index || a.timestampMs - b.timestampMs;
-}
-
-function lostOf({ term, index }: SnapshotName): string {
-  return `it holds the state up to entry ${index} of term ${term}`;
 }

@@ -253,13 +253,13 @@ export class LocalNode implements RunningNode {
     await this.#services.http.close();
     await this.#services.archiver?.stop();
     await this.#services.replica.stop();
-    this.#services.memory.close();
     this.#services.history?.close();
     this.#services.past?.close();
     this.#parts.engine.close();
     await this.#services.acceptor.close();
     this.#renouncing?.cancel();
     await this.#noteLeases(undefined);
+    await this.#parts.engine.writeRunners?.close();
     await this.#parts.log.close();
     this.#parts.encryption.close();
   }

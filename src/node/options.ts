@@ -403,9 +403,25 @@ function checkNames(given: object, names: readonly string[], where = ''): void {
   if (unknown !== undefined) refuse(`unknown option "${where}${unknown}"`, `valid options are ${names.join(', ')}`);
 }
 
-/** Returns all limits of the engine: the given ones, and the defaults of the others. */
-export function engineOptionsOf({ sqlite = {}, ...limits }: PartialEngineOptions = {}): EngineOptions {
-  const all = withDefaults({ ...limits, maxStatementMs: statementLimit(limits) }, defaultEngineOptions);
+/** The share of the machine's or container's memory that a node plans with by default. */
+const MEMORY_SHARE = 0.8;
+/** What a busy node needs apart from its page cache. */
+const BASE_MEMORY_BYTES = 400 * 2 ** 20;
+const MIN_CACHE_BYTES = 16 * 2 ** 20;
+
+function derivedFrom(memoryBytes: number): Pick<EngineOptions, 'cacheBytes' | 'maxOldVersionBytes'> {
+  return {
+    cacheBytes: Math.floor(Math.max(MIN_CACHE_BYTES, (memoryBytes - BASE_MEMORY_BYTES) / 2)),
+    maxOldVersionBytes: Math.floor(Math.min(defaultEngineOptions.maxOldVersionBytes, memoryBytes / 4)),
+  };
+}
+
+/** Returns all limits of the engine: the given ones, and the defaults for a process with this much usable memory. */
+export function engineOptionsOf(given: PartialEngineOptions = {}, usableBytes?: number): EngineOptions {
+  const { sqlite = {}, ...limits } = given;
+  const memoryBytes = limits.maxMemoryBytes || (usableBytes && usableBytes * MEMORY_SHARE);
+  const defaults = { ...defaultEngineOptions, ...(memoryBytes ? derivedFrom(memoryBytes) : {}) };
+  const all = withDefaults({ ...limits, maxStatementMs: statementLimit(limits) }, defaults);
   return { ...all, sqlite: withDefaults(sqlite, defaultEngineOptions.sqlite) };
 }
 

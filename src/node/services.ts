@@ -4,7 +4,6 @@ import type { ReplicaState } from '../http/index.ts';
 import { findServer, type Raft } from '../raft/index.ts';
 import type { Joiner } from '../cluster/index.ts';
 import type { Archiver } from '../archive/index.ts';
-import { MemoryKeeper } from '../engine/index.ts';
 import { AppliedIndex } from '../lib/applied-index.ts';
 import { toJson } from '../lib/json.ts';
 import { Peers } from '../peers/index.ts';
@@ -54,7 +53,6 @@ export interface Services {
   /** Undefined if the node has no cluster to join. */
   readonly joiner: Joiner | undefined;
   readonly reporter: Reporter;
-  readonly memory: MemoryKeeper;
   readonly http: HttpAccess;
   readonly archiver: Archiver | undefined;
   /** Undefined without HTTP. */
@@ -86,8 +84,6 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
   const replica = makeReplica(parts, { identity, followers, silenceMs, onEvent, failed });
   const httpReads = appliedIndexOf(replica);
   engine.start(replica);
-  const memory = new MemoryKeeper(engine, host.memory, logger);
-  memory.start();
   const joiner = await makeJoiner(parts, replica);
   const archive = archiveOf(options);
   const archiver = archive && (await startArchiver(archive, parts, replica, () => reporter.report()));
@@ -118,7 +114,7 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
   });
   const gateway = gatewayNode(parts, replica, joiner, reporter, http, archiver);
   const acceptor = makeAcceptor(parts, gateway);
-  return { replica, httpReads, acceptor, events, followers, joiner, reporter, memory, http, archiver, history, past };
+  return { replica, httpReads, acceptor, events, followers, joiner, reporter, http, archiver, history, past };
 }
 
 export function appliedIndexOf(replica: Replica): AppliedIndex {
@@ -152,9 +148,8 @@ function replicaState(replica: Replica, applied: AppliedIndex): ReplicaState {
 /** Closes the services of a node that failed to start. */
 export async function closeUnstarted(
   { engine }: Parts,
-  { memory, http, acceptor, archiver, replica, history, past }: Services,
+  { http, acceptor, archiver, replica, history, past }: Services,
 ): Promise<void> {
-  memory.close();
   history?.close();
   past?.close();
   await http.close();

@@ -74,6 +74,14 @@ export function plainFirstPage(page: Uint8Array, pages: number): Uint8Array {
   return plain;
 }
 
+/** Returns page 1 of a database with `pages` pages, or a corrected copy. C dqlite reads the size from page 1. */
+export function withStatedSize(page: Uint8Array, pages: number): Uint8Array {
+  if (statedSize(page) === pages) return page;
+  const copy = page.slice();
+  restate(copy, pages);
+  return copy;
+}
+
 /** Writes where SQLite's list of free pages begins, and how many pages it names. */
 export function setFreePages(bytes: Uint8Array, trunk: number, count: number): void {
   writeUint32(bytes, FREE_PAGES_OFFSET, trunk);

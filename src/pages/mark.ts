@@ -37,14 +37,6 @@ export class Mark {
     else nodes.retainedNext[previous] = next;
   }
 
-  /** Visits the pages and images in the list that belong to a version. */
-  visit(version: number, visit: (page: number, image: number) => void): void {
-    const nodes = this.#nodes;
-    for (let node = this.#first; node !== NONE; node = nodes.retainedNext[node]!) {
-      if (nodes.version[node]! <= version && nodes.end[node]! > version) visit(nodes.page[node]!, nodes.image[node]!);
-    }
-  }
-
   /** Removes a node from the list and returns it; NONE if the list is empty. */
   take(): number {
     const node = this.#first;

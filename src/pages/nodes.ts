@@ -2,18 +2,18 @@
  * The bookkeeping of page images. Each stored image has one *node*, a record that has nothing to do with the nodes of a
  * cluster. It has the image's page and version, the version up to which the image is valid, its neighbours in the
  * page's chain, and the list of retained images that it is in. Nodes are numbers, and their fields are in typed arrays.
- * A database of a million pages has a million nodes, and the garbage collector need not visit them.
+ * The garbage collector therefore need not visit them.
  *
  * Invariants
  * 1. A page's chain goes from its newest image (the head) to older ones, with strictly decreasing versions.
- * 2. `end` is the first version for which the image is no longer valid; Infinity while it is valid for the newest one.
+ * 2. `end` is the first version for which the image is not used; Infinity while the newest one uses it.
  * 3. A node is in a retained list if and only if `end` is finite.
  */
 
 /** Stands for "no node". */
 export const NONE = -1;
 
-const INITIAL_CAPACITY = 64;
+const INITIAL_CAPACITY = 8;
 
 function grown<T extends Float64Array | Int32Array>(array: T, capacity: number): T {
   const bigger = new (array.constructor as new (length: number) => T)(capacity);
@@ -50,11 +50,6 @@ export class Nodes {
   free(node: number): void {
     this.older[node] = this.#free;
     this.#free = node;
-  }
-
-  /** Makes room for so many nodes at once. */
-  reserve(count: number): void {
-    if (count > this.version.length) this.#grow(count);
   }
 
   #grow(capacity: number): void {

@@ -1,52 +1,64 @@
-/** The pages of one version that the node's thread keeps pinned for this thread, as SQLite sees them. */
+/** The pages of one version that the node's thread holds for this thread, as SQLite sees them. */
 
-import { schemaCookie } from './header.ts';
-import { Mark } from './mark.ts';
-import { Nodes } from './nodes.ts';
-import type { SqlitePages } from './shared-pages.ts';
-import type { PageSlabs } from './slabs.ts';
-import { imageIn, type VersionImages } from './version-images.ts';
+import { COLD, type PageLimits, type PagePool } from './page-pool.ts';
+import type { SharedVersion } from './shared-version.ts';
+import type { Pin, SqlitePages } from './sqlite-pages.ts';
 
 export class PinnedPages implements SqlitePages {
-  readonly slabs: PageSlabs;
   readonly mayShrink = true;
-  readonly #images: VersionImages;
-  readonly #mark = new Mark(new Nodes(), 0);
+  readonly committed: number;
+  readonly newest: number;
+  readonly limits: PageLimits;
+  readonly #pool: PagePool;
+  readonly #version: SharedVersion;
 
-  constructor(slabs: PageSlabs, images: VersionImages) {
-    this.slabs = slabs;
-    this.#images = images;
-    this.#mark.version = images.version;
+  constructor(pool: PagePool, version: SharedVersion) {
+    this.#pool = pool;
+    this.#version = version;
+    this.limits = pool.limits;
+    this.committed = this.newest = version.version;
   }
 
-  get committed(): number {
-    return this.#images.version;
+  sizeAt(): number {
+    return this.#version.size;
   }
 
-  get newest(): number {
-    return this.#images.version;
+  #imageOf(page: number): number {
+    const { pages, images } = this.#version;
+    // A small database is completely in memory.
+    if (pages[page - 1] === page) return images[page - 1]!;
+    let low = 0;
+    let high = pages.length;
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      if (pages[middle]! < page) low = middle + 1;
+      else high = middle;
+    }
+    return pages[low] === page ? images[low]! : COLD;
   }
 
-  sizeAt(_version: number): number {
-    return this.#images.size;
+  read(page: number, _version: number, target: Uint8Array, at: number, from: number, size: number): boolean {
+    const image = this.#imageOf(page);
+    if (image === COLD) return this.#pool.copyCold(this.#version.stored, page, target, at, from, size);
+    this.#pool.copy(image, target, at, from, size);
+    return false;
   }
 
-  imageAt(page: number, _version: number): number {
-    return imageIn(this.#images, page);
+  firstPage(): Uint8Array {
+    return this.#pool.slabs.view(this.#imageOf(1));
   }
 
-  schemaCookieAt(version: number): number {
-    const image = this.imageAt(1, version);
-    return schemaCookie(this.slabs.bytesOf(image), this.slabs.offsetOf(image));
+  schemaCookieAt(): number {
+    return this.#pool.schemaCookieOf(this.#imageOf(1));
   }
 
-  pin(_version: number): Mark {
-    return this.#mark;
+  pin(): Pin {
+    return this.#version;
   }
 
-  unpin(_mark: Mark): void {}
+  unpin(): void {}
 
-  mayHave(_size: number): boolean {
+  mayHave(): boolean {
     return true;
   }
 

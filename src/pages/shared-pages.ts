@@ -6,32 +6,17 @@
  * version until its end. The pages that it writes stay here, and `letGo` returns them.
  */
 
-import { Mark } from './mark.ts';
-import { Nodes } from './nodes.ts';
-import type { PageStore } from './page-store.ts';
-import { schemaCookie } from './header.ts';
-import { NOTICES, placeOf, settle, SIZE, VERSION, type HeldVersion, type TableNotice } from './shared-table.ts';
+import type { OpenBlocking } from '../lib/blocking-file.ts';
+import { LOCK_BYTE_PAGE, schemaCookie } from './header.ts';
+import { PageFile } from './page-file.ts';
+import { COLD, PagePool, type PageLimits } from './page-pool.ts';
+import { NOTICES, placeOf, settle, SIZE, VERSION } from './shared-table.ts';
+import type { HeldVersion, Places, TableNotice } from './shared-table.ts';
 import { PageSlabs } from './slabs.ts';
+import type { Pin, SqlitePages } from './sqlite-pages.ts';
+import { NOTHING_STORED } from './stored-version.ts';
 import { WriteSet } from './write-set.ts';
-import { addWritten, takeWritten, type WrittenPages } from './written-pages.ts';
-
-/** A page store as SQLite sees it. */
-export type SqlitePages = Pick<
-  PageStore,
-  | 'slabs'
-  | 'committed'
-  | 'newest'
-  | 'mayShrink'
-  | 'mayHave'
-  | 'sizeAt'
-  | 'imageAt'
-  | 'schemaCookieAt'
-  | 'pin'
-  | 'unpin'
-  | 'begin'
-  | 'publish'
-  | 'skipVersion'
->;
+import { packPages, type WrittenPages } from './written-pages.ts';
 
 /** How often to look whether the node has entered a version completely. That takes it some microseconds. */
 const MAX_LOOKS = 10_000;
@@ -42,10 +27,12 @@ const OVERTAKEN = new Error('concurrent commits invalidated this read');
 const noCells = (): Int32Array => new Int32Array(placeOf(SIZE) + 2);
 
 export class SharedPages implements SqlitePages {
-  readonly slabs: PageSlabs = new PageSlabs();
   readonly mayShrink = true;
+  readonly limits: PageLimits;
+  readonly #pool: PagePool;
+  readonly #openFile: OpenBlocking;
   readonly #take: () => TableNotice | undefined;
-  readonly #spare: SharedArrayBuffer[];
+  #base = NOTHING_STORED;
   #cells: Int32Array = noCells();
   /** The number of notices of the table that were taken. */
   #noticesTaken = -1;
@@ -72,7 +59,7 @@ export class SharedPages implements SqlitePages {
   #isHeld = false;
   /** The pages that SQLite has committed while holding the lock. It can commit repeatedly if user functions write. */
   #written: WriteSet | undefined = undefined;
-  readonly #mark = new Mark(new Nodes(), 0);
+  readonly #mark = { version: 0 };
   readonly #own = new Int32Array(new SharedArrayBuffer(4));
   /**
    * Whether SQLite may have parsed a schema that never was, or that another one has replaced under the same cookie. To be
@@ -81,12 +68,14 @@ export class SharedPages implements SqlitePages {
   isSchemaDoubtful = false;
 
   /**
-   * `take` returns the next notice that has come; undefined if there is none. `spare`: memory for the pages of transactions,
-   * which all databases of this thread share.
+   * `take` returns the next notice that has come; undefined if there is none. `spare`: memory for the pages of
+   * transactions, which all databases of this thread share.
    */
-  constructor(take: () => TableNotice | undefined, spare: SharedArrayBuffer[] = []) {
+  constructor(take: () => TableNotice | undefined, openFile: OpenBlocking, spare: Uint8Array[] = []) {
     this.#take = take;
-    this.#spare = spare;
+    this.#openFile = openFile;
+    this.#pool = new PagePool(new PageSlabs(spare));
+    this.limits = this.#pool.limits;
   }
 
   /** Handles a notice. To be called between reads. */
@@ -97,18 +86,24 @@ export class SharedPages implements SqlitePages {
         if (this.#isHeld) this.#isOvertaken = true;
         this.#cells = notice.cells;
         this.#table = notice.number;
-        notice.memories.forEach((memory, slab) => this.slabs.setMemory(slab, memory));
+        this.#attach(notice.places);
         this.#noticesTaken = -1;
         this.#coming = 0;
         this.#isOpen = true;
         this.#doubt();
         return;
-      case 'memory':
-        this.slabs.setMemory(notice.slab, notice.memory);
+      case 'places':
+        this.#attach(notice.places);
         return;
       case 'closed':
         this.close();
     }
+  }
+
+  #attach({ memories, base, file }: Places): void {
+    this.#pool.slabs.attach(memories);
+    this.#pool.file = file && PageFile.attach(this.#openFile, file);
+    this.#base = base;
   }
 
   /** Whether the node lets this thread read. */
@@ -119,7 +114,7 @@ export class SharedPages implements SqlitePages {
   /** Drops all memory of the node. */
   close(): void {
     this.#isOpen = false;
-    this.slabs.forgetMemories();
+    this.#attach({ memories: [], base: NOTHING_STORED, file: undefined });
   }
 
   /** As `close`, but notices of another table will come. */
@@ -184,7 +179,6 @@ export class SharedPages implements SqlitePages {
   hold({ table, version }: HeldVersion): boolean {
     if (!this.start() || this.#isOvertaken || this.#table !== table || this.#version !== version) return false;
     this.#isHeld = true;
-    this.slabs.beginOwn(this.#spare);
     // For some statements, such as ALTER TABLE, SQLite does not look whether the schema that it has parsed is the newest.
     const cookie = this.#size === 0 ? 0 : this.schemaCookieAt(this.#label);
     if (cookie !== this.#cookie) this.isSchemaDoubtful = true;
@@ -204,23 +198,28 @@ export class SharedPages implements SqlitePages {
 
   /** Ends the transaction. Returns what SQLite has committed; undefined if that is nothing. */
   letGo(): WrittenPages | undefined {
-    const written = this.#written && takeWritten(this.#written, this.slabs);
+    const written = this.#written && this.#pack(this.#written);
     this.#written = undefined;
     this.#isHeld = false;
-    this.slabs.endOwn();
+    this.#pool.slabs.clear();
     // Nobody knows yet whether the next version will have what SQLite has in its cache.
     if (written !== undefined) this.#label++;
     return written;
+  }
+
+  #pack({ size, images }: WriteSet): WrittenPages {
+    const numbers = [...images.keys()].filter(page => page !== LOCK_BYTE_PAGE);
+    return { size, pages: packPages(numbers, page => this.#pool.slabs.view(images.get(page)!)) };
   }
 
   /** The image stays as it is while the node holds the version, also when others have committed something. */
   #heldImageOf(page: number): number {
     while (!this.hasLostLock) {
       const cells = this.#cells;
-      const image = Atomics.load(cells, placeOf(page));
+      const image = Atomics.load(cells, placeOf(page)) - 1;
       if (!this.#isOld(Atomics.load(cells, placeOf(page) + 1))) break;
       if (Atomics.load(cells, NOTICES) === this.#noticesTaken) return image;
-      // Perhaps only memory that the image does not need.
+      // More slabs or a new base do not invalidate the version.
       this.#takeNotices();
       if (cells !== this.#cells) break;
     }
@@ -247,12 +246,32 @@ export class SharedPages implements SqlitePages {
     return this.#written?.size ?? this.#size;
   }
 
-  /** Throws if a newer version has replaced the page. */
-  imageAt(page: number, _version: number): number {
-    if (this.#isHeld) return this.#written?.imageOf(page) ?? this.#heldImageOf(page);
+  /** Also throws if a newer version has replaced the page. */
+  read(page: number, _version: number, target: Uint8Array, at: number, from: number, size: number): boolean {
+    for (;;) {
+      const image = this.#imageOf(page);
+      if (image !== COLD) {
+        this.#pool.copy(image, target, at, from, size);
+        return false;
+      }
+      try {
+        return this.#pool.copyCold(this.#base, page, target, at, from, size);
+      } catch (error) {
+        // The node may have replaced the base and reused its slots during the read.
+        if (Atomics.load(this.#cells, NOTICES) === this.#noticesTaken) throw error;
+      }
+    }
+  }
+
+  firstPage(): Uint8Array {
+    return this.#pool.slabs.view(this.#imageOf(1));
+  }
+
+  #imageOf(page: number): number {
+    if (this.#isHeld) return this.#written?.images.get(page) ?? this.#heldImageOf(page);
     const cells = this.#cells;
     const place = placeOf(page);
-    const image = Atomics.load(cells, place);
+    const image = Atomics.load(cells, place) - 1;
     const stamp = Atomics.load(cells, place + 1);
     if (this.#isOvertaken || !this.#isOld(stamp) || Atomics.load(cells, NOTICES) !== this.#noticesTaken) {
       this.#isOvertaken = true;
@@ -268,33 +287,32 @@ export class SharedPages implements SqlitePages {
     return image;
   }
 
-  schemaCookieAt(version: number): number {
-    const image = this.imageAt(1, version);
-    return schemaCookie(this.slabs.bytesOf(image), this.slabs.offsetOf(image));
+  schemaCookieAt(_version: number): number {
+    return this.#pool.schemaCookieOf(this.#imageOf(1));
   }
 
-  pin(version: number): Mark {
+  pin(version: number): Pin {
     this.#mark.version = version;
     return this.#mark;
   }
 
-  unpin(_mark: Mark): void {}
+  unpin(_pin: Pin): void {}
 
   mayHave(_size: number): boolean {
     return true;
   }
 
   begin(version: number = this.#label): WriteSet {
-    return new WriteSet(this.slabs, this.sizeAt(version));
+    return new WriteSet(this.#pool, this.sizeAt(version));
   }
 
   /** Keeps the pages for `letGo`. */
-  publish(set: WriteSet, _writer?: Mark): Mark {
-    const first = set.imageOf(1);
-    const cookie =
-      first === undefined ? undefined : schemaCookie(this.slabs.bytesOf(first), this.slabs.offsetOf(first));
-    if (cookie !== undefined && cookie !== this.schemaCookieAt(this.#label)) this.isSchemaDoubtful = true;
-    addWritten((this.#written ??= this.begin()), set, this.slabs);
+  publish(set: WriteSet): Pin {
+    const { firstPage } = set;
+    if (firstPage !== undefined && schemaCookie(firstPage) !== this.schemaCookieAt(this.#label)) {
+      this.isSchemaDoubtful = true;
+    }
+    (this.#written ??= this.begin()).absorb(set);
     return this.pin(++this.#label);
   }
 

@@ -3,9 +3,10 @@
  * writes this table; a thread that reads the database by itself has it as `SharedPages`. Readers take no lock and tell
  * the node nothing, so the node may replace and overwrite what they are reading. They notice that at the end.
  *
- * The table has two words for each page: its image, and its *stamp*, the version that has written the image. Page 0
- * stands for the size of the database. What does not fit into words comes as a *notice*, a message of the port that each
- * reader has: a new table, or the memory of a slab. The table counts the notices.
+ * The table has two words for each page: its image plus one, and its *stamp*, the version that has written the image.
+ * The first word of a cold page is 0, so that a table needs memory only where pages have changed. Page 0 stands for the
+ * size of the database. What does not fit into words comes as a *notice*, a message of the port that each reader has: a
+ * new table, more slabs, or a new base for the cold pages. The table counts the notices.
  *
  * Orders that readers rely on. Atomic operations of one thread take effect in their order:
  * 1. The stamp of a page is stored before its image, and read after it. So a reader that sees a new image sees its stamp.
@@ -20,8 +21,9 @@
  * but not an atomic load behind that store: hence `settle`, here and at the end of a read.
  */
 
+import type { SharedPageFile } from './page-file.ts';
 import type { Batch, PageStore } from './page-store.ts';
-import { SLAB_SLOTS } from './slabs.ts';
+import type { StoredVersion } from './stored-version.ts';
 
 /** The positions of the newest version and of the number of notices. */
 export const VERSION = 0;
@@ -35,17 +37,17 @@ export const SIZE = 0;
 const MAX_STAMP = 2 ** 31 - 1;
 const MIN_PAGES = 512;
 
+/** Where the pages of a table are. */
+export interface Places {
+  readonly memories: readonly SharedArrayBuffer[];
+  readonly base: StoredVersion;
+  readonly file: SharedPageFile | undefined;
+}
+
 export type TableNotice =
-  /** Another table, and the memory of all slabs that it needs, by their numbers. */
-  | {
-      readonly kind: 'table';
-      /** Counts the tables of the database. */
-      readonly number: number;
-      readonly cells: Int32Array;
-      readonly memories: readonly (SharedArrayBuffer | undefined)[];
-    }
-  /** Undefined: the slab was returned to the system. */
-  | { readonly kind: 'memory'; readonly slab: number; readonly memory: SharedArrayBuffer | undefined }
+  /** `number` counts the tables of the database. */
+  | { readonly kind: 'table'; readonly number: number; readonly cells: Int32Array; readonly places: Places }
+  | { readonly kind: 'places'; readonly places: Places }
   /** The node has closed the database. */
   | { readonly kind: 'closed' };
 
@@ -69,8 +71,8 @@ export class SharedTable {
   #number = 0;
   /** The version from which stamps count. */
   #firstVersion = 0;
-  /** The slabs that readers know. */
-  readonly #memories: (SharedArrayBuffer | undefined)[] = [];
+  /** The number of slabs that all readers know. */
+  #slabCount = 0;
   #isOutdated = false;
 
   /** `post` sends a notice to all readers. */
@@ -83,7 +85,7 @@ export class SharedTable {
 
   /** What a new reader needs first. */
   get notice(): TableNotice {
-    return { kind: 'table', number: this.#number, cells: this.#cells, memories: this.#memories };
+    return { kind: 'table', number: this.#number, cells: this.#cells, places: this.#places };
   }
 
   /** The newest committed version. */
@@ -97,12 +99,13 @@ export class SharedTable {
   }
 
   /** Enters the newest committed version. The images that it replaces must not be free yet. */
-  committed({ version, size, pages, images }: Batch): void {
+  committed({ version, size, pages, hasSpilled }: Batch): void {
     const cells = this.#cells;
     const stamp = version - this.#firstVersion;
-    if (this.#isOutdated || stamp > this.#maxStamp || placeOf(size) + 1 >= cells.length) return this.#renew();
-    for (const image of images) this.#show(image);
-    for (let i = 0; i < pages.length; i++) this.#enter(pages[i]!, images[i]!, stamp);
+    const fits = stamp <= this.#maxStamp && placeOf(size) + 1 < cells.length;
+    if (this.#isOutdated || hasSpilled || !fits) return this.#renew();
+    if (this.#slabCount !== this.#store.pool.slabs.slabCount) this.#notify();
+    for (const page of pages) this.#enter(page, this.#store.imageAt(page, version) + 1, stamp);
     const sizeBefore = cells[placeOf(SIZE)]!;
     for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, placeOf(page) + 1, stamp);
     if (size !== sizeBefore) this.#enter(SIZE, size, stamp);
@@ -116,31 +119,14 @@ export class SharedTable {
     Atomics.store(this.#cells, place, image);
   }
 
-  /**
-   * Images of the pages from `first` up to `end` have moved to other slots, with the same content. The slots that they
-   * have left must not be used again before this returns.
-   */
-  moved(first: number, end: number): void {
+  /** These pages have become cold, and the base has changed. Their images must not be reused before this returns. */
+  evicted(pages: readonly number[]): void {
     const cells = this.#cells;
-    const { committed } = this.#store;
-    let hasMoved = false;
-    for (let page = first; page < end && page <= cells[placeOf(SIZE)]!; page++) {
-      const image = this.#store.imageAt(page, committed);
-      if (cells[placeOf(page)] === image) continue;
-      this.#show(image);
-      Atomics.store(cells, placeOf(page), image);
-      hasMoved = true;
-    }
-    // The stamps are the same, so only this shows a reader that the old slots are no longer what it has read.
-    if (hasMoved) Atomics.add(cells, NOTICES, 1);
+    this.#notify();
+    for (const page of pages) Atomics.store(cells, placeOf(page), 0);
+    // A reader may have taken the notice, and then an image that was still in the table.
+    Atomics.add(cells, NOTICES, 1);
     settle(cells);
-  }
-
-  /** Slabs were returned to the system, which gets their memory when the readers have dropped it too. */
-  released(): void {
-    for (const [slab, memory] of this.#memories.entries()) {
-      if (memory !== undefined && this.#store.slabs.memoryOf(slab) !== memory) this.#notify(slab, undefined);
-    }
   }
 
   /** Ends all reads. */
@@ -149,32 +135,26 @@ export class SharedTable {
     Atomics.add(this.#cells, NOTICES, 1);
   }
 
-  /** Makes sure that readers know the memory of an image. */
-  #show(image: number): void {
-    const slab = Math.floor(image / SLAB_SLOTS);
-    const memory = this.#store.slabs.memoryOf(slab);
-    if (this.#memories[slab] !== memory) this.#notify(slab, memory);
+  get #places(): Places {
+    const { pool, committed } = this.#store;
+    return { memories: pool.slabs.memories, base: this.#store.baseAt(committed), file: pool.file?.share() };
   }
 
-  #notify(slab: number, memory: SharedArrayBuffer | undefined): void {
-    this.#memories[slab] = memory;
-    this.#post({ kind: 'memory', slab, memory });
+  #notify(): void {
+    this.#slabCount = this.#store.pool.slabs.slabCount;
+    this.#post({ kind: 'places', places: this.#places });
     Atomics.add(this.#cells, NOTICES, 1);
   }
 
   /** Makes a new table of the committed version. The old one is never changed again, so its readers must leave it. */
   #renew(): void {
-    const { committed, slabs } = this.#store;
+    const { committed, pool } = this.#store;
     const size = this.#store.sizeAt(committed);
     const old = this.#cells;
     const cells = new Int32Array(new SharedArrayBuffer(4 * placeOf(Math.max(MIN_PAGES, 2 * size))));
     cells[placeOf(SIZE)] = size;
-    for (let page = 1; page <= size; page++) {
-      const image = this.#store.imageAt(page, committed);
-      cells[placeOf(page)] = image;
-      const slab = Math.floor(image / SLAB_SLOTS);
-      this.#memories[slab] = slabs.memoryOf(slab);
-    }
+    for (const [page, image] of this.#store.pagesAt(committed).images) cells[placeOf(page)] = image + 1;
+    this.#slabCount = pool.slabs.slabCount;
     this.#cells = cells;
     this.#number++;
     this.#firstVersion = committed;

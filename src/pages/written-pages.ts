@@ -1,7 +1,8 @@
-/** The pages that a transaction has written in a thread that reads the database by itself (`shared-pages.ts`). */
+/** The changed pages of a transaction, as bytes that can be sent to another thread or process. */
 
+import { uint32At } from '../lib/bytes.ts';
 import { LOCK_BYTE_PAGE } from './header.ts';
-import { PAGE_SIZE, type PageSlabs } from './slabs.ts';
+import { PAGE_SIZE } from './slabs.ts';
 import type { WriteSet } from './write-set.ts';
 
 export interface WrittenPages {
@@ -11,31 +12,24 @@ export interface WrittenPages {
   readonly pages: Uint8Array;
 }
 
-/** Moves the pages of one commit from `set` into `all`, which accumulates the pages of earlier commits. */
-export function addWritten(all: WriteSet, set: WriteSet, slabs: PageSlabs): void {
-  const { images, size, baseLimit } = set;
-  all.truncate(Math.max(1, baseLimit));
-  for (const [page, image] of images) {
-    all.drop(page);
-    all.adopt(page, image);
+const NUMBER_SIZE = 8;
+const RECORD_SIZE = NUMBER_SIZE + PAGE_SIZE;
+
+/** Encodes `WrittenPages.pages`. */
+export function packPages(numbers: readonly number[], content: (page: number) => Uint8Array): Uint8Array {
+  const bytes = new Uint8Array(numbers.length * RECORD_SIZE);
+  const view = new DataView(bytes.buffer);
+  for (const [i, page] of numbers.entries()) {
+    view.setUint32(i * RECORD_SIZE, page, true);
+    bytes.set(content(page), i * RECORD_SIZE + NUMBER_SIZE);
   }
-  // SQLite does not write pages that were allocated and freed within the transaction. They are zeros.
-  for (let page = baseLimit + 1; page <= size; page++) if (!images.has(page)) slabs.view(all.write(page)).fill(0);
-  images.clear();
-  all.truncate(size);
+  return bytes;
 }
 
-/** Takes the pages out of a set that `addWritten` has filled. */
-export function takeWritten(set: WriteSet, slabs: PageSlabs): WrittenPages {
-  const { images, size } = set;
-  const written = [...images].filter(([page]) => page !== LOCK_BYTE_PAGE);
-  const pages = new Uint8Array(written.length * (8 + PAGE_SIZE));
-  const view = new DataView(pages.buffer);
-  for (const [i, [page, image]] of written.entries()) {
-    const start = i * (8 + PAGE_SIZE);
-    view.setUint32(start, page, true);
-    pages.set(slabs.view(image), start + 8);
+/** Writes the result of `packPages` into a set. */
+export function unpackPages(bytes: Uint8Array, set: WriteSet): void {
+  for (let start = 0; start < bytes.length; start += RECORD_SIZE) {
+    const page = uint32At(bytes, start);
+    if (page !== LOCK_BYTE_PAGE) set.write(page, bytes, start + NUMBER_SIZE);
   }
-  set.discard();
-  return { size, pages };
 }

@@ -27,6 +27,9 @@ const REPLICATOR: Replicator = {
   hasLease: () => true,
   confirmLeadership: confirmed => confirmed(true),
   confirmBeside: read => read(),
+  fail: error => {
+    throw error;
+  },
 };
 
 export class PastServer {

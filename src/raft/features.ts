@@ -4,7 +4,8 @@
  * log (design rules, "Shrinking databases"). The election timeout beside it promises that the member refuses to vote
  * for that time after it has heard from its leader, and after it starts. It is 0 without leases (design rules,
  * "Leases"). The lowest bit promises that the member can apply parts of transactions (design rules, "Large
- * transactions"). The next one asks the leader to announce commits (design rules, "Local reads").
+ * transactions"). The next one asks the leader to announce commits (design rules, "Local reads"). The third
+ * one promises that transactions of any size need no more memory on the member (design rules, "The page file").
  */
 
 /** The highest byte of the word, by which a dqlite-node member is recognised. */
@@ -14,10 +15,12 @@ const TIMEOUT_SHIFT = 32n;
 const TIMEOUT_MASK = 0xffffffn;
 const ACCEPTS_PARTS = 1n;
 const WANTS_COMMITS = 2n;
+const HAS_PAGE_FILE = 4n;
 
 export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false): bigint {
   const timeout = BigInt(Math.min(Math.round(electionTimeoutMs), Number(TIMEOUT_MASK)));
-  return (DQLITE_NODE << MARK_SHIFT) | (timeout << TIMEOUT_SHIFT) | ACCEPTS_PARTS | (wantsCommits ? WANTS_COMMITS : 0n);
+  const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | (wantsCommits ? WANTS_COMMITS : 0n);
+  return (DQLITE_NODE << MARK_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
 }
 
 function isDqliteNode(features: bigint | undefined): features is bigint {
@@ -32,6 +35,10 @@ export function electionTimeoutOf(features: bigint | undefined): number | undefi
 /** Returns whether a member can apply parts of transactions. */
 export function acceptsParts(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & ACCEPTS_PARTS) !== 0n;
+}
+
+export function hasPageFile(features: bigint | undefined): boolean {
+  return isDqliteNode(features) && (features & HAS_PAGE_FILE) !== 0n;
 }
 
 /** Returns whether a member wants to know of each commit at once. */

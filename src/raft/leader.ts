@@ -104,6 +104,12 @@ export class Leader {
     return true;
   }
 
+  /** Whether all members that have replied can keep their databases on disk. */
+  get hasPagedMembers(): boolean {
+    for (const progress of this.#progress.values()) if (progress.hasPageFile === false) return false;
+    return true;
+  }
+
   /** Whether a member that wants to know of each commit does not know of the last one. */
   get hasUnannounced(): boolean {
     for (const progress of this.#progress.values()) if (progress.lacksCommit(this.#core.commitIndex)) return true;

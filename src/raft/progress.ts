@@ -14,7 +14,7 @@
  */
 
 import { Queue } from '../lib/queue.ts';
-import { acceptsParts, electionTimeoutOf, wantsCommits } from './features.ts';
+import { acceptsParts, electionTimeoutOf, hasPageFile, wantsCommits } from './features.ts';
 import type { Index, Peer } from './types.ts';
 
 interface Sent {
@@ -82,6 +82,8 @@ export class Progress {
   maybeShrunkIndex: Index = 0;
   /** Whether the member can apply parts of transactions; undefined before the first reply. */
   acceptsParts: boolean | undefined = undefined;
+  /** Whether the member can keep its databases on disk; undefined before the first reply. */
+  hasPageFile: boolean | undefined = undefined;
   /** Whether the member wants to know of each commit at once, because clients read its copy. */
   wantsCommits = false;
   /** The commit index in the last message to the member. */
@@ -135,6 +137,7 @@ export class Progress {
     this.isOld = features === undefined;
     this.electionTimeoutMs = electionTimeoutOf(features);
     this.acceptsParts = acceptsParts(features);
+    this.hasPageFile = hasPageFile(features);
     this.wantsCommits = wantsCommits(features);
   }
 

@@ -150,6 +150,11 @@ export class Raft {
     return this.#leader?.acceptsParts === true;
   }
 
+  /** Leader: whether all members can keep their databases on disk, as far as they have replied. */
+  get hasPagedMembers(): boolean {
+    return this.#leader?.hasPagedMembers === true;
+  }
+
   /** Leader: whether a member that wants to know of each commit does not know of the last one. See `announce`. */
   get hasUnannounced(): boolean {
     return this.#leader?.hasUnannounced === true;

@@ -59,7 +59,7 @@ export class Applier {
     const { engine, raft } = this.#loop;
     let pendingBytes = logBytes + raft.log.dataBytes;
     for (const [position, { type, data }] of entries.entries()) {
-      const reason = type === 'command' ? commandDefect(data, pendingBytes, engine.databases) : undefined;
+      const reason = type === 'command' ? commandDefect(data, pendingBytes, engine.catalog) : undefined;
       if (reason !== undefined) return { position, reason };
       pendingBytes += data.length;
     }

@@ -4,8 +4,8 @@
  *
  * The loop calls these parts: `applier.ts` applies committed entries, `log-writer.ts` writes the log,
  * `write-recovery.ts` handles a disk that refuses writes, `snapshots.ts` takes snapshots, `incoming-snapshots.ts`
- * receives them, `catch-up.ts` serves members that are behind, and `core-requests.ts` keeps requests to the core until
- * they are finished.
+ * receives them, `page-upkeep.ts` maintains the page file, `catch-up.ts` serves members that are behind, and
+ * `core-requests.ts` keeps requests to the core until they are finished.
  */
 
 import type { Clock, Connection, Host, Logger, Random, Timer } from '../host/types.ts';
@@ -43,6 +43,7 @@ import { IncomingSnapshots } from './incoming-snapshots.ts';
 import { Inquiries, type ReadMembers } from './inquiries.ts';
 import { LeaderWatch } from './leader-watch.ts';
 import { LogWriter } from './log-writer.ts';
+import { PageUpkeep } from './page-upkeep.ts';
 import { Snapshots, type SnapshotOptions } from './snapshots.ts';
 import { Starvation } from './starvation.ts';
 import { WriteRecovery } from './write-recovery.ts';
@@ -98,6 +99,7 @@ export class Replica implements Replicator, CoreLoop {
   readonly #applier: Applier;
   readonly #snapshots: Snapshots;
   readonly #recovery: WriteRecovery;
+  readonly #pageUpkeep: PageUpkeep | undefined;
   /** Outputs of the core that are not carried out yet. Each one is carried out completely before the next. */
   readonly #outputs = new Queue<Output>();
   #isCarrying = false;
@@ -156,6 +158,12 @@ export class Replica implements Replicator, CoreLoop {
       engine,
     );
     this.#snapshots = new Snapshots(this, this.#applier, this.#writer, options);
+    this.#pageUpkeep =
+      log.pages &&
+      new PageUpkeep(this, log.pages, {
+        snapshotsWanted: () => this.#snapshots.replaceAll(),
+        handoverWanted: () => this.transfer(0n, () => {}),
+      });
     this.#incoming = new IncomingSnapshots(this, this.#complaints);
     this.#catchUp = new CatchUp(this, this.#peers);
     this.#inquiries = new Inquiries(this, options.readMembers);
@@ -188,6 +196,11 @@ export class Replica implements Replicator, CoreLoop {
   /** Takes a snapshot of this entry or a later one soon. */
   wantSnapshot(index: Index): void {
     this.#snapshots.want(index);
+  }
+
+  /** What is wrong with this node's page file, and what to do about it. */
+  get pageDamage(): string | undefined {
+    return this.#pageUpkeep?.damage;
   }
 
   /** Whether this node belongs to no cluster yet. */
@@ -328,7 +341,8 @@ export class Replica implements Replicator, CoreLoop {
     await this.#writer.idle();
     await this.#recovery.idle();
     await this.#writer.snapshotTaken;
-    if (!this.#hasFailed && !this.#applier.isPaused) await this.#snapshots.removeObstacles();
+    await this.#pageUpkeep?.running;
+    if (!this.#hasFailed && !this.#applier.isPaused) await this.#snapshots.prepareForStop();
     await this.#options.identity.saved;
   }
 
@@ -368,7 +382,8 @@ export class Replica implements Replicator, CoreLoop {
       if (this.#starvation.ticked(nowMs, lateMs)) this.#yieldLeadership();
       if (this.#options.identity.id === undefined) this.guard(() => this.#seekIdentity());
       this.log.checkDirectory().catch((error: unknown) => this.fail(error));
-      if (this.#snapshots.hasObstacle) this.#snapshots.consider();
+      if (this.#snapshots.hasChore) this.#snapshots.consider();
+      this.#pageUpkeep?.tick();
       this.#tick();
     };
     // Node.js runs timers before it reads sockets. Let it read them first, so that messages that have arrived count
@@ -397,6 +412,7 @@ export class Replica implements Replicator, CoreLoop {
     for (const output of this.raft.step(input, this.clock.monotonicMs())) this.#outputs.push(output);
     this.engine.mayShrink = !this.raft.hasOldMembers;
     this.engine.acceptsParts = this.raft.acceptsParts;
+    this.engine.hasPagedMembers = this.raft.hasPagedMembers;
     if (this.#isCarrying) return;
     this.#isCarrying = true;
     try {

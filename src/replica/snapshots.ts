@@ -9,20 +9,20 @@ import type { Applier } from './applier.ts';
 import type { CoreLoop } from './core-loop.ts';
 import type { LogWriter } from './log-writer.ts';
 
+/** A snapshot is due when the log since the last one has this many bytes (design rules, "Snapshots"). */
+const LOG_BYTES = 64 * 1024 * 1024;
 /**
- * A snapshot is due when the log since the last one has as many bytes as the databases, within these limits (design
- * rules, "Snapshots").
- */
-const LOG_BYTES_MIN = 64 * 1024 * 1024;
-const LOG_BYTES_MAX = 4 * 1024 * 1024 * 1024;
-/**
- * The bytes of log that stay before a snapshot, as a multiple of the databases' size or of `LOG_BYTES_MIN`. With them
- * the log usually reaches back to the previous snapshot.
+ * The bytes of log that stay before a snapshot, as a multiple of `LOG_BYTES`. With them the log usually reaches back to
+ * the previous snapshot. For a member that is behind, the same multiple of the databases' size may stay.
  */
 const RETAINED_RATIO = 1.25;
+/** A node with a page file takes a snapshot when it stops, if its next start would otherwise replay this much log. */
+const STOP_LOG_BYTES = 4 * 1024 * 1024;
+/** The number of snapshots on disk. */
+const KEPT = 2;
 /**
- * The pause after a snapshot before another one is taken only because of an obstacle: `OBSTACLE_PAUSE_MS`, or
- * `OBSTACLE_PAUSE_RATIO` times as long as the snapshot took, whichever is longer.
+ * The pause after a snapshot before another one is taken only because of an obstacle or to free disk space:
+ * `OBSTACLE_PAUSE_MS`, or `OBSTACLE_PAUSE_RATIO` times as long as the snapshot took, whichever is longer.
  */
 const OBSTACLE_PAUSE_MS = 10_000;
 /** Time before the next attempt after a failed one. */
@@ -36,8 +36,12 @@ const UNFINISHED =
   'the node is stopping in the middle of a large transaction: start and stop it once more before using the ' +
   'directory with another dqlite version';
 
+const CONVERTED =
+  'the databases are now in the page file: run "dqlite-node convert" before using this directory with C dqlite or a ' +
+  'version before 0.5.0';
+
 export interface SnapshotOptions {
-  /** Take a snapshot after this many entries. With 0, only the sizes of log and databases matter. */
+  /** Take a snapshot after this many entries. With 0, only the size of the log matters. */
   readonly snapshotThreshold: number;
   /** Entries that stay on disk before a snapshot. */
   readonly snapshotTrailing: number;
@@ -62,6 +66,8 @@ export class Snapshots {
   /** No snapshot is taken because of that entry before this time. */
   #obstaclePausedUntilMs = 0;
   #pausedUntilMs = 0;
+  /** The number of snapshots to take even if nothing is written. */
+  #replacements = 0;
 
   constructor(loop: CoreLoop, applier: Applier, writer: LogWriter, options: SnapshotOptions) {
     this.#loop = loop;
@@ -71,6 +77,8 @@ export class Snapshots {
     this.#lastIndex = applier.lastIndex;
     this.#startIndex = applier.lastIndex;
     this.#logBytes = loop.log.bytesAfter(applier.lastIndex);
+    // Until a large whole snapshot is replaced by a root file, each start has to convert it again.
+    if (this.#isPaged && loop.log.storedDatabases === undefined) this.replaceAll();
   }
 
   /** Bytes of entries since the last snapshot. */
@@ -90,21 +98,37 @@ export class Snapshots {
     this.consider();
   }
 
+  /** Replaces the snapshots on disk soon, so that the space of their pages becomes free. */
+  replaceAll(): void {
+    this.#replacements = KEPT;
+  }
+
+  /** Whether a snapshot may become due without any new entry. */
+  get hasChore(): boolean {
+    return this.hasObstacle || this.#replacements > 0;
+  }
+
+  /** Whether the databases are so large that a new snapshot would be a root file. */
+  get #isPaged(): boolean {
+    const { engine, log } = this.#loop;
+    return engine.databaseBytes > (log.pages?.flushBytes ?? Infinity);
+  }
+
   /** Takes a snapshot if one is due. */
   consider(): void {
-    const { engine, log, raft, isStopped } = this.#loop;
+    const { clock, engine, log, raft, isStopped } = this.#loop;
     const { lastIndex } = this.#applier;
     if (isStopped || this.#writer.snapshotTaken !== undefined || !this.#writer.allowsSnapshot) return;
     if (this.#isObstacleDue && log.isRemovable(this.#obstacleIndex)) {
       this.#writer.snapshotTaken = this.#removeEntries();
       return;
     }
-    if (lastIndex === this.#lastIndex || engine.unfinished.size > 0) return;
+    const isReplacing = this.#replacements > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#obstaclePausedUntilMs;
+    if ((lastIndex === this.#lastIndex && !isReplacing) || engine.unfinished.size > 0 || this.#applier.isPaused) return;
     const { snapshotThreshold } = this.#options;
-    const maxLogBytes = Math.min(Math.max(engine.databaseBytes, LOG_BYTES_MIN), LOG_BYTES_MAX);
     const isDueByEntries = snapshotThreshold > 0 && lastIndex - this.#lastIndex >= snapshotThreshold;
     const isWanted = this.#lastIndex < this.#wantedIndex && lastIndex >= this.#wantedIndex;
-    if (!isDueByEntries && !isWanted && this.#logBytes < maxLogBytes && !this.#isObstacleDue) return;
+    if (!isDueByEntries && !isWanted && this.#logBytes < LOG_BYTES && !this.#isObstacleDue && !isReplacing) return;
     if (this.#isPaused) return;
     // The newest committed configuration must be part of the snapshot.
     if (raft.committedConfigurationIndex > lastIndex) return;
@@ -113,7 +137,13 @@ export class Snapshots {
 
   /** The first entry that a member or the archive still needs. */
   get #oldestNeeded(): Index | undefined {
-    const needed = [this.#loop.raft.oldestNeeded, this.#loop.archiveNeeds()].filter(index => index !== undefined);
+    const { engine, log, raft } = this.#loop;
+    const needed = [raft.oldestNeeded, this.#loop.archiveNeeds()].filter(index => index !== undefined);
+    // For large databases, even a long log is cheaper to send than a snapshot.
+    for (const { match } of this.#isPaged ? (raft.progress?.values() ?? []) : []) {
+      const isReachable = match + 1 >= log.firstIndex;
+      if (isReachable && log.bytesAfter(match) <= RETAINED_RATIO * engine.databaseBytes) needed.push(match + 1);
+    }
     return needed.length === 0 ? undefined : Math.min(...needed);
   }
 
@@ -136,6 +166,8 @@ export class Snapshots {
     const configurationIndex = raft.committedConfigurationIndex;
     const startMs = clock.monotonicMs();
     const logBytesBefore = this.#logBytes;
+    const wasWhole = log.storedDatabases === undefined;
+    this.#replacements = Math.max(0, this.#replacements - 1);
     try {
       const snapshot = { index, term, configuration, configurationIndex };
       await log.writeSnapshot(snapshot, content, this.#retention);
@@ -143,6 +175,7 @@ export class Snapshots {
       this.#loop.step({ kind: 'snapshotTaken', snapshot, firstIndex: log.firstIndex });
       this.#logBytes -= logBytesBefore;
       logger.info({ index, bytes: content.size, ms: Math.round(clock.monotonicMs() - startMs) }, 'snapshot taken');
+      if (wasWhole && log.storedDatabases !== undefined) logger.info({ bytes: content.size }, CONVERTED);
     } catch (error) {
       // The log is intact. Try again when it has grown enough for the next snapshot.
       this.#logBytes = 0;
@@ -158,7 +191,7 @@ export class Snapshots {
   get #retention(): Retention {
     return {
       entries: this.#options.snapshotTrailing,
-      bytes: RETAINED_RATIO * Math.max(LOG_BYTES_MIN, this.#loop.engine.databaseBytes),
+      bytes: RETAINED_RATIO * LOG_BYTES,
       after: this.#isObstacleNeeded ? 0 : this.#obstacleIndex,
       from: this.#loop.isStopped ? undefined : this.#oldestNeeded,
     };
@@ -222,8 +255,17 @@ export class Snapshots {
     while (engine.unfinished.size > 0 && clock.monotonicMs() < endMs) await sleep(clock, POLL_MS, true);
   }
 
-  /** Called before the node ends. Takes a snapshot if other versions of dqlite could not use the log as it is. */
-  async removeObstacles(): Promise<void> {
+  /** Takes a snapshot if other versions of dqlite could not use the log as it is, or if it speeds up the next start. */
+  async prepareForStop(): Promise<void> {
+    const { engine, raft } = this.#loop;
+    const { lastIndex } = this.#applier;
+    const isPossible = engine.unfinished.size === 0 && raft.committedConfigurationIndex <= lastIndex;
+    const isWorthIt = this.#isPaged && lastIndex > this.#lastIndex && this.#logBytes >= STOP_LOG_BYTES;
+    if (isPossible && isWorthIt) await this.#take();
+    await this.#removeObstacles();
+  }
+
+  async #removeObstacles(): Promise<void> {
     const { engine, log, logger, raft } = this.#loop;
     try {
       // A killed process or an older version may have left such an entry, which this process has not applied.

@@ -83,7 +83,7 @@ export class CopySender implements Successor {
     const { changes, store } = this.#database;
     for (let page = 1; page <= store.sizeAt(store.committed); page++) this.#changed.add(page);
     const listener = {
-      committed: ({ batch }: { readonly batch: { readonly pages: readonly number[] } }) => {
+      committed: ({ batch }: { readonly batch: { readonly pages: Iterable<number> } }) => {
         for (const page of batch.pages) this.#changed.add(page);
         this.#later();
       },

@@ -158,9 +158,6 @@ function answerReadIndex(node: GatewayNode, id: bigint, respond: Respond): void 
 
 /** Lists the databases that the client may read, as JSON. */
 function answerDatabases({ engine }: GatewayNode, { user }: Requester, respond: Respond): void {
-  const readable = [...engine.databases.values()]
-    .filter(({ key }) => engine.rights.refusal(user, key, 'read') === undefined)
-    .map(({ name, committedBytes }) => ({ name: decodeUtf8(name), bytes: committedBytes }))
-    .filter(({ bytes }) => bytes > 0);
+  const readable = engine.readableBy(user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
   engine.whenSendable(error => respond(error ?? { kind: 'report', json: JSON.stringify(readable) }));
 }

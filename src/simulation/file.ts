@@ -1,7 +1,9 @@
 /** An open file of a simulated process. Asserts that its user keeps the rules, such as one operation at a time. */
 
 import { assert } from '../lib/assert.ts';
+import type { BlockingFile } from '../lib/blocking-file.ts';
 import type { File } from '../host/types.ts';
+import type { OperationKind } from './faults.ts';
 import { SECTOR_SIZE, type FileContent } from './file-content.ts';
 import { simulatedError, type Operation, type Performer } from './operation.ts';
 
@@ -91,6 +93,36 @@ export class SimulatedFile implements File {
       kind: 'size',
       path: this.path,
       begin: place => place.content(this.#content).size,
+    });
+  }
+
+  blocking(): BlockingFile {
+    const { path } = this;
+    const { disk } = this.#process;
+    const content = this.#content;
+    const begin = (kind: OperationKind): void => {
+      const code = this.#closed ? 'OTHER' : this.#process.nextFault(kind);
+      if (code !== undefined) throw simulatedError(code, path);
+    };
+    const write = (source: Uint8Array, offset: number): void => {
+      const growth = offset + source.length - content.size;
+      if (growth > 0 && disk.usedBytes + growth > disk.capacity) throw simulatedError('ENOSPC', path);
+      // A failed write still stores its first sector.
+      if (!this.#closed) content.write([source.subarray(0, SECTOR_SIZE)], offset);
+      begin('write');
+      content.write([source], offset);
+    };
+    return this.#process.share(path, {
+      read(target, offset) {
+        begin('read');
+        target.fill(0, content.read(target, offset));
+      },
+      write,
+      truncate(size) {
+        begin('truncate');
+        content.truncate(size);
+      },
+      freeBytes: () => disk.capacity - disk.usedBytes,
     });
   }
 

@@ -16,6 +16,7 @@
  */
 
 import { assert } from '../lib/assert.ts';
+import type { BlockingFile, FileHandle } from '../lib/blocking-file.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { SeededRandom } from '../lib/random.ts';
 import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from '../host/types.ts';
@@ -53,6 +54,8 @@ export class SimulatedFiles implements Files, Performer {
   readonly #place: Place;
   /** Operations that were called and have not taken effect yet. */
   readonly #waiting = new Set<Operation<unknown>>();
+  /** The files with blocking access, by descriptor. */
+  readonly #shared: BlockingFile[] = [];
   #halted = false;
   #operationCount = 0;
   #lastOperation = 'nothing';
@@ -82,9 +85,18 @@ export class SimulatedFiles implements Files, Performer {
     return this.#faults.failures;
   }
 
-  /** Counts an operation on a temporary file. Returns an error code if the operation must fail. */
   nextFault(kind: OperationKind): Fault['code'] | undefined {
     return this.#faults.next(kind);
+  }
+
+  share(path: string, file: Omit<BlockingFile, 'handle'>): BlockingFile {
+    const shared = { ...file, handle: { descriptor: this.#shared.length, path } };
+    this.#shared.push(shared);
+    return shared;
+  }
+
+  sharedFile({ descriptor }: FileHandle): BlockingFile {
+    return this.#shared[descriptor]!;
   }
 
   inject(fault: Fault): void {

@@ -79,6 +79,7 @@ export class SimulatedHost implements Host {
   readonly files: SimulatedFiles;
   readonly net: SimulatedNet;
   readonly sameBytes: Host['sameBytes'] = sameBytes;
+  readonly blockingFile: Host['blockingFile'] = handle => this.files.sharedFile(handle);
   readonly threads: SimulatedThreads;
   readonly #machine: Machine;
 
@@ -92,6 +93,7 @@ export class SimulatedHost implements Host {
     this.random = machine.random;
     this.threads = new SimulatedThreads(this.clock, machine.random, sameBytes);
     this.threads.nextFault = kind => files.nextFault(kind);
+    this.threads.blockingFile = this.blockingFile;
     this.files = files;
     this.net = machine.network.net(machine.machine, machine.processor);
   }

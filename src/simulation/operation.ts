@@ -1,8 +1,9 @@
 /** An operation on simulated files: it takes effect first, and resolves later. */
 
 import { FileError, type FileErrorCode } from '../host/types.ts';
+import type { BlockingFile } from '../lib/blocking-file.ts';
 import type { Disk } from './disk.ts';
-import type { OperationKind } from './faults.ts';
+import type { Fault, OperationKind } from './faults.ts';
 import type { ContentMap } from './folder.ts';
 
 /** Where an operation takes effect: the disk itself, or a copy of it after the process has ended. */
@@ -40,5 +41,10 @@ export function simulatedError(code: FileErrorCode, path: string, what: string =
 
 /** The process that an open file belongs to. It runs the operations. */
 export interface Performer {
+  readonly disk: Disk;
   perform<Result>(operation: Operation<Result>): Promise<Result>;
+  /** Counts a blocking operation. Returns an error code if it must fail. */
+  nextFault(kind: OperationKind): Fault['code'] | undefined;
+  /** Gives a file a handle, by which the threads of the process find it. */
+  share(path: string, file: Omit<BlockingFile, 'handle'>): BlockingFile;
 }

@@ -4,6 +4,7 @@
  */
 
 import { assert } from '../lib/assert.ts';
+import type { OpenBlocking } from '../lib/blocking-file.ts';
 import type { Clock, SameBytes, Thread, ThreadHandlers, ThreadProgram, Threads, Random } from '../host/types.ts';
 import { simulatedTemporaryFile, type NextFault } from './temporary-file.ts';
 
@@ -20,6 +21,9 @@ export class SimulatedThreads implements Threads {
   hangs: () => boolean = () => false;
   /** Decides which operations on temporary files fail. */
   nextFault: NextFault = () => undefined;
+  blockingFile: OpenBlocking = ({ path }) => {
+    throw new Error(`${path} is not open in this process`);
+  };
   /** The number of threads started and stopped so far. */
   started = 0;
   stopped = 0;
@@ -51,6 +55,7 @@ export class SimulatedThreads implements Threads {
     const host = {
       ...{ clock, random: this.#random, sameBytes: this.#sameBytes },
       computedMs: () => clock.monotonicMs(),
+      blockingFile: this.blockingFile,
       temporaryFile: (directory: string) => simulatedTemporaryFile(directory, kind => this.nextFault(kind)),
     };
     assert(program.main !== undefined, 'the simulator has the code of a thread');

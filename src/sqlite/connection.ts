@@ -173,6 +173,17 @@ export class Connection implements OpenConnection, StatementOwner {
     );
   }
 
+  /** Turns the rollback journal off. After a failed write, the connection must be closed. */
+  dropJournal(): void {
+    const { flags } = this;
+    this.flags = (flags & ~FLAG_DEFENSIVE) >>> 0;
+    try {
+      this.execute('PRAGMA journal_mode=OFF');
+    } finally {
+      this.flags = flags;
+    }
+  }
+
   get autocommit(): boolean {
     return this.sqlite.exports.sqlite3_get_autocommit(this.pointer) !== 0;
   }

@@ -17,7 +17,8 @@ export { Connection, type ClientCounters, type Role, type Statement } from './co
 export { InstanceBroken, SqliteError } from './error.ts';
 export { Heap } from './internals/heap.ts';
 export { Sqlite, type SqliteLimits, type TimeLimits } from './sqlite.ts';
-export { CANNOT_SHRINK, databasesFull, type MainFile, type View } from './main-file.ts';
+export { CANNOT_SHRINK, type MainFile, type View } from './main-file.ts';
+export { databasesFull, OLD_MEMBER, pageFileError, sizeRefusal } from './size-limits.ts';
 export {
   VALUE_BLOB,
   VALUE_FLAGS,

@@ -10,16 +10,8 @@
  *    its `pin`. Those writes cannot be published.
  */
 
-import {
-  headerDefect,
-  isUtf16,
-  PAGE_SIZE,
-  schemaCookie,
-  sizeField,
-  type Mark,
-  type SqlitePages,
-  type WriteSet,
-} from '../pages/index.ts';
+import { headerDefect, isUtf16, schemaCookie, sizeField } from '../pages/index.ts';
+import type { Pin, SqlitePages, WriteSet } from '../pages/index.ts';
 
 /** Which version a connection reads from its next SHARED lock on. */
 export type View = 'committed' | 'newest';
@@ -29,26 +21,6 @@ export const CANNOT_SHRINK: string =
   'a member of the cluster runs a dqlite version that cannot shrink databases (VACUUM, auto_vacuum, delete_database), ' +
   'or a member has not responded since this node became leader';
 
-/** The error for a transaction that makes a database larger than `PageStore.mayHave` allows. */
-export function databasesFull({ slabs: { maxDatabasePages, maxMemoryBytes } }: SqlitePages): string {
-  if (maxMemoryBytes !== undefined) {
-    return (
-      `this node's process has reached its memory limit of ${maxMemoryBytes} bytes (maxMemoryBytes): delete ` +
-      'rows and run VACUUM, or give all nodes more memory'
-    );
-  }
-  return (
-    `the databases on this node would exceed ${maxDatabasePages * PAGE_SIZE} bytes (maxDatabaseBytes): ` +
-    'delete rows and run VACUUM, or raise the limit on all nodes'
-  );
-}
-
-/**
- * A transaction above this size (64 MiB) needs free memory, because the old images of its pages are kept until it
- * commits.
- */
-const MODEST_PAGES = 16_384;
-
 export class MainFile {
   readonly store: SqlitePages;
   view: View = 'committed';
@@ -57,7 +29,7 @@ export class MainFile {
   /** Whether the transaction writes without the write permit (`ticket`). */
   isPrivate = false;
   lock = 0;
-  pin: Mark | undefined = undefined;
+  pin: Pin | undefined = undefined;
   set: WriteSet | undefined = undefined;
   /** Whether a write of this transaction was refused. SQLite now rolls back, and writes pages that nobody will read. */
   doomed = false;
@@ -80,17 +52,12 @@ export class MainFile {
 
   /** The schema cookie of the version that is read, or of the transaction as far as SQLite has written it. */
   get schemaCookie(): number {
-    const image = this.#firstImage;
-    return schemaCookie(this.store.slabs.bytesOf(image), this.store.slabs.offsetOf(image));
+    const written = this.set?.firstPage;
+    return written === undefined ? this.store.schemaCookieAt(this.version) : schemaCookie(written);
   }
 
   get isUtf16(): boolean {
-    const image = this.#firstImage;
-    return isUtf16(this.store.slabs.bytesOf(image), this.store.slabs.offsetOf(image));
-  }
-
-  get #firstImage(): number {
-    return this.set?.imageOf(1) ?? this.store.imageAt(1, this.version);
+    return isUtf16(this.store.firstPage(this.version));
   }
 
   /**
@@ -105,45 +72,23 @@ export class MainFile {
   }
 
   /**
-   * Returns why the transaction must not change one more page, or undefined (design rules, "Transaction size limits").
+   * Makes the transaction the newest version. Returns undefined, or why that is impossible. Throws if the page file
+   * fails. In both cases the connection must be closed, because SQLite cannot roll back any more.
    */
-  sizeRefusal({ pageCount }: WriteSet, maxPages: number): string | undefined {
-    const { slabs } = this.store;
-    const { maxWholePages, maxDatabasePages, maxMemoryBytes } = slabs;
-    if (pageCount < Math.min(maxPages, maxWholePages, MODEST_PAGES)) return undefined;
-    const changes = `the transaction changes more than ${pageCount * PAGE_SIZE} bytes of pages`;
-    if (pageCount >= maxPages) return `${changes} (maxTransactionBytes)`;
-    if (pageCount >= maxWholePages) {
-      const cause = 'a member of the cluster runs a dqlite version that cannot receive larger transactions in parts';
-      return `${changes} (maxEntryBytes), and ${cause}`;
-    }
-    if (slabs.countUsed() < maxDatabasePages) return undefined;
-    if (maxMemoryBytes !== undefined) {
-      return `${changes}, and the node is out of memory (maxMemoryBytes, ${maxMemoryBytes}): change fewer rows at once`;
-    }
-    const bytes = maxDatabasePages * PAGE_SIZE;
-    return `${changes}, and this node already holds ${bytes} bytes of pages in memory (maxDatabaseBytes): change fewer rows at once`;
-  }
-
-  /**
-   * Makes the transaction the newest version. Returns undefined, or why that is impossible. Then the connection must be
-   * closed, because SQLite cannot roll back any more.
-   */
-  publish(set: WriteSet, pin: Mark): string | undefined {
+  publish(set: WriteSet, pin: Pin): string | undefined {
     const { store } = this;
     if (set.pageCount === 0) {
       // Only counters changed. But SQLite has already marked its page cache with the next version, so do not reuse that.
       store.skipVersion();
     } else {
-      const image = set.imageOf(1);
-      const { slabs } = store;
-      const stated =
-        image === undefined ? store.sizeAt(pin.version) : sizeField(slabs.bytesOf(image), slabs.offsetOf(image));
+      const { firstPage } = set;
+      const stated = firstPage === undefined ? store.sizeAt(pin.version) : sizeField(firstPage);
+      this.unusable = true;
       if (stated !== set.size) {
-        this.unusable = true;
         return `the database header specifies ${stated} pages, but the transaction produced ${set.size}`;
       }
       this.pin = store.publish(set, pin);
+      this.unusable = false;
       this.published = store.newest;
     }
     this.dropSet();

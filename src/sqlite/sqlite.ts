@@ -44,7 +44,10 @@ export interface OpenConnection {
 export interface SqliteLimits {
   /** The maximum size of a value or a row, in bytes. */
   readonly maxValueBytes: number;
-  /** The maximum total size of the pages that one transaction changes, in bytes. */
+  /**
+   * The maximum total size of the pages that one transaction changes, in bytes. By default there is no limit, except
+   * 1 GiB while a member runs a version before 0.5.0.
+   */
   readonly maxTransactionBytes: number;
   /** The maximum memory that SQLite may allocate across all connections, in bytes. */
   readonly heapBytes: number;
@@ -290,6 +293,7 @@ export class Sqlite {
 
   #grant(ms: number): number {
     this.#grantedMs = ms;
+    this.vfs.hasWaited = false;
     this.#computedMs = undefined;
     this.lookedAtMs = this.environment.monotonicMs();
     this.deadlineMs = ms === 0 ? Infinity : this.lookedAtMs + ms;
@@ -359,12 +363,12 @@ export class Sqlite {
   /**
    * Extends the deadline and returns true if the statement is late only because this thread was not scheduled. A quick
    * read is extended if the machine was busy, and other statements only if the process or machine was suspended.
-   * `pauseMs` is the time since the last clock check.
+   * Time spent waiting for the disk is never excused. `pauseMs` is the time since the last clock check.
    */
   #hasWaited(pauseMs: number): boolean {
     const isQuick = this.#grantedMs !== this.#maxStepMs;
     const mayHaveWaited = isQuick || this.#computedMs !== undefined || pauseMs >= STOPPED_MS;
-    if (!mayHaveWaited || this.environment.computedMs === undefined) return false;
+    if (!mayHaveWaited || this.vfs.hasWaited || this.environment.computedMs === undefined) return false;
     const computedMs = this.environment.computedMs();
     // Sampling the CPU time at the start of every read would cost more than most reads do. Start counting here instead,
     // which grants the full time limit a second time.

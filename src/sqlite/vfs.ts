@@ -39,7 +39,9 @@ import {
   LOCK_SHARED,
   OPEN_MAIN_DB,
 } from './constants.ts';
-import { databasesFull, type MainFile } from './main-file.ts';
+import { SqliteError } from './error.ts';
+import type { MainFile } from './main-file.ts';
+import { databasesFull, pageFileError, sizeRefusal } from './size-limits.ts';
 import { Budget, isFileError, TempFile, type Spill } from './temp-file.ts';
 import type { Heap } from './internals/heap.ts';
 import type { Instance } from './internals/instance.ts';
@@ -94,7 +96,6 @@ export type Fault = (callback: CallbackName, argument: number, isMain: boolean) 
 
 const READS_PER_LOOK = 64;
 const VFS_NAME = 'dqlite';
-const SHORT_READ = 32;
 /** Milliseconds from the start of the Julian calendar to 1970. SQLite counts its time from that start. */
 const JULIAN_EPOCH_MS = 210_866_760_000_000;
 
@@ -118,6 +119,8 @@ export class Vfs {
   moment: Moment | undefined = undefined;
   /** Whether the running statement has published its transaction, so that it must not be interrupted any more. */
   hasPublished: boolean = false;
+  /** Whether the running statement has waited for the disk. That time counts toward its limit. */
+  hasWaited: boolean = false;
   /** An exception in a callback, which should be impossible. */
   defect: unknown = undefined;
   /** Only for tests. */
@@ -169,6 +172,11 @@ export class Vfs {
   }
 
   #fail(error: unknown, code: number): number {
+    const failure = this.#lastFile instanceof TempFile ? error : pageFileError(error);
+    if (failure instanceof SqliteError) {
+      this.cause = failure.message;
+      return failure.code === SQLITE_FULL ? SQLITE_FULL : code;
+    }
     if (isFileError(error)) {
       this.cause = `a temporary file could not be used: ${error.message}`;
       return error.code === 'ENOSPC' ? SQLITE_FULL : code;
@@ -241,26 +249,19 @@ export class Vfs {
       if (within + size > PAGE_SIZE) return this.#fail(new Error('read across pages'), SQLITE_IOERR_READ);
       const { set, store } = file;
       const version = file.version;
-      const written = set?.imageOf(page);
-      if (written === undefined) {
-        const limit = set === undefined ? store.sizeAt(version) : set.baseLimit;
-        if (page > limit) {
-          heap.fill(0, target, target + size);
-          // A page within the size of the write set was allocated but never written: it is empty.
-          return page > (set?.size ?? 0) ? SQLITE_IOERR_SHORT_READ : SQLITE_OK;
-        }
+      const isWritten = set?.has(page) === true;
+      if (!isWritten && page > (set === undefined ? store.sizeAt(version) : set.baseLimit)) {
+        heap.fill(0, target, target + size);
+        // A page within the size of the write set was allocated but never written: it is empty.
+        return page > (set?.size ?? 0) ? SQLITE_IOERR_SHORT_READ : SQLITE_OK;
       }
-      const image = written ?? store.imageAt(page, version);
-      const { slabs } = store;
-      const start = slabs.offsetOf(image) + within;
-      const slab = slabs.bytesOf(image);
-      // SQLite reads 16 bytes of the header at the start of each transaction. A loop is faster than a view for so few
-      // bytes.
-      if (size <= SHORT_READ) for (let i = 0; i < size; i++) heap[target + i] = slab[start + i]!;
-      else heap.set(slab.subarray(start, start + size), target);
-      if (page === 1) {
-        present(heap, target, within, size, written === undefined ? version : undefined, store.sizeAt(version));
-      }
+      const hasWaited = isWritten
+        ? set.read(page, heap, target, within, size)
+        : store.read(page, version, heap, target, within, size);
+      if (page === 1) present(heap, target, within, size, isWritten ? undefined : version, store.sizeAt(version));
+      if (!hasWaited) return SQLITE_OK;
+      this.hasWaited = true;
+      if (this.stopsReads && this.isLate()) return SQLITE_IOERR_READ;
       return SQLITE_OK;
     } catch (error) {
       return this.#fail(error, SQLITE_IOERR_READ);
@@ -270,14 +271,12 @@ export class Vfs {
   /** Whether the write of page 1 only updates its change counters. `source` points to the page. */
   #isFirstPageSame({ store, version }: MainFile, set: WriteSet, source: Pointer): boolean {
     const heap = this.#heap.bytes;
-    const base = store.imageAt(1, version);
-    const slab = store.slabs.bytesOf(base);
-    const start = store.slabs.offsetOf(base);
+    const base = store.firstPage(version);
     return (
       set.size === store.sizeAt(version) &&
       sizeField(heap, source) === set.size &&
-      sameHeader(heap, source, slab, start) &&
-      this.#environment.sameBytes(heap, source + HEADER_SIZE, slab, start + HEADER_SIZE, PAGE_SIZE - HEADER_SIZE)
+      sameHeader(heap, source, base, 0) &&
+      this.#environment.sameBytes(heap, source + HEADER_SIZE, base, HEADER_SIZE, PAGE_SIZE - HEADER_SIZE)
     );
   }
 
@@ -306,20 +305,14 @@ export class Vfs {
         if (refusal !== undefined) return this.#doom(file, refusal, SQLITE_IOERR_WRITE);
         if (!store.mayHave(sizeField(heap, source))) return this.#doom(file, databasesFull(store), SQLITE_FULL);
         if (this.#isFirstPageSame(file, set, source)) {
-          set.drop(1);
+          set.dropFirstPage();
           return SQLITE_OK;
         }
       }
-      if (set.imageOf(page) === undefined) {
-        const refusal = file.sizeRefusal(set, this.maxTransactionPages);
-        if (refusal !== undefined) return this.#doom(file, refusal, SQLITE_FULL);
-      }
-      const { slabs } = store;
-      const image = set.write(page);
-      const start = slabs.offsetOf(image);
-      const slab = slabs.bytesOf(image);
-      slab.set(heap.subarray(source, source + PAGE_SIZE), start);
-      if (page === 1) toStored(slab, start);
+      const refusal = set.has(page) ? undefined : sizeRefusal(set, store.limits, this.maxTransactionPages);
+      if (refusal !== undefined) return this.#doom(file, refusal, SQLITE_FULL);
+      set.write(page, heap, source);
+      if (page === 1) toStored(set.firstPage!, 0);
       return SQLITE_OK;
     } catch (error) {
       return this.#fail(error, SQLITE_IOERR_WRITE);

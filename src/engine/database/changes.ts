@@ -3,13 +3,13 @@
  * still be undone. It is *committed* when a quorum has stored it. Whoever needs to know listens here.
  */
 
-import type { Batch, PageStore, WriteSet } from '../../pages/index.ts';
+import type { Batch, PageStore, StoredChange, StoredVersion, WriteSet } from '../../pages/index.ts';
 
 /** The step from one committed version to the next. The listener can read both until it returns. */
 export interface CommittedChange {
   readonly store: PageStore;
   readonly before: number;
-  /** The new version, with the numbers and images of its changed pages. */
+  /** The new version, with the numbers of its changed pages. */
   readonly batch: Batch;
 }
 
@@ -17,15 +17,10 @@ export interface CommittedChange {
 export interface ChangeListener {
   published?(): void;
   committed?(change: CommittedChange): void;
-  /**
-   * Images of committed versions have moved, among them those of pages from `first` up to `end`. What was in their old
-   * places is still there until the listener returns.
-   */
-  moved?(first: number, end: number): void;
+  /** These pages have become cold. Their images are intact until the listener returns. */
+  evicted?(pages: readonly number[]): void;
   /** The next version has another schema, perhaps with the same cookie. */
   schemaForgotten?(): void;
-  /** Memory without images was returned to the system. */
-  released?(): void;
 }
 
 export class Changes {
@@ -44,9 +39,9 @@ export class Changes {
     this.#listeners.splice(this.#listeners.indexOf(listener), 1);
   }
 
-  /** Makes a write set the newest version. The caller owns the write lock. */
-  publish(set: WriteSet): void {
-    this.#store.publish(set);
+  /** Makes a change the newest version. The caller owns the write lock. Throws like `PageStore.publish`. */
+  publish(change: WriteSet | StoredChange): void {
+    this.#store.publish(change);
     this.published();
   }
 
@@ -61,25 +56,19 @@ export class Changes {
   }
 
   /** Publishes and commits pages from the log or from a snapshot. Returns them as a batch. */
-  apply(set: WriteSet): Batch {
-    return this.#committing(() => this.#store.apply(set));
+  apply(change: WriteSet | StoredChange): Batch {
+    return this.#committing(() => this.#store.apply(change));
   }
 
-  /** Does what `PageStore.moveImages` does. */
-  moveImages(first: number, limit: number): number | undefined {
-    const next = this.#store.moveImages(first, limit);
-    for (const listener of this.#listeners) listener.moved?.(first, first + limit);
-    return next;
+  /** Does what `PageStore.evict` does. */
+  evict(version: number, stored: StoredVersion): void {
+    const pages = this.#store.evict(version, stored);
+    for (const listener of this.#listeners) listener.evicted?.(pages);
   }
 
   /** Must be called when the next version has another schema, perhaps with the same cookie. */
   forgetSchema(): void {
     for (const listener of this.#listeners) listener.schemaForgotten?.();
-  }
-
-  /** Must be called when the memory of the images that have moved was returned. */
-  released(): void {
-    for (const listener of this.#listeners) listener.released?.();
   }
 
   #committing(move: () => Batch): Batch {

@@ -7,7 +7,6 @@ import { assert } from '../../lib/assert.ts';
 import { DecodeError } from '../../lib/bytes.ts';
 import { Queue } from '../../lib/queue.ts';
 import {
-  CommittedImages,
   LOCK_BYTE_PAGE,
   PAGE_SIZE,
   PageStore,
@@ -15,6 +14,7 @@ import {
   statedSize,
   writeDeletion,
   type Batch,
+  type StoredChange,
   type WriteSet,
 } from '../../pages/index.ts';
 import type { Sqlite, SqliteError } from '../../sqlite/index.ts';
@@ -60,8 +60,6 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   readonly name: Uint8Array;
   readonly store: PageStore;
   readonly changes: Changes;
-  /** The committed pages, which runners read. */
-  readonly images: CommittedImages;
   readonly sharedReaders: SharedReaders;
   readonly lock: WriteLock;
   readonly schemaSize: SchemaSize = new SchemaSize();
@@ -90,18 +88,16 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   changedIndex = 0;
   /** How often uncommitted versions were dropped. */
   undoCount = 0;
-  /** The number of open `DatabaseImage`s. */
-  #images = 0;
+  /** The number of open images and uploads. */
+  #uses = 0;
 
   constructor(key: string, engine: DatabaseEngine<ReplicatedDatabase>) {
     this.key = key;
     this.name = keyBytes(key);
     this.#engine = engine;
-    this.store = new PageStore(engine.slabs);
+    this.store = new PageStore(engine.pool);
     this.changes = new Changes(this.store);
-    this.images = new CommittedImages(this.store);
-    this.changes.listen(this.images);
-    this.changes.listen({ published: () => this.#proposeLater(), committed: () => this.#moveReaders() });
+    this.changes.listen({ published: () => this.#proposeLater(), committed: () => this.#committedMoved() });
     this.sharedReaders = new SharedReaders(this.store, this.changes, () => engine.dropIfUnused(this));
     this.lock = new WriteLock(engine.clock, engine.options.busyTimeoutMs, engine.pause, () => engine.observer);
   }
@@ -154,9 +150,8 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     if (this.#divided !== undefined) return true;
     if (!this.hasBatch) return false;
     const pages = this.#sealed.peek()?.pages.length ?? this.store.openBatchPages;
-    const { slabs, options } = this.#engine;
-    const acceptsParts = slabs.maxWholePages === Infinity;
-    return pages > (acceptsParts ? options.divideBytes / PAGE_SIZE : slabs.maxWholePages);
+    const { maxWholePages } = this.store.limits;
+    return pages > (maxWholePages === Infinity ? this.#engine.options.divideBytes / PAGE_SIZE : maxWholePages);
   }
 
   /** The size of the database in pages, with the parts of a transaction that are applied so far. */
@@ -169,21 +164,24 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     return !this.hasUncommitted && this.committedBytes === 0;
   }
 
+  /** Version 1 is the template of a database that was only opened. */
+  get isWritten(): boolean {
+    return this.store.committed > 1;
+  }
+
   /** The committed size in bytes; 0 if nothing was ever written, or the database was deleted. */
   get committedBytes(): number {
     const { store } = this;
-    // Version 1 is the template of a database that was only opened.
-    if (store.committed === 1) return 0;
+    if (!this.isWritten) return 0;
     const pages = store.sizeAt(store.committed);
     if (pages !== 1) return pages * PAGE_SIZE;
-    const image = store.imageAt(1, store.committed);
-    return sizeField(store.slabs.bytesOf(image), store.slabs.offsetOf(image)) === 0 ? 0 : PAGE_SIZE;
+    return sizeField(store.firstPage(store.committed)) === 0 ? 0 : PAGE_SIZE;
   }
 
-  /** Whether the database is empty, and no client has it open or reads it. */
-  get isUnused(): boolean {
-    const hasReaders = this.sessions.size + this.#images + this.sharedReaders.size > 0;
-    return !hasReaders && this.#parts === undefined && this.isEmpty;
+  /** Whether nothing reads or writes the database, or has it open. */
+  get isIdle(): boolean {
+    const hasUsers = this.sessions.size + this.#uses + this.sharedReaders.size > 0;
+    return !hasUsers && this.#parts === undefined && !this.hasUncommitted;
   }
 
   addSession(session: DatabaseUser): void {
@@ -195,17 +193,13 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     if (!this.hasGroup && (this.#readers ?? this.#group) !== undefined) this.#dropShared();
   }
 
-  /** Whether any thread is reading page images by their numbers. */
-  get hasImages(): boolean {
-    return this.#images > 0;
+  /** Keeps this object in the engine until `unuse`. */
+  use(): void {
+    this.#uses++;
   }
 
-  imageOpened(): void {
-    this.#images++;
-  }
-
-  imageClosed(): void {
-    this.#images--;
+  unuse(): void {
+    this.#uses--;
     this.#engine.dropIfUnused(this);
   }
 
@@ -264,14 +258,13 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     return sealed;
   }
 
-  /** Writes the command of a piece into `target`. */
+  /** Writes the command of a piece into `target`. Throws if the page file cannot be read. */
   encode(piece: Piece, target: Uint8Array): void {
-    const { slabs } = this.store;
     const { batch, from, to } = piece;
     const pages: PageImages = {
       count: to - from,
       pageNumber: index => batch.pages[from + index]!,
-      pageData: index => slabs.view(batch.images[from + index]!),
+      pageData: index => this.store.page(batch.pages[from + index]!, batch.version),
     };
     const part = isPartial(piece) ? { pagesBefore: from, isLast: isLast(piece) } : undefined;
     writeFrames(target, 0, this.name, pages, part);
@@ -323,9 +316,8 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     }
     for (let i = 0; i < command.count; i++) {
       const page = command.pageNumber(i);
-      if (page === LOCK_BYTE_PAGE) continue; // SQLite never reads it
-      const image = set.write(page);
-      store.slabs.bytesOf(image).set(command.pageData(i), store.slabs.offsetOf(image));
+      // SQLite never reads the lock-byte page.
+      if (page !== LOCK_BYTE_PAGE) set.write(page, command.pageData(i));
     }
     if (part?.isLast === false) {
       this.#parts = set;
@@ -334,9 +326,8 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     }
     this.#parts = undefined;
     this.dropParts();
-    const first = set.imageOf(1);
-    if (first !== undefined) {
-      const bytes = store.slabs.view(first);
+    const bytes = set.firstPage;
+    if (bytes !== undefined) {
       // A size field of 0 in a single page 1 deletes the database.
       const isDeletion = sizeField(bytes) === 0 && set.pageCount === 1;
       if (isDeletion) this.#dropShared();
@@ -352,12 +343,12 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.#engine.unfinished.delete(this);
   }
 
-  /** Replaces all content by the pages in `set`. */
-  replace(set: WriteSet): void {
+  /** Replaces all content by that of a snapshot. */
+  replace(content: WriteSet | StoredChange): void {
     assert(!this.hasUncommitted, 'a snapshot on top of uncommitted versions');
     this.dropParts();
     this.#dropShared();
-    this.changes.apply(set);
+    this.changes.apply(content);
   }
 
   /**
@@ -386,9 +377,10 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     });
   }
 
-  #moveReaders(): void {
+  #committedMoved(): void {
     const readers = this.#readers;
     if (readers !== undefined) this.#engine.guard(() => readers.committedMoved());
+    this.#engine.flusher.consider();
   }
 
   /**
@@ -403,8 +395,9 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     const { store } = this;
     const set = store.begin();
     set.truncate(1);
-    const image = set.write(1);
-    writeDeletion(store.slabs.bytesOf(image), store.slabs.offsetOf(image), store.schemaCookieAt(store.newest));
+    const page = new Uint8Array(PAGE_SIZE);
+    writeDeletion(page, 0, store.schemaCookieAt(store.newest));
+    set.write(1, page);
     return set;
   }
 
@@ -437,15 +430,13 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   /** Keeps the pages up to and including the `committed` part, as if this node had applied them as a follower. */
   #undoVersions(committed: Piece | undefined): void {
     const { store } = this;
-    const kept = new Map<number, number>();
-    for (let i = 0; i < (committed?.to ?? 0); i++) kept.set(committed!.batch.pages[i]!, committed!.batch.images[i]!);
-    store.undo(kept);
+    const parts = committed && store.beginWith(committed.batch.pages.slice(0, committed.to), committed.batch.version);
+    store.undo();
     this.#divided = undefined;
     this.#committedPart = undefined;
     this.dropParts();
-    if (committed === undefined) return;
-    this.#parts = store.begin();
-    for (const [page, image] of kept) this.#parts.adopt(page, image);
+    if (parts === undefined) return;
+    this.#parts = parts;
     this.#engine.unfinished.add(this);
   }
 

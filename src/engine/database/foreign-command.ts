@@ -12,7 +12,7 @@ import { bytesKey } from '../text/sql-text.ts';
 export function commandDefect(
   data: Uint8Array,
   pendingBytes: number,
-  databases: ReadonlyMap<string, { readonly growingSize: number }>,
+  databases: { growingSizeOf(key: string): number },
 ): string | undefined {
   let command;
   try {
@@ -26,7 +26,6 @@ export function commandDefect(
   const stated = firstPageIndex === -1 ? undefined : statedSize(command.pageData(firstPageIndex));
   const size = Math.max(lastPage, stated ?? 0);
   const maxGrowth = MAX_UNWRITTEN_PAGES + (pendingBytes + data.length) / PAGE_SIZE;
-  if (size <= maxGrowth || size <= maxGrowth + (databases.get(bytesKey(command.name))?.growingSize ?? 0))
-    return undefined;
+  if (size <= maxGrowth || size <= maxGrowth + databases.growingSizeOf(bytesKey(command.name))) return undefined;
   return `it would grow a database to ${size} pages without writing them`;
 }

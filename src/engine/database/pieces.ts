@@ -1,10 +1,10 @@
 /** Batches on their way to the log. A large one travels as several entries (design rules, "Large transactions"). */
 
-import type { Batch } from '../../pages/index.ts';
+import { sortedPages, type Batch } from '../../pages/index.ts';
 import type { Receipt } from '../../protocol/disk/index.ts';
 import type { DividedDatabase, Obstacle } from '../interfaces.ts';
 
-/** The pages and images that one entry has of a batch: all of them, or those from `from` up to `to`. */
+/** The pages that one entry has of a batch: all of them, or those from `from` up to `to`. */
 export interface Piece {
   readonly batch: Batch;
   readonly from: number;
@@ -39,29 +39,12 @@ export function obstacleOf(shrinks: boolean, isPart: boolean): Obstacle | undefi
   return isPart ? 'part' : undefined;
 }
 
-/** Larger than the number of pages in any batch. Times a page number, it is still a safe integer. */
-const MAX_POSITION = 2 ** 21;
-/** Larger than any page number. */
-const LAST = 2 ** 32 - 1;
-
 /**
  * Returns the batch with its pages in ascending order, but page 1 last. Page 1 has the size of the database. So no part
  * has pages far beyond those that came before, or promises pages that are still to come.
  */
 export function inPartOrder(batch: Batch): Batch {
-  const { length } = batch.pages;
-  const keys = new Float64Array(length);
-  for (let i = 0; i < length; i++) {
-    const page = batch.pages[i]!;
-    keys[i] = (page === 1 ? LAST : page) * MAX_POSITION + i;
-  }
-  keys.sort();
-  const pages: number[] = [];
-  const images: number[] = [];
-  for (const key of keys) {
-    const position = key % MAX_POSITION;
-    pages.push(batch.pages[position]!);
-    images.push(batch.images[position]!);
-  }
-  return { ...batch, pages, images };
+  const pages = sortedPages(batch.pages);
+  if (pages[0] === 1) pages.copyWithin(0, 1).fill(1, -1);
+  return { ...batch, pages };
 }

@@ -173,7 +173,13 @@ export class Proposer {
       }
       const piece = database.takeNext(this.#pace.pages);
       const data = this.#engine.entryBuffers.take(piece.size);
-      database.encode(piece, data);
+      try {
+        database.encode(piece, data);
+      } catch (error) {
+        // The transaction was executed but cannot be replicated, and later ones may depend on it.
+        this.#isAppending = true;
+        return replicator.fail(error);
+      }
       commands.push({ data, shrinks: isLast(piece) && piece.batch.shrinks });
       pieces.push({ database, piece });
       bytes += piece.size;

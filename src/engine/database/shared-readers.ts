@@ -15,9 +15,8 @@ export class SharedReaders {
   #table: SharedTable | undefined = undefined;
   readonly #listener: ChangeListener = {
     committed: ({ batch }) => this.#table!.committed(batch),
-    moved: (first, end) => this.#table!.moved(first, end),
+    evicted: pages => this.#table!.evicted(pages),
     schemaForgotten: () => this.#table!.forgetSchema(),
-    released: () => this.#table!.released(),
   };
 
   /** `left` is called when the last reader disconnects. */

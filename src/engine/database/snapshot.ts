@@ -1,187 +1,109 @@
 /**
  * The content of a raft snapshot: all databases at one applied index (raft and disk spec section 5.9). Their versions
- * are pinned, so that writes can continue while the snapshot is read.
+ * are held, so that writes can continue while the snapshot is read.
  */
 
+import { assert } from '../../lib/assert.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, withStatedSize, WriteSet } from '../../pages/index.ts';
+import type { PagePool, StoredDatabase } from '../../pages/index.ts';
 import {
   encodeDatabaseHeader,
   encodeSnapshotHeader,
   snapshotContentSize,
   type SnapshotSink,
 } from '../../protocol/disk/index.ts';
-import { assert } from '../../lib/assert.ts';
-import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
-import {
-  LOCK_BYTE_PAGE,
-  PAGE_SIZE,
-  plainFirstPage,
-  restate,
-  statedSize,
-  type ImageTable,
-  type Mark,
-  type WriteSet,
-} from '../../pages/index.ts';
-import { SqliteError } from '../../sqlite/index.ts';
-import type { ReplicatedDatabase } from './database.ts';
-import type { OldReader, StreamEngine } from '../interfaces.ts';
 import { bytesKey } from '../text/sql-text.ts';
-
-/** The pages of a database at a pinned version, as in a database file. `release` must be called. */
-export class DatabaseImage implements OldReader {
-  readonly #database: ReplicatedDatabase;
-  /** Set if the image may be ended because old versions take too much memory. */
-  readonly #engine: StreamEngine | undefined;
-  readonly readsSinceMs: number | undefined;
-  readonly heapBytes = 0;
-  readonly #mark: Mark;
-  readonly pageCount: number;
-  #isReleased = false;
-  #terminated: SqliteError | undefined = undefined;
-  readonly #refusal: () => SqliteError | undefined;
-
-  /**
-   * Pins the committed version, or another currently readable version. `refusal` returns the error if the reader has
-   * lost its permission.
-   */
-  constructor(
-    database: ReplicatedDatabase,
-    engine?: StreamEngine,
-    version: number = database.store.committed,
-    refusal: () => SqliteError | undefined = () => undefined,
-  ) {
-    this.#refusal = refusal;
-    this.#database = database;
-    this.#engine = engine;
-    this.readsSinceMs = engine?.clock.monotonicMs();
-    engine?.streams.add(this);
-    this.#mark = database.store.pin(version);
-    database.imageOpened();
-    this.pageCount = database.store.sizeAt(this.#mark.version);
-  }
-
-  get name(): Uint8Array {
-    return this.#database.name;
-  }
-
-  /** In bytes. */
-  get size(): number {
-    return this.pageCount * PAGE_SIZE;
-  }
-
-  /** Returns the pages for another thread, which may read them until `release`. */
-  shared(): ReturnType<ImageTable['share']> {
-    return this.table().share(this.#mark.version);
-  }
-
-  /** Returns the locations of the pages, which are valid until `release`. */
-  table(): ImageTable {
-    return this.#database.images.at(this.#mark.version);
-  }
-
-  /** Returns the pages in order, as in a plain SQLite file. Throws SqliteError if the engine cancels the read. */
-  *plainPages(): Generator<Uint8Array> {
-    let isFirst = true;
-    for (const page of this.pages()) {
-      yield isFirst ? plainFirstPage(page, this.pageCount) : page;
-      isFirst = false;
-    }
-  }
-
-  /** Returns the pages in order, as views that are valid until `release`. Throws SqliteError if the engine ends the image. */
-  *pages(): Generator<Uint8Array> {
-    for (let page = 1; page <= this.pageCount; page++) {
-      const view = this.page(page);
-      if (page > 1 || statedSize(view) === this.pageCount) {
-        yield view;
-        continue;
-      }
-      // C dqlite reads the size from page 1, so the size in page 1 must be correct.
-      const first = view.slice();
-      restate(first, this.pageCount);
-      yield first;
-    }
-  }
-
-  /** Returns a page as a view that is valid until `release`. Throws SqliteError if the engine has ended the image. */
-  page(page: number): Uint8Array {
-    const error = this.#terminated ?? this.#refusal();
-    if (error !== undefined) throw error;
-    const { store } = this.#database;
-    return store.slabs.view(store.imageAt(page, this.#mark.version));
-  }
-
-  endRead(cause: string): void {
-    this.#terminated = new SqliteError(SQLITE_ERROR, cause);
-    this.release();
-  }
-
-  release(): void {
-    if (this.#isReleased) return;
-    this.#isReleased = true;
-    this.#engine?.streams.delete(this);
-    this.#database.store.unpin(this.#mark);
-    this.#database.imageClosed();
-  }
-}
+import { DatabaseImage } from './database-image.ts';
+import type { Databases } from './databases.ts';
+import type { Flusher } from './flusher.ts';
 
 export class EngineSnapshot {
+  readonly #pool: PagePool;
+  readonly #flusher: Flusher;
   readonly #images: readonly DatabaseImage[];
+  readonly #dormant: StoredDatabase[];
   /** In bytes. */
   readonly size: number;
 
-  constructor(databases: readonly ReplicatedDatabase[]) {
-    this.#images = databases.map(database => new DatabaseImage(database));
-    this.size = snapshotContentSize(this.#images);
+  constructor(pool: PagePool, databases: Databases, flusher: Flusher) {
+    this.#pool = pool;
+    this.#flusher = flusher;
+    const written = [...databases.active.values()].filter(({ isWritten }) => isWritten);
+    this.#images = written.map(database => new DatabaseImage(database));
+    this.#dormant = databases.dormant;
+    for (const { stored } of this.#dormant) pool.file!.slots.retain(stored);
+    const dormant = this.#dormant.map(({ name, stored }) => ({ name, pageCount: stored.size }));
+    this.size = snapshotContentSize([...this.#images, ...dormant]);
   }
 
-  /** Returns the content in pieces, which are views that are valid until `release`. */
+  /** Returns the content in pieces, which are valid until `release`. Throws if the page file cannot be read. */
   *pieces(): Generator<Uint8Array> {
-    yield encodeSnapshotHeader(this.#images.length);
+    yield encodeSnapshotHeader(this.#images.length + this.#dormant.length);
     for (const image of this.#images) {
       yield encodeDatabaseHeader(image);
       yield* image.pages();
     }
+    for (const { name, stored } of this.#dormant) {
+      yield encodeDatabaseHeader({ name, pageCount: stored.size });
+      yield withStatedSize(this.#pool.coldPage(stored, 1), stored.size);
+      for (let page = 2; page <= stored.size; page++) yield this.#pool.coldPage(stored, page);
+    }
+  }
+
+  /** Writes all databases to the page file, without a final sync. They stay intact there until `release`. */
+  async store(): Promise<StoredDatabase[]> {
+    const databases = [...this.#dormant];
+    for (const image of this.#images) databases.push({ name: image.name, stored: await this.#flusher.flush(image) });
+    return databases;
   }
 
   release(): void {
     for (const image of this.#images) image.release();
+    for (const { stored } of this.#dormant.splice(0)) this.#pool.file!.slots.release(stored);
   }
 }
 
 /** Fills databases from a snapshot. */
 export class SnapshotRestorer implements SnapshotSink {
-  readonly #create: (key: string) => ReplicatedDatabase;
+  readonly #pool: PagePool;
+  readonly #databases: Databases;
+  /** Databases stay in memory while all together have at most this many pages. */
+  readonly #residentPages: number;
+  #restoredPages = 0;
   /** Names of the databases in the snapshot. */
   readonly keys: Set<string> = new Set();
-  #database: ReplicatedDatabase | undefined = undefined;
-  #set: WriteSet | undefined = undefined;
+  #current: { readonly key: string; readonly set: WriteSet } | undefined = undefined;
 
-  /** `create` returns the database with the given name. */
-  constructor(create: (key: string) => ReplicatedDatabase) {
-    this.#create = create;
+  constructor(pool: PagePool, databases: Databases, residentBytes: number) {
+    this.#pool = pool;
+    this.#databases = databases;
+    this.#residentPages = residentBytes / PAGE_SIZE;
   }
 
-  beginDatabase(name: Uint8Array, _mainPages: number): void {
-    const key = bytesKey(name);
-    this.keys.add(key);
-    this.#database = this.#create(key);
-    this.#set = this.#database.store.begin();
+  adopt(database: StoredDatabase): void {
+    this.keys.add(bytesKey(database.name));
+    this.#databases.adopt(database);
+  }
+
+  beginDatabase(name: Uint8Array, mainPages: number): void {
+    this.#current = { key: bytesKey(name), set: new WriteSet(this.#pool) };
+    this.#restoredPages += mainPages;
+    if (this.#restoredPages <= this.#residentPages) this.#current.set.keepInMemory();
   }
 
   page(pageNumber: number, bytes: Uint8Array): void {
-    const set = this.#set;
-    assert(set !== undefined && bytes.length === PAGE_SIZE, 'a page of a database');
-    if (pageNumber === LOCK_BYTE_PAGE) return; // only a gap in the file
-    const { slabs } = this.#database!.store;
-    const image = set.write(pageNumber);
-    slabs.bytesOf(image).set(bytes, slabs.offsetOf(image));
+    assert(this.#current !== undefined && bytes.length === PAGE_SIZE, 'a page of a database');
+    // The lock-byte page is only a gap in the file.
+    if (pageNumber !== LOCK_BYTE_PAGE) this.#current.set.write(pageNumber, bytes);
   }
 
   endDatabase(pageCount: number): void {
-    const set = this.#set;
-    assert(set !== undefined, 'a database was begun');
+    assert(this.#current !== undefined, 'a database was begun');
+    const { key, set } = this.#current;
+    this.#current = undefined;
+    this.keys.add(key);
     set.truncate(pageCount);
-    this.#database!.replace(set);
-    this.#set = undefined;
+    this.#databases.dropDormant(key);
+    this.#databases.open(key).replace(set);
   }
 }

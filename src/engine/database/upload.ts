@@ -5,7 +5,7 @@
  * - In an empty database, each chunk is written in a separate transaction, so the file can be any size. Until the last
  *   chunk is written, the schema is empty and the pages are on SQLite's free list. The database therefore stays valid,
  *   even if the upload is interrupted.
- * - With `replaces`, the pages are staged. After the last chunk, one transaction replaces the database's contents with
+ * - With `replaces`, the pages are staged in a write set. After the last chunk, one transaction replaces the database's contents with
  *   them. Until then, other clients read and write the old contents.
  */
 
@@ -13,7 +13,6 @@ import type { Clock } from '../../host/types.ts';
 import { SQLITE_BUSY, SQLITE_CONSTRAINT, SQLITE_FULL, SQLITE_NOTADB, SQLITE_TOOBIG } from '../../lib/sqlite-codes.ts';
 import {
   headerDefect,
-  ImageTable,
   isSchemaEmpty,
   isUtf16,
   isWalMode,
@@ -26,18 +25,19 @@ import {
   toStored,
   writeFreeTrunk,
   writeTemplate,
-  type PageSlabs,
+  shareVersion,
+  WriteSet,
+  type PagePool,
   type PageStore,
-  type WriteSet,
+  type SharedVersion,
 } from '../../pages/index.ts';
-import { databasesFull, SqliteError } from '../../sqlite/index.ts';
+import { databasesFull, pageFileError, sizeRefusal, SqliteError } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import { cannotShrink, clientLeft, databaseLocked } from '../failure.ts';
 import { checkContent } from './file-check.ts';
-import { GradualWrite } from './gradual-write.ts';
 import type { Callback } from '../interfaces.ts';
 import type { LongReads } from '../runners/remote-read.ts';
-import { DatabaseImage } from './snapshot.ts';
+import { DatabaseImage } from './database-image.ts';
 import type { LockOwner, Waiter } from './write-lock.ts';
 
 /** The number of pages in a chunk. One page of SQLite's free list holds 1016 page numbers. */
@@ -50,7 +50,7 @@ export interface UploadOptions {
   readonly replaces: boolean;
   /** Returns the database, which is created if it does not exist. */
   readonly database: () => ReplicatedDatabase;
-  readonly slabs: PageSlabs;
+  readonly pool: PagePool;
   /** Undefined if this node has no worker threads. The file then cannot be checked. */
   readonly runners: LongReads | undefined;
   readonly clock: Clock;
@@ -66,11 +66,12 @@ export class Upload implements LockOwner {
   readonly idleSince = undefined;
   readonly isUsual = false;
   readonly #options: UploadOptions;
-  /**
-   * The page images that are not in the database yet. For an upload into an empty database, these are page 1 and the
-   * pages that are temporarily used for the free list.
-   */
-  readonly #held = new Map<number, number>();
+  /** For an upload into an empty database: page 1, and the pages that are temporarily used for the free list. */
+  readonly #held = new Map<number, Uint8Array>();
+  /** The last transaction. With `replaces`, it has the whole file. */
+  #staged: WriteSet | undefined = undefined;
+  /** The version that the last transaction builds on, unless it has the whole file. */
+  #base: DatabaseImage | undefined = undefined;
   #isWhole = false;
   /** The number of pages that have arrived, and the total that the file header specifies. */
   #size = 0;
@@ -100,14 +101,19 @@ export class Upload implements LockOwner {
       if (this.#isClosed) this.#clean();
       finished(error);
     };
-    const database = this.#options.database();
-    const refusal = this.#defectOf(piece, isLast) ?? this.#refusal(database, this.#size + piece.length / PAGE_SIZE);
-    if (refusal !== undefined) return done(refusal);
-    if (!isLast && !this.#options.replaces) return this.#publishFree(piece, done);
-    for (const [page, content] of this.#pagesOf(piece)) this.#hold(page, content);
-    this.#size += piece.length / PAGE_SIZE;
-    if (!isLast) return done(undefined);
-    return this.#check(database, error => (error === undefined ? this.#publishAll(done) : done(error)));
+    let next = (): void => done(undefined);
+    try {
+      const database = this.#options.database();
+      const refusal = this.#defectOf(piece, isLast) ?? this.#refusal(database, this.#size + piece.length / PAGE_SIZE);
+      if (refusal !== undefined) throw refusal;
+      if (isLast || this.#options.replaces) this.#stage(database, piece);
+      const file = isLast ? this.#complete() : undefined;
+      if (file !== undefined) next = () => this.#check(file, done);
+      else if (!this.#options.replaces) next = () => this.#publishFree(piece, done);
+    } catch (error) {
+      return done(clientErrorOf(error));
+    }
+    return next();
   }
 
   /** Ends the upload. If it is incomplete and no other client has written since, deletes its pages. */
@@ -117,18 +123,22 @@ export class Upload implements LockOwner {
   }
 
   #clean(): void {
-    for (const image of this.#held.values()) this.#options.slabs.free(image);
     this.#held.clear();
-    if (this.#left === undefined || this.#isWhole) return;
+    this.#staged?.discard();
+    this.#base?.release();
+    if (this.#left === undefined) return;
     const { database, version } = this.#left;
     const { lock, store } = database;
+    this.#left = undefined;
+    if (this.#isWhole) return database.unuse();
     const remove = (): void => {
       if (version === store.newest && store.mayShrink && this.#options.refusal() === undefined) {
         database.deleteContent();
       }
       lock.release(this);
+      database.unuse();
     };
-    if (lock.request({ owner: this, deadlineMs: 0, granted: remove, expired() {} })) remove();
+    if (lock.request({ owner: this, deadlineMs: 0, granted: remove, expired: () => database.unuse() })) remove();
   }
 
   /** An upload has the lock only while it takes over the pages of one piece. */
@@ -154,8 +164,7 @@ export class Upload implements LockOwner {
       this.isWalMode = isWalMode(piece);
     }
     const size = this.#size + piece.length / PAGE_SIZE;
-    const first = this.#held.get(1);
-    const stated = statedSize(first === undefined ? piece : this.#options.slabs.view(first)) ?? size;
+    const stated = statedSize(this.#held.get(1) ?? this.#staged?.firstPage ?? piece) ?? size;
     if (isLast ? stated !== size || !Number.isInteger(size) : stated < size) {
       const present = `it has ${size * PAGE_SIZE} bytes${isLast ? '' : ' or more'}`;
       return refused(
@@ -176,25 +185,18 @@ export class Upload implements LockOwner {
   /** Returns why the database cannot have the first `size` pages of the file now, or undefined. */
   #refusal(database: ReplicatedDatabase, size: number): SqliteError | undefined {
     const { store } = database;
-    const { replaces, slabs } = this.#options;
+    const { replaces } = this.#options;
     if (this.#isClosed) return clientLeft();
     const refusal = this.#options.refusal() ?? this.#options.rightRefusal();
     if (refusal !== undefined) return refusal;
     if (!store.mayHave(this.#statedSize)) return new SqliteError(SQLITE_FULL, databasesFull(store));
     if ((replaces ? this.#statedSize : size) < store.size && !store.mayShrink) return cannotShrink();
-    if (replaces) {
-      if (slabs.countUsed() + this.#statedSize - this.#held.size <= slabs.maxDatabasePages) return undefined;
-      const limit = slabs.maxDatabasePages * PAGE_SIZE;
-      const message =
-        `the old and new contents together would exceed ${limit} bytes of memory (maxDatabaseBytes): raise the ` +
-        'limit, or delete the old database and load the file into a new one';
-      return new SqliteError(SQLITE_FULL, message);
-    }
+    if (replaces) return undefined;
     if (this.#left !== undefined) {
       if (this.#left.database === database && this.#left.version === store.newest) return undefined;
       return new SqliteError(SQLITE_BUSY, 'another client wrote to the database during the upload');
     }
-    if (isSchemaEmpty(store.slabs.view(store.imageAt(1, store.newest)))) return undefined;
+    if (isSchemaEmpty(store.firstPage(store.newest))) return undefined;
     return new SqliteError(
       SQLITE_CONSTRAINT,
       'the database is not empty: choose a new name, or overwrite it with "import --replace" ("?replace" over HTTP)',
@@ -203,12 +205,26 @@ export class Upload implements LockOwner {
 
   // --- Pages ----------------------------------------------------------------------------------------------------
 
-  /** Keeps a page, without writing it to the database. */
-  #hold(page: number, content: Uint8Array): void {
-    const { slabs } = this.#options;
-    const image = slabs.allocate();
-    slabs.view(image).set(content);
-    this.#held.set(page, image);
+  /** Adds a chunk to the last transaction. Throws SqliteError. */
+  #stage(database: ReplicatedDatabase, piece: Uint8Array): void {
+    const { pool } = this.#options;
+    if (this.#left !== undefined) this.#base = new DatabaseImage(database);
+    const set = (this.#staged ??= this.#base === undefined ? new WriteSet(pool) : database.store.begin());
+    for (const [page, content] of [...this.#held, ...this.#pagesOf(piece)]) {
+      const refusal = sizeRefusal(set, pool.limits, Infinity);
+      if (refusal !== undefined) throw new SqliteError(SQLITE_FULL, refusal);
+      set.write(page, content);
+    }
+    this.#size += piece.length / PAGE_SIZE;
+  }
+
+  /** Returns the complete file, for the runner that checks it. Throws if the page file fails. */
+  #complete(): SharedVersion {
+    const set = this.#staged!;
+    set.truncate(this.#size);
+    toStored(set.firstPage!, 0);
+    restate(set.firstPage!, this.#size);
+    return this.#base?.shared(set) ?? shareVersion(this.#options.pool, 1, set.preview());
   }
 
   *#pagesOf(piece: Uint8Array): Generator<[page: number, content: Uint8Array]> {
@@ -218,34 +234,36 @@ export class Upload implements LockOwner {
     }
   }
 
-  /** Checks the integrity of the complete file. */
-  #check(database: ReplicatedDatabase, checked: Callback): void {
-    const { runners, slabs, clock } = this.#options;
-    const first = slabs.view(this.#held.get(1)!);
-    toStored(first, 0);
-    restate(first, this.#size);
-    if (runners?.isAvailable !== true) return checked(undefined);
-    // The pages that are in the database already are committed.
-    const written = this.#options.replaces ? undefined : new DatabaseImage(database);
-    const table = written?.table() ?? new ImageTable(slabs);
-    table.resize(this.#size);
-    for (const [page, image] of this.#held) table.set(page, image);
-    const version = { shared: () => table.share(1), release: () => written?.release() };
-    checkContent(runners, version, clock.wallMs(), checked);
+  /** Checks the integrity of the complete file, and then publishes it. */
+  #check(file: SharedVersion, done: Callback): void {
+    const { runners, clock } = this.#options;
+    if (runners?.isAvailable !== true) return this.#publishAll(done);
+    const checked: Callback = error => (error === undefined ? this.#publishAll(done) : done(error));
+    checkContent(runners, { shared: () => file, release() {} }, clock.wallMs(), checked);
   }
 
   // --- Transactions ---------------------------------------------------------------------------------------------
 
-  /** Calls `write` when this upload owns the write lock, which `write` must release. */
+  /** Calls `write` under the write lock, and calls back when the version that it publishes is committed. */
   #whenLocked(size: number, done: Callback, write: (database: ReplicatedDatabase) => void): void {
     // If the database was empty and unused, it may have been dropped in the meantime.
-    const database = this.#options.database();
+    let database: ReplicatedDatabase;
+    try {
+      database = this.#options.database();
+    } catch (error) {
+      return done(clientErrorOf(error));
+    }
     const { lock } = database;
     const granted = (): void => {
-      const refusal = this.#refusal(database, size);
-      if (refusal === undefined) return write(database);
-      lock.release(this);
-      return done(refusal);
+      try {
+        const refusal = this.#refusal(database, size);
+        if (refusal !== undefined) throw refusal;
+        write(database);
+      } catch (error) {
+        lock.release(this);
+        return done(clientErrorOf(error));
+      }
+      return this.#published(database, done);
     };
     const waiter: Waiter = {
       owner: this,
@@ -257,9 +275,9 @@ export class Upload implements LockOwner {
     if (lock.request(waiter)) granted();
   }
 
-  /** Calls back when the newest version, which this upload has made, is committed. */
   #published(database: ReplicatedDatabase, done: Callback): void {
     const version = database.store.newest;
+    if (this.#left === undefined) database.use();
     this.#left = { database, version };
     database.lock.release(this);
     database.whenSendable(version, true, done);
@@ -268,23 +286,11 @@ export class Upload implements LockOwner {
   /** Publishes all pages that were held back. Then the file is the content of the database. */
   #publishAll(done: Callback): void {
     this.#whenLocked(this.#size, done, database => {
-      const { store } = database;
-      const pages = Int32Array.from(this.#held.keys());
-      const images = Int32Array.from(this.#held.values());
+      const { store, changes } = database;
       // The new schema needs a new cookie. Otherwise SQLite would keep using its cached schema.
-      setSchemaCookie(store.slabs.view(this.#held.get(1)!), store.schemaCookieAt(store.newest) + 1);
-      const refusal = (): SqliteError | undefined => this.#refusal(database, this.#size);
-      const write = { database, clock: this.#options.clock, pages, images, size: this.#size, refusal };
-      const published: Callback = error => {
-        this.#held.clear();
-        if (error !== undefined) {
-          database.lock.release(this);
-          return done(error);
-        }
-        this.#isWhole = true;
-        return this.#published(database, done);
-      };
-      new GradualWrite(write, published).begin();
+      setSchemaCookie(this.#staged!.firstPage!, store.schemaCookieAt(store.newest) + 1);
+      changes.publish(this.#staged!);
+      this.#isWhole = true;
     });
   }
 
@@ -292,10 +298,10 @@ export class Upload implements LockOwner {
     this.#whenLocked(this.#size + PIECE_PAGES, done, database => {
       const { store } = database;
       const set = store.begin();
+      set.keepInMemory();
       this.#writeFree(set, store, piece);
       set.truncate(this.#size);
       database.changes.publish(set);
-      this.#published(database, done);
     });
   }
 
@@ -305,10 +311,10 @@ export class Upload implements LockOwner {
     const free: number[] = [];
     for (const [page, content] of this.#pagesOf(piece)) {
       if (page === 1 || trunk === undefined) {
-        this.#hold(page, content);
+        this.#held.set(page, new Uint8Array(content));
         if (page > 1) trunk = page;
       } else {
-        store.slabs.view(set.write(page)).set(content);
+        set.write(page, content);
         free.push(page);
       }
     }
@@ -316,11 +322,20 @@ export class Upload implements LockOwner {
     this.#trunk = trunk!;
     this.#free += free.length + 1;
     this.#size += PIECE_PAGES;
-    writeFreeTrunk(store.slabs.view(set.write(this.#trunk)), previous, free);
-    const first = store.slabs.view(set.write(1));
+    const content = new Uint8Array(PAGE_SIZE);
+    writeFreeTrunk(content, previous, free);
+    set.write(this.#trunk, content);
+    set.write(1, content);
+    const first = set.firstPage!;
     writeTemplate(first, 0);
     setSchemaCookie(first, store.schemaCookieAt(store.newest));
     setFreePages(first, this.#trunk, this.#free);
     restate(first, this.#size);
   }
+}
+
+function clientErrorOf(error: unknown): SqliteError {
+  const failure = pageFileError(error);
+  if (failure instanceof SqliteError) return failure;
+  throw error;
 }

@@ -1,7 +1,7 @@
 /** What a node and its runners send each other. */
 
 import type { SqliteLimits } from '../../sqlite/index.ts';
-import type { VersionImages } from '../../pages/index.ts';
+import type { SharedVersion } from '../../pages/index.ts';
 import type { JsonForm } from '../rows/form.ts';
 
 /** A read that runs on a runner, from its first row to its last. */
@@ -20,9 +20,7 @@ export interface ReadJob {
 }
 
 export interface ReadStart extends ReadJob {
-  readonly version: VersionImages;
-  /** The slabs of the images, by their numbers. */
-  readonly memories: readonly (SharedArrayBuffer | undefined)[];
+  readonly version: SharedVersion;
   /** The number of rows that the client already has. */
   readonly skippedRows: number;
 }
@@ -35,7 +33,9 @@ export const CONTROL = {
   present: 1,
   /** Written by the runner: the number of times it has read its clock. */
   looks: 2,
-  size: 3,
+  /** From the runner: the number of a job that has no time limit. */
+  unlimited: 3,
+  size: 4,
 } as const;
 
 /** Where temporary files spill to disk, and at what size. */

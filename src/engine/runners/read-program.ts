@@ -6,7 +6,7 @@
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../host/types.ts';
 import { assert } from '../../lib/assert.ts';
 import { Reader, Writer } from '../../lib/bytes.ts';
-import { PageSlabs, PinnedPages } from '../../pages/index.ts';
+import { attachPool, PinnedPages } from '../../pages/index.ts';
 import { ParameterTuple } from '../../protocol/client/index.ts';
 import {
   Connection,
@@ -47,6 +47,7 @@ interface RunningRead {
 
 class ReadProgram {
   readonly #port: ThreadPort;
+  readonly #host: ThreadHost;
   readonly #sqlite: Sqlite;
   readonly #maxRowBytes: number;
   readonly #clock: RunnerClock;
@@ -55,6 +56,7 @@ class ReadProgram {
 
   constructor(port: ThreadPort, host: ThreadHost, begin: ToReadRunner & { kind: 'begin' }) {
     this.#port = port;
+    this.#host = host;
     this.#clock = new RunnerClock(host, begin.control);
     this.#sqlite = new Sqlite(this.#clock.environment(begin.spill), begin.limits);
     this.#maxRowBytes = begin.maxRowBytes;
@@ -105,8 +107,8 @@ class ReadProgram {
 
   /** Compiles the statement on a new connection to its version. Throws SqliteError. */
   #start(number: number, start: ReadStart, maxMs: number): void {
-    const { version, memories, parameters, form, storedValues, skippedRows, ...job } = start;
-    const store = new PinnedPages(new PageSlabs(memories), version);
+    const { version, parameters, form, storedValues, skippedRows, ...job } = start;
+    const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
     const connection = new Connection(this.#sqlite, store, 'session');
     try {
       const { statement } = compile(connection, job, 0, false);

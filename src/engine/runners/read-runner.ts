@@ -50,7 +50,7 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     // 0 means no limit.
     const maxMs = limitMs === 0 ? 0 : Math.max(1, limitMs - computedMs);
     const isNew = !this.results.has(result);
-    const start = isNew ? { ...job, ...result.version.shared(), skippedRows: rows } : undefined;
+    const start = isNew ? { ...job, version: result.version.shared(), skippedRows: rows } : undefined;
     this.results.add(result);
     this.#asked.push(result);
     this.post({ kind: 'run', job: number, maxMs, start });

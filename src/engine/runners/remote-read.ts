@@ -18,7 +18,7 @@ const UNREAD =
 
 /** A version of a database that stays readable until `release`. */
 export interface PinnedVersion {
-  shared(): Pick<ReadStart, 'version' | 'memories'>;
+  shared(): ReadStart['version'];
   release(): void;
 }
 

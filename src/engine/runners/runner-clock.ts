@@ -54,6 +54,11 @@ export class RunnerClock {
     return this.#computedMs();
   }
 
+  /** Tells the node's watchdog that the current job has no time limit. */
+  liftLimit(): void {
+    Atomics.store(this.#control, CONTROL.unlimited, this.#job);
+  }
+
   /**
    * Returns the CPU time of this thread. Returns Infinity for a job that must stop, so that SQLite finds its time limit
    * exceeded.

@@ -84,12 +84,14 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
       const hasBegun = Atomics.load(this.control, CONTROL.present) === job;
       const computedMs = this.#thread.computedMs();
       if (hasBegun) beganMs ??= computedMs;
+      // A limit of 0 means that the job was canceled.
+      const isExempt = limitMs > 0 && Atomics.load(this.control, CONTROL.unlimited) === job;
       const isLate =
         beganMs === undefined
           ? this.#clock.monotonicMs() - askedMs >= BEGIN_MS
           : computedMs - beganMs >= limitMs + REACTION_MS;
       const reacts = looks !== (looks = Atomics.load(this.control, CONTROL.looks));
-      if (isLate && !reacts) this.#terminate(new SqliteError(SQLITE_INTERRUPT, DID_NOT_STOP));
+      if (isLate && !isExempt && !reacts) this.#terminate(new SqliteError(SQLITE_INTERRUPT, DID_NOT_STOP));
       else this.#watchdog = this.#clock.setTimer(WATCH_MS, look);
     };
     this.unwatch();

@@ -1,10 +1,11 @@
 /**
- * The time limit of a read on a runner. An occasional report may need more time than other reads should get, so a read
+ * The time limits on runners. An occasional report may need more time than other reads should get, so a read
  * can request it with MySQL's hint: `MAX_EXECUTION_TIME(600000)`, in milliseconds, in a comment that begins with `/*+`.
  */
 
 import { decodeUtf8 } from '../../lib/bytes.ts';
 import { defaultEngineOptions } from '../options.ts';
+import { statementName } from '../text/sql-text.ts';
 
 /** The advice appended to the error when a read exceeds its time limit. */
 export const MORE_TIME =
@@ -23,7 +24,19 @@ const HEAD_BYTES = 200;
 export function timeLimitOf(sql: Uint8Array, maxStatementMs: number): number {
   const asked = ASKED.exec(decodeUtf8(sql.subarray(0, HEAD_BYTES)))?.[1];
   if (asked === undefined) return maxStatementMs;
-  const isGenerous = maxStatementMs === 0 || maxStatementMs >= defaultEngineOptions.maxStatementMs;
-  const most = isGenerous ? Math.max(MAX_ASKED_MS, maxStatementMs) : maxStatementMs;
+  const most = isGenerous(maxStatementMs) ? Math.max(MAX_ASKED_MS, maxStatementMs) : maxStatementMs;
   return Math.min(Math.max(1, Number(asked)), most);
+}
+
+/** Whether the limit is at least the default. A lower one is a deliberate choice, and has no exceptions. */
+export function isGenerous(maxStatementMs: number): boolean {
+  return maxStatementMs === 0 || maxStatementMs >= defaultEngineOptions.maxStatementMs;
+}
+
+/**
+ * Whether a statement is maintenance that takes time in proportion to the data. Only owners can run one. It lifts the
+ * limit for the rest of its transaction, because a table rebuild begins with CREATE TABLE and then copies the rows.
+ */
+export function isMaintenance(sql: Uint8Array, offset: number): boolean {
+  return /^(?:VACUUM|REINDEX|ANALYZE|CREATE|ALTER|DROP)\b/.test(statementName(sql, offset));
 }

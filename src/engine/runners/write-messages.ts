@@ -1,5 +1,6 @@
 /** What a node and the threads for long writes send each other. */
 
+import type { Claim, PageLimits, StoredChange, WrittenPages } from '../../pages/index.ts';
 import type { ClientCounters, SqliteError, SqliteLimits } from '../../sqlite/index.ts';
 import type { Failure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
 
@@ -21,27 +22,13 @@ export interface WriteJob extends ReadJob {
   readonly flags: number;
 }
 
-export interface WriteStart extends WriteJob, Pick<ReadStart, 'version' | 'memories'> {
-  /** Free page images in these memories, which the thread fills before it takes memory of its own. */
-  readonly loan: Int32Array;
+export interface WriteStart extends WriteJob, Pick<ReadStart, 'version'> {
+  /** Lets the runner write to the page file. */
+  readonly claim: Claim | undefined;
   readonly mayShrink: boolean;
-  /** Pages of all other databases, and the limit for all together. */
+  /** The size of all other databases, in pages. */
   readonly otherPages: number;
-  readonly maxDatabasePages: number;
-  readonly maxMemoryBytes: number | undefined;
-  /** The limit for one transaction (`PageSlabs`). */
-  readonly maxWholePages: number;
-}
-
-/** The pages that a write has changed, in memory that the runner no longer uses. */
-export interface ChangedPages {
-  /** The size of the database, in pages. */
-  readonly size: number;
-  readonly pages: Int32Array;
-  /** Their images, in the same order. */
-  readonly images: Int32Array;
-  /** The slabs of the images, by their numbers. */
-  readonly memories: readonly (SharedArrayBuffer | undefined)[];
+  readonly limits: PageLimits;
 }
 
 /** How a write has ended. */
@@ -61,7 +48,7 @@ export interface WriteResult {
   /** Undefined if the client gets no rows. */
   readonly rows: Uint8Array | undefined;
   /** Undefined if nothing was changed. With a FAIL clause a failed write can still have changes. */
-  readonly changed: ChangedPages | undefined;
+  readonly changed: WrittenPages | StoredChange | undefined;
   readonly computedMs: number;
 }
 
@@ -72,12 +59,12 @@ export type ToWriteRunner =
       readonly spill: SpillOptions | undefined;
       readonly maxSpoolBytes: number;
       readonly maxSchemaBytes: number;
+      /** Whether VACUUM and schema changes may exceed the time limit. */
+      readonly exemptsMaintenance: boolean;
       readonly control: Int32Array;
       /** The temporary files of all these threads together, and the place of this thread (`SharedBudget`). */
       readonly tempUsed: Int32Array;
       readonly place: number;
-      /** `PageSlabs.usedByThread`, with the same place. */
-      readonly pagesUsed: Int32Array;
     }
   /** Runs a write, with a time limit of `maxMs` (0 means none). The runner replies with one message. */
   | { readonly kind: 'run'; readonly job: number; readonly maxMs: number; readonly start: WriteStart };

@@ -1,7 +1,7 @@
 /**
  * The code of a write runner. The runner has its own SQLite instance and reads pages in place, from shared memory. It
- * writes changed pages to free slots that the node lends it, and to new slabs that the node later adopts. A write
- * therefore has no effect until the node publishes it.
+ * returns a copy of the changed pages or, if they have spilled, a version in the page file. A write therefore has no
+ * effect until the node publishes it.
  */
 
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../host/types.ts';
@@ -9,7 +9,7 @@ import { Reader, type Writer } from '../../lib/bytes.ts';
 import { TOO_SLOW } from '../../lib/errors.ts';
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import { SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
-import { PageSlabs, PageStore } from '../../pages/index.ts';
+import { attachPool, PageStore } from '../../pages/index.ts';
 import { ParameterTuple, type ParameterCursor } from '../../protocol/client/index.ts';
 import {
   Connection,
@@ -31,18 +31,12 @@ import { rightRefusal } from '../text/refusal.ts';
 import { refuseTail, type ExecutionRequest } from '../request.ts';
 import { countersOf, runRequest } from '../rows/run-statement.ts';
 import { SchemaSize } from '../database/schema-size.ts';
+import { isMaintenance } from './time-limit.ts';
 import { statementKind } from '../text/sql-text.ts';
 import { wantsKeysOff } from '../text/useless-pragma.ts';
 import type { Broken, Failure } from './read-messages.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
-import type {
-  ChangedPages,
-  FromWriteRunner,
-  ToWriteRunner,
-  WriteJob,
-  WriteResult,
-  WriteStart,
-} from './write-messages.ts';
+import type { FromWriteRunner, ToWriteRunner, WriteJob, WriteResult, WriteStart } from './write-messages.ts';
 
 /** The thread's entry point. The first message is always `begin`. */
 export const main: ThreadMain = (port, host) => {
@@ -56,6 +50,11 @@ export const main: ThreadMain = (port, host) => {
 
 class WriteProgram {
   readonly #port: ThreadPort;
+  readonly #host: ThreadHost;
+  /** The memory for changed pages, which the next write uses again. */
+  readonly #spare: Uint8Array[] = [];
+  /** When the running write must end, in CPU time. */
+  #endMs = Infinity;
   readonly #settings: ToWriteRunner & { kind: 'begin' };
   readonly #clock: RunnerClock;
   readonly #sqlite: Sqlite;
@@ -63,6 +62,7 @@ class WriteProgram {
   constructor(port: ThreadPort, host: ThreadHost, settings: ToWriteRunner & { kind: 'begin' }) {
     const { control, limits, spill, tempUsed, place } = settings;
     this.#port = port;
+    this.#host = host;
     this.#settings = settings;
     this.#clock = new RunnerClock(host, control);
     this.#sqlite = new Sqlite(this.#clock.environment(spill), limits);
@@ -75,7 +75,8 @@ class WriteProgram {
     try {
       const limits = { maxStepMs: maxMs, refusal: 'pages' } as const;
       const result = this.#sqlite.run(() => this.#sqlite.limited(limits, () => this.#run(start, maxMs)));
-      this.#send({ kind: 'done', ...result, computedMs: this.#clock.monotonicMs() - startMs });
+      const transferred = result.changed === undefined ? [] : [result.changed.pages.buffer as ArrayBuffer];
+      this.#send({ kind: 'done', ...result, computedMs: this.#clock.monotonicMs() - startMs }, transferred);
     } catch (error) {
       if (!(error instanceof InstanceBroken)) throw error;
       this.#send({ kind: 'broken', message: error.message });
@@ -83,18 +84,16 @@ class WriteProgram {
   }
 
   #run(start: WriteStart, maxMs: number): Omit<WriteResult, 'computedMs'> {
-    const slabs = new PageSlabs(start.memories, this.#settings.pagesUsed, this.#settings.place, start.loan);
-    slabs.databasePages = start.otherPages;
-    slabs.maxDatabasePages = start.maxDatabasePages;
-    slabs.maxMemoryBytes = start.maxMemoryBytes;
-    slabs.maxWholePages = start.maxWholePages;
-    const store = new PageStore(slabs, start.version);
+    const pool = attachPool(start.version, this.#host.blockingFile, this.#spare, start.claim);
+    pool.databasePages = start.otherPages;
+    pool.limits = start.limits;
+    const store = new PageStore(pool, start.version);
     store.mayShrink = start.mayShrink;
     const progress = new WriteProgress(start);
     let connection: Connection | undefined;
     let failure: Failure | undefined;
     let isRefused = false;
-    const endMs = maxMs === 0 ? Infinity : this.#clock.monotonicMs() + maxMs;
+    this.#endMs = maxMs === 0 ? Infinity : this.#clock.monotonicMs() + maxMs;
     try {
       connection = new Connection(this.#sqlite, store, 'session');
       connection.lookAt('newest');
@@ -103,7 +102,7 @@ class WriteProgram {
       connection.flags = start.flags;
       connection.file.ticket = true;
       do {
-        isRefused = !this.#runOne(connection, start, progress, endMs);
+        isRefused = !this.#runOne(connection, start, progress);
       } while (!isRefused && !connection.autocommit);
       // Only the dedicated connection may change settings, except `defer_foreign_keys`, which SQLite resets itself.
       const changed = (connection.flags ^ start.flags) & ~FLAG_DEFER_FOREIGN_KEYS;
@@ -118,15 +117,16 @@ class WriteProgram {
     const flags = connection?.flags ?? start.flags;
     const hasChanged = !isRefused && connection !== undefined && connection.file.published > 0;
     connection?.close();
-    const changed = hasChanged ? changedPages(store) : undefined;
+    const changed = hasChanged ? store.exportBatch() : undefined;
+    pool.slabs.clear();
     return { counters, flags, failure, isOpen, isRefused, tail, parameterCount, rows: rows?.copy(), changed };
   }
 
   /** Runs the next statement. Returns false if it needs the client's dedicated connection. Throws SqliteError. */
-  #runOne(connection: Connection, start: WriteStart, progress: WriteProgress, endMs: number): boolean {
+  #runOne(connection: Connection, start: WriteStart, progress: WriteProgress): boolean {
     const { sql, mode, isTransaction } = start;
     // All statements share one time limit.
-    const restMs = (): number => (endMs === Infinity ? 0 : Math.max(1, endMs - this.#clock.monotonicMs()));
+    const restMs = (): number => (this.#endMs === Infinity ? 0 : Math.max(1, this.#endMs - this.#clock.monotonicMs()));
     const offset = progress.tail;
     const kind = statementKind(sql, offset);
     const compiled = this.#sqlite.limited({ maxStepMs: restMs() }, () => compile(connection, start, offset, false));
@@ -135,6 +135,12 @@ class WriteProgram {
     if (mode !== 'script') refuseTail(start, tail);
     const refusal = this.#refusal(start, statement, kind, tail - offset);
     if (refusal !== undefined) throw refusal;
+    if (this.#settings.exemptsMaintenance && isMaintenance(sql, offset)) {
+      this.#endMs = Infinity;
+      this.#clock.liftLimit();
+    }
+    // A failed VACUUM publishes nothing, and the connection is closed afterwards. A journal would be one more copy.
+    if (kind === 'vacuum' && connection.autocommit) connection.dropJournal();
     const { result, error } = runRequest(
       statement,
       progress.request,
@@ -169,8 +175,8 @@ class WriteProgram {
     return new SchemaSize().refusal(connection, length, this.#settings.maxSchemaBytes);
   }
 
-  #send(message: FromWriteRunner | Broken): void {
-    this.#port.post(message);
+  #send(message: FromWriteRunner | Broken, transferred?: readonly ArrayBuffer[]): void {
+    this.#port.post(message, transferred);
   }
 }
 
@@ -199,10 +205,4 @@ class WriteProgress {
 function needsClient({ facts }: Statement): boolean {
   const isSetting = (facts & FACT_SETTING) !== 0;
   return (facts & (FACT_DELETE_DATABASE | FACT_JOURNAL_MODE)) !== 0 || ((facts & FACT_STICKY) !== 0 && !isSetting);
-}
-
-function changedPages(store: PageStore): ChangedPages {
-  const { size, pages, images } = store.seal();
-  const numbers = Int32Array.from(images);
-  return { size, pages: Int32Array.from(pages), images: numbers, memories: store.slabs.memoriesOf(numbers) };
 }

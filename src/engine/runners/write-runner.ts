@@ -6,6 +6,7 @@ import type { SqliteLimits } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { SpillOptions } from './read-messages.ts';
 import { RunnerThread } from './runner-thread.ts';
+import { isGenerous } from './time-limit.ts';
 import type { FromWriteRunner, RemoteWrite, ToWriteRunner } from './write-messages.ts';
 import { main } from './write-program.ts';
 
@@ -19,8 +20,6 @@ export interface WriteRunnerOwner {
   readonly limits: SqliteLimits;
   /** The temporary files of each thread (`SharedBudget`). */
   readonly tempUsed: Int32Array;
-  /** The changed pages of each thread (`PageSlabs.usedByThread`). */
-  readonly pagesUsed: Int32Array;
   /** Called when the thread has replied and can take more work. */
   threadFree(): void;
   threadEnded(thread: WriteRunner, error: Error | undefined): void;
@@ -28,7 +27,7 @@ export interface WriteRunnerOwner {
 
 export class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
   readonly #owner: WriteRunnerOwner;
-  /** This thread's slot in `tempUsed` and `pagesUsed`. */
+  /** This thread's slot in `tempUsed`. */
   readonly #place: number;
   running: RemoteWrite | undefined = undefined;
 
@@ -36,10 +35,10 @@ export class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     super(threads, PROGRAM, owner.clock);
     this.#owner = owner;
     this.#place = place;
-    const { maxSpoolBytes, maxSchemaBytes } = owner.options;
-    const { limits, spill, tempUsed, pagesUsed } = owner;
-    const options = { limits, spill, maxSpoolBytes, maxSchemaBytes };
-    this.post({ kind: 'begin', ...options, control: this.control, tempUsed, place, pagesUsed });
+    const { maxSpoolBytes, maxSchemaBytes, maxStatementMs } = owner.options;
+    const { limits, spill, tempUsed } = owner;
+    const options = { limits, spill, maxSpoolBytes, maxSchemaBytes, exemptsMaintenance: isGenerous(maxStatementMs) };
+    this.post({ kind: 'begin', ...options, control: this.control, tempUsed, place });
   }
 
   run(write: RemoteWrite): void {
@@ -55,14 +54,11 @@ export class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     const write = this.running!;
     this.running = undefined;
     write.done(message);
-    // The node has adopted the pages and now counts them itself.
-    Atomics.store(this.#owner.pagesUsed, this.#place, 0);
     this.#owner.threadFree();
   }
 
   protected ended(error: Error | undefined): void {
     Atomics.store(this.#owner.tempUsed, this.#place, 0);
-    Atomics.store(this.#owner.pagesUsed, this.#place, 0);
     const write = this.running;
     this.running = undefined;
     this.#owner.threadEnded(this, error);

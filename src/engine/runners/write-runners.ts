@@ -5,7 +5,6 @@
 
 import type { Clock, Logger, Threads } from '../../host/types.ts';
 import { Queue } from '../../lib/queue.ts';
-import { THREAD_PLACES } from '../../pages/index.ts';
 import type { SqliteLimits } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import { RunnerPool } from './runner-pool.ts';
@@ -14,24 +13,26 @@ import { WriteRunner, type WriteRunnerOwner } from './write-runner.ts';
 
 /** Together, these threads may use as much memory as SQL on the main thread. */
 const MAX_THREADS = 4;
+/** The size of `tempUsed`. */
+const THREAD_PLACES = 16;
+const MIN_CACHE_BYTES = 16 * 1024 * 1024;
 
 export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites, WriteRunnerOwner {
   readonly limits: SqliteLimits;
   readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * THREAD_PLACES));
-  readonly pagesUsed: Int32Array;
   readonly #host: Threads;
   readonly #waiting = new Queue<RemoteWrite>();
   #lastPlace = 0;
+  readonly #closeWaiters: (() => void)[] = [];
 
-  /** `pagesUsed` is `PageSlabs.usedByThread`. */
-  constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, pagesUsed: Int32Array) {
+  constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger) {
     super(clock, options, logger);
-    this.pagesUsed = pagesUsed;
     this.#host = threads;
     const { sqlite } = options;
     const heapBytes = sqlite.heapBytes / MAX_THREADS;
+    const cacheBytes = Math.min(heapBytes / 4, Math.max(MIN_CACHE_BYTES, options.cacheBytes / MAX_THREADS));
     // With a small cache, a write that changes pages in random order would read and write each one many times.
-    const cacheKib = Math.max(sqlite.cacheKib, heapBytes / 4 / 1024);
+    const cacheKib = Math.max(sqlite.cacheKib, cacheBytes / 1024);
     // The journal of a write contains every page that it changes.
     this.limits = { ...sqlite, heapBytes, tempBytesPerConnection: sqlite.tempBytes, cacheKib };
   }
@@ -46,13 +47,28 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
     for (const thread of this.runners) if (thread.running === write) thread.interrupt(write.number);
   }
 
+  /** Resolves when no thread can write to the page file any more. Its descriptor must stay open until then. */
+  override close(): Promise<void> {
+    super.close();
+    return new Promise(resolve => {
+      this.#closeWaiters.push(resolve);
+      this.#settleClose();
+    });
+  }
+
+  #settleClose(): void {
+    if ([...this.runners].some(({ running }) => running !== undefined)) return;
+    for (const resolve of this.#closeWaiters.splice(0)) resolve();
+  }
+
   threadFree(): void {
+    if (this.isClosed) this.#settleClose();
     this.#dispatch();
   }
 
   threadEnded(thread: WriteRunner, error: Error | undefined): void {
     this.runners.delete(thread);
-    if (this.isClosed) return;
+    if (this.isClosed) return this.#settleClose();
     if (!thread.hasAnswered && error !== undefined) this.giveUp(error, 'writes', this.#waiting.drain());
     this.clock.defer(() => this.#dispatch());
   }

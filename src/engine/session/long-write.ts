@@ -6,6 +6,7 @@
 
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import { SQLITE_FULL } from '../../lib/sqlite-codes.ts';
+import { unpackPages, type Claim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
 import { databasesFull, FACT_DEFINES, SqliteError, type Statement } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { cannotShrink, notLeader } from '../failure.ts';
@@ -14,20 +15,13 @@ import { lacksRight } from '../rights.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import { readJobOf } from '../runners/read-job.ts';
-import type { ChangedPages, RemoteWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
-import { DatabaseImage } from '../database/snapshot.ts';
+import type { RemoteWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
+import { DatabaseImage } from '../database/database-image.ts';
 import { isLongChange, statementName } from '../text/sql-text.ts';
-
-/** The number of pages adopted in one turn of the event loop: about 5 ms. */
-const PAGES_AT_ONCE = 4096;
 
 /** Statements that read whole tables, and are therefore slow in a database with more than `LARGE_PAGES` pages. */
 const READS_ALL: ReadonlySet<string> = new Set(['ANALYZE', 'CREATE INDEX', 'REINDEX', 'VACUUM']);
 const LARGE_PAGES = 4096;
-
-/** The minimum memory lent to a runner, if available: 16 MiB. */
-const LOAN_PAGES = 4096;
-const NOTHING = new Int32Array(0);
 
 export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed'> {
   readonly error: SqliteError | undefined;
@@ -105,12 +99,9 @@ export class LongWrite implements RemoteWrite, LockOwner {
   readonly #level: number;
   /** Pins the version that the write starts from, for as long as a thread reads it. */
   #image: DatabaseImage | undefined = undefined;
-  /** The memory that was lent to the thread, and how many slabs it knows. */
-  #loan: Int32Array = NOTHING;
-  #knownSlabs = 0;
+  /** Protects the slots of the page file that the thread writes, until they are published or the thread has stopped. */
+  #claim: Claim | undefined = undefined;
   #isOver = false;
-  /** Some of the changed pages are in the page store, but not published. */
-  #isTaking = false;
 
   /** `ended` is called once, unless `cancel` is called before. */
   constructor(client: ClientState, job: WriteJob, ended: (outcome: LongWriteOutcome) => void) {
@@ -143,7 +134,6 @@ export class LongWrite implements RemoteWrite, LockOwner {
     this.#isOver = true;
     const { database, engine } = this.#client;
     engine.writeRunners!.stop(this);
-    if (this.#isTaking) database.store.undo();
     database.lock.release(this);
   }
 
@@ -161,65 +151,39 @@ export class LongWrite implements RemoteWrite, LockOwner {
   start(): WriteStart {
     const { database } = this.#client;
     const { store } = database;
-    const { slabs } = store;
+    const { pool } = store;
     this.#image = new DatabaseImage(database);
-    const { version, memories } = this.#image.shared();
-    this.#loan = slabs.lend(LOAN_PAGES, store.size);
-    slabs.memoriesOf(this.#loan, memories);
-    this.#knownSlabs = memories.length;
-    // The thread compares the memory of all threads with the limit.
-    slabs.countUsed();
+    this.#claim = pool.file?.slots.openClaim();
     return {
       ...this.#job,
-      version,
-      memories,
-      loan: this.#loan,
+      version: this.#image.shared(),
+      claim: this.#claim,
       mayShrink: store.mayShrink,
-      otherPages: slabs.databasePages - store.size,
-      maxDatabasePages: slabs.maxDatabasePages,
-      maxMemoryBytes: slabs.maxMemoryBytes,
-      maxWholePages: slabs.maxWholePages,
+      otherPages: pool.databasePages - store.size,
+      limits: pool.limits,
     };
   }
 
   done(result: WriteResult): void {
     const { changed } = result;
+    const { store, changes } = this.#client.database;
     if (this.#isOver || changed === undefined) {
       this.#release();
       if (!this.#isOver) this.#finish(result, undefined, 0);
       return;
     }
-    this.#isTaking = true;
-    const { slabs } = this.#client.database.store;
-    const images = slabs.adopt(changed.memories, changed.images, this.#loan, this.#knownSlabs);
-    this.#loan = NOTHING;
+    const refusal = this.#refusal('stored' in changed ? changed.stored.size : changed.size, result.rows);
+    if (refusal === undefined) changes.publish('stored' in changed ? changed : this.#setOf(changed));
     this.#release();
-    this.#take(result, changed, images, 0);
+    this.#finish(result, refusal, refusal === undefined ? store.newest : 0);
   }
 
-  /** Adopts the changed pages starting at `from`, one batch per event loop turn, and then publishes them. */
-  #take(result: WriteResult, changed: ChangedPages, images: Int32Array, from: number): void {
-    const { database, engine } = this.#client;
-    const { store } = database;
-    const to = Math.min(from + PAGES_AT_ONCE, images.length);
-    store.prepare(changed.pages, images, from, to);
-    if (to < images.length) {
-      engine.clock.defer(() => {
-        if (this.#isOver) for (const image of images.subarray(to)) store.slabs.free(image);
-        else this.#take(result, changed, images, to);
-      });
-      return;
-    }
-    this.#isTaking = false;
-    const refusal = this.#refusal(changed.size, result.rows);
-    if (refusal === undefined) {
-      const set = store.begin();
-      set.truncate(changed.size);
-      database.changes.publish(set);
-    } else {
-      store.undo();
-    }
-    this.#finish(result, refusal, refusal === undefined ? store.newest : 0);
+  #setOf({ pages, size }: WrittenPages): WriteSet {
+    const set = this.#client.database.store.begin();
+    set.keepInMemory();
+    unpackPages(pages, set);
+    set.truncate(size);
+    return set;
   }
 
   /** Responds before releasing the lock, so that responses follow the order of their versions. */
@@ -261,10 +225,10 @@ export class LongWrite implements RemoteWrite, LockOwner {
     }
   }
 
-  /** Releases the memory and the version that the runner no longer uses. */
+  /** Releases the slots and the version that the runner no longer uses. */
   #release(): void {
-    this.#client.database.store.slabs.takeBack(this.#loan);
-    this.#loan = NOTHING;
+    if (this.#claim !== undefined) this.#client.database.store.pool.file!.slots.closeClaim(this.#claim);
+    this.#claim = undefined;
     this.#image?.release();
     this.#image = undefined;
   }

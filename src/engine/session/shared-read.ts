@@ -18,7 +18,7 @@ import type { Move } from '../rows/move.ts';
 import { rowWriter } from '../rows/row-writer.ts';
 import { readJobOf } from '../runners/read-job.ts';
 import type { RemoteRead } from '../runners/remote-read.ts';
-import { DatabaseImage } from '../database/snapshot.ts';
+import { DatabaseImage } from '../database/database-image.ts';
 
 /** Runs a QUERY. Throws SqliteError. */
 export function streamRead(

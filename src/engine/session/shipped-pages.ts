@@ -14,7 +14,7 @@ import {
 } from '../../lib/sqlite-codes.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStored, type WriteSet } from '../../pages/index.ts';
 import type { Request } from '../../protocol/client/index.ts';
-import { databasesFull, SqliteError, type MainFile } from '../../sqlite/index.ts';
+import { databasesFull, sizeRefusal, SqliteError, type MainFile } from '../../sqlite/index.ts';
 import { transactionAborted } from '../failure.ts';
 import { LEVEL, lacksRight } from '../rights.ts';
 import type { ClientState } from './client-state.ts';
@@ -39,10 +39,8 @@ export function shipPages(
   client.hasPages = true;
   const { store } = file;
   write(file, file.set, request.pages, engine.options.sqlite.maxTransactionBytes / PAGE_SIZE);
-  const first = file.set.imageOf(1);
-  const cookie =
-    first === undefined ? undefined : schemaCookie(store.slabs.bytesOf(first), store.slabs.offsetOf(first));
-  client.hasNewSchema ||= cookie !== undefined && cookie !== store.schemaCookieAt(store.newest);
+  const { firstPage } = file.set;
+  client.hasNewSchema ||= firstPage !== undefined && schemaCookie(firstPage) !== store.schemaCookieAt(store.newest);
   if (!store.mayHave(request.size)) throw new SqliteError(SQLITE_FULL, databasesFull(store));
   // A request without a size carries only counters.
   if (request.size > 0) file.set.truncate(request.size);
@@ -58,7 +56,6 @@ function checkBase({ database }: ClientState, base: number | undefined, commitIn
 }
 
 function write(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: number): void {
-  const { slabs } = file.store;
   const reader = new Reader(pages);
   while (reader.remaining >= PAGE_SIZE) {
     const page = reader.safeUint64('page number');
@@ -66,12 +63,9 @@ function write(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: numbe
     if (page === 0 || page === LOCK_BYTE_PAGE) throw new SqliteError(SQLITE_NOTADB, `invalid page number ${page}`);
     const refusal = page === 1 ? file.headerRefusal(content, 0) : undefined;
     if (refusal !== undefined) throw new SqliteError(SQLITE_IOERR_WRITE, refusal);
-    const isFull = set.imageOf(page) === undefined ? file.sizeRefusal(set, maxPages) : undefined;
+    const isFull = set.has(page) ? undefined : sizeRefusal(set, file.store.limits, maxPages);
     if (isFull !== undefined) throw new SqliteError(SQLITE_FULL, isFull);
-    const image = set.write(page);
-    const start = slabs.offsetOf(image);
-    const bytes = slabs.bytesOf(image);
-    bytes.set(content, start);
-    if (page === 1) toStored(bytes, start);
+    set.write(page, content);
+    if (page === 1) toStored(set.firstPage!, 0);
   }
 }

@@ -9,7 +9,7 @@ import { maxValueOf } from '../rows/quick-read.ts';
 import type { ExecutionRequest } from '../request.ts';
 import type { Move } from '../rows/move.ts';
 import { readJobOf } from '../runners/read-job.ts';
-import { DatabaseImage } from '../database/snapshot.ts';
+import { DatabaseImage } from '../database/database-image.ts';
 
 /** Returns how a read goes on if it takes long; undefined if it can only run here. Throws SqliteError. */
 export function moveOf(statement: Statement, request: ExecutionRequest, client: ClientState): Move | undefined {

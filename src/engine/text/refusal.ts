@@ -1,12 +1,12 @@
 /** Restrictions on statements that SQLite itself would accept. Each check returns an error or undefined. */
 
 import type { StatementKind } from '../../lib/sql/statements.ts';
-import { SQLITE_ERROR, SQLITE_MISUSE, SQLITE_TOOBIG } from '../../lib/sqlite-codes.ts';
+import { SQLITE_ERROR, SQLITE_FULL, SQLITE_MISUSE, SQLITE_TOOBIG } from '../../lib/sqlite-codes.ts';
 import { freePages, PAGE_SIZE } from '../../pages/index.ts';
-import { FACT_DEFINES, FACT_MAY_WRITE, SqliteError, type Statement } from '../../sqlite/index.ts';
+import { FACT_DEFINES, FACT_MAY_WRITE, OLD_MEMBER, SqliteError, type Statement } from '../../sqlite/index.ts';
 import { cannotShrink } from '../failure.ts';
 import type { ClientState } from '../session/client-state.ts';
-import type { ReplicatedDatabase } from '../database/database.ts';
+import { RESIDENT_VACUUM_BYTES } from '../options.ts';
 import { LEVEL, lacksRight } from '../rights.ts';
 
 /** Checks a write that holds the lock. `length` is the size of its SQL. */
@@ -24,20 +24,38 @@ export function writeRefusal(
   if (deleteOnCommit) return onlyStatement();
   // SQLite has not read the shipped pages and would overwrite them from its cache.
   if (hasPages) return new SqliteError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after shipped pages');
-  const { maxVacuumBytes, maxSchemaBytes } = engine.options;
+  const { maxSchemaBytes } = engine.options;
   if ((facts & FACT_DEFINES) !== 0) return database.schemaSize.refusal(connection, length, maxSchemaBytes);
-  return kind === 'vacuum' ? vacuumRefusal(database, maxVacuumBytes) : undefined;
+  return kind === 'vacuum' ? vacuumRefusal(client) : undefined;
 }
 
-/** VACUUM copies all pages but the free ones, several times. */
-function vacuumRefusal({ store }: ReplicatedDatabase, maxBytes: number): SqliteError | undefined {
-  const free = freePages(store.slabs.view(store.imageAt(1, store.newest)));
-  const bytes = (store.size - free) * PAGE_SIZE;
-  if (bytes <= maxBytes) return undefined;
-  const reason = `VACUUM would copy ${bytes} bytes, but the limit is ${maxBytes} (maxVacuumBytes) because it needs several times that much memory`;
-  const way =
-    'stop all writers, run "dqlite-node export", VACUUM the exported file with sqlite3, and load it with "import --replace"';
-  return new SqliteError(SQLITE_TOOBIG, `${reason}. To shrink the database anyway, ${way}`);
+/** VACUUM copies all pages but the free ones to a temporary file, to the page file and to the log. */
+const VACUUM_COPIES = 3;
+
+function vacuumRefusal(client: ClientState): SqliteError | undefined {
+  const { store } = client.database;
+  const bytes = (store.size - freePages(store.firstPage(store.newest))) * PAGE_SIZE;
+  const { maxVacuumBytes } = client.engine.options;
+  const obstacle = maxVacuumBytes === Infinity ? spillObstacle(client) : undefined;
+  const limit = obstacle === undefined ? maxVacuumBytes : RESIDENT_VACUUM_BYTES;
+  if (bytes > limit) {
+    const reason = `VACUUM would copy ${bytes} bytes, but the limit is ${limit} (maxVacuumBytes)`;
+    const way =
+      'stop all writers, run "dqlite-node export", VACUUM the exported file with sqlite3, and load it with "import --replace"';
+    const cause = obstacle === undefined ? '' : ` because ${obstacle}`;
+    return new SqliteError(SQLITE_TOOBIG, `${reason}${cause}. To shrink the database anyway, ${way}`);
+  }
+  const free = bytes > RESIDENT_VACUUM_BYTES ? store.pool.freeDiskBytes() : Infinity;
+  if (free >= VACUUM_COPIES * bytes) return undefined;
+  const message = `VACUUM needs ${VACUUM_COPIES * bytes} bytes of free disk space on the leader, but ${free} are free`;
+  return new SqliteError(SQLITE_FULL, message);
+}
+
+/** Returns why a VACUUM would need memory in proportion to the database, or undefined. */
+function spillObstacle({ engine, isBound }: ClientState): string | undefined {
+  if (!engine.hasPagedMembers) return OLD_MEMBER;
+  if (engine.writeRunners?.isAvailable !== true) return 'worker threads are not available';
+  return isBound ? 'this connection has temporary objects or settings that a worker thread cannot use' : undefined;
 }
 
 const TRANSACTION_CONTROL: readonly StatementKind[] = ['begin', 'savepoint', 'commit', 'release'];

@@ -31,10 +31,10 @@ export function credentialsOf(
 
 /** Returns the same host with another network. */
 export function withNet(host: Host, net: Host['net']): Host {
-  const { clock, random, files, sameBytes, threads, memory } = host;
+  const { clock, random, files, sameBytes, threads, memory, blockingFile } = host;
   return {
     objectsAt: location => host.objectsAt(location),
-    ...{ clock, random, files, sameBytes, threads, memory, net },
+    ...{ clock, random, files, sameBytes, threads, memory, blockingFile, net },
     encrypted: options => host.encrypted(options),
     computedMs: () => host.computedMs(),
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),

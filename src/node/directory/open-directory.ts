@@ -6,8 +6,8 @@
 import { FileError, type Connection, type ConnectionHandlers, type Host, type Logger } from '../../host/index.ts';
 import { uint32At } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
-import { Engine, isPart, warmUp } from '../../engine/index.ts';
-import { Log, type Restore, UNFINISHED } from '../../log/index.ts';
+import { Engine, isPart, warmUp, type EngineOptions } from '../../engine/index.ts';
+import { Log, type PageStorage, type Restore, UNFINISHED } from '../../log/index.ts';
 import { Raft } from '../../raft/index.ts';
 import { newClusterId } from '../../replica/index.ts';
 import { restoreAlone } from '../bootstrap/auto-restore.ts';
@@ -46,10 +46,11 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
   const { clock, files } = host;
   const { directory } = options;
   let engine: Engine | undefined;
+  const limits = engineOptionsOf(options.engine, host.memory?.usableBytes());
   // If the newest snapshot is damaged, `Log.open` calls this again for an older one.
-  const restore: Restore = async () => {
+  const restore: Restore = async pages => {
     engine?.close();
-    engine = await newEngine(options, host, logger);
+    engine = await newEngine(limits, { host, logger, directory }, pages!);
     return engine.restorer();
   };
   const names: string[] = await files.list(directory).catch(() => []);
@@ -58,7 +59,7 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
       hint: 'delete it, and run the restore again',
     });
   }
-  const log = await Log.open({ files, clock, directory, logger, restore });
+  const log = await Log.open({ files, clock, directory, logger, restore, pages: limits });
   return closeAfterError(log, directory, async () => {
     const info = await readInfo(files, options);
     const idFile = await IdFile.open(files, directory);
@@ -71,11 +72,11 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
       // node a new member.
       await tryAddress(host, options.bind ?? options.address);
       await begin(beginning, opened);
-      if (log.snapshot !== undefined) await log.readSnapshot(await restore());
+      if (log.snapshot !== undefined) await log.readSnapshot(await restore(log.pages));
     }
     const raft = await loadCore(opened);
     await encryption.remember({ id: raft.id, address: raft.address }, idFile);
-    engine ??= await newEngine(options, host, logger);
+    engine ??= await newEngine(limits, { host, logger, directory }, log.pages!);
     const isNew = beginning === 'join' || formerOf(idFile) !== undefined;
     return { options, host, logger, log, raft, engine, encryption, idFile, isNew };
   });
@@ -95,7 +96,11 @@ export async function closeAfterError<T>(log: Log, directory: string, work: () =
   }
 }
 
-async function newEngine(options: NodeOptions, host: Host, logger: Logger): Promise<Engine> {
+async function newEngine(
+  limits: EngineOptions,
+  { host, logger, directory }: Pick<Parts, 'host' | 'logger'> & { readonly directory: string },
+  pages: PageStorage,
+): Promise<Engine> {
   const { clock, random, sameBytes, threads } = host;
   const environment = {
     wallMs: () => clock.wallMs(),
@@ -104,10 +109,11 @@ async function newEngine(options: NodeOptions, host: Host, logger: Logger): Prom
     sameBytes,
     computedMs: () => host.computedMs(),
   };
-  const engine = await Engine.create(engineOptionsOf(options.engine), clock, environment, logger);
+  const engine = await Engine.create(limits, clock, environment, logger);
   // The warm-up is slow, and benefits only this thread.
   await warmUp(engine);
-  engine.useThreads(threads, options.directory);
+  engine.useThreads(threads, directory);
+  engine.usePageFile(pages.file, () => pages.sync());
   return engine;
 }
 

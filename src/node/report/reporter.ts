@@ -60,10 +60,11 @@ export class Reporter {
 
   metrics(): NodeMetrics {
     const { raft, replica, engine, connectionCount } = this.#of;
-    const { slabs, sqlite } = engine;
+    const { pool, sqlite } = engine;
+    const { slabs } = pool;
     return {
       connections: connectionCount(),
-      databases: engine.databases.size,
+      databases: engine.catalog.count,
       term: raft.term,
       lastIndex: raft.log.lastIndex,
       commitIndex: raft.commitIndex,

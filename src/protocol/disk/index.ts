@@ -11,7 +11,7 @@ export {
   isPart,
   writeFrames,
 } from './commands.ts';
-export { crc32 } from './crc32.ts';
+export { crc32 } from '../../lib/crc32.ts';
 export { formatFileName, parseFileName, type FileName, type SnapshotName } from './file-name.ts';
 export type { FileScan, ReadRequest } from './file-window.ts';
 export { isLz4Frame, lz4ContentSize, Lz4FrameDecoder, StoredFrameWriter } from './lz4.ts';
@@ -46,3 +46,4 @@ export {
 } from './snapshot-content.ts';
 export { decodeSnapshotMeta, encodeSnapshotMeta, type SnapshotMeta } from './snapshot-meta.ts';
 export { WAL_FRAME_HEADER_SIZE, WAL_HEADER_SIZE, WalReader, type WalFrame } from './wal.ts';
+export { decodeRootFile, encodeRootFile, isRootFile } from './root-file.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { crc32 } from './crc32.ts';
+import { crc32 } from '../../lib/crc32.ts';
 import type { FileScan } from './file-window.ts';
 import { runScan, scanFile, segmentOf } from './format.test.helpers.ts';
 import { findLaterBatch, scanSegment, type SegmentVerdict } from './segment-scan.ts';

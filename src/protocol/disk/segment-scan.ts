@@ -5,7 +5,7 @@
  */
 
 import { DecodeError, Reader, WORD_SIZE } from '../../lib/bytes.ts';
-import { crc32 } from './crc32.ts';
+import { crc32 } from '../../lib/crc32.ts';
 import { type FileScan, FileWindow } from './file-window.ts';
 import {
   BATCH_ENTRIES_MAX,

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { AssertionError } from '../../lib/assert.ts';
-import { crc32 } from './crc32.ts';
+import { crc32 } from '../../lib/crc32.ts';
 import { readFixture, scanFile, segmentOf } from './format.test.helpers.ts';
 import {
   BATCH_ENTRIES_MAX,

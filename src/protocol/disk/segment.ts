@@ -7,7 +7,7 @@
 import { assert } from '../../lib/assert.ts';
 import { DecodeError, WORD_SIZE } from '../../lib/bytes.ts';
 import { smallBytes } from '../../lib/small-bytes.ts';
-import { crc32 } from './crc32.ts';
+import { crc32 } from '../../lib/crc32.ts';
 
 export const SEGMENT_FORMAT: bigint = 1n;
 export const SEGMENT_HEADER_SIZE = 8;

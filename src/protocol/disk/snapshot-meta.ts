@@ -5,7 +5,7 @@
 
 import { assert } from '../../lib/assert.ts';
 import { DecodeError, Reader, Writer } from '../../lib/bytes.ts';
-import { crc32 } from './crc32.ts';
+import { crc32 } from '../../lib/crc32.ts';
 import { type Configuration, decodeConfiguration, encodeConfiguration } from '../../raft/configuration.ts';
 
 export interface SnapshotMeta {

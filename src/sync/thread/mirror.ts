@@ -9,9 +9,8 @@ import { Changes, SharedReaders } from '../../engine/local.ts';
 import type { ThreadHost } from '../../host/index.ts';
 import { mailTo, type MessagePort } from '../../host/mailbox.ts';
 import { AppliedIndex } from '../../lib/applied-index.ts';
-import { uint32At } from '../../lib/bytes.ts';
 import { parseToken } from '../../lib/read-token.ts';
-import { LOCK_BYTE_PAGE, PAGE_SIZE, PageSlabs, PageStore, type WriteSet } from '../../pages/index.ts';
+import { PagePool, PageStore, unpackPages, type WriteSet } from '../../pages/index.ts';
 import type { OwnCopy } from './local-replica.ts';
 
 /** A node that is silent for this long may be frozen. */
@@ -36,7 +35,7 @@ export class Mirror implements OwnCopy {
   readonly #clock: ThreadHost['clock'];
   readonly #source: CopySource;
   #stream: CopyStream | undefined = undefined;
-  readonly #store = new PageStore(new PageSlabs());
+  readonly #store = new PageStore(new PagePool());
   readonly #changes = new Changes(this.#store);
   readonly #readers = new SharedReaders(this.#store, this.#changes, () => {});
   /** The pages received so far for an update that is still incomplete. */
@@ -83,13 +82,8 @@ export class Mirror implements OwnCopy {
   #take({ member, index, size, isLast, hasNewSchema, pages }: CopiedPages): void {
     if (this.#isClosed) return;
     this.#messages++;
-    const { slabs } = this.#store;
     const set = (this.#arriving ??= this.#store.begin());
-    for (let start = 0; start < pages.length; start += 8 + PAGE_SIZE) {
-      const page = uint32At(pages, start);
-      if (page === LOCK_BYTE_PAGE) continue;
-      slabs.view(set.write(page)).set(pages.subarray(start + 8, start + 8 + PAGE_SIZE));
-    }
+    unpackPages(pages, set);
     if (!isLast) return;
     this.#arriving = undefined;
     if (hasNewSchema) this.#changes.forgetSchema();

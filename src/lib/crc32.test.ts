@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { encodeUtf8 } from '../../lib/bytes.ts';
+import { encodeUtf8 } from './bytes.ts';
 import { Fold } from './crc32-fold.ts';
 import { crc32, crc32BySlices } from './crc32.ts';
 

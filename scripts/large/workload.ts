@@ -1,0 +1,80 @@
+/** The data and the clients of `npm run large`. */
+
+import { readdirSync, readFileSync, statSync } from 'node:fs';
+import path from 'node:path';
+import { setTimeout } from 'node:timers/promises';
+import { connect, type Client } from '../../src/client/index.ts';
+import type { NodeProcess } from '../bench/cluster.ts';
+
+export const MIB: number = 2 ** 20;
+/** Four rows fill a page. */
+const ROW_BYTES = 1000;
+const ROWS_PER_MIB = 1024;
+const INSERT_ROWS = 8 * ROWS_PER_MIB;
+
+export function open(nodes: readonly NodeProcess[], database = 'large.db'): Promise<Client> {
+  return connect({ servers: nodes.map(({ address }) => address), database, maxConnections: 8 });
+}
+
+/** Inserts distinct, incompressible rows. Returns their number. */
+export async function fill(db: Client, mib: number): Promise<number> {
+  await db.exec('CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER, data BLOB)');
+  let rows = 0;
+  for (; rows < mib * ROWS_PER_MIB; rows += INSERT_ROWS) {
+    await db.exec(`WITH RECURSIVE c (i) AS (SELECT ${rows + 1} UNION ALL SELECT i + 1 FROM c WHERE i < ${rows + INSERT_ROWS})
+      INSERT INTO item SELECT i, 0, randomblob(${ROW_BYTES}) FROM c`);
+  }
+  return rows;
+}
+
+const randomId = (rows: number): number => 1 + Math.floor(Math.random() * rows);
+
+export async function readOne(db: Client, rows: number): Promise<void> {
+  const id = randomId(rows);
+  const [row] = await db.query<{ id: number; size: number }>('SELECT id, length(data) size FROM item WHERE id = ?', [
+    id,
+  ]);
+  if (row?.id !== id || row.size !== ROW_BYTES) throw new Error(`row ${id} is missing or wrong`);
+}
+
+export async function updateOne(db: Client, rows: number): Promise<void> {
+  await db.exec('UPDATE item SET n = n + 1 WHERE id = ?', [randomId(rows)]);
+}
+
+/** Repeats `work` with several callers until `isOver` returns true. Returns the number of calls. */
+export async function repeat(callers: number, work: () => Promise<void>, isOver: () => boolean): Promise<number> {
+  let calls = 0;
+  const caller = async (): Promise<void> => {
+    for (; !isOver(); calls++) await work();
+  };
+  await Promise.all(Array.from({ length: callers }, caller));
+  return calls;
+}
+
+/** Returns the peak (`VmHWM`) or current (`VmRSS`) resident memory of a node, in MiB. */
+export function residentMib({ child }: NodeProcess, field: 'VmHWM' | 'VmRSS' = 'VmHWM'): number {
+  const status = readFileSync(`/proc/${child!.pid}/status`, 'utf8');
+  return Math.round(Number(new RegExp(`${field}:\\s*(\\d+)`).exec(status)![1]) / 1024);
+}
+
+export function pageFileMib(directory: string): number {
+  return Math.round(statSync(path.join(directory, 'pages')).size / MIB);
+}
+
+export async function timed(work: () => Promise<unknown>): Promise<number> {
+  const startMs = performance.now();
+  await work();
+  return Math.round(performance.now() - startMs);
+}
+
+/** Resolves when closed segments of this total size have appeared in a data directory. */
+export async function logGrowth(directory: string, mib: number): Promise<void> {
+  const segments = (): string[] => readdirSync(directory).filter(name => /^\d{16}-\d{16}$/.test(name));
+  const seen = new Set(segments());
+  for (let bytes = 0; bytes < mib * MIB; await setTimeout(50)) {
+    for (const name of segments()) {
+      if (!seen.has(name)) bytes += statSync(path.join(directory, name), { throwIfNoEntry: false })?.size ?? 0;
+      seen.add(name);
+    }
+  }
+}

@@ -1,0 +1,51 @@
+/** `BlockingFile` on the operating system's file system. */
+
+import fs from 'node:fs';
+import type { BlockingFile, FileHandle } from '../lib/blocking-file.ts';
+import { fileError } from './file-error.ts';
+
+export class NodeBlockingFile implements BlockingFile {
+  readonly handle: FileHandle;
+  #descriptor: number;
+
+  constructor(handle: FileHandle) {
+    this.handle = handle;
+    this.#descriptor = handle.descriptor;
+  }
+
+  read(target: Uint8Array, offset: number): void {
+    for (let done = 0; done < target.length;) {
+      const size = this.call(() => fs.readSync(this.#descriptor, target, done, target.length - done, offset + done));
+      if (size === 0) return void target.fill(0, done);
+      done += size;
+    }
+  }
+
+  write(source: Uint8Array, offset: number): void {
+    for (let done = 0; done < source.length;) {
+      done += this.call(() => fs.writeSync(this.#descriptor, source, done, source.length - done, offset + done));
+    }
+  }
+
+  truncate(size: number): void {
+    this.call(() => fs.ftruncateSync(this.#descriptor, size));
+  }
+
+  freeBytes(): number {
+    const { bavail, bsize } = this.call(() => fs.statfsSync(this.handle.path));
+    return bavail * bsize;
+  }
+
+  /** Makes all further calls fail. Must be called before the descriptor is closed, because its number is reused. */
+  invalidate(): void {
+    this.#descriptor = -1;
+  }
+
+  protected call<T>(work: () => T): T {
+    try {
+      return work();
+    } catch (error) {
+      throw fileError(error as Error, this.handle.path);
+    }
+  }
+}

@@ -1,0 +1,129 @@
+/** The file `pages` of a data directory: opens, syncs, sweeps and verifies it (design rules, "The page file"). */
+
+import type { File, Files } from '../host/types.ts';
+import { DqliteError, messageOf } from '../lib/errors.ts';
+import { DamagedSlot, PAGE_SIZE, PageFile, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
+import { PAGES } from './own-files.ts';
+import { readSlots, readTable, readTablePages } from './stored-content.ts';
+
+export interface PageStorageOptions {
+  readonly cacheBytes: number;
+  /** Snapshots up to this size are written in C dqlite's format, and larger ones as root files. */
+  readonly flushBytes: number;
+}
+
+/** The file is truncated by at most this many slots (64 MiB) at once, because that blocks the thread. */
+const TRIM_SLOTS = 16_384;
+
+export class PageStorage {
+  readonly file: PageFile;
+  readonly flushBytes: number;
+  readonly #file: File;
+  #synced: Promise<void> = Promise.resolve();
+  #isClosed = false;
+  /** Set after a failed sync. The system may have dropped pages that are no longer in memory, so the node must stop. */
+  failure: DqliteError | undefined = undefined;
+
+  /** `content`: whether the file is missing, has no slots that any snapshot refers to, or must be kept. */
+  static async open(
+    files: Files,
+    directory: string,
+    content: 'missing' | 'unused' | 'used',
+    options: PageStorageOptions,
+  ): Promise<PageStorage> {
+    const file = await files.open(files.join(directory, PAGES), { mode: content === 'missing' ? 'create' : 'write' });
+    try {
+      if (content === 'unused') await file.truncate(0);
+      return new PageStorage(file, content === 'used' ? await file.size() : 0, options);
+    } catch (error) {
+      await file.close();
+      throw error;
+    }
+  }
+
+  private constructor(file: File, bytes: number, { cacheBytes, flushBytes }: PageStorageOptions) {
+    this.#file = file;
+    this.file = PageFile.open(file.blocking(), bytes, cacheBytes);
+    this.flushBytes = flushBytes;
+  }
+
+  /** Makes all writes so far durable. After one failure it always rejects, because a later sync would prove nothing. */
+  sync(): Promise<void> {
+    if (this.#isClosed) return Promise.reject(new Error('the page file is closed'));
+    this.#synced = this.#synced.then(() =>
+      this.#file.sync().catch((error: unknown) => {
+        this.failure = new DqliteError('IO', `the page file could not be synced: ${messageOf(error)}`, {
+          cause: error,
+          hint: 'repair the disk, then restart this node. It recovers all data from its last snapshot and its log',
+        });
+        throw this.failure;
+      }),
+    );
+    return this.#synced;
+  }
+
+  retain(databases: readonly StoredDatabase[]): void {
+    for (const { stored } of databases) this.file.slots.retain(stored);
+  }
+
+  release(databases: readonly StoredDatabase[]): void {
+    for (const { stored } of databases) this.file.slots.release(stored);
+  }
+
+  // The following methods reject with `DamagedSlot` or `FileError`. Only one of them may run at a time.
+
+  /** Finds the free slots, unless `isCanceled` returns true first. */
+  async sweep(isCanceled: () => boolean): Promise<void> {
+    const sweep = this.file.slots.sweep();
+    for (let step = sweep.next(); step.done !== true && !isCanceled();) {
+      step = sweep.next(await readTable(this.#file, ...step.value));
+    }
+  }
+
+  /** Returns some of the free slots at the end of the file to the file system. Returns whether there were any. */
+  trim(): boolean {
+    const { file, slots } = this.file;
+    if (!slots.trim(TRIM_SLOTS)) return false;
+    file.truncate(slots.count * PAGE_SIZE);
+    return true;
+  }
+
+  /** A quick check that the file belongs to a snapshot and is complete: reads the table that is nearest to its end. */
+  async checkEnd(databases: readonly StoredDatabase[]): Promise<void> {
+    let [slot, checksum] = [0, 0];
+    for (const { stored } of databases) {
+      for (let i = 0; i < stored.root.length; i += 2) {
+        if (stored.root[i]! > slot) [slot, checksum] = [stored.root[i]!, stored.root[i + 1]!];
+      }
+    }
+    const table = await readTable(this.#file, slot, checksum);
+    const beyond = table.find((word, i) => i % 2 === 0 && word >= this.file.slots.count);
+    if (beyond !== undefined) throw new DamagedSlot(beyond);
+  }
+
+  /** Verifies one table of a version, and its pages. No sweep runs meanwhile, so the slots are not reused. */
+  async verifyTable(version: StoredVersion, table: number): Promise<void> {
+    await readTablePages(this.#file, version, table);
+  }
+
+  /** Verifies a slot if any version uses it. A reader with an outdated version may have reported a reused slot. */
+  async verifySlot(slot: number): Promise<void> {
+    const seen = new Set<number>();
+    for (const { root } of this.file.slots.retained) {
+      for (let i = 0; i < root.length; i += 2) {
+        if (seen.has(root[i]!)) continue;
+        seen.add(root[i]!);
+        const table = await readTable(this.#file, root[i]!, root[i + 1]!);
+        const entry = table.findIndex((word, position) => position % 2 === 0 && word === slot);
+        if (entry !== -1) return void (await readSlots(this.#file, table.subarray(entry, entry + 2)));
+      }
+    }
+  }
+
+  /** No other thread may write to the file any more. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await this.#synced.catch(() => {});
+    await this.#file.close();
+  }
+}

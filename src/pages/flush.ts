@@ -1,0 +1,58 @@
+/** Writes a version of a database to the page file, in steps. Methods throw like those of `PageFile`. */
+
+import type { PageFile } from './page-file.ts';
+import { COLD, type PagePool, type VersionPages } from './page-pool.ts';
+import { PAGE_SIZE } from './slabs.ts';
+import { TABLE_PAGES, type StoredVersion } from './stored-version.ts';
+import { VersionWriter } from './version-writer.ts';
+import { sortedPages } from './write-set.ts';
+
+export class Flush {
+  readonly #pool: PagePool;
+  readonly #version: VersionPages;
+  readonly #writer: VersionWriter;
+  /** The pages that are not written yet. */
+  #pages: Int32Array;
+
+  /** The images must stay valid until `close`. `moved` are cold pages that should get new slots. */
+  constructor(pool: PagePool, version: VersionPages, moved: readonly number[] = []) {
+    this.#pool = pool;
+    this.#version = version;
+    this.#pages = sortedPages(new Set([...version.images.keys(), ...moved.filter(page => page <= version.size)]));
+    this.#writer = new VersionWriter(pool.file!, version.stored);
+  }
+
+  get remainingPages(): number {
+    return this.#pages.length;
+  }
+
+  /** Writes up to `count` pages. Changed pages go into the cache, because they are likely to be read soon. */
+  step(count: number): void {
+    const { size, images, stored } = this.#version;
+    const pages = this.#pages.subarray(0, count);
+    const content = (page: number): Uint8Array => this.#pool.content(images.get(page) ?? COLD, stored, page);
+    this.#writer.resize(size);
+    this.#writer.write(pages, content, images.has(pages[0]!));
+    this.#pages = this.#pages.subarray(count);
+  }
+
+  /** Writes the remaining pages. The result must be retained before `close`. */
+  finish(): StoredVersion {
+    this.step(this.#pages.length);
+    return this.#writer.finish();
+  }
+
+  close(): void {
+    this.#writer.close();
+  }
+}
+
+/** Returns the pages of one table that must be written again, so that the table uses no slot from `limit` on. */
+export function pagesBeyond(file: PageFile, { root }: StoredVersion, table: number, limit: number): number[] {
+  const entries = new Int32Array(PAGE_SIZE / 4);
+  file.readSlot(root[2 * table]!, root[2 * table + 1]!, new Uint8Array(entries.buffer), 0, false);
+  const pages: number[] = [];
+  for (let i = 0; i < TABLE_PAGES; i++) if (entries[2 * i]! >= limit) pages.push(table * TABLE_PAGES + i + 1);
+  // Writing any of its pages moves the table itself.
+  return pages.length === 0 && root[2 * table]! >= limit ? [table * TABLE_PAGES + 1] : pages;
+}

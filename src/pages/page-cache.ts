@@ -1,0 +1,123 @@
+/**
+ * The cache of the page file, shared by all threads. It is direct-mapped: each slot can only be in one *line*, so there
+ * is no eviction policy. The operating system provides a line's memory when it is first used.
+ *
+ * Each line is a sequence lock. Its counter is odd during a change, and a reader discards its copy if the counter has
+ * changed meanwhile. A writer that finds the line locked skips it.
+ */
+
+import { PAGE_SIZE } from './slabs.ts';
+
+/** A typed array has at most 4 GiB on Node.js 20, so the lines are in blocks of 1 GiB. */
+const BLOCK_LINES = 2 ** 18;
+/** Each line has a counter, a slot number, a checksum and one unused word. */
+const LINE_WORDS = 4;
+const SLOT = 1;
+const CHECKSUM = 2;
+
+export interface CacheMemory {
+  readonly lines: Int32Array;
+  readonly blocks: readonly SharedArrayBuffer[];
+}
+
+const fence = new Int32Array(new SharedArrayBuffer(4));
+
+/** Throws RangeError if the process may not reserve that much address space. */
+export function allocateCache(bytes: number): CacheMemory {
+  const count = Math.max(1, Math.floor(bytes / PAGE_SIZE));
+  const blocks: SharedArrayBuffer[] = [];
+  for (let line = 0; line < count; line += BLOCK_LINES) {
+    blocks.push(new SharedArrayBuffer(Math.min(BLOCK_LINES, count - line) * PAGE_SIZE));
+  }
+  return { lines: new Int32Array(new SharedArrayBuffer(4 * LINE_WORDS * count)), blocks };
+}
+
+export class PageCache {
+  readonly memory: CacheMemory;
+  readonly #lines: Int32Array;
+  readonly #count: number;
+  readonly #bytes: readonly Uint8Array[];
+  readonly #words: readonly Int32Array[];
+
+  constructor(memory: CacheMemory) {
+    this.memory = memory;
+    this.#lines = memory.lines;
+    this.#count = memory.lines.length / LINE_WORDS;
+    this.#bytes = memory.blocks.map(block => new Uint8Array(block));
+    this.#words = memory.blocks.map(block => new Int32Array(block));
+  }
+
+  /** Copies a slot to `target`. Returns false if it is not cached, in which case `target` may have been overwritten. */
+  read(slot: number, checksum: number, target: Uint8Array, at: number): boolean {
+    const line = slot % this.#count;
+    const counter = this.#beginRead(line, slot, checksum);
+    if (counter < 0) return false;
+    const start = (line % BLOCK_LINES) * PAGE_SIZE;
+    target.set(this.#bytes[Math.floor(line / BLOCK_LINES)]!.subarray(start, start + PAGE_SIZE), at);
+    return this.#isUnchanged(line, counter);
+  }
+
+  /** Like `read`, but copies only the two words at `entry` of a table. */
+  readEntry(slot: number, checksum: number, entry: number, target: Int32Array): boolean {
+    const line = slot % this.#count;
+    const counter = this.#beginRead(line, slot, checksum);
+    if (counter < 0) return false;
+    const words = this.#words[Math.floor(line / BLOCK_LINES)]!;
+    const start = (line % BLOCK_LINES) * (PAGE_SIZE / 4) + entry;
+    target[0] = words[start]!;
+    target[1] = words[start + 1]!;
+    return this.#isUnchanged(line, counter);
+  }
+
+  /** Whether the line of this slot has never been filled, or was invalidated. */
+  hasRoomFor(slot: number): boolean {
+    return this.#lines[LINE_WORDS * (slot % this.#count) + SLOT] === 0;
+  }
+
+  fill(slot: number, checksum: number, content: Uint8Array): void {
+    const line = slot % this.#count;
+    const counter = this.#lock(line);
+    if (counter < 0) return;
+    this.#lines[LINE_WORDS * line + SLOT] = slot;
+    this.#lines[LINE_WORDS * line + CHECKSUM] = checksum;
+    this.#bytes[Math.floor(line / BLOCK_LINES)]!.set(content, (line % BLOCK_LINES) * PAGE_SIZE);
+    this.#unlock(line, counter);
+  }
+
+  /** Must be called when a slot is reused, because its new content could have the same checksum as the old one. */
+  invalidate(slot: number): void {
+    const line = slot % this.#count;
+    const counter = this.#lines[LINE_WORDS * line + SLOT] === slot ? this.#lock(line) : -1;
+    if (counter < 0) return;
+    this.#lines[LINE_WORDS * line + SLOT] = 0;
+    this.#unlock(line, counter);
+  }
+
+  /** Returns the line's counter, or -1 if the line is locked or has other content. */
+  #beginRead(line: number, slot: number, checksum: number): number {
+    const lines = this.#lines;
+    const start = LINE_WORDS * line;
+    const counter = Atomics.load(lines, start);
+    return (counter & 1) === 0 && lines[start + SLOT] === slot && lines[start + CHECKSUM] === checksum ? counter : -1;
+  }
+
+  #isUnchanged(line: number, counter: number): boolean {
+    // The copy must be complete before the counter is read again.
+    Atomics.store(fence, 0, 0);
+    return Atomics.load(this.#lines, LINE_WORDS * line) === counter;
+  }
+
+  /** Returns the line's counter, or -1 if another thread has locked it. */
+  #lock(line: number): number {
+    const start = LINE_WORDS * line;
+    const counter = Atomics.load(this.#lines, start) & ~1;
+    if (Atomics.compareExchange(this.#lines, start, counter, counter + 1) !== counter) return -1;
+    // On ARM, plain writes may overtake an atomic store, but not the atomic load after it.
+    Atomics.load(this.#lines, start);
+    return counter;
+  }
+
+  #unlock(line: number, counter: number): void {
+    Atomics.store(this.#lines, LINE_WORDS * line, (counter + 2) & 0x7fffffff);
+  }
+}

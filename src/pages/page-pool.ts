@@ -1,0 +1,108 @@
+/** What all databases of a node share: the memory for changed pages, the page file for all others, and the limits. */
+
+import { schemaCookie } from './header.ts';
+import type { PageFile } from './page-file.ts';
+import { PAGE_SIZE, PageSlabs } from './slabs.ts';
+import { NOTHING_STORED, type StoredVersion } from './stored-version.ts';
+
+/** Takes the place of an image for a page that is only in the page file. */
+export const COLD = -1;
+
+/** Where the pages of one version are. */
+export interface VersionPages {
+  /** In pages. */
+  readonly size: number;
+  /** The images of the pages that are in memory. Page 1 always is. */
+  readonly images: ReadonlyMap<number, number>;
+  /** Has all other pages. */
+  readonly stored: StoredVersion;
+}
+
+export const NO_PAGES: VersionPages = { size: 0, images: new Map(), stored: NOTHING_STORED };
+
+/** All limits are in pages. */
+export interface PageLimits {
+  /** For all databases together. */
+  maxDatabasePages: number;
+  /** For one transaction, while a member cannot apply parts of transactions. */
+  maxWholePages: number;
+  /** For one transaction, while a member keeps its databases in memory. */
+  maxResidentPages: number;
+  /** A transaction with more pages in memory spills them to the page file. */
+  spillPages: number;
+}
+
+/** SQLite reads 16 bytes of the header at the start of each transaction. A loop copies so few faster than a view. */
+const SHORT_READ = 32;
+
+const scratch = new Uint8Array(PAGE_SIZE);
+
+export class PagePool {
+  readonly slabs: PageSlabs;
+  /** Without a page file, all pages stay in memory. */
+  file: PageFile | undefined = undefined;
+  limits: PageLimits = {
+    maxDatabasePages: Infinity,
+    maxWholePages: Infinity,
+    maxResidentPages: Infinity,
+    spillPages: Infinity,
+  };
+  /** The size of the newest versions of all databases together, in pages. */
+  databasePages = 0;
+
+  constructor(slabs: PageSlabs = new PageSlabs()) {
+    this.slabs = slabs;
+  }
+
+  /** Returns the free space next to the page file, or Infinity if that is unknown. */
+  freeDiskBytes(): number {
+    try {
+      return this.file?.file.freeBytes() ?? Infinity;
+    } catch {
+      return Infinity;
+    }
+  }
+
+  /** Returns a new image with the page that starts at `at` in `source`. */
+  store(source: Uint8Array, at = 0): number {
+    const image = this.slabs.allocate();
+    this.overwrite(image, source, at);
+    return image;
+  }
+
+  overwrite(image: number, source: Uint8Array, at: number): void {
+    const page = source.length === PAGE_SIZE ? source : source.subarray(at, at + PAGE_SIZE);
+    this.slabs.bytesOf(image).set(page, this.slabs.offsetOf(image));
+  }
+
+  schemaCookieOf(image: number): number {
+    return schemaCookie(this.slabs.bytesOf(image), this.slabs.offsetOf(image));
+  }
+
+  /** Copies `size` bytes of an image, from its offset `from` on. */
+  copy(image: number, target: Uint8Array, at: number, from: number, size: number): void {
+    const slab = this.slabs.bytesOf(image);
+    const start = this.slabs.offsetOf(image) + from;
+    if (size <= SHORT_READ) for (let i = 0; i < size; i++) target[at + i] = slab[start + i]!;
+    else target.set(slab.subarray(start, start + size), at);
+  }
+
+  /** Like `copy`, for a page in the page file. Returns whether it had to read the disk. Throws like `PageFile`. */
+  copyCold(stored: StoredVersion, page: number, target: Uint8Array, at: number, from: number, size: number): boolean {
+    if (size === PAGE_SIZE) return this.file!.read(stored, page, target, at);
+    const hasWaited = this.file!.read(stored, page, scratch, 0);
+    target.set(scratch.subarray(from, from + size), at);
+    return hasWaited;
+  }
+
+  /** Returns a view of a page's image, or a copy if the page is cold. Meant for bulk reads, so it fills no cache. */
+  content(image: number, stored: StoredVersion, page: number): Uint8Array {
+    return image === COLD ? this.coldPage(stored, page) : this.slabs.view(image);
+  }
+
+  coldPage(stored: StoredVersion, page: number): Uint8Array {
+    const copy = new Uint8Array(PAGE_SIZE);
+    this.file!.read(stored, page, copy, 0, false);
+    return copy;
+  }
+}

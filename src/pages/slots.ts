@@ -1,0 +1,160 @@
+/**
+ * Allocates the slots of the page file, and finds unused ones by mark and sweep (design rules, "The page file").
+ * Nothing about free space is stored on disk.
+ *
+ * A slot is in use if a *retained* version refers to it, or if an open *claim* may have taken it. A claim takes slots
+ * from the free list that was current when it was opened, and then from the end of the file. Both are atomic counters,
+ * so any thread can use a claim. A sweep leaves out everything that open claims can reach. It therefore never waits for
+ * a writer, and an old free list never overlaps with a newer one.
+ */
+
+import { PageSet } from './page-set.ts';
+import type { StoredVersion } from './stored-version.ts';
+
+/** The result of a sweep: free slots in ascending order. `next[0]` is the index of the next one to take. */
+export interface FreeList {
+  readonly slots: Int32Array;
+  readonly next: Int32Array;
+}
+
+/** What a thread needs to take slots. */
+export interface Claim {
+  readonly free: FreeList;
+  /** `end[0]` is the number of slots in the file. */
+  readonly end: Int32Array;
+  /** The values of both counters when the claim was opened. */
+  readonly firstFree: number;
+  readonly firstNew: number;
+}
+
+const sharedWords = (count: number): Int32Array => new Int32Array(new SharedArrayBuffer(4 * count));
+
+export function takeSlot({ free, end }: Claim): number {
+  const hasFree = Atomics.load(free.next, 0) < free.slots.length;
+  return (hasFree ? free.slots[Atomics.add(free.next, 0, 1)] : undefined) ?? Atomics.add(end, 0, 1);
+}
+
+export class Slots {
+  #free: FreeList;
+  readonly #end: Int32Array;
+  readonly #claims = new Set<Claim>();
+  /** The versions in use, with their reference counts. */
+  readonly #retained = new Map<StoredVersion, number>();
+  /** The number of slots in use after the last sweep. */
+  #sweptSlots = 0;
+  /** Whether a version or claim was released since the last sweep began, so that another one may find more. */
+  hasGarbage = true;
+
+  /** `source` is the number of slots in the file, or the claim that the node's thread has opened for this thread. */
+  constructor(source: number | Claim) {
+    const isNew = typeof source === 'number';
+    this.#free = isNew ? { slots: sharedWords(0), next: sharedWords(1) } : source.free;
+    this.#end = isNew ? sharedWords(1).fill(Math.max(1, source)) : source.end;
+  }
+
+  /** The size of the file in slots. */
+  get count(): number {
+    return Atomics.load(this.#end, 0);
+  }
+
+  /** The number of slots that are known to be free. */
+  get freeCount(): number {
+    return Math.max(0, this.#free.slots.length - Atomics.load(this.#free.next, 0));
+  }
+
+  /** The number of slots taken since the last sweep. Before the first sweep, all slots count. */
+  get takenCount(): number {
+    return this.count - 1 - this.freeCount - this.#sweptSlots;
+  }
+
+  /** Returns the number of free slots below `limit`. They are taken first. */
+  freeBelow(limit: number): number {
+    const { slots, next } = this.#free;
+    return Math.max(0, slots.findLastIndex(slot => slot < limit) + 1 - Atomics.load(next, 0));
+  }
+
+  /** Protects the slots of a version until `release`. Until now, a claim or another version must have protected them. */
+  retain(version: StoredVersion): void {
+    this.#retained.set(version, (this.#retained.get(version) ?? 0) + 1);
+  }
+
+  release(version: StoredVersion): void {
+    const count = this.#retained.get(version)!;
+    if (count > 1) return void this.#retained.set(version, count - 1);
+    this.#retained.delete(version);
+    if (version.size > 0) this.hasGarbage = true;
+  }
+
+  get retained(): StoredVersion[] {
+    return [...this.#retained.keys()];
+  }
+
+  openClaim(): Claim {
+    const free = this.#free;
+    const claim = { free, end: this.#end, firstFree: Atomics.load(free.next, 0), firstNew: this.count };
+    this.#claims.add(claim);
+    return claim;
+  }
+
+  /** No thread may use the claim afterwards. Its slots become garbage, unless a retained version refers to them. */
+  closeClaim(claim: Claim): void {
+    this.#claims.delete(claim);
+    if (Atomics.load(claim.free.next, 0) > claim.firstFree || this.count > claim.firstNew) this.hasGarbage = true;
+  }
+
+  /**
+   * Finds the free slots. Yields the location of each table in use, and must be resumed with its content. Other work
+   * can continue meanwhile, but no other sweep and no `trim`.
+   */
+  *sweep(): Generator<readonly [slot: number, checksum: number], void, Int32Array> {
+    // Versions created from now on consist of slots of these versions, and of slots that these claims can reach.
+    const versions = this.retained;
+    const own = this.openClaim();
+    const claims = [...this.#claims];
+    this.#claims.delete(own);
+    this.hasGarbage = false;
+    const used = new PageSet();
+    used.add(0);
+    for (const { root } of versions) {
+      for (let i = 0; i < root.length; i += 2) {
+        // Versions share most of their tables.
+        if (used.has(root[i]!)) continue;
+        used.add(root[i]!);
+        const table = yield [root[i]!, root[i + 1]!];
+        for (let entry = 0; entry < table.length; entry += 2) used.add(table[entry]!);
+      }
+    }
+    this.#finishSweep(used, claims);
+  }
+
+  #finishSweep(used: PageSet, claims: readonly Claim[]): void {
+    const { count } = this;
+    const listsInUse = new Set([...this.#claims].map(({ free }) => free));
+    let firstNew = count;
+    for (const claim of claims) {
+      const { slots, next } = claim.free;
+      const end = listsInUse.has(claim.free) ? slots.length : Atomics.load(next, 0);
+      for (const slot of slots.subarray(claim.firstFree, end)) used.add(slot);
+      firstNew = Math.min(firstNew, claim.firstNew);
+    }
+    used.deleteAbove(firstNew - 1);
+    const slots = sharedWords(firstNew - used.size);
+    for (let slot = 1, i = 0; i < slots.length; slot++) if (!used.has(slot)) slots[i++] = slot;
+    this.#free = { slots, next: sharedWords(1) };
+    this.#sweptSlots = count - 1 - slots.length;
+    // Slots that were left out because of a claim may be garbage.
+    if (claims.length > 1) this.hasGarbage = true;
+  }
+
+  /** Removes up to `most` free slots from the end of the file. Returns whether the caller should truncate it. */
+  trim(most: number): boolean {
+    if (this.#claims.size > 0) return false;
+    const { slots, next } = this.#free;
+    const { count, freeCount } = this;
+    let trimmed = 0;
+    while (trimmed < Math.min(most, freeCount) && slots[slots.length - 1 - trimmed] === count - 1 - trimmed) trimmed++;
+    this.#free = { slots: slots.subarray(0, slots.length - trimmed), next };
+    Atomics.sub(this.#end, 0, trimmed);
+    return trimmed > 0;
+  }
+}

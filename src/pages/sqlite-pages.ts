@@ -1,0 +1,38 @@
+/** The interface between SQLite's VFS and a database's pages. Like SQLite's own pager, it hides where a page is. */
+
+import type { PageLimits } from './page-pool.ts';
+import type { WriteSet } from './write-set.ts';
+
+/** Keeps a version readable. */
+export interface Pin {
+  readonly version: number;
+}
+
+/** All methods take a pinned version, the committed one or the newest one. */
+export interface SqlitePages {
+  readonly committed: number;
+  readonly newest: number;
+  readonly limits: Readonly<PageLimits>;
+  /** Whether a transaction may make the database smaller. */
+  readonly mayShrink: boolean;
+  /** Returns whether the database may have this many pages. */
+  mayHave(size: number): boolean;
+  /** Returns the size in pages. */
+  sizeAt(version: number): number;
+  /**
+   * Copies `size` bytes of a page, from its offset `from` on, to `at` in `target`. The page must be within the size of
+   * the version. Returns whether it had to wait for the disk. Throws `DamagedSlot` or `FileError`.
+   */
+  read(page: number, version: number, target: Uint8Array, at: number, from: number, size: number): boolean;
+  /** Returns a view of page 1, which is always in memory. */
+  firstPage(version: number): Uint8Array;
+  schemaCookieAt(version: number): number;
+  pin(version: number): Pin;
+  unpin(pin: Pin): void;
+  /** Returns an empty write set on top of a version. */
+  begin(version: number): WriteSet;
+  /** Makes a write set the newest version, and moves the writer's pin to it. */
+  publish(set: WriteSet, writer: Pin): Pin | undefined;
+  /** Uses up a version number. SQLite has labelled its cache with it, but the transaction had nothing to publish. */
+  skipVersion(): void;
+}

@@ -1,0 +1,48 @@
+/** For each version of a database, the stored version that has its cold pages. Retains them in the page file. */
+
+import type { PagePool } from './page-pool.ts';
+import type { StoredVersion } from './stored-version.ts';
+
+interface Base {
+  /** The version that `stored` is a complete copy of, or 0. It is the base of later ones too, up to the next entry. */
+  readonly from: number;
+  readonly stored: StoredVersion;
+}
+
+export class StoredBases {
+  readonly #pool: PagePool;
+  /** In ascending order. */
+  #bases: Base[] = [];
+
+  constructor(pool: PagePool, first: StoredVersion) {
+    this.#pool = pool;
+    this.add(0, first);
+  }
+
+  get count(): number {
+    return this.#bases.length;
+  }
+
+  at(version: number): Base {
+    const bases = this.#bases;
+    let position = bases.length - 1;
+    while (bases[position]!.from > version) position--;
+    return bases[position]!;
+  }
+
+  /** Adds the complete copy of a version. It replaces an earlier copy of the same version. */
+  add(version: number, stored: StoredVersion): void {
+    if (stored.size > 0) this.#pool.file!.slots.retain(stored);
+    this.keep(from => from !== version);
+    this.#bases.splice(this.#bases.findLastIndex(({ from }) => from < version) + 1, 0, { from: version, stored });
+  }
+
+  /** Releases the bases for which `isNeeded` returns false. A base serves the versions from `from` to before `end`. */
+  keep(isNeeded: (from: number, end: number) => boolean): void {
+    this.#bases = this.#bases.filter(({ from, stored }, i, all) => {
+      if (isNeeded(from, all[i + 1]?.from ?? Infinity)) return true;
+      if (stored.size > 0) this.#pool.file!.slots.release(stored);
+      return false;
+    });
+  }
+}

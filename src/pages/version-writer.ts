@@ -1,0 +1,125 @@
+/**
+ * Writes a new version to the page file, on top of a stored one. Changed pages and tables go to free slots, so the base
+ * stays intact. Flushes, large transactions and received snapshots are all written this way.
+ *
+ * Methods throw like those of `PageFile`. After a failed `write`, the pages of that call have undefined content until
+ * they are written again.
+ */
+
+import type { PageFile } from './page-file.ts';
+import { PageSet } from './page-set.ts';
+import { PAGE_SIZE } from './slabs.ts';
+import { takeSlot, type Claim } from './slots.ts';
+import { entryOf, NOTHING_STORED, TABLE_PAGES, tableOf, type StoredVersion } from './stored-version.ts';
+
+/** Changed tables are written out when there are more than this many (16 MiB, for 8 GiB of pages). */
+const MAX_TABLES = 4096;
+
+export class VersionWriter {
+  readonly #file: PageFile;
+  readonly #claim: Claim;
+  /** The versions whose slots the new one refers to. */
+  readonly #sources = new Set<StoredVersion>();
+  #size: number;
+  /** The locations of the tables. Those of changed tables are outdated. */
+  readonly #root: number[];
+  readonly #changedTables = new Map<number, Int32Array>();
+  /** The pages whose slots belong to no other version. Writing them again needs no new slot. */
+  #exclusive = new PageSet();
+  #isClosed = false;
+
+  /** `close` must be called. */
+  constructor(file: PageFile, base: StoredVersion = NOTHING_STORED) {
+    this.#file = file;
+    this.#claim = file.slots.openClaim();
+    this.#size = base.size;
+    this.#root = Array.from(base.root);
+    this.#use(base);
+  }
+
+  #use(source: StoredVersion): void {
+    if (this.#sources.has(source)) return;
+    this.#sources.add(source);
+    this.#file.slots.retain(source);
+  }
+
+  /** Sets the size in pages. New pages are zeros. */
+  resize(size: number): void {
+    const tables = Math.ceil(size / TABLE_PAGES);
+    if (size < this.#size) {
+      if (size % TABLE_PAGES !== 0) this.#changeTable(tables - 1).fill(0, entryOf(size + 1));
+      for (const number of this.#changedTables.keys()) if (number >= tables) this.#changedTables.delete(number);
+      this.#exclusive.deleteAbove(size);
+      this.#root.length = 2 * tables;
+    }
+    while (this.#root.length < 2 * tables) this.#root.push(0);
+    this.#size = size;
+  }
+
+  /** Writes pages, which must be distinct and within the size. Ascending order keeps scans sequential on disk. */
+  write(pages: Int32Array, content: (page: number) => Uint8Array, fillsCache = false): void {
+    if (this.#changedTables.size > MAX_TABLES) this.#writeTables();
+    const tables = Array.from(pages, page => this.#changeTable(tableOf(page)));
+    const slots = pages.map((page, i) => (this.#exclusive.has(page) ? tables[i]![entryOf(page)]! : this.#take()));
+    const checksums = this.#file.write(slots, i => content(pages[i]!), fillsCache);
+    for (const [i, page] of pages.entries()) {
+      tables[i]![entryOf(page)] = slots[i]!;
+      tables[i]![entryOf(page) + 1] = checksums[i]!;
+      this.#exclusive.add(page);
+    }
+  }
+
+  /** Gives a page the content that it has in another version, without copying it. */
+  link(page: number, source: StoredVersion): void {
+    this.#use(source);
+    this.#changeTable(tableOf(page)).set(this.#file.locate(source, page), entryOf(page));
+    this.#exclusive.delete(page);
+  }
+
+  /** Copies a page of the new version to `target`. Returns whether it had to read the disk. */
+  read(page: number, target: Uint8Array, at: number): boolean {
+    const table = this.#changeTable(tableOf(page));
+    return this.#file.readSlot(table[entryOf(page)]!, table[entryOf(page) + 1]!, target, at, false);
+  }
+
+  /** Returns the version as written so far. It stays valid until `close`, and afterwards only if it is retained. */
+  finish(): StoredVersion {
+    this.#writeTables();
+    this.#exclusive = new PageSet();
+    return { size: this.#size, root: Int32Array.from(this.#root) };
+  }
+
+  close(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    const { slots } = this.#file;
+    slots.closeClaim(this.#claim);
+    for (const source of this.#sources) slots.release(source);
+  }
+
+  #take(): number {
+    if (this.#isClosed) throw new Error('the version writer is closed');
+    return takeSlot(this.#claim);
+  }
+
+  #changeTable(number: number): Int32Array {
+    let table = this.#changedTables.get(number);
+    if (table === undefined) {
+      table = new Int32Array(PAGE_SIZE / 4);
+      this.#file.readSlot(this.#root[2 * number]!, this.#root[2 * number + 1]!, new Uint8Array(table.buffer), 0, false);
+      this.#changedTables.set(number, table);
+    }
+    return table;
+  }
+
+  #writeTables(): void {
+    const tables = [...this.#changedTables];
+    const slots = Int32Array.from(tables, () => this.#take());
+    const checksums = this.#file.write(slots, i => new Uint8Array(tables[i]![1].buffer), true);
+    for (const [i, [number]] of tables.entries()) {
+      this.#root[2 * number] = slots[i]!;
+      this.#root[2 * number + 1] = checksums[i]!;
+    }
+    this.#changedTables.clear();
+  }
+}

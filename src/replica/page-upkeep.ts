@@ -1,0 +1,179 @@
+/**
+ * Maintains the page file in the background, one task at a time: syncs it, finds its free slots, shrinks it, and
+ * verifies its checksums (design rules, "The page file").
+ */
+
+import { FileError } from '../host/index.ts';
+import { messageOf } from '../lib/errors.ts';
+import type { PageStorage } from '../log/index.ts';
+import { DamagedSlot, PAGE_SIZE } from '../pages/index.ts';
+import type { CoreLoop } from './core-loop.ts';
+
+/** A sweep is due when this share of the data has been written since the last one. */
+const SWEEP_SHARE = 1 / 8;
+/** The pause after a sweep, as a multiple of its duration. */
+const SWEEP_PAUSE_RATIO = 10;
+/** The file is shrunk if it exceeds this multiple of the data, plus room for the changes of several snapshots. */
+const SPARSE_RATIO = 1.5;
+const SPARE_FLUSHES = 4;
+/** Shrinking moves pages into this multiple of the data's size, up to 256 MiB of them at a time. */
+const TARGET_RATIO = 1.125;
+const MOVED_PAGES = 65_536;
+/** All pages are verified once in this time. */
+const SCRUB_MS = 86_400_000;
+/** The most tables that one tick verifies, for example after the clock has jumped. */
+const SCRUB_TABLES = 8;
+const FAILURE_PAUSE_MS = 10_000;
+/** The minimum time between handovers because of damage, in case the other voters are damaged too. */
+const HANDOVER_PAUSE_MS = 60_000;
+
+const REPLACE =
+  'restart this node with --join and the addresses of all nodes. It then fetches its data from the others';
+const RESTORE =
+  'restore the database from the archive with "dqlite-node restore", or from a backup. Statements that do not need ' +
+  'this page still work';
+
+export interface PageUpkeepEvents {
+  /** Both root files on disk should be replaced, so that their slots become free. */
+  snapshotsWanted(): void;
+  /** Another voter should lead. */
+  handoverWanted(): void;
+}
+
+export class PageUpkeep {
+  readonly #loop: CoreLoop;
+  readonly #pages: PageStorage;
+  readonly #events: PageUpkeepEvents;
+  /** The running task. Never rejects. */
+  running: Promise<void> | undefined = undefined;
+  /** Why this node's pages cannot be trusted. */
+  damage: string | undefined = undefined;
+  #pausedUntilMs = 0;
+  #nextSweepMs = 0;
+  #nextHandoverMs = 0;
+  /** `Slots.takenCount` at the last sync. */
+  #syncedCount: number;
+  /** Whether the last sweep may have found room for pages from the end of the file. */
+  #mayRelocate = false;
+  /** The sizes of the file and the data when snapshots were last requested. */
+  #requestedFor = '';
+  /** The table that the scrub verifies next, counted over all databases. */
+  #scrubbed: number | undefined = undefined;
+
+  constructor(loop: CoreLoop, pages: PageStorage, events: PageUpkeepEvents) {
+    this.#loop = loop;
+    this.#pages = pages;
+    this.#events = events;
+    this.#syncedCount = pages.file.slots.takenCount;
+  }
+
+  /** Must be called several times a second. */
+  tick(): void {
+    const { clock, raft } = this.#loop;
+    const { failure, file } = this.#pages;
+    if (failure !== undefined) return this.#loop.fail(failure);
+    if (file.slots.count === 1) return;
+    const nowMs = clock.monotonicMs();
+    if (this.damage !== undefined && raft.role === 'leader' && !raft.isOnlyVoter && nowMs >= this.#nextHandoverMs) {
+      this.#nextHandoverMs = nowMs + HANDOVER_PAUSE_MS;
+      this.#events.handoverWanted();
+    }
+    if (this.running !== undefined || nowMs < this.#pausedUntilMs) return;
+    this.running = this.#work()
+      .catch((error: unknown) => this.#failed(error))
+      .finally(() => (this.running = undefined));
+  }
+
+  async #work(): Promise<void> {
+    const { slots } = this.#pages.file;
+    // Large transactions write without syncing. Left to the next snapshot, that would be one long sync.
+    if (slots.takenCount !== this.#syncedCount) {
+      this.#syncedCount = slots.takenCount;
+      await this.#pages.sync();
+    }
+    const suspect = this.#pages.file.takeSuspect();
+    if (suspect !== 0 && this.damage === undefined) await this.#verify(() => this.#pages.verifySlot(suspect));
+    if (this.#loop.isStopped) return;
+    await this.#reclaim();
+    if (this.damage === undefined) await this.#scrub();
+  }
+
+  async #reclaim(): Promise<void> {
+    const { clock, engine } = this.#loop;
+    const { slots } = this.#pages.file;
+    if (this.#pages.trim()) return;
+    const flushPages = this.#pages.flushBytes / PAGE_SIZE;
+    // Each database has at least one table.
+    const needed = engine.pool.databasePages + engine.catalog.count;
+    const isSparse = slots.count > SPARSE_RATIO * needed + SPARE_FLUSHES * flushPages;
+    if (isSparse && this.#mayRelocate) return this.#relocate(Math.ceil(TARGET_RATIO * needed + flushPages));
+    const sizes = `${slots.count} ${needed}`;
+    if (isSparse && sizes !== this.#requestedFor) {
+      this.#requestedFor = sizes;
+      this.#events.snapshotsWanted();
+    }
+    const isDue = slots.takenCount > SWEEP_SHARE * Math.max(needed, flushPages) || (isSparse && slots.hasGarbage);
+    const startMs = clock.monotonicMs();
+    if (!isDue || startMs < this.#nextSweepMs) return;
+    await this.#pages.sweep(() => this.#loop.isStopped);
+    const endMs = clock.monotonicMs();
+    this.#nextSweepMs = endMs + SWEEP_PAUSE_RATIO * (endMs - startMs);
+    this.#mayRelocate = true;
+  }
+
+  async #relocate(limit: number): Promise<void> {
+    this.#mayRelocate = false;
+    const most = Math.min(MOVED_PAGES, this.#pages.file.slots.freeBelow(limit));
+    if (most === 0 || (await this.#loop.engine.flusher.relocate(limit, most)) === 0) return;
+    this.#mayRelocate = true;
+    this.#events.snapshotsWanted();
+  }
+
+  /** Verifies the tables of the newest snapshot in turn. The time of day gives the position, so restarts lose nothing. */
+  async #scrub(): Promise<void> {
+    const { clock, log } = this.#loop;
+    const databases = log.storedDatabases ?? [];
+    const total = databases.reduce((sum, { stored }) => sum + stored.root.length / 2, 0);
+    const due = Math.floor(((clock.wallMs() % SCRUB_MS) / SCRUB_MS) * total) + 1;
+    const first = Math.max(
+      due - SCRUB_TABLES,
+      this.#scrubbed === undefined || due < this.#scrubbed ? due - 1 : this.#scrubbed,
+    );
+    this.#scrubbed = due;
+    let position = 0;
+    for (const { stored } of first < due ? databases : []) {
+      const tables = stored.root.length / 2;
+      for (let table = Math.max(0, first - position); table < Math.min(tables, due - position); table++) {
+        await this.#verify(() => this.#pages.verifyTable(stored, table));
+      }
+      position += tables;
+    }
+  }
+
+  /** A read error counts as damage only if it repeats. */
+  async #verify(check: () => Promise<void>): Promise<void> {
+    try {
+      await check().catch(check);
+    } catch (error) {
+      if (!(error instanceof DamagedSlot || error instanceof FileError)) throw error;
+      await this.#damaged(error.message);
+    }
+  }
+
+  async #damaged(reason: string): Promise<void> {
+    const { log, logger, raft } = this.#loop;
+    if (this.damage !== undefined) return;
+    const isAlone = raft.configuration.servers.every(({ id, role }) => id === raft.id || role === 'spare');
+    this.damage = `${reason}: ${isAlone ? RESTORE : REPLACE}`;
+    logger.error({ error: reason, hint: isAlone ? RESTORE : REPLACE }, 'the page file is damaged');
+    // A single node must still start, because all its other pages are readable.
+    if (!isAlone) await log.markPagesSuspect();
+  }
+
+  #failed(error: unknown): void {
+    const { clock, logger, isStopped } = this.#loop;
+    this.#pausedUntilMs = clock.monotonicMs() + FAILURE_PAUSE_MS;
+    if (error instanceof DamagedSlot) this.#pages.file.suspect(error.slot);
+    if (!isStopped) logger.warn({ error: messageOf(error) }, 'maintenance of the page file failed');
+  }
+}
