@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { silentLogger } from '../host/index.ts';
-import { PageSlabs, PageStore } from '../pages/index.ts';
+import { PAGE_SIZE, PagePool, PageStore } from '../pages/index.ts';
 import type { MaintenanceEngine } from './interfaces.ts';
 import { Maintenance } from './maintenance.ts';
 
@@ -10,8 +10,8 @@ const PAGES = 3000;
 /** Makes a new version in which every page has changed. */
 function rewrite(store: PageStore): void {
   const set = store.begin();
-  for (let page = 1; page <= PAGES; page++) store.slabs.view(set.write(page)).fill(0);
-  const header = store.slabs.view(set.imageOf(1)!);
+  for (let page = 1; page <= PAGES; page++) set.write(page, new Uint8Array(PAGE_SIZE));
+  const header = set.firstPage!;
   new DataView(header.buffer, header.byteOffset).setUint32(28, PAGES);
   store.apply(set);
 }
@@ -25,7 +25,7 @@ function start(): { maintenance: Maintenance; turns: (() => void)[] } {
 
 test('busy databases take turns in giving back the pages that they have replaced', () => {
   const { maintenance, turns } = start();
-  const slabs = new PageSlabs();
+  const slabs = new PagePool();
   const stores = [1, 2, 3].map(() => new PageStore(slabs));
   for (let round = 0; round < 12; round++) {
     for (const store of stores) {
@@ -40,7 +40,7 @@ test('busy databases take turns in giving back the pages that they have replaced
 
 test('a database that is written several times within one turn of the event loop takes one turn', () => {
   const { maintenance, turns } = start();
-  const store = new PageStore(new PageSlabs());
+  const store = new PageStore(new PagePool());
   for (let write = 0; write < 3; write++) {
     rewrite(store);
     maintenance.recycle(store);

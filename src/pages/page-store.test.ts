@@ -1,8 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { PAGE_SIZE, PageSlabs, PageStore, SLAB_SLOTS, type Mark } from './index.ts';
+import { PAGE_SIZE, PagePool, PageStore, type Pin } from './index.ts';
 import { LOCK_BYTE_PAGE, statedSize } from './header.ts';
+import { PageSlabs } from './slabs.ts';
+
+const ZEROS = new Uint8Array(PAGE_SIZE);
 
 /** The content of a page in the model: a tag that no other write has used. 0 is the zero page, -1 the template. */
 type Content = readonly number[];
@@ -13,9 +16,9 @@ type Content = readonly number[];
  */
 class Model {
   readonly slabs = new PageSlabs();
-  readonly store = new PageStore(this.slabs);
+  readonly store = new PageStore(new PagePool(this.slabs));
   readonly versions = new Map<number, Content>([[1, [-1]]]);
-  readonly pins: { mark: Mark; content: Content }[] = [];
+  readonly pins: { mark: Pin; content: Content }[] = [];
   readonly batches: { version: number; before: Content; content: Content; pages: Set<number> }[] = [];
   /** A copy of the database that gets only the batches, like a follower. */
   follower: Content = [-1];
@@ -31,9 +34,7 @@ class Model {
     const next = [...base];
     const set = store.begin();
     const write = (page: number, tag: number): void => {
-      const image = set.write(page);
-      const offset = this.slabs.offsetOf(image) >> 2;
-      this.slabs.wordsOf(image).fill(tag, offset, offset + PAGE_SIZE / 4);
+      set.write(page, new Uint8Array(new Int32Array(PAGE_SIZE / 4).fill(tag).buffer));
     };
     for (const [kind, value] of steps) {
       if (kind < 6) {
@@ -63,19 +64,6 @@ class Model {
       next[0] = ++this.#tag;
       write(1, this.#tag);
     }
-    if (store.newest === store.committed && this.#tag % 2 === 0) {
-      const pages = Int32Array.from([...set.images.keys()]);
-      const images = pages.map(page => set.images.get(page)!);
-      set.images.clear();
-      const middle = pages.length >> 1;
-      store.prepare(pages, images, 0, middle);
-      if (this.#tag % 3 === 0) {
-        store.undo();
-        for (const image of images.subarray(middle)) this.slabs.free(image);
-        return;
-      }
-      store.prepare(pages, images, middle, pages.length);
-    }
     const writer = store.pin(store.newest);
     const moved = store.publish(set, writer);
     this.versions.set(store.newest, next);
@@ -100,7 +88,7 @@ class Model {
       this.batches.push({ version: batch.version, before, content, pages: new Set(batch.pages) });
       assert.equal(batch.size, content.length);
       assert.equal(new Set(batch.pages).size, batch.pages.length, 'a page is in a batch once');
-      batch.pages.forEach((page, i) => assert.equal(this.tagOf(batch.images[i]!), content[page - 1]));
+      for (const page of batch.pages) assert.equal(this.tagOf(store.page(page, batch.version)), content[page - 1]);
     } else if (kind < 14) {
       const batch = this.batches.shift();
       if (batch === undefined) return;
@@ -123,19 +111,18 @@ class Model {
     }
   }
 
-  tagOf(image: number): number {
-    const words = this.slabs.wordsOf(image);
-    const first = words[this.slabs.offsetOf(image) >> 2]!;
-    assert.equal(first, words[(this.slabs.offsetOf(image) + PAGE_SIZE - 4) >> 2]);
-    return first;
+  tagOf(page: Uint8Array): number {
+    const words = new Int32Array(page.buffer, page.byteOffset, PAGE_SIZE / 4);
+    assert.equal(words[0], words.at(-1));
+    return words[0]!;
   }
 
   read(version: number): Content {
     const content: number[] = [];
     for (let page = 1; page <= this.store.sizeAt(version); page++) {
-      const image = this.store.imageAt(page, version);
-      const template = version === 1 || statedSize(this.slabs.view(image)) === 1;
-      content.push(template ? -1 : this.tagOf(image));
+      const bytes = this.store.page(page, version);
+      const template = version === 1 || statedSize(bytes) === 1;
+      content.push(template ? -1 : this.tagOf(bytes));
     }
     return content;
   }
@@ -219,10 +206,10 @@ test('a long pin keeps one image per page, however often the page changes', () =
 
 test('releasing a pin that protects many images examines them in slices', () => {
   const slabs = new PageSlabs();
-  const store = new PageStore(slabs);
+  const store = new PageStore(new PagePool(slabs));
   const fill = (): void => {
     const set = store.begin();
-    for (let page = 1; page <= 5000; page++) set.write(page);
+    for (let page = 1; page <= 5000; page++) set.write(page, ZEROS);
     store.publish(set);
     store.seal();
     store.commit();
@@ -243,11 +230,11 @@ test('releasing a pin that protects many images examines them in slices', () => 
 
 test('a store that is destroyed frees each image once, also if some are still to be examined', () => {
   const slabs = new PageSlabs();
-  const store = new PageStore(slabs);
+  const store = new PageStore(new PagePool(slabs));
   const write = (size: number): void => {
     const set = store.begin();
     set.truncate(size);
-    for (let page = 1; page <= size; page++) set.write(page);
+    for (let page = 1; page <= size; page++) set.write(page, ZEROS);
     store.publish(set);
     store.seal();
     store.commit();
@@ -261,56 +248,14 @@ test('a store that is destroyed frees each image once, also if some are still to
   assert.equal(slabs.used, 0);
 });
 
-test('images of readable versions move out of an evacuated slab, those of a batch in flight stay', () => {
-  const slabs = new PageSlabs();
-  const gone = Array.from({ length: 2 * SLAB_SLOTS }, () => slabs.allocate());
-  const store = new PageStore(slabs);
-  const write = (tag: number): void => {
-    const set = store.begin();
-    for (const page of [1, 2, 3]) slabs.view(set.write(page)).fill(tag);
-    store.publish(set);
-  };
-  write(1);
-  store.seal();
-  store.commit();
-  const reader = store.pin(store.committed);
-  write(2);
-  store.seal();
-  store.commit();
-  write(3);
-  const batch = store.seal();
-  const images = batch.images.slice();
-  for (const image of gone.slice(0, 1.5 * SLAB_SLOTS)) slabs.free(image);
-  assert.ok(slabs.evacuate());
-  const before = [reader.version, store.committed].map(version => store.imageAt(2, version));
-  assert.equal(store.moveImages(1, 2), 3);
-  while (store.moveImages(1, 1000) !== undefined);
-  const after = [reader.version, store.committed].map(version => store.imageAt(2, version));
-  assert.deepEqual(
-    after.map(image => slabs.view(image)[77]),
-    [1, 2],
-  );
-  assert.ok(after.every((image, position) => image !== before[position]));
-  assert.deepEqual(
-    batch.pages.map(page => store.imageAt(page, store.newest)),
-    images,
-  );
-  store.commit();
-  store.unpin(reader);
-  assert.equal(slabs.used, SLAB_SLOTS / 2 + store.size);
-});
-
-test('pages allocated and freed by one transaction are filled with zeros, the lock-byte page is left out', () => {
-  const store = new PageStore(new PageSlabs());
+test('pages allocated and freed by one transaction are filled with zeros', () => {
+  const store = new PageStore(new PagePool());
   const set = store.begin();
-  set.write(1);
-  set.write(4);
+  set.write(1, ZEROS);
+  set.write(4, ZEROS);
   store.publish(set);
   assert.deepEqual([...store.seal().pages].sort(), [1, 2, 3, 4]);
-  assert.ok(store.slabs.view(store.imageAt(3, store.newest)).every(byte => byte === 0));
-  const locked = store.begin();
-  locked.write(LOCK_BYTE_PAGE);
-  assert.throws(() => store.publish(locked), /lock-byte page/);
+  assert.ok(store.page(3, store.newest).every(byte => byte === 0));
 });
 
 /**
@@ -337,10 +282,10 @@ class ThinSlabs extends PageSlabs {
 }
 
 test('a database larger than a gibibyte: each page can be read, the lock-byte page stays here', () => {
-  const store = new PageStore(new ThinSlabs());
+  const store = new PageStore(new PagePool(new ThinSlabs()));
   const grow = (size: number, ...pages: number[]): void => {
     const set = store.begin();
-    for (const page of [1, ...pages]) set.write(page);
+    for (const page of [1, ...pages]) set.write(page, ZEROS);
     set.truncate(size);
     store.publish(set);
   };

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SeededRandom } from '../lib/random.ts';
-import { PageSlabs, PageStore, SharedPages, SharedTable, type Batch, type TableNotice } from './index.ts';
+import { PAGE_SIZE, PagePool, PageStore, SharedPages, SharedTable, type Batch, type TableNotice } from './index.ts';
 
 const VERSIONS = 3;
 /** Two pages with an account each. The sum is always the same. */
@@ -23,12 +23,28 @@ interface Step {
 type Table = TableNotice & { readonly kind: 'table' };
 
 const { load, store: storeAtomically } = Atomics;
+const { copy } = PagePool.prototype;
 const atomics = Atomics as unknown as { load: unknown; store: unknown };
+
+const noFile = (): never => assert.fail('all pages are in memory');
+
+const firstWordOf = ({ buffer, byteOffset }: Uint8Array): Int32Array => new Int32Array(buffer, byteOffset, 1);
+
+function pageWith(word: number): Uint8Array {
+  const page = new Uint8Array(PAGE_SIZE);
+  firstWordOf(page)[0] = word;
+  return page;
+}
+
+function readWord(pages: SharedPages, page: number): number {
+  const word = new Int32Array(1);
+  pages.read(page, pages.committed, new Uint8Array(word.buffer), 0, 0, 4);
+  return word[0]!;
+}
 
 /** What a writer stores while it commits some versions. `isHasty`: it frees images before the table is changed. */
 class Recording {
-  readonly #slabs = new PageSlabs();
-  readonly #store = new PageStore(this.#slabs);
+  readonly #store = new PageStore(new PagePool());
   readonly table: Table;
   /** The version before the steps. The first account holds the number of its version. */
   readonly first: number;
@@ -69,15 +85,17 @@ class Recording {
   #write(committed: (batch: Batch) => void): void {
     const store = this.#store;
     const set = store.begin();
-    if (store.size === 1) set.write(1);
+    if (store.size === 1) set.write(1, pageWith(0));
     for (const page of ACCOUNTS) {
-      const image = set.write(page);
-      const words = this.#slabs.wordsOf(image);
-      const place = this.#slabs.offsetOf(image) / 4;
       const number = store.newest + 1;
       const value = page === ACCOUNTS[0] ? number : TOTAL - number;
-      this.#note('content', words, place, value);
-      words[place] = value;
+      // The next allocation returns the image that was freed last.
+      const { slabs } = store.pool;
+      const image = slabs.allocate();
+      slabs.free(image);
+      this.#note('content', firstWordOf(slabs.view(image)), 0, value);
+      set.write(page, pageWith(value));
+      assert.equal(set.images.get(page), image);
     }
     const mark = store.pin(store.committed);
     committed(store.apply(set));
@@ -95,7 +113,7 @@ function play(
   checks = true,
 ): { readonly right: number; readonly repeated: number; readonly wrong: number } {
   const outcomes = { right: 0, repeated: 0, wrong: 0 };
-  const pages = new SharedPages(() => undefined);
+  const pages = new SharedPages(() => undefined, noFile);
   /** At which looks the writer goes on, and up to which step. */
   const plan: { readonly look: number; readonly step: number }[] = [];
   let looks = 0;
@@ -109,11 +127,7 @@ function play(
   };
   const values = (): number[] => {
     pages.start();
-    return ACCOUNTS.map(page => {
-      const image = pages.imageAt(page, pages.committed);
-      look();
-      return pages.slabs.wordsOf(image)[pages.slabs.offsetOf(image) / 4]!;
-    });
+    return ACCOUNTS.map(page => readWord(pages, page));
   };
   const read = (): void => {
     pages.received(table);
@@ -123,6 +137,10 @@ function play(
       look();
       return load(cells, place);
     };
+    PagePool.prototype.copy = function (...list) {
+      look();
+      copy.apply(this, list);
+    };
     try {
       const [one = NaN, other = NaN] = values();
       if (pages.isIntact() || !checks) isRight = one + other === TOTAL && one >= complete;
@@ -130,6 +148,7 @@ function play(
       if (!/commits invalidated this read/.test(String(error))) throw error;
     } finally {
       atomics.load = load;
+      PagePool.prototype.copy = copy;
     }
     while (done > 0) steps[--done]!.undo();
     outcomes[isRight === undefined ? 'repeated' : isRight ? 'right' : 'wrong']++;
@@ -179,30 +198,24 @@ test('each rule of the shared table is needed', () => {
 
 test('a reader finds each page, however the database grows, shrinks and counts', () => {
   const random = new SeededRandom(25);
-  const slabs = new PageSlabs();
-  const store = new PageStore(slabs);
+  const store = new PageStore(new PagePool());
   const notices: TableNotice[] = [];
   // After 20 versions the stamps are too large for the table.
   const table = new SharedTable(store, notice => notices.push(notice), 20);
   notices.push(table.notice);
-  const pages = new SharedPages(() => notices.shift());
-  const wordOf = (from: PageSlabs, image: number): number => from.wordsOf(image)[from.offsetOf(image) / 4]!;
+  const pages = new SharedPages(() => notices.shift(), noFile);
   for (let round = 0; round < 300; round++) {
     const set = store.begin();
     const size = 1 + random.below(round % 50 === 49 ? 3000 : 300);
     set.truncate(Math.min(size, store.size));
-    for (const page of [1, size, 1 + random.below(size)]) {
-      const image = set.write(page);
-      slabs.wordsOf(image)[slabs.offsetOf(image) / 4] = round;
-    }
+    for (const page of [1, size, 1 + random.below(size)]) set.write(page, pageWith(round));
     const mark = store.pin(store.committed);
     table.committed(store.apply(set));
     store.unpin(mark);
     assert.ok(pages.start());
     assert.equal(pages.sizeAt(pages.committed), store.size);
     for (let page = 1; page <= store.size; page++) {
-      const image = pages.imageAt(page, pages.committed);
-      assert.equal(wordOf(pages.slabs, image), wordOf(slabs, store.imageAt(page, store.committed)), `page ${page}`);
+      assert.equal(readWord(pages, page), firstWordOf(store.page(page, store.committed))[0], `page ${page}`);
     }
     assert.ok(pages.isIntact());
   }

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { PageSlabs } from './slabs.ts';
+import { PagePool } from './page-pool.ts';
+import { PAGE_SIZE } from './slabs.ts';
 import { WriteSet } from './write-set.ts';
 
 const BASE = 10;
@@ -10,14 +11,16 @@ test('writes, truncations and drops are those of a plain map', () => {
   const step = fc.tuple(fc.constantFrom('write', 'write', 'truncate', 'drop'), fc.integer({ min: 1, max: 25 }));
   fc.assert(
     fc.property(fc.array(step, { maxLength: 30 }), steps => {
-      const slabs = new PageSlabs();
-      const set = new WriteSet(slabs, BASE);
+      const pool = new PagePool();
+      const { slabs } = pool;
+      const set = new WriteSet(pool, BASE);
       const written = new Map<number, number>();
       let size = BASE;
       let baseLimit = BASE;
       for (const [kind, page] of steps) {
         if (kind === 'write') {
-          const image = set.write(page);
+          set.write(page, new Uint8Array(PAGE_SIZE));
+          const image = set.images.get(page)!;
           if (written.has(page)) assert.equal(image, written.get(page), 'the same image again');
           written.set(page, image);
           size = Math.max(size, page);
@@ -27,15 +30,15 @@ test('writes, truncations and drops are those of a plain map', () => {
           size = page;
           baseLimit = Math.min(baseLimit, page);
         } else {
-          set.drop(page);
-          written.delete(page);
+          set.dropFirstPage();
+          written.delete(1);
         }
         assert.deepEqual(new Map(set.images), written);
         assert.deepEqual(
           [set.size, set.baseLimit, set.pageCount, slabs.used],
           [size, baseLimit, written.size, written.size],
         );
-        for (let other = 1; other <= 25; other++) assert.equal(set.imageOf(other), written.get(other));
+        for (let other = 1; other <= 25; other++) assert.equal(set.has(other), written.has(other));
       }
       set.discard();
       assert.deepEqual([set.pageCount, slabs.used], [0, 0]);
@@ -44,5 +47,5 @@ test('writes, truncations and drops are those of a plain map', () => {
 });
 
 test('a database keeps one page', () => {
-  assert.throws(() => new WriteSet(new PageSlabs(), BASE).truncate(0), /at least one page/);
+  assert.throws(() => new WriteSet(new PagePool(), BASE).truncate(0), /at least one page/);
 });

@@ -326,7 +326,7 @@ const scenarios: Readonly<Record<string, readonly string[]>> = {
 for (const [name, statements] of Object.entries(scenarios)) {
   for (const cachePages of [undefined, 5]) {
     test(`${name}${cachePages === undefined ? '' : ', tiny cache'}`, () => {
-      const { store, slabs } = world.renew();
+      const { store, pool } = world.renew();
       const connection = world.connect(cachePages === undefined ? {} : { cachePages });
       const stock = new StockDatabase(world.sqlite);
       const follower = new FollowingDatabase(store, store.newest);
@@ -335,7 +335,7 @@ for (const [name, statements] of Object.entries(scenarios)) {
         if (!connection.autocommit) continue;
         assert.ok(isClean(connection), `nothing is held after ${sql}`);
         if (!store.hasOpenBatch) continue;
-        follower.apply(store.seal(), slabs);
+        follower.apply(store.seal(), store);
         store.commit();
         assert.ok(follower.bytes.equals(pagesOf(store, store.committed)), `the follower after ${sql}`);
       }
@@ -346,7 +346,7 @@ for (const [name, statements] of Object.entries(scenarios)) {
       stock.close();
       checkIntegrity(world);
       // The follower's own SQLite reads the same from it.
-      const copy = follower.toStore(slabs);
+      const copy = follower.toStore(pool);
       checkIntegrity(world, 'committed', copy);
       const reader = world.connect({ store: copy, view: 'committed', role: 'shared' });
       assert.deepEqual(
@@ -370,11 +370,7 @@ test('a database in UTF-16 is refused in words', () => {
   world.renew();
   const set = world.store.begin();
   const bytes = inflateSync(Buffer.from(UTF16_DATABASE, 'base64'));
-  for (let page = 1; page <= bytes.length / PAGE_SIZE; page++) {
-    const image = set.write(page);
-    const content = bytes.subarray((page - 1) * PAGE_SIZE, page * PAGE_SIZE);
-    world.slabs.bytesOf(image).set(content, world.slabs.offsetOf(image));
-  }
+  for (let page = 1; page <= bytes.length / PAGE_SIZE; page++) set.write(page, bytes, (page - 1) * PAGE_SIZE);
   world.store.apply(set);
   for (const role of ['session', 'shared'] as const) {
     assert.throws(() => world.connect({ role }), /encoded in UTF-16/);

@@ -103,19 +103,19 @@ describe('the size of a transaction', () => {
   for (const [what, cachePages, sql] of cases) {
     test(what, async () => {
       const world = await World.create({ maxTransactionBytes: MIB });
-      const { store, slabs } = world;
+      const { store, pool } = world;
       const connection = world.connect({ cachePages });
       run(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b); INSERT INTO t VALUES (1, 0)');
       commitAll(store);
       const before = pagesOf(store, store.newest);
-      const used = slabs.used;
+      const used = pool.slabs.used;
       for (let round = 0; round < 2; round++) {
         const error = failure(connection, sql);
         assert.equal(error.code, SQLITE_FULL);
         assert.equal(error.message, 'the transaction changes more than 1048576 bytes of pages (maxTransactionBytes)');
         assert.ok(connection.autocommit && isClean(connection));
         assert.deepEqual(pagesOf(store, store.newest), before);
-        assert.equal(slabs.used, used);
+        assert.equal(pool.slabs.used, used);
         assert.deepEqual(run(connection, 'SELECT * FROM t'), [[1, 0]]);
       }
       run(connection, `INSERT INTO t SELECT value, zeroblob(3000) FROM ${numbers(200, 100)}`);

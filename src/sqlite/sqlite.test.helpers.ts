@@ -8,7 +8,7 @@ import assert from 'node:assert/strict';
 import { sameBytes } from '../host/index.ts';
 import { SeededRandom } from '../lib/random.ts';
 import { SQLITE_DONE, SQLITE_ROW } from '../lib/sqlite-codes.ts';
-import { PAGE_SIZE, PageSlabs, PageStore, readUint32, type Batch } from '../pages/index.ts';
+import { PAGE_SIZE, PagePool, PageStore, readUint32, type Batch } from '../pages/index.ts';
 import type { Statement } from './index.ts';
 import {
   Connection,
@@ -76,8 +76,8 @@ export interface ConnectOptions {
 export class World {
   sqlite: Sqlite;
   readonly environment: TestEnvironment;
-  readonly slabs: PageSlabs = new PageSlabs();
-  store: PageStore = new PageStore(this.slabs);
+  readonly pool: PagePool = new PagePool();
+  store: PageStore = new PageStore(this.pool);
   readonly #limits: SqliteLimits;
 
   private constructor(sqlite: Sqlite, environment: TestEnvironment, limits: SqliteLimits) {
@@ -106,7 +106,7 @@ export class World {
   renew(): this {
     this.closeAll();
     this.store.destroy();
-    this.store = new PageStore(this.slabs);
+    this.store = new PageStore(this.pool);
     this.sqlite.vfs.fault = undefined;
     this.environment.tickMs = 0;
     return this;
@@ -130,7 +130,7 @@ export class World {
     commitAll(this.store);
     while (this.store.recycle(1000));
     assert.equal(this.store.retainedImages, 0, 'images that only old versions need');
-    assert.equal(this.slabs.used, this.store.size, 'one image per page');
+    assert.equal(this.pool.slabs.used, this.store.size, 'one image per page');
   }
 }
 
@@ -416,7 +416,7 @@ export function commitAll(store: PageStore): void {
 /** All pages of a version, one after the other. */
 export function pagesOf(store: PageStore, version: number): Buffer {
   const pages: Uint8Array[] = [];
-  for (let page = 1; page <= store.sizeAt(version); page++) pages.push(store.slabs.view(store.imageAt(page, version)));
+  for (let page = 1; page <= store.sizeAt(version); page++) pages.push(store.page(page, version));
   return Buffer.concat(pages);
 }
 
@@ -435,7 +435,7 @@ export class FollowingDatabase {
   /** Begins with the pages of a version. */
   constructor(store: PageStore, version: number) {
     for (let page = 1; page <= store.sizeAt(version); page++) {
-      this.#pages.push(Buffer.from(store.slabs.view(store.imageAt(page, version))));
+      this.#pages.push(Buffer.from(store.page(page, version)));
     }
   }
 
@@ -443,10 +443,8 @@ export class FollowingDatabase {
    * Applies a batch by the rule of followers: the size is what page 1 states if it is there (design rules, "Content of
    * a batch").
    */
-  apply(batch: Batch, slabs: PageSlabs): void {
-    for (const [position, page] of batch.pages.entries()) {
-      this.#pages[page - 1] = Buffer.from(slabs.view(batch.images[position]!));
-    }
+  apply(batch: Batch, store: PageStore): void {
+    for (const page of batch.pages) this.#pages[page - 1] = Buffer.from(store.page(page, batch.version));
     const first = this.#pages[0]!;
     if (batch.pages.includes(1)) this.#pages.length = readUint32(first, 28);
     assert.equal(this.#pages.length, batch.size, 'size by the rule of followers');
@@ -459,13 +457,10 @@ export class FollowingDatabase {
   }
 
   /** The copy as a store, to be opened by a connection. */
-  toStore(slabs: PageSlabs): PageStore {
-    const store = new PageStore(slabs);
+  toStore(pool: PagePool): PageStore {
+    const store = new PageStore(pool);
     const set = store.begin();
-    for (const [index, bytes] of this.#pages.entries()) {
-      const image = set.write(index + 1);
-      slabs.bytesOf(image).set(bytes!, slabs.offsetOf(image));
-    }
+    for (const [index, bytes] of this.#pages.entries()) set.write(index + 1, bytes!);
     store.apply(set);
     return store;
   }

@@ -348,22 +348,22 @@ export class Torture {
   // --- What the engine does -------------------------------------------------------------------------------------
 
   #seal(): void {
-    const { store, slabs } = this.#world;
+    const { store } = this.#world;
     if (!store.hasOpenBatch) return;
     const batch = store.seal();
     this.#count('batches');
-    this.#batches.push({ batch, pages: batch.images.map(image => Buffer.from(slabs.view(image))) });
+    this.#batches.push({ batch, pages: Array.from(batch.pages, page => Buffer.from(store.page(page, batch.version))) });
   }
 
   #commit(): void {
-    const { store, slabs } = this.#world;
+    const { store } = this.#world;
     const next = this.#batches.shift();
     if (next === undefined) return;
     const { batch, pages } = next;
-    for (const [i, image] of batch.images.entries()) {
-      assert.ok(pages[i]!.equals(slabs.view(image)), `page ${batch.pages[i]} changed after it was sealed`);
+    for (const [i, page] of batch.pages.entries()) {
+      assert.ok(pages[i]!.equals(store.page(page, batch.version)), `page ${page} changed after it was sealed`);
     }
-    this.#follower.apply(batch, slabs);
+    this.#follower.apply(batch, store);
     store.commit();
     assert.ok(this.#follower.bytes.equals(pagesOf(store, store.committed)), 'the follower differs');
     for (const version of this.#contents.keys()) {
@@ -375,9 +375,9 @@ export class Torture {
 
   /** A follower that becomes the leader reads the same. */
   checkFollower(): void {
-    const { slabs, store } = this.#world;
+    const { pool, store } = this.#world;
     this.#count('followers');
-    const copy = this.#follower.toStore(slabs);
+    const copy = this.#follower.toStore(pool);
     checkIntegrity(this.#world, 'committed', copy);
     const connection = this.#world.connect({ store: copy, view: 'committed' });
     assert.deepEqual(this.#read(connection), this.#contents.get(store.committed), 'what the follower reads');

@@ -12,7 +12,8 @@ import {
   SQLITE_OK,
   SQLITE_ROW,
 } from '../lib/sqlite-codes.ts';
-import { LOCK_BYTE_PAGE, PAGE_SIZE, PageSlabs, PageStore, readUint32, writeUint32 } from '../pages/index.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, PagePool, PageStore, readUint32, writeUint32 } from '../pages/index.ts';
+import { PageSlabs } from '../pages/slabs.ts';
 import { LOCK_NONE, LOCK_RESERVED, LOCK_SHARED, SqliteError, type Connection } from './index.ts';
 import {
   attempt,
@@ -70,11 +71,11 @@ describe('open and close', () => {
   });
 
   test('closing in the middle of a transaction gives back its pages, its version and its temporary files', () => {
-    const { store, slabs } = fresh();
+    const { store } = fresh();
     const connection = world.connect({ cachePages: 5 });
     run(connection, 'CREATE TABLE t(a, b)');
     commitAll(store);
-    const before = slabs.used;
+    const before = store.pool.slabs.used;
     run(connection, 'CREATE TEMP TABLE x AS SELECT 1');
     run(connection, `BEGIN; INSERT INTO t SELECT value, zeroblob(3000) FROM ${numbers(100)}`);
     run(connection, `INSERT INTO x SELECT zeroblob(3000) FROM ${numbers(500)}`);
@@ -85,7 +86,7 @@ describe('open and close', () => {
       { lock: file.lock, pin: file.pin, set: file.set, isOpen: file.isOpen },
       { lock: LOCK_NONE, pin: undefined, set: undefined, isOpen: false },
     );
-    assert.equal(slabs.used, before);
+    assert.equal(store.pool.slabs.used, before);
     world.closeAndCheck();
   });
 
@@ -145,7 +146,7 @@ describe('open and close', () => {
 
 describe('read', () => {
   test('page 1 is presented with our version as its counters, the size of the version and rollback format', () => {
-    const { store, slabs } = fresh();
+    const { store } = fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
     for (let i = 0; i < 3; i++) run(connection, 'UPDATE t SET a = a + 1');
@@ -154,7 +155,7 @@ describe('read', () => {
     assert.equal(readUint32(presented, 24), store.newest);
     assert.equal(readUint32(presented, 92), store.newest);
     assert.equal(readUint32(presented, 28), store.size);
-    const stored = slabs.view(store.imageAt(1, store.newest));
+    const stored = store.firstPage(store.newest);
     assert.deepEqual([stored[18], stored[19]], [2, 2]);
     assert.equal(readUint32(stored, 28), store.size);
   });
@@ -187,13 +188,12 @@ describe('read', () => {
   });
 
   test('what C wrote without vouching for its size is presented with the number of its pages', () => {
-    const { store, slabs } = fresh();
+    const { store } = fresh();
     run(world.connect(), 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
     world.closeAll();
     const set = store.begin();
-    const image = set.write(1);
-    const bytes = slabs.view(image);
-    bytes.set(slabs.view(store.imageAt(1, store.newest)));
+    set.write(1, store.firstPage(store.newest));
+    const bytes = set.firstPage!;
     writeUint32(bytes, 24, 77);
     writeUint32(bytes, 28, 0);
     writeUint32(bytes, 92, 76);
@@ -203,7 +203,7 @@ describe('read', () => {
     assert.deepEqual(run(connection, 'SELECT a FROM t; PRAGMA page_count'), [[1], [2]]);
     checkIntegrity(world);
     run(connection, 'INSERT INTO t VALUES (2)');
-    assert.equal(readUint32(slabs.view(store.imageAt(1, store.newest)), 28), 2, 'the next transaction mends it');
+    assert.equal(readUint32(store.firstPage(store.newest), 28), 2, 'the next transaction mends it');
   });
 
   test('beyond the end there is nothing: a short read, filled with zeros', () => {
@@ -729,7 +729,7 @@ describe('page 1', () => {
 
 describe('holes', () => {
   test('pages that a transaction allocated and freed are zeros in the batch', () => {
-    const { store, slabs } = fresh();
+    const { store } = fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b)');
     commitAll(store);
@@ -741,14 +741,14 @@ describe('holes', () => {
     assert.ok(store.size > 20);
     const batch = store.seal();
     assert.equal(batch.pages.length, store.size, 'every new page is there');
-    assert.ok(batch.images.filter(image => slabs.view(image).every(byte => byte === 0)).length > 10);
-    follower.apply(batch, slabs);
+    assert.ok(batch.pages.filter(page => store.page(page, batch.version).every(byte => byte === 0)).length > 10);
+    follower.apply(batch, store);
     assert.deepEqual(follower.bytes, pagesOf(store, store.newest));
     checkIntegrity(world);
   });
 
   test('ROLLBACK TO after a spill leaves no page behind that was never part of the database', () => {
-    const { store, slabs } = fresh();
+    const { store } = fresh();
     const connection = world.connect({ cachePages: 5 });
     run(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b); INSERT INTO t VALUES (1, 1)');
     commitAll(store);
@@ -758,7 +758,7 @@ describe('holes', () => {
     assert.ok(connection.file.set!.size > 50, 'it spilled');
     run(connection, 'ROLLBACK TO s; UPDATE t SET b = 2; COMMIT');
     assert.equal(store.size, 2);
-    follower.apply(store.seal(), slabs);
+    follower.apply(store.seal(), store);
     assert.deepEqual(follower.bytes, pagesOf(store, store.newest));
     assert.equal(stateOf(store, store.newest).length, before.length);
     assert.deepEqual(run(connection, 'SELECT * FROM t'), [[1, 2]]);
@@ -806,15 +806,14 @@ describe('the lock-byte page', () => {
   test('is never written, whichever way a database grows over it, and shrinks', () => {
     fresh();
     const slabs = new ThinSlabs();
-    const store = new PageStore(slabs);
+    const store = new PageStore(new PagePool(slabs));
     const setUp = world.connect({ store });
     run(setUp, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b)');
     setUp.close();
     // Unused pages up to the one before it.
     const set = store.begin();
-    const first = slabs.view(set.write(1));
-    first.set(slabs.view(store.imageAt(1, store.newest)));
-    writeUint32(first, 28, LOCK_BYTE_PAGE - 2);
+    set.write(1, store.firstPage(store.newest));
+    writeUint32(set.firstPage!, 28, LOCK_BYTE_PAGE - 2);
     set.truncate(LOCK_BYTE_PAGE - 2);
     slabs.thin = true;
     store.publish(set);

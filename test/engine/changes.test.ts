@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ReplicatedDatabase } from '../../src/engine/index.ts';
-import { PAGE_SIZE } from '../../src/pages/index.ts';
 import { EngineWorld } from '../support/engine/engine-world.ts';
 
 /** Follows a database by its changes alone, and checks each against the copy so far. */
@@ -13,11 +12,7 @@ class Copy {
   committed = 0;
 
   constructor({ store, changes }: ReplicatedDatabase) {
-    const read = (page: number, version: number): string => {
-      const image = store.imageAt(page, version);
-      const offset = store.slabs.offsetOf(image);
-      return Buffer.from(store.slabs.bytesOf(image).subarray(offset, offset + PAGE_SIZE)).toString('base64');
-    };
+    const read = (page: number, version: number): string => Buffer.from(store.page(page, version)).toString('base64');
     for (let page = 1; page <= store.sizeAt(store.committed); page++)
       this.#pages.set(page, read(page, store.committed));
     changes.listen({

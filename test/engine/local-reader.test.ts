@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import { Compaction } from '../../src/engine/upkeep/compaction.ts';
 import { nodeHost } from '../../src/host/index.ts';
 import { mailTo } from '../../src/host/mailbox.ts';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { SQLITE_ROW } from '../../src/lib/sqlite-codes.ts';
 import { LocalSqlite, type InProcessReplica, type LocalSqliteOptions } from '../../src/local/index.ts';
-import { PAGE_SIZE, SharedPages, SLAB_SLOTS } from '../../src/pages/index.ts';
+import { PAGE_SIZE, PagePool, SharedPages } from '../../src/pages/index.ts';
+import { SLAB_IMAGES } from '../../src/pages/slabs.ts';
 import { SqliteError, type Connection } from '../../src/sqlite/index.ts';
 import { copySnapshot, EngineWorld } from '../support/engine/engine-world.ts';
 import { until } from '../support/wait.ts';
@@ -97,13 +97,19 @@ test('a page that is overwritten while it is copied is read again', async t => {
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a); INSERT INTO t VALUES (0)');
   const copy = open(world, 'x');
-  const { imageAt } = SharedPages.prototype;
+  const { read } = SharedPages.prototype;
+  const { copy: copyImage } = PagePool.prototype;
+  let page = 0;
   let commits = 0;
-  t.mock.method(SharedPages.prototype, 'imageAt', function (this: SharedPages, page: number, version: number) {
-    const image = imageAt.call(this, page, version);
+  t.mock.method(SharedPages.prototype, 'read', function (this: SharedPages, ...list: Parameters<typeof read>) {
+    [page] = list;
+    return read.apply(this, list);
+  });
+  t.mock.method(PagePool.prototype, 'copy', function (this: PagePool, ...list: Parameters<typeof copyImage>) {
+    const isTable = this !== world.engine.pool && page === 2;
     // The second commit uses the memory that the first one has freed.
-    while (page === 2 && commits < 3) world.exec(client, 'UPDATE t SET a = ?', ++commits);
-    return image;
+    if (isTable) while (commits < 3) world.exec(client, 'UPDATE t SET a = ?', ++commits);
+    copyImage.apply(this, list);
   });
   assert.deepEqual(values(copy, 'SELECT a FROM t'), ['3']);
   copy.close();
@@ -139,7 +145,7 @@ test('a snapshot with another schema under the same cookie, a deletion and a VAC
   for (const world of [leader, other, follower]) world.close();
 });
 
-test('reads go on when the node starts its SQL engine again, and when pages move and their memory is returned', async () => {
+test('reads go on when the node starts its SQL engine again, and when it adds slabs or reuses images', async () => {
   const world = await EngineWorld.create();
   const { engine } = world;
   const fill = (name: string, rows: number): void => {
@@ -151,7 +157,7 @@ test('reads go on when the node starts its SQL engine again, and when pages move
   };
   const copy = open(world, 'left');
   for (let round = 0; round < 4; round++) {
-    fill('gone', SLAB_SLOTS);
+    fill('gone', SLAB_IMAGES / 2);
     fill('left', 500);
   }
   const count = 'SELECT count(*) FROM t WHERE length(a) = 4000';
@@ -164,20 +170,12 @@ test('reads go on when the node starts its SQL engine again, and when pages move
 
   const client = world.connect('gone');
   world.exec(client, 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
-  let hasReleased = false;
-  const held = engine.slabs.heldBytes;
-  const compaction = new Compaction(engine, () => (hasReleased = true));
   const reading = copy.read(connection => {
     const before = valuesOf(connection, count);
-    for (let look = 0; !hasReleased; look++) {
-      if (look < 10) compaction.look();
-      world.clock.turn();
-    }
     fill('gone', 100);
     return [...before, ...valuesOf(connection, count)];
   });
   assert.deepEqual(reading, ['2000', '2000']);
-  assert.ok(engine.slabs.heldBytes < held - 2 * SLAB_SLOTS * PAGE_SIZE, 'memory was returned');
   fill('left', 1);
   assert.deepEqual(values(copy, count), ['2001']);
   copy.close();
@@ -242,9 +240,7 @@ test('transactions of this thread never write into the memory of the node', asyn
   const copy = open(world, 'x', { maxMs: Infinity, ownsConnection: true });
   const { store } = world.database('x');
   const pages = (): string[] =>
-    Array.from({ length: store.size }, (_, i) =>
-      Buffer.from(store.slabs.view(store.imageAt(i + 1, store.newest))).toString('hex'),
-    );
+    Array.from({ length: store.size }, (_, i) => Buffer.from(store.page(i + 1, store.newest)).toString('hex'));
   const before = pages();
   for (let i = 0; i < 3; i++) {
     assert.deepEqual(values(copy, 'SELECT a FROM t'), ['1']);

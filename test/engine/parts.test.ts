@@ -123,16 +123,16 @@ test('a leader that is deposed between the parts applies the rest as a follower'
 test('the first entry of another term ends a transaction without its last part', async () => {
   const { world, client } = await prepared();
   world.engine.unfinished.enterTerm(1);
-  const used = world.engine.slabs.used;
+  const used = world.engine.pool.slabs.used;
   client.exec(LARGE);
   commitParts(world, 3);
   world.loseLeadership();
-  assert.equal(world.engine.slabs.used, used + 3, 'only the committed parts stay');
+  assert.equal(world.engine.pool.slabs.used, used + 3, 'only the committed parts stay');
   world.engine.unfinished.enterTerm(1);
   assert.equal(world.engine.unfinished.size, 1);
   world.engine.unfinished.enterTerm(2);
   assert.equal(world.engine.unfinished.size, 0);
-  assert.equal(world.engine.slabs.used, used);
+  assert.equal(world.engine.pool.slabs.used, used);
   world.lead();
   assert.deepEqual(world.query(world.connect('x'), COUNT), [[0]]);
   world.close();

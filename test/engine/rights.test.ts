@@ -312,7 +312,7 @@ test('whatever a reader sends, the database stays as it is; a writer changes row
   const { store } = world.database('x');
   /** What only owners may change: the definitions, and the fields of the header from the schema cookie on. */
   const ofOwners = (): unknown => {
-    const page = store.slabs.view(store.imageAt(1, store.committed));
+    const page = store.firstPage(store.committed);
     const owner = world.connect('x');
     const definitions = world.query(owner, 'SELECT type, name, tbl_name, sql FROM sqlite_schema');
     owner.close();

@@ -2,8 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { executionRequest, MemoryKeeper, NODE, type RowSource } from '../../src/engine/index.ts';
-import type { Logger } from '../../src/host/index.ts';
+import { executionRequest, NODE, type RowSource } from '../../src/engine/index.ts';
 import { decodeUtf8, encodeUtf8, Writer } from '../../src/lib/bytes.ts';
 import { requests } from '../support/client/connection.ts';
 import { EngineWorld, type EngineClient } from '../support/engine/engine-world.ts';
@@ -279,34 +278,6 @@ test('checks of the whole database run on runners, also in a transaction that ha
   }
   assert.equal(world.exec(client, 'INSERT INTO t VALUES (0, 0)').kind, 'result');
   assert.deepEqual(world.query(client, 'PRAGMA integrity_check'), [['ok']], 'with what the transaction has written');
-  world.close();
-});
-
-test('runners without work do not keep the memory of deleted rows', async () => {
-  const { world, client } = await worldWithRows();
-  let collections = 0;
-  const memory = { residentBytes: () => 0, collect: () => void collections++ };
-  new MemoryKeeper(world.engine, memory, {} as Logger).start();
-  const pass = (seconds: number): void => {
-    for (let second = 0; second < seconds; second++) {
-      world.clock.pass(1000);
-      world.turn();
-    }
-  };
-  for (let i = 0; i < 15; i++) world.exec(client, 'INSERT INTO t SELECT NULL, text FROM t LIMIT 3000');
-  assert.equal(world.query(client, `${LARGE} LIMIT ${ROWS}`).length, ROWS);
-  pass(30);
-  assert.deepEqual([world.threads.stopped, collections], [0, 0], 'the pages are in use');
-  assert.equal(world.exec(client, 'DELETE FROM t').kind, 'result');
-  client.exec('VACUUM');
-  await world.until(() => client.answers.length > 0);
-  assert.equal(client.take().kind, 'result');
-  pass(20);
-  assert.deepEqual([world.threads.stopped, collections], [3, 1], 'VACUUM has had a thread too');
-  world.exec(client, 'INSERT INTO t SELECT value, zeroblob(1000000) FROM json_each(?)', '[1, 2, 3]');
-  client.query(LARGE);
-  await world.until(() => client.answers.length > 0);
-  assert.deepEqual(idsOf(client), [1, 2, 3], 'others start when they are needed');
   world.close();
 });
 

@@ -5,9 +5,10 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NODE, type ReplicatedDatabase } from '../../src/engine/index.ts';
+import { NODE } from '../../src/engine/index.ts';
+import type { Databases } from '../../src/engine/database/databases.ts';
 import { SnapshotRestorer } from '../../src/engine/database/snapshot.ts';
-import { LOCK_BYTE_PAGE, PAGE_SIZE, PageSlabs, PageStore, type WriteSet } from '../../src/pages/index.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, PagePool, type WriteSet } from '../../src/pages/index.ts';
 import { copySnapshot, EngineWorld } from '../support/engine/engine-world.ts';
 
 const names = ({ engine }: EngineWorld): string[] => [...engine.databases.keys()].sort();
@@ -89,10 +90,10 @@ test('a database is not deleted while a member cannot follow, whenever that is f
 });
 
 test('a snapshot of more than a gibibyte holds the lock-byte page, which is not written', () => {
-  const store = new PageStore(new PageSlabs());
   let replaced: WriteSet | undefined;
-  const database = { store, replace: (set: WriteSet) => void (replaced = set) };
-  const restorer = new SnapshotRestorer(() => database as unknown as ReplicatedDatabase);
+  const database = { replace: (set: WriteSet) => void (replaced = set) };
+  const databases = { dropDormant() {}, open: () => database } as unknown as Databases;
+  const restorer = new SnapshotRestorer(new PagePool(), databases, Infinity);
   const page = new Uint8Array(PAGE_SIZE);
   restorer.beginDatabase(new Uint8Array([0x78]), LOCK_BYTE_PAGE + 1);
   for (const number of [1, LOCK_BYTE_PAGE - 1, LOCK_BYTE_PAGE, LOCK_BYTE_PAGE + 1]) restorer.page(number, page);

@@ -57,7 +57,7 @@ test('until all pages are there others read the old content, and writes wait', a
 test('a leader that is deposed between the pages has the old content', async () => {
   const replacement = await replace();
   const { world, outcome } = replacement;
-  const { slabs } = world.engine;
+  const { slabs } = world.engine.pool;
   world.clock.turn();
   world.loseLeadership();
   assert.equal(outcome[0]?.code, 10_250);
@@ -82,6 +82,6 @@ test('a disk that fails between the pages leaves the old content', async () => {
   world.engine.writeRecovered();
   world.exec(client, "INSERT INTO t VALUES ('next')");
   assert.deepEqual(rows(replacement), [['old'], ['next']]);
-  assert.ok(world.engine.slabs.used < 100, 'the new pages are free again');
+  assert.ok(world.engine.pool.slabs.used < 100, 'the new pages are free again');
   world.close();
 });

@@ -183,7 +183,7 @@ test('a dump that is not read ends when old versions take too much memory', asyn
 
 test('a database that is deleted and left while it is dumped stays readable to the dump', async () => {
   const connection = await large('deleted');
-  const { used } = server.engine.slabs;
+  const { used } = server.engine.pool.slabs;
   const reader = await startDump('deleted');
   await connection.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
   connection.close();
@@ -198,5 +198,5 @@ test('a database that is deleted and left while it is dumped stays readable to t
   assert.deepEqual(await queryFile(main!.content, 'SELECT count(*), sum(length(a)) FROM t'), [[8, 8_000_000]]);
   await until(() => !server.engine.databases.has('deleted'), 'the deleted database gone');
   assert.equal(await other.value('PRAGMA integrity_check'), 'ok');
-  assert.ok(server.engine.slabs.used < used + 2100, 'its pages are free again');
+  assert.ok(server.engine.pool.slabs.used < used + 2100, 'its pages are free again');
 });

@@ -80,7 +80,7 @@ for (const send of [put, upload]) {
       ['empty', Buffer.alloc(0), /shorter than one page/],
       ['too large', Buffer.concat([withSize(9 * MIB), Buffer.alloc(9 * MIB - 4096)]), /load it into a new database/],
     ];
-    const { slabs } = node.engine;
+    const { slabs } = node.engine.pool;
     const before = slabs.used;
     for (const [what, body, message] of cases) {
       const answer = await send('app', body, true);
@@ -127,7 +127,7 @@ test('UPLOAD is for clients that ask for it, and one that leaves has changed not
   const connection = await node.raw();
   const welcome = await connection.call(requests.client(EXTENSION_ID, feature.uploads));
   assert.ok(welcome.kind === 'welcome' && welcome.features === feature.uploads);
-  const { slabs } = node.engine;
+  const { slabs } = node.engine.pool;
   const before = slabs.used;
   for (const [name, options] of [
     ['left', 0],

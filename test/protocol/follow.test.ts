@@ -52,7 +52,7 @@ class Copy {
   isSame(): boolean {
     const { store } = node.database('app');
     if (this.size !== store.size) return false;
-    const pages = Array.from({ length: store.size }, (_, i) => store.slabs.view(store.imageAt(i + 1, store.committed)));
+    const pages = Array.from({ length: store.size }, (_, i) => store.page(i + 1, store.committed));
     return pages.every((page, i) => Buffer.from(page).toString('latin1') === this.pages.get(i + 1));
   }
 }
@@ -92,7 +92,7 @@ test('a copy is refused if the database is too large or has an impossible name',
 
 test('a copy whose process does not read costs the node no memory', async () => {
   const connection = await node.raw();
-  const { slabs } = node.engine;
+  const { slabs } = node.engine.pool;
   await client.exec('INSERT INTO t SELECT zeroblob(2e7)');
   const before = slabs.used;
   void connection.call({ kind: 'follow', name: Buffer.from('app'), maxBytes: 2 ** 30 }).catch(() => {});
@@ -100,5 +100,5 @@ test('a copy whose process does not read costs the node no memory', async () => 
   for (let i = 0; i < 30; i++) await client.exec('UPDATE t SET a = randomblob(1e6)');
   await until(() => slabs.used < 2 * before, 'at most one old version is kept');
   connection.close();
-  await until(() => node.database('app').hasImages === false, 'nothing is kept for it any more');
+  await until(() => node.database('app').store.retainedImages === 0, 'nothing is kept for it any more');
 });

@@ -4,20 +4,15 @@ import fc from 'fast-check';
 import { inPartOrder } from './pieces.ts';
 
 test('in a transaction that travels in parts, the pages are in order, and page 1 is the last', () => {
-  const pageNumbers = fc.uniqueArray(fc.integer({ min: 1, max: 2 ** 32 - 2 }), { minLength: 1 });
+  const pageNumbers = fc.uniqueArray(fc.integer({ min: 1, max: 2 ** 31 - 1 }), { minLength: 1 });
   fc.assert(
     fc.property(pageNumbers, fc.boolean(), (numbers, hasFirst) => {
       const pages = hasFirst && !numbers.includes(1) ? [numbers[0]!, 1, ...numbers.slice(1)] : numbers;
-      const images = pages.map((_, position) => position);
-      const ordered = inPartOrder({ version: 2, size: 9, shrinks: false, pages, images });
+      const ordered = inPartOrder({ version: 2, size: 9, shrinks: false, pages, hasSpilled: false });
       const rank = (page: number): number => (page === 1 ? Infinity : page);
       assert.deepEqual(
-        ordered.pages,
+        [...ordered.pages],
         [...pages].sort((a, b) => rank(a) - rank(b)),
-      );
-      assert.deepEqual(
-        ordered.images,
-        ordered.pages.map(page => pages.indexOf(page)),
       );
     }),
   );

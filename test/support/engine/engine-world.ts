@@ -273,6 +273,10 @@ export class EngineWorld implements Replicator {
     engine.start(this);
   }
 
+  fail(error: unknown): void {
+    throw error;
+  }
+
   /** An engine that leads. */
   static async create(options?: Partial<EngineOptions>): Promise<EngineWorld> {
     const world = await EngineWorld.following(options);

@@ -230,6 +230,7 @@ export class TestHost implements Host {
   readonly net: WatchedNet;
   readonly sameBytes: Host['sameBytes'] = sameBytes;
   readonly threads: Host['threads'];
+  readonly blockingFile: Host['blockingFile'] = nodeHost().blockingFile;
   readonly accepts: Host['accepts'] = nodeHost().accepts;
   readonly objectsAt: Host['objectsAt'] = nodeHost().objectsAt;
   readonly serversAt: Host['serversAt'] = nodeHost().serversAt;
