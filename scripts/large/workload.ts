@@ -1,5 +1,6 @@
 /** The data and the clients of `npm run large`. */
 
+import { randomFillSync } from 'node:crypto';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
@@ -10,7 +11,9 @@ export const MIB: number = 2 ** 20;
 /** Four rows fill a page. */
 const ROW_BYTES = 1000;
 const ROWS_PER_MIB = 1024;
-const INSERT_ROWS = 8 * ROWS_PER_MIB;
+const INSERT_ROWS = ROWS_PER_MIB;
+const INSERT = `WITH RECURSIVE c (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM c WHERE i < ${INSERT_ROWS - 1})
+  INSERT INTO item SELECT ?1 + i + 1, 0, substr(?2, i * ${ROW_BYTES} + 1, ${ROW_BYTES}) FROM c`;
 
 export function open(nodes: readonly NodeProcess[], database = 'large.db'): Promise<Client> {
   return connect({ servers: nodes.map(({ address }) => address), database, maxConnections: 8 });
@@ -20,10 +23,8 @@ export function open(nodes: readonly NodeProcess[], database = 'large.db'): Prom
 export async function fill(db: Client, mib: number): Promise<number> {
   await db.exec('CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER, data BLOB)');
   let rows = 0;
-  for (; rows < mib * ROWS_PER_MIB; rows += INSERT_ROWS) {
-    await db.exec(`WITH RECURSIVE c (i) AS (SELECT ${rows + 1} UNION ALL SELECT i + 1 FROM c WHERE i < ${rows + INSERT_ROWS})
-      INSERT INTO item SELECT i, 0, randomblob(${ROW_BYTES}) FROM c`);
-  }
+  const random = new Uint8Array(INSERT_ROWS * ROW_BYTES);
+  for (; rows < mib * ROWS_PER_MIB; rows += INSERT_ROWS) await db.exec(INSERT, [rows, randomFillSync(random)]);
   return rows;
 }
 

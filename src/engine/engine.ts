@@ -333,9 +333,9 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    * if there is no such thread.
    */
   hold(key: string): (HeldVersion & { readonly release: () => void }) | undefined {
-    const database = this.catalog.open(key);
-    const { newest } = database.sharedReaders;
-    if (newest === undefined) return undefined;
+    const database = this.databases.get(key);
+    const newest = database?.sharedReaders.newest;
+    if (database === undefined || newest === undefined) return undefined;
     const image = new DatabaseImage(database);
     return { ...newest, release: () => image.release() };
   }

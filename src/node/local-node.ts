@@ -13,7 +13,7 @@ import {
   type Protection,
   type Timer,
 } from '../host/index.ts';
-import { bytesKey, nameDefect } from '../engine/index.ts';
+import { bytesKey, nameDefect, SqliteError, type Engine } from '../engine/index.ts';
 import { mailTo, type MessagePort } from '../host/mailbox.ts';
 import type { AppliedIndex } from '../lib/applied-index.ts';
 import type { ReplicaPosition } from '../lib/read-token.ts';
@@ -174,7 +174,14 @@ export class LocalNode implements RunningNode {
   share(database: string, port: MessagePort): void {
     const name = encodeUtf8(database);
     if (nameDefect(name) !== undefined) return port.close();
-    const readers = this.#parts.engine.sharedReaders(bytesKey(name));
+    let readers: ReturnType<Engine['sharedReaders']>;
+    try {
+      readers = this.#parts.engine.sharedReaders(bytesKey(name));
+    } catch (error) {
+      // The page file could not be read. The client falls back to requests, which report the error.
+      if (error instanceof SqliteError) return port.close();
+      throw error;
+    }
     const end = mailTo(port, () => readers.remove(end));
     readers.add(end);
   }
