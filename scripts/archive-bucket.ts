@@ -50,7 +50,9 @@ async function bucketWith({ objects }: ArchiveWorld): Promise<FakeS3> {
 
 async function restoreMs({ endpoint }: FakeS3): Promise<number> {
   const startMs = performance.now();
-  await (await openPast({ archive: { to: 's3://bucket', endpoint, keys: { id: 'restore', secret: 'x' } } })).close();
+  const past = await openPast({ archive: { to: 's3://bucket', endpoint, keys: { id: 'restore', secret: 'x' } } });
+  await past.saveAll(path.join(folder, 'restored'), { force: true });
+  await past.close();
   return performance.now() - startMs;
 }
 

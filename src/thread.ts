@@ -8,6 +8,8 @@ import { runnerMain as runner, writerMain as writer } from './engine/index.ts';
 import { runThread } from './host/index.ts';
 import { main as node } from './node/thread/node-thread.ts';
 import { main as past } from './point-in-time/past-program.ts';
+import { main as query } from './point-in-time/query-program.ts';
+import { main as queryRunner } from './point-in-time/query-runner-program.ts';
 import { main as sync } from './sync/thread/sync-thread.ts';
 
 await runThread({
@@ -16,5 +18,7 @@ await runThread({
   'write-program.js': writer,
   'pack-program.js': packer,
   'past-program.js': past,
+  'query-program.js': query,
+  'query-runner-program.js': queryRunner,
   'sync-thread.js': sync,
 });

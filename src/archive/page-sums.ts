@@ -3,6 +3,7 @@
  * the pages. The databases come from a snapshot, and change by the commands in the log.
  */
 
+import { IntTable } from '../lib/int-table.ts';
 import { crc32, decodeCommand, type FramesCommand, type SnapshotSink } from '../protocol/disk/index.ts';
 import type { Term } from '../raft/index.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, sizeField, statedSize } from '../pages/index.ts';
@@ -26,9 +27,11 @@ function sumOf(page: number, bytes: Uint8Array): number {
   return crc32(first);
 }
 
-/** The pages of a transaction of which not all parts have come. */
+/** The pages of a transaction whose last part has not arrived. They take 8 bytes each, because it can be of any size. */
 interface Unfinished {
-  readonly sums: Map<number, number>;
+  readonly numbers: IntTable;
+  readonly sums: IntTable;
+  highest: number;
   stated: number | undefined;
   isZero: boolean;
 }
@@ -90,18 +93,26 @@ export class PageSums implements SnapshotSink {
     this.#databases.set(key, database);
     const { part } = command;
     if (part === undefined || part.pagesBefore === 0) database.unfinished = undefined;
-    const pages = database.unfinished ?? { sums: new Map<number, number>(), stated: undefined, isZero: false };
+    const pages = database.unfinished ?? {
+      numbers: new IntTable(),
+      sums: new IntTable(),
+      highest: 0,
+      stated: undefined,
+      isZero: false,
+    };
     gather(pages, command);
     database.unfinished = part?.isLast === false ? pages : undefined;
     if (database.unfinished !== undefined) return;
-    if (pages.isZero && pages.sums.size === 1) {
+    if (pages.isZero && pages.highest === 1) {
       this.#databases.delete(key);
       return;
     }
-    const written = [...pages.sums.keys()].reduce((highest, page) => Math.max(highest, page), 0);
-    const size = pages.stated ?? Math.max(database.pageCount, written);
+    const size = pages.stated ?? Math.max(database.pageCount, pages.highest);
     database.resize(size);
-    for (const [page, sum] of pages.sums) if (page <= size) database.set(page, sum);
+    for (let i = 0; i < pages.numbers.length; i++) {
+      const page = pages.numbers.get(i) >>> 0;
+      if (page <= size) database.set(page, pages.sums.get(i));
+    }
   }
 
   /** Returns the first difference, as a sentence; undefined if there is none. An empty database may be missing. */
@@ -127,7 +138,9 @@ function gather(pages: Unfinished, command: FramesCommand): void {
     const page = command.pageNumber(i);
     if (page === LOCK_BYTE_PAGE) continue;
     const bytes = command.pageData(i);
-    pages.sums.set(page, sumOf(page, bytes));
+    pages.numbers.set(pages.numbers.length, page);
+    pages.sums.set(pages.sums.length, sumOf(page, bytes));
+    pages.highest = Math.max(pages.highest, page);
     if (page !== 1) continue;
     pages.stated = statedSize(bytes);
     pages.isZero = sizeField(bytes) === 0;

@@ -34,7 +34,7 @@ export function pastOptionsOf(values: PastValues, at: PastOptions['at']): PastOp
 
 /** Opens a restore point while showing a progress bar. The caller must close it. */
 export async function loadPast(options: PastOptions): Promise<Past> {
-  const past = await withProgress('restoring', update =>
+  const past = await withProgress('opening', update =>
     openPast({ ...options, onProgress: (entry, last, share) => update(share, 1, `entry ${entry} of ${last}`) }),
   );
   if (past.at !== past.entry) {
@@ -43,4 +43,12 @@ export async function loadPast(options: PastOptions): Promise<Past> {
     );
   }
   return past;
+}
+
+/** Shows a progress bar while `work` reads whole databases of a restore point. */
+export function restoring<T>(past: Past, work: () => Promise<T>): Promise<T> {
+  return withProgress('restoring', update => {
+    past.onProgress = share => update(share, 1, `entry ${past.entry}`);
+    return work();
+  });
 }

@@ -1,7 +1,7 @@
 /** `dqlite-node fork`: copies the current or an earlier state of a database to a new name in a running cluster. */
 
 import { checkForkTarget } from '../admin/index.ts';
-import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
+import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE, restoring } from './archive-reader.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
 import { atOption } from './moment.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
@@ -34,7 +34,7 @@ export async function run(args: string[]): Promise<number> {
   await checkForkTarget({ ...connectionOf(values), database: as });
   const past = await loadPast(pastOptionsOf(values, at));
   try {
-    await past.fork(database, as);
+    await restoring(past, () => past.fork(database, as));
     console.log(`copied ${database} to ${as} as of entry ${past.entry}`);
     return 0;
   } finally {

@@ -7,7 +7,7 @@ import { counted } from '../lib/counted.ts';
 import { listClusters, listMoments, type PastOptions, type PlaceOptions, type Span } from '../point-in-time/index.ts';
 import { checkDirectory, checkOutput, clusterListText, shortId } from '../admin/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
-import { loadPast } from './archive-reader.ts';
+import { loadPast, restoring } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText } from './command-text.ts';
 import { addressOption, clientProtectionOf } from './connection-options.ts';
@@ -67,13 +67,16 @@ export async function run(args: string[]): Promise<number> {
   try {
     const { databases, entry } = past;
     if (dir !== undefined) {
-      await past.saveDirectory(dir, address!);
+      await restoring(past, () => past.saveDirectory(dir, address!));
       console.log(`entry ${entry}: ${counted(databases.length, 'database')} written to ${dir}`);
       console.log(startText(dir, address!, options.secretFile));
       return 0;
     }
-    if (database !== undefined) await past.save(database, target, { force });
-    const saved = database === undefined ? await past.saveAll(target, { force }) : [{ database, file: target }];
+    if (database !== undefined) await restoring(past, () => past.save(database, target, { force }));
+    const saved =
+      database === undefined
+        ? await restoring(past, () => past.saveAll(target, { force }))
+        : [{ database, file: target }];
     for (const one of saved) console.log(onOneLine(`${one.database} as of entry ${entry}: written to ${one.file}`));
     return 0;
   } finally {

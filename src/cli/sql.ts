@@ -27,7 +27,7 @@ standard input as a script and stops at the first error.
                            first and rebuild tables)
   --encoding NAME          encoding of scripts that are not UTF-8 or UTF-16, such as windows-1252
   --at TIME                query the database as it was at a restore point: "10 minutes ago", 2026-12-24T09:30, or a log
-                           entry number. Requires an archive, and enough local memory to hold all databases
+                           entry number. Requires an archive
 ${CONNECTION_USAGE}
 
 ${PAST_USAGE}

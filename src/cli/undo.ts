@@ -4,7 +4,7 @@ import { DqliteError } from '../lib/errors.ts';
 import { momentText } from '../lib/past-question.ts';
 import { counted } from '../lib/counted.ts';
 import type { Past, TableDifference, UndoOptions } from '../point-in-time/index.ts';
-import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
+import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE, restoring } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText, withValue } from './command-text.ts';
 import { confirmed } from './confirm.ts';
@@ -82,7 +82,7 @@ const withFlags = (text: string): string =>
 /** `command` is set if the user must confirm. It is the equivalent command line with `--yes`. */
 async function undo(past: Past, database: string, options: UndoOptions, command: string | undefined): Promise<number> {
   const { tables, missing = false } = options;
-  const { differences, notes, refusal } = await past.preview(database, options);
+  const { differences, notes, refusal } = await restoring(past, () => past.preview(database, options));
   const shown = new Set<string>();
   const show = (all: readonly string[]): void => {
     for (const note of all) if (!shown.has(note)) console.log(`note: ${withFlags(note)}`);

@@ -22,6 +22,7 @@ export { keysFrom, s3LocationOf, type S3Options } from './s3-keys.ts';
 export { decrypted, encrypted, pack, unpack } from './packing.ts';
 export { ChannelNet, prepareStream, streamPair } from './channel-net.ts';
 export { BorrowedStream, LentStream, type StreamMessage } from './shared-stream.ts';
+export { temporaryDirectory } from './temporary-file.ts';
 export { runThread } from './run-thread.ts';
 export { NodeThreads } from './threads.ts';
 export { freeLock } from './node-lock.ts';

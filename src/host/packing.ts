@@ -15,6 +15,8 @@ const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
 /** 4 MiB: so the former image of a page is found in the same piece of a log. */
 const WINDOW_BITS = 22;
+/** A block of pages fits into one output buffer of this size, which saves a copy. */
+const MAX_CHUNK_BYTES = 272 * 1024;
 
 export function pack(content: Uint8Array, quality: number, key?: Uint8Array): Uint8Array {
   const compressed = brotliCompressSync(content, {
@@ -43,7 +45,7 @@ export function unpack(packed: Uint8Array, name: string, keys: readonly Uint8Arr
   if (!sumOf(stored).equals(bytes.subarray(MAGIC.length + 8, HEADER_BYTES))) throw damaged('checksum mismatch');
   const compressed = bytes[MAGIC.length] === 0 ? stored : decrypted(stored, name, keys);
   try {
-    return brotliDecompressSync(compressed);
+    return brotliDecompressSync(compressed, { chunkSize: Math.min(MAX_CHUNK_BYTES, 16_384 + 8 * compressed.length) });
   } catch (error) {
     throw damaged(messageOf(error));
   }

@@ -2,6 +2,7 @@
 
 import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
+import os from 'node:os';
 import path from 'node:path';
 import { fileError } from './node-files.ts';
 import { FileError, type TemporaryFile } from './types.ts';
@@ -12,6 +13,9 @@ const RESERVED_SHARE = 0.1;
 const MIN_RESERVED_BYTES = 1024 * MIB;
 /** Free space is checked whenever a file has grown by this much. */
 const CHECK_BYTES = 4 * MIB;
+
+/** Returns the directory for temporary files of a process without a data directory: `TMPDIR`, or the system's default. */
+export const temporaryDirectory = (): string => os.tmpdir();
 
 /** Node closes the descriptors of a worker thread when the thread ends, so a terminated runner leaks no file. */
 export class NodeTemporaryFile implements TemporaryFile {

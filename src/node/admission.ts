@@ -47,7 +47,16 @@ export function bootstrapArchive(parts: Parts, replica: Replica): BootstrapArchi
   const archive = archiveOf(options);
   if (archive === undefined) return undefined;
   const self = { id: raft.id, address: raft.address };
-  const context = { host, logger, archive, log, idFile, self, secrets: () => encryption.archiveSecrets };
+  const context = {
+    host,
+    logger,
+    archive,
+    log,
+    directory: options.directory,
+    idFile,
+    self,
+    secrets: () => encryption.archiveSecrets,
+  };
   const commit = async ({ snapshot, cluster, writeIdentity }: StagedRestore): Promise<void> => {
     await writeIdentity();
     replica.identity.learn(cluster);

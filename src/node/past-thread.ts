@@ -1,5 +1,5 @@
 /**
- * Runs historical queries on the archive. A worker thread restores the databases, so that the node is not blocked. The
+ * Runs historical queries on the archive. A worker thread reads the archive, so that the node is not blocked. The
  * thread exits after a minute without queries, which frees its memory.
  */
 
@@ -23,14 +23,18 @@ import type { Parts } from './directory/open-directory.ts';
 const PROGRAM = { module: new URL('../point-in-time/past-program.js', import.meta.url).href, isBackground: true };
 
 const IDLE_MS = 60_000;
-/** The memory needed for the restored databases plus a copy for comparison, as a multiple of the databases' size. */
+/** The memory that the threads and caches need at most. Small databases need less: this multiple of their size. */
+const MAX_MEMORY_BYTES = 192 * 1024 * 1024;
 const MEMORY_FACTOR = 2.5;
+/** How much memory may replace a temporary file when the disk is nearly full. */
+const MAX_SPOOL_BYTES = 64 * 1024 * 1024;
 
 /** The options for `openPast`. */
 interface PastSource extends Protection {
   readonly servers: readonly string[];
   readonly archive: PlaceOptions;
   readonly cluster: string | undefined;
+  readonly scratch: { readonly directory: string; readonly maxSpoolBytes: number };
 }
 
 interface Job {
@@ -69,7 +73,8 @@ export class PastThread implements PastReader {
       this.#moment = at;
     }
     this.#idle?.cancel();
-    const { encryption, raft } = this.#parts;
+    const { encryption, raft, options } = this.#parts;
+    const scratch = { directory: options.directory, maxSpoolBytes: MAX_SPOOL_BYTES };
     const servers = raft.configuration.servers.map(({ address }) => address);
     const [archive, keys] = withoutKeySource(this.#archive);
     this.#thread ??= this.#start(keys);
@@ -79,7 +84,7 @@ export class PastThread implements PastReader {
       job,
       task,
       at,
-      options: { ...encryption.protection, servers, archive, cluster: this.#identity.id },
+      options: { ...encryption.protection, servers, archive, cluster: this.#identity.id, scratch },
       asksForKeys: keys !== undefined,
     };
     this.#thread.post(message);
@@ -90,20 +95,16 @@ export class PastThread implements PastReader {
     this.#stop('the node is shutting down');
   }
 
-  /** Throws DqliteError if a restored copy of the databases would not fit in memory. */
+  /** Throws DqliteError if the node is too close to its memory limit. */
   #checkMemory(): void {
     const { engine, host } = this.#parts;
     const { maxMemoryBytes } = engine.options;
     if (maxMemoryBytes === 0) return;
     const freeBytes = maxMemoryBytes - (host.memory?.residentBytes() ?? 0);
-    if (freeBytes > engine.databaseBytes * MEMORY_FACTOR) return;
-    throw new DqliteError(
-      'CONFIGURATION',
-      'this node does not have enough free memory for a second copy of the databases',
-      {
-        hint: 'run the historical query on another machine: dqlite-node sql --at',
-      },
-    );
+    if (freeBytes > Math.min(MAX_MEMORY_BYTES, engine.databaseBytes * MEMORY_FACTOR)) return;
+    throw new DqliteError('CONFIGURATION', 'this node does not have enough free memory for a historical query', {
+      hint: 'run the historical query on another machine: dqlite-node sql --at',
+    });
   }
 
   #start(keys: S3KeySource | undefined): Thread {

@@ -1,120 +1,162 @@
 /**
- * Serves restored databases to in-process clients, without a log, a port or files. It behaves like a read-only leader.
+ * Serves the databases of a restore point to in-process clients, without a port. Queries run on another thread
+ * (`query-program.ts`), which starts with the first connection. This thread fetches the pages that they need.
  */
 
-import { MEMBER, SqliteError, type Engine, type Replicator } from '../engine/index.ts';
-import { ChannelNet, streamPair, withNet, type Clock, type Connection, type Host } from '../host/index.ts';
-import { Writer } from '../lib/bytes.ts';
-import { momentText } from '../lib/past-question.ts';
-import { SQLITE_READONLY } from '../lib/sqlite-codes.ts';
-import type { Configuration } from '../raft/index.ts';
-import { Acceptor, Gateway, RefusingHandler, type GatewayNode, type Successor } from '../server/index.ts';
-import { imageOf, type Databases } from '../admin/index.ts';
+import { PageCache, type PageReader } from '../archive/index.ts';
+import {
+  ChannelNet,
+  LentStream,
+  streamPair,
+  withNet,
+  type ByteStream,
+  type Host,
+  type Thread,
+  type Timer,
+} from '../host/index.ts';
+import { DqliteError, messageOf } from '../lib/errors.ts';
+import { PAGE_SIZE } from '../pages/index.ts';
+import type { PageSource } from '../sqlite/index.ts';
+import { answerPages } from './page-channel.ts';
+import { ADDRESS, QueryEngine, type QuerySetup } from './query-engine.ts';
+import type { FromQueryThread, ToQueryThread } from './query-program.ts';
 
-/** A placeholder address that only the clients' host can resolve. */
-const ADDRESS = '@past';
-const ID = 1n;
-const CONFIGURATION: Configuration = { servers: [{ id: ID, address: ADDRESS, role: 'voter' }] };
+const PROGRAM = { module: new URL('./query-program.js', import.meta.url).href };
+/** The longest delay of a timer. */
+const FOREVER_MS = 2 ** 31 - 1;
 
-const MAX_CONNECTIONS = 1000;
-const MAX_REQUEST_BYTES = 256 * 1024 * 1024;
-const WRITER_BYTES = 64 * 1024;
-
-/** Acts as a single-node leader that never proposes anything. */
-const REPLICATOR: Replicator = {
-  canPropose: false,
-  propose: () => 0,
-  hasLease: () => true,
-  confirmLeadership: confirmed => confirmed(true),
-  confirmBeside: read => read(),
-};
+interface Backend {
+  accept(stream: ByteStream): void;
+  close(): Promise<void>;
+}
 
 export class PastServer {
-  /** The index of the last entry applied to the databases. */
-  readonly index: number;
-  /** See `Past.at`. */
-  readonly at: number | Date;
   /** Clients connect to this server by using `host` and `servers`. */
   readonly host: Host;
   readonly servers: readonly string[] = [ADDRESS];
-  readonly engine: Engine;
-  readonly #acceptor: Acceptor;
+  readonly #setup: QuerySetup;
+  readonly #directory: string;
+  readonly #cache: PageCache;
+  #backend: Promise<Backend> | undefined = undefined;
+  #isClosed = false;
 
-  /** Takes ownership of the engine, which `close` also closes. */
-  static async start(host: Host, databases: Databases, at: number | Date): Promise<PastServer> {
-    const server = new PastServer(host, databases, at);
-    await server.#acceptor.listen(ADDRESS);
-    return server;
-  }
-
-  private constructor(host: Host, { engine, index }: Databases, at: number | Date) {
-    this.at = at;
-    this.index = index;
-    this.engine = engine;
-    // There is no socket, so the threads must keep the process alive during a long read.
-    engine.useThreads({
-      start: (program, handlers) => host.threads.start({ ...program, keepsProcess: true }, handlers),
-    });
-    engine.start(REPLICATOR);
-    engine.startLeading();
-    const message = `a restore point (entry ${index}) is read-only: use "dqlite-node fork --at ${momentText(at)}" to make a writable copy`;
-    engine.writeFailed(() => new SqliteError(SQLITE_READONLY, message));
-    const { clock } = host;
-    const net = new ChannelNet(() => {
-      const [ours, theirs] = streamPair();
-      net.accept(theirs, new Uint8Array(), 'member');
-      return Promise.resolve(ours);
-    }, clock);
-    this.host = withNet(host, net);
-    const node = pastNode(engine, clock, index, message);
-    this.#acceptor = new Acceptor({
-      ...{ net, clock, maxConnections: MAX_CONNECTIONS },
-      ...{ maxRequestBytes: MAX_REQUEST_BYTES, maxBufferedBytes: 2 * MAX_REQUEST_BYTES },
-      handler: (inbound, legacy) => new Gateway(inbound, node, legacy, { user: MEMBER, peer: ADDRESS }),
-      refuse: (inbound, reason) => new RefusingHandler(inbound, node, reason),
-      refusal: () => undefined,
-      complain: () => {},
-    });
-  }
-
-  /** Throws DqliteError CONFIGURATION if the database does not exist, because connecting would create it. */
-  check(database: string): void {
-    imageOf(this.engine, database).release();
+  /** Large sorts use temporary files in `directory`. */
+  constructor(host: Host, pages: PageReader, point: Omit<QuerySetup, 'keys'>, directory: string) {
+    this.#setup = { ...point, keys: pages.keys };
+    this.#directory = directory;
+    this.#cache = new PageCache(pages);
+    this.host = withNet(host, new ChannelNet(() => this.#dial(), host.clock));
   }
 
   async close(): Promise<void> {
-    await this.#acceptor.close();
-    this.engine.close();
+    this.#isClosed = true;
+    this.#cache.close();
+    await (await this.#backend?.catch(() => undefined))?.close();
+  }
+
+  async #dial(): Promise<ByteStream> {
+    const backend = this.#isClosed ? undefined : await (this.#backend ??= this.#start());
+    if (backend === undefined || this.#isClosed) throw new DqliteError('CLOSED', 'the restore point is closed');
+    const [ours, theirs] = streamPair();
+    backend.accept(theirs);
+    return ours;
+  }
+
+  #start(): Promise<Backend> {
+    const forget = (): void => void (this.#backend = undefined);
+    try {
+      return new QueryThread(this.host, this.#cache, this.#setup, this.#directory, forget).ready;
+    } catch (error) {
+      // The process may not start threads, or its bundle has no file for them.
+      if (!(error instanceof DqliteError)) throw error;
+      const started = this.#startHere();
+      started.catch(forget);
+      return started;
+    }
+  }
+
+  /** This thread cannot block while it fetches, so it needs all pages before the first query. */
+  async #startHere(): Promise<Backend> {
+    const [cache, { keys }] = [this.#cache, this.#setup];
+    const sizes = await cache.open(keys);
+    for (const key of keys) await cache.fill(key);
+    const image = new Uint8Array(PAGE_SIZE);
+    const sourceOf = (number: number): PageSource | undefined => {
+      const page = (page: number): Uint8Array => {
+        cache.read(keys[number - 1]!, page, image);
+        return image;
+      };
+      return number === 0 ? undefined : { pageCount: () => sizes[number - 1]!, page };
+    };
+    return QueryEngine.start(this.host, this.#setup, sourceOf);
   }
 }
 
-/** Answers requests about the node and its cluster. `refusal` is the error message for cluster changes. */
-function pastNode(engine: Engine, clock: Clock, index: number, refusal: string): GatewayNode {
-  const refuse = (connection: Connection): Successor => {
-    connection.destroy();
-    return { received() {}, close() {} };
-  };
-  return {
-    ...{ id: ID, engine, clock, writer: new Writer(WRITER_BYTES) },
-    ...{ weight: 0n, failureDomain: 0n, doubleQuotedStrings: true },
-    leader: () => CONFIGURATION.servers[0],
-    configuration: () => CONFIGURATION,
-    commitIndex: () => index,
-    appliedIndex: () => index,
-    whenApplied: () => () => {},
-    getsData: () => true,
-    knowsThisLeader: () => true,
-    clusterId: () => undefined,
-    report: () => '{}',
-    change: (_change, finished) => finished('cannotChange'),
-    transfer: (_target, finished) => finished('noConnection'),
-    peerConnected: refuse,
-    httpConnected: refuse,
-    administered: () => {},
-    rightsObstacles: () => Promise.resolve([refusal]),
-    greeted: () => {},
-    readerCame: () => () => {},
-    found: (_question, finished) => finished({ code: SQLITE_READONLY, message: refusal }),
-    prove: finished => finished(undefined, refusal),
-  };
+class QueryThread implements Backend {
+  readonly ready: Promise<Backend>;
+  readonly #host: Host;
+  readonly #thread: Thread;
+  readonly #ended: Promise<void>;
+  readonly #streams = new Map<number, LentStream>();
+  #lastStream = 0;
+  /** Like a socket, a connection keeps the process alive. So does a thread that is starting or stopping. */
+  #keepAlive: Timer | undefined = undefined;
+  #state: 'starting' | 'running' | 'stopping' | 'ended' = 'starting';
+
+  /** Throws DqliteError if the thread cannot be started. */
+  constructor(host: Host, cache: PageCache, setup: QuerySetup, directory: string, onEnded: () => void) {
+    let started: (backend: Backend) => void, failed: (error: Error) => void, ended: () => void;
+    this.#host = host;
+    this.ready = new Promise((resolve, reject) => ([started, failed] = [resolve, reject]));
+    this.#ended = new Promise(resolve => (ended = resolve));
+    this.#thread = host.threads.start(PROGRAM, {
+      received: received => {
+        const message = received as FromQueryThread;
+        if (message.kind === 'pages') void answerPages(cache, setup.keys[message.database - 1]!, message);
+        else if (message.kind !== 'ready') this.#streams.get(message.stream)?.received(message);
+        else {
+          this.#enter('running');
+          started(this);
+        }
+      },
+      ended: error => {
+        for (const stream of this.#streams.values()) stream.destroy();
+        this.#enter('ended');
+        const cause = error === undefined ? 'it was stopped' : messageOf(error);
+        failed(new DqliteError('CLOSED', `the worker thread for historical queries exited: ${cause}`));
+        onEnded();
+        ended();
+      },
+    });
+    this.#thread.post({ kind: 'begin', setup, directory } satisfies ToQueryThread);
+    this.#enter('starting');
+  }
+
+  accept(stream: ByteStream): void {
+    const id = ++this.#lastStream;
+    this.#thread.post({ kind: 'connect', stream: id } satisfies ToQueryThread);
+    const closed = (): void => {
+      this.#streams.delete(id);
+      this.#updateKeepAlive();
+    };
+    this.#streams.set(id, new LentStream(id, stream, this.#thread, closed));
+    this.#updateKeepAlive();
+  }
+
+  close(): Promise<void> {
+    if (this.#state !== 'ended') this.#enter('stopping');
+    this.#thread.stop();
+    return this.#ended;
+  }
+
+  #enter(state: 'starting' | 'running' | 'stopping' | 'ended'): void {
+    this.#state = state;
+    this.#updateKeepAlive();
+  }
+
+  #updateKeepAlive(): void {
+    const isNeeded = this.#state === 'running' ? this.#streams.size > 0 : this.#state !== 'ended';
+    this.#keepAlive?.cancel();
+    this.#keepAlive = isNeeded ? this.#host.clock.setTimer(FOREVER_MS, () => this.#updateKeepAlive(), true) : undefined;
+  }
 }

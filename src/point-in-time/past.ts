@@ -1,4 +1,4 @@
-/** All databases of a cluster as of a restore point, loaded from its archive into memory. */
+/** All databases of a cluster as of a restore point. Their pages are read from the archive on demand. */
 
 import {
   listClusters as clustersOf,
@@ -9,7 +9,6 @@ import {
   type Change,
   type Moment,
   type PlaceOptions,
-  type RestorePoint,
   type Span,
 } from '../archive/index.ts';
 import { Client, type ConnectOptions } from '../client/index.ts';
@@ -21,24 +20,28 @@ import {
   nodeHost,
   parseAddress,
   parseRestorePoint,
+  temporaryDirectory,
   timeText,
   type Host,
   type Protection,
 } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
+import { momentText } from '../lib/past-question.ts';
 import { writeIdentity } from '../node/directory/restored-identity.ts';
 import {
   databaseNames,
   fork,
+  keyOf,
   openArchive,
   originOf,
   previewUndo,
   restore,
-  sourceOf,
+  RestoredSource,
   undo,
   writeDatabase,
   writeDatabases,
   writeDirectory,
+  type Restored,
   type SavedDatabase,
   type SourceDatabase,
   type TableDifference,
@@ -64,8 +67,10 @@ export interface PastOptions extends Protection {
   readonly archive?: string | PastPlace | undefined;
   /** A prefix of the cluster id. Required if the location holds archives of several clusters. */
   readonly cluster?: string | undefined;
-  /** Called with the last entry restored, the target entry, and the fraction of bytes read (0 to 1). */
+  /** Called while the restore point is opened, with the last entry read, the target entry, and the fraction done (0 to 1). */
   readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
+  /** Where a node keeps temporary files, and how much memory may replace them. @internal */
+  readonly scratch?: { readonly directory: string; readonly maxSpoolBytes: number } | undefined;
 }
 
 /** The options of `connect` that `Past` does not supply itself. */
@@ -75,6 +80,8 @@ export type PastClientOptions = Omit<ConnectOptions, 'servers' | 'database' | 'd
 const ARCHIVED_MS = 5000;
 const POLL_MS = 200;
 const RESTORED_ID = 1n;
+/** Fetching this much of a database costs less than finding out which pages an undo needs. */
+const SMALL_DATABASE_BYTES = 32 * 1024 * 1024;
 
 interface Access {
   readonly host: Host;
@@ -82,19 +89,25 @@ interface Access {
 }
 
 /**
- * Loads all databases as of a restore point into this process's memory, without affecting the cluster. Rejects with
- * DqliteError CONFIGURATION if the archive does not cover that point.
+ * Opens a restore point without affecting the cluster. Pages are read from the archive when they are needed, so the
+ * databases can be of any size. Rejects with DqliteError CONFIGURATION if the archive does not cover that point.
  */
 export async function openPast(options: PastOptions): Promise<Past> {
   await checkArchived(options);
-  const { onProgress = () => {} } = options;
+  const { onProgress, scratch = { directory: temporaryDirectory() } } = options;
   const at = momentOf(options);
   const { access, archive } = await archiveOf({ ...options, at });
   const host = nodeHost();
-  const restored = await restore(host, archive, at, onProgress);
-  const { index, point } = restored;
-  const name = at instanceof Date && !(await archive.isNumbered(point)) ? at : index;
-  return new Past(await PastServer.start(host, restored, name), access, archive, point);
+  const restored = await restore(host, archive, at, { ...scratch, onProgress });
+  try {
+    const { pages, point } = restored;
+    const name = at instanceof Date && !(await archive.isNumbered(point)) ? at : point.lastIndex;
+    const server = new PastServer(host, pages, { index: point.lastIndex, at: momentText(name) }, scratch.directory);
+    return new Past(restored, name, server, access, archive);
+  } catch (error) {
+    restored.pages.close();
+    throw error;
+  }
 }
 
 /** Lists the clusters archived in a location, most recently written first. No secret is required. */
@@ -187,7 +200,7 @@ async function statusWith(moment: Moment, { host, servers }: Access): Promise<Cl
   }
 }
 
-/** All databases of a cluster as of a restore point. They stay in memory until you call `close`. */
+/** All databases of a cluster as of a restore point. Call `close` to free its threads and temporary files. */
 export class Past implements AsyncDisposable {
   /** The index of the last log entry included. */
   readonly entry: number;
@@ -195,25 +208,29 @@ export class Past implements AsyncDisposable {
   readonly cluster: string;
   /** The `at` value that reopens this state: `entry`, or the time if that index has since been reused. */
   readonly at: number | Date;
+  /** Receives the progress of operations that read whole databases, from 0 to 1. @internal */
+  onProgress: (share: number) => void = () => {};
+  readonly #restored: Restored;
   readonly #server: PastServer;
   readonly #access: Access | undefined;
   readonly #archive: Archive;
-  readonly #point: RestorePoint;
+  /** The database of the last undo, preview or fork, and the options of its previews. */
+  #last: { readonly source: RestoredSource; readonly previews: Set<string>; users: number } | undefined = undefined;
 
   /** Use `openPast`. @internal */
-  constructor(server: PastServer, access: Access | undefined, archive: Archive, point: RestorePoint) {
-    this.entry = server.index;
-    this.cluster = point.timeline.cluster;
-    this.at = server.at;
+  constructor(restored: Restored, at: number | Date, server: PastServer, access: Access | undefined, archive: Archive) {
+    this.entry = restored.point.lastIndex;
+    this.cluster = restored.point.timeline.cluster;
+    this.at = at;
+    this.#restored = restored;
     this.#server = server;
     this.#access = access;
     this.#archive = archive;
-    this.#point = point;
   }
 
   /** The names of the databases that existed at the restore point. */
   get databases(): readonly string[] {
-    return databaseNames(this.#server.engine);
+    return databaseNames(this.#restored.pages);
   }
 
   /** Returns a client for historical queries. Writes fail with SQLITE_READONLY. Throws DqliteError CONFIGURATION. */
@@ -224,7 +241,8 @@ export class Past implements AsyncDisposable {
 
   /** Returns the host and addresses for connecting to a restored database. @internal */
   access(database: string): Access {
-    this.#server.check(database);
+    // Connecting would create a database that does not exist.
+    keyOf(this.#restored.pages, database);
     const { host, servers } = this.#server;
     return { host, servers };
   }
@@ -232,7 +250,12 @@ export class Past implements AsyncDisposable {
   /** Reports what `undo` would change, what would still differ, and whether it would fail. Takes no write lock. */
   async preview(database: string, options: UndoOptions = {}): Promise<UndoPreview> {
     const target = { ...this.#present, database };
-    return this.#withSource(database, source => previewUndo(source, target, options));
+    return this.#withSource(database, async (restored, previews) => {
+      if (options.tables === undefined) await restored.fill(this.onProgress);
+      const preview = await withOpened(restored, source => previewUndo(source, target, options));
+      previews.add(JSON.stringify(options.tables));
+      return preview;
+    });
   }
 
   /** Returns the `differences` of `preview`. */
@@ -246,7 +269,7 @@ export class Past implements AsyncDisposable {
    */
   async changesSince(database: string): Promise<number> {
     let count = 0;
-    for await (const _change of this.#archive.changesAfter(this.#point, database)) count++;
+    for await (const _change of this.#archive.changesAfter(this.#restored.point, database)) count++;
     return count;
   }
 
@@ -257,13 +280,24 @@ export class Past implements AsyncDisposable {
    */
   async undo(database: string, options: UndoOptions = {}): Promise<readonly string[]> {
     const target = { ...this.#present, database };
-    return this.#withSource(database, source => undo(source, target, options));
+    return this.#withSource(database, async (restored, previews) => {
+      // Fetch the pages first, so that writers do not wait for the archive while the undo holds the lock.
+      if (options.tables === undefined || (await restored.size()) <= SMALL_DATABASE_BYTES)
+        await restored.fill(this.onProgress);
+      // If the preview fails, the undo reports the same error with its outcome.
+      else if (!previews.has(JSON.stringify(options.tables)))
+        await withOpened(restored, source => previewUndo(source, target, options)).catch(() => {});
+      return withOpened(restored, source => undo(source, target, options));
+    });
   }
 
   /** Copies a database to a new name in the running cluster. */
   async fork(database: string, name: string): Promise<void> {
     const target = { ...this.#present, database: name };
-    return this.#withSource(database, source => fork(source, `${database} ${this.at.valueOf()}`, target));
+    return this.#withSource(database, async restored => {
+      await restored.fill(this.onProgress);
+      await withOpened(restored, source => fork(source, `${database} ${this.at.valueOf()}`, target));
+    });
   }
 
   /** Writes a database to a SQLite file. Overwrites an existing file only with `force`. */
@@ -272,7 +306,7 @@ export class Past implements AsyncDisposable {
     file: string,
     { force = false }: { readonly force?: boolean | undefined } = {},
   ): Promise<void> {
-    return writeDatabase(nodeHost(), this.#server.engine, database, file, force);
+    return writeDatabase(nodeHost(), this.#restored.pages, database, file, { force, onProgress: this.onProgress });
   }
 
   /**
@@ -283,7 +317,7 @@ export class Past implements AsyncDisposable {
     directory: string,
     { force = false }: { readonly force?: boolean | undefined } = {},
   ): Promise<readonly SavedDatabase[]> {
-    return writeDatabases(nodeHost(), this.#server.engine, directory, force);
+    return writeDatabases(nodeHost(), this.#restored.pages, directory, { force, onProgress: this.onProgress });
   }
 
   /** Writes a data directory with all databases. A node started on it at `address` bootstraps a new cluster. */
@@ -291,13 +325,15 @@ export class Past implements AsyncDisposable {
     parseAddress(address);
     const host = nodeHost();
     const self = { id: RESTORED_ID, address };
-    await writeDirectory(host, this.#server, { directory, self }, () =>
-      writeIdentity(host, directory, self, originOf(this.#point)),
+    await writeDirectory(host, this.#restored, { directory, self, onProgress: this.onProgress }, () =>
+      writeIdentity(host, directory, self, originOf(this.#restored.point)),
     );
   }
 
-  /** Frees the memory. First close any clients returned by `connect`. */
+  /** Frees the threads, memory and temporary files. First close any clients returned by `connect`. */
   close(): Promise<void> {
+    this.#restored.pages.close();
+    this.#last?.source.close();
     return this.#server.close();
   }
 
@@ -310,12 +346,32 @@ export class Past implements AsyncDisposable {
     throw new DqliteError('USAGE', 'this operation requires a running cluster: specify its servers');
   }
 
-  async #withSource<T>(database: string, use: (source: SourceDatabase) => Promise<T>): Promise<T> {
-    const source = await sourceOf(this.#server.engine, database);
-    try {
-      return await use(source);
-    } finally {
-      source.close();
+  /** Keeps the fetched pages of the last database, because an undo usually follows its preview. */
+  async #withSource<T>(
+    database: string,
+    use: (source: RestoredSource, previews: Set<string>) => Promise<T>,
+  ): Promise<T> {
+    const { pages } = this.#restored;
+    const key = keyOf(pages, database);
+    if (this.#last?.source.key !== key) {
+      if (this.#last?.users === 0) this.#last.source.close();
+      this.#last = { source: new RestoredSource(pages, key), previews: new Set(), users: 0 };
     }
+    const current = this.#last;
+    current.users++;
+    try {
+      return await use(current.source, current.previews);
+    } finally {
+      if (--current.users === 0 && current !== this.#last) current.source.close();
+    }
+  }
+}
+
+async function withOpened<T>(restored: RestoredSource, use: (source: SourceDatabase) => Promise<T>): Promise<T> {
+  const source = await restored.open();
+  try {
+    return await use(source);
+  } finally {
+    source.close();
   }
 }

@@ -157,11 +157,14 @@ export class Dispatcher implements Answer {
 
   /** Any member can dump its replica, but a client that expects the leader must not get a deposed leader's data. */
   #dump(name: Uint8Array): void {
-    const { engine } = this.#node;
+    const { engine, archived } = this.#node;
+    const key = bytesKey(name);
     const send = (refusal?: SqliteError): void => {
       if (this.#responder.isGone) return;
       if (refusal !== undefined) return this.failed(refusal);
-      this.#attempt(() => this.#responder.stream(DumpStream.of(engine, name, this.#requester.user)));
+      this.#attempt(() =>
+        this.#responder.stream(DumpStream.of(archived?.image(key) ?? engine.image(key, this.#requester.user))),
+      );
     };
     if (this.#hasClaimedToLead) engine.whenReady(() => engine.whenSendable(send));
     else send();
@@ -204,6 +207,7 @@ export class Dispatcher implements Answer {
     if (defect !== undefined) return this.fail(SQLITE_CANTOPEN, defect);
     this.#key = bytesKey(name);
     const { user, peer } = this.#requester;
+    this.#node.archived?.prepare(this.#key);
     this.session = this.#node.engine.open(this.#key, this.#agreement.dialect, user, peer);
     if (this.#agreement.hasLockTimeout) this.session.client.lockTimeoutMs = Math.min(Number(flags), MAX_TIME_MS);
     return this.#respond({ kind: 'db', database: 0 });

@@ -5,7 +5,7 @@
 
 import { encodeUtf8, type Writer } from '../lib/bytes.ts';
 import { DQLITE_NOTFOUND } from '../lib/sqlite-codes.ts';
-import { bytesKey, SqliteError, type DatabaseImage, type Engine, type RowSource } from '../engine/index.ts';
+import { SqliteError, type DatabaseImage, type RowSource } from '../engine/index.ts';
 import { responseType, writeHeader } from '../protocol/client/index.ts';
 
 /** C dqlite shortens file names to this many bytes. */
@@ -15,22 +15,23 @@ const WAL_SUFFIX = encodeUtf8('-wal');
 /** A response that is sent in chunks: rows or a dump. Unless `mayStop` is set, only a disconnect can cut it short. */
 export type PieceSource = Omit<RowSource, 'whenSendable'>;
 
+export type DumpedDatabase = Pick<DatabaseImage, 'name' | 'size' | 'pages' | 'release'>;
+
 export class DumpStream implements PieceSource {
-  readonly #image: DatabaseImage;
+  readonly #image: DumpedDatabase;
   readonly #pages: Iterator<Uint8Array>;
   /** A dump is one message, which must be complete. */
   readonly mayStop = false;
   #started = false;
 
-  /** Throws SqliteError if the client may not read the database, or if there is none. */
-  static of(engine: Engine, name: Uint8Array, user: string): DumpStream {
-    const image = engine.image(bytesKey(name), user);
+  /** Throws SqliteError if there is no database. */
+  static of(image: DumpedDatabase | undefined): DumpStream {
     if (image === undefined) throw new SqliteError(DQLITE_NOTFOUND, 'database does not exists');
     return new DumpStream(image);
   }
 
   /** Takes over the image: `close` releases it. */
-  private constructor(image: DatabaseImage) {
+  private constructor(image: DumpedDatabase) {
     this.#image = image;
     this.#pages = image.pages();
   }

@@ -5,6 +5,7 @@ import type { Clock, Connection } from '../host/types.ts';
 import type { Writer } from '../lib/bytes.ts';
 import type { Request, Response } from '../protocol/client/index.ts';
 import type { Change, Configuration, RaftErrorCode, ServerId } from '../raft/index.ts';
+import type { DumpedDatabase } from './dump.ts';
 import type { Successor } from './stream.ts';
 
 /** The identity of a connection's client. */
@@ -27,6 +28,13 @@ export type Respond = (response: Response | Failure) => void;
 export interface GatewayNode {
   readonly id: ServerId;
   readonly engine: Engine;
+  /** Set if the databases are in an archive instead of the engine. Its methods throw SqliteError. */
+  readonly archived?: {
+    /** Must be called before the engine opens a database. */
+    prepare(key: string): void;
+    /** Returns undefined if the database is not in the archive. */
+    image(key: string): DumpedDatabase | undefined;
+  };
   readonly clock: Clock;
   /** The response buffer that all connections share. Flush it in the same event loop turn as the write. */
   readonly writer: Writer;

@@ -15,6 +15,7 @@ export {
 } from './authorizer.ts';
 export { Connection, type ClientCounters, type Role, type Statement } from './connection.ts';
 export { InstanceBroken, SqliteError } from './error.ts';
+export type { PageSource } from './page-source.ts';
 export { Heap } from './internals/heap.ts';
 export { Sqlite, type SqliteLimits, type TimeLimits } from './sqlite.ts';
 export { CANNOT_SHRINK, databasesFull, type MainFile, type View } from './main-file.ts';

@@ -20,6 +20,7 @@ import {
   type SqlitePages,
   type WriteSet,
 } from '../pages/index.ts';
+import type { PageSource } from './page-source.ts';
 
 /** Which version a connection reads from its next SHARED lock on. */
 export type View = 'committed' | 'newest';
@@ -51,6 +52,8 @@ const MODEST_PAGES = 16_384;
 
 export class MainFile {
   readonly store: SqlitePages;
+  /** If set, SQLite reads this instead of the store, which holds only a placeholder (`Environment.sourceOf`). */
+  source: PageSource | undefined = undefined;
   view: View = 'committed';
   /** Whether the engine owns the database's write lock for this connection. */
   ticket = false;

@@ -39,7 +39,9 @@ import {
   LOCK_SHARED,
   OPEN_MAIN_DB,
 } from './constants.ts';
+import { SqliteError } from './error.ts';
 import { databasesFull, type MainFile } from './main-file.ts';
+import { readSource, type PageSource } from './page-source.ts';
 import { Budget, isFileError, TempFile, type Spill } from './temp-file.ts';
 import type { Heap } from './internals/heap.ts';
 import type { Instance } from './internals/instance.ts';
@@ -62,6 +64,8 @@ export interface Environment {
   fillRandom(bytes: Uint8Array): void;
   /** If omitted, temporary files stay in memory. */
   readonly spill?: Spill | undefined;
+  /** For historical queries: returns the content of the database whose placeholder has this schema cookie. */
+  readonly sourceOf?: ((cookie: number) => PageSource | undefined) | undefined;
 }
 
 /** The time and randomness that a replayed statement must see again. */
@@ -173,6 +177,10 @@ export class Vfs {
       this.cause = `a temporary file could not be used: ${error.message}`;
       return error.code === 'ENOSPC' ? SQLITE_FULL : code;
     }
+    if (error instanceof SqliteError) {
+      this.cause = error.message;
+      return code;
+    }
     this.defect = error;
     this.cause = `internal error: ${messageOf(error)}`;
     return code;
@@ -198,6 +206,7 @@ export class Vfs {
         file = this.opening;
         this.opening = undefined;
         file.isOpen = true;
+        file.source = this.#environment.sourceOf?.(file.schemaCookie);
       } else {
         file = new TempFile(this.budget, this.#environment.spill);
       }
@@ -243,6 +252,7 @@ export class Vfs {
       const version = file.version;
       const written = set?.imageOf(page);
       if (written === undefined) {
+        if (file.source !== undefined) return readSource(file.source, heap, target, size, offset);
         const limit = set === undefined ? store.sizeAt(version) : set.baseLimit;
         if (page > limit) {
           heap.fill(0, target, target + size);
@@ -357,7 +367,9 @@ export class Vfs {
       const fault = this.fault?.('size', 0, !(file instanceof TempFile));
       if (fault !== undefined) return fault;
       const size =
-        file instanceof TempFile ? file.size : (file.set?.size ?? file.store.sizeAt(file.version)) * PAGE_SIZE;
+        file instanceof TempFile
+          ? file.size
+          : Math.max(file.set?.size ?? file.store.sizeAt(file.version), file.source?.pageCount() ?? 0) * PAGE_SIZE;
       this.#heap.setUint32(out, size);
       this.#heap.setUint32(out + 4, Math.floor(size / 4294967296));
       return SQLITE_OK;

@@ -12,7 +12,7 @@ import { decodeCommand } from '../../src/protocol/disk/index.ts';
 import { streamOf } from '../../src/simulation/index.ts';
 import { DATABASES, framesEntry, headerPage, type Model, Workload, ZEROS } from '../support/archive/model.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
-import { ArchiveWorld, CLUSTER, type Checkpoint } from './archive-world.ts';
+import { ArchiveWorld, CLUSTER, SPOOL, type Checkpoint } from './archive-world.ts';
 
 /** Counts the requests of readers, and the bytes or names that they get. */
 function meter(world: ArchiveWorld): { requests: number; bytes: number; names: number } {
@@ -23,6 +23,16 @@ function meter(world: ArchiveWorld): { requests: number; bytes: number; names: n
     counts[kind === 'list' ? 'names' : 'bytes'] += size;
   };
   return counts;
+}
+
+/** Reads one page without a cache. */
+async function pageOf(reader: PageReader, key: string, page: number): Promise<Uint8Array> {
+  let found: Uint8Array | undefined;
+  await reader.read([{ key, first: page, count: 1 }], {
+    wants: (name, number) => name === key && number === page,
+    put: (_key, _page, bytes = ZEROS) => void (found = new Uint8Array(bytes)),
+  });
+  return found!;
 }
 
 test('every page at every kind of commit is read through ranges, and the commits of a database are listed', async t => {
@@ -51,11 +61,14 @@ test('every page at every kind of commit is read through ranges, and the commits
     const archive = await world.open();
     for (const [index, databases] of [...states].filter(([index]) => index % 7 === 0 || index === world.lastIndex)) {
       const name = world.random.pick(DATABASES);
-      const reader = new PageReader(archive.reader, await archive.logAt(index), name);
+      const reader = await PageReader.open([await archive.logAt(index)], SPOOL);
       const pages = databases.get(name) ?? [];
       for (let page = 1; page <= 13; page++) {
         const expected = pages[page - 1] ?? ZEROS;
-        assert.ok(Buffer.from(await reader.page(page)).equals(expected), `page ${page} of ${name} at entry ${index}`);
+        assert.ok(
+          Buffer.from(await pageOf(reader, name, page)).equals(expected),
+          `page ${page} of ${name} at entry ${index}`,
+        );
       }
     }
     const { timeline } = await archive.logAt(undefined);
@@ -95,18 +108,18 @@ test('one page of a large archive costs a few small requests, also while its obj
     await world.sleep(10 * MINUTE_MS);
     const counts = meter(world);
     const archive = await world.open();
-    const reader = new PageReader(archive.reader, await archive.logAt(index), 'large');
-    assert.deepEqual(await reader.page(4500), pages[4499]);
+    const reader = await PageReader.open([await archive.logAt(index)], SPOOL);
+    assert.deepEqual(await pageOf(reader, 'large', 4500), pages[4499]);
     assert.ok(counts.requests <= 15 && counts.bytes < 100_000, `from the snapshot: ${JSON.stringify(counts)}`);
     for (const page of [2, 700, 1999]) {
       Object.assign(counts, { requests: 0, bytes: 0 });
-      assert.deepEqual(await reader.page(page), pages[page - 1]);
+      assert.deepEqual(await pageOf(reader, 'large', page), pages[page - 1]);
       assert.ok(counts.requests <= 2 && counts.bytes < 300_000, `page ${page}: ${JSON.stringify(counts)}`);
     }
     const before = world.paths('merged');
     await world.sleep(2 * HOUR_MS);
     assert.ok(before.slice(1).every(path => !world.objects.stored.has(path)));
-    for (let page = 100; page < 120; page++) assert.deepEqual(await reader.page(page), pages[page - 1]);
+    for (let page = 100; page < 120; page++) assert.deepEqual(await pageOf(reader, 'large', page), pages[page - 1]);
     await world.assertRestores(restored);
   });
 });
@@ -128,7 +141,7 @@ test('a time selects the last commit before it, and a time that the clock passed
       world.restore(new Date(0)),
       /no restore point at or before 1970-01-01T00:00:00.000Z: it begins at 2026-01-01/,
     );
-    world.nodes[0]!.clock.moveWall(-3 * MINUTE_MS);
+    world.nodes[0]!.clock.moveWall(checkpoints.at(-1)!.timeMs + 2000 - 3 * MINUTE_MS - world.clock.wallMs());
     for (let i = 0; i < 20; i++) {
       world.commit();
       await world.sleep(20_000);

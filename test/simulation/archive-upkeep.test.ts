@@ -113,7 +113,7 @@ for (const seed of SEEDS) {
     };
     objects.served = request => {
       const [path] = request.names as [string];
-      // Readers fall back on the sources of a merged object. `restore` does the same for snapshots, but this model does not.
+      // Readers fall back on the sources of a merged object. `restore` does the same for snapshots, but `replay` does not.
       if (request.kind === 'write' && path.includes('/merged/') && !isCalm && random.chance(0.05)) {
         world.damage(path);
         checker.damaged.add(path);

@@ -9,23 +9,34 @@ import {
   Archive,
   ARCHIVE_FORMAT,
   Archiver,
+  PageCache,
+  PageReader,
   type ArchivedNode,
   type MemberAnswer,
   type Moment,
+  type SpoolOptions,
 } from '../../src/archive/index.ts';
 import { silentLogger, type Clock, type Logger, type Objects, type Threads } from '../../src/host/index.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import type { SeededRandom } from '../../src/lib/random.ts';
 import type { Snapshot } from '../../src/log/index.ts';
+import { PAGE_SIZE } from '../../src/pages/index.ts';
 import type { Entry, Index, Term } from '../../src/raft/index.ts';
 import { SimulatedClock } from '../../src/simulation/clock.ts';
 import { Scheduler, SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
+import { simulatedTemporaryFile } from '../../src/simulation/temporary-file.ts';
 import { SimulatedThreads } from '../../src/simulation/threads.ts';
 import { Model, Workload } from '../support/archive/model.ts';
 
 export const CLUSTER = '0123456789abcdef0123456789abcdef';
 const SNAPSHOT_ENTRIES = 1000;
 const TRAILING_ENTRIES = 50;
+/** Nearly all pages go to the file. */
+export const SPOOL: SpoolOptions = {
+  open: () => simulatedTemporaryFile('tmp', () => undefined),
+  memoryBytes: 1,
+  maxMemoryBytes: 0,
+};
 
 export interface ArchiveWorldOptions {
   readonly seed: number;
@@ -293,8 +304,27 @@ export class ArchiveWorld {
     return Archive.open(patient, CLUSTER, this.secrets, this.clock);
   }
 
-  /** `pauseMs`: the time that the restore takes for each object. */
+  /** Reads all pages as `restore` does. `pauseMs`: the time that passes between its steps. */
   async restore(moment: Moment, pauseMs = 0): Promise<Omit<Checkpoint, 'timeMs'>> {
+    const log = await (await this.open()).logAt(moment);
+    const pages = await PageReader.open([log], SPOOL);
+    const model = new Model();
+    // With pauses, each database gets its own stream, so that objects can disappear between the reads.
+    for (const keys of pauseMs === 0 ? [pages.keys] : pages.keys.map(key => [key])) {
+      if (pauseMs > 0) await this.sleep(pauseMs);
+      for await (const { key, first, bytes } of PageCache.stream(pages, keys)) {
+        if (first === 1) model.beginDatabase(Buffer.from(key, 'latin1'));
+        for (let i = 0; i * PAGE_SIZE < bytes.length; i++)
+          model.page(first + i, bytes.subarray(i * PAGE_SIZE, (i + 1) * PAGE_SIZE));
+      }
+    }
+    pages.close();
+    assert.equal(model.databases.size, pages.keys.length, 'every listed database has pages');
+    return { index: log.lastIndex, digest: model.digest() };
+  }
+
+  /** Applies every entry as verification does. `pauseMs`: the time that this takes for each object. */
+  async replay(moment: Moment, pauseMs = 0): Promise<Omit<Checkpoint, 'timeMs'>> {
     const log = await (await this.open()).logAt(moment);
     const model = new Model();
     await log.replay(
@@ -306,7 +336,9 @@ export class ArchiveWorld {
   }
 
   async assertRestores({ index, digest }: Checkpoint, moment: Moment = index, pauseMs = 0): Promise<void> {
-    assert.deepEqual(await this.restore(moment, pauseMs), { index, digest });
+    const replayed = pauseMs === 0 ? [] : [this.replay(moment, pauseMs)];
+    for (const result of await Promise.all([this.restore(moment, pauseMs), ...replayed]))
+      assert.deepEqual(result, { index, digest });
   }
 
   /** Returns the paths in one folder of the first timeline. */

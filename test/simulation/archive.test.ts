@@ -10,11 +10,10 @@ import { parseChunk } from '../../src/archive/format/names.ts';
 import { Client } from '../../src/client/client.ts';
 import type { ArchiveProof } from '../../src/client/index.ts';
 import { pack, unpack } from '../../src/host/index.ts';
-import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import { simulatedHost, SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
-import { openArchive, restore, SourceDatabase } from '../../src/admin/index.ts';
-import { bytesKey, NODE, type Engine } from '../../src/engine/index.ts';
+import { openArchive, restore, RestoredSource } from '../../src/admin/index.ts';
+import type { PageReader } from '../../src/archive/index.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
@@ -101,15 +100,11 @@ async function isArchived(world: ClusterWorld): Promise<boolean> {
 }
 
 /** Returns the rows of a restored database, and checks that SQLite finds no fault in it. */
-async function rowsOf(engine: Engine): Promise<number> {
-  const image = engine.image(bytesKey(encodeUtf8('x.db')), NODE);
-  if (image === undefined) return 0;
-  const file = Buffer.concat([...image.plainPages()]);
-  image.release();
-  const read = (target: Uint8Array, offset: number): number => file.copy(target, 0, offset);
-  const source = await SourceDatabase.open({ main: { size: file.length, read } });
+async function rowsOf(pages: PageReader): Promise<number> {
+  if (!pages.keys.includes('x.db')) return 0;
+  const source = await new RestoredSource(pages, 'x.db').open();
   try {
-    assert.deepEqual(source.texts('PRAGMA integrity_check'), [['ok']]);
+    assert.deepEqual(await source.fetching(() => source.texts('PRAGMA integrity_check')), [['ok']]);
     if (source.texts("SELECT name FROM sqlite_schema WHERE name = 't'").length === 0) return 0;
     const [[count, last]] = source.texts('SELECT count(*), coalesce(max(n), 0) FROM t') as [[string, string]];
     assert.equal(count, last, 'no row is missing in between');
@@ -125,11 +120,11 @@ async function restored({ world, objects }: Written, entry?: number): Promise<nu
   return host.scheduler.run(
     (async () => {
       const reader = await openArchive({ host, place: { to: 'archive' }, cluster: undefined, secrets: [] });
-      const { engine } = await restore(host, reader, entry, () => {});
+      const { pages } = await restore(host, reader, entry, { directory: 'tmp' });
       try {
-        return await rowsOf(engine);
+        return await rowsOf(pages);
       } finally {
-        engine.close();
+        pages.close();
       }
     })(),
   );

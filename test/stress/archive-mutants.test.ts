@@ -10,8 +10,14 @@ import { run } from '../support/child.ts';
 /** The bug, its file in `src/archive`, the compiled code to replace, and the test that must fail. */
 type Mutant = readonly [what: string, file: string, find: string, replace: string, test: string];
 
-const TESTS = ['test/simulation/archive-upkeep', 'test/simulation/archive-reading', 'src/archive/upkeep/merge-plan'];
+const TESTS = [
+  'test/simulation/archive-upkeep',
+  'test/simulation/archive-reading',
+  'test/simulation/archive-pages',
+  'src/archive/upkeep/merge-plan',
+];
 const CHAOS = 'under all faults at once';
+const REPLAY = 'pages equal a full replay';
 const MUTANTS: readonly Mutant[] = [
   [
     'sources are removed after only the index of their replacement was read',
@@ -91,14 +97,38 @@ const MUTANTS: readonly Mutant[] = [
     'format/merged-content',
     'database.boundaries.has(index)',
     'false',
-    CHAOS,
+    REPLAY,
   ],
   [
     'a range reader ignores that a database shrank',
-    'read/page-reader',
-    'size < page',
+    'read/indexed-database',
+    'this.#cuts[middle].size < page',
     'false',
     'every page at every kind',
+  ],
+  ['a range reader does not list again', 'read/page-reader', 'isStale || this.#index', 'this.#index', 'merged again'],
+  [
+    'a range reader applies an unfinished transaction',
+    'read/indexed-database',
+    'this.#unfinished?.has(entry) !== true',
+    'true',
+    REPLAY,
+  ],
+  ['a range reader looks past the restore point', 'read/page-lookup', 'entry <= slice.last', 'true', REPLAY],
+  ['a range reader lists a deleted database', 'read/page-reader', 'reader.#sizes.get(key) !== 0', 'true', REPLAY],
+  [
+    'a range reader keeps outdated neighbors from the snapshot',
+    'read/page-lookup',
+    'index.find(database, page) === 0',
+    'true',
+    'neighbors of a page',
+  ],
+  [
+    'a range reader keeps outdated neighbors from the log',
+    'read/page-lookup',
+    'index.blockOf(index.find(database, page)) === block',
+    'true',
+    'neighbors of a page',
   ],
   [
     'an archive is merged while a member is old',

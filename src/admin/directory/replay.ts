@@ -1,9 +1,8 @@
 /**
- * Loads the databases of a data directory or an archive without starting a node. Applies all entries of a directory's
+ * Loads the databases of a data directory without starting a node. Applies all entries of its
  * log, whether or not a majority has committed them.
  */
 
-import type { ArchivedLog, Progress } from '../../archive/index.ts';
 import { defaultEngineOptions, Engine } from '../../engine/index.ts';
 import { silentLogger, type Host } from '../../host/index.ts';
 import { DecodeError } from '../../lib/bytes.ts';
@@ -33,30 +32,6 @@ export function replay(
         apply(engine, ++applied, entry, `entry ${applied}`);
       }
       onProgress(done, total);
-    }
-  });
-}
-
-/** Like `replay`, for a sequence of consecutive archived logs. Rejects with DqliteError. */
-export function replayArchive(
-  host: Host,
-  logs: readonly ArchivedLog[],
-  onProgress: (progress: Progress) => void,
-): Promise<Engine> {
-  return filledEngine(host, async engine => {
-    // The archive merges entries, so their individual indexes are unknown.
-    let before = logs[0]!.snapshot?.index ?? 0;
-    for (const log of logs) {
-      // A large transaction cannot span clusters, even if their terms are equal.
-      engine.unfinished.enterTerm(0);
-      await log.replay(
-        () => engine.restorer(),
-        entry => apply(engine, before + 1, entry, `an entry after ${before}`),
-        progress => {
-          before = progress.entry;
-          onProgress(progress);
-        },
-      );
     }
   });
 }

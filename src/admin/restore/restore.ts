@@ -1,25 +1,21 @@
-/** Restores databases from a cluster's archive, as of a given log entry. */
+/** Opens the databases in a cluster's archive, as of a given log entry. */
 
 import {
   Archive,
-  ArchivedLog,
   clustersIn,
   listClusters,
   openPlace,
+  PageReader,
   type Moment,
   type PlaceOptions,
-  type Progress,
   type RestoredFrom,
   type RestorePoint,
 } from '../../archive/index.ts';
-import { bytesKey, keyBytes, NODE, type DatabaseImage, type Engine } from '../../engine/index.ts';
+import { bytesKey, keyBytes } from '../../engine/index.ts';
 import type { Host } from '../../host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { clusterListText, shortId } from './cluster-list.ts';
-import { replayArchive } from '../directory/replay.ts';
-import { SourceDatabase } from '../transfer/source-database.ts';
-import { inMemory } from '../transfer/wal-overlay.ts';
 
 export interface ArchiveOptions {
   readonly host: Host;
@@ -57,32 +53,36 @@ export async function openArchive({ host, place, cluster, secrets, restoredFrom 
 }
 
 /** The databases as of a log entry. */
-export interface Databases {
-  readonly engine: Engine;
-  readonly index: number;
+export interface Restored {
+  readonly pages: PageReader;
+  readonly point: RestorePoint;
 }
 
-/** Returns the databases as they were at a restore point. The caller must close the engine. Rejects with DqliteError. */
+export interface RestoreOptions {
+  /** Where temporary files are created. */
+  readonly directory: string;
+  /** How much memory may replace a temporary file if the disk has no room. Default: no limit. */
+  readonly maxSpoolBytes?: number | undefined;
+  /** Reports on reading the archive's indexes, and its objects that have none. */
+  readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
+}
+
+/** Enough for two windows of a stream, so that a restore needs a temporary file only for scattered changes. */
+const SPOOL_MEMORY_BYTES = 36 * 1024 * 1024;
+
+/** Opens a restore point. Pages are fetched when they are read. The caller must close `pages`. Rejects with DqliteError. */
 export async function restore(
-  host: Host,
+  { temporaryFile }: Host,
   archive: Archive,
   moment: Moment,
-  onProgress: (entry: number, last: number, share: number) => void,
-): Promise<Databases & { readonly point: RestorePoint }> {
+  { directory, maxSpoolBytes = Infinity, onProgress }: RestoreOptions,
+): Promise<Restored> {
   const logs = await archive.logsAt(moment);
-  const { timeline, lastIndex: index } = logs.at(-1)!;
-  const report = ({ entry, share }: Progress): void => onProgress(entry, index, share);
-  for (;;) {
-    try {
-      return { engine: await replayArchive(host, logs, report), index, point: { timeline, lastIndex: index } };
-    } catch (error) {
-      const first = logs[0]!;
-      const { snapshot, reader } = first;
-      if (snapshot === undefined || !reader.unreadable.has(snapshot.path)) throw error;
-      // Fall back to an earlier base snapshot. Replaying more of the log produces the same state.
-      logs[0] = await ArchivedLog.open(reader, first.timeline, first.lastIndex).catch(() => Promise.reject(error));
-    }
-  }
+  const { timeline, lastIndex } = logs.at(-1)!;
+  const open = temporaryFile && (() => temporaryFile(directory));
+  const spool = { open, memoryBytes: SPOOL_MEMORY_BYTES, maxMemoryBytes: maxSpoolBytes };
+  const pages = await PageReader.open(logs, spool, ({ entry, share }) => onProgress?.(entry, lastIndex, share));
+  return { pages, point: { timeline, lastIndex } };
 }
 
 /** Returns the origin to record for a cluster that is restored to this point. */
@@ -90,32 +90,16 @@ export function originOf({ timeline, lastIndex }: RestorePoint): RestoredFrom {
   return { cluster: timeline.cluster, entry: lastIndex, timeline: timeline.number };
 }
 
-const nameOf = (key: string): string => decodeUtf8(keyBytes(key));
-
-/** Returns the names of the databases that contain at least one page. */
-export function databaseNames({ databases }: Engine): string[] {
-  return [...databases.keys()].map(nameOf);
+export function databaseNames({ keys }: PageReader): string[] {
+  return keys.map(key => decodeUtf8(keyBytes(key)));
 }
 
-/** Throws DqliteError CONFIGURATION if there was no such database. The caller must release the image. */
-export function imageOf(engine: Engine, database: string): DatabaseImage {
-  const image = engine.image(bytesKey(encodeUtf8(database)), NODE);
-  if (image !== undefined) return image;
-  const names = databaseNames(engine);
+/** Returns a database's name as a byte string. Throws DqliteError CONFIGURATION if there was no such database. */
+export function keyOf(pages: PageReader, database: string): string {
+  const key = bytesKey(encodeUtf8(database));
+  if (pages.keys.includes(key)) return key;
+  const names = databaseNames(pages);
   throw new DqliteError('CONFIGURATION', `database "${database}" did not exist at the restore point`, {
     hint: names.length === 0 ? 'the cluster had no databases' : `available databases: ${names.join(', ')}`,
   });
-}
-
-/** Returns a database as a source for an import. It remains readable after the engine is closed. */
-export async function sourceOf(engine: Engine, database: string): Promise<SourceDatabase> {
-  const image = imageOf(engine, database);
-  const content = new Uint8Array(image.size);
-  let offset = 0;
-  for (const page of image.plainPages()) {
-    content.set(page, offset);
-    offset += page.length;
-  }
-  image.release();
-  return SourceDatabase.open({ main: inMemory(content) });
 }

@@ -1,58 +1,101 @@
 /** Writes restored databases to SQLite files or to a data directory. */
 
-import { keyBytes, NODE, type DatabaseImage, type Engine } from '../../engine/index.ts';
+import { PageCache, type PagePiece, type PageReader } from '../../archive/index.ts';
+import { keyBytes } from '../../engine/index.ts';
 import { silentLogger, type Host } from '../../host/index.ts';
 import { decodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { Log, UNFINISHED, type ReceivedSnapshot } from '../../log/index.ts';
-import { parseFileName } from '../../protocol/disk/index.ts';
+import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
+import {
+  encodeDatabaseHeader,
+  encodeSnapshotHeader,
+  parseFileName,
+  snapshotContentSize,
+} from '../../protocol/disk/index.ts';
 import type { Peer } from '../../raft/index.ts';
 import { fileNamesFor } from './file-names.ts';
-import { checkOutput, writeOutput, type OutputOptions } from '../output-file.ts';
-import { imageOf, type Databases } from './restore.ts';
+import { checkOutput, createOutput } from '../output-file.ts';
+import { keyOf, type Restored } from './restore.ts';
 
 export interface SavedDatabase {
   readonly database: string;
   readonly file: string;
 }
 
+/** Receives the fraction of the pages that have been written, from 0 to 1. It can throw to cancel the work. */
+type OnProgress = (share: number) => void;
+
+interface FileOptions {
+  readonly force: boolean;
+  readonly onProgress: OnProgress;
+}
+
 /** Writes one database to a plain SQLite file. Rejects with DqliteError CONFIGURATION, or with `FileError`. */
 export async function writeDatabase(
   host: Host,
-  engine: Engine,
+  pages: PageReader,
   database: string,
   path: string,
-  force: boolean,
+  options: FileOptions,
 ): Promise<void> {
-  const output = { files: host.files, random: host.random, path, force };
-  await checkOutput(output);
-  await writeImage(output, imageOf(engine, database));
+  await checkOutput({ files: host.files, path, force: options.force });
+  await writeFiles(host, pages, [keyOf(pages, database)], [path], options);
 }
 
 /** Writes each database to its own file, after checking all paths. Rejects like `writeDatabase`. */
 export async function writeDatabases(
   host: Host,
-  engine: Engine,
+  pages: PageReader,
   directory: string,
-  force: boolean,
+  options: FileOptions,
 ): Promise<SavedDatabase[]> {
-  const { files, random } = host;
+  const { files } = host;
   await files.makeDirectory(directory);
-  // Names may be invalid UTF-8, so only the engine's keys identify databases uniquely.
-  const keys = [...engine.databases.keys()];
+  // Names may be invalid UTF-8, so only the keys identify databases uniquely.
+  const { keys } = pages;
   const paths = (await fileNamesFor(host, directory, keys.map(keyBytes))).map(name => files.join(directory, name));
-  for (const path of paths) await checkOutput({ files, path, force });
-  for (const [i, key] of keys.entries()) {
-    await writeImage({ files, random, path: paths[i]!, force }, engine.image(key, NODE)!);
-  }
+  for (const path of paths) await checkOutput({ files, path, force: options.force });
+  await writeFiles(host, pages, keys, paths, options);
   return keys.map((key, i) => ({ database: decodeUtf8(keyBytes(key)), file: paths[i]! }));
 }
 
-async function writeImage(output: OutputOptions, image: DatabaseImage): Promise<void> {
+/** All files come from one stream, because small databases share their blocks in the archive. */
+async function writeFiles(
+  { files, random }: Host,
+  pages: PageReader,
+  keys: readonly string[],
+  paths: readonly string[],
+  { force, onProgress }: FileOptions,
+): Promise<void> {
+  const sizes = await pages.sizesOf(keys);
+  const pieces = piecesOf(pages, keys, onProgress);
   try {
-    await writeOutput(output, image.plainPages(), () => {});
+    for (const [i, size] of sizes.entries()) {
+      await createOutput({ files, random, path: paths[i]!, force }, async file => {
+        for (let offset = 0; offset < size * PAGE_SIZE;) {
+          const { bytes } = (await pieces.next()).value as PagePiece;
+          if (offset === 0) bytes.set(plainFirstPage(bytes.subarray(0, PAGE_SIZE), size));
+          await file.write([bytes], offset);
+          offset += bytes.length;
+        }
+      });
+    }
   } finally {
-    image.release();
+    await pieces.return(undefined);
+  }
+}
+
+async function* piecesOf(
+  pages: PageReader,
+  keys: readonly string[],
+  onProgress: OnProgress,
+): AsyncGenerator<PagePiece> {
+  const total = (await pages.sizesOf(keys)).reduce((sum, size) => sum + size * PAGE_SIZE, 0);
+  let done = 0;
+  for await (const piece of PageCache.stream(pages, keys)) {
+    onProgress((done += piece.bytes.length) / total);
+    yield piece;
   }
 }
 
@@ -74,8 +117,8 @@ const hasDataAlready = (directory: string): DqliteError =>
  */
 export async function writeDirectory(
   host: Host,
-  databases: Databases,
-  { directory, self }: { readonly directory: string; readonly self: Peer },
+  restored: Restored,
+  { directory, self, onProgress }: { readonly directory: string; readonly self: Peer; readonly onProgress: OnProgress },
   writeIdentity: () => Promise<void>,
 ): Promise<void> {
   const { files } = host;
@@ -87,7 +130,7 @@ export async function writeDirectory(
     if (!(await files.list(directory)).includes(UNFINISHED))
       await (await files.open(marker, { mode: 'create' })).close();
     await files.syncDirectory(directory);
-    await log.installSnapshot(await stageSnapshot(log, databases, self));
+    await log.installSnapshot(await stageSnapshot(log, restored, self, onProgress));
     await writeIdentity();
     await files.remove(marker);
     await files.syncDirectory(directory);
@@ -100,20 +143,30 @@ export async function writeDirectory(
  * Writes the first snapshot of a single-node cluster to a temporary file. The log stays empty until the caller installs
  * it. Log indexes continue from the restored cluster, so that earlier indexes keep their meaning.
  */
-export async function stageSnapshot(log: Log, { engine, index }: Databases, self: Peer): Promise<ReceivedSnapshot> {
+export async function stageSnapshot(
+  log: Log,
+  { pages, point: { lastIndex: index } }: Restored,
+  self: Peer,
+  onProgress: OnProgress,
+): Promise<ReceivedSnapshot> {
   const configuration = { servers: [{ id: self.id, address: self.address, role: 'voter' as const }] };
-  const content = engine.snapshot();
+  const { keys } = pages;
+  const sizes = await pages.sizesOf(keys);
+  const extents = new Map(keys.map((key, i) => [key, { name: keyBytes(key), pageCount: sizes[i]! }]));
+  const size = snapshotContentSize([...extents.values()]);
   let staged: ReceivedSnapshot | undefined;
   try {
     await log.storeTermAndVote(1, undefined);
-    staged = await log.receiveSnapshot({ term: 1, index, configuration, configurationIndex: index }, content.size);
-    for (const piece of content.pieces()) await staged.push(piece);
+    staged = await log.receiveSnapshot({ term: 1, index, configuration, configurationIndex: index }, size);
+    await staged.push(encodeSnapshotHeader(keys.length));
+    for await (const { key, first, bytes } of piecesOf(pages, keys, onProgress)) {
+      if (first === 1) await staged.push(encodeDatabaseHeader(extents.get(key)!));
+      await staged.push(bytes);
+    }
     await staged.finish();
     return staged;
   } catch (error) {
     await staged?.discard().catch(() => {});
     throw error;
-  } finally {
-    content.release();
   }
 }

@@ -47,22 +47,29 @@ export interface SourceOptions {
   readonly wal?: SyncFile | undefined;
   /** Called after each read with the number of bytes. */
   readonly onRead?: (size: number) => void;
+  /**
+   * For a file whose `read` throws until a page has been fetched. Fetches what the reads since its last call have
+   * missed, or returns undefined if they missed nothing.
+   */
+  readonly fetchMissed?: () => Promise<void> | undefined;
 }
 
 export class SourceDatabase {
   /** The size of the database in bytes, which can differ from the file size. */
   readonly size: number;
   readonly #file: VirtualFile;
+  readonly #fetchMissed: SourceOptions['fetchMissed'];
   readonly #exports: Exports;
   readonly #heap: Heap;
   readonly #pointer: Pointer;
   readonly #out: Pointer;
 
-  private constructor(file: VirtualFile) {
+  private constructor(file: VirtualFile, fetchMissed: SourceOptions['fetchMissed']) {
     const instance = new Instance();
     const { exports } = instance;
     this.size = file.size;
     this.#file = file;
+    this.#fetchMissed = fetchMissed;
     this.#exports = exports;
     this.#heap = instance.heap;
     this.#out = instance.out;
@@ -80,17 +87,34 @@ export class SourceDatabase {
   }
 
   /** Throws DqliteError UNSUPPORTED if the file is not an SQLite database, DAMAGED if SQLite cannot read it. */
-  static async open({ main, wal, onRead = () => {} }: SourceOptions): Promise<SourceDatabase> {
+  static async open({ main, wal, onRead = () => {}, fetchMissed }: SourceOptions): Promise<SourceDatabase> {
     const overlay = wal === undefined ? undefined : readWal(wal);
     const file = new VirtualFile(main, wal, overlay, onRead);
-    const source = new SourceDatabase(file);
+    const source = new SourceDatabase(file, fetchMissed);
     try {
-      for (const _row of source.query('SELECT count(*) FROM sqlite_schema')) break;
+      await source.fetching(() => source.texts('SELECT count(*) FROM sqlite_schema'));
     } catch (error) {
       source.close();
       throw error;
     }
     return source;
+  }
+
+  /** Runs `work`, and runs it again whenever it has needed pages that had not been fetched. */
+  async fetching<Result>(work: () => Result): Promise<Result> {
+    for (;;) {
+      let fetched: Promise<void> | undefined;
+      try {
+        const result = work();
+        // SQLite ignores some read errors.
+        fetched = this.#fetchMissed?.();
+        if (fetched === undefined) return result;
+      } catch (error) {
+        fetched = this.#fetchMissed?.();
+        if (fetched === undefined) throw error;
+      }
+      await fetched;
+    }
   }
 
   /** Returns each row of a query as an array. Throws DqliteError SQLITE. */

@@ -15,10 +15,11 @@ export interface Reader {
 
 export function sourceReader(source: SourceDatabase): Reader {
   return {
-    select: async (expressions, rest) => [...source.query(`SELECT ${expressions.join(', ')} ${rest}`)],
-    async exec(sql) {
-      for (const statement of ['PRAGMA query_only = OFF', sql, 'PRAGMA query_only = ON']) source.texts(statement);
-    },
+    select: (expressions, rest) => source.fetching(() => [...source.query(`SELECT ${expressions.join(', ')} ${rest}`)]),
+    exec: sql =>
+      source.fetching(() => {
+        for (const statement of ['PRAGMA query_only = OFF', sql, 'PRAGMA query_only = ON']) source.texts(statement);
+      }),
   };
 }
 

@@ -2,9 +2,10 @@
 
 import { pack } from '../../host/index.ts';
 import { DecodeError, Writer } from '../../lib/bytes.ts';
-import { PAGE_SIZE, sizeField, statedSize } from '../../pages/index.ts';
+import { PAGE_SIZE } from '../../pages/index.ts';
 import { decodeCommand, framesSize, type FramesCommand } from '../../protocol/disk/index.ts';
 import type { Entry, Index, Term } from '../../raft/index.ts';
+import { BoundaryFinder } from './boundaries.ts';
 import { ENTRY_TYPES, type Moment } from './chunk.ts';
 import { writeDelta } from './delta.ts';
 import {
@@ -46,32 +47,11 @@ class DatabaseHistory {
   readonly boundaries: Boundary[] = [];
   /** The previous command without its page numbers and pages. */
   envelope: Uint8Array = new Uint8Array();
-  /** The database size in pages, if it is known from a command in this object. */
-  #size: number | undefined = undefined;
+  readonly finder = new BoundaryFinder();
 
   constructor(number: number, name: Uint8Array) {
     this.number = number;
     this.name = new Uint8Array(name);
-  }
-
-  /** Records the command if it is a `Boundary`. Follows the size rules of `Database.apply`. */
-  classify(entry: Index, command: FramesCommand): void {
-    const { part, count, lastPage, firstPageIndex } = command;
-    const header = firstPageIndex < 0 ? undefined : command.pageData(firstPageIndex);
-    const isDeletion = header !== undefined && part === undefined && count === 1 && sizeField(header) === 0;
-    const stated = header && statedSize(header);
-    const known = this.#size;
-    const isPlain =
-      header === undefined
-        ? lastPage <= (known ?? Infinity)
-        : stated !== undefined && stated >= Math.max(known ?? Infinity, lastPage);
-    if (isPlain && part === undefined) {
-      this.#size = stated ?? known;
-      return;
-    }
-    this.#size = part === undefined ? stated : undefined;
-    const [isFirst, isLast] = [(part?.pagesBefore ?? 0) === 0, part?.isLast ?? true];
-    this.boundaries.push({ entry, isFirst, isLast, size: isDeletion ? 1 : (stated ?? 0) });
   }
 }
 
@@ -133,7 +113,8 @@ export class MergedBuilder {
     const key = String.fromCharCode(...name);
     const database = this.#databases.get(key) ?? new DatabaseHistory(this.#databases.size, name);
     this.#databases.set(key, database);
-    database.classify(index, command);
+    const boundary = database.finder.next(index, command);
+    if (boundary !== undefined) database.boundaries.push(boundary);
     this.#kinds.push(FIRST_DATABASE + database.number);
     this.#counts.push(count);
     const envelope = joined([data.subarray(0, framesSize(name, 0)), data.subarray(framesSize(name, count))]);

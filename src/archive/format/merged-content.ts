@@ -115,7 +115,7 @@ export class MergedContent {
     }
   }
 
-  /** Looks up pages through the index, like `PageReader`, so that `verify` also checks the index. */
+  /** Looks up pages through the index, like `PageIndex`, so that `verify` also checks the index. */
   #stateOf({ name, boundaries, pages, blocks }: DatabaseIndex, number: number): DatabaseState {
     const cursors = new Map<number, PageCursor>();
     const blockOfPage = new Map(pages.map((page, position) => [page, blocks[position]]));

@@ -161,9 +161,3 @@ export function decodeCommits(bytes: Uint8Array): CommitTable {
     rest: readBytes(reader, 'entry data'),
   };
 }
-
-/** Returns the byte range of a page block within its object. */
-export function blockRange(index: MergedIndex, indexSize: number, block: number): { offset: number; size: number } {
-  const before = index.blockSizes.slice(0, block).reduce((sum, size) => sum + size, 0);
-  return { offset: indexSize + index.commitsSize + before, size: index.blockSizes[block] ?? 0 };
-}

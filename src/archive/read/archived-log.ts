@@ -115,6 +115,22 @@ export class ArchivedLog {
     return new ArchivedLog(reader, timeline, { snapshot: undefined, chain }, last);
   }
 
+  /**
+   * Lists the same log again, avoiding unreadable objects. An unreadable snapshot is replaced by an earlier one and more
+   * of the log, if they exist. Rejects with `MissingError` if the listing has a gap.
+   */
+  async relisted(): Promise<ArchivedLog> {
+    const { reader, timeline, snapshot, lastIndex } = this;
+    if (snapshot !== undefined && reader.unreadable.has(snapshot.path)) {
+      const earlier = await basisOf(reader, timeline, lastIndex);
+      const isComplete = gapsIn(earlier.chain, (earlier.snapshot?.index ?? 0) + 1, lastIndex).length === 0;
+      if (isComplete) return new ArchivedLog(reader, timeline, earlier, lastIndex);
+    }
+    const first = this.chain[0]?.first;
+    const chain = first === undefined ? [] : await listedWithoutGaps(reader, timeline, first, lastIndex);
+    return new ArchivedLog(reader, timeline, { snapshot, chain }, lastIndex);
+  }
+
   /** Passes the snapshot to `sink`, if there is one, and then the entries to `apply`. Rejects with DqliteError. */
   async replay(
     sink: () => SnapshotSink,
@@ -164,7 +180,7 @@ export class ArchivedLog {
 }
 
 /** Rejects with `MissingError` if the listing has a gap. */
-export async function listedWithoutGaps(
+async function listedWithoutGaps(
   reader: ArchiveReader,
   timeline: Timeline,
   first: Index,

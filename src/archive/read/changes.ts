@@ -137,6 +137,6 @@ async function commandsIn(reader: ArchiveReader, { object, first, last }: Slice,
   return commands;
 }
 
-export function isSameName(a: Uint8Array, b: Uint8Array): boolean {
+function isSameName(a: Uint8Array, b: Uint8Array): boolean {
   return a.length === b.length && a.every((byte, i) => byte === b[i]);
 }

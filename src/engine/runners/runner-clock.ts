@@ -24,7 +24,7 @@ const SAMPLE_MS = 100;
 export class RunnerClock {
   /** The time that SQL sees, for example in `datetime('now')`. */
   wallMs = 0;
-  readonly #host: ThreadHost;
+  readonly #host: ThreadHost & Pick<Environment, 'sourceOf'>;
   readonly #control: Int32Array;
   #job = 0;
   #sampledAtMs = -Infinity;
@@ -37,12 +37,13 @@ export class RunnerClock {
 
   /** What SQLite needs from this thread. */
   environment(spill: SpillOptions | undefined): Environment {
-    const { random, sameBytes, temporaryFile } = this.#host;
+    const { random, sameBytes, temporaryFile, sourceOf } = this.#host;
     return {
       wallMs: () => this.wallMs,
       monotonicMs: () => this.monotonicMs(),
       fillRandom: bytes => random.fill(bytes),
       sameBytes,
+      sourceOf,
       spill: spill && temporaryFile && { afterBytes: spill.afterBytes, open: () => temporaryFile(spill.directory) },
     };
   }

@@ -11,6 +11,8 @@ import { checkArchive, type CheckContext } from './archive-check.ts';
 
 export interface RestoreContext extends CheckContext {
   readonly log: Log;
+  /** The data directory, for temporary files. */
+  readonly directory: string;
   readonly idFile: IdFile;
   readonly self: Identity;
   readonly secrets: () => readonly Uint8Array[];
@@ -32,7 +34,7 @@ export async function stageRestore(
   source: ArchivedCluster,
   signal?: AbortSignal,
 ): Promise<StagedRestore> {
-  const { host, logger, archive, log, idFile, self } = context;
+  const { host, logger, archive, log, directory, idFile, self } = context;
   const { clock } = host;
   const tools = await import('../../admin/index.ts');
   logger.warn(
@@ -41,13 +43,17 @@ export async function stageRestore(
   );
   let loggedMs = clock.monotonicMs();
   const opened = await tools.openArchive({ host, place: archive, cluster: source.cluster, secrets: context.secrets() });
-  const restored = await tools.restore(host, opened, undefined, (entry, last, share) => {
+  const onProgress = (entry: number, last: number, share: number): void => {
     signal?.throwIfAborted();
     if (clock.monotonicMs() - loggedMs < PROGRESS_MS) return;
     loggedMs = clock.monotonicMs();
     logger.info({ entry, last, percent: Math.floor(share * 100) }, 'the archive is being restored');
-  });
-  const snapshot = await tools.stageSnapshot(log, restored, self).finally(() => restored.engine.close());
+  };
+  const restored = await tools.restore(host, opened, undefined, { directory, onProgress });
+  const { lastIndex } = restored.point;
+  const snapshot = await tools
+    .stageSnapshot(log, restored, self, share => onProgress(lastIndex, lastIndex, share))
+    .finally(() => restored.pages.close());
   const [cluster, from] = [newClusterId(host.random), tools.originOf(restored.point)];
   try {
     // Without this record, a cluster that is lost again before its first base snapshot could not be restored.

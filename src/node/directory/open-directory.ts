@@ -120,7 +120,7 @@ async function begin(
   { options, host, logger, log, idFile, info, encryption }: Opened,
 ): Promise<void> {
   const { random } = host;
-  const { address } = options;
+  const { address, directory } = options;
   const noted = idFile.self?.address === address ? idFile.self.id : info?.id;
   const self = { id: newId(options, beginning, noted, random), address };
   // An interrupted restore leaves behind the identity of a cluster that was never created.
@@ -128,7 +128,8 @@ async function begin(
   if (beginning === 'found') {
     const archive = archiveOf(options);
     const secrets = (): readonly Uint8Array[] => encryption.archiveSecrets;
-    if (archive !== undefined && (await restoreAlone({ host, logger, archive, log, idFile, self, secrets }))) return;
+    if (archive !== undefined && (await restoreAlone({ host, logger, archive, log, directory, idFile, self, secrets })))
+      return;
     await log.bootstrap({ servers: [{ ...self, role: 'voter' }] });
     await idFile.write(self, { ...stale, cluster: newClusterId(random) });
   } else {

@@ -1,0 +1,64 @@
+/** One database of a restore point as the source of an undo or a fork. Its pages are fetched when they are needed. */
+
+import { PageCache, type PageReader } from '../../archive/index.ts';
+import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
+import { SourceDatabase } from '../transfer/source-database.ts';
+
+/**
+ * A statement that misses a page starts again. Read-ahead is at least this share of the pages that it had read, so all
+ * attempts together cost only a few times as much as the last one.
+ */
+const READ_AHEAD_SHARE = 0.25;
+
+/** Fetched pages stay available, mostly in a temporary file, until `close`. Methods reject with DqliteError. */
+export class RestoredSource {
+  readonly key: string;
+  readonly #cache: PageCache;
+
+  constructor(pages: PageReader, key: string) {
+    this.key = key;
+    this.#cache = new PageCache(pages);
+  }
+
+  /** Returns the size in bytes. */
+  async size(): Promise<number> {
+    return (await this.#cache.open([this.key]))[0]! * PAGE_SIZE;
+  }
+
+  /** Fetches all pages. Without this, a `SourceDatabase` can be read only within its method `fetching`. */
+  async fill(onProgress?: (share: number) => void): Promise<void> {
+    await this.size();
+    await this.#cache.fill(this.key, onProgress);
+  }
+
+  /** The caller must close the result. */
+  async open(): Promise<SourceDatabase> {
+    const [cache, key, size] = [this.#cache, this.key, await this.size()];
+    if (!cache.has(key, 1)) await cache.fetchAround(key, 1);
+    const image = new Uint8Array(PAGE_SIZE);
+    let [missed, readCount] = [0, 0];
+    // `SourceDatabase` reads at most one page at a time.
+    const read = (target: Uint8Array, offset: number): number => {
+      const [page, within] = [Math.floor(offset / PAGE_SIZE) + 1, offset % PAGE_SIZE];
+      if (!cache.read(key, page, image)) {
+        missed ||= page;
+        throw new Error(`page ${page} has not been fetched`);
+      }
+      readCount++;
+      target.set(
+        (page === 1 ? plainFirstPage(image, size / PAGE_SIZE) : image).subarray(within, within + target.length),
+      );
+      return target.length;
+    };
+    const fetchMissed = (): Promise<void> | undefined => {
+      const [page, minPages] = [missed, Math.max(1, Math.ceil(readCount * READ_AHEAD_SHARE))];
+      [missed, readCount] = [0, 0];
+      return page === 0 ? undefined : cache.fetchAround(key, page, minPages);
+    };
+    return SourceDatabase.open({ main: { size, read }, fetchMissed });
+  }
+
+  close(): void {
+    this.#cache.close();
+  }
+}

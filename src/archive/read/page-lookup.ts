@@ -1,0 +1,144 @@
+/** Fetches pages from the places that a `PageIndex` names. Each block is fetched once for all its pages. */
+
+import { DecodeError } from '../../lib/bytes.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE } from '../../pages/index.ts';
+import { decodeBlock, PageCursor, type PageVersions } from '../format/page-block.ts';
+import { readBlocks } from './blocks.ts';
+import type { IndexedDatabase } from './indexed-database.ts';
+import type { MergedBlock, PageIndex } from './page-index.ts';
+
+/** Consecutive pages of a database. `key` is its name as a byte string. */
+export interface PageRun {
+  readonly key: string;
+  readonly first: number;
+  readonly count: number;
+}
+
+export interface PageSink {
+  /** Returns whether to pass this page to `put`. Also called for pages that merely share a block with requested ones. */
+  wants(key: string, page: number): boolean;
+  /** `bytes` is valid only during the call. Undefined stands for a page of zeros. */
+  put(key: string, page: number, bytes: Uint8Array | undefined): void;
+}
+
+interface Wanted {
+  readonly database: IndexedDatabase;
+  readonly page: number;
+  /** The record to try next. */
+  readonly record: number;
+}
+
+/** Rejects with DqliteError or `FileError`. */
+export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], sink: PageSink): Promise<void> {
+  let pending: Wanted[] = [];
+  for (const { key, first, count } of runs) {
+    const database = index.databases.get(key);
+    for (let page = first; page < first + count; page++) {
+      if (!sink.wants(key, page)) continue;
+      if (database === undefined || page === LOCK_BYTE_PAGE) sink.put(key, page, undefined);
+      else pending.push({ database, page, record: index.find(database, page) });
+    }
+  }
+  const inSnapshot: (Wanted & { readonly slot: number })[] = [];
+  const image = new Uint8Array(PAGE_SIZE);
+  while (pending.length > 0) {
+    const inBlocks = new Map<MergedBlock, Wanted[]>();
+    for (const wanted of pending) {
+      const { database, page, record } = wanted;
+      const block = index.blockOf(record);
+      if (block !== undefined) {
+        if (inBlocks.get(block)?.push(wanted) === undefined) inBlocks.set(block, [wanted]);
+      } else if (record !== 0) {
+        index.readSpooled(record, image);
+        sink.put(database.key, page, image);
+      } else {
+        const slot = snapshotSlot(database, page);
+        if (slot === undefined) sink.put(database.key, page, undefined);
+        else inSnapshot.push({ database, page, record, slot });
+      }
+    }
+    pending = await fromMerged(index, inBlocks, sink);
+  }
+  if (inSnapshot.length > 0) await fromSnapshot(index, inSnapshot, sink);
+}
+
+const snapshotSlot = (database: IndexedDatabase, page: number): number | undefined =>
+  database.droppedAt(page) > 0 ? undefined : database.slots?.slotOf(page);
+
+/** Returns the pages whose block has no version that counts, each with its next older record. */
+async function fromMerged(
+  index: PageIndex,
+  inBlocks: ReadonlyMap<MergedBlock, readonly Wanted[]>,
+  sink: PageSink,
+): Promise<Wanted[]> {
+  const older: Wanted[] = [];
+  const use = (block: MergedBlock, content: Uint8Array): void => {
+    const stored = new Map<IndexedDatabase | undefined, Map<number, PageVersions>>();
+    for (const versions of decodeBlock(content)) {
+      const database = block.slice.databases[versions.database];
+      stored.set(database, (stored.get(database) ?? new Map<number, PageVersions>()).set(versions.page, versions));
+    }
+    for (const { database, page, record } of inBlocks.get(block)!) {
+      const versions = stored.get(database)?.get(page);
+      if (versions === undefined) throw new DecodeError(`page ${page} is missing from its block`, 0);
+      stored.get(database)!.delete(page);
+      const image = newestImage(block, database, versions);
+      if (image !== undefined) sink.put(database.key, page, image);
+      else older.push({ database, page, record: index.find(database, page, record) });
+    }
+    for (const [database, pages] of stored) {
+      if (database === undefined) continue;
+      for (const [page, versions] of pages) {
+        if (page === LOCK_BYTE_PAGE || !sink.wants(database.key, page)) continue;
+        const image = index.blockOf(index.find(database, page)) === block && newestImage(block, database, versions);
+        if (image) sink.put(database.key, page, image);
+      }
+    }
+  };
+  const blocks = [...inBlocks.keys()].toSorted((a, b) => a.number - b.number);
+  // The log of a restored cluster may begin in another cluster's archive, which has other keys.
+  for (const reader of new Set(blocks.map(({ slice }) => slice.reader))) {
+    await readBlocks(
+      reader,
+      blocks.filter(({ slice }) => slice.reader === reader),
+      use,
+    );
+  }
+  return older;
+}
+
+/** Returns the newest version in a block that was in effect at the restore point, if any. Throws DecodeError. */
+function newestImage(
+  { slice }: MergedBlock,
+  database: IndexedDatabase,
+  versions: PageVersions,
+): Uint8Array | undefined {
+  const first = Math.max(slice.first, database.droppedAt(versions.page) + 1);
+  const { entries } = versions;
+  const newest = entries.findLastIndex(
+    entry => entry >= first && entry <= slice.last && database.hasTakenEffect(entry),
+  );
+  if (newest === -1) return undefined;
+  const cursor = new PageCursor(versions);
+  for (let i = 0; i <= newest; i++) cursor.advance(entries[i]!);
+  return cursor.image;
+}
+
+function fromSnapshot(
+  index: PageIndex,
+  wanted: readonly (Wanted & { readonly slot: number })[],
+  sink: PageSink,
+): Promise<void> {
+  return index.snapshot!.read(wanted, (items, pageIn) => {
+    for (const { database, page, slot } of items) sink.put(database.key, page, pageIn(slot));
+    const { database, page: known, slot: knownSlot } = items[0]!;
+    for (const step of [-1, 1]) {
+      for (let distance = step; pageIn(knownSlot + distance) !== undefined; distance += step) {
+        const [page, slot] = [known + distance, knownSlot + distance];
+        if (page === LOCK_BYTE_PAGE || snapshotSlot(database, page) !== slot || !sink.wants(database.key, page))
+          continue;
+        if (index.find(database, page) === 0) sink.put(database.key, page, pageIn(slot));
+      }
+    }
+  });
+}

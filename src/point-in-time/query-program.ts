@@ -1,0 +1,77 @@
+/** The thread that serves the clients of a restore point (`past-server.ts`). It blocks while pages are fetched. */
+
+import { runnerMain } from '../engine/index.ts';
+import {
+  BorrowedStream,
+  nodeHost,
+  type Clock,
+  type StreamMessage,
+  type ThreadMain,
+  type ThreadPort,
+  type Threads,
+} from '../host/index.ts';
+import { PageChannel, type PageRequest } from './page-channel.ts';
+import { QueryEngine, type QuerySetup } from './query-engine.ts';
+
+export type ToQueryThread =
+  | { readonly kind: 'begin'; readonly setup: QuerySetup; readonly directory: string }
+  | { readonly kind: 'connect'; readonly stream: number }
+  | StreamMessage;
+
+export type FromQueryThread = { readonly kind: 'ready' } | PageRequest | StreamMessage;
+
+const RUNNER = { module: new URL('./query-runner-program.js', import.meta.url).href, isBackground: true };
+
+/**
+ * Time limits count at most this much of each wait for pages. A slow archive thus fails no statement, but a read that
+ * waits often moves to a runner, where it can be interrupted and delays no other client.
+ */
+const COUNTED_WAIT_MS = 0.5;
+
+export const main: ThreadMain = port => {
+  const host = nodeHost();
+  let skippedMs = 0;
+  const clock: Clock = {
+    monotonicMs: () => host.clock.monotonicMs() - skippedMs,
+    wallMs: () => host.clock.wallMs(),
+    setTimer: (...timer) => host.clock.setTimer(...timer),
+    defer: callback => host.clock.defer(callback),
+  };
+  const channel = new PageChannel(
+    request => port.post(request),
+    wait => {
+      const startMs = host.clock.monotonicMs();
+      wait();
+      skippedMs += Math.max(0, host.clock.monotonicMs() - startMs - COUNTED_WAIT_MS);
+    },
+  );
+  const streams = new Map<number, BorrowedStream>();
+  let engine: QueryEngine;
+  return received => {
+    const message = received as ToQueryThread;
+    if (message.kind === 'begin') {
+      // A rejection terminates the thread, and its parent reports the error.
+      void QueryEngine.start({ ...host, clock }, message.setup, channel.sourceOf).then(started => {
+        engine = started;
+        engine.useThreads(runnerThreads(host.threads, port), message.directory);
+        port.post({ kind: 'ready' } satisfies FromQueryThread);
+      });
+    } else if (message.kind === 'connect') {
+      const stream = new BorrowedStream(message.stream, 'this process', port, () => streams.delete(message.stream));
+      streams.set(message.stream, stream);
+      engine.accept(stream);
+    } else streams.get(message.stream)?.received(message);
+  };
+};
+
+/** Starts read runners that get their pages from the archive, and forwards their requests. */
+function runnerThreads(threads: Threads, parent: ThreadPort): Threads {
+  return {
+    start: (program, handlers) =>
+      threads.start(program.main === runnerMain ? RUNNER : program, {
+        received: message =>
+          (message as { kind: string }).kind === 'pages' ? parent.post(message) : handlers.received(message),
+        ended: error => handlers.ended(error),
+      }),
+  };
+}

@@ -1,0 +1,210 @@
+/** Reading a restore point page by page: what it costs, and what happens when objects or the local disk fail. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
+import { Archive, PageCache, PageReader, type SpoolOptions } from '../../src/archive/index.ts';
+import { DatabaseSlots } from '../../src/archive/read/snapshot-pages.ts';
+import { DqliteError } from '../../src/lib/errors.ts';
+import { PAGE_SIZE } from '../../src/pages/index.ts';
+import { simulatedTemporaryFile } from '../../src/simulation/temporary-file.ts';
+import { framesEntry, headerPage } from '../support/archive/model.ts';
+import { DATABASE, SYNTHETIC_CLUSTER, writeSyntheticArchive } from '../support/archive/synthetic-archive.ts';
+import { freshSeed } from '../support/fresh-seed.ts';
+import { ArchiveWorld, SPOOL, type Checkpoint } from './archive-world.ts';
+
+const MIB = 1024 * 1024;
+
+function write(world: ArchiveWorld, name: string, size: number, numbers: readonly number[]): void {
+  const pages = numbers.map(number => {
+    const image = new Uint8Array(PAGE_SIZE);
+    world.random.fill(image.subarray(-16));
+    return [number, number === 1 ? headerPage(size) : image] as const;
+  });
+  const entry = framesEntry(world.term, name, pages);
+  world.workload.model.apply(entry);
+  world.commit(entry);
+}
+
+const upTo = (count: number): number[] => Array.from({ length: count }, (_, i) => i + 1);
+
+for (const format of [1, 2]) {
+  test(`format ${format}: pages equal a full replay at every entry, in snapshots, merged objects and chunks`, async t => {
+    const seed = freshSeed();
+    t.diagnostic(`seed ${seed}`);
+    const world = new ArchiveWorld({ seed, nodes: 2, oddities: 0.6, hasInlineThreads: true });
+    world.nodes[1]!.format = format;
+    await world.run(async () => {
+      const checkpoints: Checkpoint[] = [];
+      const compare = async (): Promise<void> => {
+        await world.sleep(2000);
+        for (const { index, digest } of checkpoints.splice(0, 40)) {
+          assert.deepEqual(await world.replay(index), { index, digest });
+          assert.deepEqual(await world.restore(index), { index, digest });
+        }
+      };
+      for (let i = 1; i <= 240; i++) {
+        if (world.random.chance(0.03)) world.elect(world.nodes[0]!);
+        world.commit();
+        checkpoints.push(world.checkpoint());
+        await world.sleep(i % 100 === 50 ? 25 * HOUR_MS : world.random.float() * 30_000);
+        if (i % 60 === 0) await compare();
+      }
+      while (checkpoints.length > 0) await compare();
+    });
+    assert.ok(world.paths('state').some(path => path.endsWith(format === 1 ? '.last' : '.index')));
+  });
+}
+
+test('a flipped bit anywhere in the archive never changes a page', async t => {
+  const seed = freshSeed();
+  t.diagnostic(`seed ${seed}`);
+  const world = new ArchiveWorld({ seed, nodes: 1, hasInlineThreads: true });
+  await world.run(async () => {
+    for (const pauseMs of [25 * HOUR_MS, HOUR_MS, 2 * HOUR_MS, 2000]) {
+      write(world, 'large', 200, upTo(pauseMs > 2 * HOUR_MS ? 200 : 20));
+      await world.sleep(2000);
+      for (let i = 0; i < 20; i++) world.commit();
+      await world.sleep(pauseMs);
+    }
+    world.nodes[0]!.kill();
+    const { index, digest } = world.checkpoint();
+    const outcomes = new Set<string>();
+    for (const path of (['state', 'merged', 'log'] as const).flatMap(folder => world.paths(folder))) {
+      const { bytes } = world.objects.stored.get(path)!;
+      // The first bytes of a snapshot part are its block table.
+      for (const offset of [0, 4, ...Array.from({ length: 8 }, () => world.random.below(bytes.length))]) {
+        bytes[offset]! ^= 1;
+        const outcome = await world.restore(index).catch((error: unknown) => error);
+        bytes[offset]! ^= 1;
+        if (!(outcome instanceof DqliteError)) assert.deepEqual(outcome, { index, digest }, `${path} at ${offset}`);
+        else assert.match(outcome.message, /is damaged|is encrypted/);
+        if (outcome instanceof DqliteError && outcome.code === 'DAMAGED') outcomes.add(path.split('/')[1]!);
+      }
+    }
+    assert.deepEqual([...outcomes], ['merged', 'log'], 'the log from entry 1 replaces a damaged snapshot');
+  });
+});
+
+test('a damaged block fails only the reads that need it', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
+  await world.run(async () => {
+    write(world, 'large', 200, upTo(200));
+    await world.sleep(25 * HOUR_MS);
+    world.nodes[0]!.kill();
+    for (const path of [...world.paths('merged'), ...world.paths('log')]) world.objects.stored.delete(path);
+    world.damage(world.paths('state').find(path => path.endsWith('.pages'))!);
+    const cache = new PageCache(await PageReader.open(await (await world.open()).logsAt(undefined), SPOOL));
+    await cache.open(['large']);
+    await assert.rejects(cache.fetchAround('large', 200), {
+      code: 'DAMAGED',
+      message: /00001.pages is damaged: checksum/,
+    });
+    await cache.fetchAround('large', 100);
+    const image = new Uint8Array(PAGE_SIZE);
+    assert.ok(cache.read('large', 100, image) && !cache.has('large', 200));
+    assert.deepEqual(image, world.workload.model.databases.get('large')![99]);
+  });
+});
+
+test('the neighbors of a page are cached from its block only if they have not changed since', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
+  await world.run(async () => {
+    write(world, 'large', 60, upTo(60));
+    await world.sleep(25 * HOUR_MS);
+    world.commit();
+    for (const pages of [[10, 11, 12], [12, 40], [41]]) {
+      await world.sleep(10 * MINUTE_MS);
+      write(world, 'large', 60, pages);
+    }
+    await world.sleep(2000);
+    const cache = new PageCache(await PageReader.open(await (await world.open()).logsAt(undefined), SPOOL));
+    await cache.open(['large']);
+    for (const page of [10, 30]) await cache.fetchAround('large', page);
+    assert.deepEqual(
+      upTo(60).filter(page => !cache.has('large', page)),
+      [12, 40, 41],
+    );
+  });
+});
+
+test('a restore of many small databases shares its requests among them', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
+  await world.run(async () => {
+    for (const i of upTo(300)) write(world, `db${i}`, 3, upTo(3));
+    await world.sleep(25 * HOUR_MS);
+    for (const i of upTo(300)) write(world, `db${i}`, 4, [1, 4]);
+    await world.sleep(10 * MINUTE_MS);
+    let reads = 0;
+    world.objects.served = ({ kind, caller }) => void (reads += Number(kind === 'read' && caller === 'restore'));
+    await world.assertRestores(world.checkpoint());
+    assert.ok(reads <= 12, `${reads} reads`);
+  });
+});
+
+test('reading a large database with scattered changes', async t => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
+  world.nodes[0]!.kill();
+  const objects = world.objects.at('restore', world.clock);
+  const sizes = { databaseBytes: 40 * MIB, logBytes: 8 * MIB };
+  await world.run(() =>
+    writeSyntheticArchive(objects, { ...sizes, nowMs: world.clock.wallMs(), random: world.random }),
+  );
+  const storedBytes = [...world.objects.stored.values()].reduce((sum, { bytes }) => sum + bytes.length, 0);
+  const measured = (
+    spool: SpoolOptions,
+    work: (pages: PageReader) => Promise<unknown>,
+  ): Promise<{ reads: number; bytes: number }> =>
+    world.run(async () => {
+      const archive = await Archive.open(objects, SYNTHETIC_CLUSTER, [], world.clock);
+      const pages = await PageReader.open(await archive.logsAt(undefined), spool);
+      const counts = { reads: 0, bytes: 0 };
+      world.objects.served = (_request, size) =>
+        Object.assign(counts, { reads: counts.reads + 1, bytes: counts.bytes + size });
+      await work(pages).finally(() => pages.close());
+      return counts;
+    });
+  const inMemory = (maxMemoryBytes: number): SpoolOptions => ({
+    ...{ memoryBytes: MIB, maxMemoryBytes },
+    open: () => simulatedTemporaryFile('tmp', () => 'ENOSPC'),
+  });
+  const stream = async (pages: PageReader): Promise<void> => {
+    for await (const _piece of PageCache.stream(pages, [DATABASE]));
+  };
+
+  await t.test('a stream fetches each block once, and holds two windows and the later pages of the log', async () => {
+    const { bytes } = await measured(inMemory(36 * MIB), stream);
+    assert.ok(bytes <= storedBytes, `${bytes} of ${storedBytes} bytes`);
+  });
+
+  await t.test('a full disk fails a read only at the memory limit', async () => {
+    await assert.rejects(measured(inMemory(2 * MIB), stream), {
+      code: 'IO',
+      message: /cannot be stored temporarily: .*ENOSPC/,
+    });
+  });
+
+  for (const step of [1, -1]) {
+    await t.test(`read-ahead doubles in a scan with step ${step}`, async () => {
+      let fetches = 0;
+      await measured(inMemory(Infinity), async pages => {
+        const cache = new PageCache(pages);
+        const [size] = (await cache.open([DATABASE])) as [number];
+        for (let page = step > 0 ? 1 : size; page >= 1 && page <= size; page += step) {
+          if (!cache.has(DATABASE, page)) await cache.fetchAround(DATABASE, page).then(() => fetches++);
+        }
+        cache.trim(Infinity);
+        assert.ok(!cache.has(DATABASE, 1), 'a cache that has outgrown memory and the disk starts over');
+      });
+      assert.ok(fetches <= 16, `${fetches} fetches`);
+    });
+  }
+});
+
+test('the last WAL frame of a page in a snapshot of C dqlite replaces the main file', () => {
+  const slots = new DatabaseSlots({ name: new Uint8Array(), mainPages: 3, walPages: [2, 5, 2, 6], pageCount: 5 }, 10);
+  assert.deepEqual(
+    upTo(6).map(page => slots.slotOf(page)),
+    [10, 15, 12, undefined, 14, undefined],
+  );
+});
