@@ -98,7 +98,8 @@ SQL and logging:
   --log-level LEVEL        ${LOG_LEVELS.join(', ')} (default: info); the log goes to stderr
 
 A SIZE is written like 2GB or 512MiB, and a DURATION like 500ms, 30s, 5m, 12h or 7d. A bare number has the unit in the
-option's name. The node prints "ready <address>" once it accepts connections, after "http <address>" if --http is set.`;
+option's name. The node prints "ready <address>" once it accepts connections. With --http, it first prints
+"http <address>".`;
 
 const OPTIONS = {
   id: { type: 'string' },

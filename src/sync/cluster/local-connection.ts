@@ -88,8 +88,8 @@ export class LocalConnection {
   }
 
   /**
-   * Must be called when this process has a new replica. The channel is ready after the next response from the node's
-   * thread.
+   * Reconnects after this process gets a new replica. The connection can read from that replica only after the next
+   * response from the node's thread.
    */
   reopen(): void {
     this.#replica.reopen();

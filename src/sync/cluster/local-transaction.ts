@@ -94,7 +94,8 @@ export class LocalTransaction {
 
   #endAutocommit(): void {
     const { isOpen, hasCommitted } = this.#local;
-    // A user function may leave a transaction open, but its earlier commits must not wait for the end of that one.
+    // A user function may leave a transaction open, unless it has already committed another one. Those commits must be
+    // shipped now, so the open transaction is rolled back.
     if (isOpen && !hasCommitted) return;
     this.#end();
     if (isOpen) throw leftOpen();
