@@ -98,7 +98,7 @@ export class Client extends Executor implements AsyncDisposable {
     this.#host = host;
     this.#channels = channels;
     this.#closed = closed;
-    const temporaryObjects = new TemporaryObjects();
+    const temporaryObjects = new TemporaryObjects(settings.maxConnections);
     this.#soleCaller = settings.maxConnections > 1 ? new SoleCaller(temporaryObjects) : undefined;
     this.#pool = new Pool({ ...settings, host, soleCaller: this.#soleCaller, temporaryObjects }, finder, channels);
     this.#replica = embedded && new LocalReplica(settings, embedded, host, finder, channels);
@@ -110,7 +110,6 @@ export class Client extends Executor implements AsyncDisposable {
       retries,
       pool: this.#pool,
       soleCaller: this.#soleCaller,
-      temporaryObjects,
       replica: this.#replica,
       format: options => this.format(options),
     });
@@ -256,6 +255,7 @@ export class Client extends Executor implements AsyncDisposable {
     try {
       const session = this.#pool.takeIdle() ?? (await this.#pool.acquire(cancellation));
       session.isAltered = false;
+      session.isReserved = true;
       return new Reserved(this.#owner, session, () => this.#takeBack(session));
     } finally {
       cancellation?.end();
@@ -267,6 +267,7 @@ export class Client extends Executor implements AsyncDisposable {
     if (session.isAltered) return this.#pool.discard(session);
     // If the server has lost leadership, `rollback` fails and closes the connection.
     await session.rollback();
+    session.isReserved = false;
     this.#pool.release(session);
   }
 

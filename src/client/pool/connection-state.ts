@@ -39,11 +39,11 @@ export const TEMPORARY_HINT: string = `use ${RESERVE}, or transaction()`;
 
 export function connectionUse(sql: string, statements: readonly StatementText[]): ConnectionUse {
   const setting = statements.some(({ kind }) => kind === 'pragma') ? SETTING.exec(sql)?.[1] : undefined;
-  if (setting !== undefined)
-    return { ...NONE, defect: defect('setting', `PRAGMA ${setting} changes`, `use ${RESERVE}`) };
-  if (!SUSPICIOUS.test(sql)) return NONE;
+  if (setting === undefined && !SUSPICIOUS.test(sql)) return NONE;
   const uses = objectUses(sql);
   const created = uses.flatMap(use => use.created ?? []);
+  if (setting !== undefined)
+    return { created, defect: defect('setting', `PRAGMA ${setting} changes`, `use ${RESERVE}`) };
   let hasInserted = false;
   let hasChanged = false;
   let isUnused = false;

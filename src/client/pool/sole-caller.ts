@@ -43,14 +43,14 @@ export class SoleCaller {
   }
 
   /** Must be called before a statement outside of a transaction runs on a pooled connection. Throws DqliteError USAGE. */
-  admit(connection: Connection, { connectionUse: { defect, created }, sql }: Plan): void {
+  admit(connection: Connection, { connectionUse: { defect }, sql }: Plan): void {
     const { home } = this.#temporary;
     const isTemporary = defect?.state === 'temporary';
     if (defect?.state === 'counters' && this.#writer !== connection && this.#writer !== 'none') {
       throw rejection(defect, sql);
     }
     if (isTemporary && (this.#isOverlapping || (home ?? connection) !== connection)) throw rejection(defect, sql);
-    if (isTemporary || connection === home) this.#temporary.adopt(connection, created);
+    if (isTemporary) this.#temporary.adopt(connection);
   }
 
   /** Must be called before every statement. */

@@ -16,6 +16,8 @@ export interface Connection {
   /** The temporary objects that statements on it have created. */
   readonly temporary: readonly SchemaObject[];
   readonly isResumed: boolean;
+  readonly isReserved: boolean;
+  readonly inTransaction: boolean;
 }
 
 interface Tracked extends SchemaObject {
@@ -31,21 +33,34 @@ interface TrackedRun {
   readonly end: (isDone: boolean) => void;
 }
 
-/** A transaction or a savepoint, with the objects that were dropped or replaced in it. */
+/** What a statement did to the object with this key. `previous` is undefined if it created the object. */
+interface Change {
+  readonly key: string;
+  readonly previous: Tracked | undefined;
+}
+
+/** A transaction or a savepoint. */
 interface Level {
   /** Undefined for BEGIN. */
   readonly name: string | undefined;
-  readonly removed: Tracked[];
+  readonly changes: Change[];
 }
 
 /** Triggers have a namespace of their own. */
 const keyOf = ({ type, name }: SchemaObject): string => `${type === 'trigger' ? type : 'table'} ${name}`;
+
+const changesOf = (levels: readonly Level[]): Change[] => levels.flatMap(({ changes }) => changes);
 
 export class TemporaryObjects {
   #home: Connection | undefined = undefined;
   #objects = new Map<string, Tracked>();
   readonly #transactions = new Map<Connection, Level[]>();
   readonly #uses = new WeakMap<Plan, readonly ObjectUse[]>();
+  readonly #hasOneConnection: boolean;
+
+  constructor(maxConnections: number) {
+    this.#hasOneConnection = maxConnections === 1;
+  }
 
   /** The connection that holds the objects. Objects of any other connection are lost. */
   get home(): Connection | undefined {
@@ -58,9 +73,9 @@ export class TemporaryObjects {
     return this.#objects.size > 0;
   }
 
-  /** Makes this the home connection, unless `objects` is empty. Lost objects are replaced by `begin`. */
-  adopt(connection: Connection, objects: readonly SchemaObject[]): void {
-    if (objects.length > 0) this.#home = connection;
+  /** Makes this the home connection. `objects` are those that it already has. */
+  adopt(connection: Connection, objects: readonly SchemaObject[] = []): void {
+    this.#home = connection;
     for (const object of objects) {
       if (!this.#objects.has(keyOf(object))) this.#objects.set(keyOf(object), { ...object, connection });
     }
@@ -68,15 +83,20 @@ export class TemporaryObjects {
 
   /** Whether a statement must go through `begin`. */
   concern(connection: Connection, { connectionUse }: Plan): boolean {
-    return this.exist || this.#transactions.size > 0 || (connection.isResumed && connectionUse.created.length > 0);
+    return this.exist || this.#transactions.size > 0 || (connectionUse.created.length > 0 && this.#lasts(connection));
+  }
+
+  /** Whether later calls will use the objects that are created on this connection. */
+  #lasts(connection: Connection): boolean {
+    return connection.isResumed || (!connection.isReserved && (this.#hasOneConnection || connection === this.home));
   }
 
   /** Throws DqliteError USAGE if the statement needs an object that the connection does not have. */
   begin(connection: Connection, plan: Plan): TrackedRun {
-    if (connection.isResumed) this.adopt(connection, plan.connectionUse.created);
+    if (plan.connectionUse.created.length > 0 && this.#lasts(connection)) this.adopt(connection);
     for (const [other, levels] of this.#transactions) {
       if (!other.isBroken) continue;
-      this.#undo(levels);
+      this.#undo(changesOf(levels), false);
       this.#transactions.delete(other);
     }
     const uses = this.#uses.get(plan) ?? objectUses(plan.sql);
@@ -85,7 +105,7 @@ export class TemporaryObjects {
     const objects = plan.altersConnection ? new Map(this.#objects) : this.#objects;
     let sql = '';
     let copied = 0;
-    const removed = uses.map((use, i) => {
+    const changes = uses.map((use, i) => {
       const { dropped } = use;
       const target = dropped && objects.get(keyOf(dropped));
       const isLostTarget = target !== undefined && target.type === dropped!.type && target.connection !== this.home;
@@ -99,8 +119,8 @@ export class TemporaryObjects {
     return {
       plan: copied === 0 ? plan : new Plan(sql + plan.sql.slice(copied), { isAtomic: plan.isSingle }),
       end: isDone => {
-        if (!isDone) return this.#undo([{ name: undefined, removed: removed.flat() }]);
-        for (const [i, use] of uses.entries()) this.#ran(connection, plan.statements[i]!, use, removed[i]!);
+        if (!isDone) return this.#undo(changes.flat(), plan.isSingle && !connection.isBroken);
+        for (const [i, use] of uses.entries()) this.#ran(connection, plan.statements[i]!, use, changes[i]!);
       },
     };
   }
@@ -112,16 +132,19 @@ export class TemporaryObjects {
       const { type, name, table, isReported } = object;
       const isTrigger = type === 'trigger';
       if (isTrigger ? !isChange : !use.tables.includes(name)) continue;
+      if (object.connection === connection) continue;
       if (object.connection === this.home) {
-        if (connection === this.home || connection.temporary.length > 0 || created.length > 0) continue;
+        if (connection.temporary.length > 0 || created.length > 0) continue;
         const message = `the temporary object ${name} belongs to a single connection, but calls share a connection pool`;
         throw rejection({ message, hint: TEMPORARY_HINT }, plan.sql);
       }
       // Any write might reach the trigger's table through a cascade, so the first one reports the loss.
       if (isTrigger && isReported === true && use.written !== table) continue;
-      // A view may be created before its tables.
-      const isRecreated = use.created?.type === 'view' ? created.some(one => one.name === name) : false;
-      if (!isTrigger && (isRecreated || use.created?.name === name)) continue;
+      if (!isTrigger && use.created?.name === name) continue;
+      // A setup script may write before it creates a trigger, and may create views and triggers before their tables.
+      const isDeferred =
+        use.created?.type === 'view' || (use.created?.type === 'trigger' && use.created.table !== name);
+      if ((isTrigger || isDeferred) && created.some(one => keyOf(one) === keyOf(object))) continue;
       for (const other of objects.values()) other.isReported ||= isChange && other.connection !== this.home;
       const message = `the temporary object ${name} was lost with its connection`;
       const hint = `create it again, or run DROP ${type.toUpperCase()} IF EXISTS temp.${quoteName(name)}`;
@@ -129,50 +152,63 @@ export class TemporaryObjects {
     }
   }
 
-  /** Applies a statement to `objects`, and returns those that it drops or replaces. */
-  #apply(objects: Map<string, Tracked>, connection: Connection, use: ObjectUse): Tracked[] {
+  /** Applies a statement to `objects`. */
+  #apply(objects: Map<string, Tracked>, connection: Connection, use: ObjectUse): Change[] {
     const { created, dropped, renamedTo, tables } = use;
     const { home } = this;
     const removed: Tracked[] = [];
     const added: Tracked[] = [];
+    const known = created && objects.get(keyOf(created));
+    const isRecreated = known !== undefined && known.connection !== home && known.connection !== connection;
     for (const object of objects.values()) {
-      const isLost = object.connection !== home;
-      if (!isLost && connection !== home) continue;
+      if (object.connection === home && connection !== home) continue;
       if (dropped !== undefined) {
         const isAttached = object.table === dropped.name && (dropped.type === 'table' || dropped.type === 'view');
         if (isAttached || (object.type === dropped.type && object.name === dropped.name)) removed.push(object);
-      } else if (created !== undefined && isLost && keyOf(created) === keyOf(object)) removed.push(object);
-      else if (renamedTo !== undefined && (object.table ?? object.name) === tables[0]) {
+      } else if (renamedTo !== undefined && (object.table ?? object.name) === tables[0]) {
         removed.push(object);
         added.push({ ...object, [object.table === undefined ? 'name' : 'table']: renamedTo });
+      } else if (isRecreated && known.type !== 'trigger' && object.table === known.name) {
+        // The application may fill the new table before it creates the triggers again.
+        added.push({ ...object, table: undefined });
       }
     }
     // A script may drop an object and create it again.
-    const isKnown = created !== undefined && this.#objects.has(keyOf(created));
-    if (isKnown && connection === home) added.push({ ...created, connection });
+    const isNew =
+      known === undefined && created !== undefined && (this.#lasts(connection) || this.#objects.has(keyOf(created)));
+    if (isNew || isRecreated) {
+      if (home === undefined) this.adopt(connection);
+      added.push({ ...created!, connection });
+    }
+    const changes = [...removed, ...added].map(keyOf).map(key => ({ key, previous: objects.get(key) }));
     for (const object of removed) objects.delete(keyOf(object));
     for (const object of added) objects.set(keyOf(object), object);
-    return removed;
+    return changes;
   }
 
-  /** Follows the connection's transaction, because a rollback brings removed objects back. */
-  #ran(connection: Connection, { kind }: StatementText, { lastName }: ObjectUse, removed: readonly Tracked[]): void {
-    const levels = this.#transactions.get(connection) ?? [];
+  /** Follows the connection's transaction, because a rollback undoes the changes. */
+  #ran(connection: Connection, { kind }: StatementText, { lastName }: ObjectUse, changes: readonly Change[]): void {
+    // A transaction may have begun before the first object was created.
+    const levels =
+      this.#transactions.get(connection) ?? (connection.inTransaction ? [{ name: undefined, changes: [] }] : []);
     const named = levels.findLastIndex(({ name }) => name === lastName);
-    // If BEGIN succeeds, an error has ended the previous transaction.
-    if (kind === 'begin' || kind === 'rollback') this.#undo(levels.splice(0));
+    // If BEGIN succeeds, an error has ended the previous transaction. Some of the changes may be later than that.
+    if (kind === 'begin' || kind === 'rollback') this.#undo(changesOf(levels.splice(0)), kind === 'rollback');
     else if (kind === 'commit') levels.length = 0;
-    else if (kind === 'rollbackTo' && named !== -1) this.#undo(levels.splice(named));
-    else if (kind === 'release' && named !== -1) removed = levels.splice(named).flatMap(level => level.removed);
-    levels.at(-1)?.removed.push(...removed);
-    if (kind === 'begin') levels.push({ name: undefined, removed: [] });
-    else if (kind === 'savepoint' || kind === 'rollbackTo') levels.push({ name: lastName, removed: [] });
+    else if (kind === 'rollbackTo' && named !== -1) this.#undo(changesOf(levels.splice(named)), true);
+    else if (kind === 'release' && named !== -1) changes = changesOf(levels.splice(named));
+    levels.at(-1)?.changes.push(...changes);
+    if (kind === 'begin') levels.push({ name: undefined, changes: [] });
+    else if (kind === 'savepoint' || kind === 'rollbackTo') levels.push({ name: lastName, changes: [] });
     if (levels.length === 0) this.#transactions.delete(connection);
     else this.#transactions.set(connection, levels);
   }
 
-  #undo(levels: readonly Level[]): void {
-    for (const object of levels.flatMap(({ removed }) => removed).toReversed())
-      this.#objects.set(keyOf(object), object);
+  /** Created objects are forgotten only if it is certain that SQLite has undone the changes. */
+  #undo(changes: readonly Change[], isCertain: boolean): void {
+    for (const { key, previous } of changes.toReversed()) {
+      if (previous !== undefined) this.#objects.set(key, previous);
+      else if (isCertain) this.#objects.delete(key);
+    }
   }
 }

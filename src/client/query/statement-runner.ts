@@ -8,7 +8,6 @@ import type { Settings } from '../options.ts';
 import type { Pool } from '../pool/pool.ts';
 import type { Retries } from '../pool/retries.ts';
 import type { SoleCaller } from '../pool/sole-caller.ts';
-import type { TemporaryObjects } from '../pool/temporary-objects.ts';
 import type { Channels } from '../tracing/events.ts';
 import type { Observer } from '../transactions/transaction.ts';
 import type { Collected } from '../transport/call.ts';
@@ -17,7 +16,7 @@ import { RetryElsewhere, withEffect } from '../transport/failure.ts';
 import { BEGIN, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
-import type { Bound, Plan } from './plan.ts';
+import type { Bound } from './plan.ts';
 import type { OpenedStream } from './row-iterator.ts';
 
 /** A read below both limits is quick enough to share a connection with other reads. */
@@ -31,7 +30,6 @@ interface Parts {
   readonly pool: Pool;
   readonly retries: Retries;
   readonly soleCaller: SoleCaller | undefined;
-  readonly temporaryObjects: TemporaryObjects;
   readonly replica: LocalReplica | undefined;
   readonly format: (options: QueryOptions) => RowFormat;
 }
@@ -66,10 +64,10 @@ export class StatementRunner {
     cancellation: Cancellation | undefined,
   ): Promise<Collected> {
     const { plan } = bound;
-    const { clock, channels, replica, format } = this.#parts;
+    const { clock, channels, soleCaller, replica, format } = this.#parts;
     const isTimed = plan.isRead && session.sharers === 0;
     const startMs = isTimed || channels.query.hasSubscribers ? clock.monotonicMs() : 0;
-    this.#admit(session, plan);
+    soleCaller?.admit(session, plan);
     let collected: Collected;
     try {
       collected = await session.execute(bound, format(options), cancellation);
@@ -85,12 +83,6 @@ export class StatementRunner {
     if (isTimed) plan.isQuick = collected.rowCount <= QUICK_ROWS && clock.monotonicMs() - startMs < QUICK_MS;
     pool.release(session);
     return collected;
-  }
-
-  #admit(session: LeaderSession, plan: Plan): void {
-    const { soleCaller, temporaryObjects } = this.#parts;
-    if (soleCaller === undefined) temporaryObjects.adopt(session, plan.connectionUse.created);
-    else soleCaller.admit(session, plan);
   }
 
   /** Triggers a retry if the statement needs a temporary table that an earlier script or transaction created. */
@@ -129,7 +121,7 @@ export class StatementRunner {
     const { plan } = bound;
     const { clock } = this.#parts;
     const startMs = clock.monotonicMs();
-    this.#admit(session, plan);
+    this.#parts.soleCaller?.admit(session, plan);
     const stream = await session.stream(bound, this.#parts.format(options), cancellation);
     const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
     // Throw errors that precede the first row here, so that `Retries` can retry the query.

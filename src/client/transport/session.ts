@@ -85,6 +85,7 @@ export class LeaderSession {
   provisionalIds: ProvisionalIds | undefined = undefined;
   /** Whether a statement with `altersConnection` in its plan has run since a caller reserved this connection. */
   isAltered = false;
+  isReserved = false;
   /** The latest temporary objects that statements on it may have created. */
   temporary: ConnectionUse['created'] = [];
   /** Whether this session replaces a connection lost in a failover, so that lost temporary objects must be reported. */

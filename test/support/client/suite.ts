@@ -764,6 +764,65 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     }
   });
 
+  /** Closes the connection that the pool prefers. */
+  async function loseConnection(client: Client): Promise<void> {
+    await using reserved = await client.reserve();
+    await reserved.exec('PRAGMA foreign_keys = OFF');
+  }
+  const CREATE = 'CREATE TEMP TABLE t (v)';
+  const LOST = { code: 'USAGE', message: /was lost with its connection$/ } as const;
+
+  suiteTest('the loss of a temporary table is reported however the table was created', async () => {
+    const inTransaction = (client: Client): Promise<unknown> => client.transaction(one => one.exec(CREATE));
+    const inScript = (client: Client): Promise<unknown> => client.exec(`${CREATE}; INSERT INTO t VALUES (1)`);
+    const cases: [number, ...(string | ((client: Client) => Promise<unknown>))[]][] = [
+      [1, inTransaction],
+      [1, `PRAGMA recursive_triggers = ON; ${CREATE}`],
+      [2, 'CREATE TEMP TABLE other (v)', inTransaction],
+      [2, CREATE, loseConnection, inTransaction],
+      [2, CREATE, loseConnection, inScript],
+    ];
+    for (const [maxConnections, ...steps] of cases) {
+      await using client = await fresh({ maxConnections });
+      await client.exec("INSERT INTO t (v) VALUES ('permanent')");
+      for (const step of steps) await (typeof step === 'string' ? client.exec(step) : step(client));
+      await client.exec('DELETE FROM t');
+      await loseConnection(client);
+      await rejects(client.exec('DELETE FROM t'), LOST);
+      assert.deepEqual(await client.sql`SELECT v FROM main.t`, [{ v: 'permanent' }]);
+    }
+  });
+
+  suiteTest('a temporary table that later calls could never use is not reported as lost', async () => {
+    await using client = await fresh({ maxConnections: 1 });
+    await assert.rejects(client.exec('CREATE TEMP TABLE t AS SELECT * FROM missing'), /no such table/);
+    await assert.rejects(
+      client.transaction(one => one.exec(CREATE).then(() => assert.fail('undo'))),
+      /undo/,
+    );
+    const reserved = await client.reserve();
+    await reserved.exec(CREATE);
+    await reserved.release();
+    await client.exec('DELETE FROM t');
+  });
+
+  suiteTest('the setup of lost temporary triggers can run again', async () => {
+    const trigger = (table: string, body: string): string =>
+      `CREATE TEMP TRIGGER r AFTER INSERT ON ${table} BEGIN ${body}; END`;
+    const [create, fill] = ['CREATE TEMP TABLE s (v)', 'INSERT INTO s VALUES (1)'];
+    for (const setup of [
+      [`INSERT INTO t (v) VALUES (1); ${trigger('t', 'SELECT 1')}`],
+      [`${trigger('t', fill)}; ${create}`],
+      [create, fill, trigger('s', 'SELECT 1')],
+    ]) {
+      await using client = await fresh();
+      for (const text of setup) await client.exec(text);
+      await loseConnection(client);
+      await rejects(client.exec('INSERT INTO t (v) VALUES (2)'), LOST);
+      for (const text of [...setup, 'INSERT INTO t (v) VALUES (2)']) await client.exec(text);
+    }
+  });
+
   suiteTest('counters and temporary tables work within one script, batch or transaction', async () => {
     await using client = await fresh();
     await using single = await fresh({ maxConnections: 1 });
