@@ -3,13 +3,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
+import { CopyStream } from '../../src/client/internal.ts';
 import type { Answer, Request } from '../../src/sync/cluster/messages.ts';
 import { Databases } from '../../src/sync/thread/databases.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
 const TIMEOUT_MS = 5000;
 
-test('an application waits for a stalled replica once, unless it needs that replica', async () => {
+async function play(isPrimary: boolean): Promise<void> {
   const options = { seed: 1, nodes: 3, snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20 };
   const world = new ClusterWorld({ ...options, fileLatencyMs: () => 0.1, latencyMs: () => 1 }, () => {});
   const live = async (): Promise<void> => {
@@ -18,11 +19,11 @@ test('an application waits for a stalled replica once, unless it needs that repl
     const databases = new Databases({
       clock: member.host.clock,
       random: member.host.random,
-      node: () => member.node,
-      takeOver: async () => true,
+      node: () => (isPrimary ? member.node : undefined),
+      takeOver: async () => isPrimary,
       takeOverIfLost: () => () => {},
       connect: async (database, more) => Client.create({ ...more, servers: world.servers, database }, world.clientHost),
-      follow: () => assert.fail('a primary process has no mirror'),
+      follow: (wanted, receiver) => CopyStream.open(member.host.net, member.address, wanted, receiver),
       report: () => {},
     });
     const opening = { database: 'app.db', timeoutMs: TIMEOUT_MS, isReadOnly: false };
@@ -34,11 +35,15 @@ test('an application waits for a stalled replica once, unless it needs that repl
       return { ...answer, waits: Math.round((world.scheduler.nowMs - startMs) / TIMEOUT_MS) };
     };
     await call('run', 'CREATE TABLE t (v)', []);
+    await call('ensureReplica');
     const others = world.members.filter(one => one !== member).map(({ machine }) => machine);
     world.network.partition([member.machine], others);
     const insert = ['run', 'INSERT INTO t VALUES (1)', []] as const;
     for (const [waits, method, ...values] of [
-      [1, ...insert],
+      // A mirror catches up in the background, so only a transaction waits for it.
+      ...(isPrimary
+        ? [[1, ...insert] as const]
+        : [[0, ...insert] as const, [1, 'begin', false] as const, [0, 'run', 'COMMIT', []] as const]),
       [0, ...insert],
       [0, 'rows', 'SELECT * FROM t', [], 1],
       [0, 'begin', false],
@@ -52,7 +57,11 @@ test('an application waits for a stalled replica once, unless it needs that repl
     }
     world.network.heal();
     await world.sleep(10_000);
-    assert.equal((await call(...insert)).isBehind, false);
+    if (isPrimary) assert.equal((await call(...insert)).isBehind, false);
+    assert.equal((await call('begin', false)).isBehind, false);
   };
   await world.scheduler.run(Promise.race([live(), world.violation]));
-});
+}
+
+test('a primary process waits for a stalled replica once, unless it needs that replica', () => play(true));
+test('a secondary process waits for a stalled mirror once, unless it needs that mirror', () => play(false));

@@ -136,12 +136,13 @@ export class Databases {
     const { hasWritten } = session;
     session.hasWritten = false;
     if (!hasWritten && (!copy.isBehind || copy.isCatchingUp)) return;
+    const isPrimary = this.#access.node() !== undefined;
     // The leader serves reads while the replica is behind, so a second timeout would only delay the application.
-    if (copy.isBehind && !session.isBlockingWriters && (await copy.isStalled?.()) === true) return;
+    if (isPrimary && copy.isBehind && !session.isBlockingWriters && (await copy.isStalled())) return;
     const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + CATCH_UP_MS);
     const caughtUp = copy.catchUp(endMs, session.index);
     // A mirror catches up in the background. Meanwhile, reads go to the leader.
-    if (this.#access.node() !== undefined || session.isBlockingWriters) await caughtUp;
+    if (isPrimary || session.isBlockingWriters) await caughtUp;
   }
 
   #endOfWait({ timeoutMs }: DriverSession): number {
@@ -155,7 +156,7 @@ export class Databases {
     const copy = this.#copyOf(database);
     const begun = await session.begin(copy?.member);
     if (begun === undefined || copy === undefined) return undefined;
-    if (copy.isBehind && !needsReplica && (await copy.isStalled?.()) === true) return undefined;
+    if (copy.isBehind && !needsReplica && (await copy.isStalled())) return undefined;
     await copy.catchUp(Math.max(endMs, this.#clock.monotonicMs() + CATCH_UP_MS), begun.index);
     opened.held = copy.isBehind ? undefined : copy.hold(database);
     return opened.held && { table: opened.held.table, version: opened.held.version, counters: begun.counters };

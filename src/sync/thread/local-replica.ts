@@ -22,7 +22,7 @@ export interface OwnCopy {
    */
   catchUp(endMs: number, index: number | undefined): Promise<void>;
   /** Resolves with true if a wait has timed out, and the replica still has not applied that index. */
-  isStalled?(): Promise<boolean>;
+  isStalled(): Promise<boolean>;
   /** Gives the application's thread read access to a database. `port` comes from `LocalSqlite.open`. */
   share(database: string, port: MessagePort): void;
   /** Pins the newest version of a database. */

@@ -49,6 +49,8 @@ export class Mirror implements OwnCopy {
   /** Counts calls of `catchUp`. Only the latest call may mark the mirror as up to date. */
   #catchUps = 0;
   isCatchingUp = false;
+  /** The index of a wait that timed out. It is kept until the mirror has applied it. */
+  #missed = 0;
   /** The node refused to send the database: it is too large, or the client has no read permission. */
   isRefused = false;
   readonly #ended: () => void;
@@ -119,9 +121,14 @@ export class Mirror implements OwnCopy {
     const leftMs = (): number => Math.max(1, Math.ceil(endMs - this.#clock.monotonicMs()));
     const needed = index ?? (await this.#committedIndex(leftMs()));
     const isReached = needed !== undefined && (await this.#reach(needed, leftMs()));
+    if (!isReached && this.#index >= this.#missed) this.#missed = needed ?? 0;
     if (number !== this.#catchUps) return;
     this.isBehind = !isReached;
     this.isCatchingUp = false;
+  }
+
+  async isStalled(): Promise<boolean> {
+    return this.#index < this.#missed;
   }
 
   async #committedIndex(timeoutMs: number): Promise<number | undefined> {
