@@ -240,33 +240,47 @@ test('the function of an iterator may use savepoints, and ends the iterator by e
   assert.equal(db.prepare(LOG).all().length, 3);
 });
 
-test('a function cannot end the transaction of its query and go on', () => {
+test('after a function has ended the transaction of its query, the leader runs its statements', () => {
   const db = new DatabaseSync('restart.db', options);
   const other = new DatabaseSync('restart.db', options);
-  let scripts: readonly string[] = [];
-  db.function('act', () => scripts.map(sql => db.exec(sql)).length);
+  let script = '';
+  db.function('act', (id: number) => (id === 1 && db.exec(script), id));
   db.exec(SCHEMA);
-  const select = db.prepare('SELECT act() FROM parent');
+  const select = db.prepare('SELECT act(id) FROM parent', { returnArrays: true });
   const write = 'INSERT INTO log VALUES (1)';
   const state = (): unknown[] => [db.isTransaction, db.prepare(LOG).all().length, other.prepare(LOG).all().length];
-  for (const [begin, script] of [
-    ['BEGIN', 'COMMIT; BEGIN'],
-    ['BEGIN', 'ROLLBACK; BEGIN'],
-    ['SAVEPOINT s', 'SAVEPOINT s; RELEASE s; RELEASE s; BEGIN'],
-  ]) {
-    db.exec(`${begin}; ${write}`);
-    scripts = [`${write}; ${script}; ${write}`];
-    assert.throws(() => select.all(), /the script did not run/);
-    assert.throws(() => select.iterate().next(), /the script did not run/);
-    assert.deepEqual(state(), [true, 1, 0]);
-    db.exec('ROLLBACK');
+  for (const [begin, rest, ...expected] of [
+    ['BEGIN', `COMMIT; ${write}`, false, 2, 2],
+    ['BEGIN', `ROLLBACK; ${write}`, false, 1, 1],
+    ['BEGIN', `COMMIT; CREATE TABLE other (v); ${LOG}`, false, 1, 1],
+    ['BEGIN', `COMMIT; BEGIN; ${write}`, true, 2, 1],
+    ['SAVEPOINT s', `RELEASE s; SAVEPOINT s; ${write}`, true, 2, 1],
+  ] as const) {
+    db.exec(`DELETE FROM log; ${begin}; ${write}`);
+    script = rest;
+    assert.deepEqual(select.all(), [[1], [2]], rest);
+    assert.deepEqual(state(), expected, rest);
+    if (db.isTransaction) db.exec('COMMIT');
   }
-  for (const next of ['BEGIN', write, LOG]) {
+  for (const next of ['SELECT act(2)', 'CREATE TEMP TABLE t (v)']) {
     db.exec(`DELETE FROM log; BEGIN; ${write}`);
-    scripts = ['COMMIT', next];
-    assert.throws(() => select.all(), /a function that has ended the transaction cannot run/);
+    script = `COMMIT; ${next}`;
+    assert.throws(() => select.all(), /a function has ended the transaction, so this statement cannot run/);
     assert.deepEqual(state(), [false, 1, 1]);
   }
+});
+
+test('a transaction that a function has committed is never reported as rolled back', () => {
+  const db = new DatabaseSync('outdated.db', options);
+  db.function('act', (id: number) => (id === 1 && db.exec('COMMIT; UPDATE t SET v = randomblob(3000)'), id));
+  // The leader fills the table, so its pages are not in this thread's cache.
+  db.exec(`${SCHEMA}; CREATE TABLE t (v); INSERT INTO t VALUES (zeroblob(3000)), (zeroblob(3000))`);
+  db.exec('BEGIN; INSERT INTO log VALUES (1)');
+  assert.throws(
+    () => db.prepare('SELECT act(rowid) FROM t').all(),
+    (error: Error & { committed?: unknown }) => /the data has changed/.test(error.message) && error.committed !== false,
+  );
+  assert.equal(db.prepare(LOG).all().length, 1);
 });
 
 test('the commits of a function do not depend on a transaction that it leaves open', () => {

@@ -33,7 +33,7 @@ import { cursorOf, leaderCursor, withNumbers } from './cursors.ts';
 import { LocalTransaction } from './local-transaction.ts';
 import { createsTemporary, Placement } from './placement.ts';
 import { CREATE, NO_ROWS, Pragmas, type Execution } from './pragmas.ts';
-import { afterCommit, behind, busy, explained, onlyLocal, readOnly, tooManyRows } from './refusals.ts';
+import { afterCommit, afterEnd, behind, busy, explained, onlyLocal, readOnly, tooManyRows } from './refusals.ts';
 import { route, type ReplicaRead, type Route, type Step } from './route.ts';
 import { joined, statementsOf, type Piece } from './script.ts';
 import { isOn, Settings } from './settings.ts';
@@ -101,6 +101,10 @@ export class ClusterConnection implements SyncConnection {
   /** Returns the schema that statements in this thread see. This works without a leader. */
   #localSchema(mayBeOld: boolean): SchemaObject[] | undefined {
     const { home } = this.#placement;
+    if (this.#transaction.isOutlived()) {
+      if (home === 'local') throw afterEnd();
+      return undefined;
+    }
     const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(SCHEMA, [], false, Infinity);
     let found: Rows | undefined;
     if (this.#handle.transaction === 'local') found = this.#transaction.rows(SCHEMA, [], false, Infinity);
@@ -110,7 +114,6 @@ export class ClusterConnection implements SyncConnection {
   }
 
   compile(sql: string): ClusterStatement {
-    this.#transaction.checkNotEnded();
     try {
       return new ClusterStatement(sql, this.#schema);
     } catch (error) {
@@ -181,12 +184,13 @@ export class ClusterConnection implements SyncConnection {
   /** Runs a transaction control statement, including savepoint statements. */
   #control(sql: string, text: StatementText): Changes {
     const { kind } = text;
+    const isOutlived = this.#transaction.isOutlived();
     const begins = (kind === 'begin' || kind === 'savepoint') && !this.inTransaction;
     // The leader receives a rewritten BEGIN, so check the syntax of the original here.
     if (kind === 'begin' && !PLAIN_BEGIN.test(sql)) this.#schema.compileAlone(sql);
     if (begins) this.#beganBehind = false;
     if (begins && !this.#settings.isReadOnly && !/\bCONCURRENT\b/i.test(sql)) {
-      if (this.#placement.home !== 'leader' && !this.#begin()) {
+      if (this.#placement.home !== 'leader' && !isOutlived && !this.#begin()) {
         // The transaction is now open on the leader. For a SAVEPOINT, start over, so that its RELEASE commits.
         if (kind === 'begin') return this.#unchanged;
         this.#handle.call('run', 'ROLLBACK', []);
@@ -205,9 +209,9 @@ export class ClusterConnection implements SyncConnection {
   }
 
   #route(sql: string, text: StatementText, isQuery = false): Route {
-    this.#transaction.checkNotEnded();
     const { transaction } = this.#handle;
     const place = transaction === 'local' ? 'local' : this.#placement.placeOf(sql, text);
+    if (this.#transaction.isOutlived()) return { steps: place === 'any' || place === 'leader' ? ['leader'] : [] };
     return route({ isQuery, isDrop: text.verb === 'DROP', place }, transaction, this.#readMode);
   }
 
@@ -237,6 +241,7 @@ export class ClusterConnection implements SyncConnection {
           }
       }
     }
+    if (this.#transaction.isOutlived()) throw afterEnd();
     throw rejection === undefined || this.#beganBehind
       ? this.#notLocal()
       : explained(rejection, this.#local.hasReplica);
@@ -258,7 +263,6 @@ export class ClusterConnection implements SyncConnection {
 
   /** Returns false if the statement is a no-op on a read-only connection. Throws if it is not allowed to run now. */
   #mustRun(sql: string, text: StatementText): boolean {
-    this.#transaction.checkNotEnded();
     if (this.#local.isReading) {
       this.#local.abandonRead();
       throw busy('a user-defined function cannot write during a read: the query will be restarted in a transaction');
@@ -339,7 +343,6 @@ export class ClusterConnection implements SyncConnection {
 
   exec(sql: string, log?: (sql: string) => void): void {
     const single = statementsOf(sql);
-    this.#transaction.checkScript(single);
     const pieces = log === undefined ? joined(single) : single;
     let hasCommitted = false;
     const ran = ({ statements }: Piece): void => {
@@ -431,7 +434,7 @@ export class ClusterConnection implements SyncConnection {
   }
 
   serialize(schema: string): Uint8Array {
-    this.#transaction.checkNotEnded();
+    if (this.#transaction.isOutlived()) throw afterEnd();
     if (schema !== 'main') throw sqliteFailure(SQLITE_ERROR, `only the main database can be copied, not ${schema}`);
     const bytes = this.#reads.read(() => this.#local.serialize(), true);
     if (bytes !== undefined) return bytes;

@@ -9,9 +9,8 @@ import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { sqliteFailure, type Changes, type Cursor, type Rows, type SqlFailure, type SqlValue } from '../connection.ts';
 import type { LocalConnection } from './local-connection.ts';
 import type { Handle } from './handle.ts';
-import { afterEnd, endInScript, leftOpen } from './refusals.ts';
+import { afterEnd, leftOpen, outdated } from './refusals.ts';
 import { Savepoints } from './savepoints.ts';
-import type { Piece } from './script.ts';
 
 export class LocalTransaction {
   readonly #handle: Handle;
@@ -19,6 +18,8 @@ export class LocalTransaction {
   readonly #savepoints = new Savepoints();
   #hasWritten = false;
   #isAutocommit = false;
+  /** Whether open cursors are reading their remaining rows, which may call user functions. */
+  #isClosing = false;
 
   constructor(handle: Handle, local: LocalConnection) {
     this.#handle = handle;
@@ -102,21 +103,12 @@ export class LocalTransaction {
   }
 
   /**
-   * Throws if a user function has ended the transaction in which its statement runs. That statement still reads the
-   * old version, so the connection cannot move to a newer one.
+   * Returns whether the caller is a user function whose statement has outlived its transaction. That statement still
+   * reads the old version, so only the leader can run others. Throws while the leader's transaction is still open.
    */
-  checkNotEnded(): void {
-    if (this.#local.isRunning && this.#handle.transaction !== 'local') throw afterEnd();
-  }
-
-  /** Throws if a user function's script would fail `checkNotEnded` after it has committed. */
-  checkScript(pieces: readonly Piece[]): void {
-    if (!this.#local.isRunning || this.#isAutocommit) return;
-    const savepoints = this.#savepoints.copy();
-    for (const { text, statements } of pieces.slice(0, -1)) {
-      if (statements[0]!.kind === 'rollback' || savepoints.isEnd(text, statements[0]!)) throw endInScript();
-      savepoints.ran(text, statements[0]!);
-    }
+  isOutlived(): boolean {
+    if (this.#isClosing) throw afterEnd();
+    return this.#local.isRunning && this.#handle.transaction !== 'local';
   }
 
   #work<T>(work: () => T): T {
@@ -124,6 +116,8 @@ export class LocalTransaction {
     try {
       return work();
     } catch (error) {
+      // A user function has ended the transaction, and may have committed it.
+      if (this.#handle.transaction !== 'local') throw this.#local.hasLostLock ? outdated() : error;
       if (this.#local.hasLostLock) throw lost();
       // SQLite may have rolled back automatically, for example because of OR ROLLBACK.
       if (!this.#local.isOpen) this.#end();
@@ -162,7 +156,12 @@ export class LocalTransaction {
     this.#handle.moveTransaction('leader');
     this.#hasWritten = false;
     this.#savepoints.clear();
-    return this.#local.end();
+    this.#isClosing = true;
+    try {
+      return this.#local.end();
+    } finally {
+      this.#isClosing = false;
+    }
   }
 }
 

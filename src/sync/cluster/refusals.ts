@@ -5,7 +5,8 @@ import { SqlFailure, sqliteFailure } from '../connection.ts';
 
 const NO_REPLICA =
   'this process has no mirror of the database: databases larger than 128 MiB are not mirrored to secondary processes';
-const LEADER_TRANSACTION = 'this transaction is readonly or CONCURRENT, or the temporary tables are on the leader';
+const LEADER_TRANSACTION =
+  'this transaction is readonly or CONCURRENT or began in a function, or the temporary tables are on the leader';
 
 /** Why a statement cannot run in the application's thread. */
 const reasonOf = (hasReplica: boolean): string => (hasReplica ? LEADER_TRANSACTION : NO_REPLICA);
@@ -50,11 +51,11 @@ export const tooManyRows = (limit: number): SqlFailure =>
 const functionError = (message: string): SqlFailure =>
   sqliteFailure(SQLITE_ERROR, `${message}. End transactions outside of user-defined functions`);
 
-export const endInScript = (): SqlFailure =>
-  functionError('a function cannot end the transaction and then run more statements: the script did not run');
-
 export const afterEnd = (): SqlFailure =>
-  functionError('a function that has ended the transaction cannot run more statements until its query finishes');
+  functionError('a function has ended the transaction, so this statement cannot run until its query finishes');
+
+export const outdated = (): SqlFailure =>
+  functionError('a function has ended the transaction, and its query cannot continue because the data has changed');
 
 export const leftOpen = (): SqlFailure =>
   functionError('a function committed changes and then left a transaction open: only that transaction was rolled back');

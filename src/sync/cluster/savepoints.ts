@@ -22,13 +22,6 @@ export class Savepoints {
     return kind === 'commit' || (kind === 'release' && !this.#hasBegin && this.#names.lastIndexOf(nameIn(sql)) === 0);
   }
 
-  copy(): Savepoints {
-    const copy = new Savepoints();
-    copy.#hasBegin = this.#hasBegin;
-    copy.#names = [...this.#names];
-    return copy;
-  }
-
   clear(): void {
     this.#hasBegin = false;
     this.#names = [];
