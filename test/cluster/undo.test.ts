@@ -162,6 +162,33 @@ test('rebuilds or reports an index that a REPLACE has corrupted, before or after
   );
 });
 
+test('does not take an index for corrupt in a preview while others write', async () => {
+  const scene = await play(notes('content=note, content_rowid=id'));
+  let isOver = false;
+  const write = async (): Promise<void> => {
+    while (!isOver) await scene.db.exec("INSERT INTO note (body) VALUES ('new')");
+  };
+  const writers = Promise.all([write(), write()]);
+  try {
+    for (let i = 0; i < 20; i++) assert.deepEqual((await scene.preview({ tables: ['note'], missing: true })).notes, []);
+  } finally {
+    isOver = true;
+    await writers;
+  }
+});
+
+test('names a dropped view through which triggers write to an index', async () => {
+  const scene = await play(
+    `CREATE TABLE note (id INTEGER PRIMARY KEY, body); CREATE VIRTUAL TABLE search USING fts5(body, content='');
+     CREATE VIEW api (id, body) AS SELECT 0, 0;
+     CREATE TRIGGER a INSTEAD OF INSERT ON api BEGIN INSERT INTO search (rowid, body) VALUES (new.id, new.body); END;
+     CREATE TRIGGER b AFTER INSERT ON note BEGIN INSERT INTO api VALUES (new.id, new.body); END;
+     INSERT INTO note VALUES (1, 'one')`,
+    'DELETE FROM note; DROP VIEW api',
+  );
+  assert.match((await scene.undo({ tables: ['note'] })).join(), /write to the view api, which is missing/);
+});
+
 test('rebuilds an index over a view that no trigger maintains, in several batches', async () => {
   const scene = await play(
     `CREATE TABLE note (body); CREATE VIEW texts AS SELECT rowid AS id, upper(body) AS body FROM note;
@@ -417,6 +444,30 @@ test('skips or names rows whose parent may have a key that a lowered AUTOINCREME
     (await exact.undo({ tables: ['file'] })).join(),
     /^1 row of file .* sqlite_sequence was lowered .*: id 7$/,
   );
+});
+
+test('names newer rows whose parent is reverted if a lowered counter may have reused its key', async () => {
+  const scene = await play(
+    `CREATE TABLE user (id INTEGER PRIMARY KEY AUTOINCREMENT, name, role DEFAULT 0); CREATE TABLE file (id INTEGER PRIMARY KEY, user REFERENCES user);
+     INSERT INTO user (name) VALUES ('Ada'), ('Grace')`,
+    "DELETE FROM user WHERE id = 2; UPDATE sqlite_sequence SET seq = 1; INSERT INTO user (name) VALUES ('Alan')",
+    'INSERT INTO file VALUES (7, 2)',
+  );
+  assert.match(
+    (await scene.undo({ tables: ['user'] })).join(),
+    /^1 row of file .* sqlite_sequence was lowered .*: id 7$/,
+  );
+});
+
+test('compares parents by a column that was renamed', async () => {
+  const scene = await play(
+    `CREATE TABLE user (id INTEGER PRIMARY KEY, name); CREATE TABLE file (id INTEGER PRIMARY KEY, user REFERENCES user);
+     INSERT INTO user VALUES (1, 'Ada'), (2, 'Grace'); INSERT INTO file VALUES (6, 1), (7, 2)`,
+    'DELETE FROM file; DELETE FROM user WHERE id = 2; ALTER TABLE user RENAME name TO title',
+    "INSERT INTO user (title) VALUES ('Alan')",
+  );
+  assert.match((await scene.undo({ tables: ['file'], missing: true })).join(), /reused keys .*: id 7$/);
+  assert.deepEqual(await scene.rows('SELECT id FROM file'), ['6']);
 });
 
 test('restores rows whose ancestors refer to each other', async () => {

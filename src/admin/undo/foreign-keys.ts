@@ -45,7 +45,7 @@ export async function checkReferences(
         }
 
         if (trustKeys) continue;
-        const unproven = broken.filter(({ parentIs, isNew }) => parentIs === 'unproven' && isNew && isChildRestored);
+        const unproven = broken.filter(({ parentIs, isNew }) => parentIs === 'unproven' && isNew);
         if (unproven.length > 0) notes.push(await describe(side, child, unproven, unprovenParents(parent)));
 
         const moved = broken.filter(({ parentIs }) => parentIs === 'different');

@@ -4,7 +4,7 @@ import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal } from '../transfer/insert.ts';
 import type { Server } from '../transfer/server.ts';
 import type { Side } from './comparison.ts';
-import { countOf, type Reader, type Row } from './reader.ts';
+import type { Reader, Row } from './reader.ts';
 import { isSameRow } from './rows.ts';
 import type { Table } from './schema.ts';
 import { optionOf } from './sql-text.ts';
@@ -55,11 +55,21 @@ export function isEmptyIndex(reader: Reader, table: Table): Promise<boolean> {
   );
 }
 
+const rowCount = (table: string): string => `SELECT count(*) FROM ${quoteName(table)}`;
+
+/** Runs scalar queries as one statement. A preview holds no lock, so separate ones could see different versions. */
+async function selectTogether(reader: Reader, queries: readonly string[]): Promise<Row> {
+  const names = queries.map((_query, i) => `v${i}`);
+  const columns = queries.map((query, i) => `(${query}) AS ${names[i]}`);
+  return (await reader.select(names, `FROM (SELECT ${columns.join(', ')})`))[0]!;
+}
+
 /** Returns whether an external-content index has one document per table row; undefined if that is unknown. */
 export async function isCompleteIndex({ reader, schema }: Side, { name, sql }: Table): Promise<boolean | undefined> {
   const content = optionOf(sql, 'content')!;
   if (optionOf(sql, 'columnsize') === '0' || schema.table(content) === undefined) return undefined;
-  return (await countOf(reader, quoteName(`${name}_docsize`))) === (await countOf(reader, quoteName(content)));
+  const [documents, rows] = await selectTogether(reader, [rowCount(`${name}_docsize`), rowCount(content)]);
+  return documents === rows;
 }
 
 /**
@@ -69,11 +79,14 @@ export async function isCompleteIndex({ reader, schema }: Side, { name, sql }: T
 export async function hasStaleEntries({ reader, schema }: Side, { name, sql }: Table): Promise<boolean> {
   // With `contentless_delete`, FTS5 handles REPLACE itself, and does not count deletions.
   if (optionOf(sql, 'columnsize') === '0' || optionOf(sql, 'contentless_delete') === '1') return false;
-  const documents = await countOf(reader, quoteName(`${name}_docsize`));
-  const [totals] = await reader.select(['block'], `FROM ${quoteName(`${name}_data`)} WHERE id = ${TOTALS_ID}`);
-  if (totals?.[0] instanceof Uint8Array && firstVarint(totals[0]) !== documents) return true;
   const content = schema.table(optionOf(sql, 'content')!);
-  return content !== undefined && documents > (await countOf(reader, quoteName(content.name)));
+  const [documents, totals, rows] = await selectTogether(reader, [
+    rowCount(`${name}_docsize`),
+    `SELECT block FROM ${quoteName(`${name}_data`)} WHERE id = ${TOTALS_ID}`,
+    content === undefined ? 'NULL' : rowCount(content.name),
+  ]);
+  if (totals instanceof Uint8Array && firstVarint(totals) !== Number(documents)) return true;
+  return rows !== null && Number(documents) > Number(rows);
 }
 
 function firstVarint(bytes: Uint8Array): number {

@@ -46,8 +46,8 @@ export class ParentKey {
   readonly #comparison: Comparison;
   readonly #own: Parent | undefined;
   readonly #other: Parent | undefined;
-  /** The columns that exist in both states. */
-  readonly #columns: readonly string[];
+  /** The columns that exist in both states, with their names in the own and the other state. */
+  readonly #columns: readonly (readonly [string, string])[];
   #hasUnchangedRow: Promise<boolean> | undefined = undefined;
 
   private constructor(comparison: Comparison, table: string, counter: Counter, own?: Parent, other?: Parent) {
@@ -56,7 +56,7 @@ export class ParentKey {
     this.#comparison = comparison;
     this.#own = own;
     this.#other = other;
-    this.#columns = own?.table.columns.filter(name => other && hasColumn(other.table, name)) ?? [];
+    this.#columns = own === undefined || other === undefined ? [] : commonColumns(own.table, other.table);
   }
 
   /** `state` is the state that defines the foreign key. */
@@ -85,8 +85,9 @@ export class ParentKey {
 
   /** Takes one batch of keys. */
   async compare(tuples: readonly Row[]): Promise<RowComparison[]> {
-    const columns = this.#columns;
-    const [owns, others] = [await rowsIn(this.#own, tuples, columns), await rowsIn(this.#other, tuples, columns)];
+    const columns = this.#columns.map(([name]) => name);
+    const otherColumns = this.#columns.map(([, name]) => name);
+    const [owns, others] = [await rowsIn(this.#own, tuples, columns), await rowsIn(this.#other, tuples, otherColumns)];
     const found: RowComparison[] = [];
     for (const [position, tuple] of tuples.entries()) {
       const [own, other] = [owns[position], others[position]];
@@ -140,6 +141,15 @@ export class ParentKey {
     const { deleted, updated } = await this.#comparison.changes(this.#table);
     return deleted.length + updated.length < (await countOf(this.#comparison.past.reader, quoteName(this.#table)));
   }
+}
+
+/** A column whose position is taken by a new one counts as renamed. It may be the only one that tells two rows apart. */
+function commonColumns(own: Table, other: Table): [string, string][] {
+  return own.columns.flatMap((name, position): [string, string][] => {
+    if (hasColumn(other, name)) return [[name, name]];
+    const renamed = other.columns[position];
+    return renamed === undefined || hasColumn(own, renamed) ? [] : [[name, renamed]];
+  });
 }
 
 /** Returns undefined if the parent table or one of the referenced columns is missing. */

@@ -50,6 +50,7 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
     findings.notes.push(
       ...(await cascadeNotes(comparison, names, missing)),
       ...triggerNotes(comparison, scope, changed),
+      ...droppedViewNotes(comparison, scope, changed),
     );
   }
 
@@ -86,6 +87,16 @@ function triggerNotes({ past }: Comparison, { result, named }: Scope, changed: R
         ),
     );
   });
+}
+
+/** Without the view, the undo cannot follow the triggers to an index. */
+function droppedViewNotes({ past }: Comparison, { result }: Scope, changed: ReadonlySet<string>): string[] {
+  return [...changed].flatMap(owner =>
+    result
+      .triggerTargets(owner)
+      .filter(name => result.named(name) === undefined && past.schema.named(name)?.type === 'view')
+      .map(view => `the triggers on ${owner} write to the view ${view}, which is missing: restore both together`),
+  );
 }
 
 function adviceFor({ name, kind }: Table): string {
