@@ -121,6 +121,7 @@ const REFUSED: readonly (readonly [Files, RegExp])[] = [
   [{ '1.sql': `${ONE}\n-- ROLLBACK\n-- rebuild it\nCREATE TABLE old (n); ${DROP}` }, /may have a down section/],
   [{ '1_create.sql': ONE, '1_rollback.sql': DROP }, /1_rollback.sql may be the down migration of 1_create.sql/],
   [{ '1_add_undo_log.sql': ONE, '1_drop_undo_log_down.sql': DROP }, /may be the down migration/],
+  [{ '1_create.sql': ONE, '1_create_downgrade.sql': DROP }, /may be the down migration/],
   [{ '1_create.sql': ONE, '1_createDown.sql': DROP }, /may be the down migration/],
   [{ '1.sql': `${ONE}\n-- Rollback: drop the table\n${DROP}` }, /may have a down section/],
   [{ '1_2fa.sql': ONE, '01_rollback.sql': DROP }, /may be the down migration/],

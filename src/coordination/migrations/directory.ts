@@ -39,7 +39,8 @@ const SQL = /\.sql$/i;
 const CODE = /(?<!_test|\.test|\.spec|\.d)\.(?:[cm]?[jt]s|go|py|rb|php|rs|java|kt|cs|exs|sh|fizz|xml|ya?ml)$/i;
 const FLYWAY = /^(?:[VBU]\d+(?:[._]\d+)*|R)__.*\.sql$|^V\d+(?:[._]\d+)*\.sql$/;
 const DOWN_WORD = /([._-])(?:down|undo|rollback|revert)(?=[._-]|$)/gi;
-const CAMEL_CASE_DOWN = /[a-z\d](?:Down|Undo|Rollback|Revert)(?:\.sql)?$/;
+/** Endings that are too common in ordinary names to skip the file. */
+const DOUBTFUL_DOWN = /(?:[a-z\d](?:Down|Undo|Rollback|Revert)|[Dd]owngrade|DOWNGRADE)(?:\.sql)?$/;
 const MAX_DEPTH = 8;
 
 /** Rejects with DqliteError if the directory has no migrations, or cannot be read. */
@@ -238,7 +239,7 @@ const downWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WO
 
 /** Rejects ambiguous names: `1_rollback.sql` could undo `1_create.sql` or be an independent migration. */
 function checkedForDown(migration: Migration, all: readonly Migration[]): Migration {
-  const countOf = ({ name }: Migration): number => downWords(name).length + Number(CAMEL_CASE_DOWN.test(name));
+  const countOf = ({ name }: Migration): number => downWords(name).length + Number(DOUBTFUL_DOWN.test(name));
   const length = countOf(migration);
   if (migration.format !== 'plain' || length === 0) return migration;
   // In `1_2fa.sql`, the 2 belongs to the description.
