@@ -29,7 +29,7 @@ export interface EngineOptions {
   readonly maxDatabaseBytes: number;
   /** The memory that the node plans with, in bytes; 0: 80% of the machine or container. Caches are derived from it. */
   readonly maxMemoryBytes: number;
-  /** The size of the page cache. By default half of `maxMemoryBytes` beyond 400 MiB, and at least 16 MiB. */
+  /** The size of the page cache. By default half of `maxMemoryBytes` beyond 512 MiB, and at least 16 MiB. */
   readonly cacheBytes: number;
   /**
    * Up to this total size, databases stay in memory and snapshots are in C dqlite's format. Above it, they are in the

@@ -406,7 +406,7 @@ function checkNames(given: object, names: readonly string[], where = ''): void {
 /** The share of the machine's or container's memory that a node plans with by default. */
 const MEMORY_SHARE = 0.8;
 /** What a busy node needs apart from its page cache. */
-const BASE_MEMORY_BYTES = 400 * 2 ** 20;
+const BASE_MEMORY_BYTES = 512 * 2 ** 20;
 const MIN_CACHE_BYTES = 16 * 2 ** 20;
 
 function derivedFrom(memoryBytes: number): Pick<EngineOptions, 'cacheBytes' | 'maxOldVersionBytes'> {

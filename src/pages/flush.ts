@@ -7,6 +7,8 @@ import { TABLE_PAGES, type StoredVersion } from './stored-version.ts';
 import { VersionWriter } from './version-writer.ts';
 import { sortedPages } from './write-set.ts';
 
+const scratch = new Uint8Array(PAGE_SIZE);
+
 export class Flush {
   readonly #pool: PagePool;
   readonly #version: VersionPages;
@@ -30,7 +32,7 @@ export class Flush {
   step(count: number): void {
     const { size, images, stored } = this.#version;
     const pages = this.#pages.subarray(0, count);
-    const content = (page: number): Uint8Array => this.#pool.content(images.get(page) ?? COLD, stored, page);
+    const content = (page: number): Uint8Array => this.#pool.content(images.get(page) ?? COLD, stored, page, scratch);
     this.#writer.resize(size);
     this.#writer.write(pages, content, images.has(pages[0]!));
     this.#pages = this.#pages.subarray(count);

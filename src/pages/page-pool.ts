@@ -95,14 +95,16 @@ export class PagePool {
     return hasWaited;
   }
 
-  /** Returns a view of a page's image, or a copy if the page is cold. Meant for bulk reads, so it fills no cache. */
-  content(image: number, stored: StoredVersion, page: number): Uint8Array {
-    return image === COLD ? this.coldPage(stored, page) : this.slabs.view(image);
+  /**
+   * Returns a view of a page's image. A cold page is copied to `buffer`, or to new memory. Meant for bulk reads, so it
+   * does not fill the cache.
+   */
+  content(image: number, stored: StoredVersion, page: number, buffer?: Uint8Array): Uint8Array {
+    return image === COLD ? this.coldPage(stored, page, buffer) : this.slabs.view(image);
   }
 
-  coldPage(stored: StoredVersion, page: number): Uint8Array {
-    const copy = new Uint8Array(PAGE_SIZE);
-    this.file!.read(stored, page, copy, 0, false);
-    return copy;
+  coldPage(stored: StoredVersion, page: number, buffer: Uint8Array = new Uint8Array(PAGE_SIZE)): Uint8Array {
+    this.file!.read(stored, page, buffer, 0, false);
+    return buffer;
   }
 }

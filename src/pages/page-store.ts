@@ -158,9 +158,9 @@ export class PageStore implements SqlitePages {
     return false;
   }
 
-  /** Returns a page for a bulk read. The result is valid until the store changes, or while the version is held. */
-  page(page: number, version: number): Uint8Array {
-    return this.pool.content(this.#images.at(page, version), this.baseAt(version), page);
+  /** Like `PagePool.content`. A view is valid until the store changes, or while the version is held. */
+  page(page: number, version: number, buffer?: Uint8Array): Uint8Array {
+    return this.pool.content(this.#images.at(page, version), this.baseAt(version), page, buffer);
   }
 
   firstPage(version: number): Uint8Array {

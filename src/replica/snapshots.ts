@@ -271,7 +271,10 @@ export class Snapshots {
       // A killed process or an older version may have left such an entry, which this process has not applied.
       if (!this.hasObstacle) this.#obstacleIndex = await findObstacle(log, log.firstIndex, this.#startIndex);
     } catch (error) {
-      logger.warn({ error: messageOf(error) }, 'old entries could not be read');
+      logger.warn(
+        { error: messageOf(error) },
+        'could not read the log to check its compatibility with other dqlite versions',
+      );
     }
     if (!this.hasObstacle) return;
     if (log.isRemovable(this.#obstacleIndex)) return this.#removeEntries();

@@ -12,6 +12,7 @@
 
 import { headerDefect, isUtf16, schemaCookie, sizeField } from '../pages/index.ts';
 import type { Pin, SqlitePages, WriteSet } from '../pages/index.ts';
+import type { PageSource } from './page-source.ts';
 
 /** Which version a connection reads from its next SHARED lock on. */
 export type View = 'committed' | 'newest';
@@ -23,6 +24,8 @@ export const CANNOT_SHRINK: string =
 
 export class MainFile {
   readonly store: SqlitePages;
+  /** If set, SQLite reads this instead of the store, which holds only a placeholder (`Environment.sourceOf`). */
+  source: PageSource | undefined = undefined;
   view: View = 'committed';
   /** Whether the engine owns the database's write lock for this connection. */
   ticket = false;

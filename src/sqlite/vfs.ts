@@ -41,6 +41,7 @@ import {
 } from './constants.ts';
 import { SqliteError } from './error.ts';
 import type { MainFile } from './main-file.ts';
+import { readSource, type PageSource } from './page-source.ts';
 import { databasesFull, pageFileError, sizeRefusal } from './size-limits.ts';
 import { Budget, isFileError, TempFile, type Spill } from './temp-file.ts';
 import type { Heap } from './internals/heap.ts';
@@ -64,6 +65,8 @@ export interface Environment {
   fillRandom(bytes: Uint8Array): void;
   /** If omitted, temporary files stay in memory. */
   readonly spill?: Spill | undefined;
+  /** For historical queries: returns the content of the database whose placeholder has this schema cookie. */
+  readonly sourceOf?: ((cookie: number) => PageSource | undefined) | undefined;
 }
 
 /** The time and randomness that a replayed statement must see again. */
@@ -206,6 +209,7 @@ export class Vfs {
         file = this.opening;
         this.opening = undefined;
         file.isOpen = true;
+        file.source = this.#environment.sourceOf?.(file.schemaCookie);
       } else {
         file = new TempFile(this.budget, this.#environment.spill);
       }
@@ -250,6 +254,7 @@ export class Vfs {
       const { set, store } = file;
       const version = file.version;
       const isWritten = set?.has(page) === true;
+      if (!isWritten && file.source !== undefined) return readSource(file.source, heap, target, size, offset);
       if (!isWritten && page > (set === undefined ? store.sizeAt(version) : set.baseLimit)) {
         heap.fill(0, target, target + size);
         // A page within the size of the write set was allocated but never written: it is empty.
@@ -350,7 +355,9 @@ export class Vfs {
       const fault = this.fault?.('size', 0, !(file instanceof TempFile));
       if (fault !== undefined) return fault;
       const size =
-        file instanceof TempFile ? file.size : (file.set?.size ?? file.store.sizeAt(file.version)) * PAGE_SIZE;
+        file instanceof TempFile
+          ? file.size
+          : Math.max(file.set?.size ?? file.store.sizeAt(file.version), file.source?.pageCount() ?? 0) * PAGE_SIZE;
       this.#heap.setUint32(out, size);
       this.#heap.setUint32(out + 4, Math.floor(size / 4294967296));
       return SQLITE_OK;

@@ -54,6 +54,9 @@ interface WaitingAnswer {
   readonly callback: Callback;
 }
 
+/** Receives a cold page on its way into a log entry. */
+const scratch = new Uint8Array(PAGE_SIZE);
+
 export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   /** The name as a byte string, one character per byte. */
   readonly key: string;
@@ -264,7 +267,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     const pages: PageImages = {
       count: to - from,
       pageNumber: index => batch.pages[from + index]!,
-      pageData: index => this.store.page(batch.pages[from + index]!, batch.version),
+      pageData: index => this.store.page(batch.pages[from + index]!, batch.version, scratch),
     };
     const part = isPartial(piece) ? { pagesBefore: from, isLast: isLast(piece) } : undefined;
     writeFrames(target, 0, this.name, pages, part);

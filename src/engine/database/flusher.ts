@@ -15,6 +15,8 @@ const STEP_PAGES = 256;
 const SYNC_PAGES = 1024;
 /** Pages in memory may exceed `flushBytes` by this factor while a snapshot is on its way. */
 const SLACK = 1.25;
+/** With little memory, pages are flushed before a snapshot is due, but not fewer than this many bytes. */
+const MIN_BYTES = 32 * 2 ** 20;
 /** The number of tables that `relocate` examines in one turn of the event loop. */
 const STEP_TABLES = 64;
 
@@ -49,9 +51,10 @@ export class Flusher {
   consider(): void {
     const { pool, options } = this.#engine;
     const { used } = pool.slabs;
-    const flushPages = options.flushBytes / PAGE_SIZE;
+    // A small cache means that memory is scarce.
+    const maxBytes = Math.min(SLACK * options.flushBytes, Math.max(MIN_BYTES, options.cacheBytes));
     this.#floor = Math.min(this.#floor, used);
-    if (used <= this.#floor + SLACK * flushPages || pool.databasePages <= flushPages) return;
+    if (Math.min(used - this.#floor, pool.databasePages) * PAGE_SIZE <= maxBytes) return;
     if (!this.#isFlushingAll && pool.file !== undefined) void this.#flushAll();
   }
 
