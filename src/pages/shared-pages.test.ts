@@ -222,3 +222,40 @@ test('a reader finds each page, however the database grows, shrinks and counts',
   table.close();
   assert.equal(pages.start(), false);
 });
+
+test('a query that outlives its transaction never reads a page that has changed', () => {
+  const store = new PageStore(new PagePool());
+  const write = (word: number, ...numbers: number[]): Batch => {
+    const set = store.begin();
+    for (const page of numbers) set.write(page, pageWith(word));
+    return store.apply(set);
+  };
+  write(1, 1, 2, 3);
+  const notices: TableNotice[] = [];
+  const table = new SharedTable(store, notice => notices.push(notice));
+  notices.push(table.notice);
+  const pages = new SharedPages(() => notices.shift(), noFile);
+  const commit = (...numbers: number[]): void => {
+    assert.ok(pages.hold(table.newest));
+    const set = pages.begin();
+    for (const page of numbers) set.write(page, pageWith(2));
+    pages.publish(set);
+    pages.letGo();
+  };
+
+  // The replica has not applied the transaction yet.
+  commit(2, 4);
+  assert.equal(pages.sizeAt(pages.committed), 4);
+  assert.equal(readWord(pages, 3), 1);
+  assert.throws(() => readWord(pages, 2), /invalidated/);
+  assert.ok(pages.hasLostLock);
+
+  // Another client replaces the page while it is being copied.
+  commit(2);
+  PagePool.prototype.copy = () => void table.committed(write(3, 3));
+  try {
+    assert.throws(() => readWord(pages, 3), /invalidated/);
+  } finally {
+    PagePool.prototype.copy = copy;
+  }
+});

@@ -59,6 +59,11 @@ export class SharedPages implements SqlitePages {
   #isHeld = false;
   /** The pages that SQLite has committed while holding the lock. It can commit repeatedly if user functions write. */
   #written: WriteSet | undefined = undefined;
+  /**
+   * The pages that the last transaction changed, until the next read or transaction starts. A query whose user function
+   * has ended the transaction is still running then, and nobody will call `isIntact` for it.
+   */
+  #outdated: ReadonlySet<number> | undefined = undefined;
   readonly #mark = { version: 0 };
   readonly #own = new Int32Array(new SharedArrayBuffer(4));
   /**
@@ -140,6 +145,7 @@ export class SharedPages implements SqlitePages {
     if (Atomics.load(this.#cells, NOTICES) !== this.#noticesTaken) this.#takeNotices();
     const cells = this.#cells;
     this.#stampCount = 0;
+    this.#outdated = undefined;
     this.#isOvertaken = false;
     let version = Atomics.load(cells, VERSION);
     for (let looks = 0; version < this.#coming && looks < MAX_LOOKS; looks++) version = Atomics.load(cells, VERSION);
@@ -199,6 +205,8 @@ export class SharedPages implements SqlitePages {
   /** Ends the transaction. Returns what SQLite has committed; undefined if that is nothing. */
   letGo(): WrittenPages | undefined {
     const written = this.#written && this.#pack(this.#written);
+    this.#outdated = new Set(this.#written?.images.keys());
+    this.#size = this.sizeAt(this.#label);
     this.#written = undefined;
     this.#isHeld = false;
     this.#pool.slabs.clear();
@@ -248,6 +256,16 @@ export class SharedPages implements SqlitePages {
 
   /** Also throws if a newer version has replaced the page. */
   read(page: number, _version: number, target: Uint8Array, at: number, from: number, size: number): boolean {
+    if (this.#outdated === undefined) return this.#copy(page, target, at, from, size);
+    this.#stampCount = 0;
+    this.#isOvertaken ||= this.#outdated.has(page);
+    const hasWaited = this.#copy(page, target, at, from, size);
+    if (this.isIntact()) return hasWaited;
+    this.#isOvertaken = true;
+    throw OVERTAKEN;
+  }
+
+  #copy(page: number, target: Uint8Array, at: number, from: number, size: number): boolean {
     for (;;) {
       const image = this.#imageOf(page);
       if (image !== COLD) {
