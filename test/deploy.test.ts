@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { busyLimit } from '../scripts/memory/measured-node.ts';
+import { busyLimit } from './support/memory/measured-node.ts';
 import { run } from './support/child.ts';
 import { MAIN, ROOT } from './support/paths.ts';
 

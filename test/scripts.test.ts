@@ -10,7 +10,7 @@ const SCRIPTS = [
   ['bench'],
   ['chaos'],
   ['failover'],
-  ['memory'],
+  ['large'],
   ['overhead'],
   ['sim'],
   ['soak'],

@@ -1,9 +1,9 @@
-/** A node at the limit of its memory, which the kernel enforces: a process that needs more ends at once. */
+/** A node with more data than memory. The kernel enforces the limit: a process that needs more is terminated. */
 
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { test } from 'node:test';
-import { connect, DqliteError, type Client } from '../../src/client/index.ts';
+import { test, type TestContext } from 'node:test';
+import { connect, type Client } from '../../src/client/index.ts';
 import { Child } from '../support/child.ts';
 import { MAIN } from '../support/paths.ts';
 import { serveArguments } from '../support/cluster/serve.ts';
@@ -11,12 +11,15 @@ import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 
 const MIB = 1024 * 1024;
 const MAX_MEMORY_BYTES = 200 * MIB;
-/** What the kernel may count of a node beside what an idle process has reserved: its memory, and slabs that are not full. */
+const DATA_BYTES = 3 * MAX_MEMORY_BYTES;
+/** The caches shrink with the limit, but a busy node needs up to this much with the smallest ones. */
+const PEAK_BYTES = 400 * MIB;
+/** What the kernel may count of a node in addition to what an idle process has reserved. */
 const DATA_KIB = 450 * 1024;
-/** Four fifths of it are the node's own limit. */
 const GROUP_BYTES = 400 * MIB;
 const DEADLINE_MS = 20_000;
 const ROW_BYTES = 4 * MIB;
+const ROWS = DATA_BYTES / ROW_BYTES;
 
 const isLinux = process.platform === 'linux';
 /** Makes a cgroup for a command. systemd does that for root, and for users in a session of their own. */
@@ -73,53 +76,45 @@ async function stop(child: Child): Promise<void> {
   assert.deepEqual(await child.end(DEADLINE_MS), { code: 0, signal: null });
 }
 
-const insert = (db: Client): Promise<unknown> => db.exec('INSERT INTO t (a) VALUES (zeroblob(?))', [ROW_BYTES]);
-
-/** Inserts rows until the node refuses one, and sees that it goes on with everything that needs no more memory. */
-async function fillUp(db: Client, maxBytes: number): Promise<void> {
+/** Inserts more data than the node has memory. */
+async function fill(db: Client): Promise<void> {
   await db.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, a)');
-  let rows = 0;
-  let error: unknown;
-  for (; error === undefined && rows * ROW_BYTES < maxBytes; rows++) {
-    await insert(db).catch((reason: unknown) => (error = reason));
-  }
-  assert.ok(error instanceof DqliteError, 'a write is refused');
-  assert.equal(error.sqliteCode, 13);
-  assert.match(error.message, /memory limit of \d+ bytes \(maxMemoryBytes\): delete rows/);
-  assert.deepEqual(await db.query('SELECT count(*) AS n, sum(length(a)) AS bytes FROM t'), [
-    { n: rows - 1, bytes: (rows - 1) * ROW_BYTES },
-  ]);
-  await db.exec('UPDATE t SET id = -id WHERE id = 1');
-  await db.exec('DELETE FROM t WHERE id > 5');
-  await insert(db);
+  for (let rows = 0; rows < ROWS; rows++) await db.exec('INSERT INTO t (a) VALUES (zeroblob(?))', [ROW_BYTES]);
 }
 
-test('a full node refuses writes that need more memory, and does everything else', { skip: !isLinux }, async t => {
-  // RLIMIT_DATA needs neither a cgroup nor rights.
+/** Reads every page. `length` alone would not read the content of a blob. */
+async function checkRows(db: Client): Promise<void> {
+  const rows = await db.query('SELECT count(*) AS n FROM t WHERE a = zeroblob(?)', [ROW_BYTES]);
+  assert.deepEqual(rows, [{ n: ROWS }]);
+}
+
+function checkPeak(t: TestContext, child: Child): void {
+  const { peak } = child.memory();
+  t.diagnostic(`peak ${Math.round(peak / MIB)} MiB`);
+  assert.ok(peak <= PEAK_BYTES, `${peak} bytes of memory for ${DATA_BYTES} bytes of data`);
+}
+
+test('a node stores three times --max-memory-bytes, and restarts with it', { skip: !isLinux }, async t => {
+  // RLIMIT_DATA needs neither a cgroup nor privileges.
   const limited = ['/bin/sh', '-c', `ulimit -d ${idleDataKib() + DATA_KIB} && exec "$@"`, 'sh'];
-  const args = ['--max-memory-bytes', String(MAX_MEMORY_BYTES)];
-  const { child, db } = await start(t, limited, temporaryDirectory(t), args);
-  await fillUp(db, MAX_MEMORY_BYTES);
-  await stop(child);
-});
-
-test('so does one that knows its limit from its cgroup only', async t => {
-  if (!isLinux || !hasGroups()) return t.skip('systemd makes no cgroup with a limit here');
-  const { child, db } = await start(t, IN_GROUP, temporaryDirectory(t));
-  await fillUp(db, GROUP_BYTES);
-  await stop(child);
-});
-
-test('a node starts with more data than it may have now, warns, and refuses only more', { skip: !isLinux }, async t => {
   const directory = temporaryDirectory(t);
-  const before = await start(t, ['/usr/bin/env'], directory);
-  await before.db.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, a)');
-  for (let rows = 0; rows < 10; rows++) await insert(before.db);
-  await stop(before.child);
-  const { child, db } = await start(t, ['/usr/bin/env'], directory, ['--max-memory-bytes', String(20 * MIB)]);
-  await child.line(/the memory is full: writes that need more are refused/, DEADLINE_MS);
-  await assert.rejects(insert(db), { sqliteCode: 13 });
-  assert.deepEqual(await db.query('SELECT count(*) AS n FROM t'), [{ n: 10 }]);
-  await db.exec('DELETE FROM t WHERE id > 5');
+  const args = ['--max-memory-bytes', String(MAX_MEMORY_BYTES)];
+  const first = await start(t, limited, directory, args);
+  await fill(first.db);
+  checkPeak(t, first.child);
+  await stop(first.child);
+
+  const { child, db } = await start(t, limited, directory, args);
+  await checkRows(db);
+  await db.exec('UPDATE t SET id = -id WHERE id = 1; DELETE FROM t WHERE id > 5');
+  checkPeak(t, child);
+  await stop(child);
+});
+
+test('a node derives its limit from its cgroup', async t => {
+  if (!isLinux || !hasGroups()) return t.skip('systemd cannot create a cgroup with a limit here');
+  const { child, db } = await start(t, IN_GROUP, temporaryDirectory(t));
+  await fill(db);
+  await checkRows(db);
   await stop(child);
 });

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
-import { fill, keepBusy } from '../../scripts/memory/load.ts';
-import { busyLimit, idleLimit, MeasuredNode } from '../../scripts/memory/measured-node.ts';
+import { fill, keepBusy } from '../support/memory/load.ts';
+import { busyLimit, idleLimit, MeasuredNode } from '../support/memory/measured-node.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 

@@ -3,9 +3,9 @@
 import { spawn, type ChildProcess } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { freePort, NodeProcess } from '../bench/cluster.ts';
+import { freePort, NodeProcess } from '../../../scripts/bench/cluster.ts';
 
-const EMBEDDING = fileURLToPath(new URL('../bench/embedding.js', import.meta.url));
+const EMBEDDING = fileURLToPath(new URL('../../../scripts/bench/embedding.js', import.meta.url));
 /** What resets the peak (`VmHWM`) of a process when it is written to its `clear_refs`. */
 const RESET_PEAK = '5';
 

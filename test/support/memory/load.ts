@@ -1,6 +1,6 @@
 /** Fills the databases of a node, and keeps it busy with reads and writes of them. */
 
-import { connect, type Client } from '../../src/client/index.ts';
+import { connect, type Client } from '../../../src/client/index.ts';
 
 const ROW_BYTES = 1000;
 const ROWS_PER_STATEMENT = 100;
