@@ -114,7 +114,7 @@ async function maintenance(): Promise<void> {
 /** Kills the leader when half of the statement's pages are in the log, and then repeats the statement. */
 async function killHalfway(db: Client, sql: string, rows: number): Promise<void> {
   const admin = administer({ servers: nodes.map(({ address }) => address) });
-  const { address } = (await admin.leader())!;
+  const { address } = await admin.leader();
   const leader = nodes.find(node => node.address === address)!;
   const follower = path.join(base, String(nodes.find(node => node !== leader)!.id));
   const outcome = db.exec(sql).then(

@@ -246,7 +246,7 @@ test('5.4.2, figure 8: entries of earlier terms are not committed by counting', 
     term: 5,
     rejected: 3,
     lastIndex: 1,
-    features: 0xd700_03e8_0000_0005n,
+    features: 0xd700_03e8_0000_0001n,
   });
   single.step({ kind: 'entriesRead', peer: 2n, firstIndex: 2, entries: [command(2), command(2)] });
   single.acknowledge(2, 3, 0xd700_03e8_0000_0001n);
