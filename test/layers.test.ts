@@ -58,7 +58,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     ],
   },
   'engine/text': {
-    may: ['lib', 'lib/sql', 'pages', 'sqlite', 'engine', 'engine/database:types', 'engine/session:types'],
+    may: ['lib', 'lib/sql', 'pages', 'sqlite', 'engine', 'engine/session:types'],
   },
   'engine/rows': { may: ['lib', 'lib/sql:types', 'protocol/client', 'sqlite', 'engine', 'engine/runners:types'] },
   'engine/runners': {
@@ -103,7 +103,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
       'pages',
     ],
   },
-  'engine/upkeep': { may: ['host:types', 'pages', 'sqlite', 'engine:types'] },
+  'engine/upkeep': { may: ['host:types', 'sqlite', 'engine:types'] },
   server: { may: ['lib', 'host:types', 'protocol/client', 'engine', 'raft:types'] },
   'http/console': { may: [], node: true },
   http: {

@@ -63,6 +63,7 @@ test('right options pass, undefined ones as if they were not there', () => {
     latencyMs: undefined,
     engine: { maxStepMs: 0, sqlite: { heapBytes: undefined } },
   });
+  checkOptions({ ...RIGHT, engine: defaultEngineOptions });
   const { sqlite } = defaultEngineOptions;
   assert.deepEqual(engineOptionsOf(undefined), defaultEngineOptions);
   assert.deepEqual(engineOptionsOf({ maxStepMs: 1, sqlite: { heapBytes: 2, tempBytes: undefined } }), {

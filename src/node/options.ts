@@ -388,13 +388,16 @@ export function checkHttp(value: unknown): void {
 /** Shorter tokens could be guessed. */
 const isToken = (token: unknown): boolean => typeof token === 'string' && /^\S{16,}$/.test(token);
 
+const UNLIMITED_BY_DEFAULT = new Set(['maxVacuumBytes', 'maxTransactionBytes']);
+
 function checkEngine(value: unknown): void {
   ofType('object')('engine', value);
   const { sqlite = {}, ...limits } = value as PartialEngineOptions;
   checkNames(limits, Object.keys(defaultEngineOptions), 'engine.');
   checkNames(sqlite, Object.keys(defaultEngineOptions.sqlite), 'engine.sqlite.');
   for (const [name, limit] of Object.entries({ ...limits, ...sqlite })) {
-    if (limit !== undefined) range(0, MAX)(`engine: ${name}`, limit);
+    const isUnlimited = limit === Infinity && UNLIMITED_BY_DEFAULT.has(name);
+    if (limit !== undefined && !isUnlimited) range(0, MAX)(`engine: ${name}`, limit);
   }
 }
 

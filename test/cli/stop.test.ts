@@ -112,12 +112,13 @@ for (const signal of ['SIGTERM', 'SIGINT'] as const) {
 
 test('a second signal ends a node that takes its time to stop, and nothing is lost', async t => {
   const directory = temporaryDirectory(t);
-  const node = await serve(t, { directory, args: ['--snapshot-threshold', '40'] });
+  const node = await serve(t, { directory, args: ['--snapshot-threshold', '20'] });
   const client = await Connection.open(node.address, DATABASE);
-  // A snapshot of 96 MiB keeps the node busy for a moment: it finishes what it has begun to write.
+  // Writing 50 MB delays the stop. Above 64 MiB, a snapshot is only a small root file.
   await client.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, v BLOB)');
   const sum: number[] = [];
   while (!readdirSync(directory).some(name => name.startsWith('tmp-snapshot-'))) {
+    assert.ok(sum.length < 100, 'a snapshot was seen');
     sum.push(Number((await client.exec('INSERT INTO t (v) VALUES (randomblob(3000000))')).lastInsertId));
   }
   node.child.signal('SIGTERM');

@@ -134,24 +134,18 @@ test('a moved transaction fails cleanly if leadership is lost while it waits for
   world.close();
 });
 
-test('large changes are taken over in several turns of the event loop, or not at all', async () => {
+test('large changes take effect as a whole, or not at all', async () => {
   const { world, client, other } = await worldWithRows();
   const { store } = world.database('x');
   const insert = `WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 10000)
     INSERT INTO t SELECT i + 1000, zeroblob(3000) FROM s`;
-  /** Lets the write get so far that some of its pages are in the store. */
-  const begin = (): void => {
-    client.exec(insert);
-    while (store.openBatchPages === 0) world.clock.turn();
-  };
   const { size } = store;
   const { used } = store.pool.slabs;
   for (const end of [() => client.send(requests.interrupt), () => world.engine.writeFailed(() => DISK_FULL)]) {
-    begin();
+    client.exec(insert);
     assert.equal(store.newest, store.committed);
     end();
-    world.settle();
-    client.take();
+    assert.notEqual((await answerOf(world, client)).kind, 'result');
     world.engine.writeRecovered();
     assert.deepEqual(countRows(world, other), ALL);
     assert.deepEqual([store.size, store.pool.slabs.used], [size, used]);
@@ -183,9 +177,22 @@ test('a thread that does not react is ended, and those who have waited too long 
   world.clock.pass(5100);
   const message = 'database is locked: CREATE INDEX has been running for 5 s';
   assert.deepEqual(other.take(), { kind: 'failure', code: 5, message });
-  world.clock.pass(world.engine.options.maxStatementMs + 5000);
+  const passLimit = (): void => {
+    world.clock.pass(world.engine.options.maxStatementMs + 5000);
+    world.turn();
+  };
+  passLimit();
+  assert.equal(client.answers.length, 0, 'CREATE INDEX has no time limit');
+  client.close();
+  passLimit();
+  assert.equal((await run(world, other, 'UPDATE t SET text = 1')).kind, 'result');
+
+  world.threads.hangs = () => true;
+  other.exec('DELETE FROM t');
   world.turn();
-  const answer = client.take();
+  world.threads.hangs = () => false;
+  passLimit();
+  const answer = other.take();
   assert.match(answer.kind === 'failure' ? answer.message : '', /its worker thread was terminated/);
   assert.equal((await run(world, other, 'DELETE FROM t')).kind, 'result');
   world.close();
@@ -256,17 +263,17 @@ test('a database that others have filled meanwhile refuses the changes of a long
   world.close();
 });
 
-test('long writes at the same time count the memory of each other', async () => {
-  const world = await EngineWorld.withWriters({ maxDatabaseBytes: 120_000_000 });
+test('long writes at the same time cannot exceed maxDatabaseBytes together', async () => {
+  const world = await EngineWorld.withWriters({ maxDatabaseBytes: 12_000_000 });
   const clients = ['x', 'y'].map(name => world.connect(name));
   for (const client of clients) await run(world, client, 'CREATE TABLE t (a)');
-  for (const client of clients) client.exec('INSERT INTO t VALUES (zeroblob(80000000))');
-  // Either thread may get the memory first.
+  for (const client of clients) client.exec('INSERT INTO t VALUES (zeroblob(8000000))');
+  // Either thread may finish first.
   const answers = [await answerOf(world, clients[0]!), await answerOf(world, clients[1]!)];
   assert.deepEqual(answers.map(({ kind }) => kind).sort(), ['failure', 'result']);
   assert.match(
     answers.find(answer => answer.kind === 'failure')!.message,
-    /this node already holds 119996416 bytes of pages in memory/,
+    /would exceed 11997184 bytes \(maxDatabaseBytes\)/,
   );
   world.close();
 });

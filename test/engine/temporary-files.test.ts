@@ -76,12 +76,12 @@ test('a canceled sort frees its disk space', async t => {
   await until(() => unnamedFiles(directory) === 0, 'the temporary files are closed');
 });
 
-test('a temporary file leaves a tenth of the disk, at least 1 GiB, and room for a snapshot', t => {
-  t.mock.method(process.memoryUsage, 'rss', () => 500 * MIB);
+test('a temporary file leaves a tenth of the disk, at least 1 GiB and at most 4 GiB', t => {
   const directory = temporaryDirectory(t);
   for (const [freeMib, totalMib, reservedMib] of [
-    [1523, 2000, 1524],
-    [10_499, 100_000, 10_500],
+    [1023, 2000, 1024],
+    [1999, 20_000, 2000],
+    [4095, 100_000, 4096],
   ] as const) {
     const file = new NodeTemporaryFile(directory);
     const space = { bavail: freeMib, blocks: totalMib, bsize: MIB };

@@ -98,7 +98,8 @@ test('a copy whose process does not read costs the node no memory', async () => 
   void connection.call({ kind: 'follow', name: Buffer.from('app'), maxBytes: 2 ** 30 }).catch(() => {});
   connection.pause();
   for (let i = 0; i < 30; i++) await client.exec('UPDATE t SET a = randomblob(1e6)');
-  await until(() => slabs.used < 2 * before, 'at most one old version is kept');
+  await until(() => slabs.used < before + 1000, 'the 30 versions of 250 pages each are not kept');
+  assert.equal(node.engine.streams.size, 1);
   connection.close();
-  await until(() => node.database('app').store.retainedImages === 0, 'nothing is kept for it any more');
+  await until(() => node.engine.streams.size === 0, 'nothing is kept for it any more');
 });
