@@ -13,4 +13,4 @@ export type { Pin, SqlitePages } from './sqlite-pages.ts';
 export { checksumOf, DamagedSlot, TABLE_PAGES, type StoredDatabase, type StoredVersion } from './stored-version.ts';
 export { VersionWriter } from './version-writer.ts';
 export { sortedPages, WriteSet, type StoredChange } from './write-set.ts';
-export { packPages, unpackPages, type WrittenPages } from './written-pages.ts';
+export { unpackPages, type WrittenPages } from './written-pages.ts';
