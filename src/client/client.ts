@@ -1,6 +1,6 @@
 /**
- * The public API of a client for one database. `query/statement-runner.ts` runs its statements, and
- * `transactions/transaction-runner.ts` its transactions.
+ * The public API of a client for one database. Statements run in `query/statement-runner.ts`, and transactions in
+ * `transactions/transaction-runner.ts`.
  */
 
 import {
@@ -66,7 +66,7 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #host: ClientHost;
   readonly #channels: Channels;
   readonly #pool: Pool;
-  /** Undefined if the pool has one connection. */
+  /** Guards connection state on pooled connections. Undefined if `maxConnections` is 1. */
   readonly #soleCaller: SoleCaller | undefined;
   /** The local replica, if reads may use it. */
   readonly #replica: LocalReplica | undefined;
@@ -74,7 +74,10 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #owner: TransactionOwner;
   readonly #closed: (() => void) | undefined;
   #locks: Locks | undefined = undefined;
-  /** Locks use dedicated connections, which the application cannot occupy. */
+  /**
+   * Internal clients for distributed locks. They have separate pools, so that application queries cannot delay a lease
+   * renewal.
+   */
   readonly #keepers: Client[] = [];
   #isClosing = false;
 
@@ -208,7 +211,7 @@ export class Client extends Executor implements AsyncDisposable {
       const isChange = all.at(-1)!.plan.changesRows;
       return withJson({ rowsAffected: isChange ? rowsAffected : 0, lastInsertId }, integers);
     }
-    // Old servers bind all parameters to the first statement.
+    // Run the statements one by one, because old servers bind all parameters to the first statement.
     const inTurn = async (transaction: Transaction): Promise<ExecResult> => {
       const results: ExecResult[] = [];
       for (const one of all) results.push(await transaction.collect(one, {}));
@@ -239,9 +242,9 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /**
-   * Returns a dedicated connection for manual BEGIN and COMMIT, temporary tables and PRAGMAs. Statements on it are
-   * never retried. Releasing it rolls back any open transaction. It returns to the pool if it was used only for reads,
-   * row changes and transaction control; otherwise it is closed.
+   * Returns a dedicated connection for manual BEGIN and COMMIT, temporary tables and PRAGMAs. Its statements are never
+   * retried. Releasing the connection rolls back any open transaction. The connection then returns to the pool if it
+   * was used only for reads, row changes and transaction control. Otherwise it is closed.
    *
    *     await using connection = await db.reserve();
    */
@@ -335,7 +338,10 @@ export class Client extends Executor implements AsyncDisposable {
     this.#replica?.pool.finalize(plan);
   }
 
-  /** Throws DqliteError USAGE for a statement that cannot work on a pool, even if `SoleCaller` would admit it. */
+  /**
+   * Throws DqliteError USAGE for a statement that cannot work on pooled connections, even if the application makes only
+   * one call at a time.
+   */
   #checkSharing(plan: Plan): void {
     const { defect } = plan.connectionUse;
     if (defect === undefined || this.#soleCaller === undefined) return;
@@ -367,8 +373,8 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /**
-   * Closes the client. It aborts the signals of held locks, rejects new calls, waits for running calls (up to
-   * `timeoutMs`, default 10 s), and closes all connections.
+   * Closes the client: aborts the signals of held locks, rejects new calls, waits for running calls (up to `timeoutMs`,
+   * default 10 s), and closes all connections.
    */
   async close({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number } = {}): Promise<void> {
     this.#isClosing = true;

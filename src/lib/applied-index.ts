@@ -20,14 +20,17 @@ export class AppliedIndex {
     this.#current = current;
   }
 
-  /** The highest index that a caller waits for; 0 if there is none. */
+  /** The highest index that a caller is waiting for, or 0 if no caller is waiting. */
   get wanted(): number {
     let highest = 0;
     for (const { index } of this.#waiters) highest = Math.max(highest, index);
     return highest;
   }
 
-  /** Calls `done` exactly once, possibly synchronously, with whether the entry was applied in time. */
+  /**
+   * Calls `done` exactly once, possibly synchronously. Its argument is true if the entry was applied before the
+   * timeout.
+   */
   wait(index: number, timeoutMs: number, done: (isApplied: boolean) => void): void {
     if (this.#current() >= index || timeoutMs <= 0) return done(this.#current() >= index);
     const waiter: Waiter = {

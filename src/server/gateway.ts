@@ -2,10 +2,10 @@
  * Flow control for one client connection: runs its requests in order, one at a time, and streams the responses (wire
  * spec section 1.6). `dispatcher.ts` implements the requests.
  *
- * Further requests wait in the connection, with two exceptions:
- * - An INTERRUPT directly after the running request stops rows that are being sent, or a write that waits for the lock.
- *   Then only the INTERRUPT is answered.
- * - While a finished read waits for confirmation of leadership, the queries after it run (`outlet.ts`).
+ * Pipelined requests wait in the receive buffer, with two exceptions:
+ * - An INTERRUPT that directly follows the running request cancels it, if the request is streaming rows or waiting for
+ *   the write lock. Only the INTERRUPT gets a response.
+ * - While a finished read waits for the leadership check, the queries behind it can start (`outlet.ts`).
  */
 
 import { DecodeError } from '../lib/bytes.ts';
@@ -27,7 +27,10 @@ import type { ClientStream } from './stream.ts';
 
 /** The approximate size of one chunk of rows or of a dump. Other connections are served between chunks. */
 const PIECE_SIZE = 64 * 1024;
-/** Chunks above this size contain large rows, and are rejected while clients have too much unread data. */
+/**
+ * Only large rows produce a chunk above this size. Such a chunk is rejected while the memory limit for unread responses
+ * is exceeded.
+ */
 const MAX_SMALL_PIECE = 2 * PIECE_SIZE;
 /**
  * How long a half-closed connection keeps receiving rows. Most such clients have disconnected, and their queries would
@@ -45,8 +48,8 @@ export class Gateway implements Responder {
   #source: PieceSource | undefined = undefined;
   readonly #outlet: Outlet;
   /**
-   * Set while a finished read waits for confirmation of leadership. Moves its response to the outlet and ends the
-   * request.
+   * Set while a finished read waits for the leadership check. Calling it queues the read's response in `#outlet`, so
+   * that the next request can start.
    */
   #setAside: (() => void) | undefined = undefined;
   #processing = false;
@@ -64,7 +67,7 @@ export class Gateway implements Responder {
     });
   }
 
-  // --- Events of the connection ---------------------------------------------------------------------------------
+  // --- Connection events ----------------------------------------------------------------------------------------
 
   readable(): void {
     if (!this.#inbound.busy) this.#process();
@@ -137,8 +140,8 @@ export class Gateway implements Responder {
     if (this.#inbound.busy) this.#lookForInterrupt();
     else if (this.isGone || this.#outlet.holdsAnswers) return;
     else if (this.#clientEnded) this.#inbound.finish();
-    // If the client has just sent a request, it reads this error as the response and knows that the request had no
-    // effect. A client that holds the write lock may finish its transaction first.
+    // If the client has just sent a request, it takes this error as the response, which tells it that the request had
+    // no effect. A client that holds the write lock may finish its transaction first.
     else if (this.#isLeaving && this.#dispatcher.session?.ownsWriteLock !== true)
       this.#finishWith(SQLITE_IOERR_NOT_LEADER, 'this node is shutting down');
   }
@@ -175,7 +178,7 @@ export class Gateway implements Responder {
     this.#dispatcher.dispatch(request);
   }
 
-  // --- Answers --------------------------------------------------------------------------------------------------
+  // --- Responses ------------------------------------------------------------------------------------------------
 
   stream(source: PieceSource): void {
     this.#source = source;
@@ -187,7 +190,7 @@ export class Gateway implements Responder {
     const { writer } = this.#node;
     this.#source = source;
     const done = this.#fill(source);
-    // All connections share the writer, so copy the first chunk if it has to wait.
+    // All connections share one output buffer, so copy the first chunk if it cannot be sent yet.
     let first: Uint8Array | undefined = undefined;
     let held: HeldAnswer | undefined = undefined;
     let isSendable = false;
@@ -242,8 +245,8 @@ export class Gateway implements Responder {
   }
 
   /**
-   * Sends the chunk in the writer. Produces the next one after yielding to other connections, or on `drained` if too
-   * many bytes are pending.
+   * Sends the chunk in the output buffer, and schedules the next chunk. That happens after other connections have had a
+   * turn or, under backpressure, when the socket has drained.
    */
   #pieceReady(source: PieceSource, done: boolean): void {
     this.#outlet.send();
@@ -252,7 +255,7 @@ export class Gateway implements Responder {
       source.close();
       return this.sendAnswer();
     }
-    // Rows queued behind delayed responses could exhaust memory.
+    // Pause the stream while earlier responses are held back, or its rows would pile up in memory.
     if (this.#outlet.holdsAnswers) this.#outlet.isCongested = true;
     if (this.#outlet.mustWait() || this.#outlet.isCongested) return;
     if (source.whenMore === undefined) this.#node.clock.defer(() => this.#sendPiece(source));
@@ -268,7 +271,7 @@ export class Gateway implements Responder {
     }
     this.#outlet.send();
     this.#dispatcher.request = undefined;
-    // Stop serving a client that does not read, because its responses could exhaust memory.
+    // Stop serving a client that is not reading its responses, because they could exhaust memory.
     if (!this.#outlet.mustWait()) this.#next();
   }
 
@@ -278,7 +281,7 @@ export class Gateway implements Responder {
     this.#process();
   }
 
-  /** If the next message is an INTERRUPT, stops the running request, if that is possible. */
+  /** Tries to stop the running request if the next message is an INTERRUPT. */
   #lookForInterrupt(): void {
     if (this.#inbound.peek()?.type !== requestType.interrupt) return;
     this.#setAside = undefined;
@@ -291,7 +294,7 @@ export class Gateway implements Responder {
     } else if (this.#dispatcher.session?.interrupt() !== 'stopped') {
       return;
     }
-    // `#process` answers the INTERRUPT with EMPTY. The stopped request gets no other answer.
+    // `#process` answers the INTERRUPT with EMPTY. The stopped request gets no response of its own.
     this.#inbound.busy = false;
     this.#process();
   }

@@ -51,7 +51,7 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
     const statement = statements[i]!;
     if (isTransactionControl(statement)) continue;
     isUnused = uses[i]!.created !== undefined;
-    if (statement.verb === 'CREATE') continue; // a trigger has counters of its own
+    if (statement.verb === 'CREATE') continue; // inside a trigger, these functions do not depend on the connection's earlier writes
     const counter = COUNTER.exec(text)?.[1]!.toLowerCase();
     if (counter !== undefined && !(counter === 'last_insert_rowid' ? hasInserted : hasChanged)) {
       const result = counter === 'last_insert_rowid' ? 'lastInsertId' : 'rowsAffected';

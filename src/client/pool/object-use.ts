@@ -1,4 +1,7 @@
-/** Finds the schema objects that SQL creates, drops and refers to, as far as a temporary object could be involved. */
+/**
+ * Finds the schema objects that a statement creates, drops or refers to. Only names that could resolve to a temporary
+ * object matter.
+ */
 
 import { unquoted } from '../../lib/sql/quote.ts';
 import { stageAfter, type Stage } from '../../lib/sql/statements.ts';
@@ -20,25 +23,25 @@ export interface ObjectUse {
   readonly dropped: (SchemaObject & { readonly start: number; readonly end: number }) | undefined;
   /** The new name in ALTER TABLE ... RENAME TO. */
   readonly renamedTo: string | undefined;
-  /** The tables and views that SQLite looks up among the temporary objects first. */
+  /** The table and view names that could resolve to a temporary object: unqualified names, and those in `temp`. */
   readonly tables: readonly string[];
   /** The table that INSERT, UPDATE or DELETE changes, in any schema. */
   readonly written: string | undefined;
-  /** The last token, which is the savepoint in SAVEPOINT, RELEASE and ROLLBACK TO. */
+  /** The last token. In SAVEPOINT, RELEASE and ROLLBACK TO, this is the savepoint name. */
   readonly lastName: string;
 }
 
 interface Word {
   /** Empty if the token is quoted. */
   readonly keyword: string;
-  /** SQLite accepts a string where it expects a name. */
+  /** The token without quotes. Strings are included, because SQLite accepts a string where it expects a name. */
   readonly name: string;
   readonly start: number;
   readonly end: number;
 }
 
 const TYPES: ReadonlySet<string> = new Set(['table', 'view', 'index', 'trigger']);
-/** After these, a comma does not separate tables. */
+/** Keywords that end a FROM clause. After one of them, a comma no longer separates tables. */
 const ENDS_FROM: ReadonlySet<string> = new Set('select values set where group order limit returning ;'.split(' '));
 
 /** Returns one entry for each statement. */
@@ -98,7 +101,7 @@ function useOf(words: readonly Word[]): ObjectUse {
   return { created, dropped, renamedTo, tables: tables.map(({ name }) => name), written, lastName: words.at(-1)!.name };
 }
 
-/** Returns the positions at which queries and row changes name a table. */
+/** Returns the positions of the table names in a SELECT, INSERT, UPDATE or DELETE. */
 function tablePositions(words: readonly Word[]): number[] {
   const positions: number[] = [];
   /** For each level of parentheses, whether it is inside a FROM clause. */

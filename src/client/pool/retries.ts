@@ -22,7 +22,10 @@ const BACKOFF = { firstMs: 2, maxMs: 200 };
  * leadership. A follower responds immediately.
  */
 const SUSPICIOUS_MS = 250;
-/** Stop retrying after this many servers have failed during the statement, because it may be crashing them. */
+/**
+ * Stop retrying after this many servers have failed while running the statement, because the statement may be the
+ * cause.
+ */
 const MAX_LOST_SERVERS = 2;
 
 /** The time that a call may still spend waiting for a connection to the leader, across all its attempts. */
@@ -103,7 +106,8 @@ export class Retries {
     let firstTryMs: number | undefined;
     let lostServers = 0;
     for (let attempt = 1; ; attempt++) {
-      // Statements on a shared connection must not be interrupted.
+      // A call that can be canceled must not share a connection, because an interrupt could stop another call's
+      // statement.
       const shares = plan.isQuick && cancellation === undefined;
       const session =
         (shares ? this.#pool.takeShared() : undefined) ??
@@ -118,7 +122,7 @@ export class Retries {
       } catch (error) {
         this.#pool.release(session, error);
         if (error instanceof RetryElsewhere) {
-          // The next attempt gets a dedicated connection.
+          // Do not share a connection on the next attempt.
           plan.isQuick = false;
           continue;
         }

@@ -1,6 +1,6 @@
 /**
- * Lets fast reads from several callers share a connection. The server responds in order, so calls that are stuck behind
- * a slow one are retried on another connection.
+ * Lets fast reads from several callers share a connection. The server responds in order, so a slow call delays the
+ * calls behind it. Those are retried on another connection.
  */
 
 import type { Clock } from '../../host/types.ts';
@@ -8,7 +8,7 @@ import type { LeaderSession } from '../transport/session.ts';
 
 /** The maximum number of calls on a shared connection. */
 const MAX_SHARERS = 128;
-/** Calls that are stuck behind a slow call move to another connection after one to two of these intervals. */
+/** Calls that are stuck behind a slow call move to another connection after one to two times this delay. */
 const OVERTAKE_MS = 50;
 
 export class Sharing {

@@ -1,7 +1,7 @@
 /**
- * Lets an application that makes one call at a time use the state of a connection through the pool: `last_insert_rowid()`,
- * `changes()` and temporary tables. The pool reuses the last connection, so such calls see that state. A statement that
- * would see the state of another connection, or of a concurrent caller, is rejected.
+ * Allows `last_insert_rowid()`, `changes()` and temporary tables on pooled connections, as long as the application
+ * makes one call at a time. This works because the pool reuses the most recent connection. A statement is rejected if
+ * it would see the state of another connection or of a concurrent caller.
  */
 
 import { DqliteError } from '../../lib/errors.ts';
@@ -25,14 +25,15 @@ export class SoleCaller {
     if (this.#isOverlapping) this.#writer = 'unknown';
   }
 
-  /** Returns whether the pool must keep this connection, and prefer it. */
+  /** Returns whether this is the home connection, which holds the client's temporary objects. */
   isHome(connection: Connection): boolean {
     return connection === this.#temporary.home;
   }
 
   /**
    * Must be called when a statement fails. `leftover` is the connection that the pool last set aside because it held
-   * temporary objects. If the statement needs one of them, makes `leftover` the home connection and returns true.
+   * temporary objects. If the statement needs one of those objects, this method makes `leftover` the connection for
+   * temporary objects and returns true.
    */
   claims(leftover: Connection, error: unknown): boolean {
     if (!(error instanceof DqliteError) || this.#isOverlapping || this.#temporary.home !== undefined) return false;

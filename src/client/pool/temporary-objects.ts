@@ -1,7 +1,8 @@
 /**
  * Tracks a client's temporary objects, and rejects statements that need one on a connection that does not have it.
- * SQLite would use a permanent table of the same name instead, or skip a trigger. An object that was lost with its
- * connection stays known until the application creates it again or drops it. When in doubt, an object stays known.
+ * Without this check, SQLite would silently use a permanent table of the same name, or skip a trigger. An object that
+ * was lost with its connection is tracked until the application recreates or drops it. When in doubt, the object stays
+ * tracked.
  */
 
 import { quoteName } from '../../lib/sql/quote.ts';
@@ -13,7 +14,7 @@ import { objectUses, type ObjectUse, type SchemaObject } from './object-use.ts';
 /** The parts of a session that this class uses. */
 export interface Connection {
   readonly isBroken: boolean;
-  /** The temporary objects that statements on it have created. */
+  /** The temporary objects that were created on this connection. */
   readonly temporary: readonly SchemaObject[];
   readonly isResumed: boolean;
   readonly isReserved: boolean;
@@ -27,13 +28,13 @@ interface Tracked extends SchemaObject {
 
 /** A statement or script that is about to be sent. */
 interface TrackedRun {
-  /** What to send. A DROP of a lost object is rewritten, so that it cannot drop a permanent one. */
+  /** The SQL to send. A DROP of a lost temporary object is rewritten, so that it cannot drop a permanent object. */
   readonly plan: Plan;
-  /** Must be called with whether it succeeded. */
+  /** Must be called when the statement has finished. `isDone` is true if it succeeded. */
   readonly end: (isDone: boolean) => void;
 }
 
-/** What a statement did to the object with this key. `previous` is undefined if it created the object. */
+/** An undo record for the object with this key. `previous` is undefined if the statement created the object. */
 interface Change {
   readonly key: string;
   readonly previous: Tracked | undefined;
@@ -41,7 +42,7 @@ interface Change {
 
 /** A transaction or a savepoint. */
 interface Level {
-  /** Undefined for BEGIN. */
+  /** The savepoint name, or undefined for a transaction opened with BEGIN. */
   readonly name: string | undefined;
   readonly changes: Change[];
 }
@@ -62,18 +63,21 @@ export class TemporaryObjects {
     this.#hasOneConnection = maxConnections === 1;
   }
 
-  /** The connection that holds the objects. Objects of any other connection are lost. */
+  /**
+   * The home connection, which holds the temporary objects. Objects that were created on any other connection count as
+   * lost.
+   */
   get home(): Connection | undefined {
     if (this.#home?.isBroken === true) this.#home = undefined;
     return this.#home;
   }
 
-  /** Whether there are objects, including lost ones. */
+  /** Whether any temporary objects are tracked, including lost ones. */
   get exist(): boolean {
     return this.#objects.size > 0;
   }
 
-  /** Makes this the home connection. `objects` are those that it already has. */
+  /** Makes this the home connection. `objects` are the temporary objects that already exist on it. */
   adopt(connection: Connection, objects: readonly SchemaObject[] = []): void {
     this.#home = connection;
     for (const object of objects) {
@@ -81,7 +85,7 @@ export class TemporaryObjects {
     }
   }
 
-  /** Whether a statement must go through `begin`. */
+  /** Whether the caller must call `begin` before it sends this statement. */
   concern(connection: Connection, { connectionUse }: Plan): boolean {
     return this.exist || this.#transactions.size > 0 || (connectionUse.created.length > 0 && this.#lasts(connection));
   }
@@ -101,7 +105,8 @@ export class TemporaryObjects {
     }
     const uses = this.#uses.get(plan) ?? objectUses(plan.sql);
     this.#uses.set(plan, uses);
-    // The changes apply at once, because the next statement may be sent before this one has finished.
+    // Record the changes before the statement runs, because the next statement may be sent before this one has
+    // finished.
     const objects = plan.altersConnection ? new Map(this.#objects) : this.#objects;
     let sql = '';
     let copied = 0;
@@ -138,7 +143,8 @@ export class TemporaryObjects {
         const message = `the temporary object ${name} belongs to a single connection, but calls share a connection pool`;
         throw rejection({ message, hint: TEMPORARY_HINT }, plan.sql);
       }
-      // Any write might reach the trigger's table through a cascade, so the first one reports the loss.
+      // Any write might reach the trigger's table through a cascade, so the first write always reports that the trigger
+      // was lost.
       if (isTrigger && isReported === true && use.written !== table) continue;
       if (!isTrigger && use.created?.name === name) continue;
       // A setup script may write before it creates a trigger, and may create views and triggers before their tables.
@@ -152,7 +158,7 @@ export class TemporaryObjects {
     }
   }
 
-  /** Applies a statement to `objects`. */
+  /** Updates `objects` with the effects of a statement, and returns the undo records. */
   #apply(objects: Map<string, Tracked>, connection: Connection, use: ObjectUse): Change[] {
     const { created, dropped, renamedTo, tables } = use;
     const { home } = this;
@@ -186,13 +192,16 @@ export class TemporaryObjects {
     return changes;
   }
 
-  /** Follows the connection's transaction, because a rollback undoes the changes. */
+  /**
+   * Tracks the connection's transaction and savepoints, because a rollback also undoes changes to temporary objects.
+   */
   #ran(connection: Connection, { kind }: StatementText, { lastName }: ObjectUse, changes: readonly Change[]): void {
     // A transaction may have begun before the first object was created.
     const levels =
       this.#transactions.get(connection) ?? (connection.inTransaction ? [{ name: undefined, changes: [] }] : []);
     const named = levels.findLastIndex(({ name }) => name === lastName);
-    // If BEGIN succeeds, an error has ended the previous transaction. Some of the changes may be later than that.
+    // If BEGIN succeeds while a transaction is still tracked, an error must have ended that transaction. Changes made
+    // after the error were not rolled back, so the undo is uncertain.
     if (kind === 'begin' || kind === 'rollback') this.#undo(changesOf(levels.splice(0)), kind === 'rollback');
     else if (kind === 'commit') levels.length = 0;
     else if (kind === 'rollbackTo' && named !== -1) this.#undo(changesOf(levels.splice(named)), true);
@@ -204,7 +213,10 @@ export class TemporaryObjects {
     else this.#transactions.set(connection, levels);
   }
 
-  /** Created objects are forgotten only if it is certain that SQLite has undone the changes. */
+  /**
+   * Reverts tracked changes. Forgets a created object only if SQLite has certainly rolled back its creation
+   * (`isCertain`).
+   */
   #undo(changes: readonly Change[], isCertain: boolean): void {
     for (const { key, previous } of changes.toReversed()) {
       if (previous !== undefined) this.#objects.set(key, previous);

@@ -1,7 +1,7 @@
 /**
- * Runs one statement to completion. Every execution path shares these rules: the client's counters, time limits, the
- * statement savepoint and the foreign key guard. A write's rows are buffered, so that a slow reader cannot hold the
- * write lock (design rules, "Slow clients").
+ * Runs one statement to completion. Every execution path shares these rules: the client's counters (such as
+ * `changes()`), time limits, the statement savepoint and the foreign key guard. A write's rows are buffered, so that a
+ * slow reader cannot hold the write lock (design rules, "Slow clients").
  */
 
 import { Writer } from '../../lib/bytes.ts';
@@ -43,20 +43,21 @@ export interface StatementRules extends TimeLimits {
 
 export interface RequestRules extends StatementRules {
   readonly kind: StatementKind;
-  /** Whether a transaction is open. A failed write must then leave no changes in it. */
+  /** Whether a transaction is open. If so, a failed write must leave no partial changes in the transaction. */
   readonly inTransaction: boolean;
-  /** The largest result that is buffered. */
+  /** The maximum size of the buffered rows. A statement with a larger result fails with SQLITE_TOOBIG. */
   readonly maxSpoolBytes: number;
 }
 
 /**
- * After a run, the connection has the client's new counters, and `Sqlite.wasLate` shows whether a time limit was hit.
+ * The result or the error of a statement. Afterwards, the connection holds the client's updated counters, and
+ * `Sqlite.wasLate` reports whether the statement hit a time limit.
  */
 export type Outcome<T> =
   | { readonly result: T; readonly error: undefined }
   | { readonly result: undefined; readonly error: SqliteError };
 
-/** The client's counters before the statement, and its row format. */
+/** The client's row format, and its counters as they were before the statement. */
 export interface RequestClient extends ClientCounters {
   readonly storedValues: boolean;
 }
@@ -86,8 +87,9 @@ export function runStatement<T>(
 }
 
 /**
- * Runs one statement of a request, and returns its encoded rows, if any. `parameters` are those that earlier statements
- * did not consume. The statement fails if `unread` has no room for the rows.
+ * Runs one statement of a request, and returns its encoded rows, if any. `parameters` holds the values that earlier
+ * statements did not consume. The statement fails if its rows would exceed the memory limit for unread responses
+ * (`unread`).
  */
 export function runRequest(
   statement: Statement,
@@ -134,7 +136,7 @@ function spool(
     if (rows.offset > maxSpoolBytes) {
       throw new SqliteError(SQLITE_TOOBIG, `a write returned more than ${maxSpoolBytes} bytes of rows`);
     }
-    // The time limit covers all steps together, because other clients wait until the last one is done.
+    // The time limit covers all steps together, because other clients are blocked until the last step is done.
     if (sqlite.lookedAtMs > endMs) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
   }
   unread?.admit(rows.offset);
@@ -142,7 +144,8 @@ function spool(
 }
 
 /**
- * Runs a write inside a savepoint, and rolls back to it if SQLite does not undo a failed write itself. Throws SqliteError.
+ * Runs a write inside a savepoint, and rolls back to the savepoint if the write fails and SQLite does not undo it.
+ * Throws SqliteError.
  */
 function inSavepoint<T>(
   statement: Statement,
@@ -152,7 +155,8 @@ function inSavepoint<T>(
 ): T {
   const { connection } = statement;
   connection.savepoint('begin');
-  // Full-text tables write internal rows when a savepoint begins or ends. Keep those out of the client's counters.
+  // Full-text tables write internal rows when a savepoint begins or ends. Exclude those rows from the client's
+  // counters.
   connection.continueCounting(before);
   let result: T | undefined;
   let failure: SqliteError | undefined;
@@ -170,7 +174,7 @@ function inSavepoint<T>(
     if (failure !== undefined && !undoesItself(failure)) throw failure;
     // `changes` counts only the statement's direct changes, including the rows that DROP TABLE deletes.
     if (keepsChildren && after.totalChanges - before.totalChanges > after.changes) throw keysStayOn();
-    // In autocommit this commits, which fails if a deferred foreign key is violated.
+    // In autocommit mode, RELEASE commits. The commit fails if a deferred foreign key is violated.
     connection.savepoint('release');
     connection.continueCounting(after);
   } catch (error) {
@@ -195,9 +199,9 @@ export const countersOf = ({ lastInsertId, changes, totalChanges }: ClientCounte
 });
 
 /**
- * Errors after which SQLite has undone the statement itself, or has kept the correct rows under OR FAIL. Other errors
- * can leave partial changes in a transaction, because SQLite keeps a statement journal only if it expects a failure.
- * SQLITE_CONSTRAINT_DATATYPE (a wrong type in a STRICT table) can do that, so it is not listed.
+ * Errors that need no cleanup: SQLite undoes the statement or, under OR FAIL, keeps the rows changed before the error.
+ * Other errors can leave partial changes in a transaction, because SQLite keeps a statement journal only if it expects
+ * a failure. SQLITE_CONSTRAINT_DATATYPE (a wrong type in a STRICT table) is such an error, so it is not listed.
  */
 const SELF_UNDOING: ReadonlySet<number> = new Set([
   SQLITE_CONSTRAINT, // R-Tree tables

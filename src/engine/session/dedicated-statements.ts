@@ -1,6 +1,6 @@
 /**
- * Runs the statements of a request in order on the client's dedicated connection: autocommit reads on the committed
- * version, everything else on the newest one.
+ * Runs the statements of a request in order on the client's dedicated connection. Autocommit reads see the committed
+ * version of the database. All other statements see the newest version, which may not be committed yet.
  *
  * This file compiles each statement and decides what it requires: nothing, the write lock (`lock-wait.ts`), or the
  * rules of an optimistic transaction (`optimistic-statements.ts`). `statement-step.ts` then runs it.
@@ -36,7 +36,10 @@ export class DedicatedStatements implements LockedWork {
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
   readonly #response: Response;
-  /** Restarts the request from the current statement, if the connection was closed or a table is not committed yet. */
+  /**
+   * Restarts the request from the current statement. Used when the connection was closed, or when the statement may
+   * need a table that is not committed yet.
+   */
   readonly #restart: () => void;
   readonly #position: TextPosition;
   readonly #lock: LockWait;
@@ -84,7 +87,10 @@ export class DedicatedStatements implements LockedWork {
     }
   }
 
-  /** Stops a write that waits for the lock or runs on another thread. The caller must end the request or fail it. */
+  /**
+   * Stops a write that is waiting for the lock or running on another thread. The caller must then complete or fail the
+   * request.
+   */
   stop(): void {
     this.#moved.cancel();
     this.#lock.stop();
@@ -103,12 +109,13 @@ export class DedicatedStatements implements LockedWork {
     }
     if (this.#moved.mayCompileElsewhere) return this.#runUnseen(kind);
     if (client.engine.pause.isOn && !isTransactionControl({ kind })) {
-      // Resume on this connection. A shared connection would first compile the long SQL string, which blocks the thread
-      // again.
+      // After the pause that lets other work run, resume on this connection. Restarting on a shared connection would
+      // compile the long SQL string and block the thread again.
       response.retryAfterPause(() => response.guard(() => this.run()));
       return 'stop';
     }
-    // The replay must not run with a setting that the client changed afterwards.
+    // This statement may change a setting. Take the lock and replay the optimistic transaction first, so that its
+    // earlier statements run with the old setting.
     if (client.concurrent !== undefined && mayActWhenCompiled(sql, offset)) return this.#takeLockEarly(kind);
     const connection = client.connection();
     const { inTransaction } = client;
@@ -150,7 +157,7 @@ export class DedicatedStatements implements LockedWork {
       : this.#replace(compiled, "SELECT 'wal' AS journal_mode");
   }
 
-  /** Returns an internal statement that replaces the client's. */
+  /** Discards the client's statement, and returns the internal statement `sql` in its place. */
   #replace(compiled: CompiledSql, sql: string): CompiledSql {
     this.#finish(compiled);
     return { ...compiled, statement: compiled.statement.connection.prepareOwn(sql) };
@@ -190,12 +197,12 @@ export class DedicatedStatements implements LockedWork {
     if (progress !== 'as usual') return progress;
     if (statement.needsLock) return this.#runWithLock(compiled, kind);
     if (!onNewest) this.#response.seesOnlyCommitted();
-    // Read the schema before the transaction begins. Reading it afterwards would pin the transaction to that version,
-    // and a write that had to wait for the lock would then fail.
+    // Read the schema before the transaction begins. Reading it inside the transaction would pin the current database
+    // version, so a write that had to wait for the lock would fail.
     if (!client.inTransaction && (kind === 'begin' || kind === 'savepoint')) connection.readSchema();
     const mayCommit = kind === 'commit' || kind === 'release';
     const refusal = mayCommit && client.ownsWriteLock ? commitRefusal(client) : undefined;
-    // The transaction stays open.
+    // A rejected COMMIT leaves the transaction open.
     if (refusal !== undefined) this.#reject(compiled, refusal);
     return stepStatement(this.#running, compiled, kind);
   }
@@ -251,7 +258,7 @@ export class DedicatedStatements implements LockedWork {
     const client = this.#client;
     const { connection } = compiled.statement;
     if (connection.closed) {
-      // An undo or a restart of SQLite has closed the connection while this write waited.
+      // While this write waited, the engine closed the connection to discard uncommitted changes or to restart SQLite.
       this.startAgain();
       return 'stop';
     }
@@ -271,7 +278,7 @@ export class DedicatedStatements implements LockedWork {
 
   /**
    * Recompiles a write after a schema change. SQLite would do so itself, but it would treat a dropped column in double
-   * quotes as a string, even for clients with strict names. Throws SqliteError.
+   * quotes as a string, even for clients that have disabled double-quoted strings. Throws SqliteError.
    */
   #compileAgain(compiled: CompiledSql, kind: StatementKind): CompiledSql {
     const client = this.#client;

@@ -37,8 +37,8 @@ export class ClusterStatement implements Compiled {
 
   #compile(): Compiled | undefined {
     if (this.answered !== undefined) return undefined;
-    // ROLLBACK must work without a leader, when the schema may be unknown. Settings bypass the schema copy too, because
-    // SQLite applies a PRAGMA as soon as it compiles it.
+    // ROLLBACK must work without a leader, when the schema may be unknown. PRAGMAs that change a setting bypass the
+    // schema copy too, because SQLite applies them at compile time.
     const needsNoSchema = isTransactionControl(this.text) || changesConnection(this.pragma, false);
     return needsNoSchema ? this.#schema.compileAlone(this.sql) : this.#schema.compile(this.sql, this.text.isRead);
   }

@@ -21,7 +21,7 @@ export function cursorOf({ names, rows, thrown }: PartialRows): Cursor {
   return { names, next, close: () => {} };
 }
 
-/** The leader sends the rows in batches. */
+/** Runs a query on the leader, and returns a cursor that fetches its rows in batches. */
 export function leaderCursor(
   handle: Handle,
   names: readonly string[],

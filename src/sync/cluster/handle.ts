@@ -27,7 +27,10 @@ export class Handle {
     return this.#transaction;
   }
 
-  /** Moves the open transaction into this thread, or back to the leader. `call` never resets the `local` state. */
+  /**
+   * Records that the open transaction now runs in this thread or on the leader. Once it is `local`, `call` no longer
+   * updates the state.
+   */
   moveTransaction(place: 'local' | 'leader'): void {
     this.#transaction = place;
   }
@@ -48,8 +51,8 @@ export class Handle {
   }
 
   /**
-   * Acquires a distributed lock. Its previous owner may have written to any database, so all other databases are marked
-   * as behind.
+   * Acquires a distributed lock. The previous owner may have written to any database, so the local replicas of all
+   * other databases are treated as stale.
    */
   lock(...values: Arguments<'lock'>): void {
     this.call('lock', ...values);

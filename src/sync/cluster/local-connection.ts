@@ -35,7 +35,7 @@ import type { NodeThread } from './node-thread.ts';
 export const INVALIDATED: unique symbol = Symbol('invalidated');
 
 const GIB = 2 ** 30;
-/** These limits are generous because the leader enforces its own at commit. */
+/** These limits are generous because the leader enforces its own limits at commit. */
 const LIMITS = { maxTransactionBytes: GIB, tempBytes: 4 * GIB, tempBytesPerConnection: 4 * GIB };
 
 let sqlite: LocalSqlite | undefined;
@@ -45,17 +45,17 @@ type Registration = (sqlite: Instance, db: Pointer, onError: OnError) => number;
 
 export class LocalConnection {
   readonly #replica: InProcessReplica;
-  /** User functions and virtual tables, which every SQLite connection needs. */
+  /** User functions and virtual tables. They must be registered again on each new SQLite connection. */
   readonly #additions: Registration[] = [];
-  /** The number of `#additions` registered on each connection. */
+  /** For each connection, how many entries of `#additions` have been registered on it. */
   readonly #added = new WeakMap<Connection, number>();
-  /** Settings that each SQLite connection needs. */
+  /** The PRAGMAs to apply to each new SQLite connection. */
   #settings: readonly string[] = [];
   /** Settings that have not been applied to the current connection yet. */
   #newSettings: readonly string[] = [];
   /** The values of `changes()`, `total_changes()` and `last_insert_rowid()` in a transaction. */
   #counters: ClientCounters = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
-  /** The connection to which all additions and settings have been applied. */
+  /** The connection that is up to date with all user functions, virtual tables and settings. */
   #complete: Connection | undefined = undefined;
   /** The exception that a user function threw during the current call. */
   #thrown: Thrown | undefined = undefined;
@@ -82,7 +82,7 @@ export class LocalConnection {
 
   /** Whether this process has a replica of the database. */
   get hasReplica(): boolean {
-    // An empty read processes the replica's pending messages.
+    // Run a no-op read, so that the replica processes its pending messages.
     if (!this.#replica.isOpen) this.#replica.read(() => true);
     return this.#replica.isOpen;
   }
@@ -98,9 +98,9 @@ export class LocalConnection {
   // --- Reads ----------------------------------------------------------------------------------------------------
 
   /**
-   * Returns undefined if the leader must run the read, because there is no local replica or the read failed. The
-   * leader's error is the authoritative one. If a user function throws, returns the rows so far together with the
-   * exception.
+   * Runs a read on the local replica. Returns undefined if there is no replica or the read failed. The leader must then
+   * run the read, and reports the authoritative error. If a user function throws, returns the rows so far together with
+   * the exception.
    */
   rows(
     sql: string,
@@ -134,7 +134,7 @@ export class LocalConnection {
     const compiled = this.#compile(sql);
     if (compiled === undefined) return undefined;
     const found = this.#replica.read(connection => {
-      // A read can run twice.
+      // The replica may run this callback twice, so discard any exception from the first run.
       this.#thrown = undefined;
       // A restart of SQLite replaces the connection and discards its statements.
       if (connection !== compiled.connection) return undefined;
@@ -146,12 +146,16 @@ export class LocalConnection {
         this.#reading = undefined;
       }
     });
-    // Cache the column names only after a valid read. An invalidated one may have seen a torn schema.
+    // Cache the column names only after a valid read. A read that a concurrent commit invalidated may have seen an
+    // inconsistent schema.
     if (found !== undefined) Object.assign(compiled, { names: found.names, generation: found.generation });
     return found;
   }
 
-  /** Whether the caller is a user function inside a read. Nested reads see the same version. */
+  /**
+   * Whether a read is running, which means that the caller is a user function. A nested read sees the same database
+   * version as the outer read.
+   */
   get isReading(): boolean {
     return this.#reading !== undefined;
   }
@@ -230,12 +234,12 @@ export class LocalConnection {
     return this.#replica.hasLostLock;
   }
 
-  /** Whether SQLite has committed pages that have not been shipped yet. */
+  /** Whether SQLite has committed locally, and the changed pages have yet to be shipped to the leader. */
   get hasCommitted(): boolean {
     return this.#replica.hasCommitted;
   }
 
-  /** Whether the caller is a user function inside a statement that began under the write lock. */
+  /** Whether a statement that began under the write lock is running, which means that the caller is a user function. */
   get isRunning(): boolean {
     return this.#depth > 0;
   }
@@ -286,7 +290,7 @@ export class LocalConnection {
   end(): { readonly written: WrittenPages | undefined; readonly counters: ClientCounters } {
     const before = this.#counters.totalChanges;
     this.wantsKeysOff = false;
-    // If an error ended the transaction, its cursors are still open and would keep its version pinned.
+    // If an error ended the transaction, its cursors are still open and would keep the old database version pinned.
     for (const cursor of this.#cursors) cursor.detach();
     const { written, counters } = this.#replica.end();
     if (counters !== undefined && !this.#hasNewCounters) this.#counters = counters;
@@ -330,13 +334,13 @@ export class LocalConnection {
   }
 
   #with<T>(connection: Connection, sql: string, work: (compiled: LocalStatement) => T): T {
-    // The cached statement may be the one that is running.
+    // A nested call must not use the cache, because the cached statement may still be running.
     if (this.#depth > 1) return once(newStatement(connection, sql), work);
     const known = this.#compiled.get(sql);
     if (known !== undefined) return work(known);
     const compiled = newStatement(connection, sql);
-    // Do not cache a PRAGMA. SQLite may recompile a cached statement during execution, and settings must not change at
-    // that point.
+    // Do not cache a PRAGMA. A PRAGMA takes effect when it is compiled, so recompiling a cached one could change a
+    // setting unexpectedly.
     if (scanSql(sql).statements[0]?.kind === 'pragma') return once(compiled, work);
     this.#compiled.set(sql, compiled);
     return work(compiled);

@@ -41,18 +41,19 @@ export class LocalReads {
     return mustBeLocal ? this.withoutWriters(read) : undefined;
   }
 
-  /** Connects this thread to a replica, if this process can have one. */
+  /** Connects this thread to the node's replica or to a mirror, if either is available. */
   #ensureReplica(): void {
     this.#handle.call('ensureReplica');
     if (this.#local.hasReplica) return;
     this.#local.reopen();
-    // A response proves that the node's thread has received the new channel.
+    // `reopen` sends a new message port to the node's thread. Wait for one round trip to be sure that the port has
+    // arrived.
     this.#handle.call('ensureReplica');
   }
 
   /**
-   * Runs a read with writers blocked. Used for reads that cannot run on the leader and that concurrent commits could
-   * invalidate.
+   * Runs a read with writers blocked. This keeps concurrent commits from invalidating a read that cannot run on the
+   * leader.
    */
   withoutWriters<T>(read: () => T | typeof INVALIDATED | undefined): T | undefined {
     if (this.#handle.transaction !== 'none') return undefined;

@@ -10,7 +10,10 @@ import { cursorOf } from './cursors.ts';
 export interface LocalStatement {
   readonly connection: Connection;
   readonly statement: Statement;
-  /** The column names, which are valid until SQLite recompiles the statement and its generation changes. */
+  /**
+   * The column names, which are valid until SQLite recompiles the statement. Recompiling changes the statement's
+   * `generation`.
+   */
   names: readonly string[];
   generation: number;
 }
@@ -105,7 +108,10 @@ export class LocalCursor implements Cursor {
   /** The rows that were read ahead because the transaction ended. */
   #rest: Cursor | undefined = undefined;
   #isOver = false;
-  /** While stepping, a user function may be running. Reentering or finalizing the statement would corrupt memory. */
+  /**
+   * Whether `sqlite3_step` is running. If a user function stepped or finalized the statement now, it would corrupt
+   * memory.
+   */
   #isStepping = false;
 
   constructor(
@@ -145,7 +151,7 @@ export class LocalCursor implements Cursor {
     return undefined;
   }
 
-  /** Must be called before the end of the transaction. */
+  /** Buffers the remaining rows. Must be called before the transaction ends. */
   readAhead(): void {
     if (this.#isStepping) return;
     const rows: SqlValue[][] = [];

@@ -30,7 +30,7 @@ export class LocalTransaction {
   begin(needsReplica: boolean): boolean {
     try {
       if (!this.#local.hasReplica) {
-        // A secondary process starts its mirror now.
+        // In a secondary process, this call starts the mirror.
         this.#handle.call('ensureReplica');
         this.#local.reopen();
       }
@@ -95,16 +95,17 @@ export class LocalTransaction {
 
   #endAutocommit(): void {
     const { isOpen, hasCommitted } = this.#local;
-    // A user function may leave a transaction open, unless it has already committed another one. Those commits must be
-    // shipped now, so the open transaction is rolled back.
+    // A user function may leave a transaction open. But if the function committed earlier, the committed pages must be
+    // shipped now, which rolls back the open transaction.
     if (isOpen && !hasCommitted) return;
     this.#end();
     if (isOpen) throw leftOpen();
   }
 
   /**
-   * Returns whether the caller is a user function whose statement has outlived its transaction. That statement still
-   * reads the old version, so only the leader can run others. Throws while the leader's transaction is still open.
+   * Returns whether the caller is a user function inside a statement whose transaction has already ended. That
+   * statement still reads the old database version locally, so any nested statement must run on the leader. Throws if
+   * the transaction is in the process of ending.
    */
   isOutlived(): boolean {
     if (this.#isClosing) throw afterEnd();
@@ -129,7 +130,7 @@ export class LocalTransaction {
 
   /**
    * Handles transaction control after the write lock was lost. The transaction cannot continue, but ROLLBACK TO
-   * succeeds, because applications send it before ROLLBACK.
+   * succeeds, because applications unwind their savepoints before they send ROLLBACK.
    */
   #afterLoss(sql: string, text: StatementText): Changes {
     const isCommit = this.#savepoints.isEnd(sql, text);
@@ -137,7 +138,7 @@ export class LocalTransaction {
     if (isCommit || text.kind === 'savepoint' || text.kind === 'begin') {
       throw lost();
     }
-    // Nested savepoints may share a name, and only the last RELEASE is the commit.
+    // Keep tracking savepoints: nested ones may share a name, and only the RELEASE of the outermost one commits.
     this.#savepoints.ran(sql, text);
     return { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
   }

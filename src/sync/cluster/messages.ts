@@ -15,7 +15,7 @@ export const PULSE = 1;
 export const ENDED = 2;
 /** Incremented before and after each statement of a local transaction, so it is odd while a statement runs. */
 export const WORK = 3;
-/** The handle id of the statement that last changed `WORK`. */
+/** The id of the handle whose statement last incremented `WORK`. */
 export const WORKER = 4;
 
 export interface Start {
@@ -68,12 +68,15 @@ export interface Calls {
   setLockTimeout(id: number, timeoutMs: number): void;
   /**
    * Takes the write lock for a transaction in the application's thread. Returns undefined if the transaction is open
-   * but the leader must run its statements. Only with `needsReplica` does it wait again for a replica that is stalled.
+   * but the leader must run its statements. If the replica is known to be stalled, the call waits for it only when
+   * `needsReplica` is set.
    */
   begin(id: number, needsReplica: boolean): Begun | undefined;
   /** Commits a transaction that ran in the application's thread. */
   commit(id: number, shipped: ShippedPages): void;
-  /** `isFailedCommit` means that the application may still send ROLLBACK. */
+  /**
+   * Rolls back the transaction. `isFailedCommit` means that COMMIT failed, so the application may still send ROLLBACK.
+   */
   rollBack(id: number, counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit?: boolean): void;
   /** Blocks other writers and waits until the local replica has caught up. */
   blockWriters(id: number): void;
@@ -101,7 +104,9 @@ export interface Share {
   readonly port: MessagePort;
 }
 
-/** The application has returned to its event loop for the first time. This message has no response. */
+/**
+ * Signals that the application has finished starting up and returned to its event loop. This message has no response.
+ */
 export interface Started {
   readonly kind: 'started';
 }

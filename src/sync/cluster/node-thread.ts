@@ -7,7 +7,7 @@ import { ANSWERS, ENDED, PULSE, WORK, WORKER, type Answer, type Calls, type Noti
 import type { ThreadNodeOptions } from './options.ts';
 
 const STEP_MS = 1000;
-/** A healthy node never blocks its thread for this long. */
+/** The node's thread is considered dead after this long without a heartbeat (`PULSE`). */
 const SILENCE_MS = 60_000;
 /** How long an exiting process waits for its node to stop. After that, the other members continue without it. */
 const END_MS = 10_000;
@@ -22,7 +22,9 @@ export class NodeThread {
   readonly #signs = new Int32Array(new SharedArrayBuffer(20));
   readonly #answers: MessagePort;
   readonly #thread: Thread;
-  /** Whether each opened database is behind. See `Handle.isBehind`. */
+  /**
+   * For each open database, whether the local replica may be missing the application's writes. See `Handle.isBehind`.
+   */
   readonly behind: Map<string, boolean> = new Map();
 
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
@@ -47,7 +49,10 @@ export class NodeThread {
     this.#thread.post({ kind: 'share', database, port }, [port as ArrayBuffer]);
   }
 
-  /** Must be called when the application has started up. From then on, calls wait for at most `timeout`. */
+  /**
+   * Must be called when the application has started up. From then on, calls wait no longer than the database's
+   * `timeout` option.
+   */
   started(): void {
     this.#thread.post({ kind: 'started' });
   }
@@ -81,7 +86,7 @@ export class NodeThread {
       if (received !== undefined) {
         const message = received.message as Answer | Notice;
         if (!('notice' in message)) return message;
-        // A worker's output goes through this thread, so the worker cannot print while this thread is blocked.
+        // Print on behalf of the node's thread: Node.js routes a worker's output through this thread, which is blocked.
         console.error(message.notice);
         continue;
       }

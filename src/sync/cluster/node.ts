@@ -23,10 +23,9 @@ function afterExitHandlers(work: () => void): void {
   Object.assign(process, { emit: emitAndEnd });
 }
 
-/** Returns the options of the running node. */
 export const runningNodeOptions = (): ThreadNodeOptions => running!.options;
 
-/** Whether a node is running, or has run, with these options. Does not start one. */
+/** Whether a node is running, or these options name an existing data directory. Does not start a node. */
 export const mayHaveData = (given: Partial<ThreadNodeOptions>): boolean =>
   running !== undefined ||
   (Boolean(given.address ?? process.env['DQLITE_ADDRESS']) && existsSync(directoryOf(given, process.env)));
@@ -39,8 +38,8 @@ export function nodeThread(given: Partial<ThreadNodeOptions>): NodeThread {
     const options = completed(given, process.env);
     const thread = new NodeThread(options);
     running = { options, thread };
-    // Long waits are acceptable during startup, because the application is not serving requests yet. That can change
-    // with the first turn of the event loop.
+    // Long waits are acceptable during startup, because the application is not serving requests yet. Startup ends with
+    // the first turn of the event loop.
     process.nextTick(() => thread.started());
     // Transfer leadership before exiting, so that clients see no error.
     afterExitHandlers(() => thread.end());

@@ -10,8 +10,9 @@ import { SqlFailure } from '../connection.ts';
 import { wordsOf } from './words.ts';
 
 /**
- * `local` and `leader` are mandatory: the other connection could silently return a wrong result. `rather local` is a
- * preference: the leader may be missing a definition, but then the statement fails without any effect.
+ * Where a statement can run. `local` and `leader` are requirements: the other connection could silently return a wrong
+ * result. `rather local` is a preference: at worst, the leader is missing a user function, and the statement fails
+ * without any effect.
  */
 export type Place = 'any' | 'rather local' | 'local' | 'leader';
 
@@ -64,7 +65,7 @@ const wordsByStatement = new WeakMap<StatementText, readonly string[]>();
 export class Placement {
   /** Which connection has the temporary objects. Undefined until the first one is created. */
   home: 'local' | 'leader' | undefined = undefined;
-  /** Names are never removed, because a rollback can bring an object back. */
+  /** The names of all temporary objects. Dropped ones stay in the set, because a rollback can bring them back. */
   readonly #temporary = new Set<string>();
   #hasTemporaryTrigger = false;
   readonly #defined = new Set<string>();
@@ -74,7 +75,9 @@ export class Placement {
    */
   readonly #overridden = new Set<string>();
   readonly #schema: () => readonly string[];
-  /** Caches whether any index, trigger, view or table in `definitions` calls an overridden function. */
+  /**
+   * Caches whether the schema (`definitions`) has an index, trigger, view or table that calls an overridden function.
+   */
   #searched: { readonly definitions: readonly string[]; readonly isFound: boolean } | undefined = undefined;
 
   /** `schema` returns the SQL of all schema objects. It must return the same array until the schema changes. */

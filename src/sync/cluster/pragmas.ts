@@ -10,11 +10,11 @@ import { readOnly } from './refusals.ts';
 import type { SchemaCopy } from './schema-copy.ts';
 import { changesConnection, isOn, withLatest, type Settings } from './settings.ts';
 
-/** The ways to produce the result of one statement, depending on where it runs. */
+/** Callbacks that produce the result of a statement, one for each place where it can run. */
 export interface Execution<T> {
   readonly local: () => T;
   readonly atLeader: () => T;
-  /** Converts rows that the driver has produced itself. */
+  /** Converts the rows of an emulated PRAGMA to the result. */
   readonly answer: (rows: Rows) => T;
 }
 
@@ -37,7 +37,8 @@ interface Parts {
 export class Pragmas {
   readonly #parts: Parts;
   /**
-   * Settings from a local transaction that the leader has not received yet. They persist even if the transaction fails.
+   * Settings that were changed during a local transaction and have not been sent to the leader yet. They stay in effect
+   * even if the transaction fails.
    */
   #unsent: string[] = [];
   #isUsed = false;
@@ -46,7 +47,7 @@ export class Pragmas {
     this.#parts = parts;
   }
 
-  /** `asUsual` runs the PRAGMA like any other statement. */
+  /** Runs a PRAGMA. Calls `asUsual` if the PRAGMA needs no special handling. */
   run<T>(statement: ClusterStatement, execution: Execution<T>, asUsual: () => T): T {
     const { handle, settings, local, transaction, schema } = this.#parts;
     const { sql, pragma, answered } = statement;
@@ -86,7 +87,7 @@ export class Pragmas {
     return result;
   }
 
-  /** Must be called before the leader runs a statement. */
+  /** Sends pending settings to the leader. Must be called before the leader runs a statement. */
   flush(): void {
     const { handle } = this.#parts;
     while (this.#unsent.length > 0 && handle.transaction === 'none') {
@@ -95,7 +96,7 @@ export class Pragmas {
     }
   }
 
-  /** Whether the database is unchanged since `CREATE`. */
+  /** Whether the schema is unchanged since the `CREATE` script created the database. */
   get #isNew(): boolean {
     if (this.#isUsed) return false;
     const { handle, transaction } = this.#parts;
@@ -105,7 +106,7 @@ export class Pragmas {
     return !this.#isUsed;
   }
 
-  /** `CREATE` has already created a table, so only VACUUM can enable `auto_vacuum`. */
+  /** Once a table has been created, as the `CREATE` script does, enabling `auto_vacuum` requires a VACUUM. */
   #vacuum(): void {
     const { handle } = this.#parts;
     try {

@@ -2,27 +2,30 @@
 
 import type { Place } from './placement.ts';
 
-/** Where the connection's transaction is open. */
+/** Where the open transaction runs: in this thread (`local`) or on the leader. */
 export type TransactionPlace = 'none' | 'local' | 'leader';
 
 /**
  * - `replica`: a lock-free read, if the replica is up to date.
- * - `replica only`: the same, but it waits for the replica, because the leader could not run the read.
- * - `locked replica`: a linearizable read, while other writers wait.
+ * - `replica only`: a lock-free read that waits for the replica to catch up, because the leader cannot run it.
+ * - `locked replica`: a linearizable read that blocks writers while it runs.
  */
 export type ReplicaRead = 'replica' | 'replica only' | 'locked replica';
 
 /**
  * - `transaction`: in the transaction that is open in this thread.
  * - `autocommit`: in this thread, under the write lock.
- * - `leader`: on the connection at the leader.
+ * - `leader`: on the leader connection.
  */
 export type Step = 'transaction' | 'autocommit' | 'leader';
 
 export interface Route {
   /** For a query, the kind of local read to try before `steps`. */
   readonly read?: ReplicaRead;
-  /** Tried in order. A step after `leader` runs only if the leader is missing a user function that the schema calls. */
+  /**
+   * The places to try, in order. A step after `leader` runs only if the leader is missing a user function that the
+   * schema calls.
+   */
   readonly steps: readonly Step[];
 }
 
@@ -40,7 +43,8 @@ export function route(
 ): Route {
   if (transaction === 'local') return { steps: ['transaction'] };
   if (transaction === 'leader' || place === 'leader') return { steps: place === 'local' ? [] : ['leader'] };
-  // Only the connection that drops a table counts the rows that its foreign keys delete.
+  // Run DROP locally if possible: rows that it deletes through foreign keys are counted only on the connection that
+  // runs it.
   const steps: Step[] = place === 'any' && !isDrop ? ['leader', 'autocommit'] : ['autocommit', 'leader'];
   if (place === 'local') steps.pop();
   if (!isQuery) return { steps };

@@ -28,7 +28,7 @@ export class Savepoints {
   }
 }
 
-/** Returns the last word of SAVEPOINT, RELEASE or ROLLBACK TO, without quotes. */
+/** Returns the savepoint name in a SAVEPOINT, RELEASE or ROLLBACK TO statement, without quotes. */
 function nameIn(sql: string): string {
   let name = '';
   for (const { kind, start, end } of tokensOf(sql)) {

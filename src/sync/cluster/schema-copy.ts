@@ -1,6 +1,7 @@
 /**
- * An in-memory database with the same schema and no rows. Statements are compiled against it, so that errors, columns
- * and parameters are known without a round trip, even for tables that the open transaction has just created.
+ * An empty in-memory database with the same schema as the replicated one. The driver compiles statements against it to
+ * learn their errors, columns and parameters without a round trip. This works even for tables that the open transaction
+ * has just created.
  */
 
 import { SqlFailure, type Definition } from '../connection.ts';
@@ -12,14 +13,16 @@ type PlainStatement = ReturnType<PlainConnection['compile']>;
 
 /** Matches the error for tables that SQLite has already created, such as the shadow tables of a full-text index. */
 const IS_THERE = /already exists/;
-/** SQLite stores these keywords in upper case, and drops TEMP. */
+/**
+ * Matches the start of a definition in `sqlite_schema`, where SQLite writes the keywords in upper case and omits TEMP.
+ */
 const CREATE = /^CREATE (?:UNIQUE |VIRTUAL )?\w+ /;
 const BUILT_IN = `SELECT 1 FROM (SELECT name FROM pragma_function_list UNION ALL SELECT name FROM pragma_module_list)
   WHERE name = ? COLLATE NOCASE`;
 
 /**
- * Orders definitions for creation. Virtual tables must precede their shadow tables, but VACUUM reverses that order.
- * Temporary objects come last, because they hide other objects of the same name.
+ * Orders definitions for creation. Virtual tables must precede their shadow tables, but VACUUM lists them in the
+ * opposite order in `sqlite_schema`. Temporary objects come last, because they hide other objects of the same name.
  */
 const rankOf = ({ sql, isTemporary }: SchemaObject): number =>
   (isTemporary ? 2 : 0) + (sql.startsWith('CREATE VIRTUAL ') ? 0 : 1);
@@ -50,7 +53,7 @@ export class SchemaCopy {
     return this.#definitions;
   }
 
-  /** Must be called whenever the schema may have changed. */
+  /** Discards the copy. Must be called whenever the schema may have changed. */
   forget(): void {
     this.#connection?.close();
     this.#connection = undefined;

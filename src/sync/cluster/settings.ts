@@ -1,6 +1,6 @@
 /**
- * PRAGMAs that applications run at startup. Most of them configure the database file. A cluster has no such file and
- * the server rejects them, so the driver emulates them.
+ * Emulates the PRAGMAs that applications typically run at startup. Most of them configure the database file. The server
+ * rejects those, because a replicated database has no such file.
  */
 
 import { pragmaOf, type Pragma } from './words.ts';
@@ -37,7 +37,7 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
   checkpoint_fullfsync: { initial: 0 },
   fullfsync: { initial: 0 },
   threads: { initial: 0, answers: true },
-  // The log and its snapshots keep deleted content.
+  // `secure_delete` cannot be honored, because the Raft log and snapshots keep deleted content.
   secure_delete: { initial: 0, answers: true, isFixed: true },
   locking_mode: { initial: 'normal', answers: true, isFixed: true },
   read_uncommitted: { initial: 0, isFixed: true },
@@ -72,7 +72,7 @@ const OF_CONNECTION: ReadonlySet<string> = new Set([
 /** Whether a PRAGMA changes a connection setting, which must then be reapplied to each new connection. */
 export function changesConnection(pragma: Pragma | undefined, inTransaction: boolean): boolean {
   if (pragma?.value === undefined || !OF_CONNECTION.has(pragma.name)) return false;
-  // SQLite ignores this one in a transaction.
+  // SQLite ignores `foreign_keys` inside a transaction.
   return pragma.name !== 'foreign_keys' || !inTransaction;
 }
 
@@ -100,7 +100,7 @@ export function answeredColumns({ schema = 'main', name, value }: Pragma): reado
   return initial !== undefined && (value === undefined || answers) ? [column] : [];
 }
 
-/** The settings of one connection. */
+/** The values of the emulated PRAGMAs for one connection. */
 export class Settings {
   readonly #values = new Map<string, string | number>();
   readonly isReadOnly: boolean;
