@@ -40,7 +40,7 @@ export async function checkOutput({ files, path, force }: Omit<OutputOptions, 'r
   for (const suffix of JOURNAL_SUFFIXES) {
     // If the name is too long, no such file can exist.
     if ((await kindOf(files, path + suffix).catch(() => undefined)) === undefined) continue;
-    const hint = 'it belongs to another database with that name: remove it, or choose another name';
+    const hint = 'that file was left by another database with the same name: remove the file, or choose another name';
     throw refusal(`${path}${suffix} exists: SQLite would treat it as part of ${path}`, hint);
   }
   const owner = path.replace(SIDE_FILE, '');

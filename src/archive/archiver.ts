@@ -99,7 +99,7 @@ export class Archiver {
     if (this.#problem !== undefined) {
       throw new DqliteError(
         'IO',
-        `the archive cannot be written, so it is missing the latest entries: ${this.#problem}`,
+        `the archive cannot be written, so it is missing the latest log entries: ${this.#problem}`,
       );
     }
     return this.#proofs.prove();

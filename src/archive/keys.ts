@@ -85,6 +85,6 @@ export async function ensureKeys(
     }
   }
   const [first] = [...keys].toSorted(([a], [b]) => (a < b ? -1 : 1));
-  if (first === undefined) throw new DqliteError('IO', `${objects.name}: the archive has no key`);
+  if (first === undefined) throw new DqliteError('IO', `${objects.name}: the archive has no encryption key`);
   return { current: first[1], all: [...keys.values()], byId: keys };
 }

@@ -18,7 +18,7 @@ export const S3_OPTIONS = {
   's3-sts-endpoint': { type: 'string' },
 } as const;
 
-export const S3_USAGE = `S3 (each option also has a variable, such as DQLITE_S3_ENDPOINT; see docs/operations/s3.md):
+export const S3_USAGE = `S3 (also set by environment variables such as DQLITE_S3_ENDPOINT; see docs/operations/s3.md):
   --s3-endpoint URL        URL of an S3-compatible server (or AWS_ENDPOINT_URL; default: Amazon S3)
   --s3-region NAME         region of the bucket (or AWS_REGION; default: us-east-1)
   --s3-addressing STYLE    path or virtual (default: virtual for Amazon S3, path for other endpoints)

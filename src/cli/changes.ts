@@ -29,7 +29,7 @@ export async function showChanges(options: PastOptions, database: string, option
   const { entry, timeMs, isAbandoned } = newest;
   console.log(
     isAbandoned
-      ? `These entry numbers belong to an earlier timeline, so use times: ${option} ${timeOf(timeMs - 1)} is the state before entry ${entry}.`
+      ? `These entry numbers belong to an earlier timeline, so specify a time instead: ${option} ${timeOf(timeMs - 1)} is the state before entry ${entry}.`
       : `To get the state before a change, use the previous entry: ${option} ${entry - 1} is the state before entry ${entry}.`,
   );
   return 0;

@@ -39,9 +39,10 @@ Options:
   --json                   print JSON
 ${CONNECTION_USAGE}
 
-SERVER is a member's id or address, as "list" prints it. CLIENT is a file with the client's credentials, certificate or
-HTTP token, or its key or name as "rights" prints it. "shared" means all clients that use the shared key, and "everybody"
-means all clients. The cluster secret always gives full access (docs/operations/security.md).`;
+SERVER is a member's id or address, as "list" prints it. CLIENT is a file that contains the client's credentials,
+certificate or HTTP token. It can also be a key or name from the output of "rights", "shared" for all clients that use
+the shared key, or "everybody" for all clients.
+The cluster secret always gives full access (docs/operations/security.md).`;
 
 const OPTIONS = {
   ...CONNECTION_OPTIONS,

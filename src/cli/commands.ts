@@ -24,7 +24,7 @@ Work with databases:
 
 Recover data:
   dqlite-node undo       roll back tables or a database to an earlier point in time
-  dqlite-node fork       copy a database, as it is now or as it was earlier
+  dqlite-node fork       copy a database from its current state or from a restore point
   dqlite-node restore    restore databases from an archive, without a running cluster
   dqlite-node verify     check that the archive can be restored
   dqlite-node inspect    examine a data directory, or extract a database from it

@@ -11,7 +11,7 @@ import { namedWords, readArguments } from './usage.ts';
 export const USAGE: string = `dqlite-node delete -s <host:port,...> <database> [--yes]
 
 Deletes a database from all nodes, after asking for confirmation. Clients that are still connected see an empty database,
-and their next write creates it again. If the cluster has an archive, the data stays restorable for the retention period.
+and their next write recreates it. If the cluster has an archive, the data stays restorable for the retention period.
 
   --yes                    do not ask for confirmation
 ${CONNECTION_USAGE}`;

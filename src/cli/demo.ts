@@ -236,7 +236,7 @@ or from a program:
   console.log(await db.sql\`SELECT * FROM planet WHERE moons > \${1}\`);
   await db.close();
 
-Every commit is archived. Delete some rows, then restore them from here or on the console's Backup page:
+Every commit is archived. Delete some rows, then restore them with these commands or on the console's Backup page:
 
   npx dqlite-node sql -s ${list} ${DATABASE} "DELETE FROM visit"
   npx dqlite-node undo -s ${list} ${DATABASE} --find

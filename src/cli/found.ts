@@ -39,8 +39,8 @@ export async function run(args: string[]): Promise<number> {
   const { cluster } = new LeaderAccess(host, servers, false, undefined, { acquireTimeoutMs: WAIT_MS });
   const isNew = await cluster.found({ timeoutMs: ANSWER_MS, onWait }).catch((error: unknown) => {
     if (!(error instanceof DqliteError) || error.code !== 'TIMEOUT') throw error;
-    throw new DqliteError('TIMEOUT', `${servers[0]} did not answer within ${ANSWER_MS / 1000}s`, {
-      hint: 'check its log, make sure that it can reach the other nodes and the archive, then run this command again',
+    throw new DqliteError('TIMEOUT', `${servers[0]} did not respond within ${ANSWER_MS / 1000}s`, {
+      hint: 'check the log of that node, make sure that it can reach the other nodes and the archive, then run this command again',
       cause: error,
     });
   });
@@ -52,7 +52,7 @@ export async function run(args: string[]): Promise<number> {
   // A node without --join bootstraps its own cluster.
   const members = await cluster.servers({ timeoutMs: MEMBERS_MS }).catch(() => []);
   if (members.length === 1) {
-    console.log(`${members[0]!.address} is its only member so far. To add nodes, start every node with the same
+    console.log(`${members[0]!.address} is the only member of the cluster so far. To add nodes, start every node with the same
 --join list, and give the new nodes empty directories.`);
   }
   return 0;

@@ -22,8 +22,8 @@ export const HTTP_USAGE = `HTTP (see docs/reference/http-api.md):
                            --http must be a loopback address
   --http-cert, --http-key FILE
                            serve HTTPS with this PEM certificate and key
-  --http-client-ca FILE    accept client certificates from this authority instead of a token
-  --http-url URL           public URL of this node, so that all requests of a transaction reach it directly`;
+  --http-client-ca FILE    accept client certificates issued by this CA instead of a token
+  --http-url URL           public URL of this node, which clients use to stay on it during a transaction`;
 
 type HttpValues = Values<typeof HTTP_OPTIONS>;
 

@@ -32,8 +32,8 @@ Works with dqlite-node and C dqlite servers.
                            user_version and application_id
   --restart                after an interrupted import, delete everything in the database and start again
   --dir DIR --address HOST:PORT
-                           import into the embedded node of a stopped application: start the node with this data
-                           directory and address, and stop it afterwards
+                           import into the embedded node of a stopped application. The command starts the node with
+                           this data directory and address, and stops it afterwards
 ${CONNECTION_USAGE}
 
 Normally the file is uploaded as is, and the database becomes visible once the leader has checked it. This requires the
@@ -41,8 +41,8 @@ Normally the file is uploaded as is, and the database becomes visible once the l
 
 Other page sizes, C dqlite servers and --add use SQL statements instead, which is much slower. A file of up to ${ONE_TRANSACTION_BYTES / 1024 / 1024}MiB is
 then loaded in one transaction. A larger file is loaded in transactions of about 4MiB, so other clients can write in
-between and can see partial data. After an error or Ctrl-C, the partial data is removed. After kill -9, it stays,
-together with a marker table, until you import again with --restart.
+between and can see partial data. After an error or Ctrl-C, the partial data is removed. After kill -9, the partial
+data and a marker table remain until you import again with --restart.
 
 Imported: tables (including WITHOUT ROWID, STRICT and generated columns) with their rowids, indexes, views, triggers,
 AUTOINCREMENT counters, ANALYZE statistics, FTS5 and R*Tree tables, user_version and application_id.

@@ -7,9 +7,9 @@ import { namedWords, readArguments, UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node migrate -s <host:port,...> [options] <database> <directory>
 
-Applies the pending migrations in a directory and prints their names. Each runs exactly once, even if several instances
-migrate at the same time. The directory contains numbered .sql files, or migrations from Prisma, Drizzle, dbmate, goose,
-golang-migrate, sqlx, sql-migrate, wrangler, Diesel, Flyway, Postgrator or the npm package sqlite.
+Applies the pending migrations in a directory and prints their names. Each migration runs exactly once, even if
+several instances migrate at the same time. The directory contains numbered .sql files, or migrations from Prisma,
+Drizzle, dbmate, goose, golang-migrate, sqlx, sql-migrate, wrangler, Diesel, Flyway, Postgrator or the npm package sqlite.
 
   --status                 print each migration's state and change nothing; exit with 1 if migrate would refuse to run
   --dry-run                print what would be applied (or marked, with --baseline) and change nothing

@@ -121,7 +121,7 @@ function plan(dir: string, present: Recoverable, next: Configuration): string {
     '',
     gone.length === 0
       ? 'No members are removed.'
-      : `Removed: ${gone.map(({ id }) => String(id)).join(', ')}. Never start them again with their current data.`,
+      : `Removed: ${gone.map(({ id }) => String(id)).join(', ')}. Never restart these nodes with their current data.`,
     'Transactions that are not in this directory will be lost. If another remaining node has a more recent log, recover',
     `its directory instead. A log is more recent if it ends in a term above ${lastTerm}, or in term ${lastTerm} after entry ${lastIndex}.`,
     '',

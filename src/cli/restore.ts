@@ -31,7 +31,7 @@ Restores databases from an archive (serve --archive) to any point in time. No no
   --database NAME          restore this database to an SQLite file (default: restore all databases into <directory>)
   --force                  overwrite existing files
   --dir PATH, --address HOST:PORT
-                           create a data directory instead. Its node starts a new cluster with all the databases
+                           restore into a data directory, from which a node can start a new cluster
   --cluster ID             the cluster's ID or a prefix of it, if the location has archives of several clusters
   --secret-file FILE       the secret of the archived cluster (or DQLITE_SECRET_FILE, or the contents in DQLITE_SECRET)
 
@@ -125,7 +125,7 @@ async function list(options: PastOptions & { readonly archive: PlaceOptions }): 
   showSpans(spans, '');
   for (const { untilMs, spans: earlier } of abandoned.toReversed()) {
     console.log(
-      `At ${timeText(untilMs)} the cluster was reverted to older data. Earlier states can be restored by time only:`,
+      `At ${timeText(untilMs)} the cluster was reverted to older data. To restore an abandoned state, specify a time:`,
     );
     showSpans(earlier, '  ');
   }

@@ -42,7 +42,7 @@ export async function clientNamed(word: string, cluster: Pick<Cluster, 'rights'>
   }
   if (others.length > 0) {
     throw new DqliteError('USAGE', `"${word}" matches several clients: ${[client, ...others].join(', ')}`, {
-      hint: `pass the key of the client that you mean${inFile === undefined ? '' : `, or ./${word} for the file`}`,
+      hint: `pass the key of the intended client${inFile === undefined ? '' : `, or ./${word} for the file`}`,
     });
   }
   return inFile ?? { client };
@@ -69,7 +69,7 @@ function tokenIn(text: string, file: string): string {
   if (TOKEN.test(token) && others.length === 0) return token;
   const what =
     others.length > 0
-      ? 'several tokens: put the one that you mean in a separate file'
+      ? "several tokens: put the client's token in a separate file"
       : 'neither a certificate nor a token';
   throw new DqliteError('CONFIGURATION', `${file} contains ${what}`);
 }

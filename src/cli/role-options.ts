@@ -16,7 +16,7 @@ export const ROLE_USAGE = `Roles (the leader's options apply, so set the same on
   --voters N               number of voting members (default: 3)
   --standbys N             number of non-voting members that replicate all data (default: 3)
   --replace-after-seconds DURATION
-                           how long a member can be down before another takes over its role (default: 60s)
+                           how long a member can be down before its role is reassigned (default: 60s)
   --remove-after-seconds DURATION
                            how long a replaced member can be down before it is removed (default: never)
   --manual-roles           turn off automatic role management; use "cluster assign" instead`;

@@ -55,7 +55,8 @@ Node:
                            a node with a lost or damaged directory rejoins and copies the data. A host name or an SRV
                            record (_dqlite._tcp.NAME) can resolve to several nodes. Without --join, a node with an empty
                            directory bootstraps a single-node cluster
-  --bind ADDRESS           address to listen on, if not --address: host:port or @abstract-name (port 0 or @: any)
+  --bind ADDRESS           address to listen on: host:port or @abstract-name (default: --address). Port 0 or a bare @
+                           selects an unused address
   --id N                   node id (default: the id stored in the directory; a new node generates one)
   --new                    wait to be added with "cluster add". Use it only for the first start, with an --id that has
                            never been used. Do not put it in a systemd unit file: restarting a wiped node with --new
@@ -66,11 +67,11 @@ Security (see docs/operations/security.md):
                            and clients (or put the contents in DQLITE_SECRET)
   --tls-cert, --tls-key, --tls-ca FILE
                            PEM certificate, key and certificate authority, instead of a secret
-  --tls-member-ca FILE     authority for node certificates (default: any accepted certificate can act as a node)
+  --tls-member-ca FILE     CA that issues node certificates (default: any accepted certificate can act as a node)
   --plain-text-until TIME  also accept unencrypted connections until this time (2026-12-31T12:00Z), to enable TLS
                            on a running cluster
-  --insecure               without a secret, let a new node listen on a non-loopback address, or start a node that
-                           had a secret. Anyone who can reach the node can read and write
+  --insecure               run without a secret, even on a non-loopback address or if the node previously used
+                           a secret. Anyone who can reach the node can read and write
 
 ${HTTP_USAGE}
 
@@ -86,7 +87,7 @@ Replication:
                            but reads can be stale after the machine is suspended and resumed, and failover takes
                            3s to 6s. Takes effect only if a majority of the nodes use --leases
   --snapshot-threshold N   take a snapshot every N log entries (default: when the log is larger than the databases)
-  --snapshot-trailing N    log entries to keep on disk behind a snapshot (default: 20000)
+  --snapshot-trailing N    number of log entries to keep on disk after a snapshot is taken (default: 20000)
 
 ${LIMIT_USAGE}
 
@@ -97,7 +98,7 @@ SQL and logging:
   --slow-query-ms DURATION log statements that take at least this long, without their parameters
   --log-level LEVEL        ${LOG_LEVELS.join(', ')} (default: info); the log goes to stderr
 
-A SIZE is written like 2GB or 512MiB, and a DURATION like 500ms, 30s, 5m, 12h or 7d. A bare number has the unit in the
+A SIZE is written like 2GB or 512MiB, and a DURATION like 500ms, 30s, 5m, 12h or 7d. A bare number uses the unit in the
 option's name. The node prints "ready <address>" once it accepts connections. With --http, it first prints
 "http <address>".`;
 

@@ -103,7 +103,7 @@ function refuseJournal(path: string): void {
     'CONFIGURATION',
     `${journal} exists: ${path} is being written, or a crash left a transaction unfinished`,
     {
-      hint: 'stop the program that writes to it; if there is none, open the file once with sqlite3, which rolls the transaction back',
+      hint: 'stop the program that is writing to the database. If none is running, open the file once with sqlite3 to roll back the transaction',
     },
   );
 }

@@ -22,7 +22,7 @@ standard input as a script and stops at the first error.
                            (default: box on a terminal, otherwise list)
   --json, --csv            short for --mode json and --mode csv
   --headers on|off         print column names (default: on in csv mode, off in list mode)
-  --double-quoted-strings  treat a double-quoted name that is not a column as a string, which old dumps need
+  --double-quoted-strings  treat a double-quoted name that is not a column as a string (needed for old dumps)
   --foreign-keys on|off    enforce foreign keys (default: on, but a script that defines tables may load child rows
                            first and rebuild tables)
   --encoding NAME          encoding of scripts that are not UTF-8 or UTF-16, such as windows-1252
@@ -66,7 +66,7 @@ export async function run(args: string[]): Promise<number> {
     throw new UsageError(`"${database}" looks like SQL: put the database name before it`);
   }
   if (text !== undefined && /^[^\s;]+\.sql$/i.test(text)) {
-    throw new UsageError(`"${text}" looks like a file name: use < ${text} to run it`);
+    throw new UsageError(`"${text}" looks like a file name: use < ${text} to run the file as a script`);
   }
   if (more.length > 0) throw new UsageError(`unexpected argument "${more[0]}": put the SQL in quotes`);
   const output = new Output(process.stdout);

@@ -40,10 +40,10 @@ test('encryption: on, off, or off on some; the certificate that expires first', 
   const cases: [Partial<MemberStatus>[], string][] = [
     [[{}], 'unknown'],
     [[{ encryption: { isOn: false } }], 'off'],
-    [[{ encryption: { isOn: true } }, { address: 'b:1', encryption: { isOn: false } }], 'off on b:1'],
+    [[{ encryption: { isOn: true } }, { address: 'b:1', encryption: { isOn: false } }], 'disabled on b:1'],
     [
       [{ encryption: encrypted }, { address: 'b:1', encryption: sooner }],
-      'on; the certificate of b:1 expires first, on 2027-01-31; any trusted certificate can act as a member',
+      'on; the certificate of b:1 is the first to expire, on 2027-01-31; any trusted certificate can act as a member',
     ],
   ];
   for (const [members, text] of cases) assert.equal(fact('encryption', status(members)), text);
@@ -57,7 +57,7 @@ test('roles: by whom they are given, and what two members are', () => {
   assert.equal(of([{}], {}), 'a member is replaced after 60s of downtime');
   assert.equal(
     of([{}, { role: 'standby' }], { replaceAfterMs: 5000, removeAfterMs: 3 * 86_400_000 }),
-    'a member is replaced after 5s of downtime and removed after 3d; with two members, one is a voter and the other a standby',
+    'a member is replaced after 5s of downtime and removed after 3d; a two-member cluster has one voter and one standby',
   );
 });
 

@@ -81,7 +81,7 @@ function memberRow(member: MemberStatus): string[] {
 
 function stateText({ state, lag, silentMs, hasAnswered }: MemberStatus): string {
   const parts = [state === 'gone' && silentMs !== undefined ? `down for ${durationText(silentMs)}` : STATES[state]];
-  if (!hasAnswered && state !== 'gone') parts.push('not reachable from here');
+  if (!hasAnswered && state !== 'gone') parts.push('not reachable from this machine');
   if (lag !== undefined && lag.entries > 0) {
     const entries = counted(lag.entries, 'entry', 'entries');
     // Under load, a member that keeps up always has some entries on their way.
@@ -110,7 +110,7 @@ function rolesText({ roles, members }: ClusterStatus): string {
   const replaced = `a member is replaced after ${durationText(replaceAfterMs)} of downtime`;
   const removed = removeAfterMs === undefined ? '' : ` and removed after ${durationText(removeAfterMs)}`;
   const isPair = members.length === 2 && members.filter(({ role }) => role === 'voter').length === 1;
-  return `${replaced}${removed}${isPair ? '; with two members, one is a voter and the other a standby' : ''}`;
+  return `${replaced}${removed}${isPair ? '; a two-member cluster has one voter and one standby' : ''}`;
 }
 
 function encryptionText(members: readonly MemberStatus[]): string {
@@ -120,12 +120,12 @@ function encryptionText(members: readonly MemberStatus[]): string {
   if (known.length === 0) return 'unknown';
   const plain = known.filter(({ isOn }) => !isOn);
   if (plain.length === known.length) return 'off';
-  const parts = [plain.length === 0 ? 'on' : `off on ${plain.map(({ address }) => address).join(', ')}`];
+  const parts = [plain.length === 0 ? 'on' : `disabled on ${plain.map(({ address }) => address).join(', ')}`];
   const [first] = known
     .filter(({ expires }) => expires !== undefined)
     .toSorted((a, b) => (a.expires! < b.expires! ? -1 : 1));
   if (first !== undefined)
-    parts.push(`the certificate of ${first.address} expires first, on ${first.expires!.slice(0, 10)}`);
+    parts.push(`the certificate of ${first.address} is the first to expire, on ${first.expires!.slice(0, 10)}`);
   if (known.some(({ isOpenToMembers }) => isOpenToMembers)) parts.push('any trusted certificate can act as a member');
   const [late] = known.filter(({ plainTextUntil }) => plainTextUntil !== undefined);
   if (late !== undefined) parts.push(`unencrypted connections are accepted until ${late.plainTextUntil!}`);

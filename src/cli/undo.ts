@@ -18,7 +18,7 @@ dqlite-node undo -s <host:port,...> <database> --find [--to <time>]
 Rolls back tables in a running cluster to a restore point, including their indexes, triggers and search indexes. Without
 --table, it rolls back the whole database. Rows written after the restore point are deleted, unless you use --missing.
 
-The command shows a preview and asks for confirmation. The undo is one transaction, which another undo can revert. It
+The command shows a preview and asks for confirmation. The undo runs as one transaction and can itself be undone. It
 requires an archive (serve --archive). See docs/operations/undo.md for runbooks.
 
   --to TIME                the restore point: "10 minutes ago", 2026-12-24T09:30 (local time), "2026-12-24 09:30:00 UTC",
@@ -53,7 +53,7 @@ export async function run(args: string[]): Promise<number> {
   if (values.find !== true) {
     if (to === undefined) throw new UsageError('--to is required: use --find to list restore points');
     if (missing === true && tables === undefined) throw new UsageError('--missing requires --table');
-    if (tables?.includes('') === true) throw new UsageError('--table is empty');
+    if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   }
   const understood = understoodText(to);
   if (understood !== undefined) console.log(understood);

@@ -60,7 +60,7 @@ function refuse(message: string, hint?: string): never {
 /** See `checkServers` for `areDialled`. Throws DqliteError USAGE. */
 export function settingsOf(options: ConnectOptions, areDialled = false): Settings {
   if (typeof options !== 'object' || options === null)
-    refuse('connect requires an options object', 'pass { servers, database }');
+    refuse('connect() requires an options object', 'pass { servers, database }');
   const names = [
     'servers',
     'database',
@@ -83,10 +83,11 @@ export function settingsOf(options: ConnectOptions, areDialled = false): Setting
     if (choices?.includes(value) === false) refuse(`${name} must be ${choices.join(' or ')}, not ${String(value)}`);
   }
   const { servers, database, dial } = options;
-  if (dial !== undefined && typeof dial !== 'function') refuse('dial must be a function that connects to an address');
+  if (dial !== undefined && typeof dial !== 'function')
+    refuse('the "dial" option must be a function that connects to an address');
   const addresses = checkServers(servers, areDialled && dial === undefined);
   if (typeof database !== 'string' || database === '' || database.includes('\0')) {
-    refuse('database must be a database name, such as "app.db"');
+    refuse('the "database" option must be a database name, such as "app.db"');
   }
   const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
   const settings = { ...DEFAULTS, ...given, servers: addresses } as Settings;
@@ -116,7 +117,7 @@ export function checkCallOptions(options: QueryOptions): void {
   }
   const { after } = options;
   if (typeof (after ?? '') !== 'string')
-    refuse('after must be a read token (a string)', 'get one with await db.token()');
+    refuse('the "after" option must be a read token (a string)', 'get a token with await db.token()');
 }
 
 /**
@@ -125,7 +126,7 @@ export function checkCallOptions(options: QueryOptions): void {
  */
 export function checkServers(servers: readonly string[], areDialled = false): readonly string[] {
   if (!Array.isArray(servers) || servers.length === 0 || !servers.every(server => typeof server === 'string')) {
-    refuse('servers must be a non-empty array of addresses', "pass servers: ['host:port']");
+    refuse('the "servers" option must be a non-empty array of addresses', "pass servers: ['host:port']");
   }
   try {
     if (areDialled) return serverAddresses(servers);

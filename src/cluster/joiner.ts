@@ -202,7 +202,7 @@ export class Joiner {
     if (following !== undefined && following.state !== 'gone') {
       throw new DqliteError(
         'CONFIGURATION',
-        `the leader still gets responses from this node's former address, ${address}`,
+        `the leader still receives responses from this node's former address, ${address}`,
         {
           hint: 'if another server is running there, this directory is a copy: start this node with an empty directory',
         },
@@ -299,7 +299,7 @@ export class Joiner {
     logger.error(
       { servers: strangers.join(','), cluster: node.clusterId },
       'these servers of --join belong to another cluster: one of the two clusters was bootstrapped by mistake. ' +
-        'Stop its nodes, export any data written to it, move its directories aside, and start its nodes with --join',
+        'Stop the nodes of the unwanted cluster, export any data written to it, move their directories aside, and start them with --join',
     );
   }
 

@@ -37,7 +37,8 @@ export async function removeMember(host: ClientHost, servers: readonly string[],
     const self = id === undefined ? address : `${id} at ${address}`;
     throw new DqliteError('CONFIGURATION', `the cluster lists node ${member.id} at ${member.address}, not ${self}`);
   }
-  if (await answers(host, address)) throw new DqliteError('CONFIGURATION', `a different server responds at ${address}`);
+  if (await answers(host, address))
+    throw new DqliteError('CONFIGURATION', `a different server is responding at ${address}`);
   await node.asking(member.id);
   await cluster.remove(member.id, options);
 }

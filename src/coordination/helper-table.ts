@@ -55,5 +55,5 @@ export const missingRight = (
   definition: string,
 ): { readonly message: string; readonly hint: string } => ({
   message: `the table ${table} does not exist yet, and this client is not allowed to create it`,
-  hint: `run this as a client with the "owner" permission: ${definition}`,
+  hint: `run this statement from a client with the "owner" permission: ${definition}`,
 });

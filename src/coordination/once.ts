@@ -125,7 +125,7 @@ class OnceCall<Transaction extends Statements> {
 
 function unknownOutcome({ code, message, sqliteCode }: DqliteError, cause: unknown): DqliteError {
   return new DqliteError(code, message, {
-    hint: 'it may have taken effect: call once() again with the same key to get the stored result or run the operation',
+    hint: 'the operation may have taken effect: call once() again with the same key to get the stored result or retry the operation',
     committed: 'unknown',
     cause,
     ...(sqliteCode === undefined ? {} : { sqliteCode }),

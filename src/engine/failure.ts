@@ -25,7 +25,10 @@ export const leadershipLost = (): SqliteError => new SqliteError(SQLITE_IOERR_LE
 
 /** The error for a client that is restricted to reading the local replica. */
 export const needsLeader = (): SqliteError =>
-  new SqliteError(SQLITE_READONLY, 'only the leader can run this statement, because it is not a plain read');
+  new SqliteError(
+    SQLITE_READONLY,
+    'only the leader can run this statement, because it is not a simple read-only query',
+  );
 
 /** `cause` describes what the client waited for, if known. */
 export const databaseLocked = (cause?: string): SqliteError =>

@@ -127,14 +127,18 @@ export class FolderObjects implements Objects {
     });
     const bytes = Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * totalBytes);
     if (freeBytes - size < share * bytes) {
-      throw new DqliteError('LIMIT', `${this.name}: only ${Math.floor(freeBytes / 1024 ** 2)} MiB are free`, {
-        hint: `the archive keeps 10% of its disk free (${Math.ceil(bytes / 1024 ** 2)} MiB): free some space, or use another disk`,
-      });
+      throw new DqliteError(
+        'LIMIT',
+        `${this.name}: only ${Math.floor(freeBytes / 1024 ** 2)} MiB of disk space is free`,
+        {
+          hint: `the archive leaves 10% of the disk free (${Math.ceil(bytes / 1024 ** 2)} MiB): free some space, or use another disk`,
+        },
+      );
     }
     const inodes = Math.max(MIN_RESERVED_INODES, Math.ceil(RESERVED_SHARE * totalInodes));
     if (totalInodes > 0 && freeInodes <= share * inodes) {
       throw new DqliteError('LIMIT', `${this.name}: only ${freeInodes} inodes are free`, {
-        hint: `the archive keeps 10% of the inodes free (${inodes}): delete files, or use another disk`,
+        hint: `the archive leaves 10% of the inodes free (${inodes}): delete files, or use another disk`,
       });
     }
   }

@@ -123,7 +123,7 @@ class NodeLock implements DirectoryLock {
     await setTimeout(ASIDE_MS);
     if (await this.#isInPlace()) return;
     throw new DqliteError('IO', `${this.#directory} was deleted or replaced while the node was using it`, {
-      hint: `stop the node before you move, restore or delete its directory or remove ${LOCK_NAME}`,
+      hint: `stop the node before you move, restore or delete its directory, and before you remove ${LOCK_NAME}`,
     });
   }
 

@@ -31,7 +31,7 @@ test('a directory leaves bytes and inodes free, and half as many for writes that
   const folder = temporaryDirectory(t);
   const write = (space: Partial<typeof ROOMY>, mayUseReserve = false): Promise<void> =>
     storeIn(folder, space).write('a/b.x', Buffer.from('x'), { mayUseReserve });
-  await assert.rejects(write({ freeBytes: 9 * GIB }), /only 9216 MiB are free/);
+  await assert.rejects(write({ freeBytes: 9 * GIB }), /only 9216 MiB of disk space is free/);
   await assert.rejects(write({ freeInodes: 99_000 }), /only 99000 inodes are free/);
   await assert.rejects(write({ freeInodes: 900, totalInodes: 2000 }), /only 900 inodes are free/);
   await assert.rejects(write({ freeInodes: 49_000 }, true), /only 49000 inodes are free/);

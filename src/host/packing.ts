@@ -80,6 +80,6 @@ export function decrypted(content: Uint8Array, name: string, keys: readonly Uint
     }
   }
   throw new DqliteError('CONFIGURATION', `${name} is encrypted, and none of the supplied secrets can decrypt it`, {
-    hint: 'use --secret-file to pass the cluster secret that was in use when it was written, or a later one. A client secret cannot decrypt the archive',
+    hint: 'use --secret-file to pass the cluster secret that was in use when the archive was written, or a secret that replaced it. A client secret cannot decrypt the archive',
   });
 }

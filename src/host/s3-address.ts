@@ -26,7 +26,7 @@ export function parseS3Url(url: string): S3Url {
   if (/^s3:\/\/[^/]*:.*@|^s3:\/\/[^/]*@/.test(url)) {
     throw invalid(
       'the s3:// URL contains credentials',
-      'put them in a file or in environment variables, because the URL appears in logs',
+      'put the credentials in a file or in environment variables, because the URL appears in logs',
     );
   }
   const [, bucket, path = '', query] = /^s3:\/\/([^/?]+)(?:\/(.*?))?(?:\?([\w-]+=.*))?$/s.exec(url) ?? [];

@@ -21,7 +21,8 @@ const TRANSIENT =
 const EXPIRED = /^(?:ExpiredToken|InvalidToken|TokenRefreshRequired)$/;
 
 const HINTS: Readonly<Record<string, string>> = {
-  AccessDenied: 'check the credentials, and make sure that they can list, read, write and delete objects in the bucket',
+  AccessDenied:
+    'check the credentials, and make sure that they have permission to list, read, write and delete objects in the bucket',
   InvalidAccessKeyId: 'the server does not recognize this access key: check the credentials and the endpoint',
   SignatureDoesNotMatch:
     'the secret key is wrong, or a proxy modifies the request: proxies must preserve the Host header',
@@ -30,8 +31,8 @@ const HINTS: Readonly<Record<string, string>> = {
   InvalidToken: 'the session token does not belong to the access key: check the credentials',
   RequestTimeTooSkewed: "this machine's clock is wrong: synchronize it",
   NoSuchBucket: 'create the bucket, or correct its name',
-  AuthorizationHeaderMalformed: 'set the region of the bucket',
-  PermanentRedirect: 'the bucket is in another region: set its region or endpoint',
+  AuthorizationHeaderMalformed: 'set the region option to the region of the bucket',
+  PermanentRedirect: 'the bucket is in another region: correct the region or endpoint option',
   InvalidObjectState:
     'a lifecycle rule has moved the object to an archive storage class: restore the object in S3, and remove the rule',
 };

@@ -56,7 +56,7 @@ export function readToken(file: string): string {
   const token = fileText(file).trim();
   if (/^[!-~]+$/.test(token)) return token;
   throw new DqliteError('CONFIGURATION', `${file} does not contain a web identity token`, {
-    hint: 'it must contain the token and nothing else',
+    hint: 'the file must contain the token and nothing else',
   });
 }
 

@@ -106,7 +106,7 @@ test('retries transient errors only, and follows no redirect', async t => {
   }
   const elsewhere = await FakeS3.start(t);
   for (const [reply, hint, listings = 0] of [
-    [s3Error(403, 'AccessDenied'), /make sure that they can list/, 1],
+    [s3Error(403, 'AccessDenied'), /make sure that they have permission to list/, 1],
     [s3Error(403, 'InvalidObjectState'), /lifecycle rule/],
     [
       [307, '', { location: elsewhere.endpoint, 'x-amz-bucket-region': 'eu-west-1' }],

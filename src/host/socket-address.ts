@@ -13,7 +13,7 @@ const NODE_MAJOR = Number(process.versions.node.split('.')[0]);
 const LISTEN_HINTS: Readonly<Record<string, string>> = {
   EADDRINUSE: 'choose another address, or stop the process that is using this one',
   EADDRNOTAVAIL:
-    'this address does not belong to this machine: choose a local one. If other nodes must connect to this ' +
+    'this address does not belong to this machine: choose a local address. If other nodes must connect to this ' +
     'address, set the listen address separately with serve --bind',
   ENOTFOUND: 'this host name cannot be resolved: correct it, or use the IP address',
   EACCES: 'ports below 1024 require root: choose a higher port',
@@ -50,7 +50,7 @@ export function socketTarget(
   if (NODE_MAJOR < 22 && Buffer.byteLength(name) !== ABSTRACT_NAME_SIZE) {
     throw new DqliteError(
       'UNSUPPORTED',
-      `${address}: Node ${process.versions.node} pads abstract socket names, so other programs cannot connect to them`,
+      `${address}: Node ${process.versions.node} pads abstract socket names, so other programs cannot connect to this socket`,
       { hint: 'use Node 22 or later, host:port, or "@" alone to generate a full-length name' },
     );
   }

@@ -60,7 +60,7 @@ function newWorker(options: WorkerOptions): Worker {
       'CONFIGURATION',
       `${fileURLToPath(first)} is missing: it is the entry point of dqlite-node's worker threads`,
       {
-        hint: 'configure your bundler to emit it: see "Bundlers" in docs/guides/embedding.md',
+        hint: 'configure your bundler to emit this file: see "Bundlers" in docs/guides/embedding.md',
       },
     );
   }

@@ -103,7 +103,7 @@ export class Access {
     if (isProven) return this.check(request);
     const user = typeof token === 'string' ? this.#userOf(token) : undefined;
     if (user !== undefined) return user;
-    throw new Failure('UNAUTHORIZED', 'the token is missing or wrong', 401);
+    throw new Failure('UNAUTHORIZED', 'the token is missing or invalid', 401);
   }
 
   /** Returns undefined for a token that is not accepted. */
@@ -129,7 +129,7 @@ export class Access {
       const user = token === undefined ? undefined : this.#userOf(token);
       if (user !== undefined) return user;
       const message =
-        token === undefined ? 'a token is required: send "Authorization: Bearer <token>"' : 'the token is wrong';
+        token === undefined ? 'a token is required: send "Authorization: Bearer <token>"' : 'the token is invalid';
       throw new Failure('UNAUTHORIZED', message, 401);
     }
     if (this.#needsCertificate) {

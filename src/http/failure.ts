@@ -58,7 +58,7 @@ export const outcomeUnknown = (reason: string): Failure =>
 export class LeaderGone extends Failure {
   constructor(address: string) {
     const { code, message, status } = outcomeUnknown(
-      `lost the connection to the leader ${address} while it was processing the request`,
+      `the connection to the leader ${address} was lost while the leader was processing the request`,
     );
     super(code, message, status);
   }

@@ -59,7 +59,7 @@ export interface DqliteErrorOptions {
 export const TOO_SLOW = 'the statement ran longer than one step may take (maxStepMs)';
 
 export const TOO_SLOW_HINT =
-  'run it outside a transaction, where the time limit is higher, or start the nodes with a larger --max-step-ms';
+  'run the statement outside a transaction, where the time limit is higher, or start the nodes with a larger --max-step-ms';
 
 const brand = Symbol.for('dqlite-node.DqliteError');
 

@@ -74,7 +74,7 @@ export function bootstrapArchive(parts: Parts, replica: Replica): BootstrapArchi
       if (source !== undefined && replica.identity.id !== undefined) {
         throw new DqliteError(
           'CONFIGURATION',
-          `cannot restore the archive, because this node belongs to cluster ${replica.identity.id}`,
+          `cannot restore the archive, because this node already belongs to cluster ${replica.identity.id}`,
           {
             hint: `if that cluster is lost, start the node with an empty directory instead of ${options.directory}`,
           },

@@ -78,8 +78,8 @@ export class Encryption {
     if (this.#net !== undefined && options.plainTextUntil !== undefined) {
       const until = options.plainTextUntil.toISOString();
       if (host.clock.wallMs() < this.#plainTextUntilMs)
-        logger.info({ until }, 'unencrypted connections are accepted until the deadline');
-      else logger.warn({ until }, 'the deadline has passed: unencrypted connections are rejected');
+        logger.info({ until }, 'unencrypted connections are accepted until the --plain-text-until deadline');
+      else logger.warn({ until }, 'the --plain-text-until deadline has passed: unencrypted connections are rejected');
     }
     if (this.#net !== undefined && host.clock.wallMs() < this.#plainTextUntilMs) {
       this.#plainText = new PlainTextLimit(this.#net, this.#plainTextUntilMs, host.clock, logger);
@@ -223,7 +223,7 @@ export class Encryption {
       'CONFIGURATION',
       `${directory}: its node was encrypted, but is now being started without a secret`,
       {
-        hint: 'start it with --secret-file (or the certificates) as before, or pass --insecure to disable encryption',
+        hint: 'start the node with --secret-file (or its certificates) as before, or pass --insecure to disable encryption',
       },
     );
   }

@@ -73,7 +73,9 @@ export function gatewayNode(
       const silent = members.filter(({ hasAnswered }) => !hasAnswered);
       return [
         ...rights.obstacles,
-        ...silent.map(({ address }) => `${address} is not responding, so its support for permissions is unknown`),
+        ...silent.map(
+          ({ address }) => `${address} is not responding, so it is not known whether it supports permissions`,
+        ),
       ];
     },
     greeted: id => joiner?.greeted(id),

@@ -158,7 +158,7 @@ export class Node {
     if (this.#listens) {
       throw new DqliteError(
         'USAGE',
-        'accept() requires the dial option: without it, the node listens for connections itself',
+        'accept() requires the dial option: without dial, the node listens for connections itself',
         {
           hint: 'start the node with the dial option',
         },

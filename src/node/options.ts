@@ -267,23 +267,25 @@ export function checkOptions(options: NodeOptions): void {
     if (value !== undefined || (NEEDED as readonly string[]).includes(name)) check(name, value);
   }
   if (options.server !== undefined) {
-    if (options.tls === undefined) refuse('server requires tls: nodes authenticate each other with certificates');
+    if (options.tls === undefined)
+      refuse('the "server" option requires "tls": nodes authenticate each other with certificates');
     const other = (['dial', 'bind', 'secret', 'secretFile', 'plainTextUntil'] as const).find(
       name => options[name] !== undefined,
     );
-    if (other !== undefined) refuse(`server and ${other} are mutually exclusive`);
+    if (other !== undefined) refuse(`the options "server" and "${other}" are mutually exclusive`);
   }
   const listening = (['secret', 'secretFile', 'tls', 'bind'] as const).find(name => options[name] !== undefined);
   if (options.dial !== undefined && listening !== undefined) {
     refuse(
-      `dial and ${listening} are mutually exclusive`,
+      `the options "dial" and "${listening}" are mutually exclusive`,
       'with dial, the application handles listening and encryption',
     );
   }
-  if (options.thread === true && options.host !== undefined) refuse('thread and host are mutually exclusive');
-  if (options.new === true && options.join !== undefined) refuse('new and join are mutually exclusive');
+  if (options.thread === true && options.host !== undefined)
+    refuse('the options "thread" and "host" are mutually exclusive');
+  if (options.new === true && options.join !== undefined) refuse('the options "new" and "join" are mutually exclusive');
   if (options.new === true && options.id === undefined)
-    refuse('new requires id: set it to the id that you will add to the cluster');
+    refuse('the "new" option requires "id": specify the id that you will add to the cluster');
 }
 
 /**

@@ -82,8 +82,10 @@ export class OwnClients {
   /** Rejects with DqliteError USAGE or CLOSED. */
   async connect(database: string, { reads = 'leader', maxStalenessMs, ...options }: OwnClientOptions): Promise<Client> {
     const known = KNOWN.find(name => name in options);
-    if (known !== undefined) refuse(`node.connect does not accept the option "${known}": the node sets it`);
-    if (reads !== 'leader' && reads !== 'local') refuse(`reads must be leader or local, not ${String(reads)}`);
+    if (known !== undefined)
+      refuse(`node.connect does not accept the option "${known}", because the node sets it automatically`);
+    if (reads !== 'leader' && reads !== 'local')
+      refuse(`the "reads" option must be "leader" or "local", not ${String(reads)}`);
     if (maxStalenessMs !== undefined) {
       if (reads !== 'local') refuse("maxStalenessMs requires reads: 'local'");
       if (!(maxStalenessMs > 0))

@@ -178,9 +178,13 @@ async function checkArchived(options: PastOptions): Promise<void> {
   const { entry, lagMs = 0 } = (await statusWith(at, { host, servers })).archive ?? {};
   const end = new Date(host.clock.wallMs() - lagMs);
   if (entry === undefined || lagMs < ARCHIVED_MS || end >= at) return;
-  throw new DqliteError('CONFIGURATION', `${timeText(at)} is not in the archive yet: it ends at ${timeText(end)}`, {
-    hint: `"dqlite-node status" shows why the archive is behind. The latest restore point is entry ${entry}`,
-  });
+  throw new DqliteError(
+    'CONFIGURATION',
+    `${timeText(at)} is not in the archive yet: the archive ends at ${timeText(end)}`,
+    {
+      hint: `"dqlite-node status" shows why the archive is behind. The latest restore point is entry ${entry}`,
+    },
+  );
 }
 
 /** Returns the cluster status once the restore point has been archived, or after a timeout. */

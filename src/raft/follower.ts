@@ -287,7 +287,7 @@ export class Follower {
     }
     if (position === entries.length) return false;
     if (index <= core.commitIndex) {
-      this.#violation(from, `its entry ${index} differs from the committed one${OLDER_COPY}`);
+      this.#violation(from, `its entry ${index} differs from the committed entry${OLDER_COPY}`);
       return undefined;
     }
     const fresh = position === 0 ? entries : entries.slice(position);

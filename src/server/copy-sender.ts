@@ -65,7 +65,8 @@ export class CopySender implements Successor {
   ): (connection: Connection) => CopySender {
     const defect = nameDefect(name);
     if (defect !== undefined) throw new SqliteError(SQLITE_CANTOPEN, defect);
-    if (!node.getsData(node.id)) throw new SqliteError(SQLITE_IOERR_NOT_LEADER, 'this node holds no data');
+    if (!node.getsData(node.id))
+      throw new SqliteError(SQLITE_IOERR_NOT_LEADER, 'this node does not have a replica of the data');
     const key = bytesKey(name);
     const { engine } = node;
     const session = engine.open(key, DIALECT, user, peer);

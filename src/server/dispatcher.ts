@@ -1,6 +1,6 @@
 /**
- * Implements the requests of one client connection (wire spec sections 3 to 5). Where versions of dqlite differ, it follows
- * 1.18.6.
+ * Implements the requests of one client connection (wire spec sections 3 to 5). Where versions of C dqlite differ, this
+ * file follows 1.18.6.
  */
 
 import {
@@ -40,7 +40,7 @@ const MAX_TIME_MS = 2 ** 31 - 1;
 /** Sends the response to the running request. Each method ends the request. */
 export interface Responder {
   readonly isGone: boolean;
-  /** Sends the content of the node's writer. */
+  /** Sends the response that has been encoded in the node's output buffer. */
   sendAnswer(): void;
   stream(source: PieceSource): void;
   rows(source: RowSource): void;
@@ -48,22 +48,22 @@ export interface Responder {
 
 export class Dispatcher implements Answer {
   session: Session | undefined = undefined;
-  /** The running request. */
   request: Request | undefined = undefined;
   readonly #responder: Responder;
   readonly #inbound: ClientStream;
   readonly #node: GatewayNode;
   readonly #legacy: boolean;
   readonly #requester: Requester;
-  /** The negotiated features. The dialect applies to databases that the client opens from now on. */
+  /**
+   * The features negotiated with the client. A new SQL dialect applies only to databases that are opened afterwards.
+   */
   #agreement: Omit<Agreement, 'granted'>;
-  /** Must be called when a client that may read the local replica has disconnected. */
+  /** Set if the client uses local reads. Must be called when the client disconnects. */
   #readerGone: (() => void) | undefined = undefined;
   /** The name of the database that the client opened last, as a byte string. */
   #key: string | undefined = undefined;
-  /** Receives uploaded SQLite files. */
   readonly #receiver: FileReceiver;
-  /** The last LEADER response named this node, so the client expects the leader's data. */
+  /** Whether the last LEADER response named this node. If so, the client expects the leader's data. */
   #hasClaimedToLead = false;
 
   constructor(responder: Responder, inbound: ClientStream, node: GatewayNode, legacy: boolean, requester: Requester) {
@@ -140,8 +140,9 @@ export class Dispatcher implements Answer {
   }
 
   /**
-   * Answers READINDEX for a transaction that holds the write lock on a committed version. No leadership check is
-   * needed, because the transaction's reads and its COMMIT each perform one. Returns false for any other READINDEX.
+   * Answers READINDEX for a transaction that holds the write lock while the database has no uncommitted changes. No
+   * leadership check is needed, because the transaction's reads and its COMMIT each perform one. Returns false for any
+   * other READINDEX.
    */
   #answerIndexUnderLock(member: bigint): boolean {
     const node = this.#node;
@@ -149,7 +150,8 @@ export class Dispatcher implements Answer {
     if (session?.ownsWriteLock !== true || session.client.database.hasUncommitted) return false;
     if (!node.getsData(member)) return false;
     const index = node.commitIndex();
-    // A version 0.3.0 client does not wait for the index while its own node believes it is the leader.
+    // A 0.3.0 client skips waiting for this index if its own node still claims to be the leader. Assume that the client
+    // has caught up only if that node knows the current leader.
     if (node.knowsThisLeader(member)) session.client.assumedBase = index;
     this.#respond({ kind: 'readIndex', index });
     return true;
@@ -181,14 +183,14 @@ export class Dispatcher implements Answer {
   }
 
   /**
-   * Runs `work` if this node is the leader, and rejects the request otherwise. A new leader first waits until it is
-   * ready. For a client with local reads, this node only needs to hold data.
+   * Runs `work` if this node is the leader, and rejects the request otherwise. A newly elected leader delays `work`
+   * until it can serve requests. If the client uses local reads, any node with a replica runs `work`.
    */
   #whenServing(work: () => void): void {
     const { engine } = this.#node;
     if (this.#agreement.dialect.isLocal === true) {
       if (this.#node.getsData(this.#node.id)) return engine.whenReadable(() => this.#responder.isGone || work());
-      return this.fail(SQLITE_IOERR_NOT_LEADER, 'this node holds no data');
+      return this.fail(SQLITE_IOERR_NOT_LEADER, 'this node does not have a replica of the data');
     }
     if (engine.isReady) return work();
     engine.whenReady(() => {

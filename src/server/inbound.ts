@@ -227,7 +227,7 @@ export class Inbound implements ConnectionHandlers, Sender {
       const isTls = (version & 0xffn) === TLS_HANDSHAKE;
       const first = [0n, 8n, 16n, 24n].map(bits => Number((version >> bits) & 0xffn));
       const isHttp = HTTP_METHODS.includes(String.fromCharCode(...first));
-      const reason = isHttp ? SPEAKS_HTTP : 'the client does not use the dqlite protocol';
+      const reason = isHttp ? SPEAKS_HTTP : 'the client is not using the dqlite protocol';
       this.#options.unknown(isTls ? SPEAKS_TLS : reason);
       if (isHttp) {
         this.connection.send(HTTP_ANSWER);

@@ -11,7 +11,7 @@ export function prepareRefusal(
 ): string | undefined {
   const { maxStatements, maxPreparedBytes } = options;
   if (session.preparedCount >= maxStatements) {
-    return `this connection has ${maxStatements} prepared statements (maxStatements): finalize unused statements`;
+    return `this connection has reached its limit of ${maxStatements} prepared statements (maxStatements): finalize unused statements`;
   }
   if (preparedBytes + length <= maxPreparedBytes) return undefined;
   // One client must not keep others from preparing theirs.

@@ -60,7 +60,8 @@ function changeOf({ kind, client, name = '', database, right, isOn }: Record<str
     throw new Error('invalid database name');
   }
   if (kind === 'revoke') return { kind, client, database };
-  if (kind !== 'grant') throw new Error('it must grant a permission, revoke one, or turn enforcement on or off');
+  if (kind !== 'grant')
+    throw new Error('the request must grant a permission, revoke one, or turn enforcement on or off');
   const known = RIGHTS.find(each => each === right);
   if (known === undefined) throw new Error(`the permission must be one of ${RIGHTS.join(', ')}`);
   if (typeof name !== 'string' || name.length > MAX_NAME_LENGTH || /\p{Cc}/u.test(name)) {
@@ -85,7 +86,7 @@ function withName(change: RightsChange, { grants }: RightsState): RightsChange {
 function refusalOf(change: RightsChange, { isOn, grants }: RightsState, user: string): Failure | undefined {
   const next = grantsAfter(grants, change);
   if (change.kind === 'revoke' && next.length === grants.length) {
-    return { code: SQLITE_ERROR, message: 'this client does not have that permission: nothing was changed' };
+    return { code: SQLITE_ERROR, message: 'the specified client does not have that permission: nothing was changed' };
   }
   if (next.length > MAX_GRANTS)
     return { code: SQLITE_ERROR, message: `at most ${MAX_GRANTS} permissions can be granted` };

@@ -75,7 +75,7 @@ test('undo --missing leaves all rows that are there, and names those whose keys 
   assert.equal((await dqliteNode(...undo.slice(0, 6), '--table', 'tea', '--missing', '--yes')).code, 0);
   assert.equal(await sql('SELECT count(*) FROM tea'), '3\n');
   const other = await dqliteNode(...undo.slice(0, 6), '--table', 'price', '--missing', '--yes');
-  assert.match(other.stderr, /price has a different definition now/);
+  assert.match(other.stderr, /price was altered after the restore point/);
 });
 
 test('after a node goes back to a copy of its directory, restore returns the new history, and the old one by time', async t => {

@@ -192,7 +192,7 @@ test('an id or address that contradicts the directory: the hint keeps the data',
   for (const args of [[], ['--join', 'other.test:1']]) {
     const otherAddress = await refusal({ ...moved, args });
     assert.match(otherAddress, /it belongs to node 1 node\.test:1, not 1 other\.test:1/);
-    const [, command] = /run "dqlite-node (recover [^"]+)" and start it again/.exec(otherAddress) ?? [];
+    const [, command] = /run "dqlite-node (recover [^"]+)" and start the node again/.exec(otherAddress) ?? [];
     assert.equal(command, `recover --dir ${directory} --member 1,other.test:1,voter`);
   }
   const recover = ['recover', '--dir', directory, '--member', '1,other.test:1,voter', '--yes'];

@@ -51,7 +51,7 @@ test('`found` says that a node without --join has founded a cluster of its own',
   const { address } = await serve(t, { directory: temporaryDirectory(t) });
   const { code, stdout } = await commandLine.run(['found', '-s', address]);
   assert.equal(code, 0);
-  assert.match(stdout, /nothing was changed\n\S+ is its only member so far\. .*\n.*--join/);
+  assert.match(stdout, /nothing was changed\n\S+ is the only member of the cluster so far\. .*\n.*--join/);
 });
 
 test('the address of --http and that of --address are taken for each other', async t => {
@@ -77,7 +77,7 @@ test('rejects ATTACH and storage settings, each with its own hint', async t => {
   await using db = await connect({ servers: [address], database: 'app.db' });
   await assert.rejects(db.exec('PRAGMA journal_mode = WAL'), (error: DqliteError) => {
     assert.equal(error.sqliteName, 'SQLITE_AUTH');
-    return error.hint!.startsWith('remove it: storage settings');
+    return error.hint!.startsWith('remove the statement: storage settings');
   });
   await assert.rejects(db.exec("/* a */ attach 'other.db' AS other"), {
     sqliteName: 'SQLITE_AUTH',
@@ -87,7 +87,7 @@ test('rejects ATTACH and storage settings, each with its own hint', async t => {
 
 test('a file with SQL or CSV in the wrong place', async t => {
   const sql = await commandLine.run(['sql', '-s', '127.0.0.1:1', 'app.db', 'dump.sql']);
-  assert.match(sql.stderr, /^"dump\.sql" looks like a file name: use < dump\.sql to run it\n/);
+  assert.match(sql.stderr, /^"dump\.sql" looks like a file name: use < dump\.sql to run the file as a script\n/);
   const file = path.join(temporaryDirectory(t), 'people.csv');
   writeFileSync(file, 'id,name\n1,Ada\n');
   const { stderr } = await commandLine.run(['import', '-s', '127.0.0.1:1', 'app.db', file]);

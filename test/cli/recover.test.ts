@@ -30,7 +30,7 @@ test('a node of three goes on alone with what it has, and nothing happens withou
   const refused = await dqliteNode('recover', '--dir', directory, '--member', MEMBER);
   assert.equal(refused.code, 1);
   assert.match(refused.stdout, /the log ends with entry 68 of term 3\./);
-  assert.match(refused.stdout, /Removed: 3287592638544079449, 13186195581393062085\. Never start them again/);
+  assert.match(refused.stdout, /Removed: 3287592638544079449, 13186195581393062085\. Never restart these nodes/);
   assert.match(refused.stdout, /not in this directory will be lost\. If/);
   assert.match(refused.stdout, /in a term above 3, or in term 3 after entry 68\./);
   assert.match(

@@ -88,7 +88,7 @@ test('decimal commas in columns for numbers', async () => {
   );
   const schema = 'CREATE TABLE t (id INTEGER, name TEXT, paid REAL);';
   const { stderr } = await load(SEMICOLONS, '--header --separator ;', schema);
-  assert.match(stderr, /line 2: SQLite would store "2,50" as text .*\n.*--decimal , reads it as 2\.50/);
+  assert.match(stderr, /line 2: SQLite would store "2,50" as text .*\n.*--decimal , parses it as 2\.50/);
   const { rows } = await load(SEMICOLONS, '--header --separator ; --decimal ,', schema);
   assert.deepEqual(rows, [
     { id: 1, name: 'Lovelace, Ada', paid: 2.5 },

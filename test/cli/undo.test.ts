@@ -35,7 +35,7 @@ test('undo prints the time as understood, and words its refusals for the command
   );
   const forced = await dqliteNode(...undo, entry, '--force');
   assert.equal(forced.code, 0, forced.stderr);
-  assert.match(forced.stdout, /note: forced even though 1 row of invoice[^]*except as noted/);
+  assert.match(forced.stdout, /note: the undo was forced even though 1 row of invoice[^]*except as noted/);
 
   // The entry does not exist, so this refusal comes before the archive is read.
   const taken = await dqliteNode('fork', '-s', address, 'shop', '--as', 'shop', '--at', '999');

@@ -67,7 +67,7 @@ test('a leader that cannot be reached: the error names it and says what to do', 
   const error = await servers.run(rejects(servers.connect(options), { code: 'NO_LEADER' }));
   assert.match(error.message, /^the leader, n1\.internal:9001, cannot be reached: /);
   assert.match(error.message, /s2:9001 redirects to n1\.internal:9001; n1\.internal:9001: cannot connect to .*refused/);
-  assert.match(error.hint!, /add an address .* published port or a tunnel/);
+  assert.match(error.hint!, /add a reachable address .* published port or a tunnel/);
   const db = await servers.run(servers.connect({ ...options, servers: [follower.address, leader.address] }));
   assert.equal(db.server, leader.address);
   await servers.run(db.close());

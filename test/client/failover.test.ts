@@ -394,7 +394,7 @@ test('options with wrong names or values are refused', async () => {
   }
   await assert.rejects(async () => connect(undefined as never), {
     code: 'USAGE',
-    message: /^connect requires an options object/,
+    message: /^connect\(\) requires an options object/,
   });
 });
 

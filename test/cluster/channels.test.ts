@@ -144,8 +144,8 @@ test('a node shares the port of an HTTPS server, with other nodes only', async t
   };
   const common = { address, directory: temporaryDirectory(t), server, logger };
   const misused = (options: object, pattern: RegExp) => assert.rejects(Node.start({ ...common, ...options }), pattern);
-  await misused({}, /server requires tls/);
-  await misused({ tls: CREDENTIALS, bind: '127.0.0.1:1' }, /server and bind are mutually exclusive/);
+  await misused({}, /the "server" option requires "tls"/);
+  await misused({ tls: CREDENTIALS, bind: '127.0.0.1:1' }, /the options "server" and "bind" are mutually exclusive/);
   const node = await Node.start({ ...common, tls: CREDENTIALS });
   t.after(() => node.close());
 

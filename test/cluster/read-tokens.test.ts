@@ -102,7 +102,7 @@ test('tokens that no leader of this cluster has given have no effect', async t =
   const promise = writer.token();
   await assert.rejects(
     near.query('SELECT a FROM t', [], { after: promise as unknown as string }).then(),
-    /after must be a read token/,
+    /the "after" option must be a read token/,
   );
   await promise;
 });

@@ -109,7 +109,7 @@ test('on the command line a client gets a key, rights, and loses them; its key s
   assert.match(
     await run(secretFile, 'cluster', 'revoke', 'reports'),
     new RegExp(
-      `"reports" matches several clients: key:0+, ${client}\n  hint: pass the key of the client that you mean$`,
+      `"reports" matches several clients: key:0+, ${client}\n  hint: pass the key of the intended client$`,
       'm',
     ),
   );

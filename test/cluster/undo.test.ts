@@ -158,7 +158,7 @@ test('rebuilds or reports an index that a REPLACE has corrupted, before or after
   const contentless = await play(notes("content=''"), `${replace}; ${remove}`);
   assert.match(
     (await contentless.undo({ tables: ['note'], missing: true })).join(),
-    /search has entries of rows that were replaced .*: run INSERT INTO "search" \("search"\) VALUES \('delete-all'\)/,
+    /search has stale entries for rows that were replaced .*: run INSERT INTO "search" \("search"\) VALUES \('delete-all'\)/,
   );
 });
 
@@ -264,7 +264,7 @@ test('restores a table with its indexes, triggers, views, counter and statistics
   assert.deepEqual(await scene.undo({ tables: ['guest'] }), [
     'the index newer on guest is newer than the restore point and will be kept',
     'the AUTOINCREMENT counter of guest stays at 3, so that no key is reused',
-    'user_version stays at 2; it was 0',
+    'user_version stays at 2; it was 0 at the restore point',
   ]);
 });
 
@@ -502,7 +502,7 @@ test('names rows that a cascade has deleted or changed', async () => {
     "line has lost 1 row that referred to invoice (restore line too): invoice 7, item 'tea'",
   ]);
   assert.deepEqual(await (await play(shop(undefined, '', 'SET NULL'), DELETE)).undo({ tables: ['customer'] }), [
-    'invoice has a different foreign key in 1 row that referred to customer (restore invoice too): id 7',
+    'invoice has changed the foreign key of 1 row that referred to customer (restore invoice too): id 7',
   ]);
 });
 
@@ -512,7 +512,9 @@ test('refuses to leave dangling references unless forced', async () => {
   assert.equal((await scene.preview({ tables: ['customer'] })).refusal?.message, message);
   await assert.rejects(scene.undo({ tables: ['customer'] }), { committed: false, hint: /^restore invoice too/ });
   await scene.assertSound();
-  assert.deepEqual(await scene.undo({ tables: ['customer'], force: true }), [`forced even though ${message}`]);
+  assert.deepEqual(await scene.undo({ tables: ['customer'], force: true }), [
+    `the undo was forced even though ${message}`,
+  ]);
   assert.deepEqual(await scene.rows('SELECT count(*) FROM customer'), ['2']);
 });
 

@@ -244,7 +244,7 @@ test('an administrator cannot take the administration from itself; invalid chang
       /a client name can have at most/,
     ],
     [{ kind: 'revoke', client: BOB }, /does not have that permission/],
-    [{ kind: 'enforce' }, /it must grant|the client must be/],
+    [{ kind: 'enforce' }, /the request must grant|the client must be/],
   ];
   for (const [fields, message] of wrong) assert.match(messageOf(await change(world, fields)), message);
   const name = "O'Hara'); DROP TABLE grants; --";

@@ -424,7 +424,7 @@ test('a client that does not read the rows of its write transaction releases the
   for await (const piece of response) text += String(piece);
   const lines = text.split('\n');
   const errors = lines.filter(line => line.includes('step_error'));
-  assert.match(errors.join('\n'), /"step":2,.*\n.*"step":3,.*the client read no rows for 4 s/);
+  assert.match(errors.join('\n'), /"step":2,.*\n.*"step":3,.*the client did not read any rows for 4 s/);
   await pipeline(address, [{ type: 'close' }], (JSON.parse(lines[0]!) as Pipeline).baton);
 });
 

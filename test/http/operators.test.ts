@@ -150,7 +150,10 @@ test('a node tells what a table was like, what has changed since, and brings row
   assert.match(understood, /^\d{4}-\d\d-\d\d \d\d:\d\d:[\d.]+ [+-]\d\d:\d\d$/);
   assert.equal(Date.parse(understood), Date.parse(changes[0]!.at));
   const unknown = linesOf(await post(address, '/app/past', { at: String(at), do: 'compare', tables: ['tee'] }));
-  assert.match(JSON.stringify(unknown.at(-1)), /table .*tee.* did not exist.*"hint":"its tables were: tea"/);
+  assert.match(
+    JSON.stringify(unknown.at(-1)),
+    /table .*tee.* did not exist.*"hint":"the tables at that point were: tea"/,
+  );
   assert.match((await post(address, '/app/past', { at: '05.12.2025 09:30', do: 'compare' })).text, /is ambiguous/);
   assert.match(JSON.stringify(refused.at(-1)), /"error"/);
   assert.equal((await post(address, '/app/past', { at: 'yesterday', do: 'compare' })).status, 400);

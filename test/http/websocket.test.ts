@@ -204,7 +204,7 @@ test('a client that does not fetch the rows of its write transaction releases th
   assert.equal(written?.type, 'ok', JSON.stringify(written));
   await client.ask({ type: 'close_cursor', cursor_id: 1 });
   const { error } = await client.ask(onStream(1, execute('COMMIT')));
-  assert.match(error!.message, /the client read no rows for 4 s/);
+  assert.match(error!.message, /the client did not read any rows for 4 s/);
   await client.ask({ type: 'close_stream', stream_id: 1 });
 });
 

@@ -200,7 +200,7 @@ test(
     );
     await page.shows(/Statements read shop as it was at/);
     await page.evaluate('document.querySelector("#run").click()');
-    await page.shows(/has no restore point at or before .*: it begins at/);
+    await page.shows(/has no restore point at or before .*: the archive begins at/);
     await page.evaluate('location.hash = "#backup"');
     await choose(page, 'Restore …');
     await page.shows(/2 deleted rows will be restored/);

@@ -6,7 +6,7 @@ import { SqliteError } from '../../src/engine/index.ts';
 import { fails, type Connection } from '../support/client/connection.ts';
 import { smallLimits, TestNode } from '../support/cluster/node.ts';
 
-const CONFLICT = /a concurrent transaction changed data that this transaction read/;
+const CONFLICT = /rolled back because a concurrent transaction changed data that it had read/;
 const BUSY_SNAPSHOT = 517;
 
 let server: TestNode;

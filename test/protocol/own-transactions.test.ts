@@ -70,7 +70,7 @@ test('the pages take effect with the COMMIT, for connections that have read the 
 
 test('pages are refused without the lock, beside other writes, and if they are no database', async () => {
   const client = await open('refused');
-  const isMisuse = /require a transaction that began with BEGIN IMMEDIATE/;
+  const isMisuse = /shipped only in a transaction that began with BEGIN IMMEDIATE/;
   await fails(client.call(changes(pagesOf(file))), 21, isMisuse);
   await client.exec('BEGIN');
   await fails(client.call(changes(pagesOf(file))), 21, isMisuse);

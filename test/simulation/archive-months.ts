@@ -171,7 +171,10 @@ export class MonthsRun {
       const checkpoint = i === 0 ? this.#checkpoints[0]! : world.random.pick(this.#checkpoints);
       await world.assertRestores(checkpoint);
     }
-    assert.equal(world.logged.get('THE DATABASES CANNOT BE RESTORED: the archive differs from them'), undefined);
+    assert.equal(
+      world.logged.get('THE DATABASES CANNOT BE RESTORED: the archive does not match the live databases'),
+      undefined,
+    );
     assert.equal(world.logged.get('entries are missing from the archive: writing a new base snapshot'), undefined);
   }
 }

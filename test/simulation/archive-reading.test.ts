@@ -139,7 +139,7 @@ test('a time selects the last commit before it, and a time that the clock passed
     }
     await assert.rejects(
       world.restore(new Date(0)),
-      /no restore point at or before 1970-01-01T00:00:00.000Z: it begins at 2026-01-01/,
+      /no restore point at or before 1970-01-01T00:00:00.000Z: the archive begins at 2026-01-01/,
     );
     world.nodes[0]!.clock.moveWall(checkpoints.at(-1)!.timeMs + 2000 - 3 * MINUTE_MS - world.clock.wallMs());
     for (let i = 0; i < 20; i++) {
@@ -150,7 +150,7 @@ test('a time selects the last commit before it, and a time that the clock passed
       await world.sleep(pauseMs);
       await assert.rejects(
         world.restore(new Date(checkpoints[55]!.timeMs)),
-        /is ambiguous: the clock passed it 2 times, after entries 57, 66/,
+        /is ambiguous: the clock was set back, so this time occurred 2 times, after entries 57, 66/,
       );
     }
   });

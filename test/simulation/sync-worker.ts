@@ -28,7 +28,7 @@ const INSERT = 'INSERT INTO txn (id, parts, amount, payload) VALUES (?, ?, ?, un
 /** Applications retry after these, so they must mean that nothing was committed. */
 const RETRYABLE = ['SQLITE_BUSY', 'SQLITE_ABORT_ROLLBACK'];
 /** The only reasons for an unknown outcome. */
-const UNKNOWN = /no leader has responded since|has no record of its outcome/;
+const UNKNOWN = /no leader has responded since|has no record of whether the write committed/;
 
 const hexOf = ({ payload }: Transaction): string => Buffer.from(payload).toString('hex');
 const placeOf = (result: unknown): number => Number((result as { lastInsertRowid: number | bigint }).lastInsertRowid);

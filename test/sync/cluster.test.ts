@@ -208,7 +208,7 @@ test('what the synchronous driver cannot do is refused with the reason', () => {
   const db = new Database('refused.db', options);
   assert.throws(
     () => new Database('refused.db', { ...options, dial: () => {} } as object),
-    /dial: it runs on the application's thread/,
+    /dial: the callback runs on the application's thread/,
   );
   assert.throws(() => new Database('refused.db', { ...options, server: {} } as object), /server: the HTTPS server/);
   assert.throws(() => new Database('refused.db', { ...options, address: '127.0.0.1:1' }), /a different address/);

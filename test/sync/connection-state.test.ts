@@ -288,7 +288,7 @@ test('the commits of a function do not depend on a transaction that it leaves op
   let sql = 'BEGIN; INSERT INTO log VALUES (1); COMMIT; BEGIN; INSERT INTO log VALUES (2)';
   db.function('act', () => (db.exec(sql), 0));
   db.exec(SCHEMA);
-  assert.throws(() => db.prepare('SELECT act()').get(), /only that transaction was rolled back/);
+  assert.throws(() => db.prepare('SELECT act()').get(), /only the open transaction was rolled back/);
   sql = 'BEGIN; INSERT INTO log VALUES (3)';
   db.prepare('SELECT act()').get();
   db.exec('COMMIT');

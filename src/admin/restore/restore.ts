@@ -46,7 +46,7 @@ export async function openArchive({ host, place, cluster, secrets, restoredFrom 
     const clusters = (await listClusters(objects)).filter(one => found.includes(one.cluster));
     const message = `${objects.name} has archives of several clusters:\n${clusterListText(clusters)}`;
     throw new DqliteError('CONFIGURATION', message, {
-      hint: `choose one; the most recent is --cluster ${shortId(clusters[0]!.cluster)}`,
+      hint: `choose one with --cluster. For the most recent, use --cluster ${shortId(clusters[0]!.cluster)}`,
     });
   }
   return Archive.open(objects, id, secrets, host.clock);

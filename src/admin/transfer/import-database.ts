@@ -146,7 +146,7 @@ class ImportRun {
 
   #cannotReplace(): DqliteError {
     const { source } = this.#options;
-    const message = `the file is ${source.size} bytes, but --replace is limited to ${ONE_TRANSACTION_BYTES} bytes when it imports through SQL`;
+    const message = `the file is ${source.size} bytes, but --replace is limited to ${ONE_TRANSACTION_BYTES} bytes when the import uses SQL statements`;
     const conversion = 'PRAGMA journal_mode=DELETE; PRAGMA auto_vacuum=0; PRAGMA page_size=4096; VACUUM';
     const hint = isSendable(source)
       ? 'the leader does not support file uploads: upgrade it, or import the file under a new name'
@@ -274,7 +274,7 @@ class ImportRun {
     if (names.length === 0 || this.#options.add) return;
     const some = names.slice(0, 3).join(', ') + (names.length > 3 ? ', ...' : '');
     throw new DqliteError('CONFIGURATION', `the database is not empty: it contains ${some}`, {
-      hint: 'choose another database, or use --replace to overwrite this one or --add to add to it',
+      hint: 'choose another database, overwrite this one with --replace, or add the tables to it with --add',
     });
   }
 
@@ -301,7 +301,7 @@ class ImportRun {
       const what = this.#isMarked
         ? 'the partially imported data remains: import again with --restart'
         : `the partially imported data remains: ${this.#made.map(({ name }) => name).join(', ')}`;
-      return withState(error, `${what} (removing it failed: ${messageOf(second)})`);
+      return withState(error, `${what} (the cleanup failed: ${messageOf(second)})`);
     }
   }
 

@@ -72,7 +72,7 @@ export function planImport(source: SourceDatabase): ImportPlan {
       if (name === 'sqlite_sequence') ownTables.push({ copy: copyOf(name, ['name', 'seq'].map(quoteName)) });
       else if (name === 'sqlite_stat1') {
         ownTables.push({ make: 'ANALYZE sqlite_schema', copy: copyOf(name, ['tbl', 'idx', 'stat'].map(quoteName)) });
-      } else notes.push(`${name} is not imported; run ANALYZE if queries need it`);
+      } else notes.push(`${name} is not imported; run ANALYZE to regenerate the statistics`);
     } else if (kind?.kind === 'virtual') {
       tables.push({ type, name, sql, copies: virtualCopies(source, name, sql) });
     } else if (kind?.kind !== 'shadow') {
@@ -83,7 +83,7 @@ export function planImport(source: SourceDatabase): ImportPlan {
   const number = (pragma: string): string => source.texts(`PRAGMA ${pragma}`)[0]?.[0] ?? '0';
   const pageSize = number('page_size');
   if (pageSize !== '4096') notes.push(`the page size will change from ${pageSize} to 4096 bytes`);
-  if (number('auto_vacuum') !== '0') notes.push('auto_vacuum is not imported');
+  if (number('auto_vacuum') !== '0') notes.push('the auto_vacuum setting is not imported');
   return {
     tables,
     indexes: objects.filter(({ type }) => type === 'index'),
@@ -113,7 +113,7 @@ function refuseUnknownModules(objects: readonly SchemaObject[]): void {
     const module = moduleOf(sql);
     if (module === undefined || Object.hasOwn(COPYABLE_MODULES, module)) continue;
     throw new DqliteError('UNSUPPORTED', `the virtual table "${name}" uses the unsupported module ${module}`, {
-      hint: `only ${Object.keys(COPYABLE_MODULES).join(', ')} can be imported: drop the table in a copy of the file first`,
+      hint: `only ${Object.keys(COPYABLE_MODULES).join(', ')} can be imported: copy the file, drop the table from the copy, and import the copy`,
     });
   }
 }
@@ -141,9 +141,9 @@ function virtualCopies(source: SourceDatabase, table: string, sql: string): RowC
   if (isContentless(sql)) {
     throw new DqliteError(
       'UNSUPPORTED',
-      `the FTS5 table "${table}" is contentless: the file does not contain its text`,
+      `the FTS5 table "${table}" is contentless: the file does not contain the indexed text`,
       {
-        hint: 'drop it in a copy of the file first, and rebuild it after the import',
+        hint: 'copy the file, drop the table from the copy, and rebuild the table after the import',
       },
     );
   }

@@ -77,7 +77,9 @@ async function createIndexes(server: Server, { scope, notes }: Plan, options: Ap
     } catch (error) {
       if (!options.missing || !(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE')
         throw error;
-      notes.push(`the index ${index.name} was not restored because newer rows violate it: ${messageOf(error)}`);
+      notes.push(
+        `the index ${index.name} was not restored because newer rows violate its constraint: ${messageOf(error)}`,
+      );
     }
     options.onIndex(undefined);
   }
@@ -157,7 +159,7 @@ async function rebuild(server: Server, plan: Plan, { table, isExact }: IndexStep
   if (!isFilledByTriggers(plan.scope.result, table)) await fillFromContent(server, table);
   else for (const [replay] of replaysOf(server, plan, table)) await replay.fill();
   if (!isExact || (await isSameIndex(past.reader, present.reader, table))) return;
-  const message = `the rebuilt index ${table.name} differs from the restore point: the original was out of sync with its source tables`;
+  const message = `the rebuilt index ${table.name} differs from the restore point: the index was out of sync with its source tables at that point`;
   if (table.kind === 'external' || plan.scope.created.has(table)) plan.notes.push(message);
   else {
     const hint = 'use the "missing" option or restore the whole database. The "force" option keeps the rebuilt index';

@@ -35,7 +35,7 @@ export async function checkReferences(
         const other = isChildRestored ? parent : child.name;
         const way =
           comparison.past.schema.table(other) === undefined
-            ? `${other} is newer than the restore point: delete these rows first`
+            ? `${other} was created after the restore point: delete the listed rows first`
             : `restore ${other} too, or use the "missing" option`;
 
         const dangling = broken.filter(({ parentIs, isNew }) => parentIs === 'absent' && (isNew || !isChildRestored));
@@ -139,7 +139,7 @@ export async function cascadeNotes(
           parents.add(child.owner);
         }
         const advice = missing ? `restore ${child.name} without the "missing" option` : `restore ${child.name} too`;
-        await report(updated, 'a different foreign key in', advice);
+        await report(updated, 'changed the foreign key of', advice);
       }
     }
   }

@@ -95,16 +95,17 @@ function droppedViewNotes({ past }: Comparison, { result }: Scope, changed: Read
     result
       .triggerTargets(owner)
       .filter(name => result.named(name) === undefined && past.schema.named(name)?.type === 'view')
-      .map(view => `the triggers on ${owner} write to the view ${view}, which is missing: restore both together`),
+      .map(
+        view =>
+          `the triggers on ${owner} write to the view ${view}, which is missing: restore ${owner} and ${view} together`,
+      ),
   );
 }
 
 function adviceFor({ name, kind }: Table): string {
   if (kind === 'ordinary' || kind === 'opaque') return '';
   if (kind === 'external') return ` (run INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('rebuild'))`;
-  return kind === 'stored'
-    ? ` (restore ${name} too)`
-    : ' (index the restored rows again, or restore the whole database)';
+  return kind === 'stored' ? ` (restore ${name} too)` : ' (reindex the restored rows, or restore the whole database)';
 }
 
 async function planCounters(
@@ -129,6 +130,7 @@ async function planCounters(
   }
   const differing = PRAGMAS.filter(name => then.pragmas[name] !== now.pragmas[name]);
   if (isWhole) return { sequences, pragmas: new Map(differing.map(name => [name, then.pragmas[name]!])) };
-  for (const name of differing) notes.push(`${name} stays at ${now.pragmas[name]}; it was ${then.pragmas[name]}`);
+  for (const name of differing)
+    notes.push(`${name} stays at ${now.pragmas[name]}; it was ${then.pragmas[name]} at the restore point`);
   return { sequences, pragmas: new Map() };
 }

@@ -61,4 +61,4 @@ export class References {
 
 /** Describes the parents of `unproven` references. */
 export const unprovenParents = (parent: string): string =>
-  `rows of ${parent} whose keys may have been reused if sqlite_sequence was lowered after the restore point`;
+  `rows of ${parent} whose keys may have been reused (only if sqlite_sequence was lowered after the restore point)`;

@@ -81,7 +81,10 @@ function objectNamed(past: Schema, name: string): SchemaObject {
   const names = past.tables.map(table => table.name);
   const list = names.slice(0, NAMED_TABLES).join(', ') + (names.length > NAMED_TABLES ? ', ...' : '');
   throw new DqliteError('CONFIGURATION', `table "${name}" did not exist at the restore point`, {
-    hint: names.length === 0 ? 'the database had no tables: choose another restore point' : `its tables were: ${list}`,
+    hint:
+      names.length === 0
+        ? 'the database had no tables: choose another restore point'
+        : `the tables at that point were: ${list}`,
   });
 }
 
@@ -137,7 +140,7 @@ function checkName(object: SchemaObject, now: SchemaObject, present: Schema): vo
 }
 
 function changedDefinition({ name, key }: Table): DqliteError {
-  const reason = key.length === 0 ? 'has no accessible rowid' : 'has a different definition now';
+  const reason = key.length === 0 ? 'has no accessible rowid' : 'was altered after the restore point';
   return new DqliteError('CONFIGURATION', `${name} ${reason}, so individual rows cannot be restored`, {
     hint: 'copy the database at the restore point with "dqlite-node fork", and take the rows from the copy',
   });
@@ -177,7 +180,7 @@ function remainingDifferences({ named, result }: Changes, covered: ReadonlySet<S
     if (after === undefined) return [`the ${type} ${name} is also missing and will not be restored`];
     return isSameDefinition(object, after)
       ? []
-      : [`the ${type} ${name} has a different definition now and will not be changed`];
+      : [`the ${type} ${name} was redefined after the restore point and will not be changed`];
   });
   const newer = result.objects.filter(object => isNamed(object.owner) && past.counterpart(object) === undefined);
   return [

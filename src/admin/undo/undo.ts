@@ -79,7 +79,7 @@ async function withServer<T>(
 /** Throws DqliteError USAGE. */
 function checkUndoOptions({ tables, missing }: UndoOptions): void {
   if (tables !== undefined && (!Array.isArray(tables) || tables.some(name => typeof name !== 'string'))) {
-    throw new DqliteError('USAGE', 'tables must be an array of names');
+    throw new DqliteError('USAGE', '"tables" must be an array of table names');
   }
   if (missing === true && tables === undefined) {
     throw new DqliteError('USAGE', '"missing" requires "tables": list the tables with missing rows');
@@ -98,7 +98,8 @@ function refusalOf({ objections }: Plan, { force }: UndoOptions): DqliteError | 
 }
 
 async function notesOf(plan: Plan, { force }: UndoOptions): Promise<string[]> {
-  const forced = force === true ? plan.objections.map(({ message }) => `forced even though ${message}`) : [];
+  const forced =
+    force === true ? plan.objections.map(({ message }) => `the undo was forced even though ${message}`) : [];
   return [...(await plan.missingRows.notes()), ...plan.notes, ...forced];
 }
 
@@ -140,8 +141,8 @@ function constraintHint(error: unknown, { scope, comparison }: Plan): string | u
   const newer = scope.result.objects.filter(
     object => object.type === 'index' && scope.named.has(past.named(object.owner)!) && !past.counterpart(object),
   );
-  if (newer.length === 0) return 'remove the duplicates, or restore the indexed table';
-  return `the restored rows violate a newer index: drop ${newer.map(({ name }) => name).join(' or ')}, or use the "missing" option`;
+  if (newer.length === 0) return 'remove the duplicate rows, or also restore the table that the index belongs to';
+  return `the restored rows violate an index that was created after the restore point: drop ${newer.map(({ name }) => name).join(' or ')}, or use the "missing" option`;
 }
 
 function withOutcome(error: unknown, committed: false | 'unknown', hint?: string): unknown {

@@ -130,14 +130,14 @@ class Index {
     const { name, kind } = table;
     const isKept = (method === undefined || method === 'replay') && (kind === 'external' || kind === 'contentless');
     if (!isKept || !(await hasStaleEntries(this.#comparison.present, table))) return method;
-    const fault = `${name} has entries of rows that were replaced or deleted without its triggers`;
+    const fault = `${name} has stale entries for rows that were replaced or deleted without firing its triggers`;
     if (kind === 'external' && isFilledByTriggers(this.#scope.result, table)) {
       this.notes.push(`${fault}, so it will be rebuilt`);
       return this.#rebuild();
     }
     const command = (word: string): string => `INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('${word}')`;
     const advice = kind === 'external' ? command('rebuild') : `${command('delete-all')}, and insert all rows again`;
-    this.notes.push(`${fault}, and undo does not remove them: run ${advice}`);
+    this.notes.push(`${fault}, and undo does not remove these entries: run ${advice}`);
     return method;
   }
 
@@ -147,7 +147,7 @@ class Index {
     const advice = `restore ${name} without the "missing" option`;
     // Its triggers cannot remove rows whose old values are no longer known.
     if (!this.#hasTriggersIntact)
-      this.notes.push(`${name} may keep rows that were deleted while its triggers were missing: ${advice}`);
+      this.notes.push(`${name} may still contain rows that were deleted while its triggers were missing: ${advice}`);
     const { result } = this.#scope;
     for (const source of this.#changedSources) {
       const own = result.feeders(this.#table).filter(({ owner }) => owner === source);
@@ -155,7 +155,7 @@ class Index {
       const isAdded = statements.some(({ words }) => words[0]!.keyword === 'insert');
       if (isAdded && !own.some(({ body }) => body.event === 'delete')) {
         this.notes.push(
-          `${name} may contain the restored rows of ${source} twice, because no trigger removes rows from it`,
+          `${name} may contain the restored rows of ${source} twice, because no trigger deletes from ${name}`,
         );
       }
     }

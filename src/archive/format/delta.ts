@@ -69,9 +69,9 @@ export function applyDelta(reader: Reader, image: Uint8Array): void {
       throw new DecodeError('a delta extends beyond its page', reader.offset);
   };
   for (let done = 0; ;) {
-    const header = readVarint(reader, 'size of a run');
+    const header = readVarint(reader, 'delta run length');
     if (header === 0) return;
-    const [size, offset] = [Math.floor(header / 2), readVarint(reader, 'offset of a run')];
+    const [size, offset] = [Math.floor(header / 2), readVarint(reader, 'delta run offset')];
     if (header % 2 === 0) {
       check(done + offset, size);
       image.set(reader.slice(size, 'run'), done + offset);

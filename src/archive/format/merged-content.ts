@@ -105,7 +105,7 @@ export class MergedContent {
         if (type === undefined) throw new DecodeError(`entry ${index} does not belong to any database`, 0);
         step = { index, term, database, entry: { term, type, data: readBytes(rest, 'entry data') } };
       } else {
-        const size = readVarint(rest, 'size of a command');
+        const size = readVarint(rest, 'command size');
         if (size !== database.envelope.length) database.envelope = new Uint8Array(size);
         applyDelta(rest, database.envelope);
         step = { index, term, database, pages: pages.slice(pageOffset, (pageOffset += counts[command++] ?? 0)) };

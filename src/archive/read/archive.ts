@@ -223,7 +223,7 @@ export class Archive {
       }
       const message = `this restore point needs the archive of cluster ${cluster}, from which ${this.cluster} was restored`;
       throw new DqliteError('CONFIGURATION', `${message}, but ${objects.name} does not have it`, {
-        hint: `if it is in another location, add --from LOCATION --cluster ${cluster.slice(0, 8)}`,
+        hint: `if that archive is in another location, add --from LOCATION --cluster ${cluster.slice(0, 8)}`,
       });
     }));
   }

@@ -100,7 +100,7 @@ export class ArchivedLog {
         });
       }
       if (gap === undefined || last > extent.last || (base === 0 && extent.first > 1)) {
-        const range = `it contains entries ${extent.first} to ${extent.last}`;
+        const range = `the archive contains entries ${extent.first} to ${extent.last}`;
         throw new DqliteError('CONFIGURATION', `entry ${last} is not in the archive: ${range}`, {
           hint: '--list shows what can be restored',
         });

@@ -34,7 +34,7 @@ export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: numbe
     });
     if (crossings.length > 1) {
       const entries = crossings.map(({ entry }) => entry);
-      const message = `the time ${time} is ambiguous: the clock passed it ${entries.length} times, after entries ${entries.join(', ')}`;
+      const message = `the time ${time} is ambiguous: the clock was set back, so this time occurred ${entries.length} times, after entries ${entries.join(', ')}`;
       throw new DqliteError('CONFIGURATION', message, {
         hint: `choose one of these entries, for example --at ${entries[0]}`,
       });
@@ -49,7 +49,8 @@ export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: numbe
     if (newest > 0 && (next === undefined || next === newest + 1)) return newest;
     if (entry !== undefined) throw missingEntries(reader.objects.name, entry + 1, next! - 1);
     const extent = await extentOf(timeline);
-    const begin = extent === undefined ? 'it is empty' : `it begins at ${new Date(extent.fromMs).toISOString()}`;
+    const begin =
+      extent === undefined ? 'the archive is empty' : `the archive begins at ${new Date(extent.fromMs).toISOString()}`;
     throw new DqliteError('CONFIGURATION', `the archive has no restore point at or before ${time}: ${begin}`);
   });
 }

@@ -243,7 +243,7 @@ function framesIn(entry: Index, data: Uint8Array): FramesCommand | undefined {
     if (!(error instanceof DecodeError)) throw error;
     throw new DqliteError('DAMAGED', `entry ${entry} cannot be applied: ${error.message}`, {
       cause: error,
-      hint: 'a newer version of dqlite may have written it',
+      hint: 'a newer version of dqlite may have written this entry',
     });
   }
 }

@@ -77,7 +77,7 @@ export class ArchiveReader {
       this.avoid(path);
       if (error.hint !== undefined) throw error;
       const hint =
-        'earlier points can still be restored. For later ones, "dqlite-node verify" triggers a new base snapshot';
+        'earlier restore points are not affected. To make new writes restorable, run "dqlite-node verify", which triggers a new base snapshot';
       throw new DqliteError('DAMAGED', error.message, { cause: error, hint });
     }
   }

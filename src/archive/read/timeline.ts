@@ -151,6 +151,6 @@ function parseStart(record: Uint8Array, source: string): TimelineStart {
     // Reported below.
   }
   throw new DqliteError('DAMAGED', `${source} is damaged: expected JSON with "beganMs" and "firstEntry"`, {
-    hint: 'replace it with {"beganMs":0,"firstEntry":0}, which hides the earlier timelines',
+    hint: 'replace its contents with {"beganMs":0,"firstEntry":0}, which hides the earlier timelines',
   });
 }

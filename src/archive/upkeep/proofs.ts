@@ -113,7 +113,11 @@ export class Proofs {
     }
     this.last = { entry, at, defect };
     if (defect === undefined) logger.info({ entry, pages: trial!.pages }, 'archive verified: it matches the databases');
-    else logger.error({ entry, defect }, 'THE DATABASES CANNOT BE RESTORED: the archive differs from them');
+    else
+      logger.error(
+        { entry, defect },
+        'THE DATABASES CANNOT BE RESTORED: the archive does not match the live databases',
+      );
     return this.last;
   }
 }

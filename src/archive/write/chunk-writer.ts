@@ -169,7 +169,7 @@ export class ChunkWriter {
     [this.end, this.#endTerm, this.#hint, this.#unchecked, this.#hasBranched] = [0, 0, 0, [], true];
     logger.warn(
       { entry: foreign.last, timeline: this.timeline.number },
-      'the archive has entries that this cluster does not have: starting a new timeline. The abandoned one can still be restored by time',
+      'the archive has entries that this cluster does not have: starting a new timeline. To restore from the abandoned timeline, specify a time',
     );
     return true;
   }

@@ -25,7 +25,7 @@ const OTHER_WAYS: Readonly<Record<string, string>> = {
   fullschema: 'use .schema for the schema, and .dump for the ANALYZE statistics',
   show: 'use PRAGMA statements to show the database settings',
   load: 'loadable extensions are not supported',
-  parameter: 'put the values directly in the SQL',
+  parameter: 'write the parameter values directly in the SQL',
 };
 
 /** Returns whether an sqlite3 command is ignored here. Throws DqliteError if it is unsupported. */

@@ -97,7 +97,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     more: [
       '--data-only: only INSERT statements; --nosys: omit sqlite_sequence and statistics',
       '--newlines: do not escape newlines; --preserve-rowids: include rowids',
-      'or ADDRESS [DATABASE]: download the database file from that server',
+      '.dump ADDRESS [DATABASE]: download the database file from that server',
     ],
     options: ['data-only', 'newlines', 'nosys', 'preserve-rowids'],
     count: [0, Infinity],
@@ -135,7 +135,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   indexes: {
     usage: '[TABLE]',
-    help: 'list the indexes of all tables, or of those LIKE a pattern',
+    help: 'list the indexes of all tables, or of those that match a LIKE pattern',
     options: [],
     count: [0, 1],
     run: (shell, patterns) => showNames(shell, `type = 'index' AND ${likeAny(['tbl_name'], patterns)}`),
@@ -235,7 +235,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   schema: {
     usage: '[PATTERN]',
-    help: 'print the CREATE statements of all tables, or of those LIKE a pattern',
+    help: 'print the CREATE statements of all tables, or of those that match a LIKE pattern',
     // SQLite's internal tables are always omitted.
     options: ['nosys'],
     count: [0, 1],
@@ -257,7 +257,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
   tables: {
     usage: '[PATTERN]',
-    help: 'list tables and views, or those LIKE a pattern',
+    help: 'list tables and views, or only those that match a LIKE pattern',
     options: [],
     count: [0, 1],
     run: (shell, patterns) => showNames(shell, `type IN ('table', 'view') AND ${likeAny(['name'], patterns)}`),
@@ -303,12 +303,13 @@ export async function runCommand(shell: Shell, line: string): Promise<void> {
   const isHere = (name: string): boolean => Object.hasOwn(COMMANDS, name);
   const alias = Object.hasOwn(ALIASES, word) ? ALIASES[word]! : word;
   if (!isHere(alias) && isWithoutEffect(word)) {
-    if (rest[0] === 'on' || rest[0] === 'full') shell.say(`(.${word} has no effect here)\n`);
+    if (rest[0] === 'on' || rest[0] === 'full') shell.say(`(.${word} has no effect in this shell)\n`);
     return;
   }
   const names = isHere(alias) ? [alias] : COMMAND_NAMES.filter(name => word !== '' && name.startsWith(word));
   if (names.length !== 1) {
-    const meant = names.length === 0 ? 'see .help' : `it matches ${names.map(name => `.${name}`).join(', ')}`;
+    const meant =
+      names.length === 0 ? 'see .help' : `the abbreviation matches ${names.map(name => `.${name}`).join(', ')}`;
     throw new DqliteError('USAGE', `unknown command ".${word}": ${meant}`);
   }
   const name = names[0]!;
@@ -398,7 +399,11 @@ async function dumpFiles(shell: Shell, address: string, database = shell.databas
     const file = path.basename(name);
     if (content.length === 0 && file.endsWith('-wal')) continue;
     const journal = [`${file}-wal`, `${file}-journal`].find(existsSync);
-    if (journal !== undefined) throw new DqliteError('IO', `cannot write ${file}: SQLite would apply ${journal} to it`);
+    if (journal !== undefined)
+      throw new DqliteError(
+        'IO',
+        `cannot write ${file}: SQLite would treat the existing file ${journal} as its journal`,
+      );
     try {
       await writeFile(file, content, { flag: 'wx' });
     } catch (error) {

@@ -83,7 +83,7 @@ export async function placeOf(
 const HINTS: readonly (readonly [message: RegExp, hint: string])[] = [
   [
     /^table sqlite_(?:master|schema) may not be modified$/,
-    'this dump contains a full-text or R-Tree table that only sqlite3 can load. Convert it to a database file and import that: ' +
+    'this dump contains a full-text or R-Tree table that only sqlite3 can load. Convert the dump to a database file and import the file: ' +
       'sqlite3 new.db < dump.sql, then dqlite-node import -s SERVER DATABASE new.db',
   ],
   [

@@ -75,7 +75,7 @@ test('numbers are read with the decimal sign that is named, in columns for numbe
   const fields = { fields: ['1', '2,50', '2,50'], line: 2, isBlank: false };
   assert.throws(() => existingColumns('t', TABLE, fields, undefined, OPTIONS).valuesOf(fields), {
     message: 'line 2: SQLite would store "2,50" as text in a numeric column',
-    hint: '--decimal , reads it as 2.50',
+    hint: '--decimal , parses it as 2.50',
   });
   const columns = existingColumns('t', TABLE, fields, undefined, { ...OPTIONS, decimal: ',' });
   assert.deepEqual(columns.valuesOf(fields), ['1', '2,50', '2.50']);
@@ -97,6 +97,6 @@ test('numbers are read with the decimal sign that is named, in columns for numbe
       else assert.equal(numberText(text, sign), right);
     }
   }
-  assert.throws(() => numberText('1,234', undefined), { hint: /reads it as 1\.234, .* reads it as 1234$/ });
+  assert.throws(() => numberText('1,234', undefined), { hint: /parses it as 1\.234, .* parses it as 1234$/ });
   for (const text of ['1.234', '1e3', 'a,b', '1,2,3', '']) assert.equal(numberText(text, undefined), text);
 });

@@ -115,7 +115,7 @@ export function newColumns(
       hint: 'create the table first',
     });
   }
-  const skip = `if this line is a title above the header, use --skip ${skipped + 1}`;
+  const skip = `if this line is a title above the header row, use --skip ${skipped + 1}`;
   const hint = separatorHint(fields, options);
   if (hint !== undefined)
     throw new DqliteError('USAGE', `line ${line} has only one column name, "${fields[0]}"`, { hint });

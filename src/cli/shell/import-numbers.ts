@@ -39,7 +39,7 @@ export function numberText(value: string, decimal: DecimalSign | undefined): str
   if (possible.length === 0) return value;
   if (decimal !== undefined)
     throw new DqliteError('USAGE', `"${text}" is not a valid number with --decimal ${decimal}`);
-  const options = possible.map(sign => `--decimal ${sign} reads it as ${numberText(text, sign)}`);
+  const options = possible.map(sign => `--decimal ${sign} parses it as ${numberText(text, sign)}`);
   throw new DqliteError('USAGE', `SQLite would store "${text}" as text in a numeric column`, {
     hint: options.join(', '),
   });

@@ -33,7 +33,7 @@ const SAVEPOINT = 'dqlite_script';
 /** Each check reads all child tables. After this many failed checks, only the final one runs. */
 const MAX_CHECKS = 100;
 const HINT =
-  'this statement, its transaction and all later statements were rolled back. --foreign-keys off skips the check';
+  'this statement, its transaction and all later statements were rolled back. Use --foreign-keys off to skip the check';
 
 export const lastRowid = async (query: Query): Promise<string> =>
   (await texts(query, 'SELECT CAST(last_insert_rowid() AS TEXT)'))[0]![0]!;

@@ -38,7 +38,8 @@ type Step = (isReplay: boolean) => Promise<unknown>;
 
 /** A transaction whose SQL exceeds this many characters is not kept for replay. */
 const MAX_REPLAY_LENGTH = 64 * 1024 * 1024;
-const DROP_HINT = 'use --foreign-keys off to keep those rows, as sqlite3 does, or --foreign-keys on to change them';
+const DROP_HINT =
+  'use --foreign-keys off to keep those rows, as sqlite3 does, or --foreign-keys on to run the foreign key actions';
 
 export class ScriptKeys {
   readonly #shell: Runner;
@@ -114,7 +115,7 @@ export class ScriptKeys {
     if (found === undefined) return;
     const message = `the script completed but left foreign key violations: ${found}`;
     if (!unchecked.isDump) return this.#shell.say(`(${message})\n`);
-    const hint = 'PRAGMA foreign_key_check lists the rows. --foreign-keys off skips this check';
+    const hint = 'PRAGMA foreign_key_check lists the rows. Use --foreign-keys off to skip this check';
     throw new DqliteError('SQLITE', message, { hint });
   }
 

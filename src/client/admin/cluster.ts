@@ -97,7 +97,7 @@ export class Cluster {
           'USAGE',
           'found() requires the addresses of all nodes, and DNS may not list all of them yet',
           {
-            hint: 'bootstrap the cluster once manually: dqlite-node bootstrap -s host:port',
+            hint: 'bootstrap the cluster manually: dqlite-node bootstrap -s host:port',
           },
         );
       try {

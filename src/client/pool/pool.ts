@@ -26,7 +26,7 @@ export interface Finder {
   readonly leader: string | undefined;
   /** Rejects with DqliteError. */
   connect(): Promise<ServerConnection>;
-  /** Like `connect`, but always asks all servers. */
+  /** Like `connect`, but asks all servers for the leader even if it is already known. */
   search(): Promise<ServerConnection>;
   isLeader(connection: ServerConnection): boolean;
   /** Whether the server is still usable, given the leader that it reports. */
@@ -35,7 +35,7 @@ export interface Finder {
   unreachableMs(address: string): number;
   /** Must be called when a server has lost leadership or is down. */
   forget(connection: ServerConnection): void;
-  /** Asks the leader for the cluster's members, unless that was done less than `maxAgeMs` ago. */
+  /** Asks the leader for the cluster's members, unless the last such request was less than `maxAgeMs` ago. */
   learn(connection: ServerConnection, maxAgeMs: number): void;
 }
 
@@ -53,14 +53,14 @@ export interface PoolState {
 }
 
 interface Waiter {
-  /** Whether the call may share a connection. */
+  /** Whether the call may be pipelined with other calls on one connection. */
   readonly shares: boolean;
   readonly give: (session: LeaderSession) => void;
   readonly fail: (error: unknown) => void;
 }
 
 /**
- * The backoff between searches for a leader. A planned transfer takes milliseconds. By default, a crashed leader is
+ * The backoff between searches for a leader. A leadership transfer takes milliseconds. By default, a crashed leader is
  * replaced within a second, and a hung one after 3 to 6 seconds.
  */
 const BACKOFF = { firstMs: 5, maxMs: 250, growth: 1.5 };
@@ -191,7 +191,7 @@ export class Pool {
       'TIMEOUT',
       `no connection became available within ${acquireTimeoutMs} ms: ${this.#all.size} are in use`,
       {
-        hint: `check whether an open stream or transaction is waiting for this call, or raise maxConnections (${maxConnections})`,
+        hint: `check whether an open stream or transaction holds a connection while it awaits this call, or raise maxConnections (${maxConnections})`,
         committed: false,
       },
     );
@@ -205,8 +205,8 @@ export class Pool {
   }
 
   /**
-   * Returns a connection to the pool, unless other calls would see temporary tables on it. `error` is the error of its
-   * last call, which may show that the server has lost leadership.
+   * Returns a connection to the pool, unless that would expose its temporary tables to other calls. `error` is the
+   * error from the connection's last call, which may show that the server has lost leadership.
    */
   release(session: LeaderSession, error?: unknown): void {
     assert(this.#all.has(session), 'a session belongs to its pool');
@@ -222,7 +222,10 @@ export class Pool {
     this.#offer(session);
   }
 
-  /** Keeps the latest connection with temporary tables outside the pool, in case a later call needs them. */
+  /**
+   * Takes a connection with temporary tables out of the pool, but keeps it open in case a later call needs the tables.
+   * Only the latest such connection is kept.
+   */
   #setAside(session: LeaderSession): void {
     if (this.#phase !== 'open') return this.discard(session);
     this.#leftover?.close();
@@ -266,7 +269,10 @@ export class Pool {
     }
   }
 
-  /** Returns whether the connection has temporary tables that later calls use. The pool keeps and prefers it. */
+  /**
+   * Returns whether the connection has temporary tables that later calls use. The pool never closes such a connection
+   * for being idle, and lends it out first.
+   */
   #isHome(session: LeaderSession | undefined): boolean {
     return session !== undefined && this.#settings.soleCaller?.isHome(session) === true;
   }
@@ -276,7 +282,7 @@ export class Pool {
     this.#finder.forget(server);
     const idle = this.#idle;
     const isLost = ({ connection }: LeaderSession): boolean => connection.memberAddress === server.memberAddress;
-    // Closing a connection calls `#broken`, which looks for it in this list.
+    // Update the list first: closing a connection calls `#broken`, which would modify it.
     this.#idle = idle.filter(session => !isLost(session));
     for (const session of idle) if (isLost(session)) this.#remove(session);
   }
@@ -397,8 +403,8 @@ export class Pool {
   }
 
   /**
-   * Looks for a new leader when a server is silent. The call may just be slow, but TCP takes about 15 minutes to detect
-   * a network partition.
+   * Looks for a new leader when a server has not responded to a call. The call may just be slow, but it may also be
+   * stuck behind a network partition, which TCP takes about 15 minutes to detect.
    */
   #suspectSilent(): void {
     const nowMs = this.#settings.host.clock.monotonicMs();
@@ -429,7 +435,7 @@ export class Pool {
       }
       if (!leadsStill) this.#leaderLost(silent);
     } catch {
-      // There is no other leader, so this one may still respond.
+      // No other leader was found, so keep waiting for the silent server.
     } finally {
       this.#suspected.delete(memberAddress);
     }
@@ -444,15 +450,16 @@ export class Pool {
   }
 
   /**
-   * Asks an idle connection's server for the current leader. A call that takes the connection in the meantime is
-   * pipelined after this request.
+   * Checks that the server of an idle connection is still the leader. If a call takes the connection in the meantime,
+   * its request is pipelined behind this check.
    */
   async #examine(session: LeaderSession): Promise<void> {
     const { connection } = session;
     const { host, connectTimeoutMs, checkIntervalMs } = this.#settings;
     const { address } = connection;
     const timer = host.clock.setTimer(connectTimeoutMs, () => {
-      // Leave busy connections to `#suspectSilent`: the server may be running another client's statement.
+      // If a call has taken the connection, do not close it: the server may just be busy. `#suspectSilent` handles that
+      // case.
       if (this.#idle.includes(session)) connection.close(new DqliteError('CONNECTION', `${address} is not responding`));
     });
     try {
@@ -461,7 +468,7 @@ export class Pool {
         this.#leaderLost(connection);
       else this.#finder.learn(connection, checkIntervalMs);
     } catch {
-      // The connection broke: `#broken` has removed it.
+      // The connection broke, and `#broken` has already handled that.
     } finally {
       timer.cancel();
     }

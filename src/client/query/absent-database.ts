@@ -20,7 +20,7 @@ export async function absentDatabase(cluster: Cluster, database: string): Promis
   return new DqliteError('CONFIGURATION', `the cluster has no database "${database}"`, {
     hint:
       names.length === 0
-        ? 'it has no databases yet'
+        ? 'no database has been created yet'
         : `its databases are ${names.slice(0, MAX_NAMES).join(', ')}${more}`,
   });
 }

@@ -92,10 +92,14 @@ export abstract class Executor {
 
   #query<R>(plan: Plan, parameters: readonly Parameter[], options: QueryOptions): Query<R> {
     if (plan.statements.length > 1) {
-      throw new DqliteError('USAGE', `a query must be a single statement, but this one has ${plan.statements.length}`, {
-        hint: 'use exec() to run several statements, or batch() to run them as one transaction',
-        sql: plan.sql,
-      });
+      throw new DqliteError(
+        'USAGE',
+        `a query must be a single statement, but this one has ${plan.statements.length} statements`,
+        {
+          hint: 'use exec() to run several statements, or batch() to run them as one transaction',
+          sql: plan.sql,
+        },
+      );
     }
     checkParameters(parameters, this.defaults.dateParameters);
     checkCallOptions(options);

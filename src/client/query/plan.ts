@@ -89,7 +89,7 @@ export class Plan {
     if (typeof parameters !== 'object' || parameters === null) {
       const given = parameters === null ? 'null' : `a ${typeof parameters}`;
       throw new DqliteError('USAGE', `parameters must be an array or an object, not ${given}`, {
-        hint: 'pass an array, [a, b], or an object of named parameters, { a, b }',
+        hint: 'pass an array such as [a, b], or an object of named parameters such as { a, b }',
         sql: this.sql,
       });
     }
@@ -103,7 +103,7 @@ export class Plan {
   #checkCount(count: number): void {
     if (this.statements.length > 1) {
       if (count === 0) return;
-      throw new DqliteError('USAGE', 'a SQL string with several statements cannot have parameters', {
+      throw new DqliteError('USAGE', 'an SQL string with several statements cannot have parameters', {
         hint: 'use batch([{ sql, parameters }, ...])',
         sql: this.sql,
       });

@@ -389,11 +389,11 @@ export class Transaction extends Executor {
     const control = plan.statements.find(isTransactionControl);
     if (control === undefined) return;
     throw new DqliteError('USAGE', `${control.verb} is not allowed inside transaction()`, {
-      hint: 'return from the callback to commit, throw to roll back, or nest transaction() to create a savepoint',
+      hint: 'return from the callback to commit, throw to roll back, or call transaction() inside it to create a savepoint',
       sql: plan.sql,
     });
   }
 }
 
 /** The caller broke out of a loop. Nothing failed, but the INTERRUPT may have rolled back the transaction. */
-const LEFT = new DqliteError('ABORTED', 'a row stream was abandoned');
+const LEFT = new DqliteError('ABORTED', 'a row stream was not read to the end');

@@ -59,7 +59,7 @@ const KEPT_ROWS_HINT =
 /** The `admin` permission is cluster-wide, so it is granted without a database name. */
 function noRightHint(message: string): string {
   const words = message.includes('administer the cluster') ? 'admin' : 'RIGHT DATABASE';
-  return `an administrator can grant it: dqlite-node cluster grant CLIENT ${words}`;
+  return `an administrator can grant the permission: dqlite-node cluster grant CLIENT ${words}`;
 }
 
 const SQLITE_HINTS: Readonly<Record<number, string>> = {
@@ -75,7 +75,7 @@ const SQLITE_HINTS: Readonly<Record<number, string>> = {
 function notAuthorizedHint(sql: string): string {
   if (scanSql(sql).statements.some(({ verb }) => verb === 'ATTACH')) return 'ATTACH is not supported';
   return (
-    'remove it: storage settings (journal_mode, synchronous, cache_size) are managed by the server, and VACUUM INTO ' +
+    'remove the statement: storage settings (journal_mode, synchronous, cache_size) are managed by the server, and VACUUM INTO ' +
     'is not supported. Use busyTimeoutMs instead of PRAGMA busy_timeout'
   );
 }

@@ -89,8 +89,8 @@ function noLeader(answers: Answers): DqliteError {
     const { leader } = answer;
     return new DqliteError('NO_LEADER', `the leader, ${leader}, cannot be reached: ${list}`, {
       hint:
-        `${address} reports ${leader} as the leader's address. If the leader is running, add an address that ` +
-        'this client can reach to the server list, such as a published port or a tunnel',
+        `${address} reports ${leader} as the leader's address. If the leader is running, add a reachable address for it ` +
+        'to the server list, such as a published port or a tunnel',
       committed: false,
     });
   }

@@ -246,7 +246,7 @@ export class LeaderFinder {
       'CONFIGURATION',
       `belongs to cluster ${clusterId}, but this client has been using cluster ${known}`,
       {
-        hint: 'list servers from only one cluster. If the cluster was replaced on purpose, restart the client',
+        hint: 'make sure that all listed servers belong to the same cluster. If the cluster was replaced on purpose, restart the client',
       },
     );
   }

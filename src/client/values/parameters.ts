@@ -24,7 +24,7 @@ export function orderedByName(values: NamedParameters, statement: StatementText,
   const { parameterCount, parameterNames } = statement;
   if (parameterNames.size < parameterCount) {
     throw new DqliteError('USAGE', 'the statement has positional parameters, but the values were passed as an object', {
-      hint: 'pass an array, [a, b], or name each parameter, such as :a',
+      hint: 'pass an array such as [a, b], or use named parameters such as :a',
       sql,
     });
   }
@@ -46,7 +46,7 @@ export function orderedByName(values: NamedParameters, statement: StatementText,
   throw new DqliteError('USAGE', `the statement has no parameter named ${extra}`, {
     hint:
       names.size === 0
-        ? 'it has no parameters; to pass options, put an empty array before them: [], { ... }'
+        ? 'it has no parameters; to pass options, use an empty parameter array: [], { ... }'
         : `its parameters are ${[...names].join(', ')}`,
     sql,
   });

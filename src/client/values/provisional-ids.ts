@@ -53,6 +53,6 @@ export class ProvisionalIds {
 function unassigned(isUnknown: boolean): DqliteError {
   const reason = isUnknown ? 'the outcome of its transaction is unknown' : 'its transaction is still committing';
   return new DqliteError('USAGE', `lastInsertId is not known: ${reason}`, {
-    hint: 'read it inside the transaction function, or after the transaction has committed',
+    hint: 'read lastInsertId inside the transaction function, or after the transaction has committed',
   });
 }

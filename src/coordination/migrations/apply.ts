@@ -53,9 +53,7 @@ export async function apply(context: Context, recorder: Recorder, migration: Mig
       if (second === undefined || !isAboutForeignKeys(error)) throw error;
       const isApplied = await run(second);
       if (isApplied && second === 'on')
-        warn(
-          `the migration ${name} ran with foreign keys on, because running it with them off would leave orphaned rows`,
-        );
+        warn(`the migration ${name} ran with foreign keys on, because turning them off would leave orphaned rows`);
       return isApplied;
     });
     if (!isApplied) return false;
@@ -191,13 +189,14 @@ function explained(error: DqliteError, { name }: Migration): DqliteError {
   let { message, hint } = error;
   if (message.includes(ORPHANS)) {
     message = ORPHANS;
-    hint = 'it ran with foreign keys off and was rolled back: change it so that it leaves no orphaned rows';
+    hint =
+      'the migration ran with foreign keys off and was rolled back: change its SQL so that it leaves no orphaned rows';
   } else if (message.includes('foreign_keys=OFF')) {
     message = 'DROP TABLE would delete or change rows in tables that reference this one';
     hint = 'add PRAGMA foreign_keys=OFF to the file to leave those rows unchanged';
   } else if (COULD_BE_STRING.test(message)) {
     hint =
-      'if it is meant as a string, use single quotes, or pass --double-quoted-strings (doubleQuotedStrings in connect)';
+      'if the double-quoted text is meant as a string, use single quotes, or pass --double-quoted-strings (doubleQuotedStrings in connect)';
   }
   return new DqliteError(error.code, `the migration ${name} failed: ${message}`, {
     hint,

@@ -186,7 +186,7 @@ function checkedForFlyway(migration: Migration, settings: string): Migration {
   const [placeholder] = /\$\{[^}\n]+\}/.exec(migration.sql) ?? [];
   if (placeholder === undefined || /^\s*placeholderReplacement\s*=\s*false\b/m.test(settings)) return migration;
   const reason = `contains the Flyway placeholder ${placeholder}, which is not supported`;
-  const hint = `replace it with its value; if it is meant literally, add placeholderReplacement=false to ${migration.name}.conf`;
+  const hint = `replace the placeholder with its value. If the text is not a placeholder, add placeholderReplacement=false to ${migration.name}.conf`;
   return { ...migration, refusal: { reason, hint } };
 }
 
@@ -246,7 +246,7 @@ function checkedForDown(migration: Migration, all: readonly Migration[]): Migrat
   const prefixOf = ({ name }: Migration): string | undefined => /^0*(\d+(?:[._-]\d+(?![\da-z]))*)/i.exec(name)?.[1];
   const up = all.find(other => prefixOf(other) === prefixOf(migration) && countOf(other) < length);
   if (up === undefined) return migration;
-  const hint = 'if so, rename it to NUMBER.down.sql; otherwise give it a unique number';
+  const hint = 'if it is a down migration, rename it to NUMBER.down.sql; otherwise give it a unique number';
   return { ...migration, refusal: { reason: `may be the down migration of ${up.name}`, hint } };
 }
 

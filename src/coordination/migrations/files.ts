@@ -40,7 +40,7 @@ export async function entriesOf(root: string, below = ''): Promise<Entry[]> {
 }
 
 function unreadable(file: string, cause: unknown): DqliteError {
-  const hint = 'check its permissions; if it is a symbolic link, check that the target exists';
+  const hint = 'check the file permissions. If the path is a symbolic link, check that the target exists';
   return new DqliteError('CONFIGURATION', `${file} cannot be read: ${messageOf(cause)}`, { cause, hint });
 }
 

@@ -108,7 +108,11 @@ function baselineOf(steps: readonly Step[], last: true | string): Step[] {
   const second = marked.findIndex(({ name }, i) => name === marked[i - 1]?.name);
   if (second === -1) return marked;
   const [one, other] = marked.slice(second - 1, second + 1).map(({ migration }) => migration!.file);
-  return refuse({ ...marked[second]!, reason: `is defined twice: ${one} and ${other}`, hint: 'renumber one of them' });
+  return refuse({
+    ...marked[second]!,
+    reason: `is defined twice: ${one} and ${other}`,
+    hint: 'renumber one of the two files',
+  });
 }
 
 function indexOf(steps: readonly Step[], wanted: string): number {

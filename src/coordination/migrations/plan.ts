@@ -55,7 +55,7 @@ export interface Plan {
 export const isProblem = ({ state }: MigrationStatus): boolean =>
   ['changed', 'missing', 'failed', 'blocked'].includes(state);
 
-const RESTORE = 'restore the file, and put the changes in a new migration';
+const RESTORE = 'restore the original file, and put the changes in a new migration';
 
 export function planOf(directory: MigrationDirectory, history: History): Plan {
   const { migrations, ignored } = directory;
@@ -162,7 +162,7 @@ function withFlywayBaseline(steps: readonly Step[]): Step[] {
     if (step.state !== 'pending' || i === baseline) return step;
     if (i < baseline) return { ...step, state: 'ignored', reason: `is replaced by ${steps[baseline]!.name}` };
     return isFlywayBaseline(step.migration!)
-      ? { ...step, state: 'ignored', reason: 'is a baseline for new databases' }
+      ? { ...step, state: 'ignored', reason: 'is a baseline, which runs only in new databases' }
       : step;
   });
 }
@@ -193,7 +193,7 @@ function checkPending(steps: readonly Step[]): Step[] {
         other?.name === step.name || (version !== undefined && its !== undefined && compareVersions(version, its) === 0)
       );
     });
-    const hint = 'give it a new version';
+    const hint = 'give the migration a new version number';
     if (twin !== undefined)
       return { ...step, state: 'blocked', reason: `has the same version as ${twin.migration!.file}`, hint };
     if (i > newest || (format !== 'goose' && format !== 'Flyway')) return step;

@@ -101,7 +101,7 @@ function textRefusal(sql: string, isComplete: boolean): Refusal | undefined {
     return { reason: 'contains a NUL character', hint: 'the file may be corrupt, or it may mix UTF-8 and UTF-16' };
   return isComplete
     ? undefined
-    : { reason: 'ends inside a comment, a string or a trigger', hint: 'check whether the file is complete' };
+    : { reason: 'ends inside a comment, a string or a trigger', hint: 'check whether the file is truncated' };
 }
 
 const isInTrigger = (stage: Stage): boolean => stage === 'trigger' || stage === 'trigger;';

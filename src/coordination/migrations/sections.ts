@@ -58,7 +58,7 @@ export function sectionsOf(text: string): Sections {
     const comment = comments.find(({ text }) => directive.test(text));
     if (comment === undefined) continue;
     const reason = `has an unsupported ${tool} directive: ${quoted(text, comment)}`;
-    return { ...sections, refusal: { reason, hint: 'rewrite it as plain SQL' } };
+    return { ...sections, refusal: { reason, hint: 'replace the directive with plain SQL' } };
   }
   return sections;
 }

@@ -99,7 +99,7 @@ function match({ tool, rows }: ToolHistory, migrations: readonly Migration[]): M
 export const isFlywayBaseline = ({ format, name }: Migration): boolean => format === 'Flyway' && name.startsWith('B');
 
 export const FAILED_HINT =
-  'it may be partly applied. Finish it by hand and run --baseline --to with its name, or undo it by hand and delete its row from that table';
+  'the migration may be partly applied. Either finish it manually and run --baseline --to with its name, or revert it manually and delete its row from the history table';
 
 function withRow({ tool }: ToolHistory, migration: Migration, row: Row): Finding | undefined {
   if (row.state === 'failed') return { state: 'failed', reason: 'is marked as failed in TABLE', hint: FAILED_HINT };
@@ -117,7 +117,7 @@ function withRow({ tool }: ToolHistory, migration: Migration, row: Row): Finding
   return {
     state: 'changed',
     reason: 'has changed since it was recorded in TABLE',
-    hint: 'restore the file, or accept the change with --baseline --to',
+    hint: 'restore the original file, or accept the change with --baseline --to',
   };
 }
 
@@ -143,12 +143,16 @@ function withoutRow(
         );
   if (twin !== undefined) {
     const reason = `has the same version as ${twin.name}, so TABLE cannot distinguish them`;
-    return { state: 'blocked', reason, hint: 'give it a new version, or mark it as applied with --baseline --to' };
+    return {
+      state: 'blocked',
+      reason,
+      hint: 'give the migration a new version number, or mark it as applied with --baseline --to',
+    };
   }
   if (tool.skipsOlder?.(migration) && foreign.some(isNotOlder)) {
     return {
       state: 'skipped',
-      reason: 'is older than the newest migration in TABLE, so that tool never runs it',
+      reason: 'is older than the newest migration in TABLE, so the tool that owns that table would never run it',
     };
   }
   const later = withoutFile.find(isNotOlder);

@@ -97,7 +97,7 @@ const RECORD_BYTES = 300;
 const conflict = (): SqliteError =>
   new SqliteError(
     SQLITE_BUSY_SNAPSHOT,
-    'a concurrent transaction changed data that this transaction read: this transaction was rolled back. Retry it',
+    'this transaction was rolled back because a concurrent transaction changed data that it had read. Retry it',
   );
 
 export class ConcurrentTransaction {

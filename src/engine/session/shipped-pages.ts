@@ -32,7 +32,8 @@ export function shipPages(
   const file = client.openConnection?.file;
   const hasLock = client.ownsWriteLock && client.concurrent === undefined;
   if (!hasLock || file?.set === undefined || client.mayHaveWritten || client.deleteOnCommit) {
-    const message = 'shipped pages require a transaction that began with BEGIN IMMEDIATE and has made no other writes';
+    const message =
+      'pages can be shipped only in a transaction that began with BEGIN IMMEDIATE and has made no other writes';
     throw new SqliteError(SQLITE_MISUSE, message);
   }
   if (request.size > 0 || request.pages.length > 0) checkBase(client, request.base ?? client.assumedBase, commitIndex);

@@ -51,7 +51,7 @@ export class SecretCredentials implements Credentials {
   server(): tls.TlsOptions {
     if (this.#isMember) return { ...this.#shown, ...CLIENT_CERTIFICATES };
     throw new DqliteError('CONFIGURATION', 'this is a client secret, not the cluster secret', {
-      hint: 'give the node the file created by "dqlite-node secret" without --client',
+      hint: 'start the node with the file created by "dqlite-node secret" without --client',
     });
   }
 

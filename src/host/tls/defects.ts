@@ -3,7 +3,7 @@
 import { codeOf, systemText } from '../system-text.ts';
 
 const FOREIGN = 'its certificate was issued by an untrusted CA (--tls-ca)';
-const REFUSED = 'it rejected our certificate';
+const REFUSED = 'it rejected the certificate that this process presented';
 const OLD = 'it uses an incompatible TLS version';
 
 /** The text for each error code of OpenSSL and Node. */

@@ -94,7 +94,7 @@ function secretsIn(ascii: string, source: string): Buffer[] {
     throw new DqliteError('CONFIGURATION', `${source}: ${what}`, {
       hint: isPath
         ? 'this option takes the contents of the secret file. To pass a path, use --secret-file or secretFile'
-        : 'create one with: dqlite-node secret > cluster.secret',
+        : 'generate a secret with: dqlite-node secret > cluster.secret',
     });
   }
   return secrets.map(secret => Buffer.from(secret!, 'base64url'));
@@ -170,7 +170,7 @@ function readClientFile(text: string, source: string): SecretKeys {
     return { member: [], client, memberCertificates, authority: [] };
   } catch (error) {
     throw new DqliteError('CONFIGURATION', `${source} is not a client secret file: ${messageOf(error)}`, {
-      hint: 'create one with: dqlite-node secret --client cluster.secret > client.secret',
+      hint: 'generate a client secret with: dqlite-node secret --client cluster.secret > client.secret',
     });
   }
 }

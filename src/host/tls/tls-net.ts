@@ -136,7 +136,7 @@ export class TlsNet implements EncryptedNet {
           ? new NotSecure('it does not use TLS, or it closed the connection', { cause: error })
           : error;
         const hint = isPlain
-          ? 'if that server has no secret and no certificate, connect without them'
+          ? 'if that server is unencrypted, connect without a secret or certificate'
           : (handshakeHint(error) ?? connectHint(address, error));
         reject(cannotConnect('CONNECTION', address, isPlain ? cause.message : handshakeText(error), { cause, hint }));
       };
@@ -149,7 +149,8 @@ export class TlsNet implements EncryptedNet {
       });
       socket.once('secureConnect', () => {
         try {
-          if (credentials.identify(socket).kind !== 'member') throw new Error('it presented a client certificate');
+          if (credentials.identify(socket).kind !== 'member')
+            throw new Error('it presented a client certificate instead of a member certificate');
         } catch (error) {
           // Send this side's certificate first, so that the server can log the reason too.
           socket.end(() => socket.destroy());

@@ -51,7 +51,7 @@ function taskOf(database: string, fields: Fields): PastTask {
   const kind = text(fields, 'do');
   if (kind === 'changes') return { database, kind };
   if (kind !== 'compare' && kind !== 'undo')
-    throw new Failure('REQUEST_INVALID', '"do" must be compare, changes or undo');
+    throw new Failure('REQUEST_INVALID', '"do" must be "compare", "changes" or "undo"');
   const tables = fields['tables'] === undefined ? undefined : list(fields, 'tables').map(String);
   const flag = (name: string): boolean => fields[name] !== undefined && isWanted(fields, name);
   if (flag('missing') && tables === undefined) throw new Failure('REQUEST_INVALID', '"missing" requires "tables"');

@@ -27,7 +27,7 @@ export interface StreamKeeper {
 }
 
 const CLOSED_WITHIN =
-  'the client closed the stream during a write transaction, which was rolled back. With the libsql ' +
+  'the client closed the stream during a write transaction, so the transaction was rolled back. With the libsql ' +
   'package, prepare statements after BEGIN. MikroORM needs a dialect: see docs/guides/orms.md';
 
 /** The entries of a cursor are sent in pieces of about this many bytes. */

@@ -201,7 +201,7 @@ export class HranaStream {
   /** Waits for the client to read a chunk of a result. Rolls back the client's write transaction on timeout. */
   async #whileRead(taken: Promise<void> | void): Promise<void> {
     if (!this.ownsWriteLock) return taken;
-    const cause = `the client read no rows for ${WRITER_IDLE_MS / 1000} s inside a write transaction`;
+    const cause = `the client did not read any rows for ${WRITER_IDLE_MS / 1000} s inside a write transaction`;
     const error = new SqliteError(SQLITE_ABORT_ROLLBACK, cause);
     const timer = this.#options.clock.setTimer(WRITER_IDLE_MS, () => this.#session?.abort(error));
     try {

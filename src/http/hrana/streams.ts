@@ -144,7 +144,7 @@ const idle = (): Failure => {
 const reused = (): Failure =>
   new Failure(
     'BATON_REUSED',
-    'the baton was already used, so this request was not executed: see the response to the earlier request for its outcome',
+    'the baton was already used, so this request was not executed: the response to the request that first used the baton reports the outcome',
   );
 
 /** Describes the loss of a stream whose node is unreachable or does not have the stream. */

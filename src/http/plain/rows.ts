@@ -39,7 +39,7 @@ export async function streamRows(
   const { response, user } = exchange;
   if (allowsChanges(fields) && keyOf(exchange.request, fields) !== undefined) {
     const message =
-      '/rows does not support Idempotency-Key, because its responses are not stored: send the write to /query';
+      '/rows does not support Idempotency-Key, because streamed responses are not stored: send the write to /query';
     throw new Failure('REQUEST_INVALID', message);
   }
   const dialect = { storedValues: true, strictNames: true, isReader: !allowsChanges(fields) };

@@ -39,7 +39,7 @@ export async function checkArchive(
     if (archive.autoRestore === true) throw unreadable(error);
     logger.error(
       { place: objects.name, error: messageOf(error) },
-      'BOOTSTRAPPING AN EMPTY CLUSTER although the archive cannot be read: if it has your data, stop the nodes and restore it',
+      'BOOTSTRAPPING AN EMPTY CLUSTER although the archive cannot be read: if the archive has your data, stop the nodes and restore from it',
     );
     return undefined;
   }
@@ -51,7 +51,7 @@ export async function checkArchive(
   if (source === undefined && clusters.length > 0) {
     logger.warn(
       { place: objects.name, clusters: clusters.map(describe).join('; ') },
-      'BOOTSTRAPPING AN EMPTY CLUSTER although the archive contains clusters with other addresses: if you need the data of one, stop the nodes and restore it',
+      'BOOTSTRAPPING AN EMPTY CLUSTER although the archive contains clusters with other addresses: if you need the data of one of those clusters, stop the nodes and restore that cluster',
     );
   }
   return source;

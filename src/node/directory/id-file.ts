@@ -60,7 +60,7 @@ export class IdFile {
     const cluster = values.get('cluster');
     if (cluster !== undefined && !CLUSTER.test(cluster)) {
       throw new DqliteError('CONFIGURATION', `${path}: invalid cluster id: ${cluster}`, {
-        hint: 'it must have 32 hexadecimal digits: correct the "cluster" line, or remove it so that the node fetches the id again',
+        hint: 'the cluster id must have 32 hexadecimal digits: correct the "cluster" line, or remove it so that the node fetches the id again',
       });
     }
     return new IdFile(files, directory, { id: BigInt(id), address }, values);

@@ -82,11 +82,11 @@ test('a node with another address is told how it keeps its data', async t => {
   assert.match(await hintFor('5 n5:1\n', { id: 5n, join: ['n6:1'] }, 3), /without --id\. Its data is preserved/);
   const alone = await hintFor('5 n5:1\n', { join: ['n6:1'] }, 2);
   assert.ok(
-    alone.startsWith('the other members cannot accept the address change: start it with --address n5:1') &&
+    alone.startsWith('the other members cannot accept the address change: start this node with --address n5:1') &&
       alone.includes(recover),
   );
   assert.match(await hintFor('5 n5:1\n', { id: 6n }, 3), /omit --id \(id\)/);
-  assert.match(await hintFor(undefined, {}, 3), /start it with the --id \(id\) and address of the member/);
+  assert.match(await hintFor(undefined, {}, 3), /start the node with the --id \(id\) and address of the member/);
 });
 
 test('a command that may found a second cluster one day', () => {

@@ -36,7 +36,7 @@ export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
   const isUsed = !isEmpty || (idFile.self !== undefined && state === undefined);
   if (isUsed && options.new === true) {
     throw new DqliteError('CONFIGURATION', `${directory} already belongs to a node`, {
-      hint: 'remove --new (new: true): use it only the first time that a node starts',
+      hint: 'remove --new (new: true), which is only for the first start of a node',
     });
   }
   if (!isEmpty && state === 'joining') {
@@ -55,7 +55,7 @@ export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
   if (options.new === true) return 'wait';
   if (isWaiting) {
     throw new DqliteError('CONFIGURATION', `${directory}: this node has not joined its cluster yet`, {
-      hint: 'start it with --join (join: [...]) and the addresses of the cluster members',
+      hint: 'start the node with --join (join: [...]) and the addresses of the cluster members',
     });
   }
   const own = id ?? info?.id ?? FOUNDER_IDS[0]!;
@@ -64,7 +64,7 @@ export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
   if (info?.id === own) return 'wait';
   throw new DqliteError('CONFIGURATION', `${directory} is empty: node ${own} may have lost its data`, {
     hint:
-      'start it with --join (join: [...]) and the addresses of its cluster. If no member ever had this id, you ' +
+      'start the node with --join (join: [...]) and the addresses of the cluster members. If no member ever had this id, you ' +
       'can instead start it once with --new (new: true) and add it to the cluster manually',
   });
 }
@@ -106,7 +106,7 @@ export function knownSelf(
     const what = `no member of the cluster in this directory has the address ${address}; the members are ${members}`;
     const [only, ...others] = servers;
     if (only !== undefined && others.length === 0) throw refusal(what, newAddress(options, only, servers));
-    throw refusal(what, 'start it with the --id (id) and address of the member that owns this directory');
+    throw refusal(what, 'start the node with the --id (id) and address of the member that owns this directory');
   }
   const self = { id, address };
   const byId = servers.find(server => server.id === id);
@@ -127,7 +127,7 @@ export function knownSelf(
   if (byId === undefined) {
     throw refusal(
       `id ${id} is not a member of the cluster in this directory; the members are ${members}`,
-      'start it with the --id (id) and address of the member that owns this directory',
+      'start the node with the --id (id) and address of the member that owns this directory',
     );
   }
   throw refusal(
@@ -144,17 +144,17 @@ function newAddress(
 ): string {
   if (length > 1 && (join === undefined || id !== undefined)) {
     return (
-      'if its address has changed, start it with --join (join: [...]) and the addresses of its cluster, and ' +
+      'if the address of this node has changed, start it with --join (join: [...]) and the addresses of the cluster members, and ' +
       `without --id. Its data is preserved. Otherwise start it with --address ${former.address}`
     );
   }
   const path = /\s/.test(directory) ? `"${directory}"` : directory;
   const recover = `dqlite-node recover --dir ${path} --member ${former.id},${address},voter`;
   return length > 1
-    ? `the other members cannot accept the address change: start it with --address ${former.address}. If that address is ` +
+    ? `the other members cannot accept the address change: start this node with --address ${former.address}. If that address is ` +
         `permanently unavailable, keep the data with "${recover}", then start the other nodes with --join and ` +
         'empty directories'
-    : `if its address has changed, run "${recover}" and start it again. Its data is preserved`;
+    : `if the address of this node has changed, run "${recover}" and start the node again. Its data is preserved`;
 }
 
 /**

@@ -38,7 +38,7 @@ export async function readInfo(
     'CONFIGURATION',
     `${directory}: ${NAME} specifies node ${id ?? asked.id} at ${address}, not ${self}`,
     {
-      hint: `start the node with that id and address. If its address has changed, correct ${NAME} and start it again. Its data is preserved`,
+      hint: `start the node with that id and address. If the address has changed, correct ${NAME} and start the node again. Its data is preserved`,
     },
   );
 }

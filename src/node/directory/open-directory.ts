@@ -55,7 +55,7 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
   const names: string[] = await files.list(directory).catch(() => []);
   if (names.includes(UNFINISHED)) {
     throw new DqliteError('CONFIGURATION', `${directory} contains an incomplete restore`, {
-      hint: 'delete it, and run the restore again',
+      hint: 'delete the directory, and run the restore again',
     });
   }
   const log = await Log.open({ files, clock, directory, logger, restore });

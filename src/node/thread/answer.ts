@@ -21,7 +21,7 @@ export function ask(send: (answer: SharedArrayBuffer) => void): void {
   send(answer);
   if (Atomics.wait(header, IS_ANSWERED, 0, TIMEOUT_MS) === 'timed-out') {
     throw new DqliteError('TIMEOUT', `the node did not respond within ${TIMEOUT_MS / 1000} s`, {
-      hint: 'it is running a long statement: try again',
+      hint: 'the node is busy with a long-running statement: try again',
     });
   }
   const size = header[SIZE]!;

@@ -185,7 +185,11 @@ class HostedNode {
           return;
         }
         if (lost > 0)
-          send('warn', { lines: lost }, 'log lines were dropped because the application did not consume them in time');
+          send(
+            'warn',
+            { lines: lost },
+            "log lines were dropped because the application's thread did not process them in time",
+          );
         lost = 0;
         send(level, fields, message);
       };

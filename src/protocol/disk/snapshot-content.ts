@@ -117,7 +117,7 @@ export class SnapshotContentReader {
     if (this.#names.has(key)) throw new DecodeError('duplicate database name', this.#offset);
     this.#names.add(key);
     const sizes = new Reader(yield SIZES_SIZE);
-    const mainSize = sizes.uint64('main size');
+    const mainSize = sizes.uint64('database file size');
     const walSize = sizes.uint64('WAL size');
     if (mainSize === 0n || mainSize % BigInt(PAGE_SIZE) !== 0n || mainSize > PAGES_MAX * PAGE_SIZE) {
       throw new DecodeError(`invalid database size ${mainSize}`, this.#offset);

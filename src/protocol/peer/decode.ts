@@ -107,7 +107,7 @@ function decodeEntryHeaders(reader: Reader): EntryHeader[] {
   }
   const entries: EntryHeader[] = [];
   while (entries.length < count) {
-    const term = reader.safeUint64('term of an entry');
+    const term = reader.safeUint64('entry term');
     const typeOffset = reader.offset;
     const code = reader.uint8('entry type');
     const type = ENTRY_TYPES[code];

@@ -53,14 +53,14 @@ export class ClusterConnection implements SyncConnection {
   readonly #reads: LocalReads;
   readonly #transaction: LocalTransaction;
   readonly #pragmas: Pragmas;
-  /** The value of the `reads` option. */
+  /** Where reads outside transactions run (the `reads` option). */
   readonly #readMode: 'local' | 'leader';
   readonly #placement = new Placement(() => this.#schema.definitions);
   /** Whether the latest transaction began on the leader because the local replica was behind. */
   #beganBehind = false;
   /** Whether the open transaction may have changed the schema. */
   #hasUncommittedSchema = false;
-  /** The counters that the last statement reported. */
+  /** The change counts and last inserted rowid that the previous statement reported. */
   #latest: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
 
   constructor(file: string, options: ClusterOpening) {
@@ -170,7 +170,10 @@ export class ClusterConnection implements SyncConnection {
     return this.#latest;
   }
 
-  /** Runs any statement except a lock-free local read. Returns undefined if the statement is a no-op. */
+  /**
+   * Runs `work` with the checks and cleanup that every statement needs, except lock-free local reads. Returns undefined
+   * if the statement is a no-op.
+   */
   #checked<T>(sql: string, text: StatementText, work: () => T): T | undefined {
     if (!this.#mustRun(sql, text)) return undefined;
     this.#pragmas.flush();
@@ -191,7 +194,8 @@ export class ClusterConnection implements SyncConnection {
     if (begins) this.#beganBehind = false;
     if (begins && !this.#settings.isReadOnly && !/\bCONCURRENT\b/i.test(sql)) {
       if (this.#placement.home !== 'leader' && !isOutlived && !this.#begin()) {
-        // The transaction is now open on the leader. For a SAVEPOINT, start over, so that its RELEASE commits.
+        // The transaction is now open on the leader. If the statement is a SAVEPOINT, roll back and let the SAVEPOINT
+        // open the transaction, so that its RELEASE commits.
         if (kind === 'begin') return this.#unchanged;
         this.#handle.call('run', 'ROLLBACK', []);
       }
@@ -248,8 +252,8 @@ export class ClusterConnection implements SyncConnection {
   }
 
   /**
-   * Refuses to create the first temporary object while the replica is behind. Creating it on the leader would force all
-   * later transactions to run there, where user functions are unavailable.
+   * Refuses to create the first temporary object while the replica is behind. Creating the object on the leader would
+   * force all later transactions to run on the leader, which cannot call user functions.
    */
   #checkFirstTemporary(sql: string, text: StatementText): void {
     const isBehindForNow = this.#beganBehind && !this.#handle.isLeaderOld && this.#placement.hasDefinitions;
@@ -374,26 +378,29 @@ export class ClusterConnection implements SyncConnection {
       const definition = statements.find(mayChangeSchema) ?? first;
       this.#checked(text, definition, () => this.#handle.call('script', text));
     } else if (statements.length > 1) for (const single of statementsOf(text)) this.#execute(single, ran);
-    // Reads may call user functions.
+    // Run reads even though their rows are discarded, because they may call user functions.
     else if (first.isRead) this.rows(this.compile(text), [], false, Infinity);
     else if (first.kind === 'pragma') this.run(this.compile(text), []);
     else this.#run(text, first, []);
     ran(piece);
   }
 
-  /** Ends a lost transaction with the script's own COMMIT, so that the application does not have to send ROLLBACK. */
+  /**
+   * Runs the script's COMMIT to end a transaction that was aborted, so that the application does not have to send
+   * ROLLBACK.
+   */
   #endLost(end: Piece): void {
     try {
       this.#execute(end);
     } catch {
-      // The original error is more useful.
+      // Ignore this error: the caller throws the original one, which is more useful.
     }
   }
 
   /** Must be called after every statement except local reads, even if the statement failed. */
   #afterStatement(text: StatementText): void {
     if (text.kind !== 'pragma') this.#local.defersKeys = false;
-    // An error can end the transaction too, and undo a schema change just as ROLLBACK does.
+    // Like ROLLBACK, an error can end the transaction and undo a schema change.
     const mayBeUndone = this.#hasUncommittedSchema && (text.kind === 'rollbackTo' || !this.inTransaction);
     if (!mayChangeSchema(text) && !mayBeUndone) return;
     this.#schema.forget();
@@ -413,12 +420,12 @@ export class ClusterConnection implements SyncConnection {
   locked<T>(name: string, work: (signal: LockSignal) => T): T {
     if (this.inTransaction) {
       throw new TypeError(
-        'lock() cannot be called inside a transaction: the instance holding the lock might be waiting for that transaction',
+        'lock() cannot be called inside a transaction: the instance that holds the lock might be waiting for this transaction, which would deadlock',
       );
     }
     const expiry = newExpiry();
     this.#handle.lock(name, expiry);
-    // The previous owner may have changed the schema.
+    // The previous owner of the lock may have changed the schema.
     this.#schema.forget();
     const free = (): void => {
       // `close` releases all locks.
@@ -461,7 +468,7 @@ const LOCAL_ROWS = 10_000;
 /** The row limit for an iterator whose statement cannot run on the leader. */
 const MANY_ROWS = 1_000_000;
 
-/** Outside a transaction, only the leader connection has the current values of these functions. */
+/** Outside a transaction, these functions return current values only on the leader connection. */
 const COUNTERS = /\b(?:(?:total_)?changes|last_insert_rowid)\s*\(/i;
 const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$|\bCONCURRENT\b/i;
 

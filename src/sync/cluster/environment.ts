@@ -29,7 +29,7 @@ export function dataDirectoryOf(env: Environment): string | undefined {
   if (others.length > 0) {
     throw new TypeError(
       `${name} is ${JSON.stringify(literal)}, and both ${shown(used)} and ${shown(others[0]!)} contain node data: ` +
-        `keep the correct one as ${shown(meant)}, and move the other one elsewhere`,
+        `make sure that the correct directory is named ${shown(meant)}, and move the other one elsewhere`,
     );
   }
   if (used !== meant) {

@@ -1,7 +1,7 @@
 /**
  * Maps file paths to databases. A database is named after the file's base name, so `ada/store.db` and `bob/store.db`
- * would collide. The cluster records the paths of each database and rejects any other file, in every process and on
- * every machine.
+ * would collide. The cluster records the paths of each database and all processes on all machines reject any other path
+ * for that database.
  */
 
 import path from 'node:path';
@@ -22,11 +22,10 @@ const ADD = `INSERT OR IGNORE INTO file SELECT ?1, value FROM json_each(?2) WHER
 
 class Files {
   readonly #notes: Notes;
-  /** The node's data directory. */
   readonly #directory: string;
-  /** Database and file pairs that have passed the check, joined with NUL. */
+  /** The pairs of database and file that have passed `check`. Each key joins the two with a NUL character. */
   readonly #checked = new Set<string>();
-  /** The databases that are named after a URI, each with the file that the URI refers to. */
+  /** The databases that version 0.3.0 named after a `file:` URI, each with the file that the URI refers to. */
   readonly #literal: (readonly [database: string, file: string | undefined])[];
 
   constructor(options: ClusterOpening) {
@@ -40,7 +39,10 @@ class Files {
       ]);
   }
 
-  /** `isNamed` means that the application chose the database explicitly, so any file is accepted. */
+  /**
+   * Throws SqlFailure if the database belongs to another file. With `isNamed`, the application chose the database
+   * explicitly, so any file is accepted.
+   */
   check(database: string, file: string, isNamed: boolean): void {
     const absolute = path.resolve(file);
     const key = `${database}\0${absolute}`;
@@ -96,7 +98,7 @@ const refusal = (database: string, file: string, other: string): SqlFailure =>
     SQLITE_CANTOPEN,
     `the cluster database ${database} belongs to ${other}, not to ${file}: a database is named after the ` +
       'last part of its path. Choose another name with the "database" option, or pass { database: ' +
-      `'${database}' } if both are the same file`,
+      `'${database}' } if both paths refer to the same file`,
   );
 
 let files: Files | undefined;

@@ -1,7 +1,7 @@
 /**
  * Creates a database on first use. The application may have an existing SQLite file, possibly on only one machine,
  * which must be imported first. To prevent any instance from starting with an empty database, an instance that has the
- * file records this and refuses to start, and the others wait for the import.
+ * file records its path in the cluster and refuses to start. The other instances wait for the import.
  */
 
 import { existsSync, statSync } from 'node:fs';
@@ -69,7 +69,8 @@ export function createDatabase(connection: ClusterConnection, file: string, opti
     const waitedMs = performance.now() - startMs;
     if (full !== undefined) {
       const reason = `${database} must first be imported from ${full[1]} on the machine at ${full[0]}`;
-      if (waitedMs >= START_MS) throw refused(`${reason}. Start the application on that machine to see the command`);
+      if (waitedMs >= START_MS)
+        throw refused(`${reason}. Start the application on that machine to see the import command`);
       if (!isReported) console.error(`dqlite-node is waiting up to ${START_MS / 1000} s: ${reason}`);
       isReported = true;
     } else if (!isNew || waitedMs >= OTHERS_MS || join.every(other => openings.has(other))) return connection.create();

@@ -35,7 +35,7 @@ function hasTables(database: string, options: ClusterOpening): boolean {
 export function databaseForMemory(uri: string, options: ClusterOpening): string | undefined {
   const { database = path.basename(uri) } = options;
   if (!mayHaveData(options) || !hasTables(database, options)) return undefined;
-  report(uri, database, 'It is persistent and shared. For an in-memory database, use the name :memory:');
+  report(uri, database, 'That database is persistent and shared. For an in-memory database, use the name :memory:');
   return database;
 }
 
@@ -59,6 +59,7 @@ export function databaseForFile(name: string, file: string, options: ClusterOpen
         `${[used, ...others].map(database => `"${database}"`).join(', ')}. Choose one with the "database" option`,
     );
   }
-  if (used !== baseName) report(name, used, `To choose it explicitly, pass { database: ${JSON.stringify(used)} }`);
+  if (used !== baseName)
+    report(name, used, `To select that database explicitly, pass { database: ${JSON.stringify(used)} }`);
   return literal.includes(used) ? used : undefined;
 }

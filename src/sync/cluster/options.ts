@@ -25,17 +25,17 @@ const DIRECTORY = 'dqlite-data';
 /** Options that cannot be sent to another thread, each with the reason. */
 const REFUSED: Readonly<Record<string, string>> = {
   server:
-    "the HTTPS server runs on the application's thread, which blocks while waiting for the node, so the node would receive nothing",
-  dial: "it runs on the application's thread, which blocks while waiting for the node, so the node would receive nothing",
-  host: 'it is only for simulations',
-  logger: "it runs on the application's thread, which blocks while waiting for the node",
-  onFailure: 'the next call throws the error instead',
+    "the HTTPS server runs on the application's thread, so the node would get no network traffic while a call blocks that thread",
+  dial: "the callback runs on the application's thread, so the node would get no network traffic while a call blocks that thread",
+  host: 'this option is only for simulations',
+  logger: "the callback would run on the application's thread, which blocks while waiting for the node",
+  onFailure: 'if the node fails, the next call throws the error instead',
   thread: 'the node always runs on its own thread',
 };
 
 /**
  * Extracts the node options. Like better-sqlite3 and node:sqlite, this ignores unknown options, because libraries pass
- * their whole configuration. Throws TypeError.
+ * their entire configuration object to the driver. Throws TypeError.
  */
 export function nodeOptionsOf(options: ClusterOptions): Partial<ThreadNodeOptions> {
   for (const name of Object.keys(options)) {

@@ -6,7 +6,7 @@ import { SqlFailure, sqliteFailure } from '../connection.ts';
 const NO_REPLICA =
   'this process has no mirror of the database: databases larger than 128 MiB are not mirrored to secondary processes';
 const LEADER_TRANSACTION =
-  'this transaction is readonly or CONCURRENT or began in a function, or the temporary tables are on the leader';
+  'this transaction is readonly or CONCURRENT, or it began in a user-defined function, or the temporary tables are on the leader';
 
 /** Why a statement cannot run in the application's thread. */
 const reasonOf = (hasReplica: boolean): string => (hasReplica ? LEADER_TRANSACTION : NO_REPLICA);
@@ -36,7 +36,7 @@ export const behind = (isLeaderOld: boolean): SqlFailure =>
     ? sqliteFailure(SQLITE_ERROR, OLD_LEADER)
     : busy('the local replica is behind, possibly because the process that runs the node is stalled: try again');
 
-/** If earlier statements of a script have committed, its error must not claim that nothing was committed. */
+/** Changes `committed: false` to `'unknown'`, for an error in a script whose earlier statements have committed. */
 export function afterCommit(error: unknown): unknown {
   if (!(error instanceof SqlFailure) || error.committed !== false) return error;
   return new SqlFailure(error.message, error.code, error.sqliteCode, 'unknown');
@@ -52,12 +52,18 @@ const functionError = (message: string): SqlFailure =>
   sqliteFailure(SQLITE_ERROR, `${message}. End transactions outside of user-defined functions`);
 
 export const afterEnd = (): SqlFailure =>
-  functionError('a function has ended the transaction, so this statement cannot run until its query finishes');
+  functionError(
+    'a function has ended the transaction, so this statement cannot run until the query that called the function finishes',
+  );
 
 export const outdated = (): SqlFailure =>
-  functionError('a function has ended the transaction, and its query cannot continue because the data has changed');
+  functionError(
+    'a function has ended the transaction, and the query that called the function cannot continue because the data has changed',
+  );
 
 export const leftOpen = (): SqlFailure =>
-  functionError('a function committed changes and then left a transaction open: only that transaction was rolled back');
+  functionError(
+    'a function committed changes and then left a transaction open: only the open transaction was rolled back',
+  );
 
 export const readOnly = (): SqlFailure => sqliteFailure(SQLITE_READONLY, 'attempt to write a readonly database');

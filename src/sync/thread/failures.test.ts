@@ -18,5 +18,5 @@ test('a database that is locked for long needs a longer timeout', () => {
   const locked = new DqliteError('SQLITE', 'database is locked', { hint, sqliteCode: SQLITE_BUSY, committed: false });
   const { code, message } = failedOf(locked, undefined);
   assert.equal(code, 'SQLITE_BUSY');
-  assert.equal(message, 'database is locked: run it again, or open the database with a longer timeout');
+  assert.equal(message, 'database is locked: run the statement again, or open the database with a longer timeout');
 });

@@ -50,5 +50,5 @@ function adviceOf({ code, hint, sqliteCode }: DqliteError, outcome: 'rolled back
     return 'the transaction was not committed. Retry it from the beginning';
   }
   if (code !== 'SQLITE') return hint;
-  return sqliteCode === SQLITE_BUSY ? 'run it again, or open the database with a longer timeout' : undefined;
+  return sqliteCode === SQLITE_BUSY ? 'run the statement again, or open the database with a longer timeout' : undefined;
 }

@@ -176,8 +176,8 @@ export class LeaderLink {
       await this.disconnect();
       outcome = await this.call(ask).catch(() => sleep(clock, PAUSE_MS).then(() => undefined));
     } while (outcome === undefined && clock.monotonicMs() < endMs);
-    if (outcome === undefined) throw unknown(lost, 'no leader has responded since');
-    if (outcome === 'forgotten') throw unknown(lost, 'the current leader has no record of its outcome');
+    if (outcome === undefined) throw unknown(lost, 'no leader has responded since then');
+    if (outcome === 'forgotten') throw unknown(lost, 'the current leader has no record of whether the write committed');
     if (outcome === 'absent') throw new DqliteError('CONNECTION', lost.message, { cause: lost, committed: false });
     this.#owner.progressed(outcome);
     // The new connection was opened with the counters from before the write.

@@ -26,7 +26,7 @@ export async function unlessSilent<T>(
     if (isOver) return;
     if (leader === undefined) abandon(connection, 'the leader stopped responding');
     else if (leader.address !== memberOf(connection))
-      abandon(connection, `no response, and ${leader.address} is now the leader`);
+      abandon(connection, `the server did not respond, and ${leader.address} is now the leader`);
     else {
       probe(connection);
       timer = clock.setTimer(PAUSE_MS, look);

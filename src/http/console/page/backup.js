@@ -59,8 +59,8 @@ function headline(archive) {
   const end = lagMs < BEHIND_MS ? 'is up to date' : `is ${duration(lagMs)} behind`;
   const trust =
     proof === undefined
-      ? 'It has not been verified yet. Verification runs once a day.'
-      : `It was verified against the databases ${duration(Date.now() - Date.parse(proof.at))} ago.`;
+      ? 'The archive has not been verified yet. Verification runs once a day.'
+      : `The archive was verified against the databases ${duration(Date.now() - Date.parse(proof.at))} ago.`;
   return archiveBanner(lagMs < BEHIND_MS ? 'good' : 'warn', `The archive ${end}`, trust);
 }
 
@@ -190,7 +190,7 @@ const OBJECT_WORDS = { new: 'was created', gone: 'was dropped', other: 'was chan
 const WORDS = {
   new: ({ added }) => `was created and has ${counted(added, 'row')}`,
   gone: ({ removed }) => `was dropped and had ${counted(removed, 'row')}`,
-  other: ({ removed }) => `was altered; it previously had ${counted(removed, 'row')}`,
+  other: ({ removed }) => `was altered and previously had ${counted(removed, 'row')}`,
   same: ({ added, removed, changed }) =>
     [
       removed > 0 && `${counted(removed, 'row')} deleted`,

@@ -45,6 +45,6 @@ export function slowDisks(status, page) {
   return recent(status, page).histories.flatMap(history => {
     const last = ofMember(history, 'logWriteMs99').slice(-SLOW_STEPS);
     const isSlow = last.length === SLOW_STEPS && last.every(([, ms]) => ms > SLOW_MS);
-    return isSlow ? `The disk of ${history.address} is slow: writes take up to ${duration(last.at(-1)[1])}` : [];
+    return isSlow ? `The disk on ${history.address} is slow: writes take up to ${duration(last.at(-1)[1])}` : [];
   });
 }

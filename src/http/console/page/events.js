@@ -18,15 +18,15 @@ function changeOf({ kind, id, role = 0, address }, nameOf) {
     case 'found':
       return 'bootstrapped the cluster';
     case 'add':
-      return `asked to add ${address}`;
+      return `asked the leader to add ${address}`;
     case 'assign':
-      return `asked to make ${nameOf(id)} a ${ROLES[role]}`;
+      return `asked the leader to make ${nameOf(id)} a ${ROLES[role]}`;
     case 'remove':
-      return `asked to remove ${nameOf(id)}`;
+      return `asked the leader to remove ${nameOf(id)}`;
     case 'transfer':
       return id === '0' ? 'requested a leadership transfer' : `requested a leadership transfer to ${nameOf(id)}`;
     case 'rights':
-      return 'asked to change client permissions';
+      return 'requested a change to client permissions';
     default:
       return `sent ${kind.toUpperCase()}`;
   }
@@ -100,7 +100,7 @@ export function eventList(events, most = MOST) {
         `li.${level}`,
         {},
         h('time', { datetime: new Date(at).toISOString() }, clock(at)),
-        h('p', {}, text, more > 0 && h('small', {}, `and ${more} more like this`)),
+        h('p', {}, text, more > 0 && h('small', {}, `and ${more} more of this kind`)),
         h('span.quiet', {}, address),
       ),
     ),

@@ -91,7 +91,12 @@ function voters(all) {
 }
 
 const vacancy = () =>
-  h('article.member.vacant', {}, h('h2', {}, 'No leader'), h('p', {}, 'Reads and writes wait until one is elected.'));
+  h(
+    'article.member.vacant',
+    {},
+    h('h2', {}, 'No leader'),
+    h('p', {}, 'Reads and writes wait until a leader is elected.'),
+  );
 
 function card(member, status, page) {
   const { address, role, state, version, hasAnswered, answer } = member;

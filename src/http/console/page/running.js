@@ -86,7 +86,7 @@ function end(work, page) {
         },
       );
       page.refresh();
-      return isEnded ? 'Terminated.' : 'It had already finished.';
+      return isEnded ? 'Terminated.' : 'The statement or transaction had already finished.';
     },
   });
 }

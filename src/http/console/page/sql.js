@@ -40,7 +40,12 @@ export function prepare(name, text, at) {
 function view(databases, page) {
   if (databases.length === 0) {
     return [
-      h('section.headline', {}, h('h1', {}, 'No databases yet'), h('p.lead', {}, 'The first write creates one.')),
+      h(
+        'section.headline',
+        {},
+        h('h1', {}, 'No databases yet'),
+        h('p.lead', {}, 'The first write creates a database.'),
+      ),
     ];
   }
   if (!databases.some(({ name }) => name === database)) choose(databases[0].name);
@@ -125,7 +130,7 @@ function form(page) {
       },
       draft,
     ),
-    h('p.quiet.keys', { id: 'keys' }, 'Ctrl+Enter runs the statement. Ctrl+↑ recalls earlier ones.'),
+    h('p.quiet.keys', { id: 'keys' }, 'Ctrl+Enter runs the statement. Ctrl+↑ recalls earlier statements.'),
     h(
       'div.actions',
       {},

@@ -67,7 +67,7 @@ const checkbox = (name, value, text) => h('label.switch', {}, h('input', { type:
 export function bringBack(database, { at, since, tables }, { table, type, state, removed, changed }, done) {
   const all = [
     'all',
-    `Everything, as it was ${since.when}`,
+    `All rows, as they were ${since.when}`,
     type === undefined ? 'Newer rows will be deleted' : undefined,
   ];
   const missing = ['missing', 'Missing rows only', 'Existing rows are not changed'];
@@ -118,7 +118,7 @@ export const inConsoleWords = text =>
   sentence(
     text
       .replaceAll(/\. The "force" option [^.]*/g, '')
-      .replaceAll('use the "trustKeys" option', 'trust their keys')
+      .replaceAll('use the "trustKeys" option', 'select "Trust keys"')
       .replaceAll('the "missing" option', '"Missing rows only"'),
   );
 
