@@ -637,7 +637,7 @@ export class Log {
     try {
       await this.#useless.remove();
     } catch (error) {
-      this.#options.logger.warn({ error: messageOf(error) }, 'old segments could not be removed');
+      this.#options.logger.warn({ error: messageOf(error) }, 'obsolete log segments could not be removed');
     }
   }
 

@@ -64,7 +64,7 @@ export class NextSegment {
         await file.close();
         await removeIfThere(files, path);
       } catch (second) {
-        logger.warn({ file: name, error: messageOf(second) }, 'an unfinished segment could not be removed');
+        logger.warn({ file: name, error: messageOf(second) }, 'an unfinished log segment could not be removed');
       }
       throw error;
     }
@@ -92,7 +92,7 @@ export class NextSegment {
       await removeIfThere(files, files.join(directory, writer.name));
       await files.syncDirectory(directory);
     } catch (error) {
-      logger.warn({ error: messageOf(error) }, 'a preallocated segment could not be removed');
+      logger.warn({ error: messageOf(error) }, 'a preallocated log segment could not be removed');
     }
   }
 }

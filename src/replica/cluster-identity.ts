@@ -137,7 +137,7 @@ export class ClusterIdentity {
   isRefused({ id, address }: Peer, cluster: string | undefined): boolean {
     if (id === this.#self.id) {
       const reason =
-        'it has the same id as this node: stop one of the two, remove it from the cluster, and let it rejoin';
+        'it has the same id as this node: stop one of the two nodes, remove it from the cluster, and let it rejoin';
       this.#complaints.warn(address, reason, 'a peer was refused');
       return true;
     }

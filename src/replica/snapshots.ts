@@ -228,7 +228,7 @@ export class Snapshots {
       await log.removeEntries(this.#retention);
       this.#loop.step({ kind: 'snapshotTaken', snapshot: log.snapshot!, firstIndex: log.firstIndex });
     } catch (error) {
-      logger.warn({ error: messageOf(error) }, 'old segments could not be removed');
+      logger.warn({ error: messageOf(error) }, 'obsolete log segments could not be removed');
     } finally {
       this.#writer.snapshotTaken = undefined;
       this.#pauseForObstacle(startMs);

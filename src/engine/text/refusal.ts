@@ -23,7 +23,8 @@ export function writeRefusal(
   if (refusal !== undefined) return refusal;
   if (deleteOnCommit) return onlyStatement();
   // SQLite has not read the shipped pages and would overwrite them from its cache.
-  if (hasPages) return new SqliteError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after shipped pages');
+  if (hasPages)
+    return new SqliteError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after pages have been shipped');
   const { maxSchemaBytes } = engine.options;
   if ((facts & FACT_DEFINES) !== 0) return database.schemaSize.refusal(connection, length, maxSchemaBytes);
   return kind === 'vacuum' ? vacuumRefusal(client) : undefined;
