@@ -33,7 +33,11 @@ export class PageStorage {
   ): Promise<PageStorage> {
     const file = await files.open(files.join(directory, PAGES), { mode: content === 'missing' ? 'create' : 'write' });
     try {
-      if (content === 'unused') await file.truncate(0);
+      if (content === 'unused') {
+        // A killed process may have removed the last root file without syncing the directory.
+        await files.syncDirectory(directory);
+        await file.truncate(0);
+      }
       return new PageStorage(file, content === 'used' ? await file.size() : 0, options);
     } catch (error) {
       await file.close();
@@ -74,9 +78,15 @@ export class PageStorage {
 
   /** Finds the free slots, unless `isCanceled` returns true first. */
   async sweep(isCanceled: () => boolean): Promise<void> {
-    const sweep = this.file.slots.sweep();
-    for (let step = sweep.next(); step.done !== true && !isCanceled();) {
-      step = sweep.next(await readTable(this.#file, ...step.value));
+    const { slots } = this.file;
+    const sweep = slots.sweep();
+    try {
+      for (let step = sweep.next(); step.done !== true && !isCanceled();) {
+        step = sweep.next(await readTable(this.#file, ...step.value));
+      }
+    } catch (error) {
+      slots.hasGarbage = true;
+      throw error;
     }
   }
 

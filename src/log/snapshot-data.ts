@@ -71,6 +71,8 @@ async function* wholeChunks(file: File, fileSize: number, isFrame: boolean): Asy
   yield* content.splice(0);
 }
 
+export const missingPages = (): DecodeError => new DecodeError(`the file "${PAGES}" is missing`, 0);
+
 /** Returns the content of a root file's databases. Their slots must not be reused before `close`. */
 export async function openStored(
   files: Files,
@@ -79,7 +81,7 @@ export async function openStored(
 ): Promise<SnapshotStream> {
   const file = await files.open(files.join(directory, PAGES), { mode: 'read' }).catch((error: unknown) => {
     const isMissing = error instanceof FileError && error.code === 'ENOENT';
-    throw isMissing ? new DecodeError(`the file "${PAGES}" is missing`, 0) : error;
+    throw isMissing ? missingPages() : error;
   });
   return { size: contentSize(databases), chunks: () => contentChunks(file, databases), close: () => file.close() };
 }

@@ -24,7 +24,7 @@ import { PAGES, PAGES_SUSPECT } from './own-files.ts';
 import { PageStorage, type PageStorageOptions } from './page-storage.ts';
 import { ReceivedPages } from './received-pages.ts';
 import { removeIfThere } from './remove.ts';
-import { isWholeSnapshot, openSnapshotData, openStored, type SnapshotStream } from './snapshot-data.ts';
+import { isWholeSnapshot, missingPages, openSnapshotData, openStored, type SnapshotStream } from './snapshot-data.ts';
 import { SnapshotFile } from './snapshot-file.ts';
 import { dataFileOf, inventoryOf, lostOf, metaFileOf } from './snapshot-inventory.ts';
 import type { DamagedSnapshot, Leftovers } from './snapshot-inventory.ts';
@@ -69,7 +69,7 @@ export interface Latest extends Leftovers {
 }
 
 export interface StoredSink extends SnapshotSink {
-  /** Receives a database that is in the page file already, instead of its pages. */
+  /** Receives a database that is in the page file already, instead of its pages. Throws like `PageFile`. */
   adopt?(database: StoredDatabase): void;
 }
 
@@ -193,8 +193,12 @@ export class SnapshotStore {
     const pages = sink.adopt && this.pages;
     const stored = pages && this.storedIn(snapshot);
     if (stored !== undefined) {
-      await pages!.checkEnd(stored).catch((error: unknown) => Promise.reject(this.#explained(snapshot, error)));
-      for (const database of stored) sink.adopt!(database);
+      try {
+        await pages!.checkEnd(stored);
+        for (const database of stored) sink.adopt!(database);
+      } catch (error) {
+        throw this.#explained(snapshot, error);
+      }
       return;
     }
     const stream = await this.open(snapshot);
@@ -231,6 +235,8 @@ export class SnapshotStore {
     this.pages?.retain(stored ?? []);
     try {
       const data = stored ?? (await openSnapshotData(this.#files, this.#path(dataFileOf(snapshot))));
+      // `openPages` has created an empty file in place of the missing one.
+      if (Array.isArray(data) && data.length > 0 && this.pages?.file.slots.count === 1) throw missingPages();
       const stream = 'chunks' in data ? data : await openStored(this.#files, this.#directory, data);
       return {
         size: stream.size,

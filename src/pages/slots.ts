@@ -2,10 +2,11 @@
  * Allocates the slots of the page file, and finds unused ones by mark and sweep (design rules, "The page file").
  * Nothing about free space is stored on disk.
  *
- * A slot is in use if a *retained* version refers to it, or if an open *claim* may have taken it. A claim takes slots
- * from the free list that was current when it was opened, and then from the end of the file. Both are atomic counters,
- * so any thread can use a claim. A sweep leaves out everything that open claims can reach. It therefore never waits for
- * a writer, and an old free list never overlaps with a newer one.
+ * A slot is in use if a *retained* version refers to it, if a writer on this thread has it in its *reservation*, or if
+ * an open *claim* may have taken it. A claim lets another thread take slots: from the free list that was current when
+ * the claim was opened, and then from the end of the file. Both are atomic counters. A sweep leaves out everything that
+ * open claims can reach. It therefore never waits for a writer, and an old free list never overlaps with a newer one.
+ * A reservation protects only its own slots, because a stalled upload can keep it for any length of time.
  */
 
 import { PageSet } from './page-set.ts';
@@ -27,17 +28,16 @@ export interface Claim {
   readonly firstNew: number;
 }
 
-const sharedWords = (count: number): Int32Array => new Int32Array(new SharedArrayBuffer(4 * count));
+/** The slots that a writer has taken: for each group of 32 slots, one bit per slot. */
+export type Reservation = Map<number, number>;
 
-export function takeSlot({ free, end }: Claim): number {
-  const hasFree = Atomics.load(free.next, 0) < free.slots.length;
-  return (hasFree ? free.slots[Atomics.add(free.next, 0, 1)] : undefined) ?? Atomics.add(end, 0, 1);
-}
+const sharedWords = (count: number): Int32Array => new Int32Array(new SharedArrayBuffer(4 * count));
 
 export class Slots {
   #free: FreeList;
   readonly #end: Int32Array;
   readonly #claims = new Set<Claim>();
+  readonly #reservations = new Set<Reservation>();
   /** The versions in use, with their reference counts. */
   readonly #retained = new Map<StoredVersion, number>();
   /** The number of slots in use after the last sweep. */
@@ -73,7 +73,7 @@ export class Slots {
     return Math.max(0, slots.findLastIndex(slot => slot < limit) + 1 - Atomics.load(next, 0));
   }
 
-  /** Protects the slots of a version until `release`. Until now, a claim or another version must have protected them. */
+  /** Protects the slots of a version until `release`. Something else must have protected them until now. */
   retain(version: StoredVersion): void {
     this.#retained.set(version, (this.#retained.get(version) ?? 0) + 1);
   }
@@ -87,6 +87,27 @@ export class Slots {
 
   get retained(): StoredVersion[] {
     return [...this.#retained.keys()];
+  }
+
+  openReservation(): Reservation {
+    const reservation: Reservation = new Map();
+    this.#reservations.add(reservation);
+    return reservation;
+  }
+
+  /** Returns the lowest free slot, or a new one at the end of the file. */
+  take(reservation: Reservation): number {
+    const { slots, next } = this.#free;
+    const hasFree = Atomics.load(next, 0) < slots.length;
+    const slot = (hasFree ? slots[Atomics.add(next, 0, 1)] : undefined) ?? Atomics.add(this.#end, 0, 1);
+    reservation.set(slot >>> 5, (reservation.get(slot >>> 5) ?? 0) | (1 << (slot & 31)));
+    return slot;
+  }
+
+  /** The slots become garbage, unless a retained version refers to them. */
+  closeReservation(reservation: Reservation): void {
+    this.#reservations.delete(reservation);
+    if (reservation.size > 0) this.hasGarbage = true;
   }
 
   openClaim(): Claim {
@@ -107,7 +128,7 @@ export class Slots {
    * can continue meanwhile, but no other sweep and no `trim`.
    */
   *sweep(): Generator<readonly [slot: number, checksum: number], void, Int32Array> {
-    // Versions created from now on consist of slots of these versions, and of slots that these claims can reach.
+    // Versions created from now on consist of slots that are marked here, and of slots that these claims can reach.
     const versions = this.retained;
     const own = this.openClaim();
     const claims = [...this.#claims];
@@ -115,6 +136,7 @@ export class Slots {
     this.hasGarbage = false;
     const used = new PageSet();
     used.add(0);
+    const reservations = [...this.#reservations];
     for (const { root } of versions) {
       for (let i = 0; i < root.length; i += 2) {
         // Versions share most of their tables.
@@ -122,6 +144,12 @@ export class Slots {
         used.add(root[i]!);
         const table = yield [root[i]!, root[i + 1]!];
         for (let entry = 0; entry < table.length; entry += 2) used.add(table[entry]!);
+      }
+    }
+    // Not earlier: a reserved slot can be a table, which must not count as already read.
+    for (const reservation of reservations) {
+      for (const [group, bits] of reservation) {
+        for (let bit = 0; bit < 32; bit++) if ((bits & (1 << bit)) !== 0) used.add(32 * group + bit);
       }
     }
     this.#finishSweep(used, claims);
@@ -143,7 +171,7 @@ export class Slots {
     this.#free = { slots, next: sharedWords(1) };
     this.#sweptSlots = count - 1 - slots.length;
     // Slots that were left out because of a claim may be garbage.
-    if (claims.length > 1) this.hasGarbage = true;
+    if (claims.length > 1 || this.#claims.size > 0) this.hasGarbage = true;
   }
 
   /** Removes up to `most` free slots from the end of the file. Returns whether the caller should truncate it. */

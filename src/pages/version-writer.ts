@@ -9,7 +9,7 @@
 import type { PageFile } from './page-file.ts';
 import { PageSet } from './page-set.ts';
 import { PAGE_SIZE } from './slabs.ts';
-import { takeSlot, type Claim } from './slots.ts';
+import type { Reservation } from './slots.ts';
 import { entryOf, NOTHING_STORED, TABLE_PAGES, tableOf, type StoredVersion } from './stored-version.ts';
 
 /** Changed tables are written out when there are more than this many (16 MiB, for 8 GiB of pages). */
@@ -17,7 +17,7 @@ const MAX_TABLES = 4096;
 
 export class VersionWriter {
   readonly #file: PageFile;
-  readonly #claim: Claim;
+  readonly #reservation: Reservation;
   /** The versions whose slots the new one refers to. */
   readonly #sources = new Set<StoredVersion>();
   #size: number;
@@ -31,7 +31,7 @@ export class VersionWriter {
   /** `close` must be called. */
   constructor(file: PageFile, base: StoredVersion = NOTHING_STORED) {
     this.#file = file;
-    this.#claim = file.slots.openClaim();
+    this.#reservation = file.slots.openReservation();
     this.#size = base.size;
     this.#root = Array.from(base.root);
     this.#use(base);
@@ -93,13 +93,13 @@ export class VersionWriter {
     if (this.#isClosed) return;
     this.#isClosed = true;
     const { slots } = this.#file;
-    slots.closeClaim(this.#claim);
+    slots.closeReservation(this.#reservation);
     for (const source of this.#sources) slots.release(source);
   }
 
   #take(): number {
     if (this.#isClosed) throw new Error('the version writer is closed');
-    return takeSlot(this.#claim);
+    return this.#file.slots.take(this.#reservation);
   }
 
   #changeTable(number: number): Int32Array {

@@ -45,7 +45,7 @@ export class PageUpkeep {
   readonly #pages: PageStorage;
   readonly #events: PageUpkeepEvents;
   /** The running task. Never rejects. */
-  running: Promise<void> | undefined = undefined;
+  #running: Promise<void> | undefined = undefined;
   /** Why this node's pages cannot be trusted. */
   damage: string | undefined = undefined;
   #pausedUntilMs = 0;
@@ -78,10 +78,24 @@ export class PageUpkeep {
       this.#nextHandoverMs = nowMs + HANDOVER_PAUSE_MS;
       this.#events.handoverWanted();
     }
-    if (this.running !== undefined || nowMs < this.#pausedUntilMs) return;
-    this.running = this.#work()
+    if (this.#running !== undefined || nowMs < this.#pausedUntilMs) return;
+    this.#running = this.#work()
       .catch((error: unknown) => this.#failed(error))
-      .finally(() => (this.running = undefined));
+      .finally(() => (this.#running = undefined));
+  }
+
+  /**
+   * Resolves when no task runs. A damaged page can be the reason for the stop. It must be recorded now, or the node would
+   * stop at the same entry after each start. Does not reject.
+   */
+  async stop(): Promise<void> {
+    await this.#running;
+    await this.#verifySuspect().catch((error: unknown) => this.#failed(error));
+  }
+
+  async #verifySuspect(): Promise<void> {
+    const suspect = this.#pages.file.takeSuspect();
+    if (suspect !== 0 && this.damage === undefined) await this.#verify(() => this.#pages.verifySlot(suspect));
   }
 
   async #work(): Promise<void> {
@@ -91,8 +105,7 @@ export class PageUpkeep {
       this.#syncedCount = slots.takenCount;
       await this.#pages.sync();
     }
-    const suspect = this.#pages.file.takeSuspect();
-    if (suspect !== 0 && this.damage === undefined) await this.#verify(() => this.#pages.verifySlot(suspect));
+    await this.#verifySuspect();
     if (this.#loop.isStopped) return;
     await this.#reclaim();
     if (this.damage === undefined) await this.#scrub();

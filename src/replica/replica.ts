@@ -341,7 +341,7 @@ export class Replica implements Replicator, CoreLoop {
     await this.#writer.idle();
     await this.#recovery.idle();
     await this.#writer.snapshotTaken;
-    await this.#pageUpkeep?.running;
+    await this.#pageUpkeep?.stop();
     if (!this.#hasFailed && !this.#applier.isPaused) await this.#snapshots.prepareForStop();
     await this.#options.identity.saved;
   }

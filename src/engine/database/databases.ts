@@ -75,7 +75,12 @@ export class Databases {
     let database = this.#active.get(key);
     if (database !== undefined) return database;
     const dormant = this.#dormant.get(key);
-    const content = dormant && this.#changeTo(dormant.stored, Int32Array.of(1));
+    let content: StoredChange | undefined;
+    try {
+      content = dormant && this.#changeTo(dormant.stored, Int32Array.of(1));
+    } catch (error) {
+      throw pageFileError(error);
+    }
     database = this.#create(key);
     this.#active.set(key, database);
     if (content === undefined) return database;
@@ -87,15 +92,11 @@ export class Databases {
 
   #changeTo(stored: StoredVersion, pages: Int32Array): StoredChange {
     const firstPage = new Uint8Array(PAGE_SIZE);
-    try {
-      this.#pool.file!.read(stored, 1, firstPage, 0);
-    } catch (error) {
-      throw pageFileError(error);
-    }
+    this.#pool.file!.read(stored, 1, firstPage, 0);
     return { stored, firstPage, pages };
   }
 
-  /** Replaces the content of a database by a version in the page file. Throws like `find`. */
+  /** Replaces the content of a database by a version in the page file. Throws like `PageFile`. */
   adopt({ name, stored }: StoredDatabase): void {
     const key = bytesKey(name);
     this.dropDormant(key);

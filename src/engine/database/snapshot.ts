@@ -106,4 +106,11 @@ export class SnapshotRestorer implements SnapshotSink {
     this.#databases.dropDormant(key);
     this.#databases.open(key).replace(set);
   }
+
+  /** Removes all databases, which must be unused, so that their slots in the page file become free. */
+  abandon(): void {
+    this.#current?.set.discard();
+    for (const database of this.#databases.active.values()) this.#databases.remove(database);
+    for (const key of this.keys) this.#databases.dropDormant(key);
+  }
 }

@@ -46,12 +46,15 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
   const { clock, files } = host;
   const { directory } = options;
   let engine: Engine | undefined;
+  let restorer: ReturnType<Engine['restorer']> | undefined;
   const limits = engineOptionsOf(options.engine, host.memory?.usableBytes());
   // If the newest snapshot is damaged, `Log.open` calls this again for an older one.
   const restore: Restore = async pages => {
     engine?.close();
+    restorer?.abandon();
     engine = await newEngine(limits, { host, logger, directory }, pages!);
-    return engine.restorer();
+    restorer = engine.restorer();
+    return restorer;
   };
   const names: string[] = await files.list(directory).catch(() => []);
   if (names.includes(UNFINISHED)) {
