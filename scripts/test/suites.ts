@@ -17,6 +17,8 @@ const QUICK = [
   'test/http/tls',
   'test/layers.',
   'test/migrations/records',
+  'test/page-file/model',
+  'test/page-file/slots',
   'test/protocol/golden',
   'test/raft/scenarios',
   'test/sync/node-sqlite',

@@ -1,0 +1,168 @@
+/** The safeguards of the page file, and the tests that must fail without them. */
+
+/** The bug, its file in `src`, the compiled code to replace, and a part of the name of the test that must fail. */
+export type Mutant = readonly [what: string, file: string, find: string, replace: string, test: string];
+
+const MODEL = 'agrees with its model';
+const SLOTS = 'pages/slots';
+const STORE = 'pages/page-store';
+const SNAPSHOTS = 'log/snapshot-store';
+const UPKEEP = 'replica/page-upkeep';
+
+export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
+  // Slots
+  ['a sweep ignores the claims of runners', SLOTS, 'const claims = [...this.#claims];', 'const claims = [own];', MODEL],
+  [
+    'a sweep frees what is written meanwhile',
+    SLOTS,
+    'const claims = [...this.#claims];',
+    'const claims = [...this.#claims].slice(0, -1);',
+    MODEL,
+  ],
+  ['two free lists overlap', SLOTS, 'listsInUse.has(claim.free)', 'false', MODEL],
+  [
+    'a sweep ignores reservations',
+    SLOTS,
+    'const reservations = [...this.#reservations];',
+    'const reservations = [];',
+    MODEL,
+  ],
+  ['a reservation is never closed', SLOTS, 'this.#reservations.delete(reservation);', '', MODEL],
+  [
+    'a finished page is overwritten in place',
+    'pages/version-writer',
+    'this.#exclusive = new PageSet();\n        return',
+    'return',
+    'stays intact',
+  ],
+  ['a truncated page comes back', 'pages/write-set', 'Math.min(this.#writerLimit, this.size)', 'this.size', MODEL],
+  [
+    'a runner keeps its claim',
+    'engine/session/long-write',
+    'this.#claim !== undefined',
+    'false',
+    'after a VACUUM on a runner',
+  ],
+  ['a reused slot stays in the cache', 'pages/page-file', 'cache?.invalidate(slot)', '', 'stale cache line'],
+  // Readers
+  ['a hold does not keep evicted images', STORE, 'marks[0].version >= version', 'false', MODEL],
+  [
+    'a hold does not keep the images of its own version',
+    'pages/image-chains',
+    'nodes.version[head] = Math.min(nodes.version[head], justBefore(version));',
+    '',
+    MODEL,
+  ],
+  ['a hold does not keep its base', STORE, '            retainBase();\n', '', MODEL],
+  ['a pin does not keep its base', STORE, '|| images.hasMarkIn(from, end)', '|| end > this.committed', MODEL],
+  ['old bases are never released', STORE, 'images.hasMarkIn(from, end)', 'true', MODEL],
+  ['an eviction is counted only once', 'pages/shared-table', 'Atomics.add(cells, NOTICES, 1);', '', MODEL],
+  ['a spilled commit keeps the shared table', 'pages/shared-table', '|| hasSpilled', '', MODEL],
+  [
+    'a dormant database is not retained',
+    'engine/database/databases',
+    'this.#pool.file.slots.retain(stored);',
+    '',
+    MODEL,
+  ],
+  // Snapshots
+  ['a root file is written before the sync', SNAPSHOTS, 'await this.pages.sync();', '', MODEL],
+  [
+    'a root is released before its removal is durable',
+    SNAPSHOTS,
+    'if (removed.length > 0)',
+    'if (false)',
+    'until its removal is durable',
+  ],
+  ['a removed root is never released', SNAPSHOTS, 'await this.#releaseRemoved();', '', MODEL],
+  ['a start protects only the newest root', SNAPSHOTS, 'names).complete : []', 'names).complete.slice(-1) : []', MODEL],
+  [
+    'a snapshot is not protected while it is sent',
+    SNAPSHOTS,
+    'const release = () => this.pages?.release(stored ?? []);\n        this.pages?.retain(stored ?? []);',
+    'const release = () => {};',
+    MODEL,
+  ],
+  [
+    'a failed sync is retried',
+    'log/page-storage',
+    'this.#synced.then(',
+    'this.#synced.catch(() => {}).then(',
+    'no sync succeeds',
+  ],
+  ['a failed sync does not stop the node', UPKEEP, 'failure !== undefined', 'false', 'a failed sync'],
+  [
+    'an installed snapshot keeps dormant databases',
+    'engine/engine',
+    'this.catalog.dropDormant(key)',
+    '',
+    'installed as a root file',
+  ],
+  ['a conversion does not check the disk', SNAPSHOTS, 'free >= needed', 'true', 'without enough disk space'],
+  // Damage and limits
+  [
+    'a read does not verify the checksum',
+    'pages/page-file',
+    'checksumOf(target) !== checksum',
+    'false',
+    'fails only the statements that need it',
+  ],
+  [
+    'a snapshot is sent without verification',
+    'log/stored-content',
+    'checksumOf(content) !== locations[2 * i + 1]',
+    'false',
+    'is not sent',
+  ],
+  ['a start does not check the file', SNAPSHOTS, 'await pages.checkEnd(stored);', '', 'is cut short'],
+  ['a start ignores that the pages are suspect', SNAPSHOTS, '|| names.includes(PAGES_SUSPECT)', '', 'hands over'],
+  [
+    'damage is not recorded at a stop',
+    UPKEEP,
+    'await this.#verifySuspect().catch(',
+    'await Promise.resolve().catch(',
+    'cannot wake',
+  ],
+  [
+    'a damaged snapshot keeps its converted pages',
+    'node/directory/open-directory',
+    'restorer?.abandon();',
+    '',
+    'converted from a damaged',
+  ],
+  [
+    'a transaction that cannot spill stays in memory',
+    'sqlite/size-limits',
+    'spillFailure !== undefined',
+    'false',
+    'of 400 pages on the main',
+  ],
+  ['waits for the disk do not count', 'sqlite/vfs', 'this.hasWaited = true;', '', 'a slow disk'],
+  [
+    'an idle node takes no snapshots to shrink the file',
+    'replica/snapshots',
+    'this.#replacements = KEPT;',
+    '',
+    'after a VACUUM on the main',
+  ],
+  [
+    'the watchdog terminates a maintenance statement',
+    'engine/runners/runner-thread',
+    '&& !isExempt',
+    '',
+    'unresponsive maintenance',
+  ],
+];
+
+/** The model needs 10 to 20 seeds for each of these, so they run only with `ALL_MUTANTS=1`. */
+export const SLOW_MUTANTS: readonly Mutant[] = [
+  ['the file is truncated under a claim', SLOTS, 'if (this.#claims.size > 0)\n', 'if (false)\n', MODEL],
+  ['a writer does not keep the pages that it links', 'pages/version-writer', '        this.#use(source);\n', '', MODEL],
+  [
+    'a snapshot does not keep the base that it has flushed',
+    'engine/database/database-image',
+    'this.#hold.retainBase()',
+    'store.baseAt(version)',
+    MODEL,
+  ],
+];
