@@ -2,6 +2,7 @@
 
 import fs from 'node:fs';
 import type { BlockingFile, FileHandle } from '../lib/blocking-file.ts';
+import { spaceSync } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 
 export class NodeBlockingFile implements BlockingFile {
@@ -32,8 +33,7 @@ export class NodeBlockingFile implements BlockingFile {
   }
 
   freeBytes(): number {
-    const { bavail, bsize } = this.call(() => fs.statfsSync(this.handle.path));
-    return bavail * bsize;
+    return this.call(() => spaceSync(this.handle.path)).freeBytes;
   }
 
   /** Makes all further calls fail. Must be called before the descriptor is closed, because its number is reused. */

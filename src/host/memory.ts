@@ -1,13 +1,16 @@
 /** The memory of this process, and what the system lets it have. */
 
 import { totalmem } from 'node:os';
+import { memoryLimit } from './memory-limit.ts';
 import type { Memory } from './types.ts';
 
-/** Returns the bytes that the machine has, or that the container or the service may use. */
+/** A lower result means that the process is already at its limit. */
+const MIN_USABLE_BYTES = 64 * 2 ** 20;
+
+/** Returns the bytes that the machine has, or that the container, the service or the process may use. */
 function usableMemory(): number {
   // Node returns 0 or a number beyond all memory if there is no limit.
-  const limit = process.constrainedMemory();
-  return limit > 0 ? Math.min(limit, totalmem()) : totalmem();
+  return Math.max(MIN_USABLE_BYTES, Math.min(totalmem(), process.constrainedMemory() || Infinity, memoryLimit()));
 }
 
 export class NodeMemory implements Memory {

@@ -4,6 +4,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
 import { NodeBlockingFile } from './blocking-file.ts';
+import { space } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 import { lockDirectory } from './node-lock.ts';
 import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from './types.ts';
@@ -232,8 +233,21 @@ export class NodeFiles implements Files {
   }
 
   async freeBytes(directory: string): Promise<number> {
-    const { bavail, bsize } = await call<fs.StatsFs>(directory, done => fs.statfs(directory, done));
-    return bavail * bsize;
+    try {
+      return (await space(directory)).freeBytes;
+    } catch (error) {
+      throw fileError(error as Error, directory);
+    }
+  }
+
+  async usedBytes(directory: string): Promise<number> {
+    let bytes = 0;
+    for (const name of await this.list(directory)) {
+      // The file may have been removed since the listing.
+      const stats = await fs.promises.stat(path.join(directory, name)).catch(() => undefined);
+      if (stats?.isFile() === true) bytes += stats.size;
+    }
+    return bytes;
   }
 
   async lock(directory: string): Promise<DirectoryLock> {

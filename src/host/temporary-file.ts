@@ -5,6 +5,7 @@ import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { NodeBlockingFile } from './blocking-file.ts';
+import { spaceSync } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 import { FileError, type TemporaryFile } from './types.ts';
 
@@ -46,9 +47,9 @@ export class NodeTemporaryFile extends NodeBlockingFile implements TemporaryFile
 
   #checkSpace(): void {
     const directory = this.handle.path;
-    const { bavail, blocks, bsize } = this.call(() => fs.statfsSync(directory));
-    const reserved = Math.min(Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * blocks * bsize), MAX_RESERVED_BYTES);
-    if (bavail * bsize >= reserved) return;
+    const { freeBytes, totalBytes } = this.call(() => spaceSync(directory));
+    const reserved = Math.min(Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * totalBytes), MAX_RESERVED_BYTES);
+    if (freeBytes >= reserved) return;
     const reason = `the last ${Math.ceil(reserved / MIB)} MiB of the disk are reserved for the log and snapshots`;
     throw new FileError('ENOSPC', directory, `${directory}: ${reason}`);
   }

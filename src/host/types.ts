@@ -105,6 +105,8 @@ export interface Files {
   join(...parts: string[]): string;
   /** Returns the free space on the file system of this directory. Undefined if the host cannot report it. */
   freeBytes?(path: string): Promise<number>;
+  /** Returns the total size of the files in a directory, without subdirectories. Undefined like `freeBytes`. */
+  usedBytes?(path: string): Promise<number>;
   /** Locks a data directory for this process. Rejects with DqliteError LOCKED, which names the owner. */
   lock(path: string): Promise<DirectoryLock>;
 }

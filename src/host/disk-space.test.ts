@@ -1,0 +1,50 @@
+import assert from 'node:assert/strict';
+import fs from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { test, type TestContext } from 'node:test';
+import { space, spaceSync } from './disk-space.ts';
+
+const FUSE = 0x65735546;
+const ZFS = 0x2fc12fc1;
+const MIB = 1024 * 1024;
+const skip = process.platform !== 'linux';
+
+/** Returns the size of one free block. `stat` is the output of that command, or undefined if it is not installed. */
+function blockOf(t: TestContext, statfs: object, stat?: string): number {
+  const directory = fs.mkdtempSync(path.join(tmpdir(), 'dqlite-space-'));
+  const { PATH } = process.env;
+  if (stat !== undefined) fs.writeFileSync(path.join(directory, 'stat'), `#!/bin/sh\necho ${stat}\n`, { mode: 0o700 });
+  const { mock } = t.mock.method(fs, 'statfsSync', () => ({ bavail: 1, blocks: 2, ...statfs }));
+  process.env['PATH'] = directory;
+  try {
+    const { freeBytes, totalBytes } = spaceSync(directory);
+    assert.equal(totalBytes, 2 * freeBytes);
+    return freeBytes;
+  } finally {
+    process.env['PATH'] = PATH;
+    mock.restore();
+    fs.rmSync(directory, { recursive: true });
+  }
+}
+
+test('counts in fragments if Node.js reports their size', t => {
+  assert.equal(blockOf(t, { type: FUSE, bsize: MIB, frsize: 512 }), 512);
+});
+
+test('asks stat for the unit if the transfer size is large, once per file system', { skip }, t => {
+  assert.equal(blockOf(t, { type: FUSE, bsize: 2 * MIB }, `${2 * MIB} 8192`), 8192);
+  assert.equal(blockOf(t, { type: FUSE, bsize: 2 * MIB }, `${2 * MIB} 512`), 8192);
+  assert.equal(blockOf(t, { type: FUSE, bsize: 4 * MIB }, `${4 * MIB} ${4 * MIB}`), 4 * MIB);
+});
+
+test('without stat, corrects virtiofs and leaves other file systems alone', { skip }, t => {
+  assert.equal(blockOf(t, { type: FUSE, bsize: MIB }), 4096);
+  assert.equal(blockOf(t, { type: ZFS, bsize: MIB }), MIB);
+  assert.equal(blockOf(t, { type: FUSE, bsize: 1024 }), 1024);
+});
+
+test('reports the real file system', async () => {
+  const { freeBytes, totalBytes } = await space(tmpdir());
+  assert.ok(freeBytes > 0 && freeBytes <= totalBytes);
+});

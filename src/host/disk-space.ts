@@ -1,0 +1,61 @@
+/** The size and free space of a file system. Functions throw the errors of `node:fs`. */
+
+import { execFileSync } from 'node:child_process';
+import fs from 'node:fs';
+
+export interface Space {
+  readonly freeBytes: number;
+  readonly totalBytes: number;
+  readonly freeInodes: number;
+  readonly totalInodes: number;
+}
+
+/** Only recent versions of Node.js report `frsize`. */
+type Statfs = fs.StatsFs & { readonly frsize?: number };
+
+const USUAL_BLOCK_BYTES = 4096;
+/** virtiofs on a macOS host has the type of FUSE, and reports this transfer size. */
+const FUSE = 0x65735546;
+const VIRTIOFS_TRANSFER_BYTES = 1024 * 1024;
+const STAT_TIMEOUT_MS = 1000;
+
+/** The results of `askStat`, by device and transfer size. */
+const blockSizes = new Map<string, number>();
+
+export const spaceSync = (path: string): Space => spaceOf(path, fs.statfsSync(path));
+
+export const space = async (path: string): Promise<Space> => spaceOf(path, await fs.promises.statfs(path));
+
+function spaceOf(path: string, statfs: Statfs): Space {
+  const { bavail, blocks, ffree, files } = statfs;
+  const unit = blockSize(path, statfs);
+  return { freeBytes: bavail * unit, totalBytes: blocks * unit, freeInodes: ffree, totalInodes: files };
+}
+
+/**
+ * Returns the unit of the block counts. On Linux that is `frsize`, and `bsize` is only the preferred transfer size.
+ * virtiofs reports 256 times the unit there, but ZFS and NFS really count in large blocks, so a cap would be wrong too.
+ */
+function blockSize(path: string, { type, bsize, frsize = 0 }: Statfs): number {
+  if (frsize > 0) return frsize;
+  if (process.platform !== 'linux' || bsize <= USUAL_BLOCK_BYTES) return bsize;
+  const key = `${fs.statSync(path).dev} ${type} ${bsize}`;
+  const guess = type === FUSE && bsize >= VIRTIOFS_TRANSFER_BYTES ? USUAL_BLOCK_BYTES : bsize;
+  if (!blockSizes.has(key)) blockSizes.set(key, askStat(path, bsize) ?? guess);
+  return blockSizes.get(key)!;
+}
+
+/** Returns `frsize` according to the `stat` command of coreutils or BusyBox, or undefined if that fails. */
+function askStat(path: string, bsize: number): number | undefined {
+  try {
+    const output = execFileSync('stat', ['-f', '-c', '%s %S', '--', path], {
+      encoding: 'utf8',
+      stdio: ['ignore', 'pipe', 'ignore'],
+      timeout: STAT_TIMEOUT_MS,
+    });
+    const [transfer, unit = 0] = output.split(' ').map(Number);
+    return transfer === bsize && unit > 0 ? unit : undefined;
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,77 @@
+import assert from 'node:assert/strict';
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { test } from 'node:test';
+import { memoryLimit } from './memory-limit.ts';
+
+function limitWith(files: Readonly<Record<string, string>>): number {
+  const root = mkdtempSync(path.join(tmpdir(), 'dqlite-limit-'));
+  try {
+    for (const [name, text] of Object.entries(files)) {
+      mkdirSync(path.dirname(path.join(root, name)), { recursive: true });
+      writeFileSync(path.join(root, name), `${text}\n`);
+    }
+    return memoryLimit(root);
+  } finally {
+    rmSync(root, { recursive: true });
+  }
+}
+
+const V2 = {
+  'proc/self/cgroup': '0::/db.slice/node.service',
+  'proc/self/mountinfo': '22 1 8:1 / / rw - ext4 /dev/sda1 rw\n30 22 0:26 / /cg rw shared:4 - cgroup2 cgroup2 rw',
+  'cg/db.slice/node.service/memory.max': 'max',
+  'cg/other.slice/memory.max': '1',
+};
+
+const V1 = {
+  'proc/self/cgroup': '5:cpu,cpuacct:/other\n4:memory:/pods/pod/app\n0::/',
+  'proc/self/mountinfo': [
+    '31 22 0:27 / /cg/cpu rw - cgroup cgroup rw,cpu,cpuacct',
+    '32 22 0:28 / /cg/memory rw - cgroup cgroup rw,memory',
+    '33 22 0:29 / /cg/unified rw - cgroup2 cgroup2 rw',
+  ].join('\n'),
+  'cg/memory/pods/pod/app/memory.limit_in_bytes': '9223372036854771712',
+};
+
+test('finds no limit without the files of Linux, or if all are unlimited', () => {
+  assert.equal(limitWith({}), Infinity);
+  assert.equal(limitWith(V2), Infinity);
+});
+
+test('takes the lowest limit of a cgroup and its ancestors in version 2', () => {
+  assert.equal(limitWith({ ...V2, 'cg/db.slice/memory.max': '500' }), 500);
+  assert.equal(
+    limitWith({ ...V2, 'cg/db.slice/memory.max': '500', 'cg/db.slice/node.service/memory.high': '400' }),
+    400,
+  );
+  assert.equal(limitWith({ ...V2, 'proc/self/cgroup': '0::/', 'cg/memory.max': '300' }), 300);
+});
+
+test('takes the limit of an ancestor in version 1, even if a container cannot see it', () => {
+  assert.equal(limitWith({ ...V1, 'cg/memory/pods/pod/memory.limit_in_bytes': '500' }), 500);
+  const container = {
+    'proc/self/cgroup': V1['proc/self/cgroup'],
+    'proc/self/mountinfo': '32 22 0:28 /pods/pod/app /my\\040cg ro - cgroup cgroup rw,memory',
+    'my cg/memory.limit_in_bytes': '900',
+  };
+  assert.equal(limitWith(container), 900);
+  assert.equal(limitWith({ ...container, 'my cg/memory.stat': 'rss 5\nhierarchical_memory_limit 700' }), 700);
+});
+
+test('ignores a mount that does not contain the process', () => {
+  const mount = '30 22 0:26 /db /cg rw - cgroup2 cgroup2 rw';
+  assert.equal(limitWith({ ...V2, 'proc/self/mountinfo': mount, 'cg/memory.max': '1' }), Infinity);
+  assert.equal(limitWith({ ...V2, 'proc/self/cgroup': '0::/../x', 'cg/memory.max': '1' }), Infinity);
+});
+
+test('takes the soft limits for data and address space, less the address space that is only reserved', () => {
+  const limits = (data: string, space: string): Record<string, string> => ({
+    'proc/self/limits': `Max data size   ${data}   9999999   bytes\nMax address space   ${space}   9999999   bytes`,
+    'proc/self/status': 'VmSize:\t    300 kB\nVmRSS:\t    100 kB',
+  });
+  assert.equal(limitWith(limits('unlimited', 'unlimited')), Infinity);
+  assert.equal(limitWith(limits('5000', 'unlimited')), 5000);
+  assert.equal(limitWith(limits('unlimited', '1000000')), 1_000_000 - 200 * 1024);
+});
