@@ -1,4 +1,4 @@
-# Builds the image from the npm package: npm ci && npm pack && docker build -t dqlite-node:0.4.0 -f deploy/Dockerfile .
+# Builds the image from the npm package: npm ci && npm pack && docker build -t dqlite-node:0.5.0 -f deploy/Dockerfile .
 # The Debian image includes flock, which stops a second container from using the same volume.
 FROM node:24-slim
 
@@ -10,7 +10,7 @@ RUN npm install --global /tmp/dqlite-node-*.tgz \
 # The "node" user. The ID is numeric so that Kubernetes can verify that it is not root.
 USER 1000:1000
 
-# Set `docker run --memory` to 2.2 times the size of the databases, plus 400 MiB
+# Set `docker run --memory` to at least 512 MiB. The node sizes its page cache from that limit
 # (docs/operations/running-a-cluster.md, "Memory and disk").
 # Run node directly, because a shell or npx would not forward SIGTERM.
 ENTRYPOINT ["node", "--heap-growing-percent=300", "/usr/local/bin/dqlite-node"]

@@ -58,6 +58,22 @@ groups:
           summary: 'The p99 disk write latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}.'
           description: 'Every client write waits for the disks of a quorum.'
 
+      - alert: DqlitePageFileDamaged
+        expr: dqlite_page_file_damaged == 1
+        labels: { severity: critical }
+        annotations:
+          summary: 'The node at {{ $labels.instance }} has a damaged page.'
+          description: 'Check its disk. Run `dqlite-node status` to see how to repair the node.'
+
+      # Large sorts and VACUUM fail below 1 GiB, because temporary files leave that much for the log.
+      - alert: DqliteDiskAlmostFull
+        expr: dqlite_disk_free_bytes < 1024 * 1024 * 1024 or dqlite_disk_free_bytes < dqlite_disk_used_bytes / 10
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B free.'
+          description: 'Writes fail when the disk is full. Free some space or enlarge the disk.'
+
       - alert: DqliteWritesWait
         expr: rate(dqlite_lock_wait_duration_seconds_sum[5m]) > 0.5
         for: 5m

@@ -49,7 +49,7 @@ spec:
             matchLabels: { app: dqlite }
       containers:
         - name: dqlite
-          image: dqlite-node:0.4.0
+          image: dqlite-node:0.5.0
           args:
             - serve
             - --address=$(POD).dqlite.$(NAMESPACE).svc:9001
@@ -83,8 +83,7 @@ spec:
             httpGet: { path: /ready, port: http }
             periodSeconds: 5
             timeoutSeconds: 5
-          # Enough for 700 MiB of databases: 2.2 times their size, plus 400 MiB (docs/operations/running-a-cluster.md, "Memory and disk").
-          # At 80% of the limit, the node rejects writes that need more space.
+          # The node sizes its page cache from this limit, and the databases can be larger (docs/operations/running-a-cluster.md, "Memory and disk").
           resources:
             requests: { cpu: 500m, memory: 2Gi }
             limits: { memory: 2Gi }

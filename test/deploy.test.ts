@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { busyLimit } from './support/memory/measured-node.ts';
+import { engineOptionsOf } from '../src/node/options.ts';
 import { run } from './support/child.ts';
 import { MAIN, ROOT } from './support/paths.ts';
 
@@ -38,21 +38,13 @@ test('a node has an hour to load its databases before it counts as hung', () => 
   assert.match(readFileSync(path.join(ROOT, 'deploy/compose.yaml'), 'utf8'), /^ +start_period: 1h$/m);
 });
 
-test('all files name the same memory for a node, which is enough under load', () => {
-  const rule = /([\d.]+) times [^,]+, plus (\d+) MiB/;
-  const numbersOf = (file: string): number[] => {
-    const text = readFileSync(path.join(ROOT, file), 'utf8').replaceAll(/\s*\n# */g, ' ');
-    const [, times, mib] = rule.exec(text) ?? [];
-    return [Number(times), Number(mib)];
-  };
-  const [times, mib] = numbersOf('docs/operations/running-a-cluster.md') as [number, number];
-  for (const file of ['Dockerfile', 'dqlite-node.service', 'kubernetes.yaml']) {
-    assert.deepEqual(numbersOf(`deploy/${file}`), [times, mib], file);
-  }
-  const pod = readFileSync(path.join(ROOT, 'deploy/kubernetes.yaml'), 'utf8');
-  const databases = Number(/Enough for (\d+) MiB of databases/.exec(pod)?.[1]);
-  assert.match(pod, /limits: \{ memory: 2Gi \}/);
-  assert.ok(times * databases + mib <= 2048);
-  // `serve` refuses writes when four fifths are in use.
-  assert.ok((times * databases + mib) * 0.8 * MIB >= busyLimit(databases * MIB));
+test('all files name the same minimum of memory, which has room for the page cache', () => {
+  const read = (file: string): string => readFileSync(path.join(ROOT, file), 'utf8');
+  const minimumIn = (file: string): number =>
+    Number(/(?:node|--memory` to|MemoryMax to) at least (\d+) ?M/.exec(read(file))?.[1]);
+  const mib = minimumIn('docs/operations/running-a-cluster.md');
+  for (const file of ['Dockerfile', 'dqlite-node.service']) assert.equal(minimumIn(`deploy/${file}`), mib, file);
+  assert.ok(1024 * Number(/limits: \{ memory: (\d+)Gi \}/.exec(read('deploy/kubernetes.yaml'))?.[1]) >= mib);
+  const { cacheBytes, maxMemoryBytes } = engineOptionsOf({}, mib * MIB);
+  assert.deepEqual([cacheBytes, Math.round(maxMemoryBytes / MIB)], [16 * MIB, 410]);
 });

@@ -33,7 +33,9 @@ test('metrics are those of the code', () => {
   assert.ok(exposed.length > 20, `${exposed.length} metrics were found`);
   assert.deepEqual(quotedIn('metric').toSorted(), exposed.toSorted());
 
-  const declared = /export interface NodeMetrics \{([^}]*)\}/.exec(sources)![1]!;
+  const declared = [...sources.matchAll(/export interface (?:Node|Storage)Metrics [^{]*\{([^}]*)\}/g)]
+    .map(([, body]) => body)
+    .join();
   const names = [...declared.matchAll(/readonly (\w+):/g)].map(([, name]) => name!);
   assert.deepEqual(quotedIn('metric', 1).toSorted(), names.toSorted());
 });

@@ -1,8 +1,10 @@
 /** Administrative operations on data directories and databases. */
 
 export type { Moment } from '../archive/index.ts';
+export type { DamagedPages } from '../log/index.ts';
 export { assess, type State } from './directory/assess.ts';
 export { clusterListText, shortId } from './restore/cluster-list.ts';
+export { convert } from './directory/convert.ts';
 export { dumpDatabase, type DumpOptions } from './directory/dump.ts';
 export { exportDatabase } from './transfer/export-database.ts';
 export {

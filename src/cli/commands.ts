@@ -29,6 +29,7 @@ Recover data:
   dqlite-node verify     check that the archive can be restored
   dqlite-node inspect    examine a data directory, or extract a database from it
   dqlite-node recover    replace the membership of a cluster that has lost its quorum
+  dqlite-node convert    convert a data directory for C dqlite or a version before 0.5.0
 
 Run "dqlite-node <command> --help" for the options of a command, or "dqlite-node --version" for the version.`;
 
@@ -63,6 +64,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<Command>>> = {
   verify: () => import('./verify.ts'),
   secret: () => import('./secret.ts'),
   recover: () => import('./recover.ts'),
+  convert: () => import('./convert.ts'),
 };
 
 async function main(args: string[]): Promise<number> {

@@ -1,7 +1,16 @@
 /** Prints the result of `inspect`. */
 
+import path from 'node:path';
 import { counted } from '../lib/counted.ts';
-import type { EntryReport, MetadataReport, SegmentReport, SnapshotReport, State, Survey } from '../admin/index.ts';
+import type {
+  DamagedPages,
+  EntryReport,
+  MetadataReport,
+  SegmentReport,
+  SnapshotReport,
+  State,
+  Survey,
+} from '../admin/index.ts';
 import { aligned } from './shell/width.ts';
 
 type Configuration = Survey['configurations'][number]['configuration'];
@@ -31,10 +40,14 @@ const fileLabel = (file: string, what: string): string =>
 /** `entries` holds lines returned by `entryText`. */
 export function inspectText(report: Survey, state: State, entries: readonly string[] | undefined): string {
   return [
-    [`${report.directory}: ${stateText(state)}`, ...(state.kind === 'damaged' ? damageLines(state) : [])],
+    [
+      `${report.directory}: ${stateText(state, report)}`,
+      ...(state.kind === 'damaged' ? damageLines(state, report) : []),
+    ],
     ...(state.kind === 'opens' && state.damagedSnapshot !== undefined ? [olderLines(state.damagedSnapshot)] : []),
-    ...(report.shrink === undefined ? [] : [shrinkLines(report.shrink)]),
-    ...(report.part === undefined ? [] : [partLines(report.part)]),
+    ...(isUnnoticed(report) ? [unnoticedLines(report)] : []),
+    ...(report.snapshots.some(({ isRootFile }) => isRootFile) ? [CONVERT_LINES] : []),
+    ...obstacleSections(report),
     section('metadata', report.metadata.map(metadataText), 'none (this node has never stored a term or vote)'),
     section('configuration', configurationLines(report), 'none'),
     section('snapshots', report.snapshots.flatMap(snapshotLines), 'none'),
@@ -55,7 +68,7 @@ function section(title: string, lines: readonly string[], otherwise: string): st
   return [title, ...(lines.length === 0 ? [otherwise] : lines).map(line => `  ${line}`)];
 }
 
-function stateText(state: State): string {
+function stateText(state: State, report: Survey): string {
   switch (state.kind) {
     case 'empty':
       return 'no log found: the directory is new, or is not a data directory';
@@ -66,8 +79,43 @@ function stateText(state: State): string {
       return `a node can start from it: ${snapshot}${entries}, term ${term}`;
     }
     case 'damaged':
-      return 'DAMAGED, a node cannot start from it';
+      return isUnnoticed(report) ? 'DAMAGED, some pages cannot be read' : 'DAMAGED, a node cannot start from it';
   }
+}
+
+const CONVERT_LINES = [
+  'This directory uses the page file. Run "dqlite-node convert" before you start C dqlite or a version before 0.5.0 on it.',
+];
+
+/** Whether the newest snapshot has damaged pages that a start would not look for. */
+function isUnnoticed({ snapshots, otherFiles }: Survey): boolean {
+  return snapshots.at(-1)?.damagedPages !== undefined && otherFiles.every(({ file }) => file !== 'pages-suspect');
+}
+
+function unnoticedLines({ directory }: Survey): string[] {
+  return [
+    'A node verifies its pages at startup only if the file pages-suspect exists. To have it repair or replace the damaged',
+    `data, first run: touch ${path.join(directory, 'pages-suspect')}`,
+  ];
+}
+
+/** Describes the log entries that C dqlite cannot apply, and how to remove them. */
+export function obstacleSections({ shrink, part }: Survey): string[][] {
+  return [...(shrink === undefined ? [] : [shrinkLines(shrink)]), ...(part === undefined ? [] : [partLines(part)])];
+}
+
+function damagedPagesText(ranges: readonly DamagedPages[]): string {
+  const shown = ranges.slice(0, MAX_PAGES_SHOWN).map(({ database, first, last }) => {
+    return `${first === last ? `page ${first}` : `pages ${first} to ${last}`} of ${JSON.stringify(database)}`;
+  });
+  return `${shown.join(', ')}${ranges.length > shown.length ? ', and more' : ''}`;
+}
+
+export function zeroedText(zeroed: readonly DamagedPages[]): string {
+  return (
+    `WARNING: damaged pages were written as zeros: ${damagedPagesText(zeroed)}.\n` +
+    'The file is corrupt. Extract the remaining rows with the ".recover" command of sqlite3.'
+  );
 }
 
 function shrinkLines({ index, database }: NonNullable<Survey['shrink']>): string[] {
@@ -94,7 +142,7 @@ function olderLines(damage: string): string[] {
   ];
 }
 
-function damageLines(state: Extract<State, { kind: 'damaged' }>): string[] {
+function damageLines(state: Extract<State, { kind: 'damaged' }>, { snapshots }: Survey): string[] {
   const { message, hint, snapshotIndex, salvageableIndex, highestIndex } = state;
   const from = snapshotIndex === 0 ? 'the log' : `the snapshot at entry ${snapshotIndex} and the log`;
   const can =
@@ -108,12 +156,14 @@ function damageLines(state: Extract<State, { kind: 'damaged' }>): string[] {
       ? `the changes in entries ${after} to ${highestIndex}`
       : highestIndex === after
         ? `the changes in entry ${after}`
-        : 'nothing';
+        : undefined;
+  const pages = snapshots.findLast(({ index }) => index === snapshotIndex)?.damagedPages;
+  const losses = [pages && `${damagedPagesText(pages)}, unless the log has a newer version`, lost].filter(Boolean);
   return [
     '',
     `  problem:          ${message}`,
     `  recoverable:      ${can}`,
-    `  not recoverable:  ${lost}`,
+    `  not recoverable:  ${losses.join('; ') || 'nothing'}`,
     `  what to do:       ${hint}`,
   ];
 }
@@ -147,11 +197,12 @@ function memberLines({ servers }: Configuration): string[] {
 }
 
 function snapshotLines(snapshot: SnapshotReport): string[] {
-  const { file, term, index, size, databases, damage } = snapshot;
-  const head = `${file}  ${size} bytes, entry ${index} of term ${term}`;
+  const { file, term, index, size, databases, damage, damagedPages, isRootFile, isReplaced } = snapshot;
+  const head = `${file}  ${isRootFile ? 'root file, ' : ''}${size} bytes, entry ${index} of term ${term}`;
+  if (damagedPages !== undefined) return [`${head}; DAMAGED: ${damage}`, `  ${damagedPagesText(damagedPages)}`];
   if (damage !== undefined) return [`${head}; DAMAGED: ${damage}`];
   return [
-    `${head}; readable`,
+    `${head}; ${isReplaced ? 'not verified, because the running node has replaced it' : 'readable'}`,
     ...aligned(databases.map(({ name, pages }) => ['', JSON.stringify(name), `${pages} pages`])),
   ];
 }

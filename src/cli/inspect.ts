@@ -4,7 +4,7 @@
 
 import { nodeHost, silentLogger } from '../host/index.ts';
 import { assess, dumpDatabase, survey, type DumpOptions, type EntryReport } from '../admin/index.ts';
-import { entryText, inspectText } from './inspect-text.ts';
+import { entryText, inspectText, zeroedText } from './inspect-text.ts';
 import { bytesText } from '../lib/bytes-text.ts';
 import { withProgress } from './progress.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
@@ -18,9 +18,10 @@ It never writes to the directory, so the node can be running. Exits with 1 if th
   --entries                also list every log entry
   --json                   print JSON, with ids as strings
   --dump                   save a database as an SQLite file, as of the last log entry. In a cluster, the last entries
-                           may not be committed yet
+                           may not be committed yet. Needs free space for two copies of the database next to the file
   --force                  overwrite the file if it exists
-  --salvage                if the directory is damaged, use the data that precedes the damage`;
+  --salvage                if the directory is damaged, use the data that precedes the damage, and write zeros for
+                           damaged pages`;
 
 const OPTIONS = {
   entries: { type: 'boolean' },
@@ -69,7 +70,7 @@ async function show(directory: string, withEntries: boolean, asJson: boolean): P
 }
 
 async function dump(options: Omit<DumpOptions, 'host' | 'onProgress'>): Promise<number> {
-  const { pages, index } = await withProgress('dumping', update =>
+  const { pages, index, zeroed } = await withProgress('dumping', update =>
     dumpDatabase({
       ...options,
       host: nodeHost(),
@@ -77,5 +78,6 @@ async function dump(options: Omit<DumpOptions, 'host' | 'onProgress'>): Promise<
     }),
   );
   console.log(`${options.database} as of entry ${index}: ${pages} pages written to ${options.path}`);
+  if (zeroed.length > 0) console.log(zeroedText(zeroed));
   return 0;
 }

@@ -23,7 +23,8 @@ export const LIMIT_USAGE = `Limits:
   --max-statement-ms DURATION
                            time limit for work that does not block other clients: a read, a write outside a
                            transaction, or a transaction sent as one SQL string (default: 60s, or --max-step-ms if
-                           that is longer; 0: no limit)
+                           that is longer; 0: no limit). VACUUM and schema changes have no limit, unless you set one
+                           below 60s
   --max-step-ms DURATION   time limit for one step of any other statement, which blocks all clients (default: 2s;
                            0: no limit)
   --max-database-bytes SIZE

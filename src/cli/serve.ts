@@ -86,7 +86,7 @@ Replication:
   --leases                 serve reads without contacting the other voters, for up to 0.8 election timeouts. Faster,
                            but reads can be stale after the machine is suspended and resumed, and failover takes
                            3s to 6s. Takes effect only if a majority of the nodes use --leases
-  --snapshot-threshold N   take a snapshot every N log entries (default: when the log is larger than the databases)
+  --snapshot-threshold N   also take a snapshot every N log entries (default: only after 64MiB of log)
   --snapshot-trailing N    number of log entries to keep on disk after a snapshot is taken (default: 20000)
 
 ${LIMIT_USAGE}

@@ -57,7 +57,19 @@ export function statusText(status: ClusterStatus): string {
   if (status.archive !== undefined) facts.push(['archive', archiveText(status.archive)]);
   lines.push(...aligned(facts), '');
   lines.push(...aligned([['id', 'address', 'role', 'version', 'state'], ...members.map(memberRow)]));
+  if (members.some(({ storage }) => (storage?.pageFileBytes ?? 0) > 0)) {
+    const head = ['address', 'page file', 'disk used', 'disk free', 'cache hit rate'];
+    lines.push('', ...aligned([head, ...members.flatMap(storageRows)]));
+  }
   return ended(lines);
+}
+
+function storageRows({ address, storage }: MemberStatus): string[][] {
+  if (storage === undefined) return [];
+  const { cacheHits, cacheMisses, pageFileBytes, diskBytes, diskFreeBytes } = storage;
+  const reads = cacheHits + cacheMisses;
+  const rate = reads === 0 ? 'no reads' : `${((100 * cacheHits) / reads).toFixed(1)}%`;
+  return [[address, ...[pageFileBytes, diskBytes, diskFreeBytes].map(bytes => bytesText(bytes)), rate]];
 }
 
 export function restartCheckText({ problems, restartBlockers, writes }: ClusterStatus): string {

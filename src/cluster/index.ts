@@ -16,6 +16,7 @@ export type {
   MemberReport,
   NodeMetrics,
   NodeReport,
+  StorageMetrics,
 } from './report.ts';
 export { Joiner, type JoiningNode } from './joiner.ts';
 export { REPLACE_AFTER_MS, RoleKeeper, type LeadingNode, type LedMember, type RoleOptions } from './role-keeper.ts';

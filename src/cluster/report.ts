@@ -32,6 +32,8 @@ export interface NodeReport {
   readonly archive?: ArchiveReport | undefined;
   /** The newest archive format that the node can read and write. Undefined means 1 or older. */
   readonly archiveFormat?: number | undefined;
+  /** What is wrong with the node's page file, and what to do. Undefined if no damage is known. */
+  readonly pageDamage?: string | undefined;
   readonly metrics: NodeMetrics;
 }
 
@@ -97,9 +99,24 @@ export interface EncryptionReport {
   readonly plainTextUntil?: string | undefined;
 }
 
-export interface NodeMetrics {
+export interface StorageMetrics {
+  /** Reads from the page file that the cache has served since the node started. The counts are approximate. */
+  readonly cacheHits: number;
+  /** Reads from the page file that went to the file system. */
+  readonly cacheMisses: number;
+  /** The size of the page file, including free slots. */
+  readonly pageFileBytes: number;
+  /** The size of the files in the data directory. Measured every 10 s, like `diskFreeBytes`. */
+  readonly diskBytes: number;
+  /** The free space on the file system of the data directory. */
+  readonly diskFreeBytes: number;
+}
+
+export interface NodeMetrics extends StorageMetrics {
   readonly connections: number;
   readonly databases: number;
+  /** The size of all databases. */
+  readonly databaseBytes: number;
   readonly term: number;
   /** The index of the last entry in the log. */
   readonly lastIndex: number;

@@ -2,7 +2,7 @@
 
 import type { ClientHost } from '../client/internal.ts';
 import type { ServerRole } from '../client/index.ts';
-import type { ArchiveReport, EncryptionReport, Following, Lag, NodeReport } from './report.ts';
+import type { ArchiveReport, EncryptionReport, Following, Lag, NodeReport, StorageMetrics } from './report.ts';
 import type { RoleOptions } from './role-keeper.ts';
 import { nextRoleChange } from './roles.ts';
 import { survey, type Answer } from './survey.ts';
@@ -68,6 +68,8 @@ export interface MemberStatus {
   /** The version of dqlite-node; undefined for C dqlite. */
   readonly version: string | undefined;
   readonly encryption: EncryptionReport | undefined;
+  /** Undefined for C dqlite and versions before 0.5.0. */
+  readonly storage?: StorageMetrics | undefined;
 }
 
 export interface ServerStatus {
@@ -106,8 +108,13 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
   const ofOthers = others.map(
     ({ address, reason }) => `${address}${source === undefined ? '' : ' is not a member'}: ${reason}`,
   );
+  const damage = members.flatMap(({ id, address }) => {
+    const { pageDamage } = answers.find(({ report }) => report?.id === id)?.report ?? {};
+    return pageDamage === undefined ? [] : [`${address} has a damaged page file: ${pageDamage}`];
+  });
   const problems = [
     ...ofMembers,
+    ...damage,
     ...(rights.isOn
       ? rights.obstacles.map(obstacle => `client permissions do not protect the databases: ${obstacle}`)
       : []),
@@ -118,7 +125,7 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
   return {
     isHealthy: problems.length === 0,
     problems,
-    restartBlockers: [...ofMembers, ...ofOthers],
+    restartBlockers: [...ofMembers, ...damage, ...ofOthers],
     canWrite: writes.canWrite,
     mayFail: writes.mayFail,
     writes: writes.words,
@@ -220,7 +227,14 @@ function memberStatus(
     isFollowing: hasAnswered && leading !== undefined && answer.leader === leading.leader,
     version: self?.report?.version,
     encryption: self?.report?.encryption,
+    storage: storageOf(self?.report?.metrics),
   };
+}
+
+function storageOf(metrics: StorageMetrics | undefined): StorageMetrics | undefined {
+  if (metrics?.pageFileBytes === undefined) return undefined;
+  const { cacheHits, cacheMisses, pageFileBytes, diskBytes, diskFreeBytes } = metrics;
+  return { cacheHits, cacheMisses, pageFileBytes, diskBytes, diskFreeBytes };
 }
 
 function answerText(answer: Answer | undefined): string {

@@ -1,23 +1,29 @@
 /**
  * Read-only access to a data directory as it is at one moment, while a node may be writing to it. All files are opened
  * together and stay open. So a segment can be read to its end while the node renames it, and a snapshot while the node
- * removes it.
+ * removes it. The page file is the exception: the node reuses the slots of a root file once it has removed that.
  */
 
 import { assert } from '../lib/assert.ts';
+import { DqliteError } from '../lib/errors.ts';
+import type { SnapshotName } from '../protocol/disk/index.ts';
+import { dataFileOf } from './snapshot-inventory.ts';
 import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from '../host/types.ts';
 
 /** A node renames or removes a file every few milliseconds at most, so one of this many attempts succeeds. */
 const ATTEMPTS = 100;
 
+/** Whether a read has failed because a running node removed a root file and reused its slots. That is no damage. */
+export const isSnapshotReplaced = (error: unknown): boolean => error instanceof DqliteError && error.code === 'LOCKED';
+
 export class FrozenFiles implements Files {
   readonly #files: Files;
-  readonly #directory: string;
+  readonly directory: string;
   #open = new Map<string, File>();
 
   private constructor(files: Files, directory: string) {
     this.#files = files;
-    this.#directory = directory;
+    this.directory = directory;
   }
 
   /** Opens the files whose names satisfy `isWanted`. Rejects with `FileError`. */
@@ -39,7 +45,7 @@ export class FrozenFiles implements Files {
   async #openAll(names: readonly string[]): Promise<FileError | undefined> {
     for (const name of names) {
       try {
-        this.#open.set(name, await this.#files.open(this.#files.join(this.#directory, name), { mode: 'read' }));
+        this.#open.set(name, await this.#files.open(this.#files.join(this.directory, name), { mode: 'read' }));
       } catch (error) {
         if (error instanceof FileError && error.code === 'ENOENT') return error;
         await this.release();
@@ -49,6 +55,16 @@ export class FrozenFiles implements Files {
     return undefined;
   }
 
+  /** Must be called after a page had a wrong checksum. Rejects with DqliteError LOCKED if that is no damage. */
+  async checkSnapshot(snapshot: SnapshotName): Promise<void> {
+    const names = await this.#files.list(this.directory);
+    if (names.includes(dataFileOf(snapshot))) return;
+    const message = `${this.directory}: the running node replaced its snapshot before it could be read completely`;
+    throw new DqliteError('LOCKED', message, {
+      hint: 'try again when there are fewer writes, stop the node, or use "dqlite-node export"',
+    });
+  }
+
   async release(): Promise<void> {
     const files = [...this.#open.values()];
     this.#open = new Map();
@@ -56,14 +72,14 @@ export class FrozenFiles implements Files {
   }
 
   list(directory: string): Promise<string[]> {
-    assert(directory === this.#directory, `${directory} is not what was frozen`);
+    assert(directory === this.directory, `${directory} is not what was frozen`);
     return Promise.resolve([...this.#open.keys()]);
   }
 
   open(path: string, { mode }: OpenOptions): Promise<File> {
     assert(mode === 'read', `${path} is for reading only`);
     for (const [name, file] of this.#open) {
-      if (this.#files.join(this.#directory, name) === path) return Promise.resolve(new SharedFile(file));
+      if (this.#files.join(this.directory, name) === path) return Promise.resolve(new SharedFile(file));
     }
     return Promise.reject(new FileError('ENOENT', path, `${path} does not exist`));
   }

@@ -1,7 +1,8 @@
-export { FrozenFiles } from './frozen-files.ts';
+export { addDamagedPage, readPastDamage, rootsOf, type DamagedPages } from './damaged-pages.ts';
+export { FrozenFiles, isSnapshotReplaced } from './frozen-files.ts';
 export { describe } from './load-segments.ts';
 export { Log, type LogOptions } from './log.ts';
-export { isDirectoryFile, PAGES, UNFINISHED } from './own-files.ts';
+export { isDirectoryFile, PAGES, PAGES_SUSPECT, UNFINISHED } from './own-files.ts';
 export { runScan } from './read.ts';
 export { ReadOnlyLog, type LogContent } from './read-only-log.ts';
 export type { Retention } from './retention.ts';
@@ -9,6 +10,7 @@ export { SegmentIndex } from './segment-index.ts';
 export { SegmentReader } from './segment-reader.ts';
 export { DatabaseSizes, findObstacle } from './obstacles.ts';
 export {
+  checkOnly,
   SnapshotStore,
   type ReceivedSnapshot,
   type Restore,

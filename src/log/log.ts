@@ -47,14 +47,9 @@ import { firstKept, type Retention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
 import { SegmentIndex } from './segment-index.ts';
 import { SegmentReader, type WantedEntry } from './segment-reader.ts';
-import type {
-  ReceivedSnapshot,
-  Restore,
-  Snapshot,
-  SnapshotContent,
-  SnapshotStore,
-  StoredSink,
-} from './snapshot-store.ts';
+import { dataFileOf } from './snapshot-inventory.ts';
+import { checkOnly, type ReceivedSnapshot, type Restore, type Snapshot } from './snapshot-store.ts';
+import type { SnapshotContent, SnapshotStore, StoredSink } from './snapshot-store.ts';
 import type { SnapshotStream } from './snapshot-data.ts';
 import { removeFromEnd, writeClosedSegment } from './truncation.ts';
 import { UselessSegments } from './useless-segments.ts';
@@ -230,17 +225,37 @@ export class Log {
     await this.#files.syncDirectory(this.#options.directory);
   }
 
-  /** Replaces the snapshots by a copy of the newest one in C dqlite's format, and removes the page file. */
-  async convertSnapshot(onProgress: (done: number, total: number) => void): Promise<void> {
-    assert(this.pages === undefined && this.#snapshot !== undefined, 'a snapshot is converted offline');
+  /**
+   * Replaces the root files by a snapshot in C dqlite's format, and removes the page file. Returns whether there were
+   * any. `onProgress` is called with 0 before anything is written, and may reject to cancel the conversion.
+   */
+  async convertSnapshot(onProgress: (done: number, total: number) => void | Promise<void>): Promise<boolean> {
+    assert(this.pages === undefined, 'a snapshot is converted offline');
+    const roots = await this.#snapshots.rootFiles();
+    const newest = this.#snapshot;
+    if (newest !== undefined && roots.map(dataFileOf).includes(dataFileOf(newest))) {
+      await this.#copySnapshot(newest, onProgress);
+    } else if (newest !== undefined && roots.length > 0) {
+      // If the newest snapshot is damaged, an older root file may be the only way to rebuild it.
+      await this.readSnapshot(checkOnly());
+    }
+    await this.#snapshots.removePageFile();
+    return roots.length > 0;
+  }
+
+  async #copySnapshot(
+    snapshot: Snapshot,
+    onProgress: (done: number, total: number) => void | Promise<void>,
+  ): Promise<void> {
     const stream = await this.openSnapshot();
     let copy: ReceivedSnapshot | undefined;
     try {
-      copy = await this.receiveSnapshot(this.#snapshot, stream.size);
       let done = 0;
+      await onProgress(done, stream.size);
+      copy = await this.receiveSnapshot(snapshot, stream.size);
       for await (const chunk of stream.chunks()) {
         await copy.push(chunk);
-        onProgress((done += chunk.length), stream.size);
+        await onProgress((done += chunk.length), stream.size);
       }
       await copy.finish();
     } catch (error) {
@@ -252,7 +267,6 @@ export class Log {
     await this.#snapshots.publish(copy);
     await this.#snapshots.settle();
     this.#snapshot = copy.snapshot;
-    await this.#snapshots.keepOnly(copy.snapshot);
   }
 
   get lastIndex(): Index {

@@ -44,7 +44,7 @@ export class ReadOnlyLog implements LogContent {
     this.#reader = new SegmentReader(frozen, directory);
   }
 
-  /** Rejects with DqliteError DAMAGED, or with `FileError`. */
+  /** Rejects with DqliteError DAMAGED or LOCKED (`isSnapshotReplaced`), or with `FileError`. */
   static async open(options: LoadOptions): Promise<ReadOnlyLog> {
     let lastMessage: string | undefined;
     for (let attempt = 1; ; attempt++) {

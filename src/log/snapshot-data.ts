@@ -79,9 +79,13 @@ export async function openStored(
   directory: string,
   databases: readonly StoredDatabase[],
 ): Promise<SnapshotStream> {
-  const file = await files.open(files.join(directory, PAGES), { mode: 'read' }).catch((error: unknown) => {
+  const file = await openPageFile(files, directory);
+  return { size: contentSize(databases), chunks: () => contentChunks(file, databases), close: () => file.close() };
+}
+
+export function openPageFile(files: Files, directory: string): Promise<File> {
+  return files.open(files.join(directory, PAGES), { mode: 'read' }).catch((error: unknown) => {
     const isMissing = error instanceof FileError && error.code === 'ENOENT';
     throw isMissing ? missingPages() : error;
   });
-  return { size: contentSize(databases), chunks: () => contentChunks(file, databases), close: () => file.close() };
 }

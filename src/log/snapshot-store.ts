@@ -20,6 +20,7 @@ import { DecodeError } from '../lib/bytes.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { DamagedSlot, type StoredDatabase } from '../pages/index.ts';
 import { damaged } from './damage.ts';
+import { FrozenFiles } from './frozen-files.ts';
 import { PAGES, PAGES_SUSPECT } from './own-files.ts';
 import { PageStorage, type PageStorageOptions } from './page-storage.ts';
 import { ReceivedPages } from './received-pages.ts';
@@ -208,7 +209,10 @@ export class SnapshotStore {
       for await (const chunk of stream.chunks()) reader.push(chunk);
       reader.finish();
     } catch (error) {
-      throw this.#explained(snapshot, error);
+      const explained = this.#explained(snapshot, error);
+      const isSlot = explained instanceof DqliteError && explained.cause instanceof DamagedSlot;
+      if (isSlot && this.#files instanceof FrozenFiles) await this.#files.checkSnapshot(snapshot);
+      throw explained;
     } finally {
       await stream.close();
     }
@@ -368,11 +372,20 @@ export class SnapshotStore {
     };
   }
 
-  /** Removes all snapshots but this one, and then the page file. The snapshot must be whole. */
-  async keepOnly(kept: SnapshotName): Promise<void> {
-    const { complete } = inventoryOf(this.#directory, await this.#files.list(this.#directory));
-    const others = complete.filter(snapshot => dataFileOf(snapshot) !== dataFileOf(kept));
-    for (const name of [...others.map(metaFileOf), ...others.map(dataFileOf), PAGES, PAGES_SUSPECT]) {
+  /** Returns the complete snapshots that need the page file, or whose format is unknown. */
+  async rootFiles(): Promise<SnapshotName[]> {
+    const roots: SnapshotName[] = [];
+    for (const snapshot of inventoryOf(this.#directory, await this.#files.list(this.#directory)).complete) {
+      if (!(await isWholeSnapshot(this.#files, this.#path(dataFileOf(snapshot))))) roots.push(snapshot);
+    }
+    return roots;
+  }
+
+  /** Removes all root files, and then the page file. The newest snapshot must not be one of them. */
+  async removePageFile(): Promise<void> {
+    const roots = await this.rootFiles();
+    // A start ignores and removes a data file without a `.meta` file, if there is a newer snapshot.
+    for (const name of [...roots.map(metaFileOf), ...roots.map(dataFileOf), PAGES, PAGES_SUSPECT]) {
       await removeIfThere(this.#files, this.#path(name));
       await this.#files.syncDirectory(this.#directory);
     }

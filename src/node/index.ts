@@ -21,6 +21,7 @@ export type {
   Lag,
   MemberStatus,
   NodeMetrics,
+  StorageMetrics,
   RightsStatus,
   RoleOptions,
   ServerStatus,

@@ -260,6 +260,7 @@ export class LocalNode implements RunningNode {
     await this.#services.http.close();
     await this.#services.archiver?.stop();
     await this.#services.replica.stop();
+    this.#services.storage.close();
     this.#services.history?.close();
     this.#services.past?.close();
     this.#parts.engine.close();

@@ -147,8 +147,8 @@ export interface NodeOptions extends Protection {
   /** Bytes of recent log entries cached in memory for lagging followers. Default 32 MiB. */
   readonly logCacheBytes?: number | undefined;
   /**
-   * Takes a snapshot after this many entries, as C dqlite does. By default, a snapshot is taken when the log has grown
-   * by the size of the databases, and by at least 64 MiB.
+   * Takes a snapshot after this many entries, as C dqlite does. In any case, a snapshot is taken when the log has grown
+   * by 64 MiB.
    */
   readonly snapshotThreshold?: number | undefined;
   /** The number of log entries kept on disk from before the latest snapshot. Default 20,000. */
@@ -426,7 +426,8 @@ export function engineOptionsOf(given: PartialEngineOptions = {}, usableBytes?: 
   const { sqlite = {}, ...limits } = given;
   const memoryBytes = limits.maxMemoryBytes || (usableBytes && usableBytes * MEMORY_SHARE);
   const defaults = { ...defaultEngineOptions, ...(memoryBytes ? derivedFrom(memoryBytes) : {}) };
-  const all = withDefaults({ ...limits, maxStatementMs: statementLimit(limits) }, defaults);
+  const maxMemoryBytes = Math.floor(memoryBytes ?? 0);
+  const all = withDefaults({ ...limits, maxMemoryBytes, maxStatementMs: statementLimit(limits) }, defaults);
   return { ...all, sqlite: withDefaults(sqlite, defaultEngineOptions.sqlite) };
 }
 

@@ -22,6 +22,7 @@ import { History } from './report/history.ts';
 import { Journal } from './report/journal.ts';
 import { Observations } from './report/observations.ts';
 import { Reporter } from './report/reporter.ts';
+import { StorageMeter } from './report/storage.ts';
 
 /**
  * Timeout for connecting to a peer. TCP repeats a lost request after one second, and then only after two more. A new
@@ -53,6 +54,7 @@ export interface Services {
   /** Undefined if the node has no cluster to join. */
   readonly joiner: Joiner | undefined;
   readonly reporter: Reporter;
+  readonly storage: StorageMeter;
   readonly http: HttpAccess;
   readonly archiver: Archiver | undefined;
   /** Undefined without HTTP. */
@@ -69,6 +71,8 @@ type ReplicaLinks = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 
 /** `failed` is called if the node cannot continue. */
 export async function makeServices(parts: Parts, failed: (error: unknown) => void): Promise<Services> {
   const { options, host, logger, raft, engine, idFile } = parts;
+  const storage = new StorageMeter(parts);
+  await storage.start();
   const events = new EventStream<ReplicaEvent>();
   const identity = new ClusterIdentity({ id: raft.id, address: raft.address }, idFile, host.clock, logger);
   const journal = logger instanceof Journal ? logger : undefined;
@@ -87,7 +91,7 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
   const joiner = await makeJoiner(parts, replica);
   const archive = archiveOf(options);
   const archiver = archive && (await startArchiver(archive, parts, replica, () => reporter.report()));
-  const history = options.http && new History(parts, observations);
+  const history = options.http && new History(parts, observations, storage);
   const past = archive && new PastThread(parts, identity, archive);
   const http = new HttpAccess(
     {
@@ -110,11 +114,12 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
     replica,
     joiner,
     archiver,
+    storage,
     connectionCount: () => acceptor.connectionCount,
   });
   const gateway = gatewayNode(parts, replica, joiner, reporter, http, archiver);
   const acceptor = makeAcceptor(parts, gateway);
-  return { replica, httpReads, acceptor, events, followers, joiner, reporter, http, archiver, history, past };
+  return { replica, httpReads, acceptor, events, followers, joiner, reporter, storage, http, archiver, history, past };
 }
 
 export function appliedIndexOf(replica: Replica): AppliedIndex {
@@ -148,8 +153,9 @@ function replicaState(replica: Replica, applied: AppliedIndex): ReplicaState {
 /** Closes the services of a node that failed to start. */
 export async function closeUnstarted(
   { engine }: Parts,
-  { http, acceptor, archiver, replica, history, past }: Services,
+  { http, acceptor, archiver, replica, storage, history, past }: Services,
 ): Promise<void> {
+  storage.close();
   history?.close();
   past?.close();
   await http.close();

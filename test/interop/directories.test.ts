@@ -6,7 +6,10 @@ import { before, test, type TestContext } from 'node:test';
 import { CNode, dataFolder, FOUNDER_ID, needPrograms } from '../support/cluster/peers.ts';
 import { fill, readAll, type Content } from '../support/cluster/content.ts';
 import { freePort } from '../support/ports.ts';
-import { serve, serveAndFail } from '../support/cluster/serve.ts';
+import { rootFiles, withPagedNode } from '../support/cluster/root-files.ts';
+import { Child } from '../support/child.ts';
+import { until } from '../support/wait.ts';
+import { dqliteNode, serve, serveAndFail } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { Connection } from '../support/client/connection.ts';
 
@@ -137,3 +140,32 @@ test('a database that VACUUM has made smaller', async t => {
   });
   await ours(t, where, 'stop', [], async address => assert.deepEqual(await readAll(address), contents));
 });
+
+for (const [log, trailing] of [
+  ['a compacted log', '0'],
+  ['a log from the first entry', '20000'],
+] as const) {
+  test(`C dqlite rejects root files with ${log}, and has all data after convert`, async t => {
+    const where = await place(t);
+    const args = ['--id', String(FOUNDER_ID), '--snapshot-threshold', '40', '--snapshot-trailing', trailing];
+    let contents: Map<string, Content> | undefined;
+    let stage = 0;
+    const turn: Turn = async address => {
+      if (contents !== undefined) assert.deepEqual(await readAll(address), contents, `before stage ${stage}`);
+      await fill(address, stage++);
+      contents = await readAll(address);
+    };
+    await theirs(t, where, 'stop', turn);
+    await withPagedNode(t, where, args, 'SIGKILL', turn);
+    const roots = rootFiles(where.directory);
+    const api = `127.0.0.1:${await freePort()}`;
+    const child = new Child(t, 'dqlite-demo', ['--api', api, '--db', where.address, '--dir', where.base]);
+    await until(() => child.hasExited, 'C dqlite rejects the directory', 60_000);
+    assert.match(child.stderr, /snapshot|raft_start/);
+    assert.deepEqual(rootFiles(where.directory), roots);
+
+    assert.match((await dqliteNode(t, 'convert', where.directory)).stdout, /^Converted .*\n$/);
+    await theirs(t, where, 'stop', turn);
+    await withPagedNode(t, where, args, 'SIGTERM', turn);
+  });
+}

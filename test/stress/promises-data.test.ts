@@ -1,16 +1,18 @@
 /**
  * Directories that earlier versions have written, in many states, are opened by this version with the same command, whole:
- * all databases are compared to the last value, written to, and compared again after another start.
+ * all databases are compared to the last value, written to, and compared again after another start. A copy of each
+ * directory is converted to the page file.
  */
 
 import assert from 'node:assert/strict';
-import { readdirSync, statSync, writeFileSync } from 'node:fs';
+import { cpSync, readdirSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { administer } from '../../src/client/index.ts';
 import { createSecret } from '../../src/host/index.ts';
 import { Connection } from '../support/client/connection.ts';
 import { DATABASES, fill, readContent, type Content } from '../support/cluster/content.ts';
+import { PAGED_MAIN, rootFileWritten } from '../support/cluster/root-files.ts';
 import { Child } from '../support/child.ts';
 import { mainOf, releaseFolder, RELEASES, type Release } from '../support/builds/earlier-versions.ts';
 import { MAIN } from '../support/paths.ts';
@@ -229,6 +231,16 @@ for (const release of RELEASES) {
       const written = await contents(address, names);
       await last?.(address, node.directory);
       await node.end(end);
+
+      const copy = temporaryDirectory(t);
+      cpSync(folder, copy, { recursive: true });
+      const paged = new DataNode(t, address, copy, ['--id', '1', '--snapshot-threshold', '1', ...args(copy)]);
+      for (const pagedEnd of ['SIGKILL', 'SIGTERM'] as const) {
+        await paged.start(PAGED_MAIN);
+        assert.deepEqual(await contents(address, names), written);
+        await rootFileWritten(paged.directory);
+        await paged.end(pagedEnd);
+      }
 
       await node.start(MAIN);
       assert.deepEqual(await contents(address, names), written);

@@ -5,7 +5,7 @@
 import { parseFileName } from '../../protocol/disk/index.ts';
 import { silentLogger, type Host } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
-import { ReadOnlyLog } from '../../log/index.ts';
+import { ReadOnlyLog, isSnapshotReplaced } from '../../log/index.ts';
 import { isBadEnd, SalvagedLog } from './salvage.ts';
 import type { Survey } from './survey.ts';
 
@@ -38,12 +38,14 @@ export type State =
       readonly mayHaveMore: boolean;
     };
 
-/** Rejects with `FileError`. */
+/** Rejects with DqliteError LOCKED or `FileError`. */
 export async function assess(host: Host, report: Survey): Promise<State> {
   const options = { ...host, directory: report.directory, logger: silentLogger };
   if (report.metadata.length + report.segments.length + report.snapshots.length === 0) return { kind: 'empty' };
   try {
-    const log = await ReadOnlyLog.open(options);
+    // The survey has read the snapshots. They are read again only to find out what can replace a damaged one.
+    const isIntact = report.snapshots.every(({ damage }) => damage === undefined);
+    const log = await ReadOnlyLog.open(isIntact ? { ...options, restore: undefined } : options);
     try {
       const { snapshot, firstIndex, lastIndex, term, damagedSnapshot } = log;
       const snapshotIndex = snapshot?.index ?? 0;
@@ -53,7 +55,7 @@ export async function assess(host: Host, report: Survey): Promise<State> {
       await log.close();
     }
   } catch (error) {
-    if (!(error instanceof DqliteError)) throw error;
+    if (!(error instanceof DqliteError) || isSnapshotReplaced(error)) throw error;
     const salvaged = await SalvagedLog.open(options, report);
     try {
       const { snapshot, lastIndex } = salvaged;

@@ -4,24 +4,29 @@
  */
 
 import { defaultEngineOptions, Engine } from '../../engine/index.ts';
-import { silentLogger, type Host } from '../../host/index.ts';
+import { silentLogger, type Host, type TemporaryFile } from '../../host/index.ts';
 import { DecodeError } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { LogContent } from '../../log/index.ts';
+import { PageFile } from '../../pages/index.ts';
 import type { Entry } from '../../raft/index.ts';
 
 const READ_BYTES = 1024 * 1024;
+const CACHE_BYTES = 16 * 1024 * 1024;
 
 /**
  * Returns an engine with the databases as of the last entry. The caller must close it. `onProgress` receives the
- * applied and total byte counts. Rejects with DqliteError DAMAGED, or with `FileError`.
+ * applied and total byte counts. Large databases go to the empty file `scratch`, or stay in memory without one. Rejects
+ * with DqliteError DAMAGED, or with `FileError`.
  */
 export function replay(
   host: Host,
   log: LogContent,
   onProgress: (done: number, total: number) => void = () => {},
+  scratch?: TemporaryFile,
 ): Promise<Engine> {
   return filledEngine(host, async engine => {
+    if (scratch !== undefined) engine.usePageFile(pageFileOn(scratch), () => Promise.resolve());
     let applied = log.snapshot?.index ?? 0;
     if (log.snapshot !== undefined) await log.readSnapshot(engine.restorer());
     const total = log.bytesAfter(applied);
@@ -67,4 +72,16 @@ function apply(engine: Engine, index: number, { term, type, data }: Entry, name:
       hint: 'a newer version of dqlite may have written it',
     });
   }
+}
+
+/** Only this thread can use the result. */
+function pageFileOn(scratch: TemporaryFile): PageFile {
+  const file = {
+    handle: { descriptor: -1, path: '' },
+    read: scratch.read.bind(scratch),
+    write: scratch.write.bind(scratch),
+    truncate: scratch.truncate.bind(scratch),
+    freeBytes: () => Infinity,
+  };
+  return PageFile.open(file, 0, CACHE_BYTES);
 }

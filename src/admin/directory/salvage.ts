@@ -1,18 +1,33 @@
 /**
  * Reads the intact data in a damaged directory: the newest readable snapshot and the entries after it,
- * up to the first damaged or missing one.
+ * up to the first damaged or missing one. Damaged pages of a root file are read as zeros.
  */
 
 import { parseFileName, type SnapshotSink } from '../../protocol/disk/index.ts';
 import type { Clock, Files, Logger } from '../../host/types.ts';
-import { FrozenFiles, isDirectoryFile, SegmentReader, SnapshotStore } from '../../log/index.ts';
-import type { LogContent, SegmentIndex, Snapshot } from '../../log/index.ts';
+import {
+  FrozenFiles,
+  isDirectoryFile,
+  readPastDamage,
+  rootsOf,
+  SegmentReader,
+  SnapshotStore,
+} from '../../log/index.ts';
+import type { DamagedPages, LogContent, SegmentIndex, Snapshot } from '../../log/index.ts';
 import type { Entry, Index } from '../../raft/index.ts';
-import { surveySegments, type SegmentReport, type Survey } from './survey.ts';
+import {
+  surveySegments,
+  type SegmentReport,
+  type SnapshotReport,
+  type Survey,
+  type SurveyedSegment,
+} from './survey.ts';
 
 export class SalvagedLog implements LogContent {
   readonly snapshot: Snapshot | undefined;
   readonly lastIndex: Index;
+  /** The pages that `readSnapshot` has replaced by zeros. */
+  damagedPages: readonly DamagedPages[] = [];
   readonly #frozen: FrozenFiles;
   readonly #snapshots: SnapshotStore;
   readonly #reader: SegmentReader;
@@ -41,25 +56,22 @@ export class SalvagedLog implements LogContent {
     const { directory } = survey;
     const frozen = await FrozenFiles.of(files, directory, isDirectoryFile);
     const names = (await frozen.list(directory)).sort();
-    const snapshot = newestSnapshot(survey);
-    const segments: SegmentIndex[] = [];
-    let next = (snapshot?.index ?? 0) + 1;
-    for (const { report, index } of await surveySegments(frozen, directory, names, () => {})) {
-      if (index.isEmpty && report.damage === undefined) continue;
-      if (report.firstIndex > next) break;
-      if (index.lastIndex >= next) {
-        segments.push(index);
-        next = index.lastIndex + 1;
-      }
-      // Entry indexes are unreliable after damage, unless it is in a closed segment that the snapshot covers.
-      const isCoveredBySnapshot = index.lastIndex < (snapshot?.index ?? 0);
-      if ((report.damage !== undefined || isBadEnd(report.end)) && !isCoveredBySnapshot) break;
-    }
-    return new SalvagedLog(frozen, directory, new SnapshotStore(frozen, directory, clock, logger), snapshot, segments);
+    const surveyed = await surveySegments(frozen, directory, names, () => {});
+    const startingAt = (report: SnapshotReport | undefined): SalvagedLog => {
+      const snapshot = report && snapshotOf(report);
+      const store = new SnapshotStore(frozen, directory, clock, logger);
+      return new SalvagedLog(frozen, directory, store, snapshot, segmentsAfter(snapshot?.index ?? 0, surveyed));
+    };
+    const intact = startingAt(survey.snapshots.findLast(({ damage }) => damage === undefined));
+    const partial = startingAt(survey.snapshots.findLast(({ damagedPages }) => damagedPages !== undefined));
+    // Missing pages are accepted only in exchange for newer data.
+    return partial.lastIndex > intact.lastIndex ? partial : intact;
   }
 
-  readSnapshot(sink: SnapshotSink): Promise<void> {
-    return this.#snapshots.read(this.snapshot!, sink);
+  async readSnapshot(sink: SnapshotSink): Promise<void> {
+    const roots = await rootsOf(this.#frozen, this.snapshot!);
+    if (roots === undefined) return this.#snapshots.read(this.snapshot!, sink);
+    this.damagedPages = await readPastDamage(this.#frozen, this.snapshot!, roots, sink);
   }
 
   readEntries(first: Index, last: Index, maxBytes: number): Promise<Entry[]> {
@@ -89,9 +101,26 @@ export function isBadEnd(end: SegmentReport['end']): boolean {
   return end === 'truncated' || end === 'invalid' || end === 'malformed' || end === 'wrongFormat';
 }
 
-function newestSnapshot({ snapshots }: Survey): Snapshot | undefined {
-  const report = snapshots.filter(({ damage }) => damage === undefined).at(-1);
-  if (report?.configuration === undefined || report.configurationIndex === undefined) return undefined;
+/** Returns the segments that continue a snapshot without a gap. */
+function segmentsAfter(snapshotIndex: Index, surveyed: readonly SurveyedSegment[]): SegmentIndex[] {
+  const segments: SegmentIndex[] = [];
+  let next = snapshotIndex + 1;
+  for (const { report, index } of surveyed) {
+    if (index.isEmpty && report.damage === undefined) continue;
+    if (report.firstIndex > next) break;
+    if (index.lastIndex >= next) {
+      segments.push(index);
+      next = index.lastIndex + 1;
+    }
+    // Entry indexes are unreliable after damage, unless it is in a closed segment that the snapshot covers.
+    const isCoveredBySnapshot = index.lastIndex < snapshotIndex;
+    if ((report.damage !== undefined || isBadEnd(report.end)) && !isCoveredBySnapshot) break;
+  }
+  return segments;
+}
+
+function snapshotOf(report: SnapshotReport): Snapshot | undefined {
+  if (report.configuration === undefined || report.configurationIndex === undefined) return undefined;
   const name = parseFileName(report.file);
   if (name?.kind !== 'snapshot') return undefined;
   const { term, index, timestampMs } = name;

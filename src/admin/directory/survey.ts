@@ -11,12 +11,16 @@ import {
   scanSegment,
   type SegmentVerdict,
   type SnapshotName,
+  type SnapshotSink,
 } from '../../protocol/disk/index.ts';
 import { readExactly, readSmallFile, type Clock, type Files, type Logger } from '../../host/index.ts';
 import { DecodeError, decodeUtf8 } from '../../lib/bytes.ts';
+import { counted } from '../../lib/counted.ts';
 import { messageOf } from '../../lib/errors.ts';
 import { describe, FrozenFiles, isDirectoryFile, runScan } from '../../log/index.ts';
-import { DatabaseSizes, SegmentIndex, SnapshotStore } from '../../log/index.ts';
+import { DatabaseSizes, PAGES, PAGES_SUSPECT, readPastDamage, rootsOf, SegmentIndex } from '../../log/index.ts';
+import { isSnapshotReplaced, SnapshotStore, type DamagedPages } from '../../log/index.ts';
+import { PAGE_SIZE, type StoredDatabase } from '../../pages/index.ts';
 import { decodeConfiguration, type Configuration, type EntryType } from '../../raft/index.ts';
 
 export interface MetadataReport {
@@ -38,7 +42,13 @@ export interface SnapshotReport {
   readonly configurationIndex?: number;
   readonly configuration?: Configuration;
   readonly databases: readonly { readonly name: string; readonly pages: number }[];
+  /** Set if the file only refers to pages in the page file. */
+  readonly isRootFile?: true;
+  /** Set if the running node has replaced this root file, so that its pages could not be verified. */
+  readonly isReplaced?: true;
   readonly damage?: string;
+  /** Set if `damage` is limited to these pages of a root file. */
+  readonly damagedPages?: readonly DamagedPages[];
 }
 
 export interface SegmentReport {
@@ -170,7 +180,7 @@ class Surveyor {
       segments.push(report);
       await this.#entries(index, report.file, snapshots);
     }
-    const newest = snapshots.filter(({ damage }) => damage === undefined).at(-1);
+    const newest = snapshots.findLast(({ damage, damagedPages }) => damage === undefined || damagedPages !== undefined);
     for (const { name } of newest?.databases ?? []) this.#database(name);
     return {
       directory,
@@ -212,34 +222,51 @@ class Surveyor {
       if (parsed?.kind === 'snapshot') found.push(parsed);
     }
     found.sort((a, b) => a.term - b.term || a.index - b.index || a.timestampMs - b.timestampMs);
+    const roots = await Promise.all(found.map(snapshot => rootsOf(this.#frozen, snapshot).catch(() => undefined)));
+    for (const database of roots.flat()) this.#total += (database?.stored.size ?? 0) * PAGE_SIZE;
     const reports: SnapshotReport[] = [];
-    for (const snapshot of found) reports.push(await this.#snapshot(snapshot));
+    // Read the newest snapshot first, because a running node replaces it soon.
+    for (let i = found.length - 1; i >= 0; i--) reports.unshift(await this.#snapshot(found[i]!, roots[i]));
     return reports;
   }
 
-  async #snapshot(snapshot: SnapshotName): Promise<SnapshotReport> {
+  async #snapshot(snapshot: SnapshotName, roots: readonly StoredDatabase[] | undefined): Promise<SnapshotReport> {
     const { clock, directory, logger } = this.#options;
     const file = `snapshot-${snapshot.term}-${snapshot.index}-${snapshot.timestampMs}`;
     const size = await this.#sizeOf(file);
     const { term, index } = snapshot;
-    const databases: { name: string; pages: number }[] = [];
-    const base = { file, term, index, size, databases };
-    let meta: { configurationIndex?: number; configuration?: Configuration } = {};
+    const databases = roots?.map(({ name, stored }) => ({ name: decodeUtf8(name), pages: stored.size })) ?? [];
+    let report: SnapshotReport = { file, term, index, size, databases, ...(roots && { isRootFile: true }) };
     try {
       const bytes = await readSmallFile(this.#frozen, this.#path(file + META_SUFFIX));
-      if (bytes === undefined) return { ...base, damage: `its ${META_SUFFIX} file is missing` };
-      meta = decodeSnapshotMeta(bytes);
+      if (bytes === undefined) return { ...report, damage: `its ${META_SUFFIX} file is missing` };
+      report = { ...report, ...decodeSnapshotMeta(bytes) };
+      if (roots !== undefined) return { ...report, ...(await this.#verifyPages(snapshot, roots)) };
       let name = '';
       await new SnapshotStore(this.#frozen, directory, clock, logger).read(snapshot, {
         beginDatabase: bytesOfName => (name = decodeUtf8(bytesOfName)),
         page: () => {},
         endDatabase: pages => databases.push({ name, pages }),
       });
+      return report;
     } catch (error) {
-      return { ...base, ...meta, damage: messageOf(error).replace(`${directory}: `, '') };
+      if (isSnapshotReplaced(error)) return { ...report, isReplaced: true };
+      return { ...report, damage: messageOf(error).replace(`${directory}: `, '') };
+    } finally {
+      this.#read(size);
     }
-    this.#read(size);
-    return { ...base, ...meta };
+  }
+
+  async #verifyPages(
+    snapshot: SnapshotName,
+    roots: readonly StoredDatabase[],
+  ): Promise<Pick<SnapshotReport, 'damage' | 'damagedPages'>> {
+    const sink: SnapshotSink = { beginDatabase() {}, page: () => this.#read(PAGE_SIZE), endDatabase() {} };
+    const damagedPages = await readPastDamage(this.#frozen, snapshot, roots, sink);
+    const count = damagedPages.reduce((sum, { first, last }) => sum + last - first + 1, 0);
+    return count === 0
+      ? {}
+      : { damage: `${counted(count, 'page')} in the file "${PAGES}" cannot be read`, damagedPages };
   }
 
   async #entries(segment: SegmentIndex, name: string, snapshots: readonly SnapshotReport[]): Promise<void> {
@@ -396,6 +423,8 @@ const KNOWN_FILES: Readonly<Record<string, string>> = {
   'dqlite-lock': "lock file of a running node, C dqlite's or ours",
   'dqlite-node-id': 'says whose directory it is, until the log does',
   'dqlite-node-lock': 'lock file of a node of ours: it is running, or was killed',
+  [PAGES]: 'the page file, which has the pages that root files refer to',
+  [PAGES_SUSPECT]: 'the node has found a damaged page; the next start verifies all pages',
   'info.yaml': "id, address and role, of go-dqlite's application layer",
   'cluster.yaml': "addresses of the cluster, of go-dqlite's application layer",
   join: 'written while a node joins its cluster',

@@ -67,7 +67,8 @@ export function exposition(report: NodeReport, observed: Observations, process: 
     metrics.connections,
   );
   to.gauge('dqlite_databases', 'Number of databases on this node.', metrics.databases);
-  to.gauge('dqlite_page_bytes', 'Memory used by database pages.', metrics.pageBytes);
+  to.gauge('dqlite_database_bytes', 'Total size of the databases on this node.', metrics.databaseBytes);
+  to.gauge('dqlite_page_bytes', 'Memory used by database pages, without the page cache.', metrics.pageBytes);
   to.gauge('dqlite_page_held_bytes', 'Memory allocated for database pages.', metrics.pageBytesHeld);
   to.gauge(
     'dqlite_sqlite_heap_bytes',
@@ -76,6 +77,7 @@ export function exposition(report: NodeReport, observed: Observations, process: 
   );
   to.gauge('dqlite_sqlite_connections', 'Open SQLite connections.', metrics.sqliteConnections);
   to.gauge('dqlite_temporary_bytes', "Memory used by SQLite's temporary files.", metrics.tempBytes);
+  writeStorage(to, report);
   writeArchive(to, report.archive);
   const { statements, lockWaits, commits, logWrites } = observed;
   to.histogram(
@@ -100,6 +102,17 @@ export function exposition(report: NodeReport, observed: Observations, process: 
     [process.cpuSeconds],
   ]);
   return to.text;
+}
+
+function writeStorage(to: Exposition, { metrics, pageDamage }: NodeReport): void {
+  to.metric('dqlite_page_cache_hits_total', 'counter', 'Page file reads that the cache served.', [[metrics.cacheHits]]);
+  to.metric('dqlite_page_cache_misses_total', 'counter', 'Page file reads that went to the file system.', [
+    [metrics.cacheMisses],
+  ]);
+  to.gauge('dqlite_page_file_bytes', 'Size of the page file, including free slots.', metrics.pageFileBytes);
+  to.gauge('dqlite_page_file_damaged', 'Whether this node has found a damaged page.', pageDamage === undefined ? 0 : 1);
+  to.gauge('dqlite_disk_used_bytes', 'Size of the files in the data directory.', metrics.diskBytes);
+  to.gauge('dqlite_disk_free_bytes', 'Free space on the file system of the data directory.', metrics.diskFreeBytes);
 }
 
 /** `dqlite_archive_proved` is missing until this node has compared the archive with its databases. */

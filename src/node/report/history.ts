@@ -1,14 +1,13 @@
-/** A node's metrics for the last hour: one row every 10 s, 35 KiB in total. */
+/** A node's metrics for the last hour: one row every 10 s, 42 KiB in total. */
 
-import type { Files, Timer } from '../../host/types.ts';
+import type { Timer } from '../../host/types.ts';
 import { BOUNDS_MS, type Histogram } from '../../lib/histogram.ts';
 import type { Parts } from '../directory/open-directory.ts';
 import type { Observations } from './observations.ts';
+import type { StorageMeter } from './storage.ts';
 
 const INTERVAL_MS = 10_000;
 const ROWS = 360;
-/** The size of a directory changes slowly. */
-const ROWS_PER_DISK = 6;
 
 /** Rates are per second. Latencies are the 50th and 99th percentiles, in milliseconds. */
 const COLUMNS = [
@@ -24,19 +23,24 @@ const COLUMNS = [
   'databaseBytes',
   'diskBytes',
   'diskFreeBytes',
+  'pageFileBytes',
+  'cacheHits',
+  'cacheMisses',
 ] as const;
 
 export class History {
   readonly #parts: Parts;
   readonly #observations: Observations;
+  readonly #storage: StorageMeter;
   /** A ring: row `count` is at `count % ROWS`. */
   readonly #values = new Float64Array(ROWS * COLUMNS.length);
   #count = 0;
   #before: readonly (readonly number[])[] = [];
-  #disk = { used: 0, free: 0 };
+  #readsBefore = { cacheHits: 0, cacheMisses: 0 };
   #timer: Timer | undefined = undefined;
 
-  constructor(parts: Parts, observations: Observations) {
+  constructor(parts: Parts, observations: Observations, storage: StorageMeter) {
+    this.#storage = storage;
     this.#parts = parts;
     this.#observations = observations;
     this.#take();
@@ -50,7 +54,7 @@ export class History {
   #wait(): void {
     const { clock, memory } = this.#parts.host;
     this.#timer = clock.setTimer(INTERVAL_MS, () => {
-      if (this.#count % ROWS_PER_DISK === 0) void this.#lookAtDisk();
+      const { diskBytes, diskFreeBytes, pageFileBytes, cacheHits, cacheMisses } = this.#storage.read();
       const [statements, changes, logWrites] = this.#take();
       const reads = statements!.map((count, bucket) => count - changes![bucket]!);
       const row: readonly number[] = [
@@ -58,8 +62,10 @@ export class History {
         ...[rate(reads), rate(changes!)],
         ...[quantile(reads, 0.5), quantile(reads, 0.99)],
         ...[quantile(changes!, 0.5), quantile(changes!, 0.99), quantile(logWrites!, 0.99)],
-        ...[memory?.residentBytes() ?? 0, this.#parts.engine.databaseBytes, this.#disk.used, this.#disk.free],
+        ...[memory?.residentBytes() ?? 0, this.#parts.engine.databaseBytes, diskBytes, diskFreeBytes, pageFileBytes],
+        ...[rate([cacheHits - this.#readsBefore.cacheHits]), rate([cacheMisses - this.#readsBefore.cacheMisses])],
       ];
+      this.#readsBefore = { cacheHits, cacheMisses };
       this.#values.set(row, (this.#count++ % ROWS) * COLUMNS.length);
       this.#wait();
     });
@@ -74,17 +80,6 @@ export class History {
     return grown;
   }
 
-  async #lookAtDisk(): Promise<void> {
-    const { files } = this.#parts.host;
-    const { directory } = this.#parts.options;
-    try {
-      const [used, free] = [await sizeOf(files, directory), await files.freeBytes?.(directory)];
-      this.#disk = { used, free: free ?? 0 };
-    } catch {
-      // A file may have been deleted. Keep the previous values until the next check.
-    }
-  }
-
   /** Returns the rows after a time as JSON. */
   after(ms: number): string {
     const rows: string[] = [];
@@ -95,16 +90,6 @@ export class History {
     }
     return `{"columns":${JSON.stringify(COLUMNS)},"rows":[${rows.join(',')}]}`;
   }
-}
-
-async function sizeOf(files: Files, directory: string): Promise<number> {
-  let size = 0;
-  for (const name of await files.list(directory)) {
-    const file = await files.open(files.join(directory, name), { mode: 'read' }).catch(() => undefined);
-    size += (await file?.size()) ?? 0;
-    await file?.close();
-  }
-  return size;
 }
 
 const sum = (counts: readonly number[]): number => counts.reduce((all, count) => all + count, 0);

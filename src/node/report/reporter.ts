@@ -7,12 +7,14 @@ import type { Server } from '../../raft/index.ts';
 import type { Followers, Replica, ReplicaEvent } from '../../replica/index.ts';
 import type { Parts } from '../directory/open-directory.ts';
 import { rolesOf } from '../options.ts';
+import type { StorageMeter } from './storage.ts';
 
 interface Reported extends Parts {
   readonly followers: Followers;
   readonly replica: Replica;
   readonly joiner: Joiner | undefined;
   readonly archiver: Archiver | undefined;
+  readonly storage: StorageMeter;
   readonly connectionCount: () => number;
 }
 
@@ -48,6 +50,7 @@ export class Reporter {
       rights: { isOn: engine.rights.state.isOn },
       archive: archiver?.report,
       archiveFormat: ARCHIVE_FORMAT,
+      pageDamage: replica.pageDamage,
       metrics: this.metrics(),
     };
   }
@@ -59,12 +62,13 @@ export class Reporter {
   }
 
   metrics(): NodeMetrics {
-    const { raft, replica, engine, connectionCount } = this.#of;
+    const { raft, replica, engine, storage, connectionCount } = this.#of;
     const { pool, sqlite } = engine;
     const { slabs } = pool;
     return {
       connections: connectionCount(),
       databases: engine.catalog.count,
+      databaseBytes: engine.databaseBytes,
       term: raft.term,
       lastIndex: raft.log.lastIndex,
       commitIndex: raft.commitIndex,
@@ -74,6 +78,7 @@ export class Reporter {
       sqliteHeapBytes: sqlite.heap.size,
       sqliteConnections: sqlite.connections.size,
       tempBytes: sqlite.tempBudget.used,
+      ...storage.read(),
     };
   }
 

@@ -83,6 +83,7 @@ export type ToApplication =
 const NAMES: Readonly<Record<keyof NodeMetrics, true>> = {
   connections: true,
   databases: true,
+  databaseBytes: true,
   term: true,
   lastIndex: true,
   commitIndex: true,
@@ -92,5 +93,10 @@ const NAMES: Readonly<Record<keyof NodeMetrics, true>> = {
   sqliteHeapBytes: true,
   sqliteConnections: true,
   tempBytes: true,
+  cacheHits: true,
+  cacheMisses: true,
+  pageFileBytes: true,
+  diskBytes: true,
+  diskFreeBytes: true,
 };
 export const METRICS = Object.keys(NAMES) as readonly (keyof NodeMetrics)[];

@@ -10,7 +10,7 @@ export const RELEASES = [
   { version: '0.1.0', commit: 'adc27ab' },
   { version: '0.2.0', commit: '8b4047f' },
   { version: '0.3.0', commit: 'df62f85' },
-  { version: '0.4.0', commit: 'd56d1c5' },
+  { version: '0.4.0', commit: '4270cb84' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];

@@ -4,7 +4,7 @@ import { chart } from './chart.js';
 import { h } from './dom.js';
 import { elections, eventList } from './events.js';
 import { ask } from './node.js';
-import { ofBusiest, ofMember, total } from './series.js';
+import { hitRate, ofBusiest, ofMember, total } from './series.js';
 import { recent } from './watch.js';
 import { bytes, duration, number } from './words.js';
 
@@ -48,6 +48,14 @@ function view(status, page) {
     { title: 'Memory', format: bytes, lines: each('memoryBytes') },
     { title: 'Disk', format: bytes, lines: each('diskBytes', freeSpace) },
   ];
+  const paged = histories.filter(history => ofMember(history, 'pageFileBytes').some(([, size]) => size > 0));
+  if (paged.length > 0) {
+    const hitRates = paged.map(history => ({ name: history.address, points: hitRate(history) }));
+    charts.push(
+      { title: 'Page file', format: bytes, lines: each('pageFileBytes') },
+      { title: 'Page cache hit rate', format: percent => `${Math.round(percent * 10) / 10}%`, lines: hitRates },
+    );
+  }
   const isEmpty = histories.every(({ rows }) => rows.length === 0);
   return [
     h('h1', {}, 'The last hour'),

@@ -14,6 +14,15 @@ export function ofMember({ columns, rows }, name) {
   return column < 0 ? [] : rows.map(row => [stepOf(row[0]), row[column]]);
 }
 
+/** Returns the percentage of one member's page file reads that its cache served, at the times when it had reads. */
+export function hitRate(history) {
+  const misses = ofMember(history, 'cacheMisses');
+  return ofMember(history, 'cacheHits').flatMap(([at, hits], i) => {
+    const reads = hits + misses[i][1];
+    return reads === 0 ? [] : [[at, (100 * hits) / reads]];
+  });
+}
+
 /** Adds up a figure of all members, up to the last moment that all running ones have measured. */
 export function total(histories, name) {
   const sums = new Map();

@@ -1,0 +1,41 @@
+/** `dqlite-node convert`: makes a data directory usable by C dqlite and by versions before 0.5.0. */
+
+import { convert, survey } from '../admin/index.ts';
+import { nodeHost, silentLogger } from '../host/index.ts';
+import { bytesText } from '../lib/bytes-text.ts';
+import { obstacleSections } from './inspect-text.ts';
+import { withProgress } from './progress.ts';
+import { namedWords, readArguments } from './usage.ts';
+
+export const USAGE = `dqlite-node convert <dir>
+
+Converts the data directory of a stopped node to the format of C dqlite and of dqlite-node before 0.5.0. These cannot
+read the page file, which a node uses once its databases exceed 64MiB in total. They also keep all databases in memory.
+
+The conversion needs free disk space for one copy of the databases. It works after a crash, and it is safe to interrupt
+or repeat. If you start this version on the directory again, it returns to the page file.`;
+
+export async function run(args: string[]): Promise<number> {
+  const [directory] = namedWords(readArguments(args, {}).positionals, ['dir']);
+  const host = nodeHost();
+  const isConverted = await withProgress('converting', update =>
+    convert(host, directory, (done, total) => update(done, total, bytesText(done))),
+  );
+  console.log(
+    isConverted
+      ? `Converted ${directory} to the snapshot format of C dqlite.`
+      : `Nothing to convert: ${directory} does not use the page file.`,
+  );
+  const report = await withProgress('checking the log', update =>
+    survey({
+      ...host,
+      directory,
+      logger: silentLogger,
+      onProgress: (done, total) => update(done, total, bytesText(done)),
+    }),
+  );
+  const sections = obstacleSections(report);
+  for (const lines of sections) console.log(`\n${lines.join('\n')}`);
+  if (sections.length > 0) console.log('\nThen run "dqlite-node convert" again.');
+  return 0;
+}

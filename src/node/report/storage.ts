@@ -1,0 +1,59 @@
+/** The metrics of a node's disk and page cache. */
+
+import type { StorageMetrics } from '../../cluster/index.ts';
+import type { Timer } from '../../host/types.ts';
+import type { Parts } from '../directory/open-directory.ts';
+
+/** Also short enough that the 32-bit counters of the page file do not wrap. */
+const INTERVAL_MS = 10_000;
+const SLOT_BYTES = 4096;
+
+export class StorageMeter {
+  readonly #parts: Parts;
+  #cacheHits = 0;
+  #cacheMisses = 0;
+  #disk = { diskBytes: 0, diskFreeBytes: 0 };
+  #timer: Timer | undefined = undefined;
+  #isClosed = false;
+
+  constructor(parts: Parts) {
+    this.#parts = parts;
+  }
+
+  /** Measures the disk now, and then regularly until `close`. Never rejects. */
+  async start(): Promise<void> {
+    const { files, clock } = this.#parts.host;
+    const { directory } = this.#parts.options;
+    if (files.usedBytes === undefined || files.freeBytes === undefined) return;
+    this.#countReads();
+    try {
+      this.#disk = { diskBytes: await files.usedBytes(directory), diskFreeBytes: await files.freeBytes(directory) };
+    } catch {
+      // Keep the previous values. The log reports a failing disk.
+    }
+    if (!this.#isClosed) this.#timer = clock.setTimer(INTERVAL_MS, () => void this.start());
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#timer?.cancel();
+  }
+
+  read(): StorageMetrics {
+    this.#countReads();
+    const slots = this.#parts.engine.pool.file?.slots.count ?? 1;
+    return {
+      cacheHits: this.#cacheHits,
+      cacheMisses: this.#cacheMisses,
+      // Slot 0 is never written.
+      pageFileBytes: slots === 1 ? 0 : slots * SLOT_BYTES,
+      ...this.#disk,
+    };
+  }
+
+  #countReads(): void {
+    const { hits = 0, misses = 0 } = this.#parts.engine.pool.file?.takeReads() ?? {};
+    this.#cacheHits += hits >>> 0;
+    this.#cacheMisses += misses >>> 0;
+  }
+}
