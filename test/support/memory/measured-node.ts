@@ -11,9 +11,9 @@ const RESET_PEAK = '5';
 
 const MIB = 1024 * 1024;
 
-/** The most memory that a node may have beside databases of this size, in bytes: while clients use it, and idle. */
+/** The most memory that a node may have beside databases of this size, in bytes: while clients use it, and after a start. */
 export const busyLimit = (databaseBytes: number): number => 1.7 * databaseBytes + 300 * MIB;
-export const idleLimit = (databaseBytes: number): number => 1.4 * databaseBytes + 200 * MIB;
+export const startLimit = (databaseBytes: number): number => 1.4 * databaseBytes + 200 * MIB;
 
 export type NodeKind = 'serve' | 'embedded';
 
