@@ -26,5 +26,6 @@ for (const kind of ['serve', 'embedded'] as const) {
     t.diagnostic(`${Math.round(node.residentBytes / MIB)} MiB resident after the load`);
     await node.restart();
     atMost(node.residentBytes, startLimit(data));
+    await node.stop();
   });
 }
