@@ -25,6 +25,7 @@ Runs whole nodes, and whole clusters, in a simulated world with faults, each run
   --steps N              starts of the node in a run (default ${DEFAULT_STEPS}), or faults of a cluster (${DEFAULT_HAPPENINGS}; coordination: ${DEFAULT_FAULTS};
                          recovery: ${DEFAULT_LOSSES} losses)
   --on-runners           all statements of a cluster move to other threads (default: in every fifth seed)
+  --paged                nodes use the page file from a few pages on, and it has faults (default: in every third seed)
   --bail                 stop after the first run that fails
   --trace                print what happens`;
 
@@ -43,6 +44,7 @@ interface Settings {
   readonly kinds: readonly Kind[];
   readonly steps: number | undefined;
   readonly onRunners: boolean;
+  readonly paged: boolean;
   readonly bail: boolean;
   readonly trace: boolean;
 }
@@ -59,10 +61,11 @@ function settings(): Settings {
     steps: text,
     trace: { type: 'boolean' },
     bail: { type: 'boolean' },
+    paged: { type: 'boolean' },
     'on-runners': { type: 'boolean' },
   } as const;
   const { values } = scriptArguments(options, USAGE);
-  const { kind, bail = false, trace = false } = values;
+  const { kind, paged = false, bail = false, trace = false } = values;
   if (kind !== undefined && !Object.hasOwn(KINDS, kind)) {
     throw new UsageError(`--kind must be one of ${Object.keys(KINDS).join(', ')}, not "${kind}"`);
   }
@@ -76,6 +79,7 @@ function settings(): Settings {
     kinds: kind === undefined ? (Object.keys(KINDS) as Kind[]) : [kind as Kind],
     steps: numberOption('steps', values.steps, ANY_NUMBER),
     onRunners: values['on-runners'] === true,
+    paged,
     bail,
     trace,
   };
@@ -86,7 +90,7 @@ function summarize(line: string): void {
   if (file !== undefined) appendFileSync(file, `${line}\n`);
 }
 
-const { seconds, runs, firstSeed, kinds, steps, onRunners, bail, trace } = orUsage(USAGE, settings);
+const { seconds, runs, firstSeed, kinds, steps, onRunners, paged, bail, trace } = orUsage(USAGE, settings);
 const endMs = performance.now() + seconds * 1000;
 const total: Record<string, Record<string, number>> = {};
 let passed = 0;
@@ -98,6 +102,7 @@ async function run(kind: Kind, seed: number): Promise<void> {
     seed,
     steps: steps ?? KINDS[kind].steps,
     ...(onRunners && { onRunners }),
+    ...(paged && { paged }),
     ...(trace ? { onTrace: console.log } : {}),
   };
   const { failure, hash, counts } = await KINDS[kind].run(options);
@@ -109,7 +114,8 @@ async function run(kind: Kind, seed: number): Promise<void> {
   }
   failed++;
   console.error(`${kind} seed ${seed} failed: ${failure.stack ?? failure.message}`);
-  const again = `npm run sim -- --kind ${kind} --seed ${seed} --steps ${options.steps}${onRunners ? ' --on-runners' : ''} --trace`;
+  const flags = `${onRunners ? ' --on-runners' : ''}${paged ? ' --paged' : ''}`;
+  const again = `npm run sim -- --kind ${kind} --seed ${seed} --steps ${options.steps}${flags} --trace`;
   console.error(`to repeat it: ${again}`);
   summarize(`# ${again}`);
 }

@@ -11,6 +11,7 @@
 
 import type { ThreadHost } from '../host/index.ts';
 import { openMailbox, type Mailbox, type MessagePort } from '../host/mailbox.ts';
+import type { OpenBlocking } from '../lib/blocking-file.ts';
 import { messageOf } from '../lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../lib/sqlite-codes.ts';
 import { SharedPages, type HeldVersion, type TableNotice, type WrittenPages } from '../pages/index.ts';
@@ -28,6 +29,8 @@ export interface LocalSqliteOptions {
   readonly maxMs?: number;
   /** Whether the connection is dedicated to one client, which allows transactions, temporary tables and settings. */
   readonly ownsConnection?: boolean;
+  /** Opens the node's page file. Default: through the host of this thread. */
+  readonly openFile?: OpenBlocking | undefined;
 }
 
 const MAX_ATTEMPTS = 2;
@@ -107,7 +110,7 @@ export class InProcessReplica {
     this.#mailbox = this.#openMailbox();
     this.#pages = new SharedPages(
       () => this.#mailbox.take() as TableNotice | undefined,
-      owner.host.blockingFile,
+      options.openFile ?? owner.host.blockingFile,
       owner.spare,
     );
   }

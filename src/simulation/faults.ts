@@ -31,6 +31,8 @@ export interface Fault {
   readonly at: number;
   /** The kinds of operations that match. Default: all. */
   readonly kinds?: readonly OperationKind[];
+  /** The name of the file whose operations match. Default: all files. */
+  readonly file?: string;
   /** Whether all later matching operations fail too, until `heal`. */
   readonly repeat?: boolean;
 }
@@ -64,11 +66,12 @@ export class FaultPlan {
   }
 
   /** Counts an operation. Returns the error code if it must fail. */
-  next(kind: OperationKind): Fault['code'] | undefined {
+  next(kind: OperationKind, path = ''): Fault['code'] | undefined {
     let code: Fault['code'] | undefined;
     for (const entry of this.#faults) {
-      const { kinds, repeat = false } = entry.fault;
+      const { kinds, file, repeat = false } = entry.fault;
       if (kinds !== undefined && !kinds.includes(kind)) continue;
+      if (file !== undefined && !path.endsWith(`/${file}`)) continue;
       if (entry.fault.code === 'ENOSPC' && !needsSpace(kind)) continue;
       entry.countdown--;
       if (entry.countdown === 0 || (repeat && entry.countdown < 0)) code ??= entry.fault.code;

@@ -101,7 +101,7 @@ export class SimulatedFile implements File {
     const { disk } = this.#process;
     const content = this.#content;
     const begin = (kind: OperationKind): void => {
-      const code = this.#closed ? 'OTHER' : this.#process.nextFault(kind);
+      const code = this.#closed ? 'OTHER' : this.#process.nextFault(kind, path);
       if (code !== undefined) throw simulatedError(code, path);
     };
     const write = (source: Uint8Array, offset: number): void => {
@@ -113,9 +113,10 @@ export class SimulatedFile implements File {
       content.write([source], offset);
     };
     return this.#process.share(path, {
-      read(target, offset) {
+      read: (target, offset) => {
         begin('read');
         target.fill(0, content.read(target, offset));
+        this.#process.afterRead(target);
       },
       write,
       truncate(size) {

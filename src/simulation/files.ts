@@ -51,6 +51,7 @@ export class SimulatedFiles implements Files, Performer {
   readonly #options: SimulatedFilesOptions;
   readonly #random: SeededRandom;
   readonly #faults = new FaultPlan();
+  readonly #flips = new FaultPlan();
   readonly #place: Place;
   /** Operations that were called and have not taken effect yet. */
   readonly #waiting = new Set<Operation<unknown>>();
@@ -85,27 +86,39 @@ export class SimulatedFiles implements Files, Performer {
     return this.#faults.failures;
   }
 
-  nextFault(kind: OperationKind): Fault['code'] | undefined {
-    return this.#faults.next(kind);
+  nextFault(kind: OperationKind, path?: string): Fault['code'] | undefined {
+    return this.#faults.next(kind, path);
+  }
+
+  afterRead(target: Uint8Array): void {
+    if (this.#flips.next('read') !== undefined)
+      target[this.#random.below(target.length)]! ^= 1 << this.#random.below(8);
   }
 
   share(path: string, file: Omit<BlockingFile, 'handle'>): BlockingFile {
-    const shared = { ...file, handle: { descriptor: this.#shared.length, path } };
+    // Descriptors are negative, so that the real host rejects them.
+    const shared = { ...file, handle: { descriptor: ~this.#shared.length, path } };
     this.#shared.push(shared);
     return shared;
   }
 
   sharedFile({ descriptor }: FileHandle): BlockingFile {
-    return this.#shared[descriptor]!;
+    return this.#shared[~descriptor]!;
   }
 
   inject(fault: Fault): void {
     this.#faults.add(fault);
   }
 
+  /** Makes blocking reads succeed with one wrong bit. The file stays intact. */
+  flipBits(when: Pick<Fault, 'at' | 'repeat'>): void {
+    this.#flips.add({ ...when, code: 'EIO' });
+  }
+
   /** Removes all faults and the limit of the capacity. */
   heal(): void {
     this.#faults.clear();
+    this.#flips.clear();
     this.disk.capacity = Infinity;
   }
 
@@ -268,7 +281,7 @@ export class SimulatedFiles implements Files, Performer {
         this.#resolveStopped();
         return;
       }
-      const fault = this.#faults.next(kind);
+      const fault = this.#faults.next(kind, path);
       const latencyMs = this.#options.latencyMs?.(kind, size) ?? 0;
       this.#after(latencyMs / 2, true, () => {
         this.#waiting.delete(waiting);

@@ -44,7 +44,9 @@ export interface Performer {
   readonly disk: Disk;
   perform<Result>(operation: Operation<Result>): Promise<Result>;
   /** Counts a blocking operation. Returns an error code if it must fail. */
-  nextFault(kind: OperationKind): Fault['code'] | undefined;
+  nextFault(kind: OperationKind, path: string): Fault['code'] | undefined;
+  /** Counts a blocking read, and flips a bit of its result if that is due. */
+  afterRead(target: Uint8Array): void;
   /** Gives a file a handle, by which the threads of the process find it. */
   share(path: string, file: Omit<BlockingFile, 'handle'>): BlockingFile;
 }

@@ -5,7 +5,8 @@
  * the archive brings the cluster back.
  *
  * The clients are those of the simulation (`History`, `Worker`, `SyncWorker`), and the product's own client with its
- * repetitions. The last machines run an application with the synchronous driver instead of `serve`.
+ * repetitions. The last machines run an application with the synchronous driver instead of `serve`. Every second machine
+ * has its databases in the page file.
  */
 
 import { appendFileSync } from 'node:fs';
@@ -18,6 +19,7 @@ import { checkReplica, History, SCHEMA, Violation } from '../simulation/history.
 import { SimulatedClient } from '../simulation/simulated-client.ts';
 import { AnyCluster } from '../support/cluster/cluster.ts';
 import { SteadyWriter } from '../support/cluster/steady-writer.ts';
+import { MAIN } from '../support/paths.ts';
 import type { Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 import { ApplicationMachine } from './application-machine.ts';
@@ -26,6 +28,7 @@ import { Faults } from './faults.ts';
 import { Lan } from './lan.ts';
 import { loseCluster } from './lost-cluster.ts';
 import { Machine, type MachineOptions } from './machine.ts';
+import { checkPagedLog, PAGED_ENGINE, PAGED_SNAPSHOT_THRESHOLD, pagedMain } from './paging.ts';
 
 export interface ChaosOptions {
   readonly seed: number;
@@ -49,15 +52,16 @@ const APPLICATION_MACHINES = 2;
 const WRITTEN_MS = 5000;
 const VERIFIED_MS = 30_000;
 const POLL_MS = 100;
-/** Short times, so that roles change within a round. Snapshots, so that new members need them. */
+const SNAPSHOT_THRESHOLD = 1000;
+/** Short times, so that roles change within a round. A short log, so that new members need snapshots. */
 const ARGUMENTS = [
   ...['--insecure', '--replace-after-seconds', '4', '--remove-after-seconds', '12'],
-  ...['--snapshot-threshold', '1000', '--snapshot-trailing', '200'],
+  ...['--snapshot-trailing', '200'],
 ];
 /** The same for applications. */
 const NODE_OPTIONS = {
   ...{ insecure: true, roles: { replaceAfterMs: 4000, removeAfterMs: 12_000 } },
-  ...{ snapshotThreshold: 1000, snapshotTrailing: 200 },
+  ...{ snapshotTrailing: 200 },
 };
 
 const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms));
@@ -98,8 +102,9 @@ export class Chaos extends AnyCluster {
     const { nodes, seconds, seed, losesWrites } = this.#options;
     const names = Array.from({ length: nodes }, (_, number) => `n${number + 1}`);
     const lan = await Lan.create(names);
+    const paged = pagedMain();
     for (const [i, name] of names.entries())
-      this.#machines.push(this.#machine(lan, name, i >= nodes - APPLICATION_MACHINES));
+      this.#machines.push(this.#machine(lan, name, i >= nodes - APPLICATION_MACHINES, i % 2 === 0 ? paged : MAIN));
     await this.#each(machine => machine.start());
     await this.admin.found();
     await this.#whole();
@@ -140,16 +145,27 @@ export class Chaos extends AnyCluster {
     this.#count('rows of the client', writer.acknowledged.length);
     await this.#loseAll();
     await this.#each(machine => machine.stop());
+    const conversions = this.#machines.reduce((sum, { logFile }) => sum + checkPagedLog(logFile), 0);
+    if (conversions === 0) throw new Violation('no node has used its page file');
+    this.#count('conversions to the page file', conversions);
   }
 
-  #machine(lan: Lan, name: string, runsApplication: boolean): Machine {
+  #machine(lan: Lan, name: string, runsApplication: boolean, main: string): Machine {
+    const isPaged = main !== MAIN;
+    const snapshotThreshold = isPaged ? PAGED_SNAPSHOT_THRESHOLD : SNAPSHOT_THRESHOLD;
+    const args = [...ARGUMENTS, '--snapshot-threshold', String(snapshotThreshold), '--archive', this.#archive];
     const options: MachineOptions = {
-      ...{ lan, name, folder: this.#options.folder, args: [...ARGUMENTS, '--archive', this.#archive] },
+      ...{ lan, name, folder: this.#options.folder, main, args },
       servers: () => this.servers,
       died: error => this.#violated(error),
     };
     return runsApplication
-      ? new ApplicationMachine(options, { ...NODE_OPTIONS, archive: this.#archive })
+      ? new ApplicationMachine(options, {
+          ...NODE_OPTIONS,
+          snapshotThreshold,
+          archive: this.#archive,
+          ...(isPaged && { engine: PAGED_ENGINE }),
+        })
       : new Machine(options);
   }
 

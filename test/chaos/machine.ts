@@ -3,7 +3,6 @@
 import { spawn, type ChildProcess } from 'node:child_process';
 import { closeSync, cpSync, existsSync, openSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { MAIN } from '../support/paths.ts';
 import { within } from '../support/wait.ts';
 import type { Lan } from './lan.ts';
 
@@ -17,6 +16,8 @@ export interface MachineOptions {
   readonly name: string;
   /** The folder for the node's directory, the copy of it, and the log. */
   readonly folder: string;
+  /** The script of the command line. */
+  readonly main: string;
   readonly args: readonly string[];
   /** The addresses of all nodes. */
   readonly servers: () => readonly string[];
@@ -58,8 +59,8 @@ export class Machine {
 
   /** Resolves when the node accepts connections. */
   async start(): Promise<void> {
-    const { lan, name, args, servers, died } = this.#options;
-    const command = [process.execPath, MAIN, 'serve', '--address', this.address, '--dir', this.directory];
+    const { lan, name, main, args, servers, died } = this.#options;
+    const command = [process.execPath, main, 'serve', '--address', this.address, '--dir', this.directory];
     command.push('--join', servers().join(','), ...args);
     const log = openSync(this.logFile, 'a');
     const child = spawn('ip', [...lan.place(name), ...command], { stdio: ['ignore', 'pipe', log] });

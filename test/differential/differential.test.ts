@@ -10,7 +10,7 @@ import { test } from 'node:test';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { ROOT } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { EXECUTES, PATHS, SHARED } from './paths.ts';
+import { EXECUTES, PATHS, SHARED, type ExecutionPath } from './paths.ts';
 import { ROUTES } from './routes.ts';
 import { runRoute } from './run-route.ts';
 
@@ -24,18 +24,28 @@ interface Coverage {
   readonly result: { url: string; functions: { functionName: string; ranges: { count: number }[] }[] }[];
 }
 
-/** Returns `file function` for each function that has run, in any thread or process. */
-function functionsRun(directory: string): Set<string> {
-  const scripts = readdirSync(directory).flatMap(
-    name => (JSON.parse(readFileSync(path.join(directory, name), 'utf8')) as Coverage).result,
-  );
-  return new Set(
-    scripts.flatMap(({ url, functions }) =>
-      functions
-        .filter(({ ranges }) => ranges[0]!.count > 0)
-        .map(({ functionName }) => `${/dist\/src\/(.*)\.js$/.exec(url)?.[1]} ${functionName}`),
-    ),
-  );
+/** The number of calls in one thread, by `file function`. */
+type Calls = Map<string, number>;
+
+/** Returns the calls of each thread of each process. */
+function callsByThread(directory: string): Calls[] {
+  return readdirSync(directory).map(name => {
+    const calls: Calls = new Map();
+    const { result } = JSON.parse(readFileSync(path.join(directory, name), 'utf8')) as Coverage;
+    for (const { url, functions } of result) {
+      for (const { functionName, ranges } of functions) {
+        const key = `${/dist\/src\/(.*)\.js$/.exec(url)?.[1]} ${functionName}`;
+        calls.set(key, (calls.get(key) ?? 0) + ranges[0]!.count);
+      }
+    }
+    return calls;
+  });
+}
+
+function timesTaken({ file, witness, threadOf }: ExecutionPath, threads: readonly Calls[]): number {
+  return threads
+    .filter(calls => threadOf === undefined || timesTaken(PATHS[threadOf]!, [calls]) > 0)
+    .reduce((sum, calls) => sum + (calls.get(`${file} ${witness}`) ?? 0), 0);
 }
 
 for (const route of ROUTE === undefined ? Object.keys(ROUTES) : [ROUTE]) {
@@ -48,8 +58,9 @@ for (const route of ROUTE === undefined ? Object.keys(ROUTES) : [ROUTE]) {
       const outcome = await runRoute(t, { route, firstSeed: firstSeed + round * seeds, seeds, coverage });
       if ('difference' in outcome) assert.fail(outcome.difference);
       t.diagnostic(`${route}: ${JSON.stringify(outcome.counts)}`);
-      const run = coverage === undefined ? undefined : functionsRun(coverage);
-      missing = missing.filter(([, { file, witness }]) => !run!.has(`${file} ${witness}`));
+      const threads = coverage === undefined ? [] : callsByThread(coverage);
+      for (const [name, one] of missing) t.diagnostic(`${name}: ${timesTaken(one, threads)} times`);
+      missing = missing.filter(([, one]) => timesTaken(one, threads) === 0);
     }
     assert.deepEqual(
       missing.map(([name]) => name),

@@ -9,9 +9,19 @@ export interface ExecutionPath {
   readonly file: string;
   /** A function in that file that runs only on this path. */
   readonly witness: string;
+  /** The name of another path. The function must run in a thread that also takes that one. */
+  readonly threadOf?: string | undefined;
 }
 
-const path = (route: string, file: string, witness: string): ExecutionPath => ({ route, file, witness });
+const path = (route: string, file: string, witness: string, threadOf?: string): ExecutionPath => ({
+  route,
+  file,
+  witness,
+  threadOf,
+});
+const coldRead = (route: string, threadOf?: string): ExecutionPath =>
+  path(route, 'pages/page-pool', 'copyCold', threadOf);
+const spill = (route: string, threadOf?: string): ExecutionPath => path(route, 'pages/write-set', '#spill', threadOf);
 
 export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read on a shared connection': path('inline', 'engine/session/shared-read', 'streamRead'),
@@ -49,6 +59,22 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'optimistic transaction, replayed alone': path('optimistic', 'engine/session/concurrent-transaction', 'takeOver'),
   'transaction that ships pages': path('sync', 'engine/session/shipped-pages', 'shipPages'),
   'synchronous transaction at the leader': path('sync-fallback', 'sync/cluster/cursors', 'withNumbers'),
+
+  'cold read': coldRead('paged-inline', 'write in a group'),
+  'cold read on a runner': coldRead('paged-runners', 'read on a runner'),
+  'cold read in the thread of a client': coldRead('paged-local-reads', 'read in the thread of a client'),
+  'cold read in the thread of the synchronous driver': coldRead(
+    'paged-sync',
+    'read in the thread of the synchronous driver',
+  ),
+  'write that spills': spill('paged-inline'),
+  'read of a spilled page': path('paged-inline', 'pages/version-writer', 'read'),
+  'write that spills on a runner': spill('paged-runners', 'pages of a runner'),
+  'pages of a runner': path('paged-runners', 'pages/page-store', 'exportBatch'),
+  'optimistic transaction that spills': spill('paged-local-reads'),
+  'shipped pages that spill': spill('paged-sync', 'transaction that ships pages'),
+  eviction: path('paged-inline', 'pages/page-store', 'evict'),
+  'sweep of the page file': path('paged-inline', 'pages/slots', '#finishSweep'),
 };
 
 /** Calls that run a client's statement or publish a version. */
@@ -57,7 +83,6 @@ export const EXECUTES: RegExp = /\b(?:bindParameters|runRequest|runStatement|new
 /** Files with such calls that only serve the paths above. */
 export const SHARED: readonly string[] = [
   'engine/database/database',
-  'engine/database/gradual-write',
   'engine/database/write-group',
   'engine/rows/bind',
   'sync/cluster/local-statements',

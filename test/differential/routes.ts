@@ -5,6 +5,7 @@ import { connect } from '../../src/client/index.ts';
 import { acceptsFiles, LeaderAccess, sendPiece } from '../../src/client/internal.ts';
 import { nodeHost } from '../../src/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
+import { PAGE_SIZE } from '../../src/pages/index.ts';
 import Database from '../../src/sync/index.ts';
 import type { Patch } from '../support/builds/patched-build.ts';
 import { freePort } from '../support/ports.ts';
@@ -22,6 +23,19 @@ const RUNNERS: Engine = { maxFastMs: 0, maxFastWriteMs: 0, maxStepMs: 0, tempSpi
 /** Statements start on the main thread, and are stopped when SQLite first looks at the clock. */
 const HANDOVER: Engine = { maxFastMs: 1, maxFastWriteMs: 1, maxStepMs: 0 };
 const READ_HANDOVER: Engine = { ...INLINE, maxFastMs: 1 };
+
+/**
+ * Pages are evicted to the page file every few entries, and larger transactions spill. With so small a cache, SQLite
+ * also reads spilled pages back.
+ */
+const PAGED: Engine = {
+  flushBytes: 4 * PAGE_SIZE,
+  spillBytes: 4 * PAGE_SIZE,
+  cacheBytes: 2 * PAGE_SIZE,
+  sqlite: { cacheKib: 16 },
+};
+const snapshotsOf = ({ flushBytes }: Engine): Pick<NodeOptions, 'snapshotThreshold'> =>
+  flushBytes === undefined ? {} : { snapshotThreshold: 5 };
 
 /** Options take whole milliseconds. This makes a limit of 1 ms end at once. */
 const NO_TIME: Patch = {
@@ -66,20 +80,24 @@ function serverRoute(
 ): Route {
   const start: Route['start'] = async (scope, directory) => {
     const [address, http] = [await freeAddress(), await freeAddress()];
-    const node = await Node.start({ address, directory, engine, http: { address: http } });
+    const node = await Node.start({ address, directory, engine, ...snapshotsOf(engine), http: { address: http } });
     scope.after(() => node.close());
     const open = async (database: string): Promise<Subject> => {
       if (api === 'http') return httpSubject(`http://${http}/${database}`);
       const reads = api === 'client' ? 'leader' : 'local';
       return clientSubject(await node.connect(database, { ...ONE_CONNECTION, reads }));
     };
-    const options = { transactions, hasFunctions: false, hasTime: engine === INLINE };
+    const options = { transactions, hasFunctions: false, hasTime: engine.maxFastMs === INLINE.maxFastMs };
     return async database => stageOf(address, database, await open(database), options);
   };
   return { start, patches: engine.maxFastMs === 1 ? [NO_TIME] : [] };
 }
 
-function syncRoute(process: 'primary' | 'secondary' | 'secondary without mirror', reads: 'local' | 'leader'): Route {
+function syncRoute(
+  process: 'primary' | 'secondary' | 'secondary without mirror',
+  reads: 'local' | 'leader',
+  engine: Engine = RUNNERS,
+): Route {
   const start: Route['start'] = async (scope, directory) => {
     const address = await freeAddress();
     if (process !== 'primary') await serve(scope, { address, directory });
@@ -89,7 +107,8 @@ function syncRoute(process: 'primary' | 'secondary' | 'secondary without mirror'
         address,
         directory,
         reads,
-        engine: RUNNERS,
+        engine,
+        ...snapshotsOf(engine),
         timeout: 60_000,
       });
       if (hasFunctions) db.function('twice', { safeIntegers: true }, (value: bigint) => 2n * value);
@@ -108,7 +127,7 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   handover: serverRoute(HANDOVER, 'locked'),
   'one-text': serverRoute(INLINE, 'one text'),
   'one-text-runners': serverRoute(RUNNERS, 'one text'),
-  'one-text-handover': serverRoute(HANDOVER, 'one text'),
+  'one-text-handover': serverRoute({ ...HANDOVER, ...PAGED }, 'one text'),
   optimistic: serverRoute(INLINE, 'optimistic'),
   'optimistic-read-handover': serverRoute(READ_HANDOVER, 'optimistic'),
   'optimistic-handover': serverRoute(HANDOVER, 'optimistic'),
@@ -119,6 +138,10 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'sync-leader-reads': syncRoute('primary', 'leader'),
   'sync-mirror': syncRoute('secondary', 'leader'),
   'sync-fallback': syncRoute('secondary without mirror', 'leader'),
+  'paged-inline': serverRoute({ ...INLINE, ...PAGED }, 'locked'),
+  'paged-runners': serverRoute({ ...RUNNERS, ...PAGED }, 'locked'),
+  'paged-local-reads': serverRoute({ ...INLINE, ...PAGED }, 'optimistic', 'local reads'),
+  'paged-sync': syncRoute('primary', 'local', { ...RUNNERS, ...PAGED }),
 };
 
 const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;

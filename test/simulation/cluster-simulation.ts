@@ -15,6 +15,8 @@ import { ClusterWorld, type Member } from './cluster-world.ts';
 import { History, type Violation } from './history.ts';
 import { LeaderFaults } from './leader-faults.ts';
 import { LocalReader } from './local-reader.ts';
+import { countPageEvents } from './page-events.ts';
+import { Paging } from './paging.ts';
 import { OnceCounter } from '../support/client/once-counter.ts';
 import type { SimulationOptions, SimulationReport } from './simulation.ts';
 import { SimulatedClient } from './simulated-client.ts';
@@ -37,6 +39,8 @@ const COUNTER_MS = 1000;
 const QUIET_MS = 2000;
 /** All nodes have what the leader has by then. */
 const SAME_MS = 60_000;
+/** A leader without a majority has stepped down by then. */
+const DEPOSED_MS = 700;
 const WRITE_MS = 30_000;
 /** Log messages that show what the cluster does by itself. */
 const COUNTED = [
@@ -68,6 +72,7 @@ class ClusterSimulation {
   readonly #options: SimulationOptions;
   readonly #random: SeededRandom;
   readonly #world: ClusterWorld;
+  readonly #paging: Paging | undefined;
   readonly #histories = DATABASES.map(name => new History(name));
   readonly #workers: Worker[];
   readonly #hash = createHash('sha256');
@@ -91,6 +96,7 @@ class ClusterSimulation {
     const random = streamOf(seed, 'simulation');
     const latencies = streamOf(seed, 'latencies');
     this.#random = random;
+    this.#paging = Paging.of(options);
     this.#managesRoles = streamOf(seed, 'roles').chance(0.5);
     this.#hasRunners = options.onRunners ?? seed % 5 === 0;
     const runners = streamOf(seed, 'runners');
@@ -107,6 +113,7 @@ class ClusterSimulation {
         nodes: random.pick(this.#managesRoles ? NODES_WITH_ROLES : NODES),
         snapshotThreshold: random.pick([0, 10, 50, 200]),
         snapshotTrailing: random.pick([0, 5, 100]),
+        ...this.#paging?.options,
         roles: this.#managesRoles ? { replaceAfterMs: REPLACE_AFTER_MS, removeAfterMs: REMOVE_AFTER_MS } : undefined,
         // Mostly little: memory of entries is used again, and followers that lag are sent what is read from the disk.
         logCacheBytes: streamOf(seed, 'cache').pick([0, 100_000, 32 * 2 ** 20]),
@@ -162,9 +169,11 @@ class ClusterSimulation {
 
   async run(): Promise<void> {
     const { scheduler, violation } = this.#world;
+    const stopCounting = countPageEvents(what => this.#count(what));
     try {
       await scheduler.run(Promise.race([this.#live(), violation]));
     } finally {
+      stopCounting();
       this.#applications?.close();
       for (const { acknowledged, refused, found, reads } of this.#histories) {
         for (const [what, count] of Object.entries({ acknowledged, refused, found, reads })) this.#count(what, count);
@@ -207,6 +216,8 @@ class ClusterSimulation {
     const bias = this.#random.pick(LEADER_BIASES);
     this.#runnersHang = true;
     for (let step = 0; step < steps; step++) {
+      if (this.#paging?.isFaultDue() === true) this.#pageFault(this.#paging);
+      if (this.#paging?.isInterruptionDue() === true) await Promise.race([this.#interruptVacuum(), broken]);
       const isAroundLeader = this.#random.chance(bias);
       const happening = isAroundLeader
         ? this.#random.pick(aroundLeader).call(faults)
@@ -380,6 +391,20 @@ class ClusterSimulation {
   async #shrink(): Promise<void> {
     const { address } = this.#someone();
     this.#attempt(this.#vacuum(address, this.#random.pick(DATABASES)), 'shrunk');
+  }
+
+  /** The leader loses its majority, often between the parts of a transaction that has spilled. */
+  async #interruptVacuum(): Promise<void> {
+    const world = this.#world;
+    const leader = world.leader();
+    if (leader === undefined) return;
+    this.#attempt(this.#vacuum(leader.address, this.#random.pick(DATABASES)), 'shrunk');
+    await world.sleep(this.#random.float() * this.#random.pick([30, 150]));
+    this.#note(`${leader.machine} is cut off during a large transaction`);
+    const others = world.members.filter(member => member !== leader).map(({ machine }) => machine);
+    world.network.partition([leader.machine], others);
+    await world.sleep(DEPOSED_MS);
+    world.network.heal();
   }
 
   async #vacuum(address: string, database: string): Promise<void> {
@@ -601,6 +626,15 @@ class ClusterSimulation {
     member.host.files.inject({ code, at: 1 + this.#random.below(30), repeat: this.#random.chance(0.3) });
   }
 
+  #pageFault(paging: Paging): void {
+    const member = this.#someone();
+    if (member.node === undefined) return;
+    const fault = paging.injectFault(member.host.files);
+    this.#note(`${fault} on ${member.machine}`);
+    this.#count(fault);
+    this.#hasFaults = member.hasFaults = true;
+  }
+
   #someone(): Member {
     const leader = this.#world.leader();
     return leader !== undefined && this.#random.chance(0.5) ? leader : this.#random.pick(this.#world.members);
@@ -613,6 +647,8 @@ class ClusterSimulation {
   #note(what: string): void {
     const line = `${this.#world.scheduler.nowMs.toFixed(3)} ${what}`;
     this.#hash.update(line);
+    const violation = this.#paging?.violationIn(line);
+    if (violation !== undefined) this.#world.violated(violation);
     this.#options.onTrace?.(line);
   }
 }

@@ -3,7 +3,7 @@
 import { Cluster } from '../../src/client/admin/cluster.ts';
 import { clientChannels } from '../../src/client/tracing/events.ts';
 import { LeaderFinder } from '../../src/client/transport/leader.ts';
-import { defaultEngineOptions } from '../../src/engine/index.ts';
+import { AssertionError } from '../../src/lib/assert.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import type { Logger } from '../../src/host/types.ts';
 import type { SeededRandom } from '../../src/lib/random.ts';
@@ -16,6 +16,7 @@ import {
 } from '../../src/simulation/index.ts';
 import { checkReplica, Violation } from './history.ts';
 import { DIRECTORY } from './node-world.ts';
+import type { PageThresholds } from './paging.ts';
 import { SimulatedClient } from './simulated-client.ts';
 import { SHORT_TIMEOUTS, World } from './world.ts';
 
@@ -42,6 +43,7 @@ export interface ClusterWorldOptions {
   readonly roles?: RoleOptions | undefined;
   /** Transactions with more bytes of pages travel in parts (default: that of nodes). */
   readonly divideBytes?: number | undefined;
+  readonly thresholds?: PageThresholds | undefined;
   /** All reads run on runners. Returns whether a runner hangs from now on. */
   readonly runnerHangs?: (() => boolean) | undefined;
   readonly sabotage?: ((files: SimulatedFiles) => void) | undefined;
@@ -65,6 +67,8 @@ const ELECTION_MS = 30_000;
 const SPARE_ADDRESSES = ['x1.example:9001', 'x2.example:9001', 'x3.example:9001'];
 /** Records of what nodes of ours never do to each other. */
 const NEVER = ['a peer broke the protocol', 'a peer sent an invalid message: its connection was closed'];
+/** No fault of a simulation explains this. */
+const BROKEN_SQLITE = 'the SQL engine failed and is being restarted';
 
 export class Member {
   /** Changes when the node has lost its disk, or has moved. */
@@ -118,7 +122,7 @@ export class Member {
     this.failure = undefined;
     const { snapshotThreshold, snapshotTrailing, logCacheBytes, leases, roles = false, runnerHangs } = this.#options;
     if (runnerHangs !== undefined) host.threads.hangs = runnerHangs;
-    const { divideBytes = defaultEngineOptions.divideBytes } = this.#options;
+    const { divideBytes, thresholds } = this.#options;
     const onRunners =
       runnerHangs === undefined ? {} : { maxFastMs: 0, maxFastWriteMs: 0, maxStatementMs: 300, tempSpillBytes: 0 };
     const starting = Node.start({
@@ -135,11 +139,12 @@ export class Member {
       roles,
       archive: this.#options.objects && { to: 'archive', autoRestore: this.#options.autoRestore?.() },
       logger: this.#logger(),
-      engine: { ...defaultEngineOptions, ...SHORT_TIMEOUTS, ...onRunners, divideBytes },
+      engine: { ...SHORT_TIMEOUTS, ...onRunners, ...thresholds, divideBytes },
       onFailure: error => {
         this.failure = error;
         // A failing disk explains no programming error.
-        if (this.hasFaults && !(error instanceof TypeError)) this.#world.trace(`${this.machine} gave up`);
+        const isBug = [TypeError, RangeError, AssertionError].some(kind => error instanceof kind);
+        if (this.hasFaults && !isBug) this.#world.trace(`${this.machine} gave up`);
         else this.#world.violated(new Violation(`${this.machine} gave up: ${String(error)}`, { cause: error }));
       },
     });
@@ -208,7 +213,11 @@ export class Member {
       const { peer, reason, error } = fields as Record<string, unknown>;
       this.#world.violated(new Violation(`${this.machine}: ${message}: ${String(peer)} ${String(reason ?? error)}`));
     };
-    return { ...logger, warn };
+    const error: Logger['error'] = (fields, message) => {
+      logger.error(fields, message);
+      if (message === BROKEN_SQLITE) this.#world.violated(new Violation(`${this.machine}: ${JSON.stringify(fields)}`));
+    };
+    return { ...logger, warn, error };
   }
 }
 

@@ -2,7 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { closeWhileFull, startWhileFull, sweepCrashes, sweepFaults } from './node-sweep.ts';
+import { countPageEvents } from './page-events.ts';
+import { closeWhileFull, startWhileFull, sweepColdReads, sweepCrashes, sweepFaults } from './node-sweep.ts';
 
 test('a node that is killed or loses its power at any operation has all that was acknowledged', async () => {
   const operations = await sweepCrashes({ stride: 29 });
@@ -17,6 +18,26 @@ for (const code of ['ENOSPC', 'EIO'] as const) {
     });
   }
 }
+
+test('a node with a page file that crashes at any operation has all that was acknowledged', async t => {
+  const seen = new Set<string>();
+  t.after(countPageEvents(what => seen.add(what)));
+  await sweepCrashes({ stride: 47, paged: true });
+  for (const what of ['cold reads', 'spilled transactions', 'flushes', 'root files', 'sweeps']) {
+    assert.ok(seen.has(what), what);
+  }
+});
+
+for (const code of ['ENOSPC', 'EIO'] as const) {
+  test(`${code} at any write of a node with a page file: as promised to clients`, async () => {
+    for (const repeat of [false, true]) await sweepFaults(code, repeat, { stride: repeat ? 37 : 41, paged: true });
+  });
+}
+
+test('a failed read of the page file fails at most one statement, and loses nothing', async () => {
+  const reads = await sweepColdReads({ stride: 37 });
+  assert.ok(reads > 50, `${reads} reads`);
+});
 
 test('a node starts on a full disk, and serves reads', () => startWhileFull());
 

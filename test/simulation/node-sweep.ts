@@ -6,10 +6,19 @@
 
 import { DqliteError, messageOf } from '../../src/lib/errors.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
-import { SQLITE_ERROR, SQLITE_FULL, SQLITE_IOERR, SQLITE_IOERR_NOT_LEADER } from '../../src/lib/sqlite-codes.ts';
+import {
+  SQLITE_ERROR,
+  SQLITE_FULL,
+  SQLITE_IOERR,
+  SQLITE_IOERR_READ,
+  SQLITE_IOERR_NOT_LEADER,
+} from '../../src/lib/sqlite-codes.ts';
+import { PAGES } from '../../src/log/index.ts';
+import { PAGE_SIZE } from '../../src/pages/index.ts';
 import type { Fault, OperationKind, SimulatedFiles } from '../../src/simulation/index.ts';
 import { History, INSERT, SCHEMA, SUMMARY, Violation } from './history.ts';
 import { NodeWorld } from './node-world.ts';
+import type { PageThresholds } from './paging.ts';
 import type { SimulatedClient } from './simulated-client.ts';
 import { verifyHistory } from './world.ts';
 
@@ -18,21 +27,29 @@ export interface SweepOptions {
   readonly stride: number;
   /** Outcomes of a power failure that are looked at for each. */
   readonly outcomes?: number;
+  /** The database is in the page file, transactions spill, and the node has time to sweep and shrink the file. */
+  readonly paged?: boolean;
 }
 
 const WRITES = 9;
 /** An operation that fails is tried again each second; and then it may take a while. */
 const RECOVERY_MS = 5000;
 const WRITING: readonly OperationKind[] = ['create', 'write', 'sync', 'truncate', 'rename', 'remove', 'syncDirectory'];
+const PAGED: PageThresholds = { flushBytes: PAGE_SIZE, spillBytes: 8 * PAGE_SIZE, cacheBytes: 2 * PAGE_SIZE };
+/** The node maintains its page file at its ticks. */
+const UPKEEP_MS = 600;
 
 class Life {
   readonly world: NodeWorld;
   readonly #random: SeededRandom;
+  readonly #isPaged: boolean;
   #history = new History('x.db');
   hasTables = false;
 
-  constructor(seed: number) {
-    this.world = new NodeWorld({ seed, snapshotThreshold: 4, snapshotTrailing: 1, divideBytes: 8192 });
+  constructor(seed: number, isPaged = false) {
+    const thresholds = isPaged ? PAGED : undefined;
+    this.world = new NodeWorld({ seed, snapshotThreshold: 4, snapshotTrailing: 1, divideBytes: 8192, thresholds });
+    this.#isPaged = isPaged;
     this.#random = new SeededRandom(seed);
   }
 
@@ -53,6 +70,7 @@ class Life {
       await write(client, number);
       // Nothing of the log is needed for it, whatever is wrong with the disk.
       if (this.hasTables) await this.read(client);
+      if (this.#isPaged) await world.sleep(UPKEEP_MS);
     }
     client.close();
   }
@@ -85,8 +103,9 @@ class Life {
       );
       this.#history.acknowledge(transaction, place);
     } catch (error) {
-      // 13 is a promise, 10 leaves it open.
-      if (error instanceof DqliteError && error.sqliteCode === SQLITE_FULL) this.#history.refuse(transaction);
+      // These codes promise that nothing was written. SQLITE_IOERR leaves it open.
+      const code = error instanceof DqliteError ? error.sqliteCode : undefined;
+      if (code === SQLITE_FULL || code === SQLITE_IOERR_READ) this.#history.refuse(transaction);
       await this.#rollBack(client);
       throw error;
     }
@@ -132,9 +151,9 @@ class Life {
 }
 
 /** Ends the process, or the machine, at every operation. Gives how many there are. */
-export async function sweepCrashes({ stride, outcomes = 2 }: SweepOptions): Promise<number> {
+export async function sweepCrashes({ stride, outcomes = 2, paged }: SweepOptions): Promise<number> {
   for (let operation = 1, over = false; ; operation += stride) {
-    const life = new Life(operation);
+    const life = new Life(operation, paged);
     const { world, files } = life;
     files.stopAt(operation);
     try {
@@ -152,9 +171,13 @@ export async function sweepCrashes({ stride, outcomes = 2 }: SweepOptions): Prom
 }
 
 /** The disk fails at every operation that writes, once or from then on. Gives how many there are. */
-export async function sweepFaults(code: Fault['code'], repeat: boolean, { stride }: SweepOptions): Promise<number> {
+export async function sweepFaults(
+  code: Fault['code'],
+  repeat: boolean,
+  { stride, paged }: SweepOptions,
+): Promise<number> {
   for (let at = 1; ; at += stride) {
-    const life = new Life(at);
+    const life = new Life(at, paged);
     const { world, files } = life;
     files.inject({ code, at, repeat, kinds: WRITING });
     try {
@@ -168,10 +191,35 @@ export async function sweepFaults(code: Fault['code'], repeat: boolean, { stride
   }
 }
 
+/** Each read of the page file fails in turn. Only the statement that needs the page may fail. Returns the number of reads. */
+export async function sweepColdReads({ stride }: SweepOptions): Promise<number> {
+  for (let at = 1; ; at += stride) {
+    const life = new Life(at, true);
+    const { world, files } = life;
+    files.inject({ code: 'EIO', at, kinds: ['read'], file: PAGES });
+    const retried = async (work: () => Promise<void>): Promise<void> =>
+      work().catch((error: unknown) => {
+        if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_IOERR_READ) throw error;
+        return work();
+      });
+    const read = life.read.bind(life);
+    life.read = client => retried(() => read(client));
+    try {
+      await world.scheduler.run(
+        world.unlessStopped(life.live((client, number) => retried(() => life.write(client, number)))),
+      );
+      if (files.failureCount === 0) return at;
+      await world.scheduler.run(world.close().then(() => life.check()));
+    } catch (error) {
+      throw new Error(`EIO at read ${at} of the page file: ${messageOf(error)}`, { cause: error });
+    }
+  }
+}
+
 async function liveWithFault(life: Life, code: Fault['code']): Promise<void> {
   const { world, files } = life;
   let broken = false;
-  await life.live(async (client, number) => {
+  const living = life.live(async (client, number) => {
     try {
       await life.write(client, number);
     } catch (error) {
@@ -185,6 +233,7 @@ async function liveWithFault(life: Life, code: Fault['code']): Promise<void> {
       await world.answered(untilWritten(life, client, number), 'a write after there is space again', RECOVERY_MS);
     }
   });
+  await world.unlessStopped(living);
   // The clean end may be what the fault hits.
   await world.close(true);
   world.host.files.heal();
@@ -255,6 +304,8 @@ function expectAnswer(error: unknown, code: Fault['code'], broken: boolean): voi
       : broken
         ? [SQLITE_IOERR, SQLITE_IOERR_NOT_LEADER, SQLITE_ERROR]
         : [SQLITE_IOERR];
+  // A transaction that cannot spill exceeds its memory limit, whatever is wrong with the disk.
+  if (found === SQLITE_FULL && messageOf(error).includes('they cannot be written to disk')) return;
   if (found === undefined || !allowed.includes(found)) throw error;
 }
 

@@ -1,11 +1,11 @@
 /** One node on a simulated machine, with what its clients and its operator see of it: starts, ends, log records. */
 
 import { Node } from '../../src/node/index.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
+import { DqliteError, messageOf } from '../../src/lib/errors.ts';
 import type { SeededRandom } from '../../src/lib/random.ts';
 import { simulatedHost, type SimulatedFiles, type SimulatedHost } from '../../src/simulation/index.ts';
-import { defaultEngineOptions } from '../../src/engine/index.ts';
 import { Violation } from './history.ts';
+import type { PageThresholds } from './paging.ts';
 import { SimulatedClient } from './simulated-client.ts';
 import { SHORT_TIMEOUTS, World } from './world.ts';
 
@@ -24,17 +24,22 @@ export interface WorldOptions {
   readonly fileLatencyMs?: (random: SeededRandom) => number;
   /** Transactions with more bytes of pages travel in parts (default: that of nodes). */
   readonly divideBytes?: number;
+  readonly thresholds?: PageThresholds | undefined;
 }
 
 /** A node that waited for space would try again within this time. */
 const CLOSED_MS = 1100;
+/** A node must stop if it cannot sync its page file, or cannot read pages that it has to replicate or apply. */
+const FATAL_FAULT = /the page file could not be synced|pages: input\/output error \(simulated\)|has a wrong checksum/;
 
 export class NodeWorld extends World {
   host: SimulatedHost;
   node: Node | undefined = undefined;
   /** The disk has failed where the node must not try again: the next start closes what is open. */
   #mayLeaveOpen = false;
-  /** Errors with which a node gave up. */
+  /** Whether the running node has stopped because of a fault in its page file. */
+  hasStopped = false;
+  /** All other errors with which a node gave up. */
   readonly failures: unknown[] = [];
   readonly #options: WorldOptions;
 
@@ -50,9 +55,15 @@ export class NodeWorld extends World {
 
   /** Starts a node on the present host. Rejects with DqliteError. */
   async start(): Promise<Node> {
-    this.#mayLeaveOpen = false;
-    const { seed: _seed, sabotage: _sabotage, fileLatencyMs: _latency, divideBytes, ...options } = this.#options;
-    const divided = divideBytes === undefined ? {} : { divideBytes };
+    this.#mayLeaveOpen = this.hasStopped = false;
+    const {
+      seed: _seed,
+      sabotage: _sabotage,
+      fileLatencyMs: _latency,
+      divideBytes,
+      thresholds,
+      ...options
+    } = this.#options;
     const starting = Node.start({
       ...options,
       id: 1n,
@@ -63,8 +74,11 @@ export class NodeWorld extends World {
       logger: this.logger('node', fields => {
         if ('triedAgain' in fields && fields.triedAgain === false) this.#mayLeaveOpen = true;
       }),
-      engine: { ...defaultEngineOptions, ...SHORT_TIMEOUTS, ...divided },
-      onFailure: error => this.failures.push(error),
+      engine: { ...SHORT_TIMEOUTS, ...thresholds, divideBytes },
+      onFailure: error => {
+        if (FATAL_FAULT.test(messageOf(error))) this.hasStopped = true;
+        else this.failures.push(error);
+      },
     });
     this.node = await this.answered(starting, 'the start of the node');
     return this.node;
@@ -82,6 +96,15 @@ export class NodeWorld extends World {
     }
   }
 
+  /** Ignores the errors that clients get from a node that has stopped because of its page file. */
+  async unlessStopped(work: Promise<void>): Promise<void> {
+    try {
+      await work;
+    } catch (error) {
+      if (!this.hasStopped || !(error instanceof DqliteError)) throw error;
+    }
+  }
+
   /** The process is killed, or the machine loses its power; another process can be started at once. */
   end(how: 'kill' | 'crash'): void {
     this.node = undefined;
@@ -94,10 +117,11 @@ export class NodeWorld extends World {
   }
 
   /**
-   * A clean end, after which the directory has no open segments and is left alone. With `broken` the disk has failed:
+   * A clean end, after which the directory has no open segments and is left alone. With `isBroken` the disk has failed:
    * the node ends all the same.
    */
-  async close(broken = false): Promise<void> {
+  async close(isBroken = false): Promise<void> {
+    const broken = isBroken || this.hasStopped;
     const closing = this.answered(this.node!.close(), 'the clean end of the node');
     await (broken ? closing.catch(isDiskError) : closing);
     this.node = undefined;

@@ -16,6 +16,8 @@ import type { SeededRandom } from '../../src/lib/random.ts';
 import { SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { Violation } from './history.ts';
+import { countPageEvents } from './page-events.ts';
+import { Paging } from './paging.ts';
 import type { SimulationOptions, SimulationReport } from './simulation.ts';
 
 export const DEFAULT_LOSSES = 3;
@@ -49,6 +51,7 @@ class RecoverySimulation {
   readonly #random: SeededRandom;
   readonly #objects: SimulatedObjects;
   readonly #world: ClusterWorld;
+  readonly #paging: Paging | undefined;
   /** All acknowledged rows, and how many of them are known to be archived. */
   #rows: string[] = [];
   #archived = 0;
@@ -64,6 +67,7 @@ class RecoverySimulation {
     const { seed } = options;
     const random = (this.#random = streamOf(seed, 'recovery'));
     this.#options = options;
+    this.#paging = Paging.of(options);
     const objects = (this.#objects = new SimulatedObjects(streamOf(seed, 'objects')));
     objects.delayMs = ({ kind, names }) =>
       kind === 'write' && names[0]!.includes('/state/')
@@ -76,6 +80,8 @@ class RecoverySimulation {
         ...{ seed, nodes: random.pick([1, 3, 3, 3, 5, 5]), listed: LISTED, roles: {}, objects },
         autoRestore: () => this.#autoRestore,
         ...{ snapshotThreshold: 0, snapshotTrailing: 1000, logCacheBytes: 2 ** 20 },
+        // With few trailing entries, new members and the archive need the root files.
+        ...(this.#paging && { ...this.#paging.options, snapshotTrailing: 1 }),
         ...{ fileLatencyMs: source => 0.02 + source.float() * 0.4, latencyMs: () => 0.2 + random.float() * 20 },
       },
       line => this.#note(line),
@@ -87,7 +93,8 @@ class RecoverySimulation {
   }
 
   run(): Promise<void> {
-    return this.#world.scheduler.run(Promise.race([this.#live(), this.#world.violation]));
+    const stopCounting = countPageEvents(what => (this.counts[what] = (this.counts[what] ?? 0) + 1));
+    return this.#world.scheduler.run(Promise.race([this.#live(), this.#world.violation])).finally(stopCounting);
   }
 
   async #live(): Promise<void> {
@@ -176,6 +183,10 @@ class RecoverySimulation {
       const member = random.pick(world.members);
       if (!member.isRunning || member.failure !== undefined) this.#start(member);
       else if (random.chance(0.4)) this.#faults[random.pick(Object.keys(this.#faults))]!(member);
+      if (member.node !== undefined && this.#paging?.isFaultDue() === true) {
+        member.hasFaults = true;
+        this.#count(this.#paging.injectFault(member.host.files));
+      }
       await world.sleep(random.float() * random.pick([10, 300, 3000]));
     }
     this.#hasFaults = false;
@@ -318,6 +329,8 @@ class RecoverySimulation {
     const line = `${scheduler.nowMs.toFixed(3)} ${what}`;
     this.#hash.update(line);
     this.#options.onTrace?.(line);
+    const violation = this.#paging?.violationIn(line);
+    if (violation !== undefined) this.#world.violated(violation);
     const danger = this.#hasFaults ? DANGERS.find(([message]) => what.endsWith(message)) : undefined;
     if (danger === undefined || this.#random.chance(0.6)) return;
     const member = members.find(({ machine }) => what.startsWith(`${machine} `))!;

@@ -64,7 +64,7 @@ class Process {
     });
     this.#databases.started();
     const share = (name: string, port: MessagePort): void => this.#databases.share(name, port);
-    this.#near = new LocalConnection({ share } as NodeThread, database);
+    this.#near = new LocalConnection({ share } as NodeThread, database, host.blockingFile);
   }
 
   kill(): void {

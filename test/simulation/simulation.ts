@@ -11,6 +11,8 @@ import { SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT, SQLITE_FULL, SQLITE_IOERR } from '..
 import { streamOf, type OperationKind, type SimulatedFiles } from '../../src/simulation/index.ts';
 import { History, SUMMARY, Violation } from './history.ts';
 import { ADDRESS, NodeWorld } from './node-world.ts';
+import { countPageEvents } from './page-events.ts';
+import { Paging } from './paging.ts';
 import { SimulatedClient } from './simulated-client.ts';
 import { verifyHistory } from './world.ts';
 import { Worker, type Surroundings } from './worker.ts';
@@ -26,6 +28,8 @@ export interface SimulationOptions {
   readonly readsLocally?: boolean;
   /** In clusters: callers add to a counter by `once` (default: in every thirteenth seed). */
   readonly countsOnce?: boolean;
+  /** The page file has thresholds of a few pages, and faults (default: in every third seed). */
+  readonly paged?: boolean;
   /** Gets every line of the trace. */
   readonly onTrace?: (line: string) => void;
 }
@@ -64,6 +68,7 @@ class Simulation {
   readonly #options: SimulationOptions;
   readonly #random: SeededRandom;
   readonly #world: NodeWorld;
+  readonly #paging: Paging | undefined;
   readonly #histories = DATABASES.map(name => new History(name));
   readonly #workers: Worker[];
   readonly #hash = createHash('sha256');
@@ -72,18 +77,21 @@ class Simulation {
   #before = this.#state;
   /** How much slower than usual the disk is. */
   #slowness = 1;
+  #violation: Violation | undefined = undefined;
 
   constructor(options: SimulationOptions) {
     this.#options = options;
     const { seed, sabotage } = options;
     const random = streamOf(seed, 'simulation');
     this.#random = random;
+    this.#paging = Paging.of(options);
     this.#world = new NodeWorld(
       {
         seed,
         sabotage,
         snapshotThreshold: random.pick([0, 10, 50, 200]),
         snapshotTrailing: random.pick([0, 5, 100]),
+        ...this.#paging?.options,
         // The largest transactions change some twenty pages.
         ...streamOf(seed, 'parts').pick([{ divideBytes: 8192 }, { divideBytes: 20_480 }, {}]),
         fileLatencyMs: source => (0.02 + source.float() * 0.4) * this.#slowness,
@@ -95,7 +103,10 @@ class Simulation {
       net: this.#world.clientHost.net,
       sleep: ms => this.#world.sleep(ms),
       answered: (work, what) => this.#world.answered(work, what),
-      explains: what => what !== 'failover' && what !== 'hanging' && (this.#state[what] || this.#before[what]),
+      explains: what =>
+        what !== 'failover' &&
+        what !== 'hanging' &&
+        (this.#state[what] || this.#before[what] || this.#world.hasStopped),
       trace: line => this.#note(line),
     };
     this.#workers = Array.from({ length: 2 + random.below(7) }, (_, number) => {
@@ -110,9 +121,12 @@ class Simulation {
 
   async run(): Promise<void> {
     const { scheduler } = this.#world;
+    const stopCounting = countPageEvents(what => this.#count(what));
     try {
       await scheduler.run(this.#live());
+      if (this.#violation !== undefined) throw this.#violation;
     } finally {
+      stopCounting();
       for (const { acknowledged, refused, found, reads } of this.#histories) {
         for (const [what, count] of Object.entries({ acknowledged, refused, found, reads })) this.#count(what, count);
       }
@@ -131,7 +145,7 @@ class Simulation {
       await Promise.race([this.#life(), broken]);
       await Promise.race([this.#end(), broken]);
     }
-    await Promise.race([this.#progress(), broken]);
+    await Promise.race([this.#world.unlessStopped(this.#progress()), broken]);
     for (const worker of this.#workers) worker.stop();
     await this.#world.answered(working, 'the end of the clients');
     await this.#world.close();
@@ -167,11 +181,17 @@ class Simulation {
     this.#world.host.files.heal();
     this.#note('started');
     this.#count('starts');
+    await this.#world.unlessStopped(this.#verify());
+    this.#noFailures();
+    if (!this.#world.hasStopped) return;
+    await this.#end();
+  }
+
+  async #verify(): Promise<void> {
     for (const history of this.#histories) {
       await verifyHistory(this.#world, history);
       this.#note(`verified ${history.newest}`);
     }
-    this.#noFailures();
   }
 
   /** Some time with clients, and what happens in it. */
@@ -183,6 +203,7 @@ class Simulation {
     while (scheduler.nowMs < endMs) {
       await this.#world.sleep(random.float() * (endMs - scheduler.nowMs + 1));
       if (random.chance(0.6)) await random.pick(happenings).call(this);
+      if (this.#paging?.isFaultDue() === true) this.#pageFault(this.#paging);
     }
   }
 
@@ -190,6 +211,10 @@ class Simulation {
     const how = this.#random.pick(['kill', 'crash', 'crash', 'close'] as const);
     this.#note(how);
     this.#count(how);
+    if (this.#world.hasStopped) {
+      this.#count('stops because of the page file');
+      this.#state.closing = this.#state.error = true;
+    }
     if (how === 'close') {
       this.#state.closing = true;
       const { full, error } = this.#state;
@@ -259,7 +284,7 @@ class Simulation {
     await this.#world.sleep(this.#random.float() * this.#random.pick([10, 500, 3000]));
     files.heal();
     this.#note('there is space again');
-    await this.#progress();
+    await this.#world.unlessStopped(this.#progress());
   }
 
   async #fault(): Promise<void> {
@@ -277,6 +302,13 @@ class Simulation {
     files.inject({ code, at, repeat: this.#random.chance(0.5), kinds: this.#random.chance(0.5) ? ['sync'] : WRITING });
   }
 
+  #pageFault(paging: Paging): void {
+    const fault = paging.injectFault(this.#world.host.files);
+    this.#note(fault);
+    this.#count(fault);
+    this.#state.error = this.#state.full = true;
+  }
+
   #noFailures(): void {
     const [failure] = this.#world.failures;
     if (failure !== undefined) throw new Violation(`the node gave up: ${messageOf(failure)}`, { cause: failure });
@@ -289,6 +321,7 @@ class Simulation {
   #note(what: string): void {
     const line = `${this.#world.scheduler.nowMs.toFixed(3)} ${what}`;
     this.#hash.update(line);
+    this.#violation ??= this.#paging?.violationIn(line);
     this.#options.onTrace?.(line);
   }
 }

@@ -12,6 +12,7 @@ import {
   SQLITE_IOERR,
   SQLITE_IOERR_LEADERSHIP_LOST,
   SQLITE_IOERR_NOT_LEADER,
+  SQLITE_IOERR_READ,
   SQLITE_NOTFOUND,
 } from '../../src/lib/sqlite-codes.ts';
 import { INSERT, INSERT_NEXT, SUMMARY, Violation, type History, type Transaction } from './history.ts';
@@ -130,6 +131,7 @@ export class Worker {
       sqliteCode === SQLITE_ABORT_ROLLBACK ||
       (sqliteCode === SQLITE_FULL && full) ||
       (DOUBTFUL.includes(sqliteCode) && (broken || full)) ||
+      (sqliteCode === SQLITE_IOERR_READ && broken) ||
       (sqliteCode === SQLITE_IOERR_NOT_LEADER && (broken || closing)) ||
       (sqliteCode === SQLITE_INTERRUPT && this.#surroundings.explains('hanging')) ||
       (LEADERSHIP.includes(sqliteCode) && failover);
@@ -148,7 +150,8 @@ export class Worker {
     } catch (failure) {
       // 1: the transaction has ended already, or there was none.
       if (!(failure instanceof DqliteError)) throw failure;
-      const known = failover ? [1, ...LEADERSHIP] : [1];
+      // The response can wait for the commit of other clients' writes, and then shares their error.
+      const known = [1, SQLITE_FULL, SQLITE_IOERR, ...(failover ? LEADERSHIP : [])];
       if (!isOver(failure) && !known.includes(failure.sqliteCode ?? 1)) throw failure;
       if (failure.sqliteCode !== 1) await this.#failed(failure);
     }
@@ -164,7 +167,7 @@ export class Worker {
       const code = error instanceof DqliteError ? error.sqliteCode : undefined;
       // Of a script some statements may have run before this node stopped leading.
       const isRefused = code === SQLITE_IOERR_NOT_LEADER ? what !== 'script' : !DOUBTFUL.includes((code ?? 10) & 0xff);
-      if (isRefused) this.#history.refuse(transaction);
+      if (isRefused || code === SQLITE_IOERR_READ) this.#history.refuse(transaction);
       throw error;
     }
     trace(`${this.name} wrote ${transaction.id} at ${place}`);

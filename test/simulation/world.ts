@@ -1,7 +1,7 @@
 /** What all simulated worlds have: time, a network, a machine with clients on it, and a limit for everything that is awaited. */
 
 import type { Logger } from '../../src/host/types.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
+import { DqliteError, messageOf } from '../../src/lib/errors.ts';
 import { SQLITE_FULL } from '../../src/lib/sqlite-codes.ts';
 import {
   Scheduler,
@@ -63,6 +63,7 @@ export abstract class World {
       (fields: object, message: string): void => {
         note(fields);
         this.trace(`${name} ${level}: ${message}`);
+        if ('error' in fields) this.trace(`${name} cause: ${messageOf(fields.error)}`);
       };
     return { debug() {}, info: at('info'), warn: at('warn'), error: at('error'), fatal: at('fatal') };
   }

@@ -2,20 +2,30 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { sweepCrashes, sweepFaults } from '../simulation/node-sweep.ts';
+import { sweepColdReads, sweepCrashes, sweepFaults } from '../simulation/node-sweep.ts';
 
-test('a crash at every operation of a node', async t => {
-  const operations = await sweepCrashes({ stride: 1, outcomes: 6 });
-  t.diagnostic(`${operations} operations`);
-  assert.ok(operations > 60);
-});
+for (const paged of [false, true]) {
+  const node = paged ? 'a node with a page file' : 'a node';
 
-for (const code of ['ENOSPC', 'EIO'] as const) {
-  for (const repeat of [false, true]) {
-    test(`${code} at every write of a node${repeat ? ' and later ones' : ''}`, async t => {
-      const operations = await sweepFaults(code, repeat, { stride: 1 });
-      t.diagnostic(`${operations} operations`);
-      assert.ok(operations > 20);
-    });
+  test(`a crash at every operation of ${node}`, async t => {
+    const operations = await sweepCrashes({ stride: 1, outcomes: 6, paged });
+    t.diagnostic(`${operations} operations`);
+    assert.ok(operations > 60);
+  });
+
+  for (const code of ['ENOSPC', 'EIO'] as const) {
+    for (const repeat of [false, true]) {
+      test(`${code} at every write of ${node}${repeat ? ' and later ones' : ''}`, async t => {
+        const operations = await sweepFaults(code, repeat, { stride: 1, paged });
+        t.diagnostic(`${operations} operations`);
+        assert.ok(operations > 20);
+      });
+    }
   }
 }
+
+test('EIO at every read of the page file', async t => {
+  const reads = await sweepColdReads({ stride: 1 });
+  t.diagnostic(`${reads} reads`);
+  assert.ok(reads > 50);
+});

@@ -7,6 +7,7 @@
 import { nodeHost } from '../../host/index.ts';
 import { compile, LocalStatementCache } from '../../engine/local.ts';
 import { LocalSqlite, type HeldVersion, type InProcessReplica, type WrittenPages } from '../../local/index.ts';
+import type { OpenBlocking } from '../../lib/blocking-file.ts';
 import { scanSql } from '../../lib/sql/statements.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import {
@@ -73,10 +74,15 @@ export class LocalConnection {
   /** Whether to apply `PRAGMA defer_foreign_keys` to the next transaction. */
   defersKeys = false;
 
-  constructor(thread: NodeThread, database: string) {
+  /** `openFile` is for simulated nodes, whose page file is not a real file. */
+  constructor(thread: NodeThread, database: string, openFile?: OpenBlocking) {
     sqlite ??= new LocalSqlite(nodeHost(), LIMITS);
     // No time limit: a synchronous application expects to block until its read finishes.
-    this.#replica = sqlite.open(port => thread.share(database, port), { maxMs: Infinity, ownsConnection: true });
+    this.#replica = sqlite.open(port => thread.share(database, port), {
+      maxMs: Infinity,
+      ownsConnection: true,
+      openFile,
+    });
     this.#compiled = new LocalStatementCache(this.#replica);
   }
 

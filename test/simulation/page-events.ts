@@ -1,0 +1,55 @@
+/** Counts what nodes do with their page files, so that tests can require that it happens. */
+
+import { Databases } from '../../src/engine/database/databases.ts';
+import { Flusher } from '../../src/engine/database/flusher.ts';
+import { PageStorage } from '../../src/log/page-storage.ts';
+import { ReceivedPages } from '../../src/log/received-pages.ts';
+import { SnapshotRoots } from '../../src/log/snapshot-roots.ts';
+import { Log } from '../../src/log/index.ts';
+import { Flush, PageStore, PinnedPages, SharedPages, WriteSet } from '../../src/pages/index.ts';
+
+type Count = (what: string) => void;
+type Method = (...values: never[]) => unknown;
+
+/** Calls `seen` after each call of a method that does not throw. Returns a function that restores the method. */
+function watch<Name extends string, Target extends Record<Name, Method>>(
+  { prototype }: { readonly prototype: Target },
+  name: Name,
+  seen: (result: ReturnType<Target[Name]>, target: Target) => unknown,
+): () => void {
+  const method = prototype[name];
+  prototype[name] = function (this: Target, ...values: never[]) {
+    const result = method.apply(this, values) as ReturnType<Target[Name]>;
+    seen(result, this);
+    return result;
+  } as Target[Name];
+  return () => (prototype[name] = method);
+}
+
+/** Counts the events of all nodes in this thread, until the returned function is called. */
+export function countPageEvents(count: Count): () => void {
+  const after = <Result>(work: Promise<Result>, seen: (result: Result) => unknown): unknown =>
+    work.then(seen, () => {});
+  const restores = [
+    watch(PageStore, 'read', (isCold, { pool }) => {
+      if (isCold) count(pool.file!.isScanner ? 'cold reads of write runners' : 'cold reads');
+    }),
+    watch(PinnedPages, 'read', isCold => isCold && count('cold reads of read runners')),
+    watch(SharedPages, 'read', isCold => isCold && count('cold reads of local readers')),
+    watch(Flush, 'finish', () => count('flushes')),
+    watch(PageStore, 'seal', ({ hasSpilled }) => hasSpilled && count('spilled transactions')),
+    watch(PageStore, 'exportBatch', batch => 'stored' in batch && count('spilled transactions of runners')),
+    watch(WriteSet, 'link', isLinked => isLinked && count('spilled pages kept by a deposed leader')),
+    watch(SnapshotRoots, 'add', () => count('root files')),
+    watch(Log, 'openSnapshot', (_, log) => {
+      if (log.storedDatabases === undefined) return;
+      count(new Error().stack!.includes('uploadSnapshot') ? 'root files archived' : 'root files sent');
+    }),
+    watch(ReceivedPages, 'endDatabase', () => count('databases received into the page file')),
+    watch(PageStorage, 'sweep', swept => after(swept, () => count('sweeps'))),
+    watch(PageStorage, 'trim', isTrimmed => isTrimmed && count('page file truncations')),
+    watch(Flusher, 'relocate', moved => after(moved, pages => pages > 0 && count('relocations'))),
+    watch(Databases, 'putToSleep', isDormant => isDormant && count('dormant databases')),
+  ];
+  return () => restores.forEach(restore => restore());
+}

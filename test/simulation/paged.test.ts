@@ -1,0 +1,66 @@
+/** The simulations with thresholds of a few pages (`paging.ts`). `npm run sim -- --paged` runs more seeds. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { SQLITE_IOERR_READ } from '../../src/lib/sqlite-codes.ts';
+import { Slots } from '../../src/pages/slots.ts';
+import { simulateCluster } from './cluster-simulation.ts';
+import { simulateRecovery } from './recovery-simulation.ts';
+import { simulate, type SimulationOptions } from './simulation.ts';
+
+const RUNS = { node: simulate, cluster: simulateCluster, recovery: simulateRecovery };
+const MAX_SEEDS = 20;
+const UPKEEP = ['cold reads', 'spilled transactions', 'flushes', 'root files', 'sweeps'];
+const SHRINKING = ['relocations', 'page file truncations'];
+const TRANSFERS = ['root files sent', 'databases received into the page file'];
+
+/** Runs seeds until all these events have happened. */
+async function runUntilSeen(
+  kind: keyof typeof RUNS,
+  options: SimulationOptions,
+  events: readonly string[],
+): Promise<void> {
+  let missing = events;
+  for (let { seed } = options; missing.length > 0; seed++) {
+    assert.ok(seed < options.seed + MAX_SEEDS, `never seen: ${missing.join(', ')}`);
+    const { failure, counts } = await RUNS[kind]({ ...options, seed, paged: true });
+    const command = `npm run sim -- --kind ${kind} --seed ${seed} --steps ${options.steps} --paged`;
+    assert.equal(failure, undefined, `${command}: ${failure?.stack}`);
+    missing = missing.filter(what => (counts[what] ?? 0) === 0);
+  }
+}
+
+test('a node with a failing page file keeps all that was acknowledged', () =>
+  runUntilSeen('node', { seed: 1, steps: 4 }, [
+    ...UPKEEP,
+    ...SHRINKING,
+    'EIO in page file reads',
+    'flipped bits in cold reads',
+    'ENOSPC in page file writes',
+    `failure ${SQLITE_IOERR_READ}`,
+  ]));
+
+test('a cluster with failing page files keeps all that was acknowledged, and all nodes agree', () =>
+  runUntilSeen('cluster', { seed: 1, steps: 10 }, [
+    ...UPKEEP,
+    ...SHRINKING,
+    ...TRANSFERS,
+    'cold reads of read runners',
+    'cold reads of write runners',
+    'cold reads of local readers',
+    'spilled transactions of runners',
+    'spilled pages kept by a deposed leader',
+    'dormant databases',
+    'EIO in page file reads',
+  ]));
+
+test('a cluster is restored from base snapshots that were root files', () =>
+  runUntilSeen('recovery', { seed: 1, steps: 2 }, [...UPKEEP, ...TRANSFERS, 'root files archived', 'restores']));
+
+test('it finds out that a sweep frees the slots of older versions', async t => {
+  const retained = Object.getOwnPropertyDescriptor(Slots.prototype, 'retained')!;
+  t.mock.getter(Slots.prototype, 'retained', function (this: Slots) {
+    return (retained.get!.call(this) as Slots['retained']).slice(-1);
+  });
+  await assert.rejects(runUntilSeen('node', { seed: 1, steps: 4 }, ['nothing']), /wrong checksum/);
+});

@@ -1,0 +1,86 @@
+/**
+ * A paged run has thresholds of a few pages, so that its small databases use the page file constantly, and it injects
+ * faults into that file. All choices come from a separate random stream, so they do not affect other runs.
+ */
+
+import type { SeededRandom } from '../../src/lib/random.ts';
+import { PAGES } from '../../src/log/index.ts';
+import type { NodeOptions } from '../../src/node/index.ts';
+import { PAGE_SIZE } from '../../src/pages/index.ts';
+import { streamOf, type SimulatedFiles } from '../../src/simulation/index.ts';
+import { Violation } from './history.ts';
+
+export type PageThresholds = Pick<
+  NonNullable<NodeOptions['engine']>,
+  'flushBytes' | 'spillBytes' | 'cacheBytes' | 'sqlite'
+>;
+
+/** An empty database of the simulations has 11 pages, so a run with the largest value begins without root files. */
+const FLUSH_PAGES = [1, 4, 8, 60];
+const SPILL_PAGES = [1, 4, 8, 16];
+const CACHE_PAGES = [1, 4, 32];
+/** With a small cache, SQLite writes pages before the commit, and reads them back after they have spilled. */
+const SQLITE_CACHE_KIB = [16, 1024];
+const SNAPSHOT_THRESHOLDS = [3, 10, 40];
+/** The probability of a fault at each opportunity. Faults excuse some errors, so many runs have none. */
+const FAULT_RATES = [0, 0.1, 0.3];
+const INTERRUPTION_RATE = 0.15;
+const WRONG_CHECKSUM = 'has a wrong checksum';
+
+export class Paging {
+  /** Overrides for the options of a world. */
+  readonly options: { readonly thresholds: PageThresholds; readonly snapshotThreshold: number };
+  readonly #random: SeededRandom;
+  readonly #faultRate: number;
+  readonly #mayFlipBits: boolean;
+  #hasFlippedBits = false;
+
+  /** Returns undefined unless the run is paged. By default every third seed is. */
+  static of({ seed, paged = seed % 3 === 2 }: { seed: number; paged?: boolean }): Paging | undefined {
+    return paged ? new Paging(streamOf(seed, 'paging')) : undefined;
+  }
+
+  private constructor(random: SeededRandom) {
+    this.#random = random;
+    const thresholds = {
+      flushBytes: random.pick(FLUSH_PAGES) * PAGE_SIZE,
+      spillBytes: random.pick(SPILL_PAGES) * PAGE_SIZE,
+      cacheBytes: random.pick(CACHE_PAGES) * PAGE_SIZE,
+      sqlite: { cacheKib: random.pick(SQLITE_CACHE_KIB) },
+    };
+    this.options = { thresholds, snapshotThreshold: random.pick(SNAPSHOT_THRESHOLDS) };
+    this.#faultRate = random.pick(FAULT_RATES);
+    this.#mayFlipBits = random.chance(0.3);
+  }
+
+  /** Whether to depose the leader during a large transaction now. */
+  isInterruptionDue(): boolean {
+    return this.#random.chance(INTERRUPTION_RATE);
+  }
+
+  /** Whether to call `injectFault` now. */
+  isFaultDue(): boolean {
+    return this.#random.chance(this.#faultRate);
+  }
+
+  /** Makes reads, writes or syncs of the page file fail soon. Returns a description. */
+  injectFault(files: SimulatedFiles): string {
+    const random = this.#random;
+    const at = 1 + random.below(random.pick([3, 30]));
+    const repeat = random.chance(0.3);
+    if (this.#mayFlipBits && random.chance(0.5)) {
+      this.#hasFlippedBits = true;
+      files.flipBits({ at, repeat });
+      return 'flipped bits in cold reads';
+    }
+    const kind = random.pick(['read', 'read', 'read', 'write', 'write', 'sync'] as const);
+    const code = kind === 'write' && random.chance(0.5) ? 'ENOSPC' : 'EIO';
+    files.inject({ code, at, repeat, kinds: [kind], file: PAGES });
+    return `${code} in page file ${kind}s`;
+  }
+
+  /** Checks a line of the trace. A slot that was reused too early shows as a wrong checksum, which I/O errors never cause. */
+  violationIn(line: string): Violation | undefined {
+    return line.includes(WRONG_CHECKSUM) && !this.#hasFlippedBits ? new Violation(line) : undefined;
+  }
+}
