@@ -103,7 +103,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
       'pages',
     ],
   },
-  'engine/upkeep': { may: ['host:types', 'sqlite', 'engine:types'] },
+  'engine/upkeep': { may: ['host:types', 'pages:types', 'sqlite', 'engine:types'] },
   server: { may: ['lib', 'host:types', 'protocol/client', 'engine', 'raft:types'] },
   'http/console': { may: [], node: true },
   http: {

@@ -252,7 +252,7 @@ test('a query that outlives its transaction never reads a page that has changed'
 
   // Another client replaces the page while it is being copied.
   commit(2);
-  PagePool.prototype.copy = () => void table.committed(write(3, 3));
+  PagePool.prototype.copy = () => table.committed(write(3, 3));
   try {
     assert.throws(() => readWord(pages, 3), /invalidated/);
   } finally {
