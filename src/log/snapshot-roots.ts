@@ -4,13 +4,14 @@
  */
 
 import type { StoredDatabase } from '../pages/index.ts';
-import { formatFileName } from '../protocol/disk/index.ts';
 import type { PageStorage } from './page-storage.ts';
 
 export class SnapshotRoots {
   readonly pages: PageStorage;
   /** By the final name of the data file. */
   readonly #roots = new Map<string, readonly StoredDatabase[]>();
+  /** The root files that are still to get their final names. */
+  readonly unpublished: Set<string> = new Set();
 
   constructor(pages: PageStorage) {
     this.pages = pages;
@@ -32,12 +33,6 @@ export class SnapshotRoots {
   delete(name: string): void {
     this.pages.release(this.#roots.get(name) ?? []);
     this.#roots.delete(name);
-  }
-
-  /** Returns those of `names` that a listing of the directory has under neither their final nor their temporary name. */
-  static missing(names: readonly string[], listing: readonly string[]): string[] {
-    const isListed = (of: string): boolean =>
-      listing.includes(of) || listing.includes(formatFileName({ kind: 'temporary', of }));
-    return names.filter(name => !isListed(name));
+    this.unpublished.delete(name);
   }
 }

@@ -305,6 +305,7 @@ export class SnapshotStore {
     await this.pages!.sync();
     await this.#writeTemporary(dataFileOf(snapshot), encodeRootFile(databases));
     this.#roots!.add(dataFileOf(snapshot), databases);
+    this.#roots!.unpublished.add(dataFileOf(snapshot));
   }
 
   async #writeTemporary(name: string, bytes: Uint8Array): Promise<void> {
@@ -427,10 +428,15 @@ export class SnapshotStore {
   /** Writes the `.meta` file and then renames the data file, which is complete in its temporary file. */
   async #publish(snapshot: Snapshot): Promise<void> {
     const [name, metaName] = [dataFileOf(snapshot), metaFileOf(snapshot)];
-    await this.#writeTemporary(metaName, encodeSnapshotMeta(snapshot));
-    await this.#files.rename(this.#temporaryPath(metaName), this.#path(metaName));
-    await this.#files.syncDirectory(this.#directory);
-    await this.#files.rename(this.#temporaryPath(name), this.#path(name));
+    try {
+      await this.#writeTemporary(metaName, encodeSnapshotMeta(snapshot));
+      await this.#files.rename(this.#temporaryPath(metaName), this.#path(metaName));
+      await this.#files.syncDirectory(this.#directory);
+      await this.#files.rename(this.#temporaryPath(name), this.#path(name));
+    } finally {
+      // A temporary file that is left after a failure must not keep its slots.
+      this.#roots?.unpublished.delete(name);
+    }
   }
 
   async #removeUnfinished(snapshot: Snapshot): Promise<void> {
@@ -442,7 +448,9 @@ export class SnapshotStore {
     try {
       const names = await this.#files.list(this.#directory);
       for (const snapshot of inventoryOf(this.#directory, names).complete.slice(0, -KEPT)) {
-        await this.#removeQuietly(this.#path(dataFileOf(snapshot)), this.#path(metaFileOf(snapshot)));
+        // Without its `.meta` file, no later call would try the data file again, and it would keep its slots.
+        const isRemoved = await this.#removeQuietly(this.#path(dataFileOf(snapshot)));
+        if (isRemoved) await this.#removeQuietly(this.#path(metaFileOf(snapshot)));
       }
       await this.#releaseRemoved();
     } catch (error) {
@@ -453,22 +461,26 @@ export class SnapshotStore {
 
   /** Lets a sweep free the slots of the root files that are gone. */
   async #releaseRemoved(): Promise<void> {
-    const names = this.#roots?.names ?? [];
+    const names = this.#roots?.names.filter(name => !this.#roots!.unpublished.has(name)) ?? [];
     if (names.length === 0) return;
-    const removed = SnapshotRoots.missing(names, await this.#files.list(this.#directory));
+    const listing = await this.#files.list(this.#directory);
+    const removed = names.filter(name => !listing.includes(name));
     if (removed.length > 0) await this.#files.syncDirectory(this.#directory);
     for (const name of removed) this.#roots!.delete(name);
   }
 
-  /** Removes unneeded files. If that fails, it only logs a warning. */
-  async #removeQuietly(...paths: string[]): Promise<void> {
+  /** Removes unneeded files. If that fails, it logs a warning and returns false. */
+  async #removeQuietly(...paths: string[]): Promise<boolean> {
+    let isRemoved = true;
     for (const path of paths) {
       try {
         await removeIfThere(this.#files, path);
       } catch (error) {
         this.#logger.warn({ file: path, error: messageOf(error) }, 'an obsolete file could not be removed');
+        isRemoved = false;
       }
     }
+    return isRemoved;
   }
 
   #temporaryPath(name: string): string {

@@ -123,8 +123,8 @@ test('an unused page file is emptied only when the removal of the last root file
   assert.equal(files.disk.usedBytes, 0);
 });
 
-test('a root file keeps its slots until its removal is durable', async () => {
-  const files = new SimulatedFiles();
+/** Returns the page file of a new snapshot store, and a function that writes a root file. */
+async function openSnapshots(files: SimulatedFiles): Promise<[PageStorage, (index: number) => Promise<StoredVersion>]> {
   const snapshots = new SnapshotStore(files, '/', CLOCK, silentLogger);
   await snapshots.openPages([], OPTIONS);
   const pages = snapshots.pages!;
@@ -134,6 +134,22 @@ test('a root file keeps its slots until its removal is durable', async () => {
     await snapshots.write(metaOf(index), { size: PAGE_SIZE, pieces: () => [], store });
     return stored;
   };
+  return [pages, take];
+}
+
+test('a root file that could be neither published nor removed does not keep its slots', async () => {
+  const files = new SimulatedFiles();
+  const [pages, take] = await openSnapshots(files);
+  files.inject({ code: 'EIO', at: 1, kinds: ['rename', 'remove'], repeat: true });
+  await assert.rejects(take(1), { code: 'EIO' });
+  files.heal();
+  const stored = await take(2);
+  assert.deepEqual(pages.file.slots.retained, [stored]);
+});
+
+test('a root file keeps its slots until its removal is durable', async () => {
+  const files = new SimulatedFiles();
+  const [pages, take] = await openSnapshots(files);
   const oldest = await take(1);
   await take(2);
   // The first two make the new snapshot durable.
@@ -142,5 +158,13 @@ test('a root file keeps its slots until its removal is durable', async () => {
   assert.ok(pages.file.slots.retained.includes(oldest));
   files.heal();
   await take(4);
+  assert.equal(pages.file.slots.retained.length, 2);
+});
+
+test('the next snapshot removes a root file whose removal has failed', async () => {
+  const files = new SimulatedFiles();
+  const [pages, take] = await openSnapshots(files);
+  files.inject({ code: 'EIO', at: 1, kinds: ['remove'] });
+  for (const index of [1, 2, 3, 4]) await take(index);
   assert.equal(pages.file.slots.retained.length, 2);
 });

@@ -66,6 +66,14 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     MODEL,
   ],
   // Snapshots
+  ['a failed removal is not retried', SNAPSHOTS, 'if (isRemoved)', '', 'whose removal has failed'],
+  [
+    'an unpublished root is never released',
+    SNAPSHOTS,
+    'this.#roots?.unpublished.delete(name);',
+    '',
+    'neither published',
+  ],
   ['a root file is written before the sync', SNAPSHOTS, 'await this.pages.sync();', '', MODEL],
   [
     'a root is released before its removal is durable',
