@@ -83,7 +83,6 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'until its removal is durable',
   ],
   ['a removed root is never released', SNAPSHOTS, 'await this.#releaseRemoved();', '', MODEL],
-  ['a start protects only the newest root', SNAPSHOTS, 'names).complete : []', 'names).complete.slice(-1) : []', MODEL],
   [
     'a snapshot is not protected while it is sent',
     SNAPSHOTS,
@@ -99,13 +98,6 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'no sync succeeds',
   ],
   ['a failed sync does not stop the node', UPKEEP, 'failure !== undefined', 'false', 'a failed sync'],
-  [
-    'an installed snapshot keeps dormant databases',
-    'engine/engine',
-    'this.catalog.dropDormant(key)',
-    '',
-    'installed as a root file',
-  ],
   ['a conversion does not check the disk', SNAPSHOTS, 'free >= needed', 'true', 'without enough disk space'],
   // Damage and limits
   [
@@ -115,15 +107,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'false',
     'fails only the statements that need it',
   ],
-  [
-    'a snapshot is sent without verification',
-    'log/stored-content',
-    'checksumOf(content) !== locations[2 * i + 1]',
-    'false',
-    'is not sent',
-  ],
   ['a start does not check the file', SNAPSHOTS, 'await pages.checkEnd(stored);', '', 'is cut short'],
-  ['a start ignores that the pages are suspect', SNAPSHOTS, '|| names.includes(PAGES_SUSPECT)', '', 'hands over'],
   [
     'damage is not recorded at a stop',
     UPKEEP,
@@ -147,13 +131,6 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ],
   ['waits for the disk do not count', 'sqlite/vfs', 'this.hasWaited = true;', '', 'a slow disk'],
   [
-    'an idle node takes no snapshots to shrink the file',
-    'replica/snapshots',
-    'this.#replacements = KEPT;',
-    '',
-    'after a VACUUM on the main',
-  ],
-  [
     'the watchdog terminates a maintenance statement',
     'engine/runners/runner-thread',
     '&& !isExempt',
@@ -162,7 +139,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ],
 ];
 
-/** The model needs 10 to 20 seeds for each of these, so they run only with `ALL_MUTANTS=1`. */
+/** These need many seeds or a cluster, so they run only with `ALL_MUTANTS=1`. */
 export const SLOW_MUTANTS: readonly Mutant[] = [
   ['the file is truncated under a claim', SLOTS, 'if (this.#claims.size > 0)\n', 'if (false)\n', MODEL],
   ['a writer does not keep the pages that it links', 'pages/version-writer', '        this.#use(source);\n', '', MODEL],
@@ -173,4 +150,27 @@ export const SLOW_MUTANTS: readonly Mutant[] = [
     'store.baseAt(version)',
     MODEL,
   ],
+  [
+    'a snapshot is sent without verification',
+    'log/stored-content',
+    'checksumOf(content) !== locations[2 * i + 1]',
+    'false',
+    'is not sent',
+  ],
+  ['a start ignores that the pages are suspect', SNAPSHOTS, '|| names.includes(PAGES_SUSPECT)', '', 'hands over'],
+  [
+    'an installed snapshot keeps dormant databases',
+    'engine/engine',
+    'this.catalog.dropDormant(key)',
+    '',
+    'installed as a root file',
+  ],
+  [
+    'an idle node takes no snapshots to shrink the file',
+    'replica/snapshots',
+    'this.#replacements = KEPT;',
+    '',
+    'after a VACUUM on the main',
+  ],
+  ['a start protects only the newest root', SNAPSHOTS, 'names).complete : []', 'names).complete.slice(-1) : []', MODEL],
 ];
