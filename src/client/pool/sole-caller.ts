@@ -19,7 +19,7 @@ export class SoleCaller {
     this.#temporary = temporary;
   }
 
-  /** Must be called when a call begins, with the number of other calls that are running. */
+  /** Records the start of every call. `others` is the number of calls that are already running. */
   begin(others: number): void {
     this.#isOverlapping = others > 0;
     if (this.#isOverlapping) this.#writer = 'unknown';

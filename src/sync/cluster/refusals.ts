@@ -57,9 +57,7 @@ export const afterEnd = (): SqlFailure =>
   );
 
 export const outdated = (): SqlFailure =>
-  functionError(
-    'a function has ended the transaction, and the query that called the function cannot continue because the data has changed',
-  );
+  functionError('the query cannot continue: a user-defined function ended its transaction, and the data has changed');
 
 export const leftOpen = (): SqlFailure =>
   functionError(
