@@ -291,8 +291,11 @@ export class ClusterWorld extends World {
    */
   async isWhole(): Promise<boolean> {
     const needed = this.#hasRoles ? MIN_VOTERS : this.members.length;
+    // A node that is catching up may be a voter in an outdated configuration with fewer voters.
+    const hasEnoughVoters = (node: Node): boolean =>
+      node.configuration.servers.filter(({ role }) => role === 'voter').length >= needed;
     const voters = (): readonly bigint[] =>
-      this.members.filter(({ node }) => node?.role === 'voter').map(({ node }) => node!.id);
+      this.members.filter(({ node }) => node?.role === 'voter' && hasEnoughVoters(node)).map(({ node }) => node!.id);
     if (voters().length < needed) return false;
     try {
       const servers = await this.#impatient.servers({ timeoutMs: CONNECT_MS });
