@@ -30,7 +30,7 @@ const RESTORED_MS = 180_000;
 const SURVIVED_MS = 10_000;
 /** Log messages after which the node that wrote them may be killed, and the longest delay before that. */
 const DANGERS: readonly (readonly [message: string, delayMs: number])[] = [
-  ['all nodes are empty: restoring', 800],
+  ['restoring the cluster from the archive', 800],
   ['the archive was restored as a new cluster', 8],
   ['cluster id assigned', 8],
 ];

@@ -4,16 +4,15 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { simulateRecovery } from './recovery-simulation.ts';
 
-const SEEDS = [1, 3, 6, 7];
+const MAX_SEEDS = 20;
+const EVENTS = ['restores', 'refusals', 'a disk survived', 'killed after "restoring the cluster from the archive"'];
 
 test('empty nodes refuse to bootstrap, or exactly one of them restores the archive, under random faults', async () => {
-  const seen = new Set<string>();
-  for (const seed of SEEDS) {
+  let missing = EVENTS;
+  for (let seed = 1; missing.length > 0; seed++) {
+    assert.ok(seed <= MAX_SEEDS, `never seen: ${missing.join(', ')}`);
     const { failure, counts } = await simulateRecovery({ seed });
     assert.equal(failure, undefined, `npm run sim -- --kind recovery --seed ${seed}: ${failure?.stack}`);
-    for (const what of Object.keys(counts)) seen.add(what);
-  }
-  for (const what of ['restores', 'refusals', 'a disk survived', 'killed after "all nodes are empty: restoring"']) {
-    assert.ok(seen.has(what), `${what}: ${[...seen].join('; ')}`);
+    missing = missing.filter(what => counts[what] === undefined);
   }
 });
