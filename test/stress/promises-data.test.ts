@@ -153,6 +153,24 @@ const STATES: readonly State[] = [
     },
   },
   {
+    name: 'a page file, and a log that continues from its root file',
+    end: 'SIGKILL',
+    since: '0.5.0',
+    databases: ['big.db'],
+    write: async address => {
+      await stages(address, 1);
+      await run(
+        address,
+        'big.db',
+        BIG,
+        large(35),
+        large(35),
+        'UPDATE big SET bytes = zeroblob(3999) WHERE id % 99 = 0',
+      );
+    },
+    last: (_, directory) => rootFileWritten(directory),
+  },
+  {
     name: 'an encrypted node',
     end: 'SIGKILL',
     since: '0.2.0',

@@ -11,6 +11,7 @@ export const RELEASES = [
   { version: '0.2.0', commit: '8b4047f' },
   { version: '0.3.0', commit: 'df62f85' },
   { version: '0.4.0', commit: '4270cb84' },
+  { version: '0.5.0', commit: '8444c7a8' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
