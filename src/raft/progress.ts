@@ -119,6 +119,14 @@ export class Progress {
     return this.refusedMatches >= MAX_REFUSED_MATCHES;
   }
 
+  /**
+   * The first entry that the member probably lacks. A new leader knows no match index for a member that is down, and
+   * continuing from index 1 would make it send a snapshot, however few entries the member has missed.
+   */
+  get resumeIndex(): Index {
+    return this.state === 'probe' ? this.next : this.match + 1;
+  }
+
   get inflightBytes(): number {
     return this.#inflightBytes;
   }

@@ -115,7 +115,7 @@ export class Replicator {
     progress.isVersionKnown = false;
     // Snapshots have a connection of their own. The host reports its end with `snapshotNotSent`.
     if (progress.state === 'snapshot' && progress.snapshotDeadlineMs === Infinity) return;
-    progress.probe(progress.match + 1);
+    progress.probe(progress.resumeIndex);
     progress.isWaiting = true;
   }
 
@@ -251,7 +251,7 @@ export class Replicator {
     const { nowMs, settings, snapshot } = core;
     if (!progress.isActive || !progress.isVersionKnown) {
       // The member may be down, or need no snapshot. Ask first, instead of sending perhaps gigabytes.
-      progress.probe(progress.match + 1);
+      progress.probe(progress.resumeIndex);
       this.#sendLivenessProbe(progress);
       return;
     }

@@ -140,9 +140,9 @@ export class Snapshots {
     const { engine, log, raft } = this.#loop;
     const needed = [raft.oldestNeeded, this.#loop.archiveNeeds()].filter(index => index !== undefined);
     // For large databases, even a long log is cheaper to send than a snapshot.
-    for (const { match } of this.#isPaged ? (raft.progress?.values() ?? []) : []) {
-      const isReachable = match + 1 >= log.firstIndex;
-      if (isReachable && log.bytesAfter(match) <= RETAINED_RATIO * engine.databaseBytes) needed.push(match + 1);
+    for (const { resumeIndex: first } of this.#isPaged ? (raft.progress?.values() ?? []) : []) {
+      const isReachable = first >= log.firstIndex;
+      if (isReachable && log.bytesAfter(first - 1) <= RETAINED_RATIO * engine.databaseBytes) needed.push(first);
     }
     return needed.length === 0 ? undefined : Math.min(...needed);
   }
