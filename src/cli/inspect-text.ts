@@ -19,7 +19,7 @@ const MAX_PAGES_SHOWN = 8;
 
 /** Labels that replace a file's `what` in the text report. `what` cannot be reworded, because `--json` prints it. */
 const FILE_LABELS: readonly (readonly [name: RegExp, label: string])[] = [
-  [/^dqlite-lock$/, 'lock file of a running C dqlite or dqlite-node process'],
+  [/^dqlite-lock$/, 'the file that C dqlite or dqlite-node locks while it runs'],
   [/^dqlite-node-id$/, 'identifies the node that owns this directory'],
   [/^dqlite-node-lock$/, 'dqlite-node lock file: the node is running or was killed'],
   [/^info\.yaml$/, 'node id, address and role (go-dqlite)'],

@@ -313,9 +313,10 @@ export class Joiner {
     // node a role.
     if (error.code === 'SQLITE' && isEarly) return;
     this.#reportMs = nowMs;
-    const message = node.isNew
-      ? 'this node waits to become a member of its cluster'
-      : 'this node does not reach the leader of its cluster';
+    const message =
+      node.isNew || error.code === 'SQLITE'
+        ? 'this node waits to become a member of its cluster'
+        : 'this node does not reach the leader of its cluster';
     // Nodes that start together have no leader for a few seconds.
     logger[error.code === 'NO_LEADER' && isEarly ? 'info' : 'warn'](
       { error: error.message, hint: error.hint },

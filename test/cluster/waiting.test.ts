@@ -68,6 +68,16 @@ test('a member that does not reach its cluster is not said to wait for one', asy
   assert.equal(message, 'this node does not reach the leader of its cluster');
 });
 
+test('a node whose membership change is rejected does not call the leader unreachable', async () => {
+  const servers = await SimulatedServers.start(2);
+  const busy = 'a configuration change is already in progress';
+  for (const server of servers.list) {
+    server.react = ({ kind }) => (kind === 'add' ? { kind: 'failure', code: 5, message: busy } : 'default');
+  }
+  const { message, error } = await warningOf(servers, false);
+  assert.deepEqual([message, error], ['this node waits to become a member of its cluster', busy]);
+});
+
 test('a running member that was removed from its cluster logs that once', async () => {
   const servers = await SimulatedServers.start(2);
   const voter = (id: number): ServerEntry => ({ id: BigInt(id), address: `s${id}:9001`, role: 0 });
