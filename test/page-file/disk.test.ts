@@ -98,7 +98,7 @@ test('a slow disk moves a read to a runner', () =>
     node.host.computedMs = computedMs;
     clock.monotonicMs = () => computedMs() + waitedMs;
     await node.start({ engine: { cacheBytes: 2 ** 22 } });
-    const file = files.sharedFile({ descriptor: 0, path: PAGES });
+    const file = files.sharedFile({ descriptor: ~0, path: PAGES });
     const { read } = file;
     file.read = (target, offset) => {
       if (threads.started === 0) waitedMs += READ_MS;
