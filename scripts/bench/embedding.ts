@@ -1,8 +1,9 @@
-/** A program that embeds a node and does nothing else: `embedding.js ADDRESS DIRECTORY`. */
+/** A program that embeds a node and does nothing else: `embedding.js ADDRESS DIRECTORY [MAX_MEMORY_BYTES]`. */
 
 import { Node } from '../../src/node/index.ts';
 
-const [address, directory] = process.argv.slice(2);
-const node = await Node.start({ address: address!, directory: directory! });
+const [address, directory, memory] = process.argv.slice(2);
+const maxMemoryBytes = memory === undefined ? undefined : Number(memory);
+const node = await Node.start({ address: address!, directory: directory!, maxMemoryBytes });
 process.once('SIGTERM', () => void node.close());
 console.log(`ready ${node.boundAddress}`);

@@ -1,4 +1,4 @@
-/** The memory of a node beside the size of its databases, within what docs/operations/running-a-cluster.md promises. */
+/** The peak memory of a busy node with the smallest page cache, and its memory after a restart. */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';

@@ -10,6 +10,8 @@ const EMBEDDING = fileURLToPath(new URL('../../../scripts/bench/embedding.js', i
 const RESET_PEAK = '5';
 
 const MIB = 1024 * 1024;
+/** Without a limit, the size of the page cache would depend on the machine. */
+const MAX_MEMORY = String(512 * MIB);
 
 /** The most memory that a node may have beside databases of this size, in bytes: while clients use it, and after a start. */
 export const busyLimit = (databaseBytes: number): number => 1.7 * databaseBytes + 300 * MIB;
@@ -37,12 +39,12 @@ export class MeasuredNode {
 
   async #start(): Promise<void> {
     if (this.#kind === 'serve') {
-      const node = new NodeProcess(1n, this.address, this.#directory, []);
+      const node = new NodeProcess(1n, this.address, this.#directory, ['--max-memory-bytes', MAX_MEMORY]);
       await node.start();
       this.#child = node.child;
       return;
     }
-    const child = spawn(process.execPath, [EMBEDDING, this.address, this.#directory], {
+    const child = spawn(process.execPath, [EMBEDDING, this.address, this.#directory, MAX_MEMORY], {
       stdio: ['ignore', 'pipe', 'inherit'],
     });
     this.#child = child;
