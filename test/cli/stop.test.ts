@@ -110,27 +110,33 @@ for (const signal of ['SIGTERM', 'SIGINT'] as const) {
   });
 }
 
-test('a second signal ends a node that takes its time to stop, and nothing is lost', async t => {
+/** Sends two signals while the node writes a snapshot, and checks its data. Returns whether the second one ended it. */
+async function interruptStop(t: TestContext): Promise<boolean> {
   const directory = temporaryDirectory(t);
   const node = await serve(t, { directory, args: ['--snapshot-threshold', '20'] });
   const client = await Connection.open(node.address, DATABASE);
   // Writing 50 MB delays the stop. Above 64 MiB, a snapshot is only a small root file.
   await client.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, v BLOB)');
-  const sum: number[] = [];
-  while (!readdirSync(directory).some(name => name.startsWith('tmp-snapshot-'))) {
-    assert.ok(sum.length < 100, 'a snapshot was seen');
-    sum.push(Number((await client.exec('INSERT INTO t (v) VALUES (randomblob(3000000))')).lastInsertId));
+  const hasSnapshot = (): boolean => readdirSync(directory).some(name => /^(tmp-)?snapshot-/.test(name));
+  let rows = 0n;
+  for (; !hasSnapshot(); rows++) {
+    assert.ok(rows < 100, 'a snapshot was seen');
+    await client.exec('INSERT INTO t (v) VALUES (randomblob(3000000))');
   }
   node.child.signal('SIGTERM');
   await until(() => node.child.hasExited || !handles(node.child.pid, 15), 'the node has noticed the first signal');
   node.child.signal('SIGINT');
   const exit = await node.child.end();
-  assert.deepEqual(exit, { code: null, signal: 'SIGINT' });
+  if (exit.code !== 0) assert.deepEqual(exit, { code: null, signal: 'SIGINT' });
 
   const again = await serve(t, { directory });
   const reader = await Connection.open(again.address, DATABASE);
-  assert.deepEqual(await reader.values('SELECT count(*), sum(length(v)) FROM t'), [
-    [BigInt(sum.length), BigInt(sum.length) * 3_000_000n],
-  ]);
+  assert.deepEqual(await reader.values('SELECT count(*), sum(length(v)) FROM t'), [[rows, rows * 3_000_000n]]);
   await again.stop();
+  return exit.code !== 0;
+}
+
+test('a second signal ends a node that takes its time to stop, and nothing is lost', async t => {
+  // On a busy machine, the node can finish before this process sends the second signal.
+  for (let attempt = 1; !(await interruptStop(t)); attempt++) assert.ok(attempt < 5, 'the second signal had no effect');
 });

@@ -37,10 +37,10 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
 
   'write in a group': path('inline', 'engine/database/group-statements', 'run'),
   'write on a dedicated connection': path('inline', 'engine/session/dedicated-statements', '#runGranted'),
-  'write on a runner': path('runners', 'engine/session/long-write', '#take'),
-  'write that is stopped and moves to a runner': path('handover', 'engine/session/long-write', '#take'),
+  'write on a runner': path('runners', 'engine/session/long-write', '#setOf'),
+  'write that is stopped and moves to a runner': path('handover', 'engine/session/long-write', '#setOf'),
   'write in the thread of the synchronous driver': path('sync', 'sync/cluster/local-transaction', 'autocommit'),
-  'write whose journal is on disk': path('runners', 'host/temporary-file', 'read'),
+  'write whose journal is on disk': path('runners', 'host/blocking-file', 'read'),
   'file upload': path('inline', 'engine/database/upload', '#publishAll'),
 
   'locked transaction': path('inline', 'engine/rows/run-statement', 'inSavepoint'),
