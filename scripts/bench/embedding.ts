@@ -3,7 +3,7 @@
 import { Node } from '../../src/node/index.ts';
 
 const [address, directory, memory] = process.argv.slice(2);
-const maxMemoryBytes = memory === undefined ? undefined : Number(memory);
-const node = await Node.start({ address: address!, directory: directory!, maxMemoryBytes });
+const engine = memory === undefined ? {} : { maxMemoryBytes: Number(memory) };
+const node = await Node.start({ address: address!, directory: directory!, engine });
 process.once('SIGTERM', () => void node.close());
 console.log(`ready ${node.boundAddress}`);
