@@ -13,8 +13,10 @@ before(() => needPrograms('sqlite3'));
 /** DIFFERENTIAL_SECONDS makes it longer, SEED repeats one batch. */
 const SECONDS = Number(process.env['DIFFERENTIAL_SECONDS'] ?? 10);
 const ONLY = process.env['SEED'];
+/** The share of failed statements varies too much between single batches. */
+const MIN_BATCHES = 50;
 
-test('random statements have the same outcome as in stock SQLite', { timeout: (SECONDS + 60) * 1000 }, async t => {
+test('random statements have the same outcome as in stock SQLite', { timeout: (SECONDS + 300) * 1000 }, async t => {
   const folder = temporaryDirectory(t);
   const node = await serve(t, { directory: temporaryDirectory(t) });
   const first = ONLY === undefined ? freshSeed() : Number(ONLY);
@@ -22,7 +24,9 @@ test('random statements have the same outcome as in stock SQLite', { timeout: (S
   const endMs = performance.now() + SECONDS * 1000;
   const counts = { batches: 0, statements: 0, failed: 0, rows: 0 };
   const excused = new Map<string, number>();
-  for (let seed = first; counts.batches === 0 || (ONLY === undefined && performance.now() < endMs); seed++) {
+  const isRunning = (): boolean =>
+    ONLY === undefined ? counts.batches < MIN_BATCHES || performance.now() < endMs : counts.batches === 0;
+  for (let seed = first; isRunning(); seed++) {
     const batch = await runBatch(t, node.address, folder, seed);
     const { difference } = batch;
     if (difference !== undefined) {

@@ -3,7 +3,7 @@
 import { backup } from './backup.js';
 import { banner, h, show } from './dom.js';
 import { members } from './members.js';
-import { Refusal, setToken } from './node.js';
+import { hasToken, Refusal, setToken } from './node.js';
 import { rates } from './rates.js';
 import { running } from './running.js';
 import { sql } from './sql.js';
@@ -56,7 +56,7 @@ async function refresh() {
   } catch (error) {
     if (own !== visit) return;
     if (!(error instanceof Refusal)) silent();
-    else if (error.status === 401) return askForToken(error.message);
+    else if (error.status === 401) return askForToken();
     else refused(error);
     nextMs ??= RETRY_MS;
   }
@@ -82,7 +82,7 @@ function refused({ status, message }) {
   connected(true);
 }
 
-function askForToken(problem) {
+function askForToken() {
   answer = undefined;
   const use = event => {
     event.preventDefault();
@@ -99,7 +99,7 @@ function askForToken(problem) {
       h('label', { for: 'token' }, 'Token'),
       h('input', { id: 'token', name: 'token', type: 'password', required: true, autocomplete: 'current-password' }),
       h('button', {}, 'Continue'),
-      /wrong/.test(problem) && h('p.bad', { role: 'alert' }, 'Invalid token.'),
+      hasToken() && h('p.bad', { role: 'alert' }, 'Invalid token.'),
     ),
   );
   document.querySelector('#token').focus();

@@ -17,6 +17,8 @@ export function setToken(token) {
   sessionStorage.setItem(TOKEN, token);
 }
 
+export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
+
 async function send(path, body, signal) {
   const token = sessionStorage.getItem(TOKEN);
   const response = await fetch(path, {
