@@ -10,12 +10,19 @@ const SETUP = `CREATE TABLE note (id INTEGER PRIMARY KEY AUTOINCREMENT, body TEX
   CREATE VIRTUAL TABLE search USING fts5(body, content=note);
   CREATE TRIGGER added AFTER INSERT ON note BEGIN INSERT INTO search (rowid, body) VALUES (new.id, new.body); END;
   INSERT INTO note (body, at) VALUES ('green tea', 1), ('black tea', '2026-12-24')`;
+/** No trigger removes deleted notes from the index. */
+const STALE =
+  'search has stale entries for rows that were replaced or deleted without firing its triggers, so it will be rebuilt';
 
 test('undo works while a C node leads', async t => {
   needPrograms('dqlite-demo');
   const mixed = await MixedCluster.start(t, ['c']);
   const cluster = { servers: mixed.addresses, admin: mixed.admin, client: (name: string) => mixed.client(name) };
-  for (const options of [{}, { tables: ['note'] }, { tables: ['note'], missing: true }]) {
+  for (const [options, ...notes] of [
+    [{}],
+    [{ tables: ['note'] }, STALE],
+    [{ tables: ['note'], missing: true }],
+  ] as const) {
     const scene = await UndoScene.play(
       cluster,
       SETUP,
@@ -23,7 +30,7 @@ test('undo works while a C node leads', async t => {
       'DELETE FROM note WHERE id = 1',
       'DROP TRIGGER added',
     );
-    assert.deepEqual(await scene.undo(options), []);
+    assert.deepEqual(await scene.undo(options), notes);
     assert.deepEqual((await scene.preview()).differences, []);
     assert.deepEqual(await scene.rows("SELECT body FROM search('tea') JOIN bodies USING (body)"), [
       'green tea',
