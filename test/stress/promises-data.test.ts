@@ -99,6 +99,8 @@ const STATES: readonly State[] = [
     end: 'SIGKILL',
     databases: ['counter.db'],
     write: async address => {
+      // The counter alone is too small for the page file.
+      await stages(address, 1);
       await run(
         address,
         'counter.db',
