@@ -130,6 +130,7 @@ export class Worker {
       BUSY.includes(sqliteCode) ||
       sqliteCode === SQLITE_ABORT_ROLLBACK ||
       (sqliteCode === SQLITE_FULL && full) ||
+      (sqliteCode === SQLITE_FULL && broken && error.message.includes('they cannot be written to disk')) ||
       (DOUBTFUL.includes(sqliteCode) && (broken || full)) ||
       (sqliteCode === SQLITE_IOERR_READ && broken) ||
       (sqliteCode === SQLITE_IOERR_NOT_LEADER && (broken || closing)) ||
