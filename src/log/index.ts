@@ -11,6 +11,7 @@ export { SegmentReader } from './segment-reader.ts';
 export { DatabaseSizes, findObstacle } from './obstacles.ts';
 export {
   checkOnly,
+  KEPT_SNAPSHOTS,
   SnapshotStore,
   type ReceivedSnapshot,
   type Restore,

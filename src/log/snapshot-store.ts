@@ -32,7 +32,7 @@ import type { DamagedSnapshot, Leftovers } from './snapshot-inventory.ts';
 import { SnapshotRoots } from './snapshot-roots.ts';
 
 /** The number of snapshots that stay on disk. */
-const KEPT = 2;
+export const KEPT_SNAPSHOTS = 2;
 const DAMAGED_PREFIX = 'damaged-';
 /** A received snapshot is synced in steps of this size, so that it does not delay the writes of the log. */
 const SYNC_BYTES = 8 * 1024 * 1024;
@@ -447,7 +447,7 @@ export class SnapshotStore {
   async #removeOld(): Promise<void> {
     try {
       const names = await this.#files.list(this.#directory);
-      for (const snapshot of inventoryOf(this.#directory, names).complete.slice(0, -KEPT)) {
+      for (const snapshot of inventoryOf(this.#directory, names).complete.slice(0, -KEPT_SNAPSHOTS)) {
         // Without its `.meta` file, no later call would try the data file again, and it would keep its slots.
         const isRemoved = await this.#removeQuietly(this.#path(dataFileOf(snapshot)));
         if (isRemoved) await this.#removeQuietly(this.#path(metaFileOf(snapshot)));

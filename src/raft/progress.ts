@@ -120,8 +120,8 @@ export class Progress {
   }
 
   /**
-   * The first entry that the member probably lacks. A new leader knows no match index for a member that is down, and
-   * continuing from index 1 would make it send a snapshot, however few entries the member has missed.
+   * The index at which replication resumes. While probing, this is `next`: a new leader has no match index for a member
+   * that is down, and resuming at index 1 would force a snapshot.
    */
   get resumeIndex(): Index {
     return this.state === 'probe' ? this.next : this.match + 1;

@@ -3,7 +3,7 @@
 import { sleep } from '../host/index.ts';
 import { assert } from '../lib/assert.ts';
 import { messageOf } from '../lib/errors.ts';
-import { findObstacle, type ReceivedSnapshot, type Retention } from '../log/index.ts';
+import { findObstacle, KEPT_SNAPSHOTS, type ReceivedSnapshot, type Retention } from '../log/index.ts';
 import type { Entry, Index } from '../raft/index.ts';
 import type { Applier } from './applier.ts';
 import type { CoreLoop } from './core-loop.ts';
@@ -18,8 +18,6 @@ const LOG_BYTES = 64 * 1024 * 1024;
 const RETAINED_RATIO = 1.25;
 /** A node with a page file takes a snapshot when it stops, if its next start would otherwise replay this much log. */
 const STOP_LOG_BYTES = 4 * 1024 * 1024;
-/** The number of snapshots on disk. */
-const KEPT = 2;
 /**
  * The pause after a snapshot before another one is taken only because of an obstacle or to free disk space:
  * `OBSTACLE_PAUSE_MS`, or `OBSTACLE_PAUSE_RATIO` times as long as the snapshot took, whichever is longer.
@@ -100,7 +98,7 @@ export class Snapshots {
 
   /** Replaces the snapshots on disk soon, so that the space of their pages becomes free. */
   replaceAll(): void {
-    this.#replacements = KEPT;
+    this.#replacements = KEPT_SNAPSHOTS;
   }
 
   /** Whether a snapshot may become due without any new entry. */

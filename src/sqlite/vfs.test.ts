@@ -203,7 +203,7 @@ describe('read', () => {
     assert.deepEqual(run(connection, 'SELECT a FROM t; PRAGMA page_count'), [[1], [2]]);
     checkIntegrity(world);
     run(connection, 'INSERT INTO t VALUES (2)');
-    assert.equal(readUint32(store.firstPage(store.newest), 28), 2, 'the next transaction mends it');
+    assert.equal(readUint32(store.firstPage(store.newest), 28), 2, 'the next transaction repairs it');
   });
 
   test('beyond the end there is nothing: a short read, filled with zeros', () => {

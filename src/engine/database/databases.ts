@@ -60,9 +60,10 @@ export class Databases {
 
   /** Returns the stored version that has the cold pages of each database. */
   bases(): [key: string, base: StoredVersion][] {
-    const active = Array.from(this.#active, ([key, { store }]) => [key, store.baseAt(store.committed)] as const);
-    const dormant = Array.from(this.#dormant, ([key, { stored }]) => [key, stored] as const);
-    return [...active, ...dormant].map(([key, base]) => [key, base]);
+    const bases: [string, StoredVersion][] = [];
+    for (const [key, { store }] of this.#active) bases.push([key, store.baseAt(store.committed)]);
+    for (const [key, { stored }] of this.#dormant) bases.push([key, stored]);
+    return bases;
   }
 
   /** Returns a database, or undefined if it does not exist. Throws SqliteError if the page file cannot be read. */
