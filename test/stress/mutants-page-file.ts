@@ -168,7 +168,7 @@ export const SLOW_MUTANTS: readonly Mutant[] = [
   [
     'an idle node takes no snapshots to shrink the file',
     'replica/snapshots',
-    'this.#replacements = KEPT;',
+    'this.#replacements = KEPT_SNAPSHOTS;',
     '',
     'after a VACUUM on the main',
   ],
