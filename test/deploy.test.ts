@@ -40,11 +40,13 @@ test('a node has an hour to load its databases before it counts as hung', () => 
 
 test('all files name the same minimum of memory, which has room for the page cache', () => {
   const read = (file: string): string => readFileSync(path.join(ROOT, file), 'utf8');
-  const minimumIn = (file: string): number =>
-    Number(/(?:node|--memory` to|MemoryMax to) at least (\d+) ?M/.exec(read(file))?.[1]);
+  const minimumIn = (file: string): number => {
+    const [, amount, unit] = /(?:node|--memory` to|MemoryMax to) at least (\d+) ?([MG])/.exec(read(file))!;
+    return Number(amount) * (unit === 'G' ? 1024 : 1);
+  };
   const mib = minimumIn('docs/operations/running-a-cluster.md');
   for (const file of ['Dockerfile', 'dqlite-node.service']) assert.equal(minimumIn(`deploy/${file}`), mib, file);
   assert.ok(1024 * Number(/limits: \{ memory: (\d+)Gi \}/.exec(read('deploy/kubernetes.yaml'))?.[1]) >= mib);
   const { cacheBytes, maxMemoryBytes } = engineOptionsOf({}, mib * MIB);
-  assert.deepEqual([cacheBytes, Math.round(maxMemoryBytes / MIB)], [16 * MIB, 410]);
+  assert.deepEqual([Math.round(cacheBytes / MIB), Math.round(maxMemoryBytes / MIB)], [154, 819]);
 });
