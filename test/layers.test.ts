@@ -35,6 +35,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   'protocol/disk': { may: ['lib', 'raft'], pure: true },
   log: { may: ['lib', 'host', 'pages', 'protocol/disk', 'raft'] },
   pages: { may: ['lib'], pure: true },
+  'row-diff': { may: ['lib', 'lib/sql', 'pages'], pure: true },
   sqlite: { may: ['lib', 'lib/sql', 'host:types', 'pages', 'sqlite/internals'] },
   'sqlite/internals': { may: ['lib'], node: true, open: true },
   local: { may: ['lib', 'host', 'pages', 'sqlite'] },

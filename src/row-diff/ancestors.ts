@@ -1,0 +1,79 @@
+/** Finds the ancestors of B-tree pages. Pages have no parent pointers, so it searches each table for a page's first key. */
+
+import { MAX_DEPTH, type DatabaseFile, type TreePage } from './file.ts';
+import type { PageHints } from './hints.ts';
+import { compareKeys, isKnownOrder, readKey, type Field } from './record.ts';
+import type { Table } from './schema.ts';
+import { MalformedPageError, type Paused } from './view.ts';
+
+/** Interior pages are kept for the next search, up to this number. */
+const MAX_KEPT_PAGES = 1024;
+
+export class Ancestors {
+  /** Every page above one that `find` has found. */
+  readonly pages: Set<number> = new Set();
+  readonly #file: DatabaseFile;
+  readonly #hints: PageHints;
+  readonly #tables: ReadonlyMap<number, Table>;
+  readonly #kept = new Map<number, TreePage>();
+  #lastRoot = 0;
+
+  constructor(file: DatabaseFile, tables: readonly Table[], hints: PageHints) {
+    this.#file = file;
+    this.#hints = hints;
+    this.#tables = new Map(tables.filter(({ orders }) => orders.every(isKnownOrder)).map(table => [table.root, table]));
+  }
+
+  /** Returns whether a page belongs to one of the tables, and if so, adds its ancestors. */
+  *find(page: TreePage): Paused<boolean> {
+    if (this.#tables.has(page.number)) return true;
+    if (page.count === 0) return false;
+    for (const { root, withoutRowid, orders } of this.#candidates(page.number)) {
+      if (withoutRowid === page.hasRowids) continue;
+      const key = withoutRowid ? yield* readKey(this.#file, page.cell(0), orders.length) : page.rowid(0);
+      const path = yield* this.#pathTo(page.number, this.#tables.get(root)!, key);
+      if (path === undefined) continue;
+      for (const ancestor of path) this.pages.add(ancestor);
+      this.#hints.set(page.number, root);
+      this.#lastRoot = root;
+      return true;
+    }
+    return false;
+  }
+
+  *#candidates(page: number): Generator<Table> {
+    const likely = this.#tables.get(this.#hints.get(page)) ?? this.#tables.get(this.#lastRoot);
+    if (likely !== undefined) yield likely;
+    for (const table of this.#tables.values()) if (table !== likely) yield table;
+  }
+
+  *#pathTo(target: number, table: Table, key: bigint | Field[]): Paused<number[] | undefined> {
+    const path: number[] = [];
+    for (let number = table.root; number !== target;) {
+      if (path.push(number) > MAX_DEPTH) throw new MalformedPageError(number, 'its B-tree is too deep');
+      const page = this.#kept.get(number) ?? (yield* this.#file.tree(number));
+      if (page.isLeaf) return undefined;
+      if (page.hasRowids === table.withoutRowid)
+        throw new MalformedPageError(number, 'its type does not fit its table');
+      if (this.#kept.size === MAX_KEPT_PAGES) this.#kept.clear();
+      this.#kept.set(number, page);
+      number = page.child(yield* this.#position(page, table, key));
+    }
+    return path;
+  }
+
+  /** Returns the first position whose key is not below `key`. */
+  *#position(page: TreePage, { orders }: Table, key: bigint | Field[]): Paused<number> {
+    let [low, high] = [0, page.count];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      const isBelow =
+        typeof key === 'bigint'
+          ? page.rowid(middle) < key
+          : compareKeys(yield* readKey(this.#file, page.cell(middle), orders.length), key, orders) < 0;
+      if (isBelow) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+}

@@ -1,0 +1,111 @@
+/**
+ * Finds the rows that own overflow pages. When an UPDATE keeps the size of a large row, SQLite writes only the overflow
+ * pages that differ, and nothing points from these back to the row.
+ */
+
+import { PageSet, readUint32 } from '../pages/index.ts';
+import type { Ancestors } from './ancestors.ts';
+import type { DatabaseFile, TreePage } from './file.ts';
+import type { Freelist } from './freelist.ts';
+import { PageHints } from './hints.ts';
+import { MalformedPageError, readPage, type Paused } from './view.ts';
+
+/** The B-tree page or the overflow page that points to an overflow page. */
+type Link = TreePage | number;
+
+export class Chains {
+  /** The first page of each chain that `find` has found. */
+  readonly heads: Set<number> = new Set();
+  readonly #file: DatabaseFile;
+  readonly #hints: PageHints;
+  readonly #freelist: Freelist;
+  readonly #ancestors: Ancestors;
+  /** The pages of the chains that have been found. */
+  readonly #found = new PageSet();
+  readonly #scanned = new PageSet();
+  /** What the scanned pages point to. Unlike the shared hints, no other diff overwrites this. */
+  readonly #certain = new PageHints();
+
+  constructor(file: DatabaseFile, hints: PageHints, freelist: Freelist, ancestors: Ancestors) {
+    this.#file = file;
+    this.#hints = hints;
+    this.#freelist = freelist;
+    this.#ancestors = ancestors;
+  }
+
+  /** Turns the pointers of a page into hints. */
+  *learn(page: number): Paused<number[]> {
+    const targets = (yield* this.#pointers(page)).targets.filter(
+      target => target > 0 && target <= this.#file.view.size,
+    );
+    for (const target of targets) this.#hints.set(target, page);
+    return targets;
+  }
+
+  /** Unless the page is free, adds its chain to `heads`, and finds the ancestors of the chain's row. */
+  *find(page: number): Paused<void> {
+    if (this.#found.has(page) || (yield* this.#trace(page, false)) || (yield* this.#freelist.has(page))) return;
+    if (!(yield* this.#trace(page, true))) throw new MalformedPageError(page, 'it is neither free nor part of a row');
+  }
+
+  /**
+   * Follows a chain back to its row. Free pages keep their old pointers, so a chain counts only if it ends in a table,
+   * or if none of its pages is free. The first test needs only hints. The second, `mayScan`, reads the whole freelist.
+   */
+  *#trace(page: number, mayScan: boolean): Paused<boolean> {
+    const chain = new Set([page]);
+    for (let head = page; ;) {
+      const link = mayScan ? yield* this.#scanFor(head) : yield* this.#hinted(head);
+      if (link === undefined || chain.has(link as number)) return false;
+      if (typeof link !== 'number') {
+        if (!(yield* this.#isInTable(link, mayScan)) && !mayScan) return false;
+        this.heads.add(head);
+        break;
+      }
+      if (this.#found.has(link)) break;
+      chain.add((head = link));
+    }
+    for (const member of chain) this.#found.add(member);
+    return true;
+  }
+
+  *#isInTable(page: TreePage, isInUse: boolean): Paused<boolean> {
+    try {
+      return yield* this.#ancestors.find(page);
+    } catch (error) {
+      if (isInUse || !(error instanceof MalformedPageError)) throw error;
+      return false;
+    }
+  }
+
+  *#pointers(page: number): Paused<{ link: Link; targets: readonly number[] }> {
+    const bytes = yield* readPage(this.#file.view, page);
+    if (this.#file.looksLikeOverflow(page, bytes)) return { link: page, targets: [readUint32(bytes, 0)] };
+    const parsed = this.#file.parse(page, bytes);
+    return { link: parsed?.tree ?? page, targets: parsed?.chains ?? [] };
+  }
+
+  *#hinted(page: number): Paused<Link | undefined> {
+    const hint = this.#hints.get(page);
+    if (hint === 0 || hint > this.#file.view.size) return undefined;
+    const { link, targets } = yield* this.#pointers(hint);
+    return targets.includes(page) ? link : undefined;
+  }
+
+  /** Scans outward, because SQLite tends to allocate a row's pages close together. */
+  *#scanFor(page: number): Paused<Link | undefined> {
+    const known = yield* this.#hinted(page);
+    if (known !== undefined && !(yield* this.#freelist.has(typeof known === 'number' ? known : known.number)))
+      return known;
+    const { size } = this.#file.view;
+    for (let distance = 1; this.#certain.get(page) === 0; distance++) {
+      if (distance >= page && page + distance > size) return undefined;
+      for (const other of [page - distance, page + distance]) {
+        if (other < 1 || other > size || this.#scanned.has(other) || (yield* this.#freelist.has(other))) continue;
+        this.#scanned.add(other);
+        for (const target of yield* this.learn(other)) this.#certain.set(target, other);
+      }
+    }
+    return (yield* this.#pointers(this.#certain.get(page))).link;
+  }
+}

@@ -1,0 +1,73 @@
+/** Walks a B-tree in key order. The caller decides whether to enter or skip each subtree. */
+
+import { MAX_DEPTH, type Cell, type DatabaseFile, type TreePage } from './file.ts';
+import { readRecord } from './record.ts';
+import { MalformedPageError, type Paused } from './view.ts';
+
+interface Frame {
+  readonly page: TreePage;
+  /** The interior pages of an index alternate between children and cells, so each of both is a step there. */
+  step: number;
+}
+
+function stepsOf({ isLeaf, hasRowids, count }: TreePage): number {
+  if (isLeaf) return count;
+  return hasRowids ? count + 1 : 2 * count + 1;
+}
+
+export class Cursor {
+  readonly file: DatabaseFile;
+  /** The root page of a subtree, a row, or undefined at the end of the tree. */
+  item: number | Cell | undefined;
+  readonly #hasRowids: boolean;
+  readonly #frames: Frame[] = [];
+  /** A tree uses each page once. This bounds the work on a malformed tree, whose pages can repeat. */
+  #pagesLeft: number;
+
+  constructor(file: DatabaseFile, root: number, hasRowids: boolean) {
+    this.file = file;
+    this.item = root;
+    this.#hasRowids = hasRowids;
+    this.#pagesLeft = file.view.size;
+  }
+
+  /** Moves to the first item of the current subtree. */
+  *enter(): Paused<void> {
+    const page = yield* this.file.tree(this.item as number);
+    this.#use(page, 1);
+    if (page.hasRowids !== this.#hasRowids)
+      throw new MalformedPageError(page.number, 'its type does not fit its table');
+    if (this.#frames.length === MAX_DEPTH) throw new MalformedPageError(page.number, 'its B-tree is too deep');
+    this.#frames.push({ page, step: -1 });
+    this.skip();
+  }
+
+  /** Moves past the current row or subtree. */
+  skip(): void {
+    const frames = this.#frames;
+    for (let frame = frames.at(-1); frame !== undefined; frames.pop(), frame = frames.at(-1)) {
+      const { page } = frame;
+      const step = ++frame.step;
+      if (step === stepsOf(page)) continue;
+      if (page.isLeaf) this.item = page.cell(step);
+      else if (page.hasRowids) this.item = page.child(step);
+      else this.item = step % 2 === 0 ? page.child(step / 2) : page.cell((step - 1) / 2);
+      return;
+    }
+    this.item = undefined;
+  }
+
+  /** Returns the record of the current row, and moves past it. */
+  *take(): Paused<Uint8Array> {
+    const cell = this.item as Cell;
+    this.#use(cell.page, this.file.chainLength(cell));
+    const record = yield* readRecord(this.file, cell);
+    this.skip();
+    return record;
+  }
+
+  #use(page: TreePage, count: number): void {
+    this.#pagesLeft -= count;
+    if (this.#pagesLeft < 0) throw new MalformedPageError(page.number, 'its B-tree is larger than the database');
+  }
+}

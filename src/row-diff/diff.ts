@@ -1,0 +1,112 @@
+/**
+ * Compares the rows of two versions of a database. It walks both versions of each table in key order, and skips the
+ * subtrees that they share. The work follows the number of changed pages, and the memory does not depend on the rows.
+ */
+
+import { findAffected, type Affected } from './affected.ts';
+import { Cursor } from './cursor.ts';
+import { DatabaseFile, isSameBytes, isSameCell, rowidOf, type Cell } from './file.ts';
+import { PageHints } from './hints.ts';
+import { compareKeys, isKnownOrder, readKey } from './record.ts';
+import type { Row, RowChange } from './rows.ts';
+import type { Table, Version } from './schema.ts';
+import type { PageNumbers, Paused } from './view.ts';
+
+export interface DiffOptions {
+  /** Selects the tables to compare. The default is all, including shadow tables and internal ones. */
+  readonly tables?: (table: Table) => boolean;
+  /** Saves work if the diffs of one database share it. */
+  readonly hints?: PageHints;
+}
+
+/** Yields undefined when a view pauses. */
+type Changes = Generator<RowChange | undefined, void, void>;
+
+/** One version of a table. */
+class Side extends Cursor {
+  readonly table: Table;
+
+  constructor(file: DatabaseFile, table: Table) {
+    super(file, table.root, !table.withoutRowid);
+    this.table = table;
+  }
+
+  *row(): Paused<Row> {
+    const { table } = this;
+    const rowid = table.withoutRowid ? undefined : rowidOf(this.item as Cell);
+    return { table, rowid, record: yield* this.take() };
+  }
+}
+
+function* remainingRows(side: Side, as: keyof RowChange): Changes {
+  while (side.item !== undefined) {
+    if (typeof side.item === 'number') yield* side.enter();
+    else yield { before: undefined, after: undefined, [as]: yield* side.row() };
+  }
+}
+
+function* compareRows(old: Side, now: Side): Paused<number> {
+  const [a, b] = [old.item as Cell, now.item as Cell];
+  const { withoutRowid, orders } = now.table;
+  if (!withoutRowid) return Math.sign(Number(rowidOf(a) - rowidOf(b)));
+  return compareKeys(yield* readKey(old.file, a, orders.length), yield* readKey(now.file, b, orders.length), orders);
+}
+
+function* merge(old: Side, now: Side, affected: Affected): Changes {
+  for (let [a, b] = [old.item, now.item]; a !== undefined && b !== undefined; a = old.item, b = now.item) {
+    const isShared =
+      typeof a === 'number' || typeof b === 'number'
+        ? a === b && !affected.subtree(a as number)
+        : isSameCell(a, b) && !affected.chain(a.overflow);
+    if (isShared) {
+      old.skip();
+      now.skip();
+    } else if (typeof a === 'number' || typeof b === 'number') {
+      // Entering a shared subtree by mistake costs one path to a leaf. After that leaf, both sides are aligned again.
+      if (typeof a === 'number') yield* old.enter();
+      if (typeof b === 'number') yield* now.enter();
+    } else {
+      const order = yield* compareRows(old, now);
+      const before = order <= 0 ? yield* old.row() : undefined;
+      const after = order >= 0 ? yield* now.row() : undefined;
+      if (order !== 0 || !isSameBytes(before!.record, after!.record)) yield { before, after };
+    }
+  }
+  yield* remainingRows(old, 'before');
+  yield* remainingRows(now, 'after');
+}
+
+const orderOf = ({ withoutRowid, orders }: Table): string => JSON.stringify([withoutRowid, orders]);
+
+function hasSameOrder(old: Table, now: Table): boolean {
+  return (old === now || orderOf(old) === orderOf(now)) && now.orders.every(isKnownOrder);
+}
+
+/**
+ * Yields the rows that differ, table by table, in key order. A row is identified by its table's name and its rowid, or
+ * its key in a WITHOUT ROWID table. `changed` must contain every page whose content differs, and may contain others.
+ * Throws MalformedPageError.
+ */
+export function* diffRows(before: Version, after: Version, changed: PageNumbers, options: DiffOptions = {}): Changes {
+  const { tables: isWanted = (): boolean => true, hints = new PageHints() } = options;
+  const oldFile = before.schema.tables.size === 0 ? undefined : yield* DatabaseFile.open(before.view);
+  const newFile = after.schema.tables.size === 0 ? undefined : yield* DatabaseFile.open(after.view);
+  for (const old of before.schema.tables.values()) {
+    if (!after.schema.tables.has(old.name) && isWanted(old)) yield* remainingRows(new Side(oldFile!, old), 'before');
+  }
+  const tables = [...after.schema.tables.values()].filter(table => isWanted(table));
+  let affected: Affected | undefined;
+  for (const now of tables) {
+    const old = before.schema.tables.get(now.name);
+    if (old !== undefined && hasSameOrder(old, now)) {
+      affected ??= yield* findAffected([oldFile!, newFile!], changed, tables, hints);
+      if (old.root !== now.root || affected.subtree(now.root))
+        yield* merge(new Side(oldFile!, old), new Side(newFile!, now), affected);
+      continue;
+    }
+    // SQLite cannot write to a table whose collation is unknown. Only an import replaces it, root included.
+    if (old?.sql === now.sql && old.root === now.root && !changed.has(now.root)) continue;
+    if (old !== undefined) yield* remainingRows(new Side(oldFile!, old), 'before');
+    yield* remainingRows(new Side(newFile!, now), 'after');
+  }
+}

@@ -1,0 +1,221 @@
+/** B-tree pages, cells and overflow chains, as in section 1 of SQLite's file format (sqlite.org/fileformat.html). */
+
+import { LOCK_BYTE_PAGE, readUint32 } from '../pages/index.ts';
+import { MalformedPageError, readPage, type PageView, type Paused } from './view.ts';
+
+const INDEX_INTERIOR = 2;
+const TABLE_INTERIOR = 5;
+const INDEX_LEAF = 10;
+const TABLE_LEAF = 13;
+const FILE_HEADER_BYTES = 100;
+const MAX_PAYLOAD_BYTES = 2 ** 31;
+/** SQLite rejects deeper trees. */
+export const MAX_DEPTH = 20;
+
+const uint16 = (bytes: Uint8Array, at: number): number => (bytes[at]! << 8) | bytes[at + 1]!;
+
+export function endOfVarint(bytes: Uint8Array, at: number): number {
+  let last = at;
+  while (last < at + 8 && bytes[last]! > 127) last++;
+  return last + 1;
+}
+
+/** For sizes and serial types, which are far below 2^53 unless the page is malformed. */
+export function varint(bytes: Uint8Array, at: number, end: number): number {
+  let value = 0;
+  for (let i = at; i < end; i++) value = value * 128 + (bytes[i]! & 127);
+  return value;
+}
+
+function rowidAt(bytes: Uint8Array, at: number): bigint {
+  const end = endOfVarint(bytes, at);
+  if (end - at < 8) return BigInt(varint(bytes, at, end));
+  const high = (BigInt(varint(bytes, at, at + 4)) << 28n) | BigInt(varint(bytes, at + 4, at + 8));
+  return end - at === 8 ? high : BigInt.asIntN(64, (high << 8n) | BigInt(bytes[at + 8]!));
+}
+
+export function isSameRange(a: Uint8Array, from: number, b: Uint8Array, at: number, length: number): boolean {
+  for (let i = 0; i < length; i++) if (a[from + i] !== b[at + i]) return false;
+  return true;
+}
+
+export const isSameBytes = (a: Uint8Array, b: Uint8Array): boolean =>
+  a.length === b.length && isSameRange(a, 0, b, 0, a.length);
+
+/** A row of a table, or an entry of an index. Offsets are relative to the page. */
+export interface Cell {
+  readonly page: TreePage;
+  /** Where the cell begins, after the child pointer of an interior page. */
+  readonly start: number;
+  readonly end: number;
+  /** The part of the payload that is in the page. */
+  readonly payloadStart: number;
+  readonly payloadEnd: number;
+  readonly payloadBytes: number;
+  /** The first page of the rest of the payload, or 0. */
+  readonly overflow: number;
+}
+
+export class TreePage {
+  readonly number: number;
+  readonly bytes: Uint8Array;
+  readonly count: number;
+  readonly isLeaf: boolean;
+  /** Whether the page belongs to a table with rowids. Otherwise it belongs to an index or a WITHOUT ROWID table. */
+  readonly hasRowids: boolean;
+  readonly #header: number;
+  readonly #pointers: number;
+  readonly #usable: number;
+
+  static hasTreeType(number: number, bytes: Uint8Array): boolean {
+    const type = bytes[number === 1 ? FILE_HEADER_BYTES : 0];
+    return type === TABLE_LEAF || type === INDEX_LEAF || type === TABLE_INTERIOR || type === INDEX_INTERIOR;
+  }
+
+  constructor(number: number, bytes: Uint8Array, usable: number) {
+    if (!TreePage.hasTreeType(number, bytes)) throw new MalformedPageError(number, 'it is not a B-tree page');
+    const header = number === 1 ? FILE_HEADER_BYTES : 0;
+    const type = bytes[header];
+    this.number = number;
+    this.bytes = bytes;
+    this.count = uint16(bytes, header + 3);
+    this.isLeaf = type === TABLE_LEAF || type === INDEX_LEAF;
+    this.hasRowids = type === TABLE_LEAF || type === TABLE_INTERIOR;
+    this.#header = header;
+    this.#pointers = header + (this.isLeaf ? 8 : 12);
+    this.#usable = usable;
+    if (this.#pointers + 2 * this.count > usable) throw new MalformedPageError(number, 'it has too many cells');
+  }
+
+  /** The interior pages of a table with rowids hold only keys. */
+  get hasPayloads(): boolean {
+    return this.isLeaf || !this.hasRowids;
+  }
+
+  #offset(position: number): number {
+    const offset = uint16(this.bytes, this.#pointers + 2 * position);
+    if (offset >= this.#pointers + 2 * this.count && offset + 4 <= this.#usable) return offset;
+    throw new MalformedPageError(this.number, `cell ${position} begins outside the page's content`);
+  }
+
+  /** Returns the page to the left of a cell, or the rightmost child for position `count`. */
+  child(position: number): number {
+    return readUint32(this.bytes, position === this.count ? this.#header + 8 : this.#offset(position));
+  }
+
+  rowid(position: number): bigint {
+    const offset = this.#offset(position);
+    return rowidAt(this.bytes, this.isLeaf ? endOfVarint(this.bytes, offset) : offset + 4);
+  }
+
+  cell(position: number): Cell {
+    const { bytes } = this;
+    const start = this.#offset(position) + (this.isLeaf ? 0 : 4);
+    const afterSize = endOfVarint(bytes, start);
+    const payloadBytes = varint(bytes, start, afterSize);
+    const payloadStart = this.hasRowids ? endOfVarint(bytes, afterSize) : afterSize;
+    const local = this.#localBytes(payloadBytes);
+    const payloadEnd = payloadStart + local;
+    const end = local < payloadBytes ? payloadEnd + 4 : payloadEnd;
+    if (end > this.#usable || payloadBytes >= MAX_PAYLOAD_BYTES)
+      throw new MalformedPageError(this.number, `cell ${position} ends outside the page`);
+    const overflow = local < payloadBytes ? readUint32(bytes, payloadEnd) : 0;
+    return { page: this, start, end, payloadStart, payloadEnd, payloadBytes, overflow };
+  }
+
+  #localBytes(payloadBytes: number): number {
+    const usable = this.#usable;
+    const most = this.hasRowids ? usable - 35 : Math.floor(((usable - 12) * 64) / 255) - 23;
+    if (payloadBytes <= most) return payloadBytes;
+    const least = Math.floor(((usable - 12) * 32) / 255) - 23;
+    const local = least + ((payloadBytes - least) % (usable - 4));
+    return local <= most ? local : least;
+  }
+
+  /** Returns the first page of each overflow chain that begins here. */
+  overflowPages(): number[] {
+    const pages: number[] = [];
+    for (let position = 0; this.hasPayloads && position < this.count; position++) {
+      const { overflow } = this.cell(position);
+      if (overflow !== 0) pages.push(overflow);
+    }
+    return pages;
+  }
+}
+
+export const rowidOf = ({ page, start }: Cell): bigint => rowidAt(page.bytes, endOfVarint(page.bytes, start));
+
+/** Compares the size, the rowid, the local payload and the overflow pointer. */
+export const isSameCell = (a: Cell, b: Cell): boolean =>
+  a.end - a.start === b.end - b.start && isSameRange(a.page.bytes, a.start, b.page.bytes, b.start, a.end - a.start);
+
+/** A view together with the layout that its header describes. */
+export class DatabaseFile {
+  readonly view: PageView;
+  readonly header: Uint8Array;
+  /** The size of a page without the reserved bytes at its end. */
+  readonly usable: number;
+
+  static *open(view: PageView): Paused<DatabaseFile> {
+    return new DatabaseFile(view, yield* readPage(view, 1));
+  }
+
+  private constructor(view: PageView, header: Uint8Array) {
+    this.view = view;
+    this.header = header;
+    this.usable = header.length - header[20]!;
+  }
+
+  *tree(page: number): Paused<TreePage> {
+    return new TreePage(page, yield* readPage(this.view, page), this.usable);
+  }
+
+  /** Returns the number of overflow pages that a cell has. */
+  chainLength({ payloadBytes, payloadStart, payloadEnd }: Cell): number {
+    return Math.ceil((payloadBytes - (payloadEnd - payloadStart)) / (this.usable - 4));
+  }
+
+  /** Returns a copy of a cell's whole payload. */
+  *payload(cell: Cell): Paused<Uint8Array> {
+    const { page, payloadStart, payloadEnd, payloadBytes } = cell;
+    if (this.chainLength(cell) > this.view.size)
+      throw new MalformedPageError(page.number, 'a row is larger than the database');
+    const payload = new Uint8Array(payloadBytes);
+    payload.set(page.bytes.subarray(payloadStart, payloadEnd));
+    for (let done = payloadEnd - payloadStart, next = cell.overflow; done < payloadBytes; done += this.usable - 4) {
+      const bytes = yield* readPage(this.view, next);
+      payload.set(bytes.subarray(4, Math.min(this.usable, 4 + payloadBytes - done)), done);
+      next = readUint32(bytes, 0);
+    }
+    return payload;
+  }
+
+  /** Only databases with `auto_vacuum` have pointer maps. */
+  isPointerMap(page: number): boolean {
+    if (page < 2 || readUint32(this.header, 52) === 0) return false;
+    const map = page - ((page - 2) % (Math.floor(this.usable / 5) + 1));
+    return page === (map === LOCK_BYTE_PAGE ? map + 1 : map);
+  }
+
+  /**
+   * Whether a page in use is an overflow page. Such a page begins with the number of the next one. In databases above
+   * 128 GiB, that number can look like the type of a B-tree page, so the cells decide.
+   */
+  looksLikeOverflow(page: number, bytes: Uint8Array): boolean {
+    if (page === 1 || readUint32(bytes, 0) > this.view.size || this.isPointerMap(page)) return false;
+    return !TreePage.hasTreeType(page, bytes) || !this.parse(page, bytes)?.tree.count;
+  }
+
+  /** Returns a B-tree page with its overflow chains. Returns undefined for any other content, as free pages have. */
+  parse(page: number, bytes: Uint8Array): { tree: TreePage; chains: number[] } | undefined {
+    if (!TreePage.hasTreeType(page, bytes) || this.isPointerMap(page)) return undefined;
+    try {
+      const tree = new TreePage(page, bytes, this.usable);
+      if (!tree.isLeaf) for (let position = 0; position < tree.count; position++) tree.child(position);
+      return { tree, chains: tree.overflowPages() };
+    } catch (error) {
+      if (error instanceof MalformedPageError) return undefined;
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,33 @@
+/** How the row diff reads a database. */
+
+/** One version of a database. The bytes of a page must not change while a diff uses them. */
+export interface PageView {
+  /** The size of the database in pages. */
+  readonly size: number;
+  /** Returns undefined to pause the reader, for example until the page has been fetched. */
+  page(page: number): Uint8Array | undefined;
+}
+
+/** A computation that yields whenever a view pauses it. It asks for the same page again when it is resumed. */
+export type Paused<T> = Generator<undefined, T, void>;
+
+export interface PageNumbers extends Iterable<number> {
+  has(page: number): boolean;
+}
+
+export class MalformedPageError extends Error {
+  override readonly name = 'MalformedPageError';
+
+  constructor(page: number, problem: string) {
+    super(`page ${page} of the database is malformed: ${problem}. Run PRAGMA integrity_check`);
+  }
+}
+
+export function* readPage(view: PageView, page: number): Paused<Uint8Array> {
+  if (page < 1 || page > view.size) throw new MalformedPageError(page, `the database has ${view.size} pages`);
+  for (;;) {
+    const bytes = view.page(page);
+    if (bytes !== undefined) return bytes;
+    yield;
+  }
+}
