@@ -45,5 +45,8 @@ export function* findAffected(
   const chains = new Chains(after, hints, freelist, ancestors);
   if (overflows.length > 0) for (const page of changed) if (page <= after.view.size) yield* chains.learn(page);
   for (const page of overflows) yield* chains.find(page);
-  return { subtree: root => changed.has(root) || ancestors.pages.has(root), chain: head => chains.heads.has(head) };
+  return {
+    subtree: root => changed.has(root) || ancestors.pages.has(root) || chains.owners.has(root),
+    chain: head => chains.heads.has(head),
+  };
 }

@@ -16,6 +16,8 @@ type Link = TreePage | number;
 export class Chains {
   /** The first page of each chain that `find` has found. */
   readonly heads: Set<number> = new Set();
+  /** The B-tree pages that have the rows of these chains. */
+  readonly owners: Set<number> = new Set();
   readonly #file: DatabaseFile;
   readonly #hints: PageHints;
   readonly #freelist: Freelist;
@@ -60,6 +62,7 @@ export class Chains {
       if (typeof link !== 'number') {
         if (!(yield* this.#isInTable(link, mayScan)) && !mayScan) return false;
         this.heads.add(head);
+        this.owners.add(link.number);
         break;
       }
       if (this.#found.has(link)) break;
