@@ -30,6 +30,7 @@ const SLOW = [
   'src/log/crash',
   'src/log/damage',
   'src/log/fault',
+  'src/row-diff/property',
   'src/sqlite/string-functions',
   'src/sqlite/torture',
   'src/sqlite/bounded-functions',

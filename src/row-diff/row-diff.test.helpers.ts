@@ -5,7 +5,7 @@ import type { BlockingFile } from '../lib/blocking-file.ts';
 import { quoteName } from '../lib/sql/quote.ts';
 import { Flush, PageFile, type Hold } from '../pages/index.ts';
 import type { Connection } from '../sqlite/index.ts';
-import { run, World, type Value as SqlValue } from '../sqlite/sqlite.test.helpers.ts';
+import { run, type World, type Value as SqlValue } from '../sqlite/sqlite.test.helpers.ts';
 import { readSchema, valuesOf, type PageView, type Paused, type Row, type Value, type Version } from './index.ts';
 
 function memoryFile(): BlockingFile {
