@@ -105,7 +105,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     ],
   },
   'engine/upkeep': { may: ['host:types', 'pages:types', 'sqlite', 'engine:types'] },
-  server: { may: ['lib', 'host:types', 'protocol/client', 'engine', 'raft:types'] },
+  server: { may: ['lib', 'host:types', 'protocol/client', 'pages', 'engine', 'raft:types'] },
   'http/console': { may: [], node: true },
   http: {
     may: [

@@ -3,7 +3,7 @@
 export { absentDatabase } from './query/absent-database.ts';
 export { Cancellation } from './transport/cancellation.ts';
 export { ServerConnection } from './transport/connection.ts';
-export { CopyStream, type CopiedPages, type CopyReceiver } from './local/mirror-stream.ts';
+export { CopyStream, type CopiedPages, type CopyReceiver, type WantedCopy } from './local/mirror-stream.ts';
 export { Dump } from './admin/dump.ts';
 export { withEffect } from './transport/failure.ts';
 export { allServersAt, sleep, type ClientHost } from './host.ts';

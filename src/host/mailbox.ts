@@ -13,6 +13,8 @@ export interface MessagePort {
 export interface Mailbox {
   /** Returns the next message that has come; undefined if there is none. */
   take(): unknown;
+  /** Sends a message to the other end. */
+  reply(message: unknown): void;
   close(): void;
 }
 
@@ -30,7 +32,11 @@ export function openMailbox(
   port1.on('close', closed);
   port1.unref();
   send(port2);
-  return { take: () => receiveMessageOnPort(port1)?.message as unknown, close: () => port1.close() };
+  return {
+    take: () => receiveMessageOnPort(port1)?.message as unknown,
+    reply: message => port1.postMessage(message),
+    close: () => port1.close(),
+  };
 }
 
 /** Returns the other end of a mailbox. `closed`: nobody takes messages any more. */

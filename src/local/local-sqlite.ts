@@ -35,6 +35,8 @@ export interface LocalSqliteOptions {
 
 const MAX_ATTEMPTS = 2;
 const MAX_MS = 10;
+/** The mirror's thread gives up on a page much earlier, so this limit matters only if that thread has died. */
+const FETCH_MS = 60_000;
 
 const NO_LIMIT = { maxStepMs: 0 };
 const MIB = 2 ** 20;
@@ -112,6 +114,10 @@ export class InProcessReplica {
       () => this.#mailbox.take() as TableNotice | undefined,
       options.openFile ?? owner.host.blockingFile,
       owner.spare,
+      (page, answers, seen) => {
+        this.#mailbox.reply(page);
+        return Atomics.wait(answers, 0, seen, FETCH_MS) !== 'timed-out';
+      },
     );
   }
 

@@ -10,8 +10,9 @@ export { SharedTable, type HeldVersion, type TableNotice } from './shared-table.
 export { attachPool, shareVersion, type SharedVersion } from './shared-version.ts';
 export { PAGE_SIZE } from './slabs.ts';
 export type { Claim } from './slots.ts';
+export { SparseTable } from './sparse-table.ts';
 export type { Pin, SqlitePages } from './sqlite-pages.ts';
 export { checksumOf, DamagedSlot, TABLE_PAGES, type StoredDatabase, type StoredVersion } from './stored-version.ts';
 export { VersionWriter } from './version-writer.ts';
 export { sortedPages, WriteSet, type StoredChange } from './write-set.ts';
-export { unpackPages, type WrittenPages } from './written-pages.ts';
+export { packedPages, packPages, unpackPages, type WrittenPages } from './written-pages.ts';

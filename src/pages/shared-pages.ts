@@ -8,11 +8,13 @@
 
 import type { OpenBlocking } from '../lib/blocking-file.ts';
 import { LOCK_BYTE_PAGE, schemaCookie } from './header.ts';
+import { PageCache } from './page-cache.ts';
 import { PageFile } from './page-file.ts';
 import { COLD, PagePool, type PageLimits } from './page-pool.ts';
 import { NOTICES, placeOf, settle, SIZE, VERSION } from './shared-table.ts';
-import type { HeldVersion, Places, TableNotice } from './shared-table.ts';
-import { PageSlabs } from './slabs.ts';
+import type { HeldVersion, Places, RemotePages, TableNotice } from './shared-table.ts';
+import { PAGE_SIZE, PageSlabs } from './slabs.ts';
+import { keyOf } from './sparse-table.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
 import { NOTHING_STORED } from './stored-version.ts';
 import { WriteSet } from './write-set.ts';
@@ -26,13 +28,23 @@ const OVERTAKEN = new Error('concurrent commits invalidated this read');
 /** Of a table that has no database. */
 const noCells = (): Int32Array => new Int32Array(placeOf(SIZE) + 2);
 
+/**
+ * Requests a page for the cache of a partial mirror, and blocks while `answers[0]` is `seen`. Returns false after a
+ * timeout.
+ */
+export type FetchPage = (page: number, answers: Int32Array, seen: number) => boolean;
+
+const scratch = new Uint8Array(PAGE_SIZE);
+
 export class SharedPages implements SqlitePages {
   readonly mayShrink = true;
   readonly limits: PageLimits;
   readonly #pool: PagePool;
   readonly #openFile: OpenBlocking;
   readonly #take: () => TableNotice | undefined;
+  readonly #fetch: FetchPage;
   #base = NOTHING_STORED;
+  #remote: (RemotePages & { readonly lines: PageCache }) | undefined = undefined;
   #cells: Int32Array = noCells();
   /** The number of notices of the table that were taken. */
   #noticesTaken = -1;
@@ -76,7 +88,13 @@ export class SharedPages implements SqlitePages {
    * `take` returns the next notice that has come; undefined if there is none. `spare`: memory for the pages of
    * transactions, which all databases of this thread share.
    */
-  constructor(take: () => TableNotice | undefined, openFile: OpenBlocking, spare: Uint8Array[] = []) {
+  constructor(
+    take: () => TableNotice | undefined,
+    openFile: OpenBlocking,
+    spare: Uint8Array[] = [],
+    fetch: FetchPage = () => false,
+  ) {
+    this.#fetch = fetch;
     this.#take = take;
     this.#openFile = openFile;
     this.#pool = new PagePool(new PageSlabs(spare));
@@ -105,7 +123,8 @@ export class SharedPages implements SqlitePages {
     }
   }
 
-  #attach({ memories, base, file }: Places): void {
+  #attach({ memories, base, file, remote }: Places): void {
+    this.#remote = remote && { ...remote, lines: new PageCache(remote.cache) };
     this.#pool.slabs.attach(memories);
     this.#pool.file = file && PageFile.attach(this.#openFile, file);
     this.#base = base;
@@ -186,7 +205,14 @@ export class SharedPages implements SqlitePages {
     if (!this.start() || this.#isOvertaken || this.#table !== table || this.#version !== version) return false;
     this.#isHeld = true;
     // For some statements, such as ALTER TABLE, SQLite does not look whether the schema that it has parsed is the newest.
-    const cookie = this.#size === 0 ? 0 : this.schemaCookieAt(this.#label);
+    let cookie: number;
+    try {
+      cookie = this.#size === 0 ? 0 : this.schemaCookieAt(this.#label);
+    } catch (error) {
+      this.#isHeld = false;
+      if (error === OVERTAKEN) return false;
+      throw error;
+    }
     if (cookie !== this.#cookie) this.isSchemaDoubtful = true;
     this.#cookie = cookie;
     return true;
@@ -272,6 +298,11 @@ export class SharedPages implements SqlitePages {
         this.#pool.copy(image, target, at, from, size);
         return false;
       }
+      if (this.#remote !== undefined) {
+        if (!this.#readCached(page, size === PAGE_SIZE ? target : scratch, size === PAGE_SIZE ? at : 0)) continue;
+        if (size !== PAGE_SIZE) target.set(scratch.subarray(from, from + size), at);
+        return false;
+      }
       try {
         return this.#pool.copyCold(this.#base, page, target, at, from, size);
       } catch (error) {
@@ -281,8 +312,24 @@ export class SharedPages implements SqlitePages {
     }
   }
 
+  /** Copies a page from the cache of a partial mirror. On a miss, waits for the page and returns false. */
+  #readCached(page: number, target: Uint8Array, at: number): boolean {
+    const { lines, firstVersion, answers } = this.#remote!;
+    const seen = Atomics.load(answers, 0);
+    const stamp = Atomics.load(this.#cells, placeOf(page) + 1);
+    // The caller's next attempt deals with a change of the page or the table.
+    if (!this.#isOld(stamp) || Atomics.load(this.#cells, NOTICES) !== this.#noticesTaken) return false;
+    if (lines.read(page, keyOf(firstVersion, stamp), target, at)) return true;
+    if (this.#isOpen && this.#fetch(page, answers, seen)) return false;
+    this.#isOvertaken = true;
+    throw OVERTAKEN;
+  }
+
+  /** In a partial mirror, the view is valid only until the next read. */
   firstPage(): Uint8Array {
-    return this.#pool.slabs.view(this.#imageOf(1));
+    if (this.#remote === undefined) return this.#pool.slabs.view(this.#imageOf(1));
+    this.#copy(1, scratch, 0, 0, PAGE_SIZE);
+    return scratch;
   }
 
   #imageOf(page: number): number {
@@ -306,7 +353,7 @@ export class SharedPages implements SqlitePages {
   }
 
   schemaCookieAt(_version: number): number {
-    return this.#pool.schemaCookieOf(this.#imageOf(1));
+    return this.#remote === undefined ? this.#pool.schemaCookieOf(this.#imageOf(1)) : schemaCookie(this.firstPage());
   }
 
   pin(version: number): Pin {

@@ -21,6 +21,7 @@
  * but not an atomic load behind that store: hence `settle`, here and at the end of a read.
  */
 
+import type { CacheMemory } from './page-cache.ts';
 import type { SharedPageFile } from './page-file.ts';
 import type { Batch, PageStore } from './page-store.ts';
 import type { StoredVersion } from './stored-version.ts';
@@ -42,6 +43,16 @@ export interface Places {
   readonly memories: readonly SharedArrayBuffer[];
   readonly base: StoredVersion;
   readonly file: SharedPageFile | undefined;
+  /** Set if the cold pages are in another process (`sparse-table.ts`). */
+  readonly remote?: RemotePages;
+}
+
+export interface RemotePages {
+  readonly cache: CacheMemory;
+  /** The version from which the table's stamps count. */
+  readonly firstVersion: number;
+  /** Counts the responses to requests for pages. */
+  readonly answers: Int32Array;
 }
 
 export type TableNotice =
@@ -132,6 +143,11 @@ export class SharedTable {
   /** Ends all reads. */
   close(): void {
     this.#post({ kind: 'closed' });
+    this.abandon();
+  }
+
+  /** Makes readers take their notices. One of those must replace or close this table. */
+  abandon(): void {
     Atomics.add(this.#cells, NOTICES, 1);
   }
 

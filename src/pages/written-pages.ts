@@ -26,6 +26,13 @@ export function packPages(numbers: readonly number[], content: (page: number) =>
   return bytes;
 }
 
+/** Decodes the result of `packPages`. The contents are views. */
+export function* packedPages(bytes: Uint8Array): Generator<[page: number, content: Uint8Array]> {
+  for (let start = 0; start < bytes.length; start += RECORD_SIZE) {
+    yield [uint32At(bytes, start), bytes.subarray(start + NUMBER_SIZE, start + RECORD_SIZE)];
+  }
+}
+
 /** Writes the result of `packPages` into a set. */
 export function unpackPages(bytes: Uint8Array, set: WriteSet): void {
   for (let start = 0; start < bytes.length; start += RECORD_SIZE) {

@@ -1,7 +1,8 @@
 /**
  * Sends a database, and then every committed change, to a mirror in another process on this machine (wire spec section
  * 3.26). The sender tracks only which pages have changed, and sends their latest contents when the connection is
- * writable, so a stalled mirror costs no memory.
+ * writable, so a stalled mirror costs no memory. A partial mirror gets the numbers of the changed pages, and the pages
+ * that it requests (design rules, "Partial mirrors").
  */
 
 import {
@@ -14,15 +15,17 @@ import {
   type Session,
 } from '../engine/index.ts';
 import type { Connection } from '../host/types.ts';
-import { Writer } from '../lib/bytes.ts';
+import { uint32At, Writer } from '../lib/bytes.ts';
 import { SQLITE_CANTOPEN, SQLITE_IOERR_NOT_LEADER, SQLITE_TOOBIG } from '../lib/sqlite-codes.ts';
-import { copyOption, encodeResponse, type Request } from '../protocol/client/index.ts';
+import { packPages, PAGE_SIZE, type Batch } from '../pages/index.ts';
+import { copyOption, encodeResponse, FETCH_FLAG, FOLLOW_PARTIAL, type Request } from '../protocol/client/index.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
 import type { Successor } from './stream.ts';
 
-const PAGE_SIZE = 4096;
 /** Pages in one message. */
 const PIECE_PAGES = 64;
+/** If more pages change between two updates, a partial mirror discards its cache. */
+const MAX_CHANGED = 16_384;
 /** Yield to other clients after this many messages. */
 const PIECES_AT_ONCE = 4;
 /** Sending pauses while more than this many bytes are pending. */
@@ -48,6 +51,16 @@ export class CopySender implements Successor {
   readonly #writer = new Writer();
   /** The pages that have changed since they were sent. */
   readonly #changed = new Set<number>();
+  /** The size above which the mirror becomes partial. Infinity if the client does not support that. */
+  readonly #maxPages: number;
+  #isPartial = false;
+  /** Whether the partial mirror must treat every page as changed. */
+  #hasAllChanged = false;
+  /** The pages that the partial mirror is waiting for. */
+  #fetch: { readonly first: number; readonly count: number } | undefined = undefined;
+  /** The word that is being received, and how many of its bytes have arrived. */
+  readonly #word = new Uint8Array(8);
+  #wordBytes = 0;
   /** SQLite must parse the schema again, although its cookie may be the same. */
   #forgets = false;
   #sending: Sending | undefined = undefined;
@@ -71,21 +84,27 @@ export class CopySender implements Successor {
     const { engine } = node;
     const session = engine.open(key, DIALECT, user, peer);
     const { committedBytes } = databaseOf(engine, key);
-    if (committedBytes <= maxBytes) return connection => new CopySender(connection, node, key, session);
+    const acceptsPartial = maxBytes % 2 === FOLLOW_PARTIAL;
+    const maxPages = acceptsPartial ? Math.floor(maxBytes / PAGE_SIZE) : Infinity;
+    if (acceptsPartial || committedBytes <= maxBytes) {
+      return connection => new CopySender(connection, node, key, session, maxPages);
+    }
     session.forget(new SqliteError(SQLITE_TOOBIG, 'the database was not sent to the mirror'));
     throw new SqliteError(SQLITE_TOOBIG, `the database is too large to mirror (${committedBytes} bytes)`);
   }
 
-  private constructor(connection: Connection, node: GatewayNode, key: string, session: Session) {
+  private constructor(connection: Connection, node: GatewayNode, key: string, session: Session, maxPages: number) {
+    this.#maxPages = maxPages;
     this.#connection = connection;
     this.#node = node;
     this.#session = session;
     this.#database = databaseOf(node.engine, key);
     const { changes, store } = this.#database;
-    for (let page = 1; page <= store.sizeAt(store.committed); page++) this.#changed.add(page);
+    const size = store.sizeAt(store.committed);
+    this.#track({ size, pages: size > maxPages ? [] : Array.from({ length: size }, (_, i) => i + 1) });
     const listener = {
-      committed: ({ batch }: { readonly batch: { readonly pages: Iterable<number> } }) => {
-        for (const page of batch.pages) this.#changed.add(page);
+      committed: ({ batch }: { readonly batch: Batch }) => {
+        this.#track(batch);
         this.#later();
       },
       schemaForgotten: () => (this.#forgets = true),
@@ -98,11 +117,27 @@ export class CopySender implements Successor {
     this.#later();
   }
 
-  /** The client sends the log indexes that it is waiting for. */
+  #track({ size, pages }: Pick<Batch, 'size' | 'pages'>): void {
+    if (!this.#isPartial && size > this.#maxPages) this.#isPartial = this.#hasAllChanged = true;
+    if (this.#isPartial && this.#changed.size + pages.length > MAX_CHANGED) this.#hasAllChanged = true;
+    if (this.#hasAllChanged) this.#changed.clear();
+    else for (const page of pages) this.#changed.add(page);
+  }
+
+  get #hasNews(): boolean {
+    return this.#changed.size > 0 || this.#hasAllChanged || this.#fetch !== undefined;
+  }
+
+  /** The client sends words: the log index or the pages that it is waiting for. Only the latest of each kind counts. */
   received(bytes: Uint8Array): void {
-    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
-    // The indexes increase, and the client waits for a response before it sends the next one.
-    if (bytes.length >= 8) this.#wanted = Number(view.getBigUint64(bytes.length - 8, true));
+    for (const byte of bytes) {
+      this.#word[this.#wordBytes++] = byte;
+      if (this.#wordBytes < 8) continue;
+      this.#wordBytes = 0;
+      const [low, high] = [uint32At(this.#word, 0), uint32At(this.#word, 4)];
+      if (high < FETCH_FLAG) this.#wanted = high * 2 ** 32 + low;
+      else if (this.#isPartial) this.#fetch = { first: low, count: Math.min(high - FETCH_FLAG, PIECE_PAGES) };
+    }
     this.#later();
   }
 
@@ -120,14 +155,53 @@ export class CopySender implements Successor {
     if (this.#session.isClosed) return this.#connection.destroy();
     const index = this.#node.appliedIndex();
     const isReached = this.#wanted > 0 && this.#wanted <= index;
-    if (this.#changed.size === 0 && !isReached) return;
+    if (!this.#hasNews && !isReached) return;
+    // `drained` resumes sending.
+    if (this.#isPartial && this.#connection.pendingBytes > MAX_PENDING_BYTES) return;
     if (isReached) this.#wanted = 0;
     const image = new DatabaseImage(this.#database, this.#node.engine);
+    if (this.#isPartial) return this.#sendPartial(image, index);
     const pages = [...this.#changed].filter(page => page <= image.pageCount);
     this.#sending = { image, index, pages, forgets: this.#forgets, position: 0 };
     this.#changed.clear();
     this.#forgets = false;
     this.#send();
+  }
+
+  /** Sends one message, so that the pages and the list of changes belong to the same version. */
+  #sendPartial(image: DatabaseImage, index: number): void {
+    const exists = (page: number): boolean => page >= 1 && page <= image.pageCount;
+    const changed = [...this.#changed].filter(exists);
+    const { first, count } = this.#fetch ?? { first: 0, count: 0 };
+    // The page that the client is blocked on comes last, so that the others cannot displace it from the cache.
+    const fetched = Array.from({ length: count }, (_, i) => first + count - 1 - i).filter(exists);
+    const listed = this.#hasAllChanged ? [0] : changed;
+    const options = copyOption.partial | copyOption.last | (this.#forgets ? copyOption.newSchema : 0);
+    this.#changed.clear();
+    this.#hasAllChanged = this.#forgets = false;
+    this.#fetch = undefined;
+    try {
+      const pages = packPages([...(changed.length <= PIECE_PAGES ? changed : []), ...fetched], page =>
+        image.page(page),
+      );
+      const bytes = new Uint8Array(8 + 8 * listed.length + pages.length);
+      const view = new DataView(bytes.buffer);
+      for (const [i, word] of [listed.length, ...listed].entries()) view.setUint32(8 * i, word, true);
+      bytes.set(pages, bytes.length - pages.length);
+      this.#write(index, image.pageCount, options, bytes);
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      // A page is unreadable.
+      this.#connection.destroy();
+    } finally {
+      image.release();
+    }
+  }
+
+  #write(index: number, size: number, options: number, pages: Uint8Array): void {
+    encodeResponse(this.#writer, { kind: 'copy', member: this.#node.id, index, size, options, pages });
+    this.#connection.send(this.#writer.copy());
+    this.#writer.clear();
   }
 
   #send(): void {
@@ -150,25 +224,23 @@ export class CopySender implements Successor {
     const piece = pages.slice(position, position + PIECE_PAGES);
     sending.position += piece.length;
     const isLast = sending.position === pages.length;
-    const bytes = new Uint8Array(piece.length * (8 + PAGE_SIZE));
-    const view = new DataView(bytes.buffer);
-    for (const [i, page] of piece.entries()) {
-      view.setUint32(i * (8 + PAGE_SIZE), page, true);
-      bytes.set(image.page(page), i * (8 + PAGE_SIZE) + 8);
-    }
     const options = (isLast ? copyOption.last : 0) | (forgets ? copyOption.newSchema : 0);
-    const place = { member: this.#node.id, index, size: image.pageCount };
-    encodeResponse(this.#writer, { kind: 'copy', ...place, options, pages: bytes });
-    this.#connection.send(this.#writer.copy());
-    this.#writer.clear();
+    this.#write(
+      index,
+      image.pageCount,
+      options,
+      packPages(piece, page => image.page(page)),
+    );
     if (!isLast) return;
     image.release();
     this.#sending = undefined;
-    if (this.#changed.size > 0 || this.#wanted > 0) this.#later();
+    if (this.#hasNews || this.#wanted > 0) this.#later();
   }
 
   drained(): void {
-    if (!this.#isClosed) this.#send();
+    if (this.#isClosed) return;
+    if (this.#sending === undefined) this.#later();
+    else this.#send();
   }
 
   close(): void {

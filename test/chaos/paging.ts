@@ -8,7 +8,7 @@ import type { PageThresholds } from '../simulation/paging.ts';
 import { patchedBuild } from '../support/builds/patched-build.ts';
 import { MAIN, ROOT } from '../support/paths.ts';
 
-/** With `maxFastMs: 0`, all reads run on runners. */
+/** With `maxFastMs: 0`, all reads run on runners. `cacheBytes` also makes the mirrors of secondary processes partial. */
 export const PAGED_ENGINE: PageThresholds & { readonly maxFastMs: number } = {
   ...{ flushBytes: 8 * PAGE_SIZE, spillBytes: 8 * PAGE_SIZE, cacheBytes: 16 * PAGE_SIZE },
   maxFastMs: 0,

@@ -32,6 +32,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read in the thread of a client': path('local-reads', 'engine/runners/local-reader', '#run'),
   'read in the thread of the synchronous driver': path('sync', 'sync/cluster/local-connection', 'rows'),
   'read on a mirror': path('sync-mirror', 'sync/thread/mirror', '#take'),
+  'read on a partial mirror': path('sync-partial-mirror', 'sync/thread/mirror-pages', '#fetch'),
   'read that is stopped and moves to a runner': path('handover', 'engine/runners/read-program', '#start'),
   'read over HTTP, on a runner': path('http-runners', 'engine/runners/read-program', '#start'),
 

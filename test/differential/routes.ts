@@ -118,8 +118,12 @@ function syncRoute(
   return { start, patches: process === 'secondary without mirror' ? [NO_MIRROR] : [] };
 }
 
-/** Every database counts as too large for a mirror, so the leader runs all statements of a secondary process. */
-const NO_MIRROR: Patch = { file: 'sync/thread/copies', find: 'maxBytes: MAX_BYTES', replace: 'maxBytes: 1' };
+/** The node refuses every mirror, as one before 0.5.0 does for a large database, so the leader runs all statements of a secondary process. */
+const NO_MIRROR: Patch = {
+  file: 'sync/thread/mirror',
+  find: 'maxBytes: this.#source.maxBytes, acceptsPartial: true',
+  replace: 'maxBytes: 0',
+};
 
 export const ROUTES: Readonly<Record<string, Route>> = {
   inline: serverRoute(INLINE, 'locked'),
@@ -137,6 +141,7 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   sync: syncRoute('primary', 'local'),
   'sync-leader-reads': syncRoute('primary', 'leader'),
   'sync-mirror': syncRoute('secondary', 'leader'),
+  'sync-partial-mirror': syncRoute('secondary', 'leader', { ...RUNNERS, cacheBytes: 3 * PAGE_SIZE }),
   'sync-fallback': syncRoute('secondary without mirror', 'leader'),
   'paged-inline': serverRoute({ ...INLINE, ...PAGED }, 'locked'),
   'paged-runners': serverRoute({ ...RUNNERS, ...PAGED }, 'locked'),

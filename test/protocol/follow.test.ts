@@ -90,6 +90,39 @@ test('a copy is refused if the database is too large or has an impossible name',
   }
 });
 
+test('a partial mirror gets the numbers of changed pages, and only the pages that it requests', async () => {
+  const big = await node.connect('big');
+  await big.exec('CREATE TABLE t (a); INSERT INTO t SELECT randomblob(5e6)');
+  const updates: CopiedPages[] = [];
+  const copy = new Copy();
+  const copied = (update: CopiedPages): void => {
+    updates.push(update);
+    copy.copied(update);
+  };
+  const wanted = { database: 'big', maxBytes: 4096, acceptsPartial: true };
+  const stream = await CopyStream.open(nodeHost().net, node.address, wanted, {
+    copied,
+    refused: copy.refused,
+    ended: copy.ended,
+  });
+  const next = async (cause: () => unknown): Promise<[CopiedPages['changed'], number[]]> => {
+    copy.pages.clear();
+    await cause();
+    await until(() => updates.length > 0, 'an update arrives');
+    return [updates.shift()!.changed, [...copy.pages.keys()]];
+  };
+  assert.deepEqual(await next(() => {}), ['all', []]);
+  assert.deepEqual(await next(() => stream.fetch(7, 3)), [[], [9, 8, 7]]);
+  assert.equal((await next(() => stream.fetch(1, 1e6)))[1].length, 64);
+  assert.deepEqual(await next(() => stream.fetch(copy.size, 9)), [[], [copy.size]]);
+  assert.deepEqual(await next(() => stream.fetch(0, 1)), [[], []]);
+  assert.deepEqual(await next(() => big.exec('PRAGMA user_version = 1')), [[1], [1]]);
+  const [changed, sent] = await next(() => big.exec('UPDATE t SET a = randomblob(5e6)'));
+  assert.ok(changed!.length > 1000 && sent.length === 0);
+  assert.deepEqual(await next(() => big.exec('INSERT INTO t SELECT zeroblob(7e7)')), ['all', []]);
+  stream.close();
+});
+
 test('a copy whose process does not read costs the node no memory', async () => {
   const connection = await node.raw();
   const { slabs } = node.engine.pool;

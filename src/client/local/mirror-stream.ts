@@ -1,8 +1,15 @@
 /** Streams a database and every change to it from a node on this machine (wire spec section 3.26). */
 
 import type { Net } from '../../host/types.ts';
-import { encodeUtf8 } from '../../lib/bytes.ts';
-import { copyOption, decodeResponse, encodeRequest, type Response } from '../../protocol/client/index.ts';
+import { encodeUtf8, uint32At } from '../../lib/bytes.ts';
+import {
+  copyOption,
+  decodeResponse,
+  encodeRequest,
+  FETCH_FLAG,
+  FOLLOW_PARTIAL,
+  type Response,
+} from '../../protocol/client/index.ts';
 import { ServerConnection } from '../transport/connection.ts';
 
 const CONNECT_MS = 2000;
@@ -12,7 +19,23 @@ export type CopiedPages = Omit<Extract<Response, { kind: 'copy' }>, 'kind' | 'op
   readonly isLast: boolean;
   /** If true, the schema may have changed even though the schema cookie has not. */
   readonly hasNewSchema: boolean;
+  /** Set for a partial mirror: the pages that have changed since the last update. */
+  readonly changed?: readonly number[] | 'all';
 };
+
+export interface WantedCopy {
+  readonly database: string;
+  /** The largest database that the node may send whole. A multiple of the page size. */
+  readonly maxBytes: number;
+  /** Whether a larger database may be mirrored partially. Nodes before 0.5.0 ignore this, and refuse. */
+  readonly acceptsPartial?: boolean;
+}
+
+/** Splits the body of a partial update into the list of changed pages and the pages that follow it. */
+function partialUpdateOf(bytes: Uint8Array): Pick<CopiedPages, 'changed' | 'pages'> {
+  const numbers = Array.from({ length: uint32At(bytes, 0) }, (_, i) => uint32At(bytes, 8 + 8 * i));
+  return { changed: numbers[0] === 0 ? 'all' : numbers, pages: bytes.subarray(8 + 8 * numbers.length) };
+}
 
 export interface CopyReceiver {
   copied(pages: CopiedPages): void;
@@ -29,15 +52,19 @@ export class CopyStream {
     this.#connection = connection;
   }
 
-  /** Requests a database of at most `maxBytes`. Rejects with DqliteError if the node is unreachable. */
+  /** Rejects with DqliteError if the node is unreachable. */
   static async open(
     net: Net,
     address: string,
-    { database, maxBytes }: { readonly database: string; readonly maxBytes: number },
+    { database, maxBytes, acceptsPartial = false }: WantedCopy,
     receiver: CopyReceiver,
   ): Promise<CopyStream> {
     const connection = await ServerConnection.open(net, address, CONNECT_MS);
-    encodeRequest(connection.writer, { kind: 'follow', name: encodeUtf8(database), maxBytes });
+    encodeRequest(connection.writer, {
+      kind: 'follow',
+      name: encodeUtf8(database),
+      maxBytes: maxBytes + (acceptsPartial ? FOLLOW_PARTIAL : 0),
+    });
     connection.submit({
       message: ({ type, schema, body }) => {
         const response = decodeResponse(type, schema, body);
@@ -48,7 +75,8 @@ export class CopyStream {
         }
         const { kind: _kind, options, ...copied } = response;
         const isLast = (options & copyOption.last) !== 0;
-        receiver.copied({ ...copied, isLast, hasNewSchema: (options & copyOption.newSchema) !== 0 });
+        const partial = (options & copyOption.partial) === 0 ? undefined : partialUpdateOf(copied.pages);
+        receiver.copied({ ...copied, ...partial, isLast, hasNewSchema: (options & copyOption.newSchema) !== 0 });
         return false;
       },
       broken: () => receiver.ended(),
@@ -59,6 +87,12 @@ export class CopyStream {
   /** Asks the node to send an update as soon as it has applied this log index. */
   want(index: number): void {
     this.#connection.writer.uint64(BigInt(index));
+    this.#connection.tell();
+  }
+
+  /** Asks the node to include consecutive pages in its next update. Only a partial mirror may call this. */
+  fetch(page: number, count: number): void {
+    this.#connection.writer.uint64((BigInt(FETCH_FLAG + count) << 32n) | BigInt(page));
     this.#connection.tell();
   }
 

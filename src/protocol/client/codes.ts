@@ -112,7 +112,14 @@ export const copyOption = {
   last: 1,
   /** The schema may be another one although its cookie is the same. */
   newSchema: 2,
+  /** The message lists the changed pages, and contains only some pages. */
+  partial: 4,
 } as const;
+
+/** Set in the size of a FOLLOW request if the client accepts a partial mirror of a larger database. */
+export const FOLLOW_PARTIAL = 1;
+/** Set in the high half of a word that a partial mirror sends, if the word is a request for pages. */
+export const FETCH_FLAG: number = 2 ** 31;
 
 /** The options of a SESSION request, as bits. */
 export const sessionOption = {

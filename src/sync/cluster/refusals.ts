@@ -4,7 +4,7 @@ import { SQLITE_BUSY, SQLITE_ERROR, SQLITE_READONLY } from '../../lib/sqlite-cod
 import { SqlFailure, sqliteFailure } from '../connection.ts';
 
 const NO_REPLICA =
-  'this process has no mirror of the database: databases larger than 128 MiB are not mirrored to secondary processes';
+  'this process has no mirror of the database: the node on this machine is unreachable, or runs a version before 0.5.0, which mirrors at most 128 MiB';
 const LEADER_TRANSACTION =
   'this transaction is readonly or CONCURRENT, or it began in a user-defined function, or the temporary tables are on the leader';
 

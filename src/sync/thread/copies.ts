@@ -7,19 +7,22 @@
 import type { Client } from '../../client/index.ts';
 import type { Timer } from '../../host/index.ts';
 import type { Node } from '../../node/index.ts';
+import { PAGE_SIZE } from '../../pages/index.ts';
 import { Mirror, type CopySource } from './mirror.ts';
 import { NodeCopy } from './node-copy.ts';
 import type { OwnCopy } from './local-replica.ts';
 
 const ENOUGH_CALLS = 20;
-/** Larger databases would use too much memory, because each process has its own mirror. */
+/** Each process has its own mirror, so larger databases are mirrored partially. */
 const MAX_BYTES = 128 * 2 ** 20;
 /** How long to wait before requesting a database again after the node has refused to send it. */
 const PAUSE_MS = 2000;
 /** How long a mirror is kept after its database is closed. Some applications reopen the database for each request. */
 const UNUSED_MS = 60_000;
 
-export interface CopiesAccess extends Omit<CopySource, 'client'> {
+export interface CopiesAccess extends Omit<CopySource, 'client' | 'maxBytes'> {
+  /** The option `engine.cacheBytes`, which also limits each mirror. */
+  readonly cacheBytes?: number | undefined;
   connect(database: string, options: { readonly maxConnections: number }): Promise<Client>;
 }
 
@@ -94,8 +97,10 @@ export class Copies {
   #follow(database: string): void {
     if (this.#ofNode !== undefined || this.#followed.has(database) || this.#refused.has(database)) return;
     const access = this.#access;
+    const maxPages = Math.floor(Math.min(MAX_BYTES, access.cacheBytes ?? Infinity) / PAGE_SIZE);
     const source: CopySource = {
       clock: this.#clock,
+      maxBytes: Math.max(1, maxPages) * PAGE_SIZE,
       follow: (wanted, receiver) => access.follow(wanted, receiver),
       client: () => this.#clientFor(database),
     };
@@ -107,7 +112,7 @@ export class Copies {
       this.#clock.setTimer(PAUSE_MS, () => this.#refused.delete(database), true);
     });
     this.#followed.set(database, copy);
-    void copy.follow({ database, maxBytes: MAX_BYTES });
+    void copy.follow(database);
   }
 
   #clientFor(database: string): Promise<Client> {

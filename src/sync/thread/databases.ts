@@ -8,9 +8,8 @@ import { sleep } from '../../client/internal.ts';
 import type { MessagePort } from '../../host/mailbox.ts';
 import type { Node } from '../../node/index.ts';
 import type { Answer, Begun, Opening, Request } from '../cluster/messages.ts';
-import { Copies } from './copies.ts';
+import { Copies, type CopiesAccess } from './copies.ts';
 import { failedOf } from './failures.ts';
-import type { CopySource } from './mirror.ts';
 import type { LinkHost } from './leader-link.ts';
 import type { Held, OwnCopy } from './local-replica.ts';
 import { DriverSession } from './session.ts';
@@ -25,7 +24,7 @@ const PATIENT_MS = 5000;
 const CATCH_UP_MS = 1000;
 
 /** Access to this machine's node, from a primary or a secondary process. */
-export interface NodeAccess extends LinkHost, Pick<CopySource, 'follow'> {
+export interface NodeAccess extends LinkHost, Pick<CopiesAccess, 'follow' | 'cacheBytes'> {
   /** Returns undefined if the node runs in another process or thread. */
   node(): Node | undefined;
   /** Starts the node in this thread unless it runs elsewhere. Resolves with true if it runs here. Never rejects. */

@@ -6,7 +6,7 @@ import { Mirror } from './mirror.ts';
 test('a copy that has not begun to arrive lets a call wait, and is behind', async () => {
   const { clock } = nodeHost();
   const unused = (): never => assert.fail('the entry is known');
-  const copy = new Mirror({ clock, follow: unused, client: unused }, () => {});
+  const copy = new Mirror({ clock, maxBytes: 4096, follow: unused, client: unused }, () => {});
   // The timers of the copy do not keep the process alive.
   const alive = clock.setTimer(5000, () => {}, true);
   const startMs = clock.monotonicMs();

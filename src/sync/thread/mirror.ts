@@ -4,27 +4,23 @@
  */
 
 import type { Client } from '../../client/index.ts';
-import type { CopiedPages, CopyReceiver, CopyStream } from '../../client/internal.ts';
-import { Changes, SharedReaders } from '../../engine/local.ts';
+import type { CopiedPages, CopyReceiver, CopyStream, WantedCopy } from '../../client/internal.ts';
 import type { ThreadHost } from '../../host/index.ts';
-import { mailTo, type MessagePort } from '../../host/mailbox.ts';
+import type { MessagePort } from '../../host/mailbox.ts';
 import { AppliedIndex } from '../../lib/applied-index.ts';
 import { parseToken } from '../../lib/read-token.ts';
-import { PagePool, PageStore, unpackPages, type WriteSet } from '../../pages/index.ts';
 import type { OwnCopy } from './local-replica.ts';
+import { MirrorPages } from './mirror-pages.ts';
 
 /** A node that is silent for this long may be frozen. */
 const SILENCE_MS = 1000;
 
-interface Wanted {
-  readonly database: string;
-  readonly maxBytes: number;
-}
-
 export interface CopySource {
   readonly clock: ThreadHost['clock'];
+  /** The memory for the pages of one mirror. A multiple of the page size. */
+  readonly maxBytes: number;
   /** Subscribes to the database at the node on this machine. Rejects if that node is unreachable. */
-  follow(wanted: Wanted, receiver: CopyReceiver): Promise<CopyStream>;
+  follow(wanted: WantedCopy, receiver: CopyReceiver): Promise<CopyStream>;
   /** Returns a client for requests to the leader. */
   client(): Promise<Client>;
 }
@@ -35,11 +31,7 @@ export class Mirror implements OwnCopy {
   readonly #clock: ThreadHost['clock'];
   readonly #source: CopySource;
   #stream: CopyStream | undefined = undefined;
-  readonly #store = new PageStore(new PagePool());
-  readonly #changes = new Changes(this.#store);
-  readonly #readers = new SharedReaders(this.#store, this.#changes, () => {});
-  /** The pages received so far for an update that is still incomplete. */
-  #arriving: WriteSet | undefined = undefined;
+  readonly #pages: MirrorPages;
   /** The last log index that the mirror has applied, or 0 until the initial transfer is complete. */
   #index = 0;
   readonly #applied: AppliedIndex;
@@ -50,7 +42,7 @@ export class Mirror implements OwnCopy {
   isCatchingUp = false;
   /** The index of a wait that timed out. It is kept until the mirror has applied it. */
   #missed = 0;
-  /** The node refused to send the database: it is too large, or the client has no read permission. */
+  /** The node refused to send the database: the client has no read permission, or an old node finds it too large. */
   isRefused = false;
   readonly #ended: () => void;
   #isClosed = false;
@@ -61,10 +53,16 @@ export class Mirror implements OwnCopy {
     this.#source = source;
     this.#applied = new AppliedIndex(source.clock, () => (this.#isClosed ? 0 : this.#index));
     this.#ended = ended;
+    this.#pages = new MirrorPages({
+      clock: source.clock,
+      maxBytes: source.maxBytes,
+      fetch: (page, count) => this.#stream!.fetch(page, count),
+      stalled: () => void this.close(),
+    });
   }
 
-  /** Starts mirroring a database, unless it is larger than `maxBytes`. */
-  async follow(wanted: Wanted): Promise<void> {
+  async follow(database: string): Promise<void> {
+    const wanted = { database, maxBytes: this.#source.maxBytes, acceptsPartial: true };
     const receiver = {
       copied: (pages: CopiedPages) => this.#take(pages),
       refused: () => (this.isRefused = true),
@@ -81,18 +79,13 @@ export class Mirror implements OwnCopy {
     if (index > 0) this.#stream.want(index);
   }
 
-  #take({ member, index, size, isLast, hasNewSchema, pages }: CopiedPages): void {
+  #take(update: CopiedPages): void {
     if (this.#isClosed) return;
     this.#messages++;
-    const set = (this.#arriving ??= this.#store.begin());
-    unpackPages(pages, set);
-    if (!isLast) return;
-    this.#arriving = undefined;
-    if (hasNewSchema) this.#changes.forgetSchema();
-    set.truncate(size);
-    if (set.pageCount > 0) this.#changes.apply(set);
-    this.member = member;
-    this.#index = index;
+    this.#pages.take(update);
+    if (!update.isLast) return;
+    this.member = update.member;
+    this.#index = update.index;
     this.#applied.advanced();
   }
 
@@ -142,22 +135,19 @@ export class Mirror implements OwnCopy {
 
   share(_database: string, port: MessagePort): void {
     if (this.#isClosed || this.#index === 0) return port.close();
-    const end = mailTo(port, () => this.#readers.remove(end));
-    this.#readers.add(end);
+    this.#pages.share(port);
   }
 
   hold(): ReturnType<OwnCopy['hold']> {
-    const { newest } = this.#readers;
-    if (newest === undefined) return undefined;
-    const mark = this.#store.pin(this.#store.committed);
-    return { ...newest, index: this.#index, release: () => this.#store.unpin(mark) };
+    const held = this.#pages.hold();
+    return held && { ...held, index: this.#index };
   }
 
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.isBehind = true;
-    this.#readers.close();
+    this.#pages.close();
     this.#applied.close();
     this.#stream?.close();
     this.#ended();

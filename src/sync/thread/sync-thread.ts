@@ -121,6 +121,10 @@ class SyncThread implements NodeAccess {
     Atomics.notify(this.#signs, ANSWERS);
   }
 
+  get cacheBytes(): number | undefined {
+    return this.#options.engine?.cacheBytes;
+  }
+
   node(): Node | undefined {
     return this.#node;
   }

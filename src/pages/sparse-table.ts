@@ -1,0 +1,89 @@
+/**
+ * The page table of a partial mirror, which caches only some pages of a database (design rules, "Partial mirrors"). It
+ * has the layout of `shared-table.ts`, but all pages are cold, so it holds only stamps. The cache is keyed by page
+ * number and stamp, so a changed page cannot be found under its old content.
+ */
+
+import { allocateCache, PageCache } from './page-cache.ts';
+import { NOTICES, placeOf, settle, SIZE, VERSION } from './shared-table.ts';
+import type { HeldVersion, TableNotice } from './shared-table.ts';
+import { NOTHING_STORED } from './stored-version.ts';
+
+const MAX_STAMP = 2 ** 31 - 1;
+
+/** Returns the cache key of a page's content. `firstVersion` is the version from which the table's stamps count. */
+export const keyOf = (firstVersion: number, stamp: number): number => (firstVersion + stamp) | 0;
+
+export class SparseTable {
+  readonly #post: (notice: TableNotice) => void;
+  readonly #cache: PageCache;
+  readonly #answers = new Int32Array(new SharedArrayBuffer(4));
+  #cells: Int32Array = new Int32Array(0);
+  #number: number;
+  #firstVersion = 0;
+  #version = 0;
+
+  /** `post` sends a notice to all readers. `lastNumber` is the number of the table that they have used until now. */
+  constructor(post: (notice: TableNotice) => void, cacheBytes: number, lastNumber: number) {
+    this.#post = post;
+    this.#cache = new PageCache(allocateCache(cacheBytes));
+    this.#number = lastNumber;
+  }
+
+  /** The first notice for a new reader. */
+  get notice(): TableNotice {
+    const remote = { cache: this.#cache.memory, firstVersion: this.#firstVersion, answers: this.#answers };
+    const places = { memories: [], base: NOTHING_STORED, file: undefined, remote };
+    return { kind: 'table', number: this.#number, cells: this.#cells, places };
+  }
+
+  get newest(): HeldVersion {
+    return { table: this.#number, version: this.#cells[VERSION]! };
+  }
+
+  /** Enters the next version, if anything has changed. The first call must pass 'all'. */
+  changed(pages: readonly number[] | 'all', size: number): void {
+    const cells = this.#cells;
+    const sizeBefore = cells[placeOf(SIZE)]!;
+    if (pages !== 'all' && pages.length === 0 && size === sizeBefore) return;
+    const stamp = ++this.#version - this.#firstVersion;
+    if (pages === 'all' || stamp > MAX_STAMP || placeOf(size) + 1 >= cells.length) return this.#renew(size);
+    for (const page of pages) Atomics.store(cells, placeOf(page) + 1, stamp);
+    for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, placeOf(page) + 1, stamp);
+    if (size !== sizeBefore) {
+      Atomics.store(cells, placeOf(SIZE) + 1, stamp);
+      Atomics.store(cells, placeOf(SIZE), size);
+    }
+    Atomics.store(cells, VERSION, stamp);
+    settle(cells);
+  }
+
+  /** Caches a page of the newest version. */
+  fill(page: number, content: Uint8Array): void {
+    this.#cache.fill(page, keyOf(this.#firstVersion, this.#cells[placeOf(page) + 1]!), content);
+  }
+
+  /** Wakes the reader that is waiting for a page. */
+  answered(): void {
+    Atomics.add(this.#answers, 0, 1);
+    Atomics.notify(this.#answers, 0);
+  }
+
+  /** Ends all reads. */
+  close(): void {
+    this.#post({ kind: 'closed' });
+    Atomics.add(this.#cells, NOTICES, 1);
+    this.answered();
+  }
+
+  /** Starts a table whose stamps are all new, which invalidates the whole cache. */
+  #renew(size: number): void {
+    const old = this.#cells;
+    this.#cells = new Int32Array(new SharedArrayBuffer(4 * placeOf(2 * size + 1)));
+    this.#cells[placeOf(SIZE)] = size;
+    this.#number++;
+    this.#firstVersion = this.#version;
+    this.#post(this.notice);
+    if (old.length > 0) Atomics.add(old, NOTICES, 1);
+  }
+}
