@@ -130,6 +130,42 @@ paths:
           headers: { dqlite-seen: { $ref: '#/components/headers/seen' } }
           content: { text/plain: {} }
         default: { $ref: '#/components/responses/Error' }
+  /{database}/past:
+    parameters: [{ $ref: '#/components/parameters/database' }]
+    post:
+      operationId: past
+      summary: Reads the history of a database from the archive, runs a historical query, or reverts changes
+      description: >-
+        The response has progress lines. The last line has the "result" or an "error". The operations "history", "rows"
+        and "undo" require the owner permission. See docs/operations/undo.md.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                do: { type: string, enum: [history, rows, changes, compare, undo] }
+                sql: { type: string, description: A query to run at the restore point. Replaces "do" }
+                at: { type: [string, integer], description: 'The restore point for "sql", "compare" and "undo"' }
+                entry:
+                  type: integer
+                  description: The log entry for "rows". With "compare" and "undo" it replaces "at" and reverts this entry
+                tables: { type: array, items: { type: string } }
+                before:
+                  { type: integer, description: 'history: list only older entries. Pass "next" of the previous page' }
+                since: { type: [string, integer], description: 'history: the oldest time or entry to list' }
+                minRows:
+                  { type: integer, description: 'history: list only entries that changed this many rows or more' }
+                offset: { type: integer, default: 0, description: 'rows: pass "next" of the previous page' }
+                limit: { type: integer, description: 'history: 30 by default, at most 500. rows: 100, at most 1000' }
+                missing: { type: boolean, default: false }
+                merge: { type: boolean, default: false }
+                trustKeys: { type: boolean, default: false }
+                force: { type: boolean, default: false }
+      responses:
+        '200': { description: OK, content: { application/x-ndjson: { schema: { type: string } } } }
+        default: { $ref: '#/components/responses/Error' }
 components:
   securitySchemes:
     token: { type: http, scheme: bearer }

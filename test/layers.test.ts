@@ -158,7 +158,20 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   },
   'thread.ts': { may: ['archive', 'engine', 'host', 'node', 'point-in-time', 'sync'] },
   admin: {
-    may: ['archive', 'lib', 'lib/sql', 'host', 'raft', 'protocol/disk', 'log', 'pages', 'sqlite', 'engine', 'client'],
+    may: [
+      'archive',
+      'lib',
+      'lib/sql',
+      'host',
+      'raft',
+      'protocol/disk',
+      'log',
+      'pages',
+      'row-diff',
+      'sqlite',
+      'engine',
+      'client',
+    ],
   },
   'point-in-time': {
     may: [
@@ -223,6 +236,7 @@ const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'node/node.ts': ['sync'],
   'node/options.ts': ['sync'],
   'node/thread/node-thread.ts': ['thread.ts'],
+  'point-in-time/internal.ts': ['cli'],
   'point-in-time/past-program.ts': ['thread.ts'],
   'point-in-time/query-program.ts': ['thread.ts'],
   'point-in-time/query-runner-program.ts': ['thread.ts'],

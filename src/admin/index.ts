@@ -13,11 +13,13 @@ export {
   type Imported,
   type ImportOptions,
 } from './transfer/import-database.ts';
+export { entryRows, openStep, type EntryRow, type OpenedStep } from './history/entry-rows.ts';
+export { historyOf, type HistoryEntry, type HistoryFilter, type TableCounts } from './history/history.ts';
 export { checkForkTarget, fork } from './restore/fork.ts';
-export { firstRows } from './restore/first-rows.ts';
+export { firstRows, plainValue } from './restore/first-rows.ts';
 export { checkOutput } from './output-file.ts';
 export { inspectRecoverable, recover, type Recoverable } from './directory/recover.ts';
-export { databaseNames, keyOf, openArchive, originOf, restore, type Restored } from './restore/restore.ts';
+export { databaseNames, keyOf, openArchive, originOf, restore, spoolOf, type Restored } from './restore/restore.ts';
 export { RestoredSource } from './restore/restored-source.ts';
 export { replay } from './directory/replay.ts';
 export { connectServer } from './transfer/server.ts';

@@ -1,29 +1,37 @@
 /** Lists the recent log entries that changed a database, so that users can find a restore point before a mistake. */
 
 import { counted } from '../lib/counted.ts';
-import { listChanges, type Change, type PastOptions } from '../point-in-time/index.ts';
+import { listChanges, listHistory, type Change, type HistoryEntry, type PastOptions } from '../point-in-time/index.ts';
 
 /** Enough to fill one screen. */
 const SHOWN = 20;
 
 /** `option` is the flag that selects a restore point in the calling command. */
-export async function showChanges(options: PastOptions, database: string, option: string): Promise<number> {
+export async function showChanges(
+  options: PastOptions,
+  database: string,
+  option: string,
+  tables?: readonly string[],
+): Promise<number> {
+  const changes = tables === undefined ? listChanges(options, database) : listHistory(options, database, { tables });
+  const subject = tables === undefined ? database : `${tables.join(', ')} in ${database}`;
   let count = 0;
   let newest: Change | undefined;
-  for await (const change of listChanges(options, database)) {
+  for await (const change of changes) {
     if (count === 0) {
       newest = change;
-      console.log(`changes to ${database}, newest first:`);
+      console.log(`changes to ${subject}, newest first:`);
     }
     if (count === SHOWN) {
       console.log(`For earlier changes, add ${option} ${change.isAbandoned ? timeOf(change.timeMs) : change.entry}.`);
       break;
     }
     count++;
-    console.log(`  entry ${change.entry}, ${timeOf(change.timeMs)}: ${counted(change.pages, 'page')}`);
+    const rows = tables === undefined ? '' : `; ${countsText(change as HistoryEntry)}`;
+    console.log(`  entry ${change.entry}, ${timeOf(change.timeMs)}: ${counted(change.pages, 'page')}${rows}`);
   }
   if (newest === undefined) {
-    console.log(`the archive has no changes to ${database} up to that point`);
+    console.log(`the archive has no changes to ${subject} up to that point`);
     return 1;
   }
   const { entry, timeMs, isAbandoned } = newest;
@@ -35,4 +43,14 @@ export async function showChanges(options: PastOptions, database: string, option
   return 0;
 }
 
-const timeOf = (ms: number): string => new Date(ms).toISOString();
+export function countsText({ tables, schema, virtualTables }: HistoryEntry): string {
+  const parts = tables.map(({ table, ...counts }) => {
+    const kinds = Object.entries(counts).flatMap(([kind, count]) => (count > 0 ? `${count} ${kind}` : []));
+    return `${table}: ${kinds.join(', ')}`;
+  });
+  parts.push(...virtualTables.filter(name => !schema.includes(name)).map(name => `${name}: changed`));
+  if (schema.length > 0) parts.push(`created, altered or dropped: ${schema.join(', ')}`);
+  return parts.length === 0 ? 'no rows changed' : parts.join('; ');
+}
+
+export const timeOf = (ms: number): string => new Date(ms).toISOString();

@@ -23,6 +23,7 @@ Work with databases:
   dqlite-node delete     delete a database
 
 Recover data:
+  dqlite-node history    list the commits of a database, and the rows that they changed
   dqlite-node undo       roll back tables or a database to an earlier point in time
   dqlite-node fork       copy a database from its current state or from a restore point
   dqlite-node restore    restore databases from an archive, without a running cluster
@@ -59,6 +60,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<Command>>> = {
   delete: () => import('./delete.ts'),
   migrate: () => import('./migrate.ts'),
   restore: () => import('./restore.ts'),
+  history: () => import('./history.ts'),
   undo: () => import('./undo.ts'),
   fork: () => import('./fork.ts'),
   verify: () => import('./verify.ts'),

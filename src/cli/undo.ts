@@ -27,7 +27,7 @@ requires an archive (serve --archive). See docs/operations/undo.md for runbooks.
   --missing                restore only missing rows, and leave existing rows unchanged
   --trust-keys             assume that a parent row with the same key is the same row, even if its values have changed
   --force                  commit even if this breaks foreign keys, views or triggers of other tables
-  --find                   list the most recent changes to the database with their times, and change nothing
+  --find                   list the most recent changes to the database, or to --table, and change nothing
   --yes                    do not ask for confirmation
 ${CONNECTION_USAGE}
 
@@ -58,7 +58,7 @@ export async function run(args: string[]): Promise<number> {
   const understood = understoodText(to);
   if (understood !== undefined) console.log(understood);
   try {
-    if (values.find === true) return await showChanges(pastOptionsOf(values, to), database, '--to');
+    if (values.find === true) return await showChanges(pastOptionsOf(values, to), database, '--to', tables);
     const past = await loadPast(pastOptionsOf(values, to));
     // A relative time such as "10 minutes ago" would mean a different point when the command is rerun.
     const command = commandText(['undo', ...withValue(args, '--to', String(momentText(past.at))), '--yes']);

@@ -6,8 +6,30 @@ export type PastMoment = string | number;
 export const momentText = (at: number | { toISOString(): string }): PastMoment =>
   typeof at === 'number' ? at : at.toISOString();
 
+export interface HistoryTask {
+  readonly database: string;
+  readonly kind: 'history';
+  readonly tables: readonly string[] | undefined;
+  /** Only older entries are listed. */
+  readonly before: number | undefined;
+  readonly since: PastMoment | undefined;
+  readonly minRows: number | undefined;
+  readonly limit: number;
+}
+
+export interface RowsTask {
+  readonly database: string;
+  readonly kind: 'rows';
+  readonly entry: number;
+  readonly tables: readonly string[] | undefined;
+  readonly offset: number;
+  readonly limit: number;
+}
+
 /** A point-in-time operation on a database. */
 export type PastTask = { readonly database: string } & (
+  | HistoryTask
+  | RowsTask
   | { readonly kind: 'read'; readonly sql: string }
   | { readonly kind: 'changes' }
   | {

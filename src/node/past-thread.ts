@@ -23,6 +23,7 @@ import type { Parts } from './directory/open-directory.ts';
 const PROGRAM = { module: new URL('../point-in-time/past-program.js', import.meta.url).href, isBackground: true };
 
 const IDLE_MS = 60_000;
+const MAX_JOBS = 100;
 /** The memory that the threads and caches need at most. Small databases need less: this multiple of their size. */
 const MAX_MEMORY_BYTES = 192 * 1024 * 1024;
 const MEMORY_FACTOR = 2.5;
@@ -72,6 +73,10 @@ export class PastThread implements PastReader {
       this.#checkMemory();
       this.#moment = at;
     }
+    if (this.#jobs.size >= MAX_JOBS) {
+      throw new DqliteError('CONFIGURATION', `${MAX_JOBS} historical queries are running or waiting: try again later`);
+    }
+    if (this.#thread === undefined && at === undefined && task.kind !== 'changes') this.#checkMemory();
     this.#idle?.cancel();
     const { encryption, raft, options } = this.#parts;
     const scratch = { directory: options.directory, maxSpoolBytes: MAX_SPOOL_BYTES };

@@ -8,14 +8,16 @@
 
 export type { AwsCredentials, S3Keys, S3KeySource, S3Options } from '../host/index.ts';
 export type { AbandonedHistory, ArchivedCluster, Change, PlaceOptions, Span } from '../archive/index.ts';
-export type { SavedDatabase, TableDifference, UndoOptions, UndoPreview } from '../admin/index.ts';
-export {
-  listChanges,
-  listClusters,
-  listMoments,
-  openPast,
-  Past,
-  type PastClientOptions,
-  type PastOptions,
-  type PastPlace,
-} from './past.ts';
+export type {
+  EntryRow,
+  HistoryEntry,
+  HistoryFilter,
+  TableCounts,
+  SavedDatabase,
+  TableDifference,
+  UndoOptions,
+  UndoPreview,
+} from '../admin/index.ts';
+export { listHistory, openEntry, PastEntry, type HistoryOptions } from './history.ts';
+export type { PastOptions, PastPlace } from './locate.ts';
+export { listChanges, listClusters, listMoments, openPast, Past, type PastClientOptions } from './past.ts';

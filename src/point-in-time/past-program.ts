@@ -4,7 +4,10 @@ import { RemoteKeys, type KeysMessage, type ThreadMain } from '../host/index.ts'
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { momentText, type FromPast, type PastMoment, type PastTask, type ToPast } from '../lib/past-question.ts';
 import { firstRows } from '../admin/index.ts';
-import { listChanges, openPast, type Past, type PastOptions, type PastPlace } from './past.ts';
+import { historyPage, rowsPage } from './history-pages.ts';
+import { openEntry, type PastEntry } from './history.ts';
+import type { PastOptions, PastPlace } from './locate.ts';
+import { listChanges, openPast, type Past } from './past.ts';
 
 /** The minimum interval between progress messages. */
 const PROGRESS_MS = 300;
@@ -22,9 +25,18 @@ export const main: ThreadMain = (port, { clock }) => {
   };
   let opened: Promise<Past> | undefined;
   let restored: PastMoment | undefined;
+  // Each of these tasks opens restore points of its own. One at a time bounds their memory.
+  let queue: Promise<unknown> = Promise.resolve();
+  const inTurn = (work: () => Promise<string>): Promise<string> => {
+    const result = queue.then(work);
+    queue = result.catch(() => {});
+    return result;
+  };
   const answer = async (task: PastTask, options: PastOptions): Promise<string> => {
     const { database } = task;
     if (task.kind === 'changes') return JSON.stringify(await latestChanges(options, database));
+    if (task.kind === 'history') return inTurn(() => historyPage(options, task));
+    if (task.kind === 'rows') return inTurn(() => withEntry(options, task, entry => rowsPage(entry, task)));
     opened ??= openPast({ ...options, onProgress });
     const past = await opened;
     restored = momentText(past.at);
@@ -56,6 +68,15 @@ export const main: ThreadMain = (port, { clock }) => {
     );
   };
 };
+
+async function withEntry(
+  options: PastOptions,
+  { database, entry }: { readonly database: string; readonly entry: number },
+  use: (entry: PastEntry) => Promise<string>,
+): Promise<string> {
+  const opened = await openEntry(options, database, entry);
+  return use(opened).finally(() => opened.close());
+}
 
 async function latestChanges(options: PastOptions, database: string): Promise<object[]> {
   const found: object[] = [];

@@ -7,32 +7,17 @@ import {
   type Archive,
   type ArchivedCluster,
   type Change,
-  type Moment,
   type PlaceOptions,
   type Span,
 } from '../archive/index.ts';
 import { Client, type ConnectOptions } from '../client/index.ts';
-import { clusterStatus, type ClusterStatus } from '../cluster/index.ts';
-import {
-  archiveSecrets,
-  fileText,
-  hostOfClient,
-  nodeHost,
-  parseAddress,
-  parseRestorePoint,
-  temporaryDirectory,
-  timeText,
-  type Host,
-  type Protection,
-} from '../host/index.ts';
-import { DqliteError } from '../lib/errors.ts';
+import { nodeHost, parseAddress, temporaryDirectory, type Protection } from '../host/index.ts';
 import { momentText } from '../lib/past-question.ts';
 import { writeIdentity } from '../node/directory/restored-identity.ts';
 import {
   databaseNames,
   fork,
   keyOf,
-  openArchive,
   originOf,
   previewUndo,
   restore,
@@ -48,45 +33,23 @@ import {
   type UndoOptions,
   type UndoPreview,
 } from '../admin/index.ts';
+import {
+  archiveOf,
+  checkArchived,
+  currentArchiveOf,
+  momentOf,
+  runningCluster,
+  type Access,
+  type PastOptions,
+} from './locate.ts';
 import { PastServer } from './past-server.ts';
-
-/** An archive location and its credentials. */
-export interface PastPlace extends Omit<PlaceOptions, 'to'> {
-  /** Required if no server is running, or if this process reaches the archive under a different path or URL. */
-  readonly to?: string | undefined;
-}
-
-export interface PastOptions extends Protection {
-  /**
-   * The cluster's servers, as in `connect`. Without them, `archive` is required, and `undo` and `fork` are unavailable.
-   */
-  readonly servers?: readonly string[] | undefined;
-  /** The restore point: a time, a log index, or any string that `--at` accepts. Default: the newest archived entry. */
-  readonly at?: Date | number | string | undefined;
-  /** The archive location. Default: the one that the servers report, with S3 credentials from the environment. */
-  readonly archive?: string | PastPlace | undefined;
-  /** A prefix of the cluster id. Required if the location holds archives of several clusters. */
-  readonly cluster?: string | undefined;
-  /** Called while the restore point is opened, with the last entry read, the target entry, and the fraction done (0 to 1). */
-  readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
-  /** Where a node keeps temporary files, and how much memory may replace them. @internal */
-  readonly scratch?: { readonly directory: string; readonly maxSpoolBytes: number } | undefined;
-}
 
 /** The options of `connect` that `Past` does not supply itself. */
 export type PastClientOptions = Omit<ConnectOptions, 'servers' | 'database' | 'dial' | keyof Protection>;
 
-/** Entries are normally archived within a second. After this long, the archive is reported as lagging. */
-const ARCHIVED_MS = 5000;
-const POLL_MS = 200;
 const RESTORED_ID = 1n;
 /** Fetching this much of a database costs less than finding out which pages an undo needs. */
 const SMALL_DATABASE_BYTES = 32 * 1024 * 1024;
-
-interface Access {
-  readonly host: Host;
-  readonly servers: readonly string[];
-}
 
 /**
  * Opens a restore point without affecting the cluster. Pages are read from the archive when they are needed, so the
@@ -132,76 +95,8 @@ export async function listMoments(
  * change, use its `entry` minus 1.
  */
 export async function* listChanges(options: PastOptions, database: string): AsyncGenerator<Change> {
-  const at = momentOf(options);
-  // Without a restore point, wait until the latest change has been archived.
-  const { archive } = await archiveOf({ ...options, at: at ?? new Date(nodeHost().clock.wallMs()) });
-  yield* archive.changesUpTo(at, database);
-}
-
-async function archiveOf(options: PastOptions): Promise<{ access: Access | undefined; archive: Archive }> {
-  const { servers, archive, secret, secretFile, tls } = options;
-  const access = servers && { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers };
-  const status = access && (await statusWith(momentOf(options), access));
-  const given = typeof archive === 'string' ? { to: archive } : archive;
-  const to = given?.to ?? status?.archive?.place;
-  if (to === undefined) {
-    throw new DqliteError('CONFIGURATION', 'the cluster has no archive, so point-in-time recovery is not available', {
-      hint: 'start its nodes with --archive, or specify an archive location',
-    });
-  }
-  const text = secretFile === undefined ? secret : fileText(secretFile);
-  const opened = await openArchive({
-    host: nodeHost(),
-    place: { ...given, to },
-    cluster: options.cluster ?? status?.cluster ?? status?.archive?.cluster,
-    restoredFrom: options.cluster === undefined ? status?.archive?.restoredFrom : undefined,
-    secrets: text === undefined ? [] : archiveSecrets(text, secretFile ?? 'the secret'),
-  });
-  return { access, archive: opened };
-}
-
-function momentOf({ at }: PastOptions): Moment {
-  if (typeof at === 'string') return parseRestorePoint(at, 'at', nodeHost().clock.wallMs());
-  const value = at instanceof Date ? at.getTime() : at;
-  if (value === undefined || (Number.isSafeInteger(value) && value >= 0)) return at;
-  throw new DqliteError('USAGE', `"at" must be a Date or a log entry number, not ${String(at)}`);
-}
-
-/**
- * Rejects a time that a lagging archive has not reached. It would resolve to the last archived entry, and an undo would
- * then discard all later writes.
- */
-async function checkArchived(options: PastOptions): Promise<void> {
-  const [at, { servers, secret, secretFile, tls }] = [momentOf(options), options];
-  if (!(at instanceof Date) || servers === undefined) return;
-  const host = hostOfClient(nodeHost(), { secret, secretFile, tls });
-  const { entry, lagMs = 0 } = (await statusWith(at, { host, servers })).archive ?? {};
-  const end = new Date(host.clock.wallMs() - lagMs);
-  if (entry === undefined || lagMs < ARCHIVED_MS || end >= at) return;
-  throw new DqliteError(
-    'CONFIGURATION',
-    `${timeText(at)} is not in the archive yet: the archive ends at ${timeText(end)}`,
-    {
-      hint: `"dqlite-node status" shows why the archive is behind. The latest restore point is entry ${entry}`,
-    },
-  );
-}
-
-/** Returns the cluster status once the restore point has been archived, or after a timeout. */
-async function statusWith(moment: Moment, { host, servers }: Access): Promise<ClusterStatus> {
-  const { clock } = host;
-  const endMs = clock.monotonicMs() + ARCHIVED_MS;
-  for (;;) {
-    const status = await clusterStatus(host, servers);
-    const { archive } = status;
-    const isReached = (entry: number, lagMs: number): boolean =>
-      moment === undefined ||
-      (typeof moment === 'number' ? entry >= moment : clock.wallMs() - lagMs >= moment.getTime());
-    // A new archive has no entry yet.
-    const isThere = archive === undefined || (archive.entry !== undefined && isReached(archive.entry, archive.lagMs));
-    if (isThere || clock.monotonicMs() >= endMs) return status;
-    await new Promise<void>(resolve => clock.setTimer(POLL_MS, resolve, true));
-  }
+  const { archive } = await currentArchiveOf(options);
+  yield* archive.changesUpTo(momentOf(options), database);
 }
 
 /** All databases of a cluster as of a restore point. Call `close` to free its threads and temporary files. */
@@ -253,7 +148,7 @@ export class Past implements AsyncDisposable {
 
   /** Reports what `undo` would change, what would still differ, and whether it would fail. Takes no write lock. */
   async preview(database: string, options: UndoOptions = {}): Promise<UndoPreview> {
-    const target = { ...this.#present, database };
+    const target = { ...runningCluster(this.#access), database };
     return this.#withSource(database, async (restored, previews) => {
       if (options.tables === undefined) await restored.fill(this.onProgress);
       const preview = await withOpened(restored, source => previewUndo(source, target, options));
@@ -283,7 +178,7 @@ export class Past implements AsyncDisposable {
    * inconsistent, it changes nothing and rejects with DqliteError CONFIGURATION.
    */
   async undo(database: string, options: UndoOptions = {}): Promise<readonly string[]> {
-    const target = { ...this.#present, database };
+    const target = { ...runningCluster(this.#access), database };
     return this.#withSource(database, async (restored, previews) => {
       // Fetch the pages first, so that writers do not wait for the archive while the undo holds the lock.
       if (options.tables === undefined || (await restored.size()) <= SMALL_DATABASE_BYTES)
@@ -297,7 +192,7 @@ export class Past implements AsyncDisposable {
 
   /** Copies a database to a new name in the running cluster. */
   async fork(database: string, name: string): Promise<void> {
-    const target = { ...this.#present, database: name };
+    const target = { ...runningCluster(this.#access), database: name };
     return this.#withSource(database, async restored => {
       await restored.fill(this.onProgress);
       await withOpened(restored, source => fork(source, `${database} ${this.at.valueOf()}`, target));
@@ -343,11 +238,6 @@ export class Past implements AsyncDisposable {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
-  }
-
-  get #present(): Access {
-    if (this.#access !== undefined) return this.#access;
-    throw new DqliteError('USAGE', 'this operation requires a running cluster: specify its servers');
   }
 
   /** Keeps the fetched pages of the last database, because an undo usually follows its preview. */

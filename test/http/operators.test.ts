@@ -83,6 +83,9 @@ test('with rights only administrators change the cluster and see events, and own
   assert.equal((await ask(address, '/events', { headers })).status, 403);
   assert.equal((await ask(address, '/history', { headers })).status, 200);
   assert.equal((await post(address, '/app/past', undo, headers)).status, 403);
+  for (const body of [{ do: 'history' }, { do: 'rows', entry: 3 }]) {
+    assert.equal((await post(address, '/app/past', body, headers)).status, 403);
+  }
   assert.equal((await post(address, '/other/past', { do: 'changes' }, headers)).status, 403);
   await until(async () => {
     const [answer] = linesOf(await post(address, '/app/past', { do: 'changes' }, headers)) as { result?: object[] }[];

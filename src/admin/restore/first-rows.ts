@@ -32,7 +32,7 @@ export async function firstRows(
     );
     const rows: unknown[][] = [];
     for await (const batch of batches as AsyncGenerator<Value[][]>) {
-      rows.push(...batch.slice(0, MAX_ROWS - rows.length).map(row => row.map(plain)));
+      rows.push(...batch.slice(0, MAX_ROWS - rows.length).map(row => row.map(plainValue)));
       if (rows.length === MAX_ROWS) return { columns, rows, isCut: true };
     }
     return { columns, rows, isCut: false };
@@ -41,7 +41,8 @@ export async function firstRows(
   }
 }
 
-function plain(value: Value): unknown {
+/** Values that JSON cannot represent become tagged objects. */
+export function plainValue(value: Value): unknown {
   if (typeof value === 'bigint') {
     const number = Number(value);
     return Number.isSafeInteger(number) ? number : { integer: String(value) };

@@ -10,6 +10,7 @@ import {
   type PlaceOptions,
   type RestoredFrom,
   type RestorePoint,
+  type SpoolOptions,
 } from '../../archive/index.ts';
 import { bytesKey, keyBytes } from '../../engine/index.ts';
 import type { Host } from '../../host/index.ts';
@@ -70,17 +71,24 @@ export interface RestoreOptions {
 /** Enough for two windows of a stream, so that a restore needs a temporary file only for scattered changes. */
 const SPOOL_MEMORY_BYTES = 36 * 1024 * 1024;
 
+export function spoolOf(
+  { temporaryFile }: Host,
+  { directory, maxSpoolBytes = Infinity }: RestoreOptions,
+): SpoolOptions {
+  const open = temporaryFile && (() => temporaryFile(directory));
+  return { open, memoryBytes: SPOOL_MEMORY_BYTES, maxMemoryBytes: maxSpoolBytes };
+}
+
 /** Opens a restore point. Pages are fetched when they are read. The caller must close `pages`. Rejects with DqliteError. */
 export async function restore(
-  { temporaryFile }: Host,
+  host: Host,
   archive: Archive,
   moment: Moment,
-  { directory, maxSpoolBytes = Infinity, onProgress }: RestoreOptions,
+  { onProgress, ...scratch }: RestoreOptions,
 ): Promise<Restored> {
   const logs = await archive.logsAt(moment);
   const { timeline, lastIndex } = logs.at(-1)!;
-  const open = temporaryFile && (() => temporaryFile(directory));
-  const spool = { open, memoryBytes: SPOOL_MEMORY_BYTES, maxMemoryBytes: maxSpoolBytes };
+  const spool = spoolOf(host, scratch);
   const pages = await PageReader.open(logs, spool, ({ entry, share }) => onProgress?.(entry, lastIndex, share));
   return { pages, point: { timeline, lastIndex } };
 }

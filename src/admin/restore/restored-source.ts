@@ -1,6 +1,6 @@
 /** One database of a restore point as the source of an undo or a fork. Its pages are fetched when they are needed. */
 
-import { PageCache, type PageReader } from '../../archive/index.ts';
+import { PageCache, type PageReader, type VersionPages } from '../../archive/index.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import { SourceDatabase } from '../transfer/source-database.ts';
 
@@ -33,32 +33,34 @@ export class RestoredSource {
 
   /** The caller must close the result. */
   async open(): Promise<SourceDatabase> {
-    const [cache, key, size] = [this.#cache, this.key, await this.size()];
-    if (!cache.has(key, 1)) await cache.fetchAround(key, 1);
-    const image = new Uint8Array(PAGE_SIZE);
-    let [missed, readCount] = [0, 0];
-    // `SourceDatabase` reads at most one page at a time.
-    const read = (target: Uint8Array, offset: number): number => {
-      const [page, within] = [Math.floor(offset / PAGE_SIZE) + 1, offset % PAGE_SIZE];
-      if (!cache.read(key, page, image)) {
-        missed ||= page;
-        throw new Error(`page ${page} has not been fetched`);
-      }
-      readCount++;
-      target.set(
-        (page === 1 ? plainFirstPage(image, size / PAGE_SIZE) : image).subarray(within, within + target.length),
-      );
-      return target.length;
-    };
-    const fetchMissed = (): Promise<void> | undefined => {
-      const [page, minPages] = [missed, Math.max(1, Math.ceil(readCount * READ_AHEAD_SHARE))];
-      [missed, readCount] = [0, 0];
-      return page === 0 ? undefined : cache.fetchAround(key, page, minPages);
-    };
-    return SourceDatabase.open({ main: { size, read }, fetchMissed });
+    return openVersion(await this.#cache.version(this.key));
   }
 
   close(): void {
     this.#cache.close();
   }
+}
+
+/** Opens a version for queries, which must run within its method `fetching`. The caller must close the result. */
+export async function openVersion(pages: VersionPages): Promise<SourceDatabase> {
+  if (pages.page(1) === undefined) await pages.fetch(1);
+  let [missed, readCount] = [0, 0];
+  // `SourceDatabase` reads at most one page at a time.
+  const read = (target: Uint8Array, offset: number): number => {
+    const [page, within] = [Math.floor(offset / PAGE_SIZE) + 1, offset % PAGE_SIZE];
+    const image = pages.page(page);
+    if (image === undefined) {
+      missed ||= page;
+      throw new Error(`page ${page} has not been fetched`);
+    }
+    readCount++;
+    target.set((page === 1 ? plainFirstPage(image, pages.size) : image).subarray(within, within + target.length));
+    return target.length;
+  };
+  const fetchMissed = (): Promise<void> | undefined => {
+    const [page, minPages] = [missed, Math.max(1, Math.ceil(readCount * READ_AHEAD_SHARE))];
+    [missed, readCount] = [0, 0];
+    return page === 0 ? undefined : pages.fetch(page, minPages);
+  };
+  return SourceDatabase.open({ main: { size: pages.size * PAGE_SIZE, read }, fetchMissed });
 }

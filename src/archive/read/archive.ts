@@ -5,7 +5,7 @@
 
 import type { Clock, Objects } from '../../host/types.ts';
 import { DqliteError } from '../../lib/errors.ts';
-import type { Index } from '../../raft/index.ts';
+import type { Index, Term } from '../../raft/index.ts';
 import type { RestoredFrom } from '../archived-node.ts';
 import { readRecord } from '../cluster-record.ts';
 import { localRunner } from '../jobs.ts';
@@ -13,9 +13,11 @@ import { decryptionKeys } from '../keys.ts';
 import { ArchivedLog } from './archived-log.ts';
 import { changesBetween, type Change } from './changes.ts';
 import { entryAt } from './moments.ts';
+import type { SpoolOptions } from './page-spool.ts';
 import { ArchiveReader } from './reader.ts';
 import { oldestObjects, spansOf, type Span } from './spans.ts';
 import { readTimelines, type Timeline } from './timeline.ts';
+import { stepsOf, type DatabaseLog, type VersionStep } from './versions.ts';
 
 /** A log index or a time. Undefined means the newest entry. */
 export type Moment = number | Date | undefined;
@@ -112,11 +114,68 @@ export class Archive {
 
   /** Yields the changes to a database up to a restore point, newest first. */
   async *changesUpTo(moment: Moment, database: string): AsyncGenerator<Change> {
+    for await (const [, change] of this.locatedChangesUpTo(moment, database)) yield change;
+  }
+
+  /** Like `changesUpTo`, with the timeline of each change. */
+  async *locatedChangesUpTo(moment: Moment, database: string): AsyncGenerator<[Timeline, Change]> {
     const [archive, timeline] = await this.#locate(moment);
     const { lastIndex } = (await archive.#logsIn(timeline, moment)).at(-1)!;
     for await (const [point, change] of archive.#changesUpTo({ timeline, lastIndex }, database)) {
-      yield (await this.isNumbered(point)) ? change : { ...change, isAbandoned: true };
+      yield [point.timeline, (await this.isNumbered(point)) ? change : { ...change, isAbandoned: true }];
     }
+  }
+
+  /**
+   * Yields the commits of a database after a restore point, oldest first, up to `last` or else the newest entry. Rejects
+   * with DqliteError CONFIGURATION if the restore point is not part of the cluster's current history.
+   */
+  async *stepsAfter(
+    moment: number | Date,
+    database: string,
+    spool: SpoolOptions,
+    last?: Index,
+  ): AsyncGenerator<VersionStep> {
+    const base = await this.logsAt(moment);
+    const later = await this.laterLog(base.at(-1)!, database);
+    if (later === undefined) {
+      throw new DqliteError('CONFIGURATION', `entry ${base.at(-1)!.lastIndex} belongs to an earlier timeline`);
+    }
+    yield* stepsOf(base, { ...later, last: Math.min(later.last, last ?? Infinity) }, spool);
+  }
+
+  /** Like `stepsAfter`, within any timeline. It leaves out the commits whose earlier state retention has removed. */
+  async *stepsIn(
+    { timeline, lastIndex }: RestorePoint,
+    last: Index,
+    database: string,
+    spool: SpoolOptions,
+  ): AsyncGenerator<VersionStep> {
+    if (timeline.cluster !== this.cluster) {
+      const earlier = await this.#archiveOf((await this.#from())!);
+      return yield* earlier.stepsIn({ timeline, lastIndex }, last, database, spool);
+    }
+    const base = await this.#logsIn(timeline, lastIndex).catch(async (error: unknown) => {
+      const first = (await spansOf(timeline)).find(span => span.last >= last)?.first;
+      if (first === undefined || first <= lastIndex) throw error;
+      return first < last ? this.#logsIn(timeline, first) : undefined;
+    });
+    if (base === undefined) return;
+    yield* stepsOf(base, { reader: this.reader, timeline, database, after: base.at(-1)!.lastIndex, last }, spool);
+  }
+
+  /**
+   * Returns the archived log from a restore point to the newest entry, and the term of that entry. Returns undefined if
+   * the restore point belongs to an earlier timeline or cluster.
+   */
+  async laterLog(point: RestorePoint, database: string): Promise<(DatabaseLog & { term: Term }) | undefined> {
+    const { timeline, lastIndex: after } = point;
+    if (timeline !== this.#timelines.at(-1)) return undefined;
+    const head = await timeline.head(after);
+    const end = head !== undefined && head.last >= after ? head : undefined;
+    // Only a base snapshot can be ahead of the log.
+    const term = end?.term ?? (await timeline.snapshotsUpTo(after).next()).value?.term ?? 0;
+    return { reader: this.reader, timeline, database, after, last: end?.last ?? after, term };
   }
 
   /** Yields the changes to a database that were committed after a restore point, newest first. */

@@ -1,6 +1,7 @@
 /** Walks the commits of one database, newest first. It reads only the index and commit table of merged objects. */
 
 import { encodeUtf8 } from '../../lib/bytes.ts';
+import { DqliteError } from '../../lib/errors.ts';
 import type { Index } from '../../raft/index.ts';
 import { commitTimes } from '../format/chunk.ts';
 import { framesOf } from '../format/merged-builder.ts';
@@ -71,6 +72,19 @@ export async function* changesBetween(...range: Parameters<typeof commitsBetween
   }
 }
 
+/** Returns the first entry of the large transaction that is incomplete at `last`. Rejects with DqliteError. */
+export async function startOfTransaction(
+  reader: ArchiveReader,
+  timeline: Timeline,
+  last: Index,
+  database: string,
+): Promise<Index> {
+  for await (const { entry, isFirst } of commandsBetween(reader, timeline, 0, last, encodeUtf8(database))) {
+    if (isFirst) return entry;
+  }
+  throw new DqliteError('DAMAGED', `${reader.objects.name} is missing the start of the transaction at entry ${last}`);
+}
+
 async function* commandsBetween(
   reader: ArchiveReader,
   timeline: Timeline,
@@ -137,6 +151,6 @@ async function commandsIn(reader: ArchiveReader, { object, first, last }: Slice,
   return commands;
 }
 
-function isSameName(a: Uint8Array, b: Uint8Array): boolean {
+export function isSameName(a: Uint8Array, b: Uint8Array): boolean {
   return a.length === b.length && a.every((byte, i) => byte === b[i]);
 }

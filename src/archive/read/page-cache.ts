@@ -4,6 +4,7 @@ import { assert } from '../../lib/assert.ts';
 import { IntTable } from '../../lib/int-table.ts';
 import { PAGE_SIZE, restate, statedSize } from '../../pages/index.ts';
 import type { PageRun, PageSink } from './page-lookup.ts';
+import type { VersionPages } from './page-overlay.ts';
 import type { PageReader } from './page-reader.ts';
 import { PageSpool } from './page-spool.ts';
 
@@ -77,6 +78,19 @@ export class PageCache {
     return sizes;
   }
 
+  /** Opens a database. If it did not exist, the result has no pages. */
+  async version(key: string): Promise<VersionPages> {
+    const [size = 0] = await this.open(this.#reader.keys.includes(key) ? [key] : []);
+    return {
+      size,
+      page: page => {
+        const bytes = new Uint8Array(PAGE_SIZE);
+        return this.read(key, page, bytes) ? bytes : undefined;
+      },
+      fetch: (page, minPages) => this.fetchAround(key, page, minPages),
+    };
+  }
+
   has(key: string, page: number): boolean {
     return (this.#databases.get(key)?.states.get(page) ?? ABSENT) !== ABSENT;
   }
@@ -105,6 +119,12 @@ export class PageCache {
     const [before, after] = [cachedRun(-1), cachedRun(1)];
     const first = before > 0 ? page : Math.max(1, page + 1 - Math.max(1, after));
     return this.#fetch(key, first, page - 1 + Math.max(before, minPages));
+  }
+
+  /** Fetches scattered pages with as few requests as possible. */
+  async fetchPages(key: string, pages: Iterable<number>): Promise<void> {
+    const runs = [...pages].filter(page => this.#sink.wants(key, page)).map(first => ({ key, first, count: 1 }));
+    if (runs.length > 0) await this.#reader.read(runs, this.#sink);
   }
 
   /** Fetches a whole database. */

@@ -1,0 +1,145 @@
+/** `dqlite-node history`: lists the commits of a database with their row counts, or the rows of one commit. */
+
+import { counted } from '../lib/counted.ts';
+import {
+  entryJson,
+  historyWindows,
+  openEntry,
+  rowJson,
+  type EntryRow,
+  type HistoryOptions,
+  type PastOptions,
+} from '../point-in-time/internal.ts';
+import { pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
+import { countsText, timeOf } from './changes.ts';
+import { CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
+import { momentOption } from './moment.ts';
+import { namedWords, numberOption, readArguments, UsageError } from './usage.ts';
+
+export const USAGE: string = `dqlite-node history -s <host:port,...> <database> [--table <name>] [--since <time>] [--min-rows <n>]
+dqlite-node history -s <host:port,...> <database> --entry <n> [--table <name>]
+
+Lists the commits of a database, newest first, with the numbers of inserted, updated and deleted rows in each table. With
+--entry, it shows the rows of one commit. It requires an archive (serve --archive). To revert a commit, use "undo --entry".
+
+  --table NAME             show only this table, and only the commits that changed it; can be repeated
+  --min-rows N             show only the commits that changed at least N rows
+  --since TIME             the oldest commit to show: "10 minutes ago", 2026-12-24T09:30 (local time), or a log entry number
+  --until TIME             the newest commit to show (default: the latest one)
+  --entry N                show the rows of this log entry, with their values before and after it
+  --limit N                the number of commits or rows to show, or 0 for all (default: 20, and all with --json)
+  --json                   print one JSON object per line
+${CONNECTION_USAGE}
+
+${PAST_USAGE}`;
+
+const OPTIONS = {
+  table: { type: 'string', multiple: true },
+  'min-rows': { type: 'string' },
+  since: { type: 'string' },
+  until: { type: 'string' },
+  entry: { type: 'string' },
+  limit: { type: 'string' },
+  json: { type: 'boolean' },
+  ...PAST_OPTIONS,
+  ...CONNECTION_OPTIONS,
+} as const;
+
+/** Enough to fill one screen. */
+const SHOWN = 20;
+const VALUE_CHARACTERS = 60;
+
+interface Output {
+  readonly limit: number;
+  readonly isJson: boolean;
+}
+
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
+  const [database] = namedWords(positionals, ['database']);
+  const count = (name: 'entry' | 'limit' | 'min-rows', min: number): number | undefined =>
+    numberOption(name, values[name], [min, Number.MAX_SAFE_INTEGER]);
+  const [entry, minRows, tables, isJson] = [
+    count('entry', 1),
+    count('min-rows', 0),
+    values.table,
+    values.json === true,
+  ];
+  const [since, until] = (['since', 'until'] as const).map(name => momentOption(values[name], Date.now(), name));
+  const output = { limit: (count('limit', 0) ?? (isJson ? 0 : SHOWN)) || Infinity, isJson };
+  if (tables?.includes('') === true) throw new UsageError('--table requires a name');
+  const options = pastOptionsOf(values, until);
+  if (entry === undefined) await showCommits(options, database, { tables, minRows, since }, output);
+  else if ((since ?? until ?? minRows) === undefined) await showRows(options, database, { entry, tables }, output);
+  else throw new UsageError('--entry cannot be combined with --since, --until or --min-rows');
+  return 0;
+}
+
+async function showCommits(
+  options: PastOptions,
+  database: string,
+  filter: HistoryOptions,
+  { limit, isJson }: Output,
+): Promise<void> {
+  let [count, isFirst] = [0, true];
+  for await (const { entries, absentTables, oldest } of historyWindows(options, database, filter)) {
+    for (const name of isFirst ? absentTables : []) {
+      console.error(`${database} has no table "${name}" at this point: searching for a dropped table of that name`);
+    }
+    isFirst = false;
+    for (const entry of entries) {
+      if (count++ === limit) {
+        const next = entry.isAbandoned ? timeOf(entry.timeMs) : entry.entry;
+        return (isJson ? console.error : console.log)(`For earlier commits, add --until ${next}.`);
+      }
+      const earlier = entry.isAbandoned ? ' (earlier timeline)' : '';
+      const text = `entry ${entry.entry}${earlier}, ${timeOf(entry.timeMs)}: ${countsText(entry)}`;
+      if (!(await printed(isJson ? JSON.stringify(entryJson(entry)) : text))) return;
+    }
+    if (process.stderr.isTTY && entries.length === 0) console.error(`searched back to ${timeOf(oldest.timeMs)}`);
+  }
+  if (count === 0 && !isJson) console.log(`the archive has no ${isFirst ? '' : 'matching '}commits to ${database}`);
+}
+
+async function showRows(
+  options: PastOptions,
+  database: string,
+  { entry, tables }: { readonly entry: number; readonly tables: readonly string[] | undefined },
+  { limit, isJson }: Output,
+): Promise<void> {
+  const opened = await openEntry(options, database, entry);
+  try {
+    let count = 0;
+    for await (const row of opened.rows({ tables })) {
+      if (count++ === limit) return (isJson ? console.error : console.log)('For all rows, add --limit 0.');
+      if (!(await printed(isJson ? JSON.stringify(rowJson(row)) : rowText(row)))) return;
+    }
+    if (count === 0 && !isJson) console.log(`entry ${entry} changed no rows of ${tables?.join(', ') ?? database}`);
+  } finally {
+    await opened.close();
+  }
+}
+
+/** Waits for a slow reader. Resolves with false once the reader is gone, as after `| head`. */
+function printed(line: string): Promise<boolean> {
+  return new Promise(resolve => process.stdout.write(`${line}\n`, error => resolve(!error)));
+}
+
+function rowText({ table, kind, key, before = {}, after = {} }: EntryRow): string {
+  const assignments = (values: EntryRow['key']): string[] =>
+    Object.entries(values).map(([name, value]) => `${name} ${shortened(value)}`);
+  if (kind !== 'update') return `${kind} ${table}: ${assignments({ ...key, ...before, ...after }).join(', ')}`;
+  const changes = Object.keys({ ...before, ...after })
+    .map(name => [name, before[name] ?? null, after[name] ?? null] as const)
+    .filter(([, a, b]) => (a instanceof Uint8Array && b instanceof Uint8Array ? Buffer.compare(a, b) !== 0 : a !== b))
+    .map(([name, a, b]) => `${name} ${shortened(a)} -> ${shortened(b)}`);
+  return `update ${table} (${assignments(key).join(', ')}): ${changes.join(', ')}`;
+}
+
+function shortened(value: EntryRow['key'][string]): string {
+  if (value instanceof Uint8Array) return `<blob of ${counted(value.length, 'byte')}>`;
+  if (typeof value !== 'string') return value === null ? 'NULL' : String(value);
+  // Stored text must not break the line or control the terminal.
+  const text = `'${value.slice(0, VALUE_CHARACTERS)}'`.replaceAll(/\p{Cc}/gu, ' ');
+  return value.length > VALUE_CHARACTERS ? `${text}...` : text;
+}

@@ -1,0 +1,85 @@
+/** The row-level history of a database, read from the archive. */
+
+import {
+  entryRows,
+  historyOf,
+  openStep,
+  spoolOf,
+  type EntryRow,
+  type HistoryEntry,
+  type HistoryFilter,
+  type OpenedStep,
+} from '../admin/index.ts';
+import type { SpoolOptions } from '../archive/index.ts';
+import { nodeHost, temporaryDirectory } from '../host/index.ts';
+import { DqliteError } from '../lib/errors.ts';
+import { currentArchiveOf, momentOf, type PastOptions } from './locate.ts';
+
+export interface HistoryOptions extends HistoryFilter {
+  /** The oldest entry to list: a time, a log index, or any string that `--at` accepts. Default: the oldest one. */
+  readonly since?: Date | number | string | undefined;
+}
+
+/**
+ * Yields the log entries that changed a database, with their tables and row counts, newest first, starting from `at`.
+ * Rejects with DqliteError.
+ */
+export async function* listHistory(
+  options: PastOptions,
+  database: string,
+  filter: HistoryOptions = {},
+): AsyncGenerator<HistoryEntry> {
+  for await (const { entries } of historyWindows(options, database, filter)) yield* entries;
+}
+
+/** Like `listHistory`, for callers that show or limit how far the search has come. */
+export async function* historyWindows(
+  options: PastOptions,
+  database: string,
+  filter: HistoryOptions,
+): ReturnType<typeof historyOf> {
+  const range = { since: momentOf({ at: filter.since }, 'since'), until: momentOf(options) };
+  const { archive } = await currentArchiveOf(options);
+  yield* historyOf({ archive, database, spool: spoolFor(options) }, range, filter);
+}
+
+/** Opens one commit of a database. Rejects with DqliteError CONFIGURATION if that entry did not change the database. */
+export async function openEntry(options: Omit<PastOptions, 'at'>, database: string, entry: number): Promise<PastEntry> {
+  if (!Number.isSafeInteger(entry) || entry < 1) {
+    throw new DqliteError('USAGE', `"entry" must be a log entry number, not ${String(entry)}`);
+  }
+  const { archive } = await currentArchiveOf({ ...options, at: entry });
+  return new PastEntry(await openStep({ archive, database, spool: spoolFor(options) }, entry));
+}
+
+const spoolFor = ({ scratch }: PastOptions): SpoolOptions =>
+  spoolOf(nodeHost(), scratch ?? { directory: temporaryDirectory() });
+
+/** One commit of a database. Call `close` to free its memory and temporary files. */
+export class PastEntry implements AsyncDisposable {
+  /** The log index. Writes from several clients can share an entry. */
+  readonly entry: number;
+  /** The commit time, in milliseconds since the Unix epoch. */
+  readonly timeMs: number;
+  readonly #opened: OpenedStep;
+
+  /** Use `openEntry`. @internal */
+  constructor(opened: OpenedStep) {
+    this.entry = opened.step.entry;
+    this.timeMs = opened.step.timeMs;
+    this.#opened = opened;
+  }
+
+  /** Yields the changed rows with their values before and after the commit. Rows of virtual tables are left out. */
+  rows({ tables }: { readonly tables?: readonly string[] | undefined } = {}): AsyncGenerator<EntryRow> {
+    return entryRows(this.#opened.step, tables);
+  }
+
+  close(): Promise<void> {
+    return this.#opened.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}
