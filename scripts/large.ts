@@ -8,6 +8,7 @@ import { numberOption, UsageError } from '../src/cli/usage.ts';
 import { administer, type Client } from '../src/client/index.ts';
 import { freePort, NodeProcess, startCluster } from './bench/cluster.ts';
 import { median } from './bench/medians.ts';
+import { compareColdReads } from './large/cold-reads.ts';
 import {
   fill,
   logGrowth,
@@ -28,7 +29,8 @@ Runs nodes with --max-memory-bytes 512MiB, and prints their peak resident memory
   --only NAME    serve: fills one node, reads and updates random rows, and restarts it (default)
                  maintenance: VACUUM and a table rebuild on three nodes, each once with the leader killed halfway
                  many: creates many small databases, restarts the node and leaves it idle
-  --mib N        the size of the database (default 2048)
+                 cold: point reads and scans with the synchronous driver, compared with better-sqlite3 (from NODE_PATH)
+  --mib N        the size of the database (default 2048; for "cold" 480, which is 30 times the cache)
   --databases N  the number of databases for "many" (default 10000)`;
 
 const ARGS = ['--max-memory-bytes', '512MiB'];
@@ -38,9 +40,9 @@ const REBUILD = `BEGIN; CREATE TABLE next (id INTEGER PRIMARY KEY, n INTEGER NOT
 
 const TEXT = { type: 'string' } as const;
 const { values } = scriptArguments({ only: TEXT, mib: TEXT, databases: TEXT }, USAGE);
-const mib = orUsage(USAGE, () => numberOption('mib', values.mib, [8, 1e6])) ?? 2048;
+const mib = orUsage(USAGE, () => numberOption('mib', values.mib, [8, 1e6])) ?? (values.only === 'cold' ? 480 : 2048);
 const databases = orUsage(USAGE, () => numberOption('databases', values.databases, [1, 1e6])) ?? 10_000;
-const SCENARIOS = new Map(Object.entries({ serve, maintenance, many }));
+const SCENARIOS = new Map(Object.entries({ serve, maintenance, many, cold: () => compareColdReads(base, mib) }));
 const scenario = orUsage(USAGE, () => {
   const chosen = SCENARIOS.get(values.only ?? 'serve');
   if (chosen === undefined) throw new UsageError(`--only must be one of ${[...SCENARIOS.keys()].join(', ')}`);
@@ -122,8 +124,9 @@ async function killHalfway(db: Client, sql: string, rows: number): Promise<void>
     (error: Error) => error.message,
   );
   await logGrowth(follower, mib / 2);
+  const peak = residentMib(leader);
   await leader.kill();
-  console.log(`  leader killed halfway: ${await outcome}`);
+  console.log(`  leader killed halfway, with a peak of ${peak} MiB: ${await outcome}`);
   await leader.start();
   const ms = await timed(() => db.exec(sql));
   const [found] = await db.query<{ count: number }>('SELECT count(*) count FROM item');
@@ -150,5 +153,6 @@ try {
   await scenario();
 } finally {
   for (const node of nodes) await node.stop();
-  rmSync(base, { recursive: true, force: true });
+  // The node of the synchronous driver stops only when the process exits.
+  process.on('exit', () => rmSync(base, { recursive: true, force: true }));
 }

@@ -9,8 +9,8 @@ import type { NodeProcess } from '../bench/cluster.ts';
 
 export const MIB: number = 2 ** 20;
 /** Four rows fill a page. */
-const ROW_BYTES = 1000;
-const ROWS_PER_MIB = 1024;
+export const ROW_BYTES = 1000;
+export const ROWS_PER_MIB = 1024;
 const INSERT_ROWS = ROWS_PER_MIB;
 const INSERT = `WITH RECURSIVE c (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM c WHERE i < ${INSERT_ROWS - 1})
   INSERT INTO item SELECT ?1 + i + 1, 0, substr(?2, i * ${ROW_BYTES} + 1, ${ROW_BYTES}) FROM c`;
@@ -28,7 +28,7 @@ export async function fill(db: Client, mib: number): Promise<number> {
   return rows;
 }
 
-const randomId = (rows: number): number => 1 + Math.floor(Math.random() * rows);
+export const randomId = (rows: number): number => 1 + Math.floor(Math.random() * rows);
 
 export async function readOne(db: Client, rows: number): Promise<void> {
   const id = randomId(rows);

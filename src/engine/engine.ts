@@ -33,7 +33,7 @@ import type {
   SessionEngine,
 } from './interfaces.ts';
 import { Maintenance } from './maintenance.ts';
-import { RESIDENT_TRANSACTION_BYTES, type EngineOptions } from './options.ts';
+import { bufferBytesOf, RESIDENT_TRANSACTION_BYTES, type EngineOptions } from './options.ts';
 import { DedicatedConnections } from './upkeep/dedicated-connections.ts';
 import { Pause } from './database/pause.ts';
 import { Unfinished } from './database/pieces.ts';
@@ -69,7 +69,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly heapRoom: HeapRoom;
   readonly pause: Pause;
   /** Buffers for log entries. The replica returns them once the log and the network are done with them. */
-  readonly entryBuffers: EntryBuffers = new EntryBuffers();
+  readonly entryBuffers: EntryBuffers;
   readonly #environment: Environment;
   readonly #logger: Logger;
   /** Replaced when it breaks, or when it is idle and its heap has grown. */
@@ -107,6 +107,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     const { limits } = this.pool;
     if (options.maxDatabaseBytes > 0) limits.maxDatabasePages = Math.floor(options.maxDatabaseBytes / PAGE_SIZE);
     limits.spillPages = Math.max(1, Math.floor(options.spillBytes / PAGE_SIZE));
+    this.entryBuffers = new EntryBuffers(2 * bufferBytesOf(options));
     this.clock = clock;
     this.pause = new Pause(clock);
     this.#environment = environment;
@@ -369,6 +370,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     if (!database.isIdle || !database.isEmpty || this.databases.get(database.key) !== database) return;
     this.proposer.remove(database);
     this.catalog.remove(database);
+  }
+
+  clientsLeft(database: ReplicatedDatabase): void {
+    this.#maintenance.clientsLeft(database);
   }
 
   putToSleep(resting: RestingDatabase): void {

@@ -9,7 +9,7 @@ export { columnsOf, frame, headOf, type RowStyle, type ValueStyle } from './rows
 export * from './failure.ts';
 export { commandDefect } from './database/foreign-command.ts';
 export { LongWrite } from './session/long-write.ts';
-export { defaultEngineOptions, type EngineOptions } from './options.ts';
+export { bufferBytesOf, defaultEngineOptions, type EngineOptions } from './options.ts';
 export { main as runnerMain } from './runners/read-program.ts';
 export { main as writerMain } from './runners/write-program.ts';
 export { changeRights, type RightsChange } from './rights-change.ts';

@@ -6,7 +6,7 @@
 
 import type { Logger, Timer } from '../host/types.ts';
 import { PAGE_SIZE, type PageStore } from '../pages/index.ts';
-import type { MaintenanceEngine, OldReader } from './interfaces.ts';
+import type { MaintenanceEngine, OldReader, RestingDatabase } from './interfaces.ts';
 import { OLD_READ_MS } from './options.ts';
 
 const INTERVAL_MS = 1000;
@@ -16,6 +16,8 @@ const RECYCLE_SLICE = 10_000;
 const IDLE_MS = 10_000;
 /** An idle SQLite instance is replaced only if its heap exceeds this size. */
 const LARGE_HEAP_BYTES = 64 * 1024 * 1024;
+/** The shared connections of a database take about 200 KiB. One unused database may keep them per this much budget. */
+const BUDGET_PER_UNUSED_BYTES = 4 * 1024 * 1024;
 
 export class Maintenance {
   readonly #engine: MaintenanceEngine;
@@ -26,6 +28,8 @@ export class Maintenance {
   readonly #recycled = new Set<PageStore>();
   /** The next slice is already scheduled. */
   #isScheduled = false;
+  /** The databases whose last client has left, in that order. They may still have shared connections. */
+  readonly #unused = new Set<RestingDatabase>();
 
   constructor(engine: MaintenanceEngine, logger: Logger) {
     this.#engine = engine;
@@ -47,6 +51,20 @@ export class Maintenance {
   stop(): void {
     this.#isStopped = true;
     this.#timer?.cancel();
+  }
+
+  /** Limits the memory that clients leave behind when they visit many databases in a short time. */
+  clientsLeft(database: RestingDatabase): void {
+    const { clock, options } = this.#engine;
+    this.#unused.delete(database);
+    this.#unused.add(database);
+    if (this.#unused.size <= (options.maxMemoryBytes || Infinity) / BUDGET_PER_UNUSED_BYTES) return;
+    const [oldest] = this.#unused;
+    this.#unused.delete(oldest!);
+    // The caller may be in the middle of a statement.
+    clock.defer(() => {
+      if (!this.#isStopped && oldest!.unusedSinceMs !== undefined) oldest!.closeShared();
+    });
   }
 
   /** Recycles the pages of versions that no longer have readers, in later event loop turns. */
@@ -97,6 +115,8 @@ export class Maintenance {
   #reclaimMemory(): void {
     const { clock, databases, sqlite } = this.#engine;
     const beforeMs = clock.monotonicMs() - IDLE_MS;
+    for (const database of this.#unused)
+      if ((database.unusedSinceMs ?? -Infinity) < beforeMs) this.#unused.delete(database);
     for (const database of databases.values()) {
       const { unusedSinceMs } = database;
       if (unusedSinceMs !== undefined && unusedSinceMs >= beforeMs) continue;

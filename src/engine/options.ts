@@ -36,7 +36,10 @@ export interface EngineOptions {
    * page file, and about this many bytes of changed pages stay in memory.
    */
   readonly flushBytes: number;
-  /** A transaction that has changed more than this many bytes of pages writes them to the page file. */
+  /**
+   * A transaction that has changed more than this many bytes of pages writes them to the page file. By default 1/64 of
+   * `maxMemoryBytes`, between 8 and 16 MiB.
+   */
   readonly spillBytes: number;
   /** Once a database's parsed schema uses this much memory, no more schema objects can be created in it. */
   readonly maxSchemaBytes: number;
@@ -53,7 +56,7 @@ export interface EngineOptions {
    * version before 0.5.0.
    */
   readonly maxVacuumBytes: number;
-  /** On a worker thread, a temporary file larger than this spills to the data directory. */
+  /** On a worker thread, a temporary file larger than this spills to the data directory. Same default as `spillBytes`. */
   readonly tempSpillBytes: number;
   /** A larger transaction is split into several log entries, if all members support that. */
   readonly divideBytes: number;
@@ -97,6 +100,13 @@ export const defaultEngineOptions: EngineOptions = {
     cacheKib: 1024,
   },
 };
+
+/**
+ * Returns the size of one buffer for large transactions (design rules, "Memory"). `maxMemoryBytes` is 0 if it is unknown.
+ */
+export function bufferBytesOf({ maxMemoryBytes }: Pick<EngineOptions, 'maxMemoryBytes'>): number {
+  return Math.min(16, Math.max(8, Math.round((maxMemoryBytes || Infinity) / 64 / MIB))) * MIB;
+}
 
 /** The default limits of a transaction and of VACUUM where they need memory, as on members before version 0.5.0. */
 export const RESIDENT_TRANSACTION_BYTES: number = 1024 * MIB;

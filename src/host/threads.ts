@@ -23,18 +23,21 @@ export interface ThreadStart {
  * range.
  */
 const CODE_RANGE_MIB = 64;
+/** By default, V8 lets the young generation of a busy thread grow to 48 MiB or more. */
+const SMALL_HEAP = { maxYoungGenerationSizeMb: 6 };
 
 /** A bundler must put this file beside the bundle. */
 const FIRST_MODULE = './dqlite-node-thread.js';
 
 export class NodeThreads implements Threads {
-  start({ module, isBackground = false, keepsProcess = false }: ThreadProgram, handlers: ThreadHandlers): Thread {
+  start(program: ThreadProgram, handlers: ThreadHandlers): Thread {
+    const { module, isBackground = false, hasSmallHeap = false, keepsProcess = false } = program;
     const number = new Int32Array(new SharedArrayBuffer(4));
     const workerData: ThreadStart = { module, isBackground, number };
     const worker = newWorker({
       name: 'dqlite-node',
       workerData,
-      resourceLimits: { codeRangeSizeMb: CODE_RANGE_MIB },
+      resourceLimits: { codeRangeSizeMb: CODE_RANGE_MIB, ...(hasSmallHeap && SMALL_HEAP) },
     });
     let failure: Error | undefined;
     worker.on('message', (message: unknown) => handlers.received(message));

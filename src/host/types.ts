@@ -379,6 +379,8 @@ export interface ThreadProgram {
   readonly main?: ThreadMain;
   /** Whether the thread gets the lowest priority. Linux only. */
   readonly isBackground?: boolean;
+  /** Whether the thread gets a small young generation. That saves memory if its objects are short-lived. */
+  readonly hasSmallHeap?: boolean;
   /** The process stays alive until the thread ends. By default it may end before. */
   readonly keepsProcess?: boolean;
 }

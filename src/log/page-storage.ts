@@ -88,6 +88,7 @@ export class PageStorage {
       slots.hasGarbage = true;
       throw error;
     }
+    for (const slot of slots.freeSlots) this.file.uncache(slot);
   }
 
   /** Returns some of the free slots at the end of the file to the file system. Returns whether there were any. */

@@ -73,6 +73,16 @@ test('right options pass, undefined ones as if they were not there', () => {
   });
 });
 
+test('the buffers for large transactions follow the memory budget', () => {
+  const MIB = 2 ** 20;
+  const buffers = (mib: number): number[] => {
+    const { spillBytes, tempSpillBytes } = engineOptionsOf({ maxMemoryBytes: mib * MIB });
+    return [spillBytes / MIB, tempSpillBytes / MIB];
+  };
+  assert.deepEqual([100, 512, 768, 1024, 8192].flatMap(buffers), [8, 8, 8, 8, 12, 12, 16, 16, 16, 16]);
+  assert.equal(engineOptionsOf({ maxMemoryBytes: 512 * MIB, spillBytes: 5 }).spillBytes, 5);
+});
+
 test('a limit for steps that is above the one for statements raises that too, unless both are given', () => {
   const limit = (maxStepMs: number, maxStatementMs?: number): number =>
     engineOptionsOf({ maxStepMs, maxStatementMs }).maxStatementMs;

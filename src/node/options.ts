@@ -2,7 +2,7 @@
 
 import type { ArchiveOptions } from '../archive/index.ts';
 import type { RoleOptions } from '../cluster/index.ts';
-import { defaultEngineOptions, type EngineOptions } from '../engine/options.ts';
+import { bufferBytesOf, defaultEngineOptions, type EngineOptions } from '../engine/options.ts';
 import {
   LOG_LEVELS,
   parseAddress,
@@ -144,7 +144,7 @@ export interface NodeOptions extends Protection {
   /** The maximum size of buffered requests across all connections, in bytes. Default 512 MiB. */
   readonly maxBufferedBytes?: number | undefined;
   readonly engine?: PartialEngineOptions | undefined;
-  /** Bytes of recent log entries cached in memory for lagging followers. Default 32 MiB. */
+  /** Bytes of recent log entries cached in memory for lagging followers. Default 1/32 of the memory budget, between 16 and 32 MiB. */
   readonly logCacheBytes?: number | undefined;
   /**
    * Takes a snapshot after this many entries, as C dqlite does. In any case, a snapshot is taken when the log has grown
@@ -414,8 +414,11 @@ const MEMORY_SHARE = 0.8;
 const BASE_MEMORY_BYTES = 512 * 2 ** 20;
 const MIN_CACHE_BYTES = 16 * 2 ** 20;
 
-function derivedFrom(memoryBytes: number): Pick<EngineOptions, 'cacheBytes' | 'maxOldVersionBytes'> {
+function derivedFrom(memoryBytes: number): Partial<EngineOptions> {
+  const bufferBytes = bufferBytesOf({ maxMemoryBytes: memoryBytes });
   return {
+    spillBytes: bufferBytes,
+    tempSpillBytes: bufferBytes,
     cacheBytes: Math.floor(Math.max(MIN_CACHE_BYTES, (memoryBytes - BASE_MEMORY_BYTES) / 2)),
     maxOldVersionBytes: Math.floor(Math.min(defaultEngineOptions.maxOldVersionBytes, memoryBytes / 4)),
   };

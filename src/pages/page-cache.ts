@@ -1,22 +1,25 @@
 /**
  * The cache of the page file, shared by all threads. It is direct-mapped: each slot can only be in one *line*, so there
- * is no eviction policy. The operating system provides a line's memory when it is first used.
+ * is no eviction policy. A line that has a slot also has a frame with its content (`cache-frames.ts`).
  *
  * Each line is a sequence lock. Its counter is odd during a change, and a reader discards its copy if the counter has
  * changed meanwhile. A writer that finds the line locked skips it.
  */
 
+import { allocateFrames, CacheFrames } from './cache-frames.ts';
 import { PAGE_SIZE } from './slabs.ts';
 
-/** A typed array has at most 4 GiB on Node.js 20, so the lines are in blocks of 1 GiB. */
-const BLOCK_LINES = 2 ** 18;
-/** Each line has a counter, a slot number, a checksum and one unused word. */
+/** A typed array has at most 4 GiB on Node.js 20, so the frames are in blocks of 1 GiB. */
+const BLOCK_FRAMES = 2 ** 18;
+/** Each line has a counter, a slot number, a checksum and a frame number. */
 const LINE_WORDS = 4;
 const SLOT = 1;
 const CHECKSUM = 2;
+const FRAME = 3;
 
 export interface CacheMemory {
   readonly lines: Int32Array;
+  readonly frames: Int32Array;
   readonly blocks: readonly SharedArrayBuffer[];
 }
 
@@ -26,16 +29,21 @@ const fence = new Int32Array(new SharedArrayBuffer(4));
 export function allocateCache(bytes: number): CacheMemory {
   const count = Math.max(1, Math.floor(bytes / PAGE_SIZE));
   const blocks: SharedArrayBuffer[] = [];
-  for (let line = 0; line < count; line += BLOCK_LINES) {
-    blocks.push(new SharedArrayBuffer(Math.min(BLOCK_LINES, count - line) * PAGE_SIZE));
+  for (let frame = 0; frame < count; frame += BLOCK_FRAMES) {
+    blocks.push(new SharedArrayBuffer(Math.min(BLOCK_FRAMES, count - frame) * PAGE_SIZE));
   }
-  return { lines: new Int32Array(new SharedArrayBuffer(4 * LINE_WORDS * count)), blocks };
+  return {
+    lines: new Int32Array(new SharedArrayBuffer(4 * LINE_WORDS * count)),
+    frames: allocateFrames(count),
+    blocks,
+  };
 }
 
 export class PageCache {
   readonly memory: CacheMemory;
   readonly #lines: Int32Array;
   readonly #count: number;
+  readonly #frames: CacheFrames;
   readonly #bytes: readonly Uint8Array[];
   readonly #words: readonly Int32Array[];
 
@@ -43,8 +51,14 @@ export class PageCache {
     this.memory = memory;
     this.#lines = memory.lines;
     this.#count = memory.lines.length / LINE_WORDS;
+    this.#frames = new CacheFrames(memory.frames, this.#count);
     this.#bytes = memory.blocks.map(block => new Uint8Array(block));
     this.#words = memory.blocks.map(block => new Int32Array(block));
+  }
+
+  /** The bytes that the system has provided for pages. */
+  get heldBytes(): number {
+    return this.#frames.usedCount * PAGE_SIZE;
   }
 
   /** Copies a slot to `target`. Returns false if it is not cached, in which case `target` may have been overwritten. */
@@ -52,8 +66,9 @@ export class PageCache {
     const line = slot % this.#count;
     const counter = this.#beginRead(line, slot, checksum);
     if (counter < 0) return false;
-    const start = (line % BLOCK_LINES) * PAGE_SIZE;
-    target.set(this.#bytes[Math.floor(line / BLOCK_LINES)]!.subarray(start, start + PAGE_SIZE), at);
+    const frame = this.#lines[LINE_WORDS * line + FRAME]!;
+    const start = (frame % BLOCK_FRAMES) * PAGE_SIZE;
+    target.set(this.#bytes[Math.floor(frame / BLOCK_FRAMES)]!.subarray(start, start + PAGE_SIZE), at);
     return this.#isUnchanged(line, counter);
   }
 
@@ -62,8 +77,9 @@ export class PageCache {
     const line = slot % this.#count;
     const counter = this.#beginRead(line, slot, checksum);
     if (counter < 0) return false;
-    const words = this.#words[Math.floor(line / BLOCK_LINES)]!;
-    const start = (line % BLOCK_LINES) * (PAGE_SIZE / 4) + entry;
+    const frame = this.#lines[LINE_WORDS * line + FRAME]!;
+    const words = this.#words[Math.floor(frame / BLOCK_FRAMES)]!;
+    const start = (frame % BLOCK_FRAMES) * (PAGE_SIZE / 4) + entry;
     target[0] = words[start]!;
     target[1] = words[start + 1]!;
     return this.#isUnchanged(line, counter);
@@ -78,18 +94,33 @@ export class PageCache {
     const line = slot % this.#count;
     const counter = this.#lock(line);
     if (counter < 0) return;
-    this.#lines[LINE_WORDS * line + SLOT] = slot;
-    this.#lines[LINE_WORDS * line + CHECKSUM] = checksum;
-    this.#bytes[Math.floor(line / BLOCK_LINES)]!.set(content, (line % BLOCK_LINES) * PAGE_SIZE);
+    const lines = this.#lines;
+    const start = LINE_WORDS * line;
+    const frame = lines[start + SLOT] === 0 ? this.#frames.take() : lines[start + FRAME]!;
+    if (frame >= 0) {
+      lines[start + SLOT] = slot;
+      lines[start + CHECKSUM] = checksum;
+      lines[start + FRAME] = frame;
+      this.#bytes[Math.floor(frame / BLOCK_FRAMES)]!.set(content, (frame % BLOCK_FRAMES) * PAGE_SIZE);
+    }
     this.#unlock(line, counter);
   }
 
-  /** Must be called when a slot is reused, because its new content could have the same checksum as the old one. */
+  /**
+   * Removes a slot, so that its frame is used for another one. Must be called when a slot is reused, because its new
+   * content could have the same checksum as the old one.
+   */
   invalidate(slot: number): void {
     const line = slot % this.#count;
-    const counter = this.#lines[LINE_WORDS * line + SLOT] === slot ? this.#lock(line) : -1;
+    const lines = this.#lines;
+    const start = LINE_WORDS * line;
+    const counter = slot !== 0 && lines[start + SLOT] === slot ? this.#lock(line) : -1;
     if (counter < 0) return;
-    this.#lines[LINE_WORDS * line + SLOT] = 0;
+    // Another thread may have released the frame before this one got the lock.
+    if (lines[start + SLOT] === slot) {
+      lines[start + SLOT] = 0;
+      this.#frames.release(lines[start + FRAME]!);
+    }
     this.#unlock(line, counter);
   }
 

@@ -77,6 +77,16 @@ export class PageFile {
     return this.#cache;
   }
 
+  /** The bytes of memory that the cache has used so far. */
+  get heldCacheBytes(): number {
+    return this.#cache?.heldBytes ?? 0;
+  }
+
+  /** Removes an outdated slot from the cache, which then reuses its memory instead of growing. It stays readable. */
+  uncache(slot: number): void {
+    this.#cache?.invalidate(slot);
+  }
+
   /** Returns the page reads of all threads since the last call. The counts are approximate. */
   takeReads(): { readonly hits: number; readonly misses: number } {
     return { hits: Atomics.exchange(this.#counters, HITS, 0), misses: Atomics.exchange(this.#counters, MISSES, 0) };
@@ -153,7 +163,7 @@ export class PageFile {
       copy.set(content(i));
       checksums[i] = checksumOf(copy);
       if (fillsCache) cache?.fill(slot, checksums[i], copy);
-      else cache?.invalidate(slot);
+      else this.uncache(slot);
       if (slots[i + 1] === slot + 1 && end < buffer.length) continue;
       this.file.write(buffer.subarray(0, end), slots[first]! * PAGE_SIZE);
       first = i + 1;

@@ -62,6 +62,11 @@ export class Slots {
     return Math.max(0, this.#free.slots.length - Atomics.load(this.#free.next, 0));
   }
 
+  /** The slots that are known to be free. */
+  get freeSlots(): Int32Array {
+    return this.#free.slots.subarray(Atomics.load(this.#free.next, 0));
+  }
+
   /** The number of slots taken since the last sweep. Before the first sweep, all slots count. */
   get takenCount(): number {
     return this.count - 1 - this.freeCount - this.#sweptSlots;

@@ -60,7 +60,11 @@ export class VersionWriter {
   write(pages: Int32Array, content: (page: number) => Uint8Array, fillsCache = false): void {
     if (this.#changedTables.size > MAX_TABLES) this.#writeTables();
     const tables = Array.from(pages, page => this.#changeTable(tableOf(page)));
-    const slots = pages.map((page, i) => (this.#exclusive.has(page) ? tables[i]![entryOf(page)]! : this.#take()));
+    const slots = pages.map((page, i) => {
+      const previous = tables[i]![entryOf(page)]!;
+      this.#file.uncache(previous);
+      return this.#exclusive.has(page) ? previous : this.#take();
+    });
     const checksums = this.#file.write(slots, i => content(pages[i]!), fillsCache);
     for (const [i, page] of pages.entries()) {
       tables[i]![entryOf(page)] = slots[i]!;

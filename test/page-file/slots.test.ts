@@ -40,13 +40,45 @@ test('a reused slot is not read from a stale cache line with the same checksum',
   const [first, second] = [pageOf(0), pageOf(0)];
   second.set(POLYNOMIAL);
   assert.equal(checksumOf(first), checksumOf(second));
-  const location = [...pages.file.locate(write(pages, first, true), 2)];
+  const outdated = write(pages, first);
+  const location = [...pages.file.locate(outdated, 2)];
   await sweep(pages);
+  // A lock-free reader can still read a free slot.
+  pages.file.read(outdated, 2, pageOf(9), 0);
   const version = write(pages, second);
   assert.deepEqual([...pages.file.locate(version, 2)], location);
   const found = pageOf(9);
   pages.file.read(version, 2, found, 0);
   assert.deepEqual(found, second);
+});
+
+test('the cache reuses the memory of replaced pages before it grows', async () => {
+  const { file } = await open();
+  let version: StoredVersion | undefined;
+  const found = pageOf(0);
+  for (let round = 1; round <= 10; round++) {
+    const writer = new VersionWriter(file, version);
+    writer.resize(PAGES.length);
+    writer.write(PAGES, page => pageOf(10 * round + page), true);
+    version = writer.finish();
+    for (const page of PAGES) {
+      assert.equal(file.read(version, page, found, 0), false, 'the page is cached');
+      assert.deepEqual(found, pageOf(10 * round + page));
+    }
+    // Replaced tables stay until a sweep.
+    assert.equal(file.heldCacheBytes, (PAGES.length + round) * PAGE_SIZE);
+  }
+});
+
+test('the cache reuses the memory of slots that a sweep has freed', async () => {
+  const pages = await open();
+  write(pages, pageOf(1), true);
+  const kept = write(pages, pageOf(2));
+  pages.file.slots.retain(kept);
+  const { heldCacheBytes } = pages.file;
+  await sweep(pages);
+  for (const page of PAGES) pages.file.read(kept, page, pageOf(0), 0);
+  assert.equal(pages.file.heldCacheBytes, heldCacheBytes);
 });
 
 test('a finished version stays intact if its writer continues', async () => {

@@ -43,7 +43,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'false',
     'after a VACUUM on a runner',
   ],
-  ['a reused slot stays in the cache', 'pages/page-file', 'cache?.invalidate(slot)', '', 'stale cache line'],
+  ['a reused slot stays in the cache', 'pages/page-file', 'this.uncache(slot)', '', 'stale cache line'],
   // Readers
   ['a hold does not keep evicted images', STORE, 'marks[0].version >= version', 'false', MODEL],
   [

@@ -208,7 +208,10 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
 
   removeSession(session: DatabaseUser): void {
     this.sessions.delete(session);
-    if (this.sessions.size === 0) this.unusedSinceMs = this.#engine.clock.monotonicMs();
+    if (this.sessions.size === 0) {
+      this.unusedSinceMs = this.#engine.clock.monotonicMs();
+      this.#engine.clientsLeft(this);
+    }
     this.#engine.dropIfUnused(this);
   }
 

@@ -5,7 +5,7 @@ import { EntryBuffers } from './entry-buffers.ts';
 const MIB = 2 ** 20;
 
 test('entry buffers are reused only after they were returned', () => {
-  const buffers = new EntryBuffers();
+  const buffers = new EntryBuffers(32 * MIB);
   const first = buffers.take(5000);
   const second = buffers.take(5000);
   assert.equal(first.length, 5000);
@@ -17,7 +17,7 @@ test('entry buffers are reused only after they were returned', () => {
 });
 
 test('a small entry does not hold the memory of a large one', () => {
-  const buffers = new EntryBuffers();
+  const buffers = new EntryBuffers(32 * MIB);
   buffers.give(buffers.take(MIB));
   for (const size of [8, 5000, 100_000, 700_000]) {
     const { buffer } = buffers.take(size);
@@ -26,14 +26,14 @@ test('a small entry does not hold the memory of a large one', () => {
 });
 
 test('what came from elsewhere is not lent', () => {
-  const buffers = new EntryBuffers();
+  const buffers = new EntryBuffers(32 * MIB);
   const other = new Uint8Array(4096);
   buffers.give(other);
   assert.notEqual(buffers.take(4096).buffer, other.buffer);
 });
 
 test('sizes that nobody asks for any more make room', () => {
-  const buffers = new EntryBuffers();
+  const buffers = new EntryBuffers(32 * MIB);
   const old = Array.from({ length: 32 }, () => buffers.take(MIB));
   for (const bytes of old) buffers.give(bytes);
   const other = buffers.take(3 * MIB);

@@ -3,8 +3,6 @@
  * three times slower.
  */
 
-/** The pool keeps at most this many unused bytes. */
-const MAX_SPARE_BYTES = 32 * 1024 * 1024;
 const MIN_GRANULARITY = 4096;
 
 export class EntryBuffers {
@@ -12,7 +10,13 @@ export class EntryBuffers {
   readonly #spare = new Map<number, ArrayBuffer[]>();
   /** Buffers in use. Weak, because not all are returned: the garbage collector frees the others. */
   readonly #lent = new WeakSet<ArrayBuffer>();
+  readonly #maxSpareBytes: number;
   #spareBytes = 0;
+
+  /** The pool keeps at most `maxSpareBytes` unused bytes. */
+  constructor(maxSpareBytes: number) {
+    this.#maxSpareBytes = maxSpareBytes;
+  }
 
   /** Returns `size` bytes with any content. */
   take(size: number): Uint8Array {
@@ -29,8 +33,8 @@ export class EntryBuffers {
     const { buffer } = bytes;
     if (!(buffer instanceof ArrayBuffer) || !this.#lent.delete(buffer)) return;
     const capacity = buffer.byteLength;
-    if (capacity > MAX_SPARE_BYTES) return;
-    if (this.#spareBytes + capacity > MAX_SPARE_BYTES) {
+    if (capacity > this.#maxSpareBytes) return;
+    if (this.#spareBytes + capacity > this.#maxSpareBytes) {
       // Empty the pool. Otherwise buffers of sizes that are not needed any more would fill it for good.
       this.#spare.clear();
       this.#spareBytes = 0;

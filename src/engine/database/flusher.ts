@@ -5,7 +5,7 @@
 
 import type { Clock } from '../../host/types.ts';
 import { PAGE_SIZE, pagesBeyond, type Flush, type PagePool, type StoredVersion } from '../../pages/index.ts';
-import type { EngineOptions } from '../options.ts';
+import { bufferBytesOf, type EngineOptions } from '../options.ts';
 import { DatabaseImage } from './database-image.ts';
 import type { Databases } from './databases.ts';
 
@@ -15,7 +15,7 @@ const STEP_PAGES = 256;
 const SYNC_PAGES = 1024;
 /** Pages in memory may exceed `flushBytes` by this factor while a snapshot is on its way. */
 const SLACK = 1.25;
-/** With little memory, pages are flushed before a snapshot is due, but not fewer than this many bytes. */
+/** With little memory, pages are flushed before a snapshot is due, but only if the databases exceed this size. */
 const MIN_BYTES = 32 * 2 ** 20;
 /** The number of tables that `relocate` examines in one turn of the event loop. */
 const STEP_TABLES = 64;
@@ -52,9 +52,10 @@ export class Flusher {
     const { pool, options } = this.#engine;
     const { used } = pool.slabs;
     // A small cache means that memory is scarce.
-    const maxBytes = Math.min(SLACK * options.flushBytes, Math.max(MIN_BYTES, options.cacheBytes));
+    const maxBytes = Math.min(SLACK * options.flushBytes, Math.max(2 * bufferBytesOf(options), options.cacheBytes));
     this.#floor = Math.min(this.#floor, used);
     if (Math.min(used - this.#floor, pool.databasePages) * PAGE_SIZE <= maxBytes) return;
+    if (pool.databasePages * PAGE_SIZE <= Math.min(MIN_BYTES, SLACK * options.flushBytes)) return;
     if (!this.#isFlushingAll && pool.file !== undefined) void this.#flushAll();
   }
 

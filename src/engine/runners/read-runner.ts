@@ -11,7 +11,12 @@ import type { RemoteRead } from './remote-read.ts';
 import { RunnerThread } from './runner-thread.ts';
 import { timeLimitOf } from './time-limit.ts';
 
-const PROGRAM = { module: new URL('./read-program.js', import.meta.url).href, main, isBackground: true };
+const PROGRAM = {
+  module: new URL('./read-program.js', import.meta.url).href,
+  main,
+  isBackground: true,
+  hasSmallHeap: true,
+};
 
 /** What a runner needs from `ReadRunners`. */
 export interface ReadRunnerOwner {

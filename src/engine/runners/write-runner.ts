@@ -10,7 +10,14 @@ import { isGenerous } from './time-limit.ts';
 import type { FromWriteRunner, RemoteWrite, ToWriteRunner } from './write-messages.ts';
 import { main } from './write-program.ts';
 
-const PROGRAM = { module: new URL('./write-program.js', import.meta.url).href, main, isBackground: true };
+const PROGRAM = {
+  module: new URL('./write-program.js', import.meta.url).href,
+  main,
+  isBackground: true,
+  hasSmallHeap: true,
+};
+/** A write that has spilled and taken this long is *large*: starting a new thread costs little in comparison. */
+const LARGE_MS = 1000;
 
 export interface WriteRunnerOwner {
   readonly clock: Clock;
@@ -21,7 +28,7 @@ export interface WriteRunnerOwner {
   /** The temporary files of each thread (`SharedBudget`). */
   readonly tempUsed: Int32Array;
   /** Called when the thread has replied and can take more work. */
-  threadFree(): void;
+  threadFree(thread: WriteRunner, isLarge: boolean): void;
   threadEnded(thread: WriteRunner, error: Error | undefined): void;
 }
 
@@ -54,7 +61,8 @@ export class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     const write = this.running!;
     this.running = undefined;
     write.done(message);
-    this.#owner.threadFree();
+    const { changed, computedMs } = message;
+    this.#owner.threadFree(this, changed !== undefined && 'stored' in changed && computedMs >= LARGE_MS);
   }
 
   protected ended(error: Error | undefined): void {

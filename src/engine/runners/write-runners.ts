@@ -6,7 +6,7 @@
 import type { Clock, Logger, Threads } from '../../host/types.ts';
 import { Queue } from '../../lib/queue.ts';
 import type { SqliteLimits } from '../../sqlite/index.ts';
-import type { EngineOptions } from '../options.ts';
+import { bufferBytesOf, type EngineOptions } from '../options.ts';
 import { RunnerPool } from './runner-pool.ts';
 import type { LongWrites, RemoteWrite } from './write-messages.ts';
 import { WriteRunner, type WriteRunnerOwner } from './write-runner.ts';
@@ -15,7 +15,6 @@ import { WriteRunner, type WriteRunnerOwner } from './write-runner.ts';
 const MAX_THREADS = 4;
 /** The size of `tempUsed`. */
 const THREAD_PLACES = 16;
-const MIN_CACHE_BYTES = 16 * 1024 * 1024;
 
 export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites, WriteRunnerOwner {
   readonly limits: SqliteLimits;
@@ -30,7 +29,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
     this.#host = threads;
     const { sqlite } = options;
     const heapBytes = sqlite.heapBytes / MAX_THREADS;
-    const cacheBytes = Math.min(heapBytes / 4, Math.max(MIN_CACHE_BYTES, options.cacheBytes / MAX_THREADS));
+    const cacheBytes = Math.min(heapBytes / 4, Math.max(bufferBytesOf(options), options.cacheBytes / MAX_THREADS));
     // With a small cache, a write that changes pages in random order would read and write each one many times.
     const cacheKib = Math.max(sqlite.cacheKib, cacheBytes / 1024);
     // The journal of a write contains every page that it changes.
@@ -61,7 +60,12 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
     for (const resolve of this.#closeWaiters.splice(0)) resolve();
   }
 
-  threadFree(): void {
+  threadFree(thread: WriteRunner, isLarge: boolean): void {
+    // Its memory is needed to replicate the write.
+    if (isLarge && thread.running === undefined && this.#waiting.length === 0) {
+      this.runners.delete(thread);
+      thread.stop();
+    }
     if (this.isClosed) this.#settleClose();
     this.#dispatch();
   }

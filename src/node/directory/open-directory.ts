@@ -6,7 +6,7 @@
 import { FileError, type Connection, type ConnectionHandlers, type Host, type Logger } from '../../host/index.ts';
 import { uint32At } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
-import { Engine, isPart, warmUp, type EngineOptions } from '../../engine/index.ts';
+import { bufferBytesOf, Engine, isPart, warmUp, type EngineOptions } from '../../engine/index.ts';
 import { Log, type PageStorage, type Restore, UNFINISHED } from '../../log/index.ts';
 import { Raft } from '../../raft/index.ts';
 import { newClusterId } from '../../replica/index.ts';
@@ -77,7 +77,7 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
       await begin(beginning, opened);
       if (log.snapshot !== undefined) await log.readSnapshot(await restore(log.pages));
     }
-    const raft = await loadCore(opened);
+    const raft = await loadCore(opened, limits);
     await encryption.remember({ id: raft.id, address: raft.address }, idFile);
     engine ??= await newEngine(limits, { host, logger, directory }, log.pages!);
     const isNew = beginning === 'join' || formerOf(idFile) !== undefined;
@@ -150,7 +150,7 @@ async function begin(
 }
 
 /** Creates the consensus core from the log. Rejects with DqliteError if the log belongs to another node. */
-async function loadCore({ options, host, logger, log, idFile, info }: Opened): Promise<Raft> {
+async function loadCore({ options, host, logger, log, idFile, info }: Opened, limits: EngineOptions): Promise<Raft> {
   const state = await log.loadState();
   const configuration = state.uncommittedConfiguration ?? state.committedConfiguration ?? { servers: [] };
   await moveIfNeeded(options, host, logger, idFile, configuration);
@@ -158,11 +158,13 @@ async function loadCore({ options, host, logger, log, idFile, info }: Opened): P
   // The directory is a copy of another node's, made after `recover`.
   if (idFile.self !== undefined && idFile.self.id !== self.id) await idFile.write(self);
   warnOfSecondCluster(options, configuration, logger);
-  const { leases = false, logCacheBytes } = options;
+  const { leases = false, logCacheBytes: maxCacheBytes = 2 * bufferBytesOf(limits) } = options;
   const mayOweLease = idFile.note(LEASES) !== NO_LEASES;
   if (leases && !mayOweLease) await idFile.write(self, { [LEASES]: undefined });
-  const cache = logCacheBytes === undefined ? {} : { maxCacheBytes: logCacheBytes };
-  return new Raft({ ...self, ...timingOf(options), leases, mayOweLease, isPart, ...cache, seed: seedOf(host) }, state);
+  return new Raft(
+    { ...self, ...timingOf(options), leases, mayOweLease, isPart, maxCacheBytes, seed: seedOf(host) },
+    state,
+  );
 }
 
 function seedOf({ random }: Host): number {

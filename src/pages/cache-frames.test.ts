@@ -1,0 +1,18 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { allocateFrames, CacheFrames } from './cache-frames.ts';
+
+test('frames that one thread releases are taken once by another, before any new frame', () => {
+  const words = allocateFrames(100);
+  const [first, second] = [new CacheFrames(words, 100), new CacheFrames(words, 100)];
+  for (let frame = 0; frame < 98; frame++) assert.equal(first.take(), frame);
+  for (const released of [[0, 31, 32, 97], [5]]) {
+    for (const frame of released) first.release(frame);
+    assert.deepEqual(
+      released.map(() => second.take()),
+      released,
+    );
+  }
+  assert.deepEqual([first.take(), second.take(), first.take()], [98, 99, -1]);
+  assert.equal(second.usedCount, 100);
+});

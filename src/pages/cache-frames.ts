@@ -1,0 +1,63 @@
+/**
+ * Allocates the *frames* of the page cache, which hold one page each. The operating system provides a frame's memory
+ * when it is first used, so released frames are taken before new ones.
+ *
+ * Any thread may call these methods. They take no lock, because a runner can be terminated at any instruction. That
+ * loses at most one frame.
+ */
+
+/** Indexes in the shared words. One bit for each released frame follows them. */
+const USED = 0;
+const RELEASED = 1;
+const FIRST_BITS = 2;
+
+export const allocateFrames = (count: number): Int32Array =>
+  new Int32Array(new SharedArrayBuffer(4 * (FIRST_BITS + Math.ceil(count / 32))));
+
+export class CacheFrames {
+  readonly #words: Int32Array;
+  readonly #count: number;
+  /** The word in which this thread last found a released frame. */
+  #position = 0;
+
+  constructor(words: Int32Array, count: number) {
+    this.#words = words;
+    this.#count = count;
+  }
+
+  /** The number of frames that were ever taken. */
+  get usedCount(): number {
+    return Atomics.load(this.#words, USED);
+  }
+
+  /** Returns a frame, or -1 if there is none. */
+  take(): number {
+    return this.#move(RELEASED, -1, 0) < 0 ? this.#move(USED, 1, this.#count) : this.#takeReleased();
+  }
+
+  release(frame: number): void {
+    // The bit comes first, so that a thread that has decremented the counter always finds one.
+    Atomics.or(this.#words, FIRST_BITS + (frame >>> 5), 1 << (frame & 31));
+    Atomics.add(this.#words, RELEASED, 1);
+  }
+
+  /** Adds `step` to a counter, and returns its previous value. Returns -1 if the counter is at `limit`. */
+  #move(counter: number, step: number, limit: number): number {
+    for (;;) {
+      const value = Atomics.load(this.#words, counter);
+      if (value === limit) return -1;
+      if (Atomics.compareExchange(this.#words, counter, value, value + step) === value) return value;
+    }
+  }
+
+  #takeReleased(): number {
+    for (;;) {
+      const at = FIRST_BITS + this.#position;
+      const bits = Atomics.load(this.#words, at);
+      const lowest = bits & -bits;
+      if (bits === 0) this.#position = 32 * (this.#position + 1) < this.usedCount ? this.#position + 1 : 0;
+      else if ((Atomics.and(this.#words, at, ~lowest) & lowest) !== 0)
+        return 32 * this.#position + 31 - Math.clz32(lowest);
+    }
+  }
+}

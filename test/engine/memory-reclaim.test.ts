@@ -1,0 +1,53 @@
+/** The memory that an engine returns when clients and statements no longer need it. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { insertRows, PagedWorld } from '../page-file/paged-world.ts';
+import { EngineWorld } from '../support/engine/engine-world.ts';
+
+const MIB = 2 ** 20;
+
+test('only as many unused databases keep their connections as the memory budget allows', async () => {
+  const world = await EngineWorld.create({ maxMemoryBytes: 16 * MIB });
+  const visit = (name: string): number => {
+    const client = world.connect(name);
+    world.exec(client, 'CREATE TABLE IF NOT EXISTS t (x)');
+    world.exec(client, 'INSERT INTO t VALUES (1)');
+    const [[rows]] = world.query(client, 'SELECT count(*) FROM t') as [[number]];
+    client.close();
+    world.settle();
+    return rows;
+  };
+  const counts = Array.from({ length: 12 }, (_, i) => {
+    visit(`tenant-${i}`);
+    return world.engine.sqlite.connections.size;
+  });
+  assert.ok(counts[3]! > counts[2]!, 'recently used databases keep their connections');
+  assert.equal(counts[11], counts[3]);
+  assert.equal(visit('tenant-0'), 2);
+  world.close();
+});
+
+test('idle runners stop after a minute', async () => {
+  const world = await EngineWorld.withWriters();
+  world.clock.pass(50_000);
+  assert.equal(world.threads.stopped, 0);
+  world.clock.pass(20_000);
+  assert.deepEqual([world.threads.started, world.threads.stopped], [3, 3]);
+  world.close();
+});
+
+test('a runner stops at once after a write that was large and slow', () =>
+  PagedWorld.run(
+    1,
+    async (world, { host: { threads } }) => {
+      await world.exec('x', 'CREATE TABLE t (id INTEGER PRIMARY KEY, text)', insertRows(1, 100));
+      threads.lookMs = () => 20;
+      await world.exec('x', 'DELETE FROM t WHERE id = 1');
+      assert.deepEqual([threads.started, threads.stopped], [1, 0]);
+      await world.exec('x', 'VACUUM');
+      assert.deepEqual([threads.started, threads.stopped], [1, 1]);
+      await world.exec('x', 'DELETE FROM t');
+    },
+    { engine: { maxFastWriteMs: 0 } },
+  ));
