@@ -105,7 +105,8 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     ],
   },
   'engine/upkeep': { may: ['host:types', 'pages:types', 'sqlite', 'engine:types'] },
-  server: { may: ['lib', 'host:types', 'protocol/client', 'pages', 'engine', 'raft:types'] },
+  feed: { may: ['lib', 'host:types', 'pages', 'row-diff', 'engine'] },
+  server: { may: ['lib', 'host:types', 'protocol/client', 'pages', 'engine', 'feed', 'raft:types'] },
   'http/console': { may: [], node: true },
   http: {
     may: [
@@ -117,6 +118,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
       'protocol/client',
       'sqlite:types',
       'engine',
+      'feed',
       'server',
     ],
     packages: ['ws'],
@@ -139,6 +141,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
       'lib',
       'host',
       'engine',
+      'feed',
       'local',
       'raft',
       'log',

@@ -20,6 +20,9 @@ import { DqliteError } from '../lib/errors.ts';
 import type { Collected } from './transport/call.ts';
 import { Cancellation } from './transport/cancellation.ts';
 import { Cluster } from './admin/cluster.ts';
+import { changeFeed } from './changes/feed.ts';
+import type { StreamContext } from './changes/node-stream.ts';
+import type { ChangeEvent, ChangesOptions } from './changes/types.ts';
 import { clientChannels, type Channels } from './tracing/events.ts';
 import { Executor } from './query/executor.ts';
 import type { Fragment } from './values/fragment.ts';
@@ -49,6 +52,7 @@ import type {
   ExecResult,
   Parameter,
   QueryOptions,
+  Row,
   TransactionOptions,
 } from './types.ts';
 
@@ -72,6 +76,7 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #replica: LocalReplica | undefined;
   readonly #statements: StatementRunner;
   readonly #owner: TransactionOwner;
+  readonly #streams: StreamContext;
   readonly #closed: (() => void) | undefined;
   #locks: Locks | undefined = undefined;
   /**
@@ -130,6 +135,7 @@ export class Client extends Executor implements AsyncDisposable {
         this.#publishTransaction(startMs, failure);
       },
     };
+    this.#streams = { host, finder, settings, streams: new Set() };
     this.cluster = new Cluster(host, finder, settings);
   }
 
@@ -172,6 +178,24 @@ export class Client extends Executor implements AsyncDisposable {
    */
   token(options: CallOptions = {}): Promise<string> {
     return this.#pool.run(() => this.#statements.askLeader(askToken, options));
+  }
+
+  /**
+   * Returns the rows that each commit inserts, updates and deletes, in commit order, whoever wrote them. The feed starts
+   * at the first `next()`, continues on another node after a failure, and ends when the client is closed. The first
+   * event reports the starting position.
+   *
+   *     for await (const { changes } of db.changes({ tables: ['item'] })) console.log(changes);
+   */
+  changes<T = Row>(options: ChangesOptions = {}): AsyncGenerator<ChangeEvent<T>, void> {
+    const source = {
+      context: this.#streams,
+      database: this.#settings.database,
+      format: (given: ChangesOptions) => this.format(given),
+      token: (signal: AbortSignal) => this.token({ signal }),
+      isClosed: () => this.#isClosing,
+    };
+    return changeFeed(source, options) as AsyncGenerator<ChangeEvent<T>, void>;
   }
 
   // --- Statements -----------------------------------------------------------------------------------------------
@@ -378,6 +402,7 @@ export class Client extends Executor implements AsyncDisposable {
    */
   async close({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number } = {}): Promise<void> {
     this.#isClosing = true;
+    for (const stream of this.#streams.streams) stream.close();
     // Release the locks while their connections are still open.
     await this.#locks?.close(timeoutMs);
     await Promise.all(this.#keepers.map(keeper => keeper.close({ timeoutMs })));

@@ -4,7 +4,10 @@ import type { Clock, Host } from '../host/types.ts';
 
 export { sleep } from '../coordination/index.ts';
 
-export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'>;
+export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & {
+  /** The address of the embedded node. Streams try it first. */
+  readonly nearest?: string;
+};
 
 /** Settles like `work`, or resolves with `late` after `limitMs`. The work itself continues. */
 export function within<T>(clock: Clock, limitMs: number, work: Promise<T>, keepsProcess = false): Promise<T | 'late'> {

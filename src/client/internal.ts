@@ -2,11 +2,11 @@
 
 export { absentDatabase } from './query/absent-database.ts';
 export { Cancellation } from './transport/cancellation.ts';
-export { ServerConnection } from './transport/connection.ts';
+export { hasFeeds, ServerConnection } from './transport/connection.ts';
 export { CopyStream, type CopiedPages, type CopyReceiver, type WantedCopy } from './local/mirror-stream.ts';
 export { Dump } from './admin/dump.ts';
 export { withEffect } from './transport/failure.ts';
-export { allServersAt, sleep, type ClientHost } from './host.ts';
+export { allServersAt, sleep, within, type ClientHost } from './host.ts';
 export { clusterOf, leaderNamedBy, leads, membersOf } from './transport/leader.ts';
 export { askReport } from './admin/report.ts';
 export { LeaderAccess } from './transport/leader-access.ts';

@@ -21,3 +21,4 @@ export type {
 export { Joiner, type JoiningNode } from './joiner.ts';
 export { REPLACE_AFTER_MS, RoleKeeper, type LeadingNode, type LedMember, type RoleOptions } from './role-keeper.ts';
 export { removeMember, type DamagedNode } from './removal.ts';
+export { RetainNotices } from './retain-notices.ts';

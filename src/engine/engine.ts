@@ -93,6 +93,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   #isPaged = true;
   /** The last command that was applied, or the last entry of the snapshot that was restored. */
   #appliedIndex = 0;
+  /** Whether a snapshot is replacing the databases, so that their content belongs to no log index. */
+  isInstalling = false;
   readonly rights: Rights = new Rights(this);
   readonly receipts: CommittedReceipts = new CommittedReceipts();
   readonly unfinished: Unfinished = new Unfinished();
@@ -449,6 +451,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Returns a receiver for another node's snapshot, which replaces the databases of this follower. */
   installer(): SnapshotRestorer {
     assert(this.#state === 'following', 'a leader installs no snapshot');
+    this.isInstalling = true;
     return this.restorer();
   }
 
@@ -464,6 +467,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Must be called when the databases have the content of a snapshot that ends with this entry. */
   restored(index: number): void {
     this.#appliedIndex = index;
+    this.isInstalling = false;
     this.receipts.restored(index);
     this.catalog.restored(index);
   }

@@ -1,4 +1,5 @@
 export { Activities } from './activity.ts';
+export type { ChangeListener, CommittedChange } from './database/changes.ts';
 export { ReplicatedDatabase } from './database/database.ts';
 export { nameDefect } from './database/database-name.ts';
 export { Engine } from './engine.ts';

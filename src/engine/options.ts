@@ -52,6 +52,13 @@ export interface EngineOptions {
   /** When old page versions exceed this many bytes, the oldest reads are canceled. */
   readonly maxOldVersionBytes: number;
   /**
+   * While a change feed has a listener on any node, each node retains this many bytes of recent versions, but at most a
+   * quarter of `maxOldVersionBytes`.
+   */
+  readonly changeHistoryBytes: number;
+  /** How long those versions are retained, and how long retention continues after the last listener has left. */
+  readonly changeHistoryMs: number;
+  /**
    * VACUUM is rejected for databases larger than this. By default there is no limit, except 64 MiB while a member runs a
    * version before 0.5.0.
    */
@@ -86,6 +93,8 @@ export const defaultEngineOptions: EngineOptions = {
   maxStatements: 10_000,
   maxPreparedBytes: 64 * MIB,
   maxOldVersionBytes: 256 * MIB,
+  changeHistoryBytes: 64 * MIB,
+  changeHistoryMs: 60_000,
   maxVacuumBytes: Infinity,
   tempSpillBytes: 16 * MIB,
   divideBytes: 8 * MIB,

@@ -175,7 +175,7 @@ export class HttpListener {
       this.#server.setSecureContext(tlsOptions(cert, key, clientCa));
     }
     this.#access.renew(options);
-    this.#service.sockets.closeRefused(this.#access);
+    this.#service.closeRefused(this.#access);
   }
 
   /** Tracks a response. Disables keep-alive if there are too many connections or the node is stopping. */

@@ -8,6 +8,7 @@ import type { Duplex } from 'node:stream';
 import { encodeUtf8 } from '../lib/bytes.ts';
 import { messageOf } from '../lib/errors.ts';
 import { nameDefect, noDatabase } from '../engine/index.ts';
+import type { Feeds } from '../feed/index.ts';
 import type { Connection, Logger } from '../host/types.ts';
 import type { Successor } from '../server/index.ts';
 import { forwardedUser, peerOf, type Access } from './access.ts';
@@ -23,6 +24,7 @@ import { HranaStream, databaseKey } from './hrana/requests.ts';
 import type { Loss } from './hrana/loss.ts';
 import { Leadership, NO_BODY } from './forwarding/leadership.ts';
 import { HttpMemory } from './memory.ts';
+import { streamChanges } from './plain/changes.ts';
 import { keyOf, once } from './plain/once.ts';
 import { FollowerReads, wantsLocalRead, type ReplicaState } from './follower-reads.ts';
 import { Operators, type OperatedNode } from './admin/operators.ts';
@@ -47,6 +49,7 @@ export interface HttpNode extends OperatedNode {
   /** Resolves with the state of the whole cluster as JSON. */
   status(): Promise<string>;
   readonly replica: ReplicaState;
+  readonly feeds: Feeds;
 }
 
 const READY_MS = 2000;
@@ -62,6 +65,7 @@ export class HttpService {
   /** Parses the requests that other members forward. */
   readonly #inner: http.Server;
   readonly #members = new Set<ConnectionStream>();
+  readonly #feedClients = new Set<Exchange>();
   readonly #operators: Operators;
   readonly #status: () => Promise<string>;
   readonly #followerReads: FollowerReads;
@@ -184,6 +188,8 @@ export class HttpService {
         return this.#plain(exchange, first, 'execute');
       case 'POST batch':
         return this.#plain(exchange, first, 'batch');
+      case 'GET changes':
+        return this.#changes(exchange, first);
       case 'GET file':
         return this.#leadership.run(exchange, {
           ...NO_BODY,
@@ -349,6 +355,19 @@ export class HttpService {
   }
 
   // --- Plain requests -------------------------------------------------------------------------------------------
+
+  /** A change feed comes from this node's replica, so it is never forwarded. */
+  #changes(exchange: Exchange, database: string): Promise<void> {
+    const { feeds, engine } = this.#node;
+    this.#feedClients.add(exchange);
+    return streamChanges(exchange, feeds, engine, database).finally(() => this.#feedClients.delete(exchange));
+  }
+
+  /** Disconnects the WebSockets and change feeds of clients whose token was withdrawn. */
+  closeRefused(access: Access): void {
+    this.sockets.closeRefused(access);
+    for (const { user, response } of this.#feedClients) if (!access.isAccepted(user)) response.destroy();
+  }
 
   #plain(exchange: Exchange, database: string, endpoint: Endpoint, isReader = false): Promise<void> {
     const { engine, clock } = this.#node;

@@ -253,6 +253,7 @@ export class LocalNode implements RunningNode {
     this.#roleKeeper?.close();
     await this.#joined;
     this.#services.httpReads.close();
+    this.#services.feeds.close();
     // Finish HTTP requests before the handover: a write that waits for the lock gets it only while this node leads.
     await this.#services.http.finish();
     if (!this.#hasFailed) await this.#leave();

@@ -100,7 +100,7 @@ export class OwnClients {
     const limit = { maxStalenessMs: maxStalenessMs ?? Infinity };
     const client: Client = Client.create(
       { ...options, servers, database },
-      this.#host,
+      { ...this.#host, nearest: self.address },
       () => this.#clients.delete(client),
       reads === 'local'
         ? {

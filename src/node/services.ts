@@ -4,6 +4,7 @@ import type { ReplicaState } from '../http/index.ts';
 import { findServer, type Raft } from '../raft/index.ts';
 import type { Joiner } from '../cluster/index.ts';
 import type { Archiver } from '../archive/index.ts';
+import { Feeds } from '../feed/index.ts';
 import { AppliedIndex } from '../lib/applied-index.ts';
 import { toJson } from '../lib/json.ts';
 import { Peers } from '../peers/index.ts';
@@ -12,6 +13,7 @@ import { Acceptor, Gateway, RefusingHandler, type GatewayNode } from '../server/
 import { bootstrapArchive, joiningNode } from './admission.ts';
 import { startArchiver } from './archive.ts';
 import type { Parts } from './directory/open-directory.ts';
+import { feedNode } from './feed-node.ts';
 import { gatewayNode, getsData } from './gateway-node.ts';
 import { HttpAccess } from './http-access.ts';
 import { archiveOf, timingOf } from './options.ts';
@@ -48,6 +50,7 @@ export interface Services {
   readonly replica: Replica;
   /** Lets local HTTP reads wait for a log index. Waits end early if the leader is lost or the node stops. */
   readonly httpReads: AppliedIndex;
+  readonly feeds: Feeds;
   readonly acceptor: Acceptor;
   readonly events: EventStream<ReplicaEvent>;
   readonly followers: Followers;
@@ -93,9 +96,10 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
   const archiver = archive && (await startArchiver(archive, parts, replica, () => reporter.report()));
   const history = options.http && new History(parts, observations, storage);
   const past = archive && new PastThread(parts, identity, archive);
+  const feeds = new Feeds(feedNode(parts, replica));
   const http = new HttpAccess(
     {
-      ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger },
+      ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds },
       leader: () => raft.leader,
       addressOf: id => findServer(raft.configuration, id)?.address,
       metrics: process => exposition(reporter.report(), observations, process),
@@ -117,9 +121,10 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
     storage,
     connectionCount: () => acceptor.connectionCount,
   });
-  const gateway = gatewayNode(parts, replica, joiner, reporter, http, archiver);
+  const gateway = Object.assign(gatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds });
   const acceptor = makeAcceptor(parts, gateway);
-  return { replica, httpReads, acceptor, events, followers, joiner, reporter, storage, http, archiver, history, past };
+  const services = { replica, httpReads, feeds, acceptor, events, followers, joiner, reporter, storage, http };
+  return { ...services, archiver, history, past };
 }
 
 export function appliedIndexOf(replica: Replica): AppliedIndex {
@@ -153,8 +158,9 @@ function replicaState(replica: Replica, applied: AppliedIndex): ReplicaState {
 /** Closes the services of a node that failed to start. */
 export async function closeUnstarted(
   { engine }: Parts,
-  { http, acceptor, archiver, replica, storage, history, past }: Services,
+  { http, acceptor, archiver, replica, storage, history, past, feeds }: Services,
 ): Promise<void> {
+  feeds.close();
   storage.close();
   history?.close();
   past?.close();

@@ -40,6 +40,8 @@ export class Follower {
   /** The log is the same as the leader's up to here. */
   #matchIndex: Index = 0;
   #leaderCommit: Index = 0;
+  /** The commit index in the leader's last message, even if this node's log does not match the leader's yet. */
+  reportedCommit: Index = 0;
   /** The last index of each message whose entries are not durable yet, and so not acknowledged. */
   #unacknowledged: Index[] = [];
   #receiving: Receiving | undefined = undefined;
@@ -71,6 +73,7 @@ export class Follower {
     }
     if (!core.mayBeMember(from) && !this.#proveMembership(from, message)) return;
     if (!this.#follow(from, message.term)) return;
+    this.reportedCommit = message.commitIndex;
     if (this.#installing !== undefined && message.entries.length > 0) return;
     const { previousIndex, entries } = message;
     if (!this.#matches(previousIndex, message.previousTerm)) {

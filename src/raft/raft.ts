@@ -103,6 +103,11 @@ export class Raft {
     return this.#follower.leaderCommit;
   }
 
+  /** See `Follower.reportedCommit`. */
+  get reportedCommit(): Index {
+    return this.#follower.reportedCommit;
+  }
+
   get usesLeases(): boolean {
     return this.#core.settings.leases;
   }

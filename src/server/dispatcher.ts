@@ -26,6 +26,7 @@ import { CopySender } from './copy-sender.ts';
 import { answerDriverRequest } from './driver-requests.ts';
 import { DumpStream, type PieceSource } from './dump.ts';
 import { agree, type Agreement } from './features.ts';
+import { FeedSender, retain } from './feed-sender.ts';
 import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
 import { answerNodeRequest } from './node-requests.ts';
 import { prepareRefusal } from './prepare-refusal.ts';
@@ -125,6 +126,10 @@ export class Dispatcher implements Answer {
         return this.#whenServing(() => this.#answerDriver(request));
       case 'follow':
         return this.#attempt(() => this.#inbound.takeOver(CopySender.prepare(node, this.#requester, request)));
+      case 'watch':
+        return this.#attempt(() => this.#inbound.takeOver(FeedSender.prepare(node, this.#requester, request)));
+      case 'retain':
+        return this.#attempt(() => this.#respond(retain(node, this.#requester, request.json)));
       case 'heartbeat':
         // Unreachable: `decodeRequest` rejects this request.
         return this.fail(DQLITE_PARSE, 'unrecognized request type');

@@ -1,6 +1,7 @@
 /** What client connections need from the node. */
 
 import type { Engine } from '../engine/index.ts';
+import type { Feeds } from '../feed/index.ts';
 import type { Clock, Connection } from '../host/types.ts';
 import type { Writer } from '../lib/bytes.ts';
 import type { Request, Response } from '../protocol/client/index.ts';
@@ -35,6 +36,8 @@ export interface GatewayNode {
     /** Returns undefined if the database is not in the archive. */
     image(key: string): DumpedDatabase | undefined;
   };
+  /** Undefined for a restore point. */
+  readonly feeds?: Feeds;
   readonly clock: Clock;
   /** The response buffer that all connections share. Flush it in the same event loop turn as the write. */
   readonly writer: Writer;

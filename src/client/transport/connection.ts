@@ -8,6 +8,8 @@ import { Queue } from '../../lib/queue.ts';
 import {
   decodeResponse,
   encodeRequest,
+  EXTENSION_ID,
+  feature,
   FrameParser,
   protocolVersion,
   type Frame,
@@ -219,3 +221,17 @@ export class ServerConnection implements ConnectionHandlers {
     this.onBroken?.();
   }
 }
+
+/**
+ * Resolves with whether the server grants a feature, and records its cluster id. Ask before sending the feature's
+ * requests, because C dqlite 1.11.1 never responds to an unknown request (wire spec section 1.5).
+ */
+export async function grants(connection: ServerConnection, wanted: number): Promise<boolean> {
+  const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: wanted | feature.clusterId });
+  if (welcome.kind !== 'welcome') return false;
+  connection.clusterId = welcome.cluster;
+  return ((welcome.features ?? 0) & wanted) !== 0;
+}
+
+/** Resolves with whether the server has change feeds. */
+export const hasFeeds = (connection: ServerConnection): Promise<boolean> => grants(connection, feature.watch);

@@ -72,6 +72,11 @@ export class LeaderFinder {
     return this.#leader?.address;
   }
 
+  /** The addresses of the members that the client has learned of. */
+  get members(): readonly string[] {
+    return this.#leader === undefined ? this.#learned : [...this.#learned, this.#leader.address];
+  }
+
   /** Returns whether this is the last known leader. */
   isLeader({ memberAddress }: Leader): boolean {
     return this.#leader?.memberAddress === memberAddress;
@@ -178,7 +183,7 @@ export class LeaderFinder {
     try {
       const connection = await search;
       // A concurrent search may have found the leader of another cluster.
-      this.#checkCluster(connection);
+      this.checkCluster(connection);
       this.#found(connection);
       return connection;
     } finally {
@@ -207,7 +212,7 @@ export class LeaderFinder {
     try {
       const [named, clusterId] = await Promise.all([leaderNamedBy(connection), clusterOf(connection)]);
       connection.clusterId = clusterId;
-      this.#checkCluster(connection);
+      this.checkCluster(connection);
       let leader = named;
       this.#isAnswered = true;
       let isLeader = leader === address;
@@ -237,7 +242,7 @@ export class LeaderFinder {
   }
 
   /** Closes the connection and throws DqliteError CONFIGURATION if the server belongs to a different cluster. */
-  #checkCluster(connection: ServerConnection): void {
+  checkCluster(connection: ServerConnection): void {
     const { clusterId } = connection;
     const known = this.#clusterId;
     if (clusterId === undefined || known === undefined || clusterId === known) return;

@@ -21,6 +21,8 @@ export interface ChangeListener {
   evicted?(pages: readonly number[]): void;
   /** The next version has another schema, perhaps with the same cookie. */
   schemaForgotten?(): void;
+  /** A snapshot that ends with this entry was installed. The changes that it caused belong to no earlier entry. */
+  restored?(index: number): void;
 }
 
 export class Changes {
@@ -69,6 +71,10 @@ export class Changes {
   /** Must be called when the next version has another schema, perhaps with the same cookie. */
   forgetSchema(): void {
     for (const listener of this.#listeners) listener.schemaForgotten?.();
+  }
+
+  restored(index: number): void {
+    for (const listener of this.#listeners) listener.restored?.(index);
   }
 
   #committing(move: () => Batch): Batch {

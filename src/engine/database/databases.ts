@@ -145,5 +145,6 @@ export class Databases {
   /** Records that all databases have the content of a snapshot that ends with this entry. */
   restored(index: number): void {
     for (const database of [...this.#active.values(), ...this.#dormant.values()]) database.changedIndex = index;
+    for (const { changes } of this.#active.values()) changes.restored(index);
   }
 }

@@ -105,6 +105,8 @@ export const request: fc.Arbitrary<Request> = fc.oneof(
   message('session', { options: word, lastInsertId: int64, changes: word }),
   message('tag', { writer: uint64, sequence: word }),
   message('outcome', { writer: uint64, sequence: word, since: word }),
+  message('watch', { name: textBytes, notBefore: word, json: text }),
+  message('retain', { json: text }),
 );
 
 export interface RowsPart {

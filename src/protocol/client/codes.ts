@@ -58,6 +58,9 @@ export const requestType = {
   session: 250,
   tag: 251,
   outcome: 252,
+  /** These two only in dqlite-node, for servers that have granted the feature `watch`. */
+  watch: 253,
+  retain: 254,
 } as const;
 
 export type RequestKind = keyof typeof requestType;
@@ -96,6 +99,8 @@ export const feature = {
   provisionalIds: 2048,
   /** The server answers SESSION, TAG and OUTCOME. */
   receipts: 4096,
+  /** The server answers WATCH and RETAIN. */
+  watch: 8192,
 } as const;
 
 /** The options of an UPLOAD request, as bits. */
@@ -161,6 +166,8 @@ export const responseType = {
   tagged: 243,
   /** Only in dqlite-node. */
   outcome: 244,
+  /** Only in dqlite-node. */
+  event: 245,
 } as const;
 
 export type ResponseKind = keyof typeof responseType;

@@ -15,6 +15,7 @@ export {
 export { ParameterCursor, ParameterTuple, type ParameterValue } from './parameters.ts';
 export { type Request, UnsupportedRequestError, decodeRequest, encodeRequest } from './requests.ts';
 export {
+  type EventHeader,
   type Response,
   type ResponseVariant,
   decodeResponse,

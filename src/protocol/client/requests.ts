@@ -71,6 +71,10 @@ const requestFields = {
   tag: { writer: 'uint64', sequence: 'word' },
   /** Asks what became of a tagged request that was sent after the log entry `since` was committed. */
   outcome: { writer: 'uint64', sequence: 'word', since: 'word' },
+  /** Asks for the changed rows of a database, once the server has applied `notBefore`. `json`: `FeedOptions`. */
+  watch: { name: 'textBytes', notBefore: 'word', json: 'text' },
+  /** Asks a member to retain recent versions of databases. `json`: their names as byte strings. */
+  retain: { json: 'text' },
 } as const;
 
 export type Request = { [Kind in RequestKind]: MessageOf<Kind, (typeof requestFields)[Kind]> }[RequestKind];

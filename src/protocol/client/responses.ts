@@ -37,7 +37,20 @@ const responseFields = {
   tagged: { index: 'word', lastInsertId: 'int64', changes: 'word' },
   /** `state`: `outcomeState`. `index`: the last committed log entry. `tail` and `response` are those of the receipt. */
   outcome: { state: 'word', index: 'word', tail: 'word', response: 'rest' },
+  /** An event of a change feed. `json`: `EventHeader`. */
+  event: { json: 'text', rows: 'rest' },
 } as const;
+
+/** A heartbeat has only the position. */
+export interface EventHeader {
+  readonly position: string;
+  readonly reset?: boolean;
+  readonly partial?: boolean;
+  readonly merged?: boolean;
+  readonly schema?: readonly string[];
+  /** `kinds` has one letter for each change: `i`, `u` or `d`. */
+  readonly tables?: readonly { readonly name: string; readonly kinds: string }[];
+}
 
 export type Response = { [Kind in ResponseKind]: MessageOf<Kind, (typeof responseFields)[Kind]> }[ResponseKind];
 

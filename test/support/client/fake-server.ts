@@ -165,7 +165,7 @@ export class FakeServer {
     const writer = new Writer();
     if (reaction === 'first rows') writeNumbers(writer, [1, 2], false);
     else if (reaction === 'garbage') writer.raw(new Uint8Array([1, 0, 0, 0, 99, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8]));
-    else if ('rows' in reaction) writeNumbers(writer, reaction.rows, true);
+    else if (!('kind' in reaction)) writeNumbers(writer, reaction.rows, true);
     else encodeResponse(writer, reaction);
     connection.send(writer.copy());
   }

@@ -1,0 +1,107 @@
+/** The iterator of `db.changes`. It remembers the position, so that the feed continues there after a reconnect. */
+
+import { encodeUtf8 } from '../../lib/bytes.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { feedOptionsDefect } from '../../lib/feed-position.ts';
+import { parseToken } from '../../lib/read-token.ts';
+import { feature, type Request } from '../../protocol/client/index.ts';
+import { ofKind } from '../transport/connection.ts';
+import type { RowFormat } from '../values/row-decoder.ts';
+import { decodeEvent } from './decode.ts';
+import { NodeStream, type StreamContext } from './node-stream.ts';
+import type { ChangeEvent, ChangesOptions } from './types.ts';
+
+/** An event without changes is delivered at most this often, so that a saved position does not become too old. */
+const QUIET_MS = 10_000;
+
+const OPTIONS: Readonly<Record<keyof ChangesOptions, readonly string[] | undefined>> = {
+  tables: undefined,
+  after: undefined,
+  initial: undefined,
+  signal: undefined,
+  integers: ['number', 'bigint', 'string'],
+  dates: ['stored', 'date'],
+  blobs: ['bytes', 'base64'],
+};
+
+export interface FeedSource {
+  readonly context: StreamContext;
+  readonly database: string;
+  readonly format: (options: ChangesOptions) => RowFormat;
+  /** Resolves with a read token. Rejects with DqliteError. */
+  readonly token: (signal: AbortSignal) => Promise<string>;
+  readonly isClosed: () => boolean;
+}
+
+/** Throws DqliteError USAGE. */
+export function changeFeed(source: FeedSource, options: ChangesOptions): AsyncGenerator<ChangeEvent, void> {
+  const defect = optionsDefect(options);
+  if (defect !== undefined) throw new DqliteError('USAGE', `changes(): ${defect}`);
+  const left = new AbortController();
+  const events = eventsOf(source, options, left);
+  // A generator runs `return` only after a pending `next`, which may wait for a commit forever.
+  const finish = events.return.bind(events);
+  events.return = value => {
+    left.abort();
+    return finish(value);
+  };
+  return events;
+}
+
+function optionsDefect(options: ChangesOptions): string | undefined {
+  if (typeof options !== 'object' || options === null || Array.isArray(options))
+    return "the argument must be an options object, such as { tables: ['item'] }";
+  for (const [name, value] of Object.entries(options)) {
+    if (!Object.hasOwn(OPTIONS, name))
+      return `unknown option "${name}": valid options are ${Object.keys(OPTIONS).join(', ')}`;
+    const choices = OPTIONS[name as keyof ChangesOptions];
+    if (value !== undefined && choices?.includes(value) === false) return `"${name}" must be ${choices.join(' or ')}`;
+  }
+  return feedOptionsDefect(options);
+}
+
+async function* eventsOf(
+  source: FeedSource,
+  options: ChangesOptions,
+  left: AbortController,
+): AsyncGenerator<ChangeEvent, void> {
+  if (source.isClosed()) throw new DqliteError('CLOSED', 'the client was closed');
+  const { tables, initial, signal } = options;
+  const { clock } = source.context.host;
+  const format = source.format(options);
+  let { after } = options;
+  let notBefore = 0;
+  const name = encodeUtf8(source.database);
+  const request = (): Request => ({ kind: 'watch', name, notBefore, json: JSON.stringify({ tables, after, initial }) });
+  const stream = new NodeStream(source.context, { feature: feature.watch, what: 'change feeds', request, signal });
+  left.signal.addEventListener('abort', stream.close);
+  let delivered = { position: '', atMs: -Infinity };
+  try {
+    if (after === undefined) notBefore = await commitIndex(source, stream.closed);
+    for (let answer = await stream.next(); answer !== undefined; answer = await stream.next()) {
+      const event = decodeEvent(ofKind('event', answer), format);
+      // A node that has restarted retains fewer versions than the others.
+      if (event.reset && after !== undefined && stream.tryAnother()) continue;
+      stream.accept();
+      // A position with a dot is inside a step, whose last event may be empty.
+      const isNews = event.changes.length + event.schema.length > 0 || event.reset || after?.includes('.') === true;
+      after = event.position;
+      if (!isNews && (after === delivered.position || clock.monotonicMs() - delivered.atMs < QUIET_MS)) continue;
+      delivered = { position: after, atMs: clock.monotonicMs() };
+      yield event;
+    }
+  } finally {
+    stream.close();
+  }
+}
+
+/** Returns the leader's commit index, so that a follower does not start the feed before the caller's last write. */
+async function commitIndex({ token }: FeedSource, closed: AbortSignal): Promise<number> {
+  try {
+    return parseToken(await token(closed))?.index ?? 0;
+  } catch (error) {
+    // A C leader does not report its commit index.
+    if (closed.aborted || (error instanceof DqliteError && error.code === 'UNSUPPORTED')) return 0;
+    throw error;
+  }
+}

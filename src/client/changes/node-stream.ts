@@ -1,0 +1,243 @@
+/**
+ * A request whose responses stream from any node that has a replica. When the node fails, falls silent or loses its
+ * leader, the stream sends the request to the next one.
+ */
+
+import type { Timer } from '../../host/types.ts';
+import { delayOf } from '../../lib/backoff.ts';
+import { abortError, DqliteError } from '../../lib/errors.ts';
+import { Queue } from '../../lib/queue.ts';
+import { decodeResponse, encodeRequest, type Frame, type Request } from '../../protocol/client/index.ts';
+import { allServersAt, type ClientHost } from '../host.ts';
+import { grants, ServerConnection, type Answer } from '../transport/connection.ts';
+import { failureError } from '../transport/failure.ts';
+import type { LeaderFinder } from '../transport/leader.ts';
+
+/** Nodes send a heartbeat every second. */
+const SILENCE_MS = 5000;
+/** Reading from the connection pauses while more than this many bytes wait for the application. */
+const MAX_QUEUED_BYTES = 256 * 1024;
+const BACKOFF = { firstMs: 10, maxMs: 250 };
+
+/** What the streams of one client share. */
+export interface StreamContext {
+  readonly host: ClientHost;
+  readonly finder: LeaderFinder;
+  readonly settings: { readonly connectTimeoutMs: number; readonly acquireTimeoutMs: number };
+  /** The open streams, which the client closes with itself. */
+  readonly streams: Set<{ close(): void }>;
+}
+
+export interface StreamOptions {
+  /** The feature bit that a server must grant. */
+  readonly feature: number;
+  /** The name of the feature in error messages, such as "change feeds". */
+  readonly what: string;
+  /** Called for each connection. */
+  readonly request: () => Request;
+  readonly signal?: AbortSignal | undefined;
+}
+
+export class NodeStream {
+  readonly #context: StreamContext;
+  readonly #options: StreamOptions;
+  #connection: ServerConnection | undefined = undefined;
+  #queue = new Queue<{ readonly answer: Answer; readonly bytes: number }>();
+  #queuedBytes = 0;
+  /** The addresses that remain to be tried in this round, and the errors of the others. */
+  #untried: string[] = [];
+  readonly #errors = new Map<string, DqliteError>();
+  #rounds = 0;
+  /** Since when no node has responded. */
+  #searchMs: number | undefined = undefined;
+  /** Whether `tryAnother` is in effect: `looking` until every other node has been tried, then `exhausted`. */
+  #alternatives: 'unused' | 'looking' | 'exhausted' = 'unused';
+  #silence: Timer | undefined = undefined;
+  #wake: (() => void) | undefined = undefined;
+  readonly #closing = new AbortController();
+
+  constructor(context: StreamContext, options: StreamOptions) {
+    this.#context = context;
+    this.#options = options;
+    context.streams.add(this);
+    options.signal?.addEventListener('abort', this.close);
+  }
+
+  /** Aborted when the stream is closed. */
+  get closed(): AbortSignal {
+    return this.#closing.signal;
+  }
+
+  /**
+   * Resolves with the next response, or with undefined once the stream is closed. EMPTY responses are heartbeats, and
+   * are skipped. Rejects with DqliteError. Only one call may be pending.
+   */
+  async next(): Promise<Answer | undefined> {
+    const { signal } = this.#options;
+    for (;;) {
+      if (signal?.aborted === true) throw abortError(signal);
+      if (this.closed.aborted) return undefined;
+      const queued = this.#queue.shift();
+      if (queued !== undefined) {
+        this.#queuedBytes -= queued.bytes;
+        if (this.#queuedBytes <= MAX_QUEUED_BYTES / 2 && this.#connection?.error === undefined)
+          this.#connection?.resume();
+        this.#searchMs = undefined;
+        return queued.answer;
+      }
+      const connection = this.#connection;
+      if (connection === undefined) await this.#connect();
+      else if (connection.error !== undefined) this.#failed(connection.address, connection.error);
+      else {
+        if (this.#silence === undefined) this.#watchSilence(connection);
+        await this.#interruptible();
+      }
+    }
+  }
+
+  /**
+   * Rejects the last response, because another node may have a better one. Returns false, and changes nothing, once
+   * every node has been tried since the last `accept`.
+   */
+  tryAnother(): boolean {
+    if (this.#alternatives === 'exhausted') return false;
+    if (this.#alternatives === 'unused') this.#untried = this.#known().filter(to => to !== this.#connection?.address);
+    if (this.#alternatives === 'unused' && this.#untried.length === 0) return false;
+    this.#alternatives = 'looking';
+    this.#disconnect();
+    return true;
+  }
+
+  accept(): void {
+    this.#alternatives = 'unused';
+  }
+
+  readonly close = (): void => {
+    this.#closing.abort();
+    this.#context.streams.delete(this);
+    this.#options.signal?.removeEventListener('abort', this.close);
+    this.#disconnect();
+    this.#wake?.();
+  };
+
+  /** Resolves when `work` does, or earlier when a message arrives or the stream is closed. */
+  #interruptible(work?: Promise<void>): Promise<void> {
+    return new Promise((resolve, reject) => {
+      this.#wake = resolve;
+      work?.then(resolve, reject);
+    });
+  }
+
+  /** Closes the connection if it stays silent while the application is waiting. */
+  #watchSilence(connection: ServerConnection, wasSilent = false): void {
+    const { receivedBytes } = connection;
+    // Two checks in a row, because a timer that fires after a blocked event loop has not seen the waiting bytes yet.
+    this.#silence = this.#context.host.clock.setTimer(SILENCE_MS / 2, () => {
+      this.#silence = undefined;
+      if (this.#queue.length > 0) return;
+      const isSilent = connection.receivedBytes === receivedBytes;
+      if (isSilent && wasSilent) connection.close(new DqliteError('CONNECTION', `no message for ${SILENCE_MS} ms`));
+      else this.#watchSilence(connection, isSilent);
+    });
+  }
+
+  #disconnect(): void {
+    this.#silence?.cancel();
+    this.#silence = undefined;
+    const connection = this.#connection;
+    this.#connection = undefined;
+    this.#queue = new Queue();
+    this.#queuedBytes = 0;
+    connection?.close();
+  }
+
+  /** Throws the error unless another node may do better. */
+  #failed(address: string, error: DqliteError): void {
+    this.#disconnect();
+    if (error.code === 'SQLITE') throw error;
+    this.#errors.set(address, error);
+  }
+
+  #known(): string[] {
+    const { finder, host } = this.#context;
+    const { nearest } = host;
+    const { servers, members } = finder;
+    // Spread the listeners over the configured servers.
+    const first = host.random.uint32() % servers.length;
+    const near = nearest === undefined ? [] : [nearest];
+    return [...new Set([...near, ...servers.slice(first), ...servers.slice(0, first), ...members])];
+  }
+
+  async #connect(): Promise<void> {
+    if (this.#searchMs === undefined) {
+      this.#searchMs = this.#context.host.clock.monotonicMs();
+      this.#rounds = 0;
+      this.#errors.clear();
+      if (this.#alternatives !== 'looking') this.#untried = [];
+    }
+    const address = this.#untried.shift();
+    await this.#interruptible(address === undefined ? this.#beginRound() : this.#open(address));
+  }
+
+  async #beginRound(): Promise<void> {
+    const { host, settings } = this.#context;
+    if (this.#alternatives === 'looking') this.#alternatives = 'exhausted';
+    if (this.#rounds++ > 0) {
+      const errors = [...this.#errors.values()];
+      const isLate = host.clock.monotonicMs() - this.#searchMs! >= settings.acquireTimeoutMs;
+      const isUnsupported = errors.some(({ code }) => code === 'UNSUPPORTED') && !errors.some(mayPass);
+      if (isLate || isUnsupported) throw this.#error(isUnsupported);
+      await new Promise<void>(resolve => host.clock.setTimer(delayOf(BACKOFF, this.#rounds - 2), resolve, true));
+    }
+    this.#untried = await allServersAt(host, this.#known());
+  }
+
+  #error(isUnsupported: boolean): DqliteError {
+    const { what } = this.#options;
+    const reasons = Array.from(this.#errors, ([address, { message }]) => `${address}: ${message}`).join('; ');
+    const hint = 'upgrade at least one voter or standby to dqlite-node 0.5.0 or later';
+    if (isUnsupported) return new DqliteError('UNSUPPORTED', `no server supports ${what} (${reasons})`, { hint });
+    return new DqliteError('NO_LEADER', `no node can serve ${what} now (${reasons})`, {
+      hint: 'check the cluster with dqlite-node status, then start again from the last position',
+    });
+  }
+
+  async #open(address: string): Promise<void> {
+    const { host, settings, finder } = this.#context;
+    let connection: ServerConnection | undefined;
+    try {
+      connection = await ServerConnection.open(host.net, address, settings.connectTimeoutMs);
+      if (this.closed.aborted) return connection.close();
+      this.#connection = connection;
+      const timer = connection.closeAfter(host.clock, settings.connectTimeoutMs);
+      const isSupported = await grants(connection, this.#options.feature).finally(() => timer.cancel());
+      finder.checkCluster(connection);
+      if (!isSupported) throw new DqliteError('UNSUPPORTED', 'it runs C dqlite or a version before 0.5.0');
+      if (connection.error !== undefined) throw connection.error;
+      this.#listen(connection);
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      if (!this.closed.aborted) this.#failed(address, error);
+    }
+  }
+
+  #listen(connection: ServerConnection): void {
+    const message = ({ type, schema, body }: Frame): boolean => {
+      if (connection !== this.#connection) return false;
+      const answer = decodeResponse(type, schema, body);
+      if (answer.kind === 'failure') connection.close(failureError(answer, undefined));
+      else if (answer.kind !== 'empty') {
+        this.#queue.push({ answer, bytes: body.length });
+        this.#queuedBytes += body.length;
+        if (this.#queuedBytes > MAX_QUEUED_BYTES) connection.pause();
+        this.#wake?.();
+      }
+      return false;
+    };
+    encodeRequest(connection.writer, this.#options.request());
+    connection.submit({ message, broken: () => connection === this.#connection && this.#wake?.() });
+  }
+}
+
+/** Whether a later attempt on the same node may succeed. */
+const mayPass = ({ code }: DqliteError): boolean => code !== 'UNSUPPORTED' && code !== 'CONFIGURATION';

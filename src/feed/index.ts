@@ -1,0 +1,7 @@
+/** The change feed: turns the committed versions of a database into row changes (design rules, "The change feed"). */
+
+export { oncePer, type FeedChange, type FeedEvent, type TableChanges } from './events.ts';
+export { Feeds } from './feeds.ts';
+export type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
+export type { Subscription } from './subscription.ts';
+export type { Table, Value } from '../row-diff/index.ts';

@@ -1,0 +1,47 @@
+/** What the change feed needs from its node and from the connection of a listener. */
+
+import type { Engine, SqliteError } from '../engine/index.ts';
+import type { Clock } from '../host/types.ts';
+import type { FeedOptions } from '../lib/feed-position.ts';
+import type { FeedEvent } from './events.ts';
+
+export interface FeedNode {
+  readonly engine: Engine;
+  readonly clock: Clock;
+  readonly electionTimeoutMs: number;
+  clusterId(): string | undefined;
+  appliedIndex(): number;
+  /** Calls `listener` whenever entries were applied, until the returned function is called. */
+  whenApplied(listener: () => void): () => void;
+  /** The highest commit index that the leader has reported, or undefined if this node has no leader. */
+  leaderCommit(): number | undefined;
+  /** Whether this node receives the log: it is a voter or a standby. */
+  getsData(): boolean;
+  /** Asks the leader to announce each commit immediately, until the returned function is called. */
+  readerCame(): () => void;
+  /**
+   * Asks the other members to retain the versions of these databases. Resolves once they have responded, or after a
+   * short wait. Never rejects.
+   */
+  askToRetain(keys: readonly string[]): Promise<void>;
+}
+
+export interface FeedRequest extends FeedOptions {
+  /** The database name as a byte string. */
+  readonly key: string;
+  readonly user: string;
+  /** The feed does not start until this node has applied this entry. */
+  readonly notBefore?: number | undefined;
+}
+
+/** The connection of a listener. No method is called before `subscribe` has returned. */
+export interface FeedSink {
+  /** Whether the listener has not read earlier events. The owner calls `Subscription.drained` when it has. */
+  readonly isFull: boolean;
+  /** Listeners of the same tables receive the same object, so an encoding can be cached (`oncePer`). */
+  send(event: FeedEvent): void;
+  /** Called every second. `position` is set if the listener has received everything up to it. */
+  beat(position: string | undefined): void;
+  /** The subscription has ended. With SQLITE_IOERR_NOT_LEADER, the listener should continue on another node. */
+  end(error: SqliteError): void;
+}

@@ -1,0 +1,135 @@
+/**
+ * Divides the difference between two versions into parts of bounded size. The parts depend only on the two versions and
+ * the filter, so a listener can continue in the middle of a step on another node.
+ */
+
+import { byPrimaryKey, changedTables, diffRows, valuesOf } from '../row-diff/index.ts';
+import type { PageHints, PageNumbers, Row, RowChange, Table, Value, Version } from '../row-diff/index.ts';
+import type { TableChanges } from './events.ts';
+import type { TableFilter } from './table-filter.ts';
+
+/** A step up to this size is a single part. */
+const WHOLE_BYTES = 512 * 1024;
+/** The size of each part of a larger step. */
+const PART_BYTES = 64 * 1024;
+/** Added to the size of each change, so that tiny rows do not make a part expensive. */
+const CHANGE_BYTES = 64;
+
+export interface Part {
+  readonly tables: readonly TableChanges[];
+  /** The tables that were created, dropped or altered. Only the first part has them. */
+  readonly schema: readonly Table[];
+  readonly isLast: boolean;
+}
+
+export interface Step {
+  readonly before: Version;
+  readonly after: Version;
+  /** A superset of the pages that differ. */
+  readonly changed: PageNumbers;
+  readonly filter: TableFilter;
+  readonly hints: PageHints;
+}
+
+/** Yields undefined whenever a version has paused. */
+export function* partsOf(step: Step): Generator<Part | undefined, void> {
+  const { before, after, changed, filter, hints } = step;
+  const tableNamed = (name: string): Table => after.schema.tables.get(name) ?? before.schema.tables.get(name)!;
+  let schema = changedTables(before.schema, after.schema).map(tableNamed).filter(filter.has);
+  const diff = (tables: (table: Table) => boolean): Generator<RowChange | undefined, void> =>
+    diffRows(before, after, changed, { tables, hints });
+
+  // Rows can be paired by primary key only while all of them are in memory.
+  const whole = before.schema.tables.size === 0 ? undefined : yield* takeAll(diff(filter.has));
+  if (whole !== undefined) return yield { tables: grouped(whole, step), schema, isLast: true };
+
+  let rows: RowChange[] = [];
+  let bytes = 0;
+  for (const change of deletionsFirst(step, diff)) {
+    if (change === undefined) {
+      yield;
+      continue;
+    }
+    if (bytes >= PART_BYTES) {
+      yield { tables: grouped(rows, step), schema, isLast: false };
+      [rows, bytes, schema] = [[], 0, []];
+    }
+    rows.push(change);
+    bytes += sizeOf(change);
+  }
+  yield { tables: grouped(rows, step), schema, isLast: true };
+}
+
+const sizeOf = ({ before, after }: RowChange): number =>
+  CHANGE_BYTES + (before?.record.length ?? 0) + (after?.record.length ?? 0);
+
+/** Returns undefined if the changes exceed `WHOLE_BYTES`. */
+function* takeAll(changes: Iterable<RowChange | undefined>): Generator<undefined, RowChange[] | undefined> {
+  const all: RowChange[] = [];
+  let bytes = 0;
+  for (const change of changes) {
+    if (change === undefined) yield;
+    else if ((bytes += sizeOf(change)) > WHOLE_BYTES) return undefined;
+    else all.push(change);
+  }
+  return all;
+}
+
+/**
+ * The row diff identifies rows by rowid. If a table has another primary key, a key can move to another rowid, and so to
+ * another part. Its deletion must then arrive before its insertion, which takes a separate pass.
+ */
+function* deletionsFirst(
+  { before, after, filter }: Step,
+  diff: (tables: (table: Table) => boolean) => Iterable<RowChange | undefined>,
+): Generator<RowChange | undefined, void> {
+  const movable = new Set<string>();
+  for (const [name, old] of before.schema.tables) {
+    const table = after.schema.tables.get(name);
+    if (table !== undefined && filter.has(old) && mayMoveKeys(old, table)) movable.add(name);
+  }
+  const leavesKey = (change: RowChange): boolean =>
+    change.before !== undefined &&
+    movable.has(change.before.table.name) &&
+    (change.after === undefined || byPrimaryKey([change]).length > 1);
+  if (movable.size > 0) {
+    for (const change of diff(({ name }) => movable.has(name))) {
+      if (change === undefined) yield;
+      else if (leavesKey(change)) yield { before: change.before, after: undefined };
+    }
+  }
+  for (const change of diff(filter.has)) {
+    if (change === undefined || !leavesKey(change)) yield change;
+    else if (change.after !== undefined) yield { before: undefined, after: change.after };
+  }
+}
+
+function mayMoveKeys(old: Table, table: Table): boolean {
+  const isRowid = table.key.every(column => table.columns[column]!.field === undefined);
+  return old.sql !== table.sql || !(table.withoutRowid || isRowid);
+}
+
+function grouped(rows: readonly RowChange[], { before, after }: Step): TableChanges[] {
+  const tables = new Map<string, TableChanges>();
+  for (const change of byPrimaryKey(rows)) {
+    let group = tables.get(change.table);
+    if (group === undefined) {
+      const old = before.schema.tables.get(change.table);
+      const table = after.schema.tables.get(change.table) ?? old!;
+      tables.set(change.table, (group = { before: old ?? table, after: table, changes: [] }));
+    }
+    const { kind, key } = change;
+    group.changes.push({
+      kind,
+      key: key.map(owned),
+      before: ownedValues(change.before),
+      after: ownedValues(change.after),
+    });
+  }
+  return [...tables.values()];
+}
+
+/** A blob may be a view of a page, which is reused once its version is released. */
+const owned = (value: Value): Value => (value instanceof Uint8Array ? new Uint8Array(value) : value);
+
+const ownedValues = (row: Row | undefined): Value[] | undefined => row && valuesOf(row).map(owned);

@@ -1,0 +1,84 @@
+/** One listener's way through one step: from a version to a later one, or from nothing to the initial rows. */
+
+import { formatPosition } from '../lib/feed-position.ts';
+import type { Comparison, ComparisonKey, Comparisons, SharedPart } from './comparison.ts';
+import type { FeedEvent } from './events.ts';
+import type { RetainedVersion } from './history.ts';
+import type { WatchedDatabase } from './watched-database.ts';
+
+export class StepReader {
+  readonly to: RetainedVersion;
+  readonly #key: ComparisonKey;
+  readonly #comparisons: Comparisons;
+  readonly #database: WatchedDatabase;
+  #comparison: Comparison;
+  /** The number of the next part. */
+  #number: number;
+
+  /** Keeps both versions until `close`. Skips the first `parts` parts. */
+  constructor(comparisons: Comparisons, database: WatchedDatabase, key: ComparisonKey, parts = 0) {
+    this.#comparisons = comparisons;
+    this.#database = database;
+    this.#key = key;
+    this.to = key.to.use();
+    key.from?.use();
+    this.#number = parts;
+    // Most steps have one part, so a single comparison of everybody's tables serves all listeners.
+    const isCommon = parts === 0 && key.from !== undefined;
+    this.#comparison = comparisons.shared(isCommon ? { ...key, filter: database.union } : key, database.hints);
+  }
+
+  /** Returns the next event, or undefined if the time slice ended first. Throws like `Comparison.part`. */
+  read(clusterId: string | undefined): FeedEvent | undefined {
+    const key = this.#key;
+    const { hints } = this.#database;
+    if (this.#comparison.hasDropped(this.#number)) this.#use(this.#comparisons.separate(key, hints));
+    const part = this.#comparison.part(this.#number);
+    if (part === undefined) return undefined;
+    if (!part.isLast && this.#comparison.key.filter !== key.filter) {
+      this.#use(this.#comparisons.shared(key, hints));
+      return this.read(clusterId);
+    }
+    let event = part.events.get(key.filter);
+    if (event === undefined) part.events.set(key.filter, (event = this.#eventOf(part, clusterId)));
+    this.#number++;
+    return event;
+  }
+
+  /** Whether more than one part has been read. */
+  get hasSeveralParts(): boolean {
+    return this.#number > 1;
+  }
+
+  #use(comparison: Comparison): void {
+    this.#comparison.unuse();
+    this.#comparison = comparison;
+  }
+
+  #eventOf({ tables, schema, isLast }: SharedPart, clusterId: string | undefined): FeedEvent {
+    const { from, to, filter } = this.#key;
+    const isInitial = from === undefined;
+    const inside = { isInitial, to: to.index, parts: this.#number + 1, filter: filter.hash };
+    // The latest index of a version is the one that another node is most likely to have retained.
+    const start = isInitial ? to.index : from.until - 1;
+    return {
+      position: isLast ? formatPosition(clusterId, to.index) : formatPosition(clusterId, start, inside),
+      reset: isInitial && this.#number === 0,
+      partial: !isLast,
+      merged: !isInitial && from.until !== to.index,
+      schema: schema.filter(filter.has).map(({ name }) => name),
+      tables: tables.filter(({ before, after }) => filter.has(before) || filter.has(after)),
+    };
+  }
+
+  /** Whether the listener needs this version. */
+  needs(version: RetainedVersion): boolean {
+    return version === this.to || version === this.#key.from;
+  }
+
+  close(): void {
+    this.#comparison.unuse();
+    this.#key.from?.unuse();
+    this.to.unuse();
+  }
+}

@@ -1,0 +1,28 @@
+/** Limits the time that the feed takes from the node's thread in one turn of the event loop. */
+
+import type { Clock } from '../host/types.ts';
+
+const SLICE_MS = 4;
+/** A slice also ends after this much work, so that it does not depend on the clock's resolution. */
+const SLICE_UNITS = 4096;
+
+export class TimeSlice {
+  readonly #clock: Clock;
+  #endMs = 0;
+  #units = 0;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  begin(): void {
+    this.#endMs = this.#clock.monotonicMs() + SLICE_MS;
+    this.#units = SLICE_UNITS;
+  }
+
+  /** Counts one page read or one event. Returns false if the slice is over, but never at its first two calls. */
+  take(): boolean {
+    if (this.#units < SLICE_UNITS - 1 && this.#clock.monotonicMs() >= this.#endMs) this.#units = 0;
+    return this.#units-- > 0;
+  }
+}

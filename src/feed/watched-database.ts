@@ -1,0 +1,59 @@
+/** A database whose versions are retained, and the filters of its listeners on this node. */
+
+import type { ReplicatedDatabase } from '../engine/index.ts';
+import { PageHints } from '../row-diff/index.ts';
+import { History, type HistoryOwner } from './history.ts';
+import { TableFilter } from './table-filter.ts';
+
+export interface Listener {
+  /** A new version exists. */
+  wake(): void;
+}
+
+export class WatchedDatabase {
+  readonly history: History;
+  readonly hints: PageHints = new PageHints();
+  /** When the database last had a listener on any node. */
+  wantedMs = 0;
+  /** Whether the other members were asked to retain versions. */
+  notice: 'none' | 'sent' | 'done' = 'none';
+  readonly #listeners = new Set<Listener>();
+  readonly #filters = new Map<string, { readonly filter: TableFilter; users: number }>();
+  #union: TableFilter | undefined = undefined;
+
+  constructor(database: ReplicatedDatabase, owner: HistoryOwner) {
+    this.history = new History(database, owner, () => this.wake());
+  }
+
+  get hasListeners(): boolean {
+    return this.#listeners.size > 0;
+  }
+
+  /** The tables that any listener receives. */
+  get union(): TableFilter {
+    if (this.#union !== undefined) return this.#union;
+    const union = TableFilter.union(Array.from(this.#filters.values(), ({ filter }) => filter));
+    return (this.#union = this.#filters.get(union.key)?.filter ?? union);
+  }
+
+  wake(): void {
+    for (const listener of this.#listeners) listener.wake();
+  }
+
+  /** Returns the listener's filter. Listeners of the same tables get the same object. */
+  add(listener: Listener, tables: readonly string[] | undefined): TableFilter {
+    const filter = TableFilter.of(tables);
+    const entry = this.#filters.get(filter.key) ?? { filter, users: 0 };
+    this.#filters.set(filter.key, entry);
+    if (entry.users++ === 0) this.#union = undefined;
+    this.#listeners.add(listener);
+    return entry.filter;
+  }
+
+  remove(listener: Listener, { key }: TableFilter): void {
+    this.#listeners.delete(listener);
+    if (--this.#filters.get(key)!.users > 0) return;
+    this.#filters.delete(key);
+    this.#union = undefined;
+  }
+}

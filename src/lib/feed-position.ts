@@ -1,0 +1,68 @@
+/**
+ * A position in a change feed. Between two events it is a read token: the cluster id and a log index. Inside a step that
+ * is sent in parts, it also names the end of the step and the next part. Positions are untrusted input.
+ */
+
+import { formatToken, parseToken, type ReadToken } from './read-token.ts';
+
+/** A point inside a step. */
+export interface PartPosition {
+  /** Whether the step delivers the initial rows. Then the position's index is the same as `to`. */
+  readonly isInitial: boolean;
+  /** The index at which the step ends. */
+  readonly to: number;
+  /** The number of parts that the listener has received. */
+  readonly parts: number;
+  /** Identifies the listener's tables, because other tables give other parts. */
+  readonly filter: number;
+}
+
+export interface FeedPosition extends ReadToken {
+  readonly inside?: PartPosition | undefined;
+}
+
+const POSITION = /^([^.]*)(?:\.([ci])([0-9]{1,15})\.([0-9]{1,15})\.([0-9]{1,10}))?$/;
+
+/** Returns undefined for an invalid position. */
+export function parsePosition(text: string): FeedPosition | undefined {
+  const [, start = '', kind, to, parts, filter] = POSITION.exec(text) ?? [];
+  const token = parseToken(start);
+  if (token === undefined || kind === undefined) return token;
+  const inside = { isInitial: kind === 'i', to: Number(to), parts: Number(parts), filter: Number(filter) };
+  return inside.to < token.index ? undefined : { ...token, inside };
+}
+
+export function formatPosition(clusterId: string | undefined, index: number, inside?: PartPosition): string {
+  const token = formatToken(clusterId, index);
+  if (inside === undefined) return token;
+  return `${token}.${inside.isInitial ? 'i' : 'c'}${inside.to}.${inside.parts}.${inside.filter}`;
+}
+
+const MAX_TABLES = 1000;
+const MAX_NAME_LENGTH = 1000;
+
+/** What a listener asks for. */
+export interface FeedOptions {
+  readonly tables?: readonly string[] | undefined;
+  readonly after?: string | undefined;
+  readonly initial?: boolean | undefined;
+}
+
+/** Returns what is wrong with a listener's options, or undefined. */
+export function feedOptionsDefect({
+  tables,
+  after,
+  initial,
+}: { [Name in keyof FeedOptions]: unknown }): string | undefined {
+  if (tables !== undefined) {
+    const isName = (name: unknown): boolean =>
+      typeof name === 'string' && name !== '' && name.length <= MAX_NAME_LENGTH;
+    if (!Array.isArray(tables) || tables.length === 0 || tables.length > MAX_TABLES || !tables.every(isName))
+      return `"tables" must list 1 to ${MAX_TABLES} table names: omit it to receive all tables`;
+  }
+  if (after !== undefined && (typeof after !== 'string' || parsePosition(after) === undefined)) {
+    const given = typeof after === 'string' ? JSON.stringify(after.slice(0, 100)) : `a value of type ${typeof after}`;
+    return `"after" must be the position of an earlier event or a read token, not ${given}`;
+  }
+  return initial === undefined || typeof initial === 'boolean' ? undefined : '"initial" must be true or false';
+}

@@ -1,0 +1,36 @@
+/** Implements what the change feed needs from the node (`FeedNode`). */
+
+import type { RetainNotices } from '../cluster/index.ts';
+import type { FeedNode } from '../feed/index.ts';
+import type { Replica } from '../replica/index.ts';
+import type { Parts } from './directory/open-directory.ts';
+import { getsData } from './gateway-node.ts';
+import { timingOf } from './options.ts';
+
+export function feedNode({ options, host, raft, engine }: Parts, replica: Replica): FeedNode {
+  /** Loaded at first use, because it needs the client. */
+  let notices: Promise<RetainNotices> | undefined;
+  return {
+    engine,
+    clock: host.clock,
+    electionTimeoutMs: timingOf(options).electionTimeoutMs,
+    clusterId: () => replica.identity.id,
+    appliedIndex: () => replica.appliedIndex,
+    whenApplied: listener => replica.whenApplied(listener),
+    leaderCommit: () => {
+      if (raft.role === 'leader') return engine.isLeading ? raft.commitIndex : undefined;
+      return raft.leader === undefined ? undefined : Math.max(raft.commitIndex, raft.reportedCommit);
+    },
+    getsData: () => getsData(raft, raft.id),
+    readerCame: () => replica.readerCame(),
+    askToRetain: async keys => {
+      const isOther = (id: bigint): boolean => keys.length > 0 && id !== raft.id && getsData(raft, id);
+      const addresses = raft.committedConfiguration.servers
+        .filter(({ id }) => isOther(id))
+        .map(({ address }) => address);
+      if (addresses.length > 0)
+        notices ??= import('../cluster/index.ts').then(cluster => new cluster.RetainNotices(host));
+      await (await notices)?.send(addresses, keys);
+    },
+  };
+}
