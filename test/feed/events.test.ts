@@ -19,7 +19,7 @@ async function start(t: TestContext, options: StartOptions = {}): Promise<{ node
   t.after(async () => {
     await db.close();
     // `TestNode.close` would wait until the retained versions have expired.
-    await node.node.close();
+    await within(node.node.close(), 'the end of the node');
     await rm(node.directory, { recursive: true });
     assert.deepEqual(node.errors(), []);
   });

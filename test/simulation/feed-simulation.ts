@@ -31,6 +31,9 @@ export async function fillSegment(world: ClusterWorld): Promise<void> {
   await db.exec('CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY, body)');
   for (let i = 0; i < 45; i++) await db.exec("REPLACE INTO t VALUES (1, printf('%.200000c', char(65 + ?)))", [i]);
   await db.close();
+  // Drop the entries that wait in the connections to a member that is cut off.
+  world.leader()?.host.net.resetConnections();
+  await world.sleep(10);
 }
 
 class Consumer {
