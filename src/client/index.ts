@@ -25,7 +25,7 @@ export type {
   OnceResult,
 } from '../coordination/index.ts';
 export { DqliteError, type ErrorCode } from '../lib/errors.ts';
-export type { Change, ChangeEvent, ChangesOptions } from './changes/types.ts';
+export type { RowChange, ChangeEvent, ChangesOptions } from './changes/types.ts';
 export { Client } from './client.ts';
 export {
   Cluster,

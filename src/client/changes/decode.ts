@@ -5,9 +5,9 @@ import { DqliteError } from '../../lib/errors.ts';
 import { responseType, STORED_ROWS_SCHEMA, type EventHeader } from '../../protocol/client/index.ts';
 import type { AnswerOf } from '../transport/connection.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
-import type { Change, ChangeEvent } from './types.ts';
+import type { RowChange, ChangeEvent } from './types.ts';
 
-const KINDS: Readonly<Record<string, Change['kind']>> = { i: 'insert', u: 'update', d: 'delete' };
+const KINDS: Readonly<Record<string, RowChange['kind']>> = { i: 'insert', u: 'update', d: 'delete' };
 
 /** Throws DqliteError PROTOCOL, or RangeError for a value that the format cannot represent. */
 export function decodeEvent({ json, rows }: AnswerOf<'event'>, format: RowFormat): ChangeEvent {
@@ -21,8 +21,8 @@ export function decodeEvent({ json, rows }: AnswerOf<'event'>, format: RowFormat
   }
 }
 
-function changesOf(tables: NonNullable<EventHeader['tables']>, bytes: Uint8Array, format: RowFormat): Change[] {
-  const changes: Change[] = [];
+function changesOf(tables: NonNullable<EventHeader['tables']>, bytes: Uint8Array, format: RowFormat): RowChange[] {
+  const changes: RowChange[] = [];
   let offset = 0;
   const rowSet = (asArrays: boolean): RowDecoder | undefined => {
     const start = offset + WORD_SIZE;
@@ -39,7 +39,7 @@ function changesOf(tables: NonNullable<EventHeader['tables']>, bytes: Uint8Array
       const key = (kind === 'delete' ? deletedKeys : keys)!.row();
       const before = kind === 'insert' ? undefined : oldRows!.row();
       const after = kind === 'delete' ? undefined : newRows!.row();
-      changes.push({ table, kind, key, before, after } as Change);
+      changes.push({ table, kind, key, before, after } as RowChange);
     }
   }
   return changes;

@@ -14,7 +14,7 @@ export interface ChangesOptions extends Omit<RowOptions, 'rows'> {
 }
 
 /** A changed row. `key` has the values of the primary key, or the rowid if the table has no primary key. */
-export type Change<T = Row> = { readonly table: string; readonly key: Value[] } & (
+export type RowChange<T = Row> = { readonly table: string; readonly key: Value[] } & (
   | { readonly kind: 'insert'; readonly before: undefined; readonly after: T }
   | { readonly kind: 'update'; readonly before: T; readonly after: T }
   | { readonly kind: 'delete'; readonly before: T; readonly after: undefined }
@@ -24,7 +24,7 @@ export interface ChangeEvent<T = Row> {
   /** Pass it as `after` to continue after this event, on any node. */
   readonly position: string;
   /** Apply them in this order. */
-  readonly changes: Change<T>[];
+  readonly changes: RowChange<T>[];
   /** Discard everything derived from earlier events: changes were missed, or the initial rows begin. */
   readonly reset: boolean;
   /** Further events of the same commit, or of the initial rows, follow. */
