@@ -106,6 +106,34 @@ paths:
                 required: [results]
                 properties: { results: { type: array, items: { $ref: '#/components/schemas/Result' } } }
         default: { $ref: '#/components/responses/Error' }
+  /{database}/changes:
+    parameters: [{ $ref: '#/components/parameters/database' }]
+    get:
+      operationId: changes
+      summary: Streams the rows that each commit changes, as server-sent events
+      description: >-
+        The ID of a message is its position. Its data has "position", "reset", "partial", "merged", "schema" and
+        "changes". An event of the type "failure" ends the stream. See docs/guides/changes.md.
+      parameters:
+        - name: tables
+          in: query
+          description: Table names, separated by commas. By default, all of the application's tables
+          schema: { type: string }
+        - name: after
+          in: query
+          description: The position of the last processed event, or a read token. By default the feed starts now
+          schema: { type: string }
+        - name: initial
+          in: query
+          description: Delivers all current rows first, unless the feed resumes at a position
+          schema: { type: boolean }
+        - name: Last-Event-ID
+          in: header
+          description: Takes precedence over "after"
+          schema: { type: string }
+      responses:
+        '200': { description: The events, content: { text/event-stream: {} } }
+        default: { $ref: '#/components/responses/Error' }
   /{database}/file:
     parameters: [{ $ref: '#/components/parameters/database' }]
     get:
