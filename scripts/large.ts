@@ -4,8 +4,10 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
+import { forkInstantly } from '../src/admin/index.ts';
 import { numberOption, UsageError } from '../src/cli/usage.ts';
 import { administer, type Client } from '../src/client/index.ts';
+import { nodeHost } from '../src/host/index.ts';
 import { freePort, NodeProcess, startCluster } from './bench/cluster.ts';
 import { median } from './bench/medians.ts';
 import { compareColdReads } from './large/cold-reads.ts';
@@ -30,19 +32,21 @@ Runs nodes with --max-memory-bytes 512MiB, and prints their peak resident memory
                  maintenance: VACUUM and a table rebuild on three nodes, each once with the leader killed halfway
                  many: creates many small databases, restarts the node and leaves it idle
                  cold: point reads and scans with the synchronous driver, compared with better-sqlite3 (from NODE_PATH)
-  --mib N        the size of the database (default 2048; for "cold" 480, which is 30 times the cache)
+                 fork: copies a database five times on one node
+  --mib N        the size of the database (default 2048; for "fork" 1024; for "cold" 480, which is 30 times the cache)
   --databases N  the number of databases for "many" (default 10000)`;
 
 const ARGS = ['--max-memory-bytes', '512MiB'];
+const DEFAULT_MIB: Readonly<Record<string, number>> = { cold: 480, fork: 1024 };
 const LOAD_MS = 10_000;
 const REBUILD = `BEGIN; CREATE TABLE next (id INTEGER PRIMARY KEY, n INTEGER NOT NULL, data BLOB);
   INSERT INTO next SELECT * FROM item; DROP TABLE item; ALTER TABLE next RENAME TO item; COMMIT`;
 
 const TEXT = { type: 'string' } as const;
 const { values } = scriptArguments({ only: TEXT, mib: TEXT, databases: TEXT }, USAGE);
-const mib = orUsage(USAGE, () => numberOption('mib', values.mib, [8, 1e6])) ?? (values.only === 'cold' ? 480 : 2048);
+const mib = orUsage(USAGE, () => numberOption('mib', values.mib, [8, 1e6])) ?? DEFAULT_MIB[values.only ?? ''] ?? 2048;
 const databases = orUsage(USAGE, () => numberOption('databases', values.databases, [1, 1e6])) ?? 10_000;
-const SCENARIOS = new Map(Object.entries({ serve, maintenance, many, cold: () => compareColdReads(base, mib) }));
+const SCENARIOS = new Map(Object.entries({ serve, maintenance, many, fork, cold: () => compareColdReads(base, mib) }));
 const scenario = orUsage(USAGE, () => {
   const chosen = SCENARIOS.get(values.only ?? 'serve');
   if (chosen === undefined) throw new UsageError(`--only must be one of ${[...SCENARIOS.keys()].join(', ')}`);
@@ -147,6 +151,22 @@ async function many(): Promise<void> {
   const startMs = await restartMs(node);
   await setTimeout(LOAD_MS);
   console.log(`restart: ${startMs} ms; idle ${residentMib(node, 'VmRSS')} MiB`);
+}
+
+async function fork(): Promise<void> {
+  const node = await startSingle('fork');
+  const db = await open([node], 'source.db');
+  const rows = await fill(db, mib);
+  await db.close();
+  for (let round = 1; round <= 5; round++) {
+    const target = { host: nodeHost(), servers: [node.address], database: `copy-${round}.db` };
+    const ms = await timed(() => forkInstantly('source.db', target));
+    const copy = await open([node], target.database);
+    await updateOne(copy, rows);
+    await copy.close();
+    const sizes = `page file ${pageFileMib(path.join(base, 'fork'))} MiB; peak ${residentMib(node)} MiB`;
+    console.log(`fork ${round} of ${mib} MiB: ${ms} ms; ${sizes}`);
+  }
 }
 
 try {

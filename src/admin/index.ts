@@ -15,8 +15,8 @@ export {
 } from './transfer/import-database.ts';
 export { entryRows, openStep, type EntryRow, type OpenedStep } from './history/entry-rows.ts';
 export { historyOf, type HistoryEntry, type HistoryFilter, type TableCounts } from './history/history.ts';
-export { checkForkTarget, fork } from './restore/fork.ts';
 export { firstRows, plainValue } from './restore/first-rows.ts';
+export { checkForkTarget, fork, forkInstantly } from './restore/fork.ts';
 export { checkOutput } from './output-file.ts';
 export { inspectRecoverable, recover, type Recoverable } from './directory/recover.ts';
 export { databaseNames, keyOf, openArchive, originOf, restore, spoolOf, type Restored } from './restore/restore.ts';

@@ -3,6 +3,7 @@
  * the pages. The databases come from a snapshot, and change by the commands in the log.
  */
 
+import { DecodeError } from '../lib/bytes.ts';
 import { IntTable } from '../lib/int-table.ts';
 import { crc32, decodeCommand, type FramesCommand, type SnapshotSink } from '../protocol/disk/index.ts';
 import type { Term } from '../raft/index.ts';
@@ -89,7 +90,8 @@ export class PageSums implements SnapshotSink {
     const command = decodeCommand(data);
     if (command.kind !== 'frames') return;
     const key = keyOf(command.name);
-    const database = this.#databases.get(key) ?? new DatabaseSums();
+    const database =
+      command.source === undefined ? (this.#databases.get(key) ?? new DatabaseSums()) : this.#copyOf(command.source);
     this.#databases.set(key, database);
     const { part } = command;
     if (part === undefined || part.pagesBefore === 0) database.unfinished = undefined;
@@ -113,6 +115,14 @@ export class PageSums implements SnapshotSink {
       const page = pages.numbers.get(i) >>> 0;
       if (page <= size) database.set(page, pages.sums.get(i));
     }
+  }
+
+  #copyOf(name: Uint8Array): DatabaseSums {
+    const source = this.#databases.get(keyOf(name));
+    if (source === undefined) throw new DecodeError('the source of a fork is missing', 0);
+    const copy = new DatabaseSums();
+    [copy.sums, copy.pageCount] = [source.sums.slice(), source.pageCount];
+    return copy;
   }
 
   /** Returns the first difference, as a sentence; undefined if there is none. An empty database may be missing. */

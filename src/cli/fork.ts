@@ -1,6 +1,6 @@
 /** `dqlite-node fork`: copies the current or an earlier state of a database to a new name in a running cluster. */
 
-import { checkForkTarget } from '../admin/index.ts';
+import { checkForkTarget, forkInstantly } from '../admin/index.ts';
 import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE, restoring } from './archive-reader.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
 import { atOption } from './moment.ts';
@@ -8,12 +8,13 @@ import { namedWords, readArguments, UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node fork -s <host:port,...> <database> --as <name> [--at <time>]
 
-Copies a database to a new name in the same cluster, for experiments or to examine an earlier state. The copy is made
-from the archive (serve --archive).
+Copies a database to a new name in the same cluster, for experiments or to examine an earlier state. A copy of the
+current state is instant. With --at, --from or --cluster, or while a member runs C dqlite or an earlier version, the
+copy is made from the archive (serve --archive).
 
   --as NAME                name of the copy; that database must be new or empty
   --at TIME                the restore point: "10 minutes ago", 2026-12-24T09:30, or a log entry number (default: the
-                           latest archived entry, about a second ago)
+                           current state; from the archive, that of about a second ago)
 ${CONNECTION_USAGE}
 
 ${PAST_USAGE}`;
@@ -31,7 +32,14 @@ export async function run(args: string[]): Promise<number> {
   const { as } = values;
   if (as === undefined || as === '') throw new UsageError('--as is required: the name of the copy');
   const at = atOption(values.at);
-  await checkForkTarget({ ...connectionOf(values), database: as });
+  const target = { ...connectionOf(values), database: as };
+  await checkForkTarget(target);
+  const isCurrent = (values.at ?? values.from ?? values.cluster) === undefined;
+  const entry = isCurrent ? await forkInstantly(database, target) : undefined;
+  if (entry !== undefined) {
+    console.log(`copied ${database} to ${as} as of entry ${entry}`);
+    return 0;
+  }
   const past = await loadPast(pastOptionsOf(values, at));
   try {
     await restoring(past, () => past.fork(database, as));

@@ -100,8 +100,10 @@ function unnoticedLines({ directory }: Survey): string[] {
 }
 
 /** Describes the log entries that C dqlite cannot apply, and how to remove them. */
-export function obstacleSections({ shrink, part }: Survey): string[][] {
-  return [...(shrink === undefined ? [] : [shrinkLines(shrink)]), ...(part === undefined ? [] : [partLines(part)])];
+export function obstacleSections({ shrink, part, fork }: Survey): string[][] {
+  return [shrink && shrinkLines(shrink), part && partLines(part), fork && forkLines(fork)].filter(
+    lines => lines !== undefined,
+  );
 }
 
 function damagedPagesText(ranges: readonly DamagedPages[]): string {
@@ -123,6 +125,13 @@ function shrinkLines({ index, database }: NonNullable<Survey['shrink']>): string
     `Do not start C dqlite 1.11.1 on this directory: entry ${index} makes ${JSON.stringify(database)} smaller, after`,
     'which C dqlite stops taking snapshots. Start dqlite-node on the directory and stop it with SIGTERM: that',
     'replaces the entry with a snapshot.',
+  ];
+}
+
+function forkLines({ index, database }: NonNullable<Survey['fork']>): string[] {
+  return [
+    `Do not start C dqlite or a version before 0.5.0 on this directory: entry ${index} creates ${JSON.stringify(database)}`,
+    'as a fork. To remove the entry, start this version on the directory and stop it cleanly.',
   ];
 }
 
@@ -247,7 +256,7 @@ export function entryText(entry: EntryReport): string {
   return `${index}  term ${term}  ${type}  ${contentText(entry)}${place}`;
 }
 
-function contentText({ command, database, pageNumbers, part, configuration, damage }: EntryReport): string {
+function contentText({ command, database, pageNumbers, part, source, configuration, damage }: EntryReport): string {
   if (damage !== undefined) return `INVALID: ${damage}; `;
   if (configuration !== undefined) {
     return `${configuration.servers.map(({ id, address, role }) => `${id} ${address} ${role}`).join(', ')}; `;
@@ -257,6 +266,7 @@ function contentText({ command, database, pageNumbers, part, configuration, dama
   if (pageNumbers === undefined) return `${command}${name}; `;
   const shown = pageNumbers.slice(0, MAX_PAGES_SHOWN).join(' ');
   const more = pageNumbers.length > MAX_PAGES_SHOWN ? ' ...' : '';
+  if (source !== undefined) return `fork of ${JSON.stringify(source)} to ${JSON.stringify(database)}`;
   const what = part === undefined ? command : part.isLast ? 'last part of a transaction' : 'part of a transaction';
   return `${what}${name}, ${counted(pageNumbers.length, 'page')} (${shown}${more}); `;
 }

@@ -27,6 +27,7 @@ export { real } from './values/real.ts';
 export { BEGIN, STORED, type LeaderSession } from './transport/session.ts';
 export type { Parameter } from './types.ts';
 export { acceptsFiles, sendPiece } from './admin/upload.ts';
+export { requestFork } from './admin/fork.ts';
 export { holdLock, type HeldLock } from './transactions/held-lock.ts';
 export {
   abandon,

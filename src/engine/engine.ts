@@ -13,11 +13,12 @@ import type { Observer } from '../lib/observer.ts';
 import { SQLITE_ERROR, SQLITE_IOERR_NOT_LEADER } from '../lib/sqlite-codes.ts';
 import { PAGE_SIZE, PagePool, type HeldVersion, type PageFile } from '../pages/index.ts';
 import { InstanceBroken, Sqlite, SqliteError, type Environment } from '../sqlite/index.ts';
-import { decodeCommand } from '../protocol/disk/index.ts';
+import { decodeCommand, isFork } from '../protocol/disk/index.ts';
 import { ReplicatedDatabase } from './database/database.ts';
 import { DatabaseImage } from './database/database-image.ts';
 import { Databases, type DatabaseSize } from './database/databases.ts';
 import { Flusher } from './database/flusher.ts';
+import { Forks } from './database/forks.ts';
 import { EntryBuffers } from './database/entry-buffers.ts';
 import { notLeader } from './failure.ts';
 import { HeapRoom } from './upkeep/heap-room.ts';
@@ -65,6 +66,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     key => key === RIGHTS_DATABASE,
   );
   readonly flusher: Flusher = new Flusher(this);
+  readonly forks: Forks = new Forks(this);
   readonly unread: UnreadAnswers;
   readonly heapRoom: HeapRoom;
   readonly pause: Pause;
@@ -190,6 +192,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       for (const waiter of database.lock.reset()) waiter.expired();
       for (const session of database.sessions) if (!session.isLocal) session.forget(notLeader());
     }
+    this.forks.failAll(proposed);
     this.#wake();
   }
 
@@ -256,6 +259,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   writeFailed(refusal: () => SqliteError): void {
     this.#diskRefusal = refusal;
     this.#undo(refusal, refusal, false);
+    this.forks.failAll(refusal);
   }
 
   /** Accepts writes again, because the log can be written. */
@@ -397,7 +401,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    * not apply the command, or undefined. Throws DecodeError for an unknown command.
    */
   apply(index: number, data: Uint8Array | undefined): Obstacle | undefined {
-    const own = this.proposer.entryCommitted(index);
+    const own = data !== undefined && isFork(data) ? undefined : this.proposer.entryCommitted(index);
     this.#appliedIndex = index;
     if (own !== undefined) {
       own.database.changedIndex = index;
@@ -410,6 +414,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     assert(data !== undefined, `entry ${index} has no data`);
     const command = decodeCommand(data);
     if (command.kind !== 'frames') return undefined;
+    if (command.source !== undefined) return this.forks.apply(index, command);
     const database = this.catalog.open(bytesKey(command.name));
     database.changedIndex = index;
     this.receipts.add(database.key, index, command.receipts);

@@ -31,5 +31,5 @@ export { bytesKey, keyBytes } from './text/sql-text.ts';
 export { UPLOAD_PIECE_BYTES, type Upload } from './database/upload.ts';
 export { UnreadAnswer, UnreadAnswers } from './unread.ts';
 export { warmUp } from './warm-up.ts';
-export { isPart } from '../protocol/disk/index.ts';
+export { isFork, isPart } from '../protocol/disk/index.ts';
 export { SqliteError } from '../sqlite/index.ts';

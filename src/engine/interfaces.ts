@@ -30,10 +30,10 @@ export interface Command {
 }
 
 /**
- * Why some members cannot apply a command: it makes a database smaller (design rules, "Shrinking databases"), or is a
- * part of a transaction ("Large transactions").
+ * Why some members cannot apply a command: it makes a database smaller (design rules, "Shrinking databases"), is a
+ * part of a transaction ("Large transactions"), or is a fork ("Forks").
  */
-export type Obstacle = 'shrink' | 'part';
+export type Obstacle = 'shrink' | 'part' | 'fork';
 
 /** The replica that the engine belongs to. */
 export interface Replicator {

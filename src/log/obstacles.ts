@@ -4,6 +4,7 @@
  * - shrink: makes a database smaller or deletes it. When C dqlite 1.11.1 applies one, it keeps the larger file, and never
  *   takes a snapshot again (raft and disk spec section 4.4).
  * - part: a part of a large transaction. C dqlite cannot apply it (section 4.5).
+ * - fork: C dqlite and earlier versions of dqlite-node cannot apply it (section 4.7).
  */
 
 import { DecodeError, decodeUtf8 } from '../lib/bytes.ts';
@@ -16,7 +17,7 @@ const SIZE_OFFSET = 28;
 const READ_BYTES = 4 * 1024 * 1024;
 
 export interface Obstacle {
-  readonly kind: 'shrink' | 'part';
+  readonly kind: 'shrink' | 'part' | 'fork';
   readonly database: string;
 }
 
@@ -37,6 +38,7 @@ export class DatabaseSizes {
     const before = this.#sizes.get(database) ?? 0;
     const size = statedSize(command);
     if (size !== undefined) this.#sizes.set(database, size);
+    if (command.source !== undefined) return { kind: 'fork', database };
     if (size !== undefined && (size < before || size === 0)) return { kind: 'shrink', database };
     return command.part === undefined ? undefined : { kind: 'part', database };
   }

@@ -1,7 +1,7 @@
 export * from './header.ts';
 export { Flush, pagesBeyond } from './flush.ts';
 export { PageFile } from './page-file.ts';
-export { PagePool, type PageLimits } from './page-pool.ts';
+export { PagePool, type PageLimits, type VersionPages } from './page-pool.ts';
 export { PageSet } from './page-set.ts';
 export { PageStore, type Batch, type Hold } from './page-store.ts';
 export { PinnedPages } from './pinned-pages.ts';

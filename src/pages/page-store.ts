@@ -251,11 +251,8 @@ export class PageStore implements SqlitePages {
   publish(change: WriteSet | StoredChange, writer?: Pin): Pin | undefined {
     const stored = change instanceof WriteSet ? change.finish() : change;
     const size = stored?.stored.size ?? (change as WriteSet).size;
-    const version = ++this.#lastIssued;
-    const baseSize = this.#sizes.newest;
-    this.#newest = version;
-    if (size !== baseSize) this.#sizes.change(version, size);
-    this.pool.databasePages += size - baseSize;
+    const baseSize = this.size;
+    const version = this.#issueVersion(size);
     // Release the writer's old pin first, so that it does not protect the images that this version replaces.
     const pin = writer && this.pin(version);
     if (writer !== undefined) this.unpin(writer);
@@ -264,6 +261,13 @@ export class PageStore implements SqlitePages {
     if (size < baseSize) this.#images.endAll(version, page => page > size);
     if (change instanceof WriteSet) change.discard();
     return pin;
+  }
+
+  #issueVersion(size: number): number {
+    this.#newest = ++this.#lastIssued;
+    this.pool.databasePages += size - this.size;
+    if (size !== this.size) this.#sizes.change(this.#newest, size);
+    return this.#newest;
   }
 
   #publishImages(set: WriteSet, version: number): void {
@@ -347,6 +351,29 @@ export class PageStore implements SqlitePages {
       this.publish(change);
     }
     this.seal();
+    return this.commit();
+  }
+
+  /**
+   * Like `apply`, for a copy of another database's version with a new page 1. The copy shares the cold pages, and gets
+   * its own images.
+   */
+  applyCopy({ size, images, stored }: VersionPages, firstPage: Uint8Array): Batch {
+    assert(this.#newest === this.committed, 'a copy cannot follow uncommitted versions');
+    const { pool } = this;
+    const shrinks = size < this.size;
+    // The base lacks the images, so it must not count as a complete copy of the new version.
+    this.#bases.add(++this.#lastIssued, stored);
+    const version = this.#issueVersion(size);
+    this.#images.endAll(version, page => page !== 1);
+    for (const [page, image] of images) {
+      if (page !== 1) this.#images.replace(page, pool.store(pool.slabs.view(image)), version);
+    }
+    this.#images.replace(1, pool.store(firstPage), version);
+    const pages = new Int32Array(size < LOCK_BYTE_PAGE ? size : size - 1);
+    for (let i = 0; i < pages.length; i++) pages[i] = i + 1 < LOCK_BYTE_PAGE ? i + 1 : i + 2;
+    const batch = { version, size, shrinks, pages, hasSpilled: true };
+    this.#inFlight.push({ batch, mark: this.#images.mark(version) });
     return this.commit();
   }
 

@@ -5,7 +5,8 @@
  * for that time after it has heard from its leader, and after it starts. It is 0 without leases (design rules,
  * "Leases"). The lowest bit promises that the member can apply parts of transactions (design rules, "Large
  * transactions"). The next one asks the leader to announce commits (design rules, "Local reads"). The third
- * one promises that transactions of any size need no more memory on the member (design rules, "The page file").
+ * one promises that transactions of any size need no more memory on the member (design rules, "The page file"). The
+ * fourth one promises that it can apply forks (design rules, "Forks").
  */
 
 /** The highest byte of the word, by which a dqlite-node member is recognised. */
@@ -16,10 +17,11 @@ const TIMEOUT_MASK = 0xffffffn;
 const ACCEPTS_PARTS = 1n;
 const WANTS_COMMITS = 2n;
 const HAS_PAGE_FILE = 4n;
+const ACCEPTS_FORKS = 8n;
 
 export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false): bigint {
   const timeout = BigInt(Math.min(Math.round(electionTimeoutMs), Number(TIMEOUT_MASK)));
-  const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | (wantsCommits ? WANTS_COMMITS : 0n);
+  const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | ACCEPTS_FORKS | (wantsCommits ? WANTS_COMMITS : 0n);
   return (DQLITE_NODE << MARK_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
 }
 
@@ -39,6 +41,10 @@ export function acceptsParts(features: bigint | undefined): boolean {
 
 export function hasPageFile(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & HAS_PAGE_FILE) !== 0n;
+}
+
+export function acceptsForks(features: bigint | undefined): boolean {
+  return isDqliteNode(features) && (features & ACCEPTS_FORKS) !== 0n;
 }
 
 /** Returns whether a member wants to know of each commit at once. */

@@ -104,6 +104,12 @@ export class Leader {
     return true;
   }
 
+  /** The same for forks. */
+  get acceptsForks(): boolean {
+    for (const progress of this.#progress.values()) if (progress.acceptsForks === false) return false;
+    return true;
+  }
+
   /** Whether all members that have replied can keep their databases on disk. */
   get hasPagedMembers(): boolean {
     for (const progress of this.#progress.values()) if (progress.hasPageFile === false) return false;

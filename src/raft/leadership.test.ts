@@ -216,3 +216,21 @@ test('a member that cannot apply parts of transactions gets the entries before t
   single.step({ kind: 'snapshotTaken', snapshot, firstIndex: 1 });
   assert.ok(kinds(single.tick()).includes('sendSnapshot'));
 });
+
+test('a member that cannot apply forks gets the entries before one, and then a snapshot', () => {
+  const single = new Single({ settings: { isPart: data => data[0] === 9, isFork: data => data[0] === 8 } });
+  const earlier = OURS & ~8n;
+  single.lead();
+  single.step({ kind: 'stored', index: 2 });
+  single.acknowledge(2, 2, OURS | 8n);
+  assert.ok(single.raft.acceptsForks);
+  single.step({
+    kind: 'propose',
+    entries: [9, 8, 1].map(value => ({ type: 'command', data: command(0, value).data })),
+  });
+  const [first] = sent(single.acknowledge(3, 2, earlier));
+  assert.equal(first!.message.kind === 'appendEntries' && first!.message.entries.length, 1);
+  assert.ok(!single.raft.acceptsForks);
+  const wanted = single.acknowledge(3, 3, earlier).find(({ kind }) => kind === 'takeSnapshot');
+  assert.deepEqual(wanted, { kind: 'takeSnapshot', index: 4 });
+});

@@ -60,6 +60,8 @@ export interface RaftOptions {
    * "Large transactions"). By default there are none.
    */
   readonly isPart?: (data: Uint8Array) => boolean;
+  /** The same for a fork (design rules, "Forks"). */
+  readonly isFork?: (data: Uint8Array) => boolean;
 }
 
 export type Settings = Required<RaftOptions>;
@@ -78,6 +80,7 @@ const DEFAULTS = {
   leases: false,
   mayOweLease: true,
   isPart: () => false,
+  isFork: () => false,
 } as const;
 
 export function settingsOf(options: RaftOptions): Settings {

@@ -14,7 +14,7 @@
  */
 
 import { Queue } from '../lib/queue.ts';
-import { acceptsParts, electionTimeoutOf, hasPageFile, wantsCommits } from './features.ts';
+import { acceptsForks, acceptsParts, electionTimeoutOf, hasPageFile, wantsCommits } from './features.ts';
 import type { Index, Peer } from './types.ts';
 
 interface Sent {
@@ -80,8 +80,9 @@ export class Progress {
   isOld: boolean | undefined = undefined;
   /** Entries up to here may shrink a database: earlier leaders appended them when this member did not get the log. */
   maybeShrunkIndex: Index = 0;
-  /** Whether the member can apply parts of transactions; undefined before the first reply. */
+  /** Whether the member can apply parts of transactions, and forks; undefined before the first reply. */
   acceptsParts: boolean | undefined = undefined;
+  acceptsForks: boolean | undefined = undefined;
   /** Whether the member can keep its databases on disk; undefined before the first reply. */
   hasPageFile: boolean | undefined = undefined;
   /** Whether the member wants to know of each commit at once, because clients read its copy. */
@@ -90,6 +91,8 @@ export class Progress {
   announcedCommit: Index = 0;
   /** The last entry that was not sent to this member, because it is a part of a transaction. */
   withheldPart: Index = 0;
+  /** The same for a fork. */
+  withheldFork: Index = 0;
   /** The number of rejections in a row of an entry that the member had acknowledged. */
   refusedMatches = 0;
   readonly #inflight = new Queue<Sent>();
@@ -145,6 +148,7 @@ export class Progress {
     this.isOld = features === undefined;
     this.electionTimeoutMs = electionTimeoutOf(features);
     this.acceptsParts = acceptsParts(features);
+    this.acceptsForks = acceptsForks(features);
     this.hasPageFile = hasPageFile(features);
     this.wantsCommits = wantsCommits(features);
   }

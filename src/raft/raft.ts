@@ -155,6 +155,11 @@ export class Raft {
     return this.#leader?.acceptsParts === true;
   }
 
+  /** Leader: the same for forks. */
+  get acceptsForks(): boolean {
+    return this.#leader?.acceptsForks === true;
+  }
+
   /** Leader: whether all members can keep their databases on disk, as far as they have replied. */
   get hasPagedMembers(): boolean {
     return this.#leader?.hasPagedMembers === true;

@@ -181,18 +181,25 @@ export class Replicator {
 
   /** Returns the last entry that the member may be unable to apply, as far as this is known; 0 if it can apply all. */
   #unsafeIndex(progress: Progress): Index {
-    const { isVersionKnown, isOld, acceptsParts, maybeShrunkIndex, withheldPart } = progress;
+    const { isVersionKnown, isOld, acceptsParts, acceptsForks, maybeShrunkIndex, withheldPart, withheldFork } =
+      progress;
     const shrunk = isVersionKnown && isOld === false ? 0 : Math.max(this.#core.shrunkIndex, maybeShrunkIndex);
-    return isVersionKnown && acceptsParts === true ? shrunk : Math.max(shrunk, withheldPart);
+    const part = isVersionKnown && acceptsParts === true ? 0 : withheldPart;
+    const fork = isVersionKnown && acceptsForks === true ? 0 : withheldFork;
+    return Math.max(shrunk, part, fork);
   }
 
-  /** Returns the entries before the first part of a transaction, if the member cannot apply parts; otherwise all. */
+  /** Returns the entries before the first part of a transaction or fork that the member cannot apply. */
   #applicable(progress: Progress, firstIndex: Index, entries: readonly Entry[]): readonly Entry[] {
-    if (progress.isVersionKnown && progress.acceptsParts === true) return entries;
-    const { isPart } = this.#core.settings;
-    const position = entries.findIndex(({ type, data }) => type === 'command' && isPart(data));
+    const acceptsParts = progress.isVersionKnown && progress.acceptsParts === true;
+    if (acceptsParts && progress.acceptsForks === true) return entries;
+    const { isPart, isFork } = this.#core.settings;
+    const position = entries.findIndex(
+      ({ type, data }) => type === 'command' && (isFork(data) || (!acceptsParts && isPart(data))),
+    );
     if (position === -1) return entries;
-    progress.withheldPart = Math.max(progress.withheldPart, firstIndex + position);
+    const withheld = isFork(entries[position]!.data) ? 'withheldFork' : 'withheldPart';
+    progress[withheld] = Math.max(progress[withheld], firstIndex + position);
     return entries.slice(0, position);
   }
 

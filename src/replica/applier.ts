@@ -2,7 +2,7 @@
  * Applies committed entries in order. After a start it reads them from the disk, otherwise the core has them in memory.
  */
 
-import { commandDefect, type Obstacle } from '../engine/index.ts';
+import { commandDefect, isFork, type Obstacle } from '../engine/index.ts';
 import { decodeDemotion, type AppendEntries, type Entry, type Index } from '../raft/index.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
 import type { CoreLoop } from './core-loop.ts';
@@ -24,6 +24,8 @@ export class Applier {
   readonly #identity: ClusterIdentity;
   readonly #events: ApplierEvents;
   #lastIndex: Index;
+  /** No entry after this one is a fork. */
+  #lastForkIndex: Index;
   #isApplying = false;
   /** Whether the databases are about to be replaced by a snapshot of another node. */
   #isPaused = false;
@@ -38,6 +40,7 @@ export class Applier {
     this.#loop = loop;
     this.#identity = identity;
     this.#lastIndex = lastIndex;
+    this.#lastForkIndex = loop.log.lastIndex;
     this.#events = events;
     loop.engine.restored(lastIndex);
   }
@@ -55,15 +58,29 @@ export class Applier {
    * Returns the first entry of a message that this node could not apply, and why. `logBytes`: the size of the entries
    * that are stored, and may not be applied yet.
    */
-  refusalOf({ entries }: AppendEntries, logBytes: number): { position: number; reason: string } | undefined {
-    const { engine, raft } = this.#loop;
+  refusalOf(
+    { entries, previousIndex }: AppendEntries,
+    logBytes: number,
+  ): { position: number; reason: string } | undefined {
+    const { raft } = this.#loop;
     let pendingBytes = logBytes + raft.log.dataBytes;
     for (const [position, { type, data }] of entries.entries()) {
-      const reason = type === 'command' ? commandDefect(data, pendingBytes, engine.catalog) : undefined;
+      if (type === 'command' && isFork(data)) {
+        this.#lastForkIndex = Math.max(this.#lastForkIndex, previousIndex + 1 + position);
+      }
+      const reason = type === 'command' ? commandDefect(data, pendingBytes, this) : undefined;
       if (reason !== undefined) return { position, reason };
       pendingBytes += data.length;
     }
     return undefined;
+  }
+
+  /** Returns the size in pages that a database can have without the pages of the unapplied entries. */
+  growingSizeOf(key: string): number {
+    const { catalog } = this.#loop.engine;
+    if (this.#lastForkIndex <= this.#lastIndex) return catalog.growingSizeOf(key);
+    // An unapplied fork can make it as large as any other.
+    return catalog.sizes().reduce((most, other) => Math.max(most, catalog.growingSizeOf(other.key)), 0);
   }
 
   apply(): void {

@@ -412,6 +412,7 @@ export class Replica implements Replicator, CoreLoop {
     for (const output of this.raft.step(input, this.clock.monotonicMs())) this.#outputs.push(output);
     this.engine.mayShrink = !this.raft.hasOldMembers;
     this.engine.acceptsParts = this.raft.acceptsParts;
+    this.engine.forks.areAccepted = this.raft.acceptsForks;
     this.engine.hasPagedMembers = this.raft.hasPagedMembers;
     if (this.#isCarrying) return;
     this.#isCarrying = true;

@@ -118,6 +118,8 @@ export class Dispatcher implements Answer {
         return this.#dump(request.name);
       case 'upload':
         return this.#whenServing(() => this.#attempt(() => this.#receive(request)));
+      case 'fork':
+        return this.#whenServing(() => this.#attempt(() => this.#fork(request)));
       case 'changes':
         return this.#whenServing(() => this.#attempt(() => this.#shipPages(request)));
       case 'session':
@@ -277,6 +279,17 @@ export class Dispatcher implements Answer {
 
   #receive(piece: Extract<Request, { kind: 'upload' }>): void {
     this.#receiver.add(piece, error => this.#respond(error ?? { kind: 'empty' }));
+  }
+
+  #fork({ name, source }: Extract<Request, { kind: 'fork' }>): void {
+    const defect = nameDefect(name) ?? nameDefect(source);
+    if (defect !== undefined) return this.fail(SQLITE_CANTOPEN, defect);
+    this.#node.engine.forks.request({
+      source: bytesKey(source),
+      target: bytesKey(name),
+      user: this.#requester.user,
+      finished: outcome => this.#respond(typeof outcome === 'number' ? { kind: 'readIndex', index: outcome } : outcome),
+    });
   }
 
   prepared(parameterCount: number, tail: number): void {

@@ -40,6 +40,8 @@ test('undo prints the time as understood, and words its refusals for the command
   // The entry does not exist, so this refusal comes before the archive is read.
   const taken = await dqliteNode('fork', '-s', address, 'shop', '--as', 'shop', '--at', '999');
   assert.match(taken.stderr, /shop: the database is not empty\n {2}hint: choose a new name/);
+  const instant = await dqliteNode('fork', '-s', address, 'shop', '--as', 'now');
+  assert.match(instant.stdout, /^copied shop to now as of entry \d+\n$/);
   const copy = await dqliteNode('fork', '-s', address, 'shop', '--as', 'copy', '--at', entry);
   assert.equal(copy.code, 0, copy.stderr);
 });

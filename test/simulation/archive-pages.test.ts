@@ -4,9 +4,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
 import { Archive, PageCache, PageReader, type SpoolOptions } from '../../src/archive/index.ts';
+import { encodeChunk } from '../../src/archive/format/chunk.ts';
+import { MergedBuilder } from '../../src/archive/format/merged-builder.ts';
 import { DatabaseSlots } from '../../src/archive/read/snapshot-pages.ts';
+import { unpack } from '../../src/host/index.ts';
+import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import { PAGE_SIZE } from '../../src/pages/index.ts';
+import { encodeFork } from '../../src/protocol/disk/index.ts';
 import { simulatedTemporaryFile } from '../../src/simulation/temporary-file.ts';
 import { framesEntry, headerPage } from '../support/archive/model.ts';
 import { DATABASE, SYNTHETIC_CLUSTER, writeSyntheticArchive } from '../support/archive/synthetic-archive.ts';
@@ -34,6 +39,7 @@ for (const format of [1, 2]) {
     t.diagnostic(`seed ${seed}`);
     const world = new ArchiveWorld({ seed, nodes: 2, oddities: 0.6, hasInlineThreads: true });
     world.nodes[1]!.format = format;
+    world.workload.forks = 0.1;
     await world.run(async () => {
       const checkpoints: Checkpoint[] = [];
       const compare = async (): Promise<void> => {
@@ -125,6 +131,41 @@ test('the neighbors of a page are cached from its block only if they have not ch
       upTo(60).filter(page => !cache.has('large', page)),
       [12, 40, 41],
     );
+  });
+});
+
+test('a fork keeps the pages that its source had, and the objects with it have a format that 0.4.0 rejects', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
+  await world.run(async () => {
+    write(world, 'large', 60, upTo(60));
+    await world.sleep(25 * HOUR_MS);
+    write(world, 'large', 60, [29, 31]);
+    const data = encodeFork(encodeUtf8('copy'), encodeUtf8('large'), headerPage(60));
+    world.workload.model.apply({ term: world.term, type: 'command', data });
+    world.commit({ term: world.term, type: 'command', data });
+    write(world, 'large', 60, [28, 29]);
+    write(world, 'copy', 60, [31, 32]);
+    await world.sleep(2000);
+    const chunk = { first: 1, previousTerm: 0, moments: [], entries: [{ term: 1, type: 'command', data } as const] };
+    assert.equal(encodeChunk(chunk)[0], 3);
+    for (const pauseMs of [0, 10 * MINUTE_MS]) {
+      await world.sleep(pauseMs);
+      await world.assertRestores(world.checkpoint());
+      const cache = new PageCache(await PageReader.open(await (await world.open()).logsAt(undefined), SPOOL));
+      await cache.open(['large', 'copy']);
+      const image = new Uint8Array(PAGE_SIZE);
+      for (const name of ['copy', 'large']) {
+        for (const page of [30, ...upTo(60)]) {
+          if (!cache.has(name, page)) await cache.fetchAround(name, page);
+          assert.ok(cache.read(name, page, image));
+          assert.deepEqual(image, world.workload.model.databases.get(name)![page - 1], `page ${page} of ${name}`);
+        }
+      }
+    }
+    const builder = new MergedBuilder(1, 0);
+    builder.add(chunk.entries[0]!, 0, false);
+    const { bytes, name } = builder.finish(undefined);
+    assert.equal(unpack(bytes.subarray(0, name.indexSize), 'merged', [])[0], 3);
   });
 });
 

@@ -12,6 +12,7 @@ import type { SeededRandom } from '../../src/lib/random.ts';
 import { streamOf } from '../../src/simulation/index.ts';
 import { Applications } from './applications.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
+import { Forker } from './forker.ts';
 import { History, type Violation } from './history.ts';
 import { LeaderFaults } from './leader-faults.ts';
 import { LocalReader } from './local-reader.ts';
@@ -75,6 +76,7 @@ class ClusterSimulation {
   readonly #paging: Paging | undefined;
   readonly #histories = DATABASES.map(name => new History(name));
   readonly #workers: Worker[];
+  readonly #forker: Forker;
   readonly #hash = createHash('sha256');
   #slowDisks = 1;
   #slowNetwork = 1;
@@ -88,6 +90,7 @@ class ClusterSimulation {
   /** Clients that come for one fault, and their number so far. */
   readonly #visits: Promise<unknown>[] = [];
   #visitors = 0;
+  readonly #forks: Promise<void>[] = [];
   #applications: Applications | undefined = undefined;
 
   constructor(options: SimulationOptions) {
@@ -129,6 +132,7 @@ class ClusterSimulation {
       },
     );
     const world = this.#world;
+    this.#forker = new Forker(world, DATABASES[0]!);
     this.#workers = Array.from({ length: 2 + random.below(5) }, (_, number) =>
       this.#worker(`client ${number}`, this.#histories[random.chance(0.7) ? 0 : 1]!, () => world.addresses),
     );
@@ -217,6 +221,7 @@ class ClusterSimulation {
     this.#runnersHang = true;
     for (let step = 0; step < steps; step++) {
       if (this.#paging?.isFaultDue() === true) this.#pageFault(this.#paging);
+      if (this.#paging?.isForkDue() === true) this.#fork();
       if (this.#paging?.isInterruptionDue() === true) await Promise.race([this.#interruptVacuum(), broken]);
       const isAroundLeader = this.#random.chance(bias);
       const happening = isAroundLeader
@@ -245,6 +250,7 @@ class ClusterSimulation {
       this.#count('local reads', reads);
       this.#count('local reads with a token', readsWithToken);
     }
+    await world.answered(Promise.allSettled(this.#forks), 'the end of the forks', SAME_MS);
     await this.#verify();
     for (const member of world.members) await member.close();
   }
@@ -319,6 +325,10 @@ class ClusterSimulation {
       await world.answered(this.#same(history.name), `${history.name} is the same on all nodes`, SAME_MS);
       await world.answered(this.#intact(history.name), `integrity_check of ${history.name} on all nodes`, SAME_MS);
     }
+    for (const copy of this.#forker.copies) {
+      await world.answered(this.#same(copy), `${copy} is the same on all nodes`, SAME_MS);
+      await world.answered(this.#intact(copy), `integrity_check of ${copy} on all nodes`, SAME_MS);
+    }
   }
 
   async #intact(database: string): Promise<void> {
@@ -391,6 +401,11 @@ class ClusterSimulation {
   async #shrink(): Promise<void> {
     const { address } = this.#someone();
     this.#attempt(this.#vacuum(address, this.#random.pick(DATABASES)), 'shrunk');
+  }
+
+  #fork(): void {
+    this.#forks.push(this.#forker.fork());
+    this.#attempt(this.#forks.at(-1)!, 'forks');
   }
 
   /** The leader loses its majority, often between the parts of a transaction that has spilled. */

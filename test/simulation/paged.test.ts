@@ -51,6 +51,7 @@ test('a cluster with failing page files keeps all that was acknowledged, and all
     'spilled transactions of runners',
     'spilled pages kept by a deposed leader',
     'dormant databases',
+    'forks',
     'EIO in page file reads',
   ]));
 

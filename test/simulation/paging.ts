@@ -25,6 +25,7 @@ const SNAPSHOT_THRESHOLDS = [3, 10, 40];
 /** The probability of a fault at each opportunity. Faults excuse some errors, so many runs have none. */
 const FAULT_RATES = [0, 0.1, 0.3];
 const INTERRUPTION_RATE = 0.15;
+const FORK_RATE = 0.2;
 const WRONG_CHECKSUM = 'has a wrong checksum';
 
 export class Paging {
@@ -56,6 +57,10 @@ export class Paging {
   /** Whether to depose the leader during a large transaction now. */
   isInterruptionDue(): boolean {
     return this.#random.chance(INTERRUPTION_RATE);
+  }
+
+  isForkDue(): boolean {
+    return this.#random.chance(FORK_RATE);
   }
 
   /** Whether to call `injectFault` now. */

@@ -64,7 +64,7 @@ async function dumpLog(
   log: LogContent,
   scratch: TemporaryFile | undefined,
 ): Promise<Dumped> {
-  const one = new OneDatabase(log, database);
+  const one = await OneDatabase.of(log, database);
   const engine = await replay(host, one, (done, total) => onProgress('replaying', done, total), scratch);
   try {
     const image = engine.image(bytesKey(encodeUtf8(database)), NODE);

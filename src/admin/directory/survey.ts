@@ -84,6 +84,8 @@ export interface EntryReport {
   readonly database?: string;
   /** Only for a FRAMES command. */
   readonly pageNumbers?: readonly number[];
+  /** Set if the command is a fork: the database that it copies. */
+  readonly source?: string;
   /** Set if a FRAMES command is part of a large transaction. */
   readonly part?: { readonly pagesBefore: number; readonly isLast: boolean };
   /** Only for a configuration. */
@@ -120,6 +122,8 @@ export interface Survey {
    * The last log entry that is part of a large transaction. While it is in the log, C dqlite cannot use the directory.
    */
   readonly part?: ObstacleReport;
+  /** The last fork in the log. C dqlite and versions before 0.5.0 cannot use the directory then. */
+  readonly fork?: ObstacleReport;
   readonly otherFiles: readonly { readonly file: string; readonly what: string }[];
 }
 
@@ -159,7 +163,7 @@ class Surveyor {
   readonly #configurations: { index: number; configuration: Configuration }[] = [];
   readonly #databases = new Map<string, { transactions: number; pageImages: number }>();
   readonly #sizes = new DatabaseSizes();
-  readonly #obstacles: { shrink?: ObstacleReport; part?: ObstacleReport } = {};
+  readonly #obstacles: { shrink?: ObstacleReport; part?: ObstacleReport; fork?: ObstacleReport } = {};
   #total = 0;
   #done = 0;
 
@@ -397,7 +401,7 @@ async function surveySegment(
 function contentOf(
   type: EntryType,
   data: Uint8Array,
-): Pick<EntryReport, 'command' | 'database' | 'pageNumbers' | 'part' | 'configuration' | 'damage'> {
+): Pick<EntryReport, 'command' | 'database' | 'pageNumbers' | 'part' | 'source' | 'configuration' | 'damage'> {
   try {
     if (type === 'change') return { configuration: decodeConfiguration(data) };
     const command = decodeCommand(data);
@@ -405,7 +409,8 @@ function contentOf(
       case 'frames': {
         const pageNumbers = Array.from({ length: command.count }, (_, page) => command.pageNumber(page));
         const part = command.part === undefined ? {} : { part: command.part };
-        return { command: 'frames', database: decodeUtf8(command.name), pageNumbers, ...part };
+        const source = command.source && { source: decodeUtf8(command.source) };
+        return { command: 'frames', database: decodeUtf8(command.name), pageNumbers, ...part, ...source };
       }
       case 'open':
       case 'checkpoint':

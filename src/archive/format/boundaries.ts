@@ -11,7 +11,7 @@ export class BoundaryFinder {
 
   /** Returns undefined if the command only overwrites pages and grows its database. */
   next(entry: Index, command: FramesCommand): Boundary | undefined {
-    const { part, count, lastPage, firstPageIndex } = command;
+    const { part, count, lastPage, firstPageIndex, source } = command;
     const header = firstPageIndex < 0 ? undefined : command.pageData(firstPageIndex);
     const isDeletion = header !== undefined && part === undefined && count === 1 && sizeField(header) === 0;
     const stated = header && statedSize(header);
@@ -20,12 +20,18 @@ export class BoundaryFinder {
       header === undefined
         ? lastPage <= (known ?? Infinity)
         : stated !== undefined && stated >= Math.max(known ?? Infinity, lastPage);
-    if (isPlain && part === undefined) {
+    if (isPlain && part === undefined && source === undefined) {
       this.#size = stated ?? known;
       return undefined;
     }
     this.#size = part === undefined ? stated : undefined;
     const [isFirst, isLast] = [(part?.pagesBefore ?? 0) === 0, part?.isLast ?? true];
-    return { entry, isFirst, isLast, size: isDeletion ? 1 : (stated ?? 0) };
+    return {
+      entry,
+      isFirst,
+      isLast,
+      size: isDeletion ? 1 : (stated ?? 0),
+      ...(source && { source: new Uint8Array(source) }),
+    };
   }
 }

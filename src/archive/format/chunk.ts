@@ -1,9 +1,12 @@
 /** A log chunk: consecutive committed entries and their commit times. It is packed as a whole (`host/packing.ts`). */
 
 import { DecodeError, Reader, Writer } from '../../lib/bytes.ts';
+import { isFork } from '../../protocol/disk/index.ts';
 import type { Entry, EntryType, Index, Term } from '../../raft/index.ts';
 
 const FORMAT = 1;
+/** The same layout. Version 0.4.0 would merge a fork as an entry without effect, so it must not read such a chunk. */
+const FORMAT_WITH_FORKS = 3;
 /** Readers rely on this limit to find the chunk that contains an entry. */
 export const MAX_CHUNK_ENTRIES = 2048;
 export const ENTRY_TYPES: readonly EntryType[] = ['command', 'barrier', 'change'];
@@ -26,7 +29,8 @@ export interface Chunk {
 export function encodeChunk({ first, previousTerm, moments, entries }: Chunk): Uint8Array {
   const dataSize = entries.reduce((sum, { data }) => sum + data.length + 24, 0);
   const writer = new Writer(dataSize + 16 * moments.length + 40);
-  for (const value of [FORMAT, first, previousTerm, moments.length, entries.length]) writer.safeUint64(value);
+  const format = entries.some(({ type, data }) => type === 'command' && isFork(data)) ? FORMAT_WITH_FORKS : FORMAT;
+  for (const value of [format, first, previousTerm, moments.length, entries.length]) writer.safeUint64(value);
   for (const { index, ms } of moments) {
     writer.safeUint64(index);
     writer.safeUint64(ms);
@@ -44,7 +48,8 @@ export function encodeChunk({ first, previousTerm, moments, entries }: Chunk): U
 export function decodeChunk(bytes: Uint8Array): Chunk {
   const reader = new Reader(bytes);
   const format = reader.safeUint64('format');
-  if (format !== FORMAT) throw new DecodeError(`log chunk format ${format} requires a newer version of dqlite-node`, 0);
+  if (format !== FORMAT && format !== FORMAT_WITH_FORKS)
+    throw new DecodeError(`log chunk format ${format} requires a newer version of dqlite-node`, 0);
   const first = reader.safeUint64('first entry');
   const previousTerm = reader.safeUint64('term');
   const momentCount = countOf(reader, 16, 'commit times');

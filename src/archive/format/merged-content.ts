@@ -11,6 +11,7 @@ import {
   decodeIndex,
   entrySum,
   FIRST_DATABASE,
+  type Boundary,
   type CommitTable,
   type DatabaseIndex,
   type MergedIndex,
@@ -26,7 +27,7 @@ const PAGE_NUMBER_SIZE = 8;
 /** The state of one database during a pass over the entries. */
 interface DatabaseState {
   readonly name: Uint8Array;
-  readonly boundaries: ReadonlySet<Index>;
+  readonly boundaries: ReadonlyMap<Index, Boundary>;
   readonly cursors: Map<number, PageCursor>;
   envelope: Uint8Array;
 }
@@ -76,8 +77,12 @@ export class MergedContent {
       if (database === undefined) {
         if (step.entry.type === 'command') entries.push(step.entry);
       } else if (database.boundaries.has(index)) {
-        entries.push(...newestVersions(database, changed.get(database) ?? [], term), entryOf(step));
-        changed.delete(database);
+        // A fork also depends on the pages of its source.
+        for (const due of database.boundaries.get(index)!.source === undefined ? [database] : [...changed.keys()]) {
+          entries.push(...newestVersions(due, changed.get(due) ?? [], term));
+          changed.delete(due);
+        }
+        entries.push(entryOf(step));
       } else {
         advance(step);
         if (!changed.has(database)) changed.set(database, new Set());
@@ -125,7 +130,7 @@ export class MergedContent {
         if (database === number && blockOfPage.get(page) === block) cursors.set(page, new PageCursor(versions));
       }
     }
-    return { name, boundaries: new Set(boundaries.map(({ entry }) => entry)), cursors, envelope: new Uint8Array() };
+    return { name, boundaries: new Map(boundaries.map(one => [one.entry, one])), cursors, envelope: new Uint8Array() };
   }
 }
 

@@ -20,10 +20,12 @@ import {
 } from './varint.ts';
 
 const FORMAT = 2;
+/** Adds the source of each boundary. Only objects with a fork have this format, which version 0.4.0 rejects. */
+const FORMAT_WITH_FORKS = 3;
 
 /**
  * A command that does more than overwrite pages and grow its database: it may shrink or delete the database, or it is
- * part of a large transaction. Between two such commands, only the newest version of each page matters.
+ * a fork or part of a large transaction. Between two such commands, only the newest version of each page matters.
  */
 export interface Boundary {
   readonly entry: Index;
@@ -32,6 +34,8 @@ export interface Boundary {
   readonly isLast: boolean;
   /** The size in pages to which the transaction truncates the database, or 0 if this command does not set it. */
   readonly size: number;
+  /** Set for a fork: the name of the database that has all its pages except page 1. */
+  readonly source?: Uint8Array;
 }
 
 export interface DatabaseIndex {
@@ -88,7 +92,9 @@ export function termIn({ starts, values }: Terms, index: Index): Term | undefine
 
 export function encodeIndex(index: MergedIndex): Uint8Array {
   const writer = new Writer();
-  for (const value of [FORMAT, index.first, index.last, index.sum, index.lastSum]) writeVarint(writer, value);
+  const hasForks = index.databases.some(({ boundaries }) => boundaries.some(({ source }) => source !== undefined));
+  const format = hasForks ? FORMAT_WITH_FORKS : FORMAT;
+  for (const value of [format, index.first, index.last, index.sum, index.lastSum]) writeVarint(writer, value);
   writeSeries(writer, index.terms.starts);
   writeList(writer, index.terms.values);
   writeVarint(writer, index.commitsSize);
@@ -102,6 +108,7 @@ export function encodeIndex(index: MergedIndex): Uint8Array {
       boundaries.map(({ entry }) => entry),
     );
     writeList(writer, details);
+    if (hasForks) for (const { source = new Uint8Array() } of boundaries) writeBytes(writer, source);
     writeSeries(writer, pages);
     writeSeries(writer, blocks);
   }
@@ -111,7 +118,7 @@ export function encodeIndex(index: MergedIndex): Uint8Array {
 export function decodeIndex(bytes: Uint8Array): MergedIndex {
   const reader = new Reader(bytes);
   const format = readVarint(reader, 'format');
-  if (format !== FORMAT)
+  if (format !== FORMAT && format !== FORMAT_WITH_FORKS)
     throw new DecodeError(`merged object format ${format} requires a newer version of dqlite-node`, 0);
   return {
     first: readVarint(reader, 'first entry'),
@@ -121,18 +128,24 @@ export function decodeIndex(bytes: Uint8Array): MergedIndex {
     terms: { starts: readSeries(reader, 'term start indexes'), values: readList(reader, 'terms') },
     commitsSize: readVarint(reader, 'size of the commit table'),
     blockSizes: readList(reader, 'block sizes'),
-    databases: Array.from({ length: readCount(reader, 'databases') }, () => readDatabase(reader)),
+    databases: Array.from({ length: readCount(reader, 'databases') }, () => readDatabase(reader, format)),
   };
 }
 
-function readDatabase(reader: Reader): DatabaseIndex {
+function readDatabase(reader: Reader, format: number): DatabaseIndex {
   const name = readBytes(reader, 'database name');
   const entries = readSeries(reader, 'boundaries');
   const boundaries = readList(reader, 'boundaries').map((detail, i) => ({
     ...{ entry: entries[i] ?? 0, size: Math.floor(detail / 4) },
     ...{ isFirst: detail % 2 === 1, isLast: detail % 4 >= 2 },
+    ...(format === FORMAT_WITH_FORKS && readSource(reader)),
   }));
   return { name, boundaries, pages: readSeries(reader, 'pages'), blocks: readSeries(reader, 'blocks') };
+}
+
+function readSource(reader: Reader): Pick<Boundary, 'source'> {
+  const source = readBytes(reader, 'source of a fork');
+  return source.length === 0 ? {} : { source };
 }
 
 export function encodeCommits({ moments, kinds, counts, pages, rest }: CommitTable): Uint8Array {

@@ -2,6 +2,7 @@
 
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
+import { statedSize } from '../../pages/index.ts';
 import type { Index } from '../../raft/index.ts';
 import { commitTimes } from '../format/chunk.ts';
 import { framesOf } from '../format/merged-builder.ts';
@@ -127,7 +128,10 @@ async function commandsIn(reader: ArchiveReader, { object, first, last }: Slice,
     for (let entry = first; entry <= last; entry++) {
       const command = framesOf(entries[entry - object.first]!);
       if (command === undefined || !isSameName(command.name, name)) continue;
-      const pageNumbers = Array.from({ length: command.count }, (_, i) => command.pageNumber(i));
+      const pageNumbers =
+        command.source === undefined
+          ? Array.from({ length: command.count }, (_, i) => command.pageNumber(i))
+          : allPages(statedSize(command.pageData(0)));
       const { pagesBefore = 0, isLast = true } = command.part ?? {};
       commands.push({ entry, timeMs: timeOf(entry), pageNumbers, isFirst: pagesBefore === 0, isLast });
     }
@@ -145,11 +149,15 @@ async function commandsIn(reader: ArchiveReader, { object, first, last }: Slice,
     const start = offset;
     offset += counts[command++]!;
     if (entry < first || kind !== FIRST_DATABASE + number) continue;
-    const { isFirst = true, isLast = true } = boundaries.get(entry) ?? {};
-    commands.push({ entry, timeMs: timeOf(entry), pageNumbers: pages.slice(start, offset), isFirst, isLast });
+    const { isFirst = true, isLast = true, source, size } = boundaries.get(entry) ?? {};
+    const pageNumbers = source === undefined ? pages.slice(start, offset) : allPages(size);
+    commands.push({ entry, timeMs: timeOf(entry), pageNumbers, isFirst, isLast });
   }
   return commands;
 }
+
+/** A fork counts as a write of all its pages. */
+const allPages = (size = 1): number[] => Array.from({ length: size }, (_, i) => i + 1);
 
 export function isSameName(a: Uint8Array, b: Uint8Array): boolean {
   return a.length === b.length && a.every((byte, i) => byte === b[i]);

@@ -15,7 +15,7 @@ import type { Index, Term } from '../../raft/index.ts';
 import { BoundaryFinder } from '../format/boundaries.ts';
 import { termInChunk, type Chunk } from '../format/chunk.ts';
 import { checkedIndex } from '../format/merged-content.ts';
-import { termIn, type MergedIndex } from '../format/merged-index.ts';
+import { termIn, type Boundary, type MergedIndex } from '../format/merged-index.ts';
 import { decodeSnapshotIndex, slotCount } from '../format/snapshot.ts';
 import { checkedChunk, decoding } from '../jobs.ts';
 import type { ArchivedLog, Progress } from './archived-log.ts';
@@ -96,7 +96,8 @@ export class PageIndex {
       const place = this.#places.get(record);
       const entry = place < 0 ? this.#spooledEntries[~place]! : this.#blocks[place]!.slice.last;
       if (entry <= droppedAt) return 0;
-      if (place >= 0 || database.hasTakenEffect(entry)) return record;
+      if (place < 0 ? database.hasTakenEffect(entry) : this.#blocks[place]!.slice.first <= database.until)
+        return record;
     }
     return 0;
   }
@@ -180,11 +181,12 @@ export class PageIndex {
       this.#blocks.push({ number: this.#blocks.length, slice, path: object.path, offset, size });
       offset += size;
     }
-    for (const [position, { boundaries, pages, blocks }] of index.databases.entries()) {
+    const all = index.databases.flatMap(({ boundaries }, position) => boundaries.map(one => [one, position] as const));
+    for (const [boundary, position] of all.toSorted(([a], [b]) => a.entry - b.entry)) {
+      if (boundary.entry >= first && boundary.entry <= last) this.#addBoundary(slice.databases[position]!, boundary);
+    }
+    for (const [position, { pages, blocks }] of index.databases.entries()) {
       const database = slice.databases[position]!;
-      for (const boundary of boundaries) {
-        if (boundary.entry >= first && boundary.entry <= last) database.addBoundary(boundary);
-      }
       for (let i = 0; i < pages.length; i++) {
         const block = blocks[i] ?? -1;
         if (block < 0 || block >= index.blockSizes.length) throw new DecodeError(`page ${pages[i]} has no block`, 0);
@@ -201,17 +203,25 @@ export class PageIndex {
       const database = this.#database(command.name);
       if (!this.#finders.has(database)) this.#finders.set(database, new BoundaryFinder());
       const boundary = this.#finders.get(database)!.next(entry, command);
-      if (boundary !== undefined) database.addBoundary(boundary);
+      if (boundary !== undefined) this.#addBoundary(database, boundary);
       for (let i = 0; i < command.count; i++) {
         this.#addSpooled(database, command.pageNumber(i), command.pageData(i), entry, command.part === undefined);
       }
     }
   }
 
-  /** A version that `isFinal` has taken effect, so it can overwrite the previous one. */
+  #addBoundary(database: IndexedDatabase, boundary: Boundary): void {
+    const source = boundary.source && this.#database(boundary.source);
+    if (source !== undefined && source.lastSize === undefined) {
+      throw new DecodeError(`the source of the fork in entry ${boundary.entry} is missing`, 0);
+    }
+    database.addBoundary(boundary, source?.copyAt(boundary.entry));
+  }
+
+  /** A version that `isFinal` has taken effect, so it can overwrite the previous one, unless a fork needs that. */
   #addSpooled(database: IndexedDatabase, page: number, bytes: Uint8Array, entry: Index, isFinal: boolean): void {
     let slot = ~this.#places.get(database.newest.get(page));
-    if (isFinal && slot >= 0) this.#spool.write(slot, bytes);
+    if (isFinal && slot >= 0 && this.#spooledEntries[slot]! > database.copiedAt) this.#spool.write(slot, bytes);
     else {
       slot = this.#spool.add(bytes);
       this.#addRecord(database, page, ~slot);

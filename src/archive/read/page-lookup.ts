@@ -22,6 +22,8 @@ export interface PageSink {
 }
 
 interface Wanted {
+  /** The database whose page is wanted, and the one to search. They differ if the page comes from a fork. */
+  readonly target: IndexedDatabase;
   readonly database: IndexedDatabase;
   readonly page: number;
   /** The record to try next. */
@@ -36,7 +38,7 @@ export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], si
     for (let page = first; page < first + count; page++) {
       if (!sink.wants(key, page)) continue;
       if (database === undefined || page === LOCK_BYTE_PAGE) sink.put(key, page, undefined);
-      else pending.push({ database, page, record: index.find(database, page) });
+      else pending.push(locate(index, database, page));
     }
   }
   const inSnapshot: (Wanted & { readonly slot: number })[] = [];
@@ -44,22 +46,32 @@ export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], si
   while (pending.length > 0) {
     const inBlocks = new Map<MergedBlock, Wanted[]>();
     for (const wanted of pending) {
-      const { database, page, record } = wanted;
+      const { target, database, page, record } = wanted;
       const block = index.blockOf(record);
       if (block !== undefined) {
         if (inBlocks.get(block)?.push(wanted) === undefined) inBlocks.set(block, [wanted]);
       } else if (record !== 0) {
         index.readSpooled(record, image);
-        sink.put(database.key, page, image);
+        sink.put(target.key, page, image);
       } else {
         const slot = snapshotSlot(database, page);
-        if (slot === undefined) sink.put(database.key, page, undefined);
-        else inSnapshot.push({ database, page, record, slot });
+        if (slot === undefined) sink.put(target.key, page, undefined);
+        else inSnapshot.push({ ...wanted, slot });
       }
     }
     pending = await fromMerged(index, inBlocks, sink);
   }
   if (inSnapshot.length > 0) await fromSnapshot(index, inSnapshot, sink);
+}
+
+/** Returns the next record to try: the newest one, or the one before `tried`. Follows forks to their sources. */
+function locate(index: PageIndex, target: IndexedDatabase, page: number, tried?: Wanted): Wanted {
+  let database = tried?.database ?? target;
+  let record = index.find(database, page, tried?.record);
+  for (let origin; record === 0 && (origin = database.originOf(page)) !== undefined; database = origin) {
+    record = index.find(origin, page);
+  }
+  return { target, database, page, record };
 }
 
 const snapshotSlot = (database: IndexedDatabase, page: number): number | undefined =>
@@ -78,14 +90,15 @@ async function fromMerged(
       const database = block.slice.databases[versions.database];
       stored.set(database, (stored.get(database) ?? new Map<number, PageVersions>()).set(versions.page, versions));
     }
-    for (const { database, page, record } of inBlocks.get(block)!) {
-      const versions = stored.get(database)?.get(page);
+    for (const wanted of inBlocks.get(block)!) {
+      const { target, database, page } = wanted;
+      const versions = stored.get(database.live)?.get(page);
       if (versions === undefined) throw new DecodeError(`page ${page} is missing from its block`, 0);
-      stored.get(database)!.delete(page);
       const image = newestImage(block, database, versions);
-      if (image !== undefined) sink.put(database.key, page, image);
-      else older.push({ database, page, record: index.find(database, page, record) });
+      if (image !== undefined) sink.put(target.key, page, image);
+      else older.push(locate(index, target, page, wanted));
     }
+    for (const { database, page } of inBlocks.get(block)!) stored.get(database)?.delete(page);
     for (const [database, pages] of stored) {
       if (database === undefined) continue;
       for (const [page, versions] of pages) {
@@ -130,14 +143,14 @@ function fromSnapshot(
   sink: PageSink,
 ): Promise<void> {
   return index.snapshot!.read(wanted, (items, pageIn) => {
-    for (const { database, page, slot } of items) sink.put(database.key, page, pageIn(slot));
-    const { database, page: known, slot: knownSlot } = items[0]!;
+    for (const { target, page, slot } of items) sink.put(target.key, page, pageIn(slot));
+    const { target, database, page: known, slot: knownSlot } = items[0]!;
     for (const step of [-1, 1]) {
       for (let distance = step; pageIn(knownSlot + distance) !== undefined; distance += step) {
         const [page, slot] = [known + distance, knownSlot + distance];
-        if (page === LOCK_BYTE_PAGE || snapshotSlot(database, page) !== slot || !sink.wants(database.key, page))
-          continue;
-        if (index.find(database, page) === 0) sink.put(database.key, page, pageIn(slot));
+        if (page === LOCK_BYTE_PAGE || snapshotSlot(database, page) !== slot || !sink.wants(target.key, page)) continue;
+        const found = locate(index, target, page);
+        if (found.record === 0 && found.database === database) sink.put(target.key, page, pageIn(slot));
       }
     }
   });

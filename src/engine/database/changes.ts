@@ -3,7 +3,7 @@
  * still be undone. It is *committed* when a quorum has stored it. Whoever needs to know listens here.
  */
 
-import type { Batch, PageStore, StoredChange, StoredVersion, WriteSet } from '../../pages/index.ts';
+import type { Batch, PageStore, StoredChange, StoredVersion, VersionPages, WriteSet } from '../../pages/index.ts';
 
 /** The step from one committed version to the next. The listener can read both until it returns. */
 export interface CommittedChange {
@@ -60,6 +60,11 @@ export class Changes {
   /** Publishes and commits pages from the log or from a snapshot. Returns them as a batch. */
   apply(change: WriteSet | StoredChange): Batch {
     return this.#committing(() => this.#store.apply(change));
+  }
+
+  /** Like `apply`, for a fork. */
+  applyCopy(source: VersionPages, firstPage: Uint8Array): Batch {
+    return this.#committing(() => this.#store.applyCopy(source, firstPage));
   }
 
   /** Does what `PageStore.evict` does. */

@@ -15,6 +15,7 @@ import {
   writeDeletion,
   type Batch,
   type StoredChange,
+  type VersionPages,
   type WriteSet,
 } from '../../pages/index.ts';
 import type { Sqlite, SqliteError } from '../../sqlite/index.ts';
@@ -355,6 +356,13 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.dropParts();
     this.#dropShared();
     this.changes.apply(content);
+  }
+
+  /** Like `replace`, for a fork. */
+  replaceByCopy(source: VersionPages, firstPage: Uint8Array): Obstacle {
+    this.dropParts();
+    this.#dropShared();
+    return this.changes.applyCopy(source, firstPage).shrinks ? 'shrink' : 'fork';
   }
 
   /**

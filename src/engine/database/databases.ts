@@ -4,7 +4,7 @@
  */
 
 import { PAGE_SIZE, type PagePool, type StoredChange, type StoredDatabase } from '../../pages/index.ts';
-import type { StoredVersion } from '../../pages/index.ts';
+import type { StoredVersion, VersionPages } from '../../pages/index.ts';
 import { pageFileError } from '../../sqlite/index.ts';
 import { bytesKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
@@ -64,6 +64,13 @@ export class Databases {
     for (const [key, { store }] of this.#active) bases.push([key, store.baseAt(store.committed)]);
     for (const [key, { stored }] of this.#dormant) bases.push([key, stored]);
     return bases;
+  }
+
+  /** Returns where the committed pages of a database are, without waking it; undefined if there is no database. */
+  pagesOf(key: string): VersionPages | undefined {
+    const store = this.#active.get(key)?.store;
+    const stored = this.#dormant.get(key)?.stored;
+    return store?.pagesAt(store.committed) ?? (stored && { size: stored.size, images: new Map(), stored });
   }
 
   /** Returns a database, or undefined if it does not exist. Throws SqliteError if the page file cannot be read. */

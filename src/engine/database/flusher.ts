@@ -47,12 +47,18 @@ export class Flusher {
     this.#engine = engine;
   }
 
+  /** How much memory changed pages may take before they are flushed. */
+  get maxBytes(): number {
+    const { options } = this.#engine;
+    // A small cache means that memory is scarce.
+    return Math.min(SLACK * options.flushBytes, Math.max(2 * bufferBytesOf(options), options.cacheBytes));
+  }
+
   /** Must be called after each commit. */
   consider(): void {
+    const { maxBytes } = this;
     const { pool, options } = this.#engine;
     const { used } = pool.slabs;
-    // A small cache means that memory is scarce.
-    const maxBytes = Math.min(SLACK * options.flushBytes, Math.max(2 * bufferBytesOf(options), options.cacheBytes));
     this.#floor = Math.min(this.#floor, used);
     if (Math.min(used - this.#floor, pool.databasePages) * PAGE_SIZE <= maxBytes) return;
     if (pool.databasePages * PAGE_SIZE <= Math.min(MIN_BYTES, SLACK * options.flushBytes)) return;

@@ -117,6 +117,15 @@ export class Proposer {
     return own;
   }
 
+  /** Returns the version that a database will have when all proposed entries are committed. */
+  proposedVersionOf(database: ReplicatedDatabase): number {
+    let version = database.store.committed;
+    for (const proposal of this.#proposals) {
+      if (proposal.database === database && isLast(proposal.piece)) version = proposal.piece.batch.version;
+    }
+    return version;
+  }
+
   answerSent(): void {
     this.#otherAnswers++;
   }

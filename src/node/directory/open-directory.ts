@@ -6,7 +6,7 @@
 import { FileError, type Connection, type ConnectionHandlers, type Host, type Logger } from '../../host/index.ts';
 import { uint32At } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
-import { bufferBytesOf, Engine, isPart, warmUp, type EngineOptions } from '../../engine/index.ts';
+import { bufferBytesOf, Engine, isFork, isPart, warmUp, type EngineOptions } from '../../engine/index.ts';
 import { Log, type PageStorage, type Restore, UNFINISHED } from '../../log/index.ts';
 import { Raft } from '../../raft/index.ts';
 import { newClusterId } from '../../replica/index.ts';
@@ -162,7 +162,7 @@ async function loadCore({ options, host, logger, log, idFile, info }: Opened, li
   const mayOweLease = idFile.note(LEASES) !== NO_LEASES;
   if (leases && !mayOweLease) await idFile.write(self, { [LEASES]: undefined });
   return new Raft(
-    { ...self, ...timingOf(options), leases, mayOweLease, isPart, maxCacheBytes, seed: seedOf(host) },
+    { ...self, ...timingOf(options), leases, mayOweLease, isPart, isFork, maxCacheBytes, seed: seedOf(host) },
     state,
   );
 }

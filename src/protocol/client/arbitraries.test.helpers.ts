@@ -103,6 +103,7 @@ export const request: fc.Arbitrary<Request> = fc.oneof(
   }),
   message('follow', { name: textBytes, maxBytes: word }),
   message('session', { options: word, lastInsertId: int64, changes: word }),
+  message('fork', { name: textBytes, source: textBytes }),
   message('tag', { writer: uint64, sequence: word }),
   message('outcome', { writer: uint64, sequence: word, since: word }),
   message('watch', { name: textBytes, notBefore: word, json: text }),

@@ -61,6 +61,8 @@ export const requestType = {
   /** These two only in dqlite-node, for servers that have granted the feature `watch`. */
   watch: 253,
   retain: 254,
+  /** Only in dqlite-node, for servers that have granted the feature `forks`. */
+  fork: 239,
 } as const;
 
 export type RequestKind = keyof typeof requestType;
@@ -101,6 +103,8 @@ export const feature = {
   receipts: 4096,
   /** The server answers WATCH and RETAIN. */
   watch: 8192,
+  /** The server answers FORK. */
+  forks: 16_384,
 } as const;
 
 /** The options of an UPLOAD request, as bits. */

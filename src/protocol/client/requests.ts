@@ -75,6 +75,8 @@ const requestFields = {
   watch: { name: 'textBytes', notBefore: 'word', json: 'text' },
   /** Asks a member to retain recent versions of databases. `json`: their names as byte strings. */
   retain: { json: 'text' },
+  /** Makes the empty database `name` a copy of the current state of `source`. */
+  fork: { name: 'textBytes', source: 'textBytes' },
 } as const;
 
 export type Request = { [Kind in RequestKind]: MessageOf<Kind, (typeof requestFields)[Kind]> }[RequestKind];

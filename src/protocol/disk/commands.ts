@@ -13,9 +13,10 @@ const FORMAT = 1;
 
 /**
  * `part` is dqlite-node's own. It is not FRAMES with is_commit 0, because C dqlite 1.11.1 would gather the parts of all
- * databases in one buffer and write them into the wrong one. It refuses an unknown type instead.
+ * databases in one buffer and write them into the wrong one. It refuses an unknown type instead. `fork` is
+ * dqlite-node's own too.
  */
-const commandType = { open: 1, frames: 2, undo: 3, checkpoint: 4, part: 0xd7 } as const;
+const commandType = { open: 1, frames: 2, undo: 3, checkpoint: 4, part: 0xd7, fork: 0xd8 } as const;
 
 const PAGE_SIZE = 4096;
 
@@ -62,7 +63,7 @@ export interface Part {
  */
 export class PartialFramesError extends DecodeError {}
 
-/** A decoded FRAMES command, or a part of a large transaction. It refers to the entry's data. */
+/** A decoded FRAMES command, a part of a large transaction, or a fork. It refers to the entry's data. */
 export class FramesCommand implements PageImages {
   readonly kind = 'frames';
   /** The name of the database, as clients send it. */
@@ -75,13 +76,16 @@ export class FramesCommand implements PageImages {
   /** Undefined if the command is a whole transaction. */
   readonly part: Part | undefined;
   readonly receipts: readonly Receipt[];
+  /** Set for a fork. It has only page 1, and all other pages are copied from the database with this name. */
+  readonly source: Uint8Array | undefined;
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   readonly #numbersOffset: number;
   readonly #pagesOffset: number;
 
   /** `reader` must be at the end of the command header. */
-  constructor(reader: Reader, isPart: boolean) {
+  constructor(reader: Reader, type: number) {
+    const isPart = type === commandType.part;
     this.name = reader.textBytes('database name');
     if (this.name.length > NAME_SIZE_MAX)
       throw new DecodeError(`database name is too long (${this.name.length} bytes)`, 8);
@@ -100,6 +104,7 @@ export class FramesCommand implements PageImages {
     this.#view = new DataView(reader.bytes.buffer, reader.bytes.byteOffset, reader.bytes.byteLength);
     this.#numbersOffset = reader.skip(this.count * PAGE_NUMBER_SIZE, 'page numbers');
     this.#pagesOffset = reader.skip(this.count * PAGE_SIZE, 'pages');
+    this.source = type === commandType.fork ? reader.textBytes('source name') : undefined;
     this.receipts = decodeReceipts(reader);
     for (let index = 0; index < this.count; index++) {
       const offset = this.#numbersOffset + index * PAGE_NUMBER_SIZE;
@@ -108,6 +113,9 @@ export class FramesCommand implements PageImages {
       if (!isNumber) throw new DecodeError('page number out of range', offset);
       if (number > this.lastPage) this.lastPage = number;
       if (number === 1) this.firstPageIndex = index;
+    }
+    if (this.source !== undefined && (this.count !== 1 || this.firstPageIndex !== 0)) {
+      throw new DecodeError('a fork must have page 1 and no other page', this.#numbersOffset);
     }
   }
 
@@ -142,7 +150,8 @@ export function decodeCommand(bytes: Uint8Array): Command {
       return { kind: 'open', name: reader.textBytes('database name') };
     case commandType.frames:
     case commandType.part:
-      return new FramesCommand(reader, type === commandType.part);
+    case commandType.fork:
+      return new FramesCommand(reader, type);
     case commandType.undo:
       return { kind: 'undo', transactionId: reader.uint64('transaction id') };
     case commandType.checkpoint:
@@ -155,6 +164,11 @@ export function decodeCommand(bytes: Uint8Array): Command {
 /** Returns whether a command is a part of a large transaction. C dqlite cannot apply it. */
 export function isPart(command: Uint8Array): boolean {
   return command[0] === FORMAT && command[1] === commandType.part;
+}
+
+/** Returns whether a command is a fork. C dqlite and earlier versions cannot apply it. */
+export function isFork(command: Uint8Array): boolean {
+  return command[0] === FORMAT && command[1] === commandType.fork;
 }
 
 /** Returns the size of a FRAMES command in bytes, a multiple of 8. */
@@ -200,6 +214,16 @@ export function writeFrames(
     view.setUint32(numbersOffset + index * PAGE_NUMBER_SIZE + 4, 0, true);
     target.set(data, pagesOffset + index * PAGE_SIZE);
   }
+}
+
+/** Returns the command that makes database `name` a copy of `source`, with another page 1. */
+export function encodeFork(name: Uint8Array, source: Uint8Array, firstPage: Uint8Array): Uint8Array {
+  const size = framesSize(name, 1);
+  const command = new Uint8Array(size + pad8(source.length + 1));
+  writeFrames(command, 0, name, { count: 1, pageNumber: () => 1, pageData: () => firstPage });
+  command[1] = commandType.fork;
+  command.set(source, size);
+  return command;
 }
 
 export function encodeCheckpoint(name: Uint8Array): Uint8Array {

@@ -7,7 +7,9 @@ export {
   type PageImages,
   type Part,
   decodeCommand,
+  encodeFork,
   framesSize,
+  isFork,
   isPart,
   writeFrames,
 } from './commands.ts';

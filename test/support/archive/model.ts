@@ -8,6 +8,7 @@ import { encodeCheckpoint } from '../../../src/protocol/disk/commands.ts';
 import {
   decodeCommand,
   encodeDatabaseHeader,
+  encodeFork,
   encodeSnapshotHeader,
   framesSize,
   writeFrames,
@@ -54,7 +55,7 @@ export class Model implements SnapshotSink {
     const written = [...((command.part?.pagesBefore ?? 0) > 0 ? this.parts.get(name)! : []), ...own];
     this.parts.delete(name);
     if (command.part?.isLast === false) return void this.parts.set(name, written);
-    const pages = [...(this.databases.get(name) ?? [])];
+    const pages = [...(this.databases.get(decodeUtf8(command.source ?? command.name)) ?? [])];
     for (const [number, image] of written) pages[number - 1] = image;
     const size = written.some(([number]) => number === 1) ? sizeIn(pages[0]!) : pages.length;
     if (size === 0) this.databases.delete(name);
@@ -102,6 +103,8 @@ const MAX_PAGES = 12;
 /** Mostly small changes. `oddities` is the share of transactions that resize, delete, or travel in parts. */
 export class Workload {
   readonly model: Model = new Model();
+  /** The share of transactions that are forks. */
+  forks = 0;
   readonly #random: SeededRandom;
   readonly #oddities: number;
   /** Parts that are still to come. A new term abandons them. */
@@ -124,6 +127,11 @@ export class Workload {
     const name = random.pick(DATABASES);
     // Another transaction of the same database abandons the parts too.
     if (this.model.parts.has(name)) this.#queue = [];
+    const source = this.forks > 0 && random.chance(this.forks) ? random.pick(DATABASES) : name;
+    const copied = source === name ? undefined : this.model.databases.get(source);
+    if (copied !== undefined) {
+      return { term, type: 'command', data: encodeFork(encodeUtf8(name), encodeUtf8(source), copied[0]!) };
+    }
     const pages = this.model.databases.get(name) ?? [];
     const edited = (number: number): readonly [number, Uint8Array] => {
       const image = new Uint8Array(pages[number - 1] ?? ZEROS);

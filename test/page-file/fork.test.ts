@@ -1,0 +1,88 @@
+/** Forks that share the pages of their source. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { forkInstantly } from '../../src/admin/index.ts';
+import { SQLITE_CANTOPEN, SQLITE_FULL } from '../../src/lib/sqlite-codes.ts';
+import { PAGE_SIZE } from '../../src/pages/index.ts';
+import { IDLE_MS, insertRows, PagedWorld } from './paged-world.ts';
+
+const ROWS = 600;
+const COUNT = 'SELECT count(*) FROM t';
+
+function fork(world: PagedWorld, source: string, database: string): Promise<number | undefined> {
+  const servers = world.nodes.map(({ address }) => address);
+  return world.answered(forkInstantly(source, { host: world.clientHost, servers, database }), 'the fork');
+}
+
+test('a fork shares the pages of its source, and both then change independently', () =>
+  PagedWorld.run(3, async world => {
+    await world.fill('a', ROWS);
+    await world.replaceSnapshots();
+    await world.exec('a', "UPDATE t SET body = 'before' WHERE id = 1");
+    const early = await world.connect('b');
+    assert.deepEqual(await early.query('SELECT name FROM sqlite_schema'), []);
+    assert.ok((await fork(world, 'a', 'b'))! > 0);
+    assert.deepEqual(await early.query('SELECT body FROM t WHERE id = 1'), [['before']]);
+    early.close();
+    await world.exec('b', 'DELETE FROM t WHERE id = 2');
+    await world.replaceSnapshots();
+    for (const node of world.nodes) assert.ok(node.file().size < 1.5 * ROWS * PAGE_SIZE);
+    assert.equal(await world.query('a', COUNT), BigInt(ROWS));
+    await world.exec('a', "UPDATE t SET body = 'after'", 'VACUUM');
+    await world.replaceSnapshots();
+    await world.sleep(IDLE_MS);
+    for (const node of world.nodes) node.cutPower();
+    await Promise.all(world.nodes.map(node => node.start()));
+    assert.equal(await world.query('b', 'PRAGMA integrity_check'), 'ok');
+    assert.equal(await world.query('b', "SELECT count(*) FROM t WHERE body LIKE 'row-%'"), BigInt(ROWS - 2));
+    await world.converged('b');
+  }));
+
+test('a member that was down applies a fork of a dormant database, and the writes to it', () =>
+  PagedWorld.run(
+    3,
+    async world => {
+      await world.fill('a', 40);
+      await world.replaceSnapshots();
+      await world.sleep(IDLE_MS);
+      const behind = world.follower;
+      await behind.stop();
+      await fork(world, 'a', 'b');
+      await world.exec('b', insertRows(41, 42));
+      await fork(world, 'b', 'c');
+      await behind.start();
+      await world.converged('c');
+      assert.equal(await world.query('c', COUNT), 42n);
+    },
+    { snapshotTrailing: 1000 },
+  ));
+
+test('a fork has the committed state of its source, and waits for the write lock of its target', () =>
+  PagedWorld.run(1, async world => {
+    await world.fill('a', 3);
+    const [writer, holder] = [await world.connect('a'), await world.connect('b')];
+    await writer.exec(`BEGIN; ${insertRows(4, 5)}`);
+    await holder.exec('BEGIN; CREATE TABLE mine (a)');
+    const [waiting, free] = [fork(world, 'a', 'b'), fork(world, 'a', 'c')];
+    assert.ok((await free)! > 0);
+    await holder.exec('COMMIT');
+    assert.equal(await waiting, undefined, 'the target is no longer empty');
+    await writer.exec('COMMIT');
+    assert.equal(await world.query('c', COUNT), 3n);
+    assert.equal(await world.query('b', 'SELECT group_concat(name) FROM sqlite_schema'), 'mine');
+  }));
+
+test('a fork of a missing database, or beyond the size limit, fails', () =>
+  PagedWorld.run(
+    1,
+    async world => {
+      await world.fill('a', 40);
+      await assert.rejects(fork(world, 'missing', 'b'), { sqliteCode: SQLITE_CANTOPEN, message: /does not exist/ });
+      await assert.rejects(fork(world, 'a', ':memory:'), { sqliteCode: SQLITE_CANTOPEN });
+      const outcomes = await Promise.allSettled([fork(world, 'a', 'b'), fork(world, 'a', 'c')]);
+      const codes = outcomes.map(outcome => (outcome.status === 'rejected' ? outcome.reason.sqliteCode : 0));
+      assert.deepEqual(new Set(codes), new Set([0, SQLITE_FULL]));
+    },
+    { engine: { maxDatabaseBytes: 100 * PAGE_SIZE } },
+  ));
