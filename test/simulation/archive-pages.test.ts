@@ -139,6 +139,7 @@ test('a fork keeps the pages that its source had, and the objects with it have a
   await world.run(async () => {
     write(world, 'large', 60, upTo(60));
     await world.sleep(25 * HOUR_MS);
+    const start = world.lastIndex;
     write(world, 'large', 60, [29, 31]);
     const data = encodeFork(encodeUtf8('copy'), encodeUtf8('large'), headerPage(60));
     world.workload.model.apply({ term: world.term, type: 'command', data });
@@ -151,6 +152,16 @@ test('a fork keeps the pages that its source had, and the objects with it have a
     for (const pauseMs of [0, 10 * MINUTE_MS]) {
       await world.sleep(pauseMs);
       await world.assertRestores(world.checkpoint());
+      const steps: unknown[] = [];
+      for await (const step of (await world.open()).stepsAfter(start, 'copy', SPOOL)) {
+        if (step.after.page(29) === undefined) await step.fetch();
+        assert.deepEqual(step.after.page(29), world.workload.model.databases.get('copy')![28]);
+        steps.push([step.before.size, step.changed.size]);
+      }
+      assert.deepEqual(steps, [
+        [0, 60],
+        [60, 2],
+      ]);
       const cache = new PageCache(await PageReader.open(await (await world.open()).logsAt(undefined), SPOOL));
       await cache.open(['large', 'copy']);
       const image = new Uint8Array(PAGE_SIZE);

@@ -1,5 +1,6 @@
 /** Later versions of a database, as the pages that commits have written over an earlier version. */
 
+import { DqliteError } from '../../lib/errors.ts';
 import { IntTable } from '../../lib/int-table.ts';
 import { PAGE_SIZE, sizeField, statedSize } from '../../pages/index.ts';
 import type { FramesCommand } from '../../protocol/disk/index.ts';
@@ -27,6 +28,28 @@ export interface VersionPair {
   readonly changed: ChangedPages;
   /** Fetches the page that `before` or `after` could not return. Rejects with DqliteError. */
   fetch(): Promise<void>;
+}
+
+/** Returns a pair of unrelated versions, in which every page counts as changed. */
+export function wholePair(before: VersionPages, after: VersionPages): VersionPair {
+  let fetch = (): Promise<void> => Promise.resolve();
+  const watched = (version: VersionPages): VersionPages => ({
+    ...version,
+    page: page => {
+      const bytes = version.page(page);
+      if (bytes === undefined) fetch = () => version.fetch(page);
+      return bytes;
+    },
+  });
+  const { size } = after;
+  const changed = {
+    size,
+    has: (page: number) => page <= size,
+    *[Symbol.iterator]() {
+      for (let page = 1; page <= size; page++) yield page;
+    },
+  };
+  return { before: watched(before), after: watched(after), changed, fetch: () => fetch() };
 }
 
 /** Maps page numbers to slots of the spool, in 8 bytes per page. */
@@ -99,6 +122,11 @@ export class PageOverlay {
   /** Stages a command, following the rules of `Database.apply`. Returns whether it completes its transaction. */
   add(command: FramesCommand): boolean {
     const { part, count, lastPage, firstPageIndex } = command;
+    if (command.source !== undefined) {
+      throw new DqliteError('CONFIGURATION', 'the database was created by a fork after this restore point', {
+        hint: 'choose a restore point after the fork',
+      });
+    }
     if ((part?.pagesBefore ?? 0) === 0) this.discard();
     for (let i = 0; i < count; i++) this.stage(command.pageNumber(i), command.pageData(i));
     this.#stagedSize = Math.max(this.#stagedSize, lastPage);

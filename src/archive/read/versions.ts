@@ -12,7 +12,7 @@ import { ArchivedLog } from './archived-log.ts';
 import type { Slice } from './chain.ts';
 import { isSameName, startOfTransaction } from './changes.ts';
 import { PageCache } from './page-cache.ts';
-import { PageOverlay, type VersionPair } from './page-overlay.ts';
+import { PageOverlay, wholePair, type VersionPair } from './page-overlay.ts';
 import { PageReader } from './page-reader.ts';
 import type { SpoolOptions } from './page-spool.ts';
 import { prefetched } from './prefetch.ts';
@@ -53,23 +53,52 @@ export async function* stepsOf(
   spool: SpoolOptions,
 ): AsyncGenerator<VersionStep> {
   const key = String.fromCharCode(...encodeUtf8(log.database));
-  const pages = await PageReader.open(base, spool);
-  const cache = new PageCache(pages);
-  let overlay: PageOverlay | undefined;
+  let walk = await openWalk(base, key, spool);
   try {
-    overlay = new PageOverlay(await cache.version(key), spool);
     for await (const batch of batchesOf(log, false)) {
-      cache.trim(MAX_CACHE_BYTES);
+      walk.cache.trim(MAX_CACHE_BYTES);
       const written = batch.flatMap(({ command }) => pageNumbersOf(command));
-      await cache.fetchPages(key, new Set(written.filter(page => !overlay!.covers(page))));
+      await walk.cache.fetchPages(key, new Set(written.filter(page => !walk.overlay.covers(page))));
       for (const { entry, timeMs, command } of batch) {
-        if (!overlay.add(command)) continue;
-        yield { ...overlay.step, entry, timeMs };
-        overlay.commit();
+        if (command.source !== undefined) {
+          // A fork does not contain its pages, so continue from the restore point after it.
+          const earlier = walk;
+          walk = await openWalk(
+            [...base, await ArchivedLog.after(log.reader, log.timeline, log.after, entry)],
+            key,
+            spool,
+          );
+          try {
+            yield { ...wholePair(earlier.overlay.total.after, walk.overlay.total.after), entry, timeMs };
+          } finally {
+            earlier.close();
+          }
+        } else if (walk.overlay.add(command)) {
+          yield { ...walk.overlay.step, entry, timeMs };
+          walk.overlay.commit();
+        }
       }
     }
   } finally {
-    for (const part of [overlay, cache, pages]) part?.close();
+    walk.close();
+  }
+}
+
+async function openWalk(
+  logs: readonly ArchivedLog[],
+  key: string,
+  spool: SpoolOptions,
+): Promise<{ readonly cache: PageCache; readonly overlay: PageOverlay; close(): void }> {
+  const pages = await PageReader.open(logs, spool);
+  const cache = new PageCache(pages);
+  let overlay: PageOverlay | undefined;
+  const close = (): void => [overlay, cache, pages].forEach(part => part?.close());
+  try {
+    overlay = new PageOverlay(await cache.version(key), spool);
+    return { cache, overlay, close };
+  } catch (error) {
+    close();
+    throw error;
   }
 }
 
