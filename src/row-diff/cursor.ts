@@ -15,7 +15,7 @@ function stepsOf({ isLeaf, hasRowids, count }: TreePage): number {
   return hasRowids ? count + 1 : 2 * count + 1;
 }
 
-export class Cursor {
+export class TreeCursor {
   readonly file: DatabaseFile;
   /** The root page of a subtree, a row, or undefined at the end of the tree. */
   item: number | Cell | undefined;

@@ -4,7 +4,7 @@
  */
 
 import { findAffected, type Affected } from './affected.ts';
-import { Cursor } from './cursor.ts';
+import { TreeCursor } from './cursor.ts';
 import { DatabaseFile, isSameBytes, isSameCell, rowidOf, type Cell } from './file.ts';
 import { PageHints } from './hints.ts';
 import { compareKeys, isKnownOrder, readKey } from './record.ts';
@@ -23,7 +23,7 @@ export interface DiffOptions {
 type Changes = Generator<RowChange | undefined, void, void>;
 
 /** One version of a table. */
-class Side extends Cursor {
+class Side extends TreeCursor {
   readonly table: Table;
 
   constructor(file: DatabaseFile, table: Table) {

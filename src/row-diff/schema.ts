@@ -1,7 +1,7 @@
 /** Reads the tables of a database from its `sqlite_schema`. */
 
 import { readUint32 } from '../pages/index.ts';
-import { Cursor } from './cursor.ts';
+import { TreeCursor } from './cursor.ts';
 import { DatabaseFile } from './file.ts';
 import { layoutOf, type Layout } from './layout.ts';
 import { decodeRecord, valueOf } from './record.ts';
@@ -48,7 +48,7 @@ export function* readSchema(view: PageView, earlier?: Schema): Paused<Schema> {
   if (view.size === 0) return EMPTY.schema;
   const file = yield* DatabaseFile.open(view);
   const rows: { name: string; root: number; sql: string }[] = [];
-  for (const cursor = new Cursor(file, 1, true); cursor.item !== undefined;) {
+  for (const cursor = new TreeCursor(file, 1, true); cursor.item !== undefined;) {
     if (typeof cursor.item === 'number') {
       yield* cursor.enter();
       continue;
