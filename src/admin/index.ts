@@ -16,6 +16,7 @@ export {
 export { entryRows, openStep, type EntryRow, type OpenedStep } from './history/entry-rows.ts';
 export { historyOf, type HistoryEntry, type HistoryFilter, type TableCounts } from './history/history.ts';
 export { firstRows, plainValue } from './restore/first-rows.ts';
+export { StepDiffer } from './history/step-differ.ts';
 export { checkForkTarget, fork, forkInstantly } from './restore/fork.ts';
 export { checkOutput } from './output-file.ts';
 export { inspectRecoverable, recover, type Recoverable } from './directory/recover.ts';

@@ -17,6 +17,7 @@ Run a cluster:
 
 Work with databases:
   dqlite-node sql        open an SQL shell, or run SQL from an argument or a script
+  dqlite-node watch      print the rows that each commit changes, as they happen
   dqlite-node migrate    apply schema migrations from a directory
   dqlite-node import     load an SQLite file into a database
   dqlite-node export     save a database as an SQLite file
@@ -52,6 +53,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<Command>>> = {
   found: () => bootstrapAs('found'),
   demo: () => import('./demo.ts'),
   sql: () => import('./sql.ts'),
+  watch: () => import('./watch.ts'),
   status: () => import('./status.ts'),
   cluster: () => import('./cluster.ts'),
   inspect: () => import('./inspect.ts'),

@@ -14,6 +14,7 @@ import { pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { countsText, timeOf } from './changes.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
 import { momentOption } from './moment.ts';
+import { printed } from './printed.ts';
 import { namedWords, numberOption, readArguments, UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node history -s <host:port,...> <database> [--table <name>] [--since <time>] [--min-rows <n>]
@@ -118,11 +119,6 @@ async function showRows(
   } finally {
     await opened.close();
   }
-}
-
-/** Waits for a slow reader. Resolves with false once the reader is gone, as after `| head`. */
-function printed(line: string): Promise<boolean> {
-  return new Promise(resolve => process.stdout.write(`${line}\n`, error => resolve(!error)));
 }
 
 function rowText({ table, kind, key, before = {}, after = {} }: EntryRow): string {

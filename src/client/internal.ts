@@ -12,7 +12,7 @@ export { askReport } from './admin/report.ts';
 export { LeaderAccess } from './transport/leader-access.ts';
 export { Plan, Plans } from './query/plan.ts';
 export { openBatches } from './query/row-batches.ts';
-export { STORED_ROWS } from './values/row-decoder.ts';
+export { AS_STORED, STORED_ROWS } from './values/row-decoder.ts';
 export {
   askOutcome,
   hasReceipts,

@@ -8,6 +8,7 @@ import { PAGE_SIZE } from '../pages/index.ts';
 import { Comparisons } from './comparison.ts';
 import { RecentVersions, type HistoryOwner } from './history.ts';
 import type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
+import { MAX_REPLAYS } from './replay.ts';
 import { Subscription, type SubscriptionOwner } from './subscription.ts';
 import { TimeSlice } from './time-slice.ts';
 import { WatchedDatabase } from './watched-database.ts';
@@ -35,6 +36,9 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   readonly #ready = new Set<Subscription>();
   /** The subscriptions that wait for this node to catch up. */
   readonly #early = new Set<Subscription>();
+  readonly #replayQueue = new Set<Subscription>();
+  #replays = 0;
+  #lastReplayId = 0;
   #isScheduled = false;
   #timer: Timer | undefined = undefined;
   #stopObserving: (() => void) | undefined = undefined;
@@ -125,8 +129,20 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.#early.add(subscription);
   }
 
+  beginReplay(subscription: Subscription): number | undefined {
+    if (this.#replays >= MAX_REPLAYS) return void this.#replayQueue.add(subscription);
+    this.#replayQueue.delete(subscription);
+    this.#replays++;
+    return ++this.#lastReplayId;
+  }
+
+  endReplay(): void {
+    this.#replays--;
+    for (const subscription of this.#replayQueue) subscription.wake();
+  }
+
   closed(subscription: Subscription): void {
-    for (const set of [this.#subscriptions, this.#ready, this.#early]) set.delete(subscription);
+    for (const set of [this.#subscriptions, this.#ready, this.#early, this.#replayQueue]) set.delete(subscription);
     if (this.#subscriptions.size > 0) return;
     this.#readerGone?.();
     this.#readerGone = undefined;
@@ -230,6 +246,6 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     for (const { history } of this.#databases.values()) history.close();
     this.#databases.clear();
     this.#rest();
-    void this.node.askToRetain([]);
+    this.node.close();
   }
 }

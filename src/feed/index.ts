@@ -5,3 +5,6 @@ export { Feeds } from './feeds.ts';
 export type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
 export type { Subscription } from './subscription.ts';
 export type { Table, Value } from '../row-diff/index.ts';
+export { partsOf } from './parts.ts';
+export { MAX_REPLAYS, type ArchivedPart, type ReplayBatch } from './replay.ts';
+export { TableFilter } from './table-filter.ts';

@@ -2,8 +2,9 @@
 
 import type { Engine, SqliteError } from '../engine/index.ts';
 import type { Clock } from '../host/types.ts';
-import type { FeedOptions } from '../lib/feed-position.ts';
+import { formatPosition, type FeedOptions, type PartPosition } from '../lib/feed-position.ts';
 import type { FeedEvent } from './events.ts';
+import type { ReadArchive } from './replay.ts';
 
 export interface FeedNode {
   readonly engine: Engine;
@@ -11,6 +12,10 @@ export interface FeedNode {
   readonly electionTimeoutMs: number;
   clusterId(): string | undefined;
   appliedIndex(): number;
+  /** Returns undefined if the entry is not in this node's log. */
+  termAt(index: number): number | undefined;
+  /** Undefined without an archive. */
+  readonly readArchive: ReadArchive | undefined;
   /** Calls `listener` whenever entries were applied, until the returned function is called. */
   whenApplied(listener: () => void): () => void;
   /** The highest commit index that the leader has reported, or undefined if this node has no leader. */
@@ -24,7 +29,11 @@ export interface FeedNode {
    * short wait. Never rejects.
    */
   askToRetain(keys: readonly string[]): Promise<void>;
+  close(): void;
 }
+
+export const positionAt = (node: FeedNode, index: number, inside?: PartPosition): string =>
+  formatPosition(node.clusterId(), index, inside, node.termAt(inside?.to ?? index));
 
 export interface FeedRequest extends FeedOptions {
   /** The database name as a byte string. */

@@ -20,6 +20,8 @@ export interface Part {
   /** The tables that were created, dropped or altered. Only the first part has them. */
   readonly schema: readonly Table[];
   readonly isLast: boolean;
+  /** Its approximate size. */
+  readonly bytes: number;
 }
 
 export interface Step {
@@ -38,10 +40,14 @@ export function* partsOf(step: Step): Generator<Part | undefined, void> {
   let schema = changedTables(before.schema, after.schema).map(tableNamed).filter(filter.has);
   const diff = (tables: (table: Table) => boolean): Generator<RowChange | undefined, void> =>
     diffRows(before, after, changed, { tables, hints });
+  const partOf = (changes: readonly RowChange[], isLast: boolean): Part => {
+    const bytes = changes.reduce((sum, change) => sum + sizeOf(change), 0);
+    return { tables: grouped(changes, step), schema, isLast, bytes };
+  };
 
   // Rows can be paired by primary key only while all of them are in memory.
   const whole = before.schema.tables.size === 0 ? undefined : yield* takeAll(diff(filter.has));
-  if (whole !== undefined) return yield { tables: grouped(whole, step), schema, isLast: true };
+  if (whole !== undefined) return yield partOf(whole, true);
 
   let rows: RowChange[] = [];
   let bytes = 0;
@@ -51,13 +57,13 @@ export function* partsOf(step: Step): Generator<Part | undefined, void> {
       continue;
     }
     if (bytes >= PART_BYTES) {
-      yield { tables: grouped(rows, step), schema, isLast: false };
+      yield partOf(rows, false);
       [rows, bytes, schema] = [[], 0, []];
     }
     rows.push(change);
     bytes += sizeOf(change);
   }
-  yield { tables: grouped(rows, step), schema, isLast: true };
+  yield partOf(rows, true);
 }
 
 const sizeOf = ({ before, after }: RowChange): number =>

@@ -1,9 +1,9 @@
 /** One listener's way through one step: from a version to a later one, or from nothing to the initial rows. */
 
-import { formatPosition } from '../lib/feed-position.ts';
 import type { Comparison, ComparisonKey, Comparisons, SharedPart } from './comparison.ts';
 import type { FeedEvent } from './events.ts';
 import type { RetainedVersion } from './history.ts';
+import { positionAt, type FeedNode } from './interfaces.ts';
 import type { WatchedDatabase } from './watched-database.ts';
 
 export class StepReader {
@@ -29,7 +29,7 @@ export class StepReader {
   }
 
   /** Returns the next event, or undefined if the time slice ended first. Throws like `Comparison.part`. */
-  read(clusterId: string | undefined): FeedEvent | undefined {
+  read(node: FeedNode): FeedEvent | undefined {
     const key = this.#key;
     const { hints } = this.#database;
     if (this.#comparison.hasDropped(this.#number)) this.#use(this.#comparisons.separate(key, hints));
@@ -37,17 +37,12 @@ export class StepReader {
     if (part === undefined) return undefined;
     if (!part.isLast && this.#comparison.key.filter !== key.filter) {
       this.#use(this.#comparisons.shared(key, hints));
-      return this.read(clusterId);
+      return this.read(node);
     }
     let event = part.events.get(key.filter);
-    if (event === undefined) part.events.set(key.filter, (event = this.#eventOf(part, clusterId)));
+    if (event === undefined) part.events.set(key.filter, (event = this.#eventOf(part, node)));
     this.#number++;
     return event;
-  }
-
-  /** Whether more than one part has been read. */
-  get hasSeveralParts(): boolean {
-    return this.#number > 1;
   }
 
   #use(comparison: Comparison): void {
@@ -55,14 +50,14 @@ export class StepReader {
     this.#comparison = comparison;
   }
 
-  #eventOf({ tables, schema, isLast }: SharedPart, clusterId: string | undefined): FeedEvent {
+  #eventOf({ tables, schema, isLast }: SharedPart, node: FeedNode): FeedEvent {
     const { from, to, filter } = this.#key;
     const isInitial = from === undefined;
     const inside = { isInitial, to: to.index, parts: this.#number + 1, filter: filter.hash };
     // The latest index of a version is the one that another node is most likely to have retained.
     const start = isInitial ? to.index : from.until - 1;
     return {
-      position: isLast ? formatPosition(clusterId, to.index) : formatPosition(clusterId, start, inside),
+      position: isLast ? positionAt(node, to.index) : positionAt(node, start, inside),
       reset: isInitial && this.#number === 0,
       partial: !isLast,
       merged: !isInitial && from.until !== to.index,

@@ -1,15 +1,17 @@
 /** One listener. It has no queue: it is at a version, and takes the next step when its connection has room. */
 
-import { SqliteError } from '../engine/index.ts';
+import { keyBytes, SqliteError } from '../engine/index.ts';
+import { decodeUtf8 } from '../lib/bytes.ts';
 import { messageOf } from '../lib/errors.ts';
-import { formatPosition, parsePosition, type FeedPosition } from '../lib/feed-position.ts';
+import { parsePosition, type FeedPosition } from '../lib/feed-position.ts';
 import { isForeign } from '../lib/read-token.ts';
 import { SQLITE_CORRUPT, SQLITE_IOERR } from '../lib/sqlite-codes.ts';
 import { MalformedPageError } from '../row-diff/index.ts';
 import type { Comparisons } from './comparison.ts';
-import { emptyEvent } from './events.ts';
+import { emptyEvent, type FeedEvent } from './events.ts';
 import type { RetainedVersion } from './history.ts';
-import type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
+import { positionAt, type FeedNode, type FeedRequest, type FeedSink } from './interfaces.ts';
+import { Replay } from './replay.ts';
 import { StepReader } from './step-reader.ts';
 import type { TableFilter } from './table-filter.ts';
 import type { Listener, WatchedDatabase } from './watched-database.ts';
@@ -21,11 +23,18 @@ export interface SubscriptionOwner {
   schedule(subscription: Subscription): void;
   /** Calls `advance` when this node has applied more entries. */
   awaitEntries(subscription: Subscription): void;
+  /** Returns the id of a new replay. If too many are running, returns undefined and calls `advance` when one has ended. */
+  beginReplay(subscription: Subscription): number | undefined;
+  endReplay(): void;
   closed(subscription: Subscription): void;
 }
 
 /** A position that the leader has not committed after this many election timeouts is not from this cluster's log. */
 const FUTURE_TIMEOUTS = 3;
+/** A replay is given up, and begun again later, when its listener has not read for this long. */
+const REPLAY_STALL_MS = 10_000;
+
+const lastIndexOf = ({ index, inside }: FeedPosition): number => inside?.to ?? index;
 
 export class Subscription implements Listener {
   readonly #owner: SubscriptionOwner;
@@ -34,13 +43,16 @@ export class Subscription implements Listener {
   readonly #sink: FeedSink;
   readonly #filter: TableFilter;
   readonly #sinceMs: number;
-  /** The entry that this node must have applied before the feed starts. */
-  readonly #notBefore: number;
+  /** The leader's commit index when the listener connected. A node that is catching up must not start before it. */
+  readonly #leaderCommit: number;
   /** The listener has everything up to here. Undefined if it has no position yet. */
   #position: string | undefined;
-  /** At most one of these two is set. With neither, the subscription has to start at `#position`. */
+  /** At most one of these three is set. With none, the subscription has to start at `#position`. */
   #version: RetainedVersion | undefined = undefined;
   #step: StepReader | undefined = undefined;
+  #replay: Replay | undefined = undefined;
+  #hasReplayFailed = false;
+  #hasSent = false;
   /** Since when the listener has not been reading. */
   stalledSinceMs: number = Infinity;
   #isClosed = false;
@@ -54,7 +66,7 @@ export class Subscription implements Listener {
     this.#filter = database.add(this, request.tables);
     this.#position = request.after;
     this.#sinceMs = node.clock.monotonicMs();
-    this.#notBefore = Math.max(request.notBefore ?? 0, node.leaderCommit() ?? 0);
+    this.#leaderCommit = node.leaderCommit() ?? 0;
   }
 
   wake(): void {
@@ -76,7 +88,8 @@ export class Subscription implements Listener {
       return;
     }
     try {
-      if ((this.#version ?? this.#step) === undefined) this.#start();
+      if (this.#replay !== undefined) this.#continueReplay(this.#replay);
+      else if ((this.#version ?? this.#step) === undefined) this.#start();
       else this.#continue();
     } catch (error) {
       const code = error instanceof MalformedPageError ? SQLITE_CORRUPT : SQLITE_IOERR;
@@ -94,23 +107,77 @@ export class Subscription implements Listener {
     const { node } = this.#owner;
     const { newest } = this.#database.history;
     const given = this.#position === undefined ? undefined : parsePosition(this.#position);
-    const after = given === undefined || isForeign(given, node.clusterId()) ? undefined : given;
-    const applied = node.appliedIndex();
-    const isFuture = after !== undefined && (after.inside?.to ?? after.index) > applied;
-    const isOverdue = node.clock.monotonicMs() - this.#sinceMs > FUTURE_TIMEOUTS * node.electionTimeoutMs;
-    const isLate = isFuture && !(isOverdue && applied >= (node.leaderCommit() ?? Infinity));
-    const isReady = !node.engine.isInstalling && this.#database.notice === 'done' && applied >= this.#notBefore;
-    if (newest === undefined || isLate || !isReady) return this.#owner.awaitEntries(this);
-    this.wake();
-    if (after !== undefined && !isFuture && this.#resume(after)) {
-      if (after.inside === undefined) this.#sink.send(emptyEvent(this.#position!, false));
+    if (newest === undefined || !this.#isCaughtUp(given)) return this.#owner.awaitEntries(this);
+    const after = given !== undefined && this.#isUsable(given) ? given : undefined;
+    if (after !== undefined && this.#resume(after)) {
+      if (after.inside === undefined) this.#send(emptyEvent(this.#position!, false));
+    } else if (after !== undefined && this.#mayReplay(after)) {
+      if (!this.#beginReplay(after, newest.index)) return;
     } else if (this.#request.initial === true) {
       this.#step = this.#stepOf(undefined, newest);
     } else {
       this.#version = newest.use();
-      this.#position = formatPosition(node.clusterId(), applied);
-      this.#sink.send(emptyEvent(this.#position, given !== undefined));
+      this.#send(emptyEvent(positionAt(node, node.appliedIndex()), given !== undefined));
     }
+    this.#hasReplayFailed = false;
+    this.wake();
+  }
+
+  /** Whether this node has everything that the listener may have seen or written. */
+  #isCaughtUp(given: FeedPosition | undefined): boolean {
+    const { node } = this.#owner;
+    const applied = node.appliedIndex();
+    if (node.engine.isInstalling || this.#database.notice !== 'done' || applied < this.#leaderCommit) return false;
+    const seen = given === undefined || isForeign(given, node.clusterId()) ? 0 : lastIndexOf(given);
+    if (applied >= Math.max(seen, this.#request.notBefore ?? 0)) return true;
+    const isOverdue = node.clock.monotonicMs() - this.#sinceMs > FUTURE_TIMEOUTS * node.electionTimeoutMs;
+    return isOverdue && applied >= (node.leaderCommit() ?? Infinity);
+  }
+
+  /** Whether a position belongs to this cluster's log, and to the listener's tables. */
+  #isUsable(position: FeedPosition): boolean {
+    const { node } = this.#owner;
+    const { inside, term } = position;
+    const index = lastIndexOf(position);
+    if (isForeign(position, node.clusterId()) || index > node.appliedIndex()) return false;
+    if (inside !== undefined && inside.filter !== this.#filter.hash) return false;
+    return term === undefined || term === (node.termAt(index) ?? term);
+  }
+
+  #mayReplay({ inside }: FeedPosition): boolean {
+    return this.#owner.node.readArchive !== undefined && !this.#hasReplayFailed && inside?.isInitial !== true;
+  }
+
+  /** Returns false if the listener has to wait for other replays. */
+  #beginReplay(after: FeedPosition, last: number): boolean {
+    const { node } = this.#owner;
+    const id = this.#owner.beginReplay(this);
+    if (id === undefined) return false;
+    const { key, tables } = this.#request;
+    const task = { id, database: decodeUtf8(keyBytes(key)), tables, last };
+    const listener = { after, filter: this.#filter, clusterId: node.clusterId() };
+    this.#replay = new Replay(node.readArchive!, task, listener, () => this.wake());
+    return true;
+  }
+
+  /** At its end the subscription starts again, and so continues with the retained versions or with another replay. */
+  #continueReplay(replay: Replay): void {
+    const event = replay.next();
+    if (event === 'reading') return;
+    if (event === 'failed') this.#hasReplayFailed = true;
+    if (typeof event === 'string') return this.release();
+    this.wake();
+    this.#send(event);
+  }
+
+  /** Skips an event that only advances the position. */
+  #send(event: FeedEvent): void {
+    const isNews = event.tables.length + event.schema.length > 0 || event.reset;
+    // The last part of a step may be empty, but a listener that has seen earlier parts is waiting for it.
+    const isAwaited = !this.#hasSent || this.#position!.includes('.');
+    this.#position = event.position;
+    this.#hasSent = true;
+    if (isNews || isAwaited) this.#sink.send(event);
   }
 
   /** Returns false if the versions that the position names are not retained. */
@@ -123,7 +190,7 @@ export class Subscription implements Listener {
       return true;
     }
     const to = history.at(inside.to);
-    if (to === undefined || inside.filter !== this.#filter.hash || (to === from) !== inside.isInitial) return false;
+    if (to === undefined || (to === from) !== inside.isInitial) return false;
     this.#step = this.#stepOf(inside.isInitial ? undefined : from, to, inside.parts);
     return true;
   }
@@ -141,7 +208,7 @@ export class Subscription implements Listener {
       version.unuse();
     }
     const step = this.#step!;
-    const event = step.read(this.#owner.node.clusterId());
+    const event = step.read(this.#owner.node);
     if (event === undefined) return this.wake();
     if (!event.partial) {
       this.#version = step.to.use();
@@ -149,19 +216,18 @@ export class Subscription implements Listener {
       step.close();
     }
     if (event.partial || step.to.next !== undefined) this.wake();
-    // The last part may be empty, but a listener that has seen earlier parts is waiting for it.
-    const isNews = event.tables.length + event.schema.length > 0 || event.reset || step.hasSeveralParts;
-    this.#position = event.position;
-    if (isNews) this.#sink.send(event);
+    this.#send(event);
   }
 
   /** Must be called every second. */
   beat(): void {
-    if (!this.#isPermitted() || this.#sink.isFull) return;
     const { node } = this.#owner;
+    // Another listener may be waiting for this one's replay.
+    if (this.#replay !== undefined && node.clock.monotonicMs() - this.stalledSinceMs > REPLAY_STALL_MS) this.release();
+    if (!this.#isPermitted() || this.#sink.isFull) return;
     const version = this.#version;
     if (version !== undefined && version.next === undefined && !node.engine.isInstalling)
-      this.#position = formatPosition(node.clusterId(), node.appliedIndex());
+      this.#position = positionAt(node, node.appliedIndex());
     this.#sink.beat(version === undefined ? undefined : this.#position);
     if (version === undefined) this.wake();
   }
@@ -174,7 +240,8 @@ export class Subscription implements Listener {
   release(): void {
     this.#version?.unuse();
     this.#step?.close();
-    this.#version = this.#step = undefined;
+    if (this.#replay !== undefined) this.#owner.endReplay();
+    this.#version = this.#step = this.#replay = undefined;
     this.wake();
   }
 

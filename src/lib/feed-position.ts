@@ -1,6 +1,7 @@
 /**
  * A position in a change feed. Between two events it is a read token: the cluster id and a log index. Inside a step that
- * is sent in parts, it also names the end of the step and the next part. Positions are untrusted input.
+ * is sent in parts, it also names the end of the step and the next part. It ends with the term of its last entry, if that
+ * is known. Positions are untrusted input.
  */
 
 import { formatToken, parseToken, type ReadToken } from './read-token.ts';
@@ -18,24 +19,34 @@ export interface PartPosition {
 }
 
 export interface FeedPosition extends ReadToken {
-  readonly inside?: PartPosition | undefined;
+  readonly inside: PartPosition | undefined;
+  /** A cluster that was recovered from a lost quorum uses indexes again, but in other terms. */
+  readonly term: number | undefined;
 }
 
-const POSITION = /^([^.]*)(?:\.([ci])([0-9]{1,15})\.([0-9]{1,15})\.([0-9]{1,10}))?$/;
+const POSITION = /^([^._]*)(?:\.([ci])([0-9]{1,15})\.([0-9]{1,15})\.([0-9]{1,10}))?(?:_([0-9]{1,16}))?$/;
 
 /** Returns undefined for an invalid position. */
 export function parsePosition(text: string): FeedPosition | undefined {
-  const [, start = '', kind, to, parts, filter] = POSITION.exec(text) ?? [];
+  const [, start = '', kind, to, parts, filter, term] = POSITION.exec(text) ?? [];
   const token = parseToken(start);
-  if (token === undefined || kind === undefined) return token;
-  const inside = { isInitial: kind === 'i', to: Number(to), parts: Number(parts), filter: Number(filter) };
-  return inside.to < token.index ? undefined : { ...token, inside };
+  const inside =
+    kind === undefined
+      ? undefined
+      : { isInitial: kind === 'i', to: Number(to), parts: Number(parts), filter: Number(filter) };
+  if (token === undefined || (inside !== undefined && inside.to < token.index)) return undefined;
+  return { ...token, inside, term: term === undefined ? undefined : Number(term) };
 }
 
-export function formatPosition(clusterId: string | undefined, index: number, inside?: PartPosition): string {
-  const token = formatToken(clusterId, index);
-  if (inside === undefined) return token;
-  return `${token}.${inside.isInitial ? 'i' : 'c'}${inside.to}.${inside.parts}.${inside.filter}`;
+export function formatPosition(
+  clusterId: string | undefined,
+  index: number,
+  inside?: PartPosition,
+  term?: number,
+): string {
+  const step =
+    inside === undefined ? '' : `.${inside.isInitial ? 'i' : 'c'}${inside.to}.${inside.parts}.${inside.filter}`;
+  return `${formatToken(clusterId, index)}${step}${term === undefined ? '' : `_${term}`}`;
 }
 
 const MAX_TABLES = 1000;

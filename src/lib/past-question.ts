@@ -26,6 +26,20 @@ export interface RowsTask {
   readonly limit: number;
 }
 
+/** Asks for the next events of a change feed that is replayed from the archive. */
+export interface FeedTask {
+  readonly database: string;
+  readonly kind: 'feed';
+  /** Tasks with the same id continue one replay. */
+  readonly id: number;
+  readonly tables: readonly string[] | undefined;
+  /** These three are the listener's position (`feed-position.ts`). */
+  readonly after: number;
+  readonly inside: { readonly to: number; readonly parts: number } | undefined;
+  readonly term: number | undefined;
+  readonly last: number;
+}
+
 /** A point-in-time operation on a database. */
 export type PastTask = { readonly database: string } & (
   | HistoryTask
@@ -49,7 +63,7 @@ export interface PastProgress {
 
 export interface ToPast<Options> {
   readonly job: number;
-  readonly task: PastTask;
+  readonly task: PastTask | FeedTask;
   readonly at: PastMoment | undefined;
   readonly options: Options;
   /** Whether the thread must request the archive's credentials from the node. */
@@ -60,4 +74,6 @@ export type FromPast =
   | PastProgress
   /** `at` identifies the restore point (`Past.at`), once there is one. */
   | { readonly job: number; readonly json: string; readonly at: PastMoment | undefined }
+  /** The response to a `FeedTask`. */
+  | { readonly job: number; readonly batch: object }
   | { readonly job: number; readonly error: string; readonly hint: string | undefined };

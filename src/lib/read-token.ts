@@ -9,7 +9,8 @@ export interface ReadToken {
   readonly index: number;
 }
 
-const TOKEN = /^([0-9a-f]{32})?-([0-9]{1,15})$/;
+/** The position of a change event is a token with a suffix (`feed-position.ts`). */
+const TOKEN = /^([0-9a-f]{32})?-([0-9]{1,15})(?:_[0-9]{1,16})?$/;
 
 /** Returns undefined for an invalid token. */
 export function parseToken(text: string): ReadToken | undefined {

@@ -2,12 +2,18 @@
 
 import type { RetainNotices } from '../cluster/index.ts';
 import type { FeedNode } from '../feed/index.ts';
+import { messageOf } from '../lib/errors.ts';
 import type { Replica } from '../replica/index.ts';
 import type { Parts } from './directory/open-directory.ts';
 import { getsData } from './gateway-node.ts';
-import { timingOf } from './options.ts';
+import { archiveOf, timingOf } from './options.ts';
+import { PastThread } from './past-thread.ts';
 
-export function feedNode({ options, host, raft, engine }: Parts, replica: Replica): FeedNode {
+export function feedNode(parts: Parts, replica: Replica): FeedNode {
+  const { options, host, raft, engine, logger } = parts;
+  const archive = archiveOf(options);
+  // Not the thread of historical queries, which stops whenever a client asks for another restore point.
+  const past = archive && new PastThread(parts, replica.identity, archive);
   /** Loaded at first use, because it needs the client. */
   let notices: Promise<RetainNotices> | undefined;
   return {
@@ -16,6 +22,21 @@ export function feedNode({ options, host, raft, engine }: Parts, replica: Replic
     electionTimeoutMs: timingOf(options).electionTimeoutMs,
     clusterId: () => replica.identity.id,
     appliedIndex: () => replica.appliedIndex,
+    termAt: index => raft.log.termAt(index),
+    readArchive:
+      past &&
+      (task =>
+        past.replay(task).catch((error: unknown) => {
+          logger.info(
+            { database: task.database, reason: messageOf(error) },
+            'a change feed could not resume from the archive, and is reset',
+          );
+          throw error;
+        })),
+    close: () => {
+      past?.close();
+      void notices?.then(links => links.send([], []));
+    },
     whenApplied: listener => replica.whenApplied(listener),
     leaderCommit: () => {
       if (raft.role === 'leader') return engine.isLeading ? raft.commitIndex : undefined;

@@ -4,6 +4,7 @@
  */
 
 import type { PlaceOptions } from '../archive/index.ts';
+import type { ReplayBatch } from '../feed/index.ts';
 import {
   answerKeys,
   withoutKeySource,
@@ -15,7 +16,7 @@ import {
 } from '../host/index.ts';
 import type { PastReader } from '../http/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
-import type { FromPast, PastMoment, PastProgress, PastTask, ToPast } from '../lib/past-question.ts';
+import type { FeedTask, FromPast, PastMoment, PastProgress, PastTask, ToPast } from '../lib/past-question.ts';
 import type { ClusterIdentity } from '../replica/index.ts';
 import type { Parts } from './directory/open-directory.ts';
 
@@ -39,7 +40,7 @@ interface PastSource extends Protection {
 }
 
 interface Job {
-  resolve(json: string): void;
+  resolve(result: string | object): void;
   reject(error: Error): void;
   readonly onProgress: (progress: PastProgress) => void;
 }
@@ -68,6 +69,15 @@ export class PastThread implements PastReader {
    * aborts running queries. Rejects with DqliteError.
    */
   ask(at: PastMoment | undefined, task: PastTask, onProgress: Job['onProgress']): Promise<string> {
+    return this.#run(at, task, onProgress) as Promise<string>;
+  }
+
+  /** Rejects with DqliteError. */
+  async replay(task: FeedTask): Promise<ReplayBatch> {
+    return this.#run(undefined, task, () => {}) as Promise<ReplayBatch>;
+  }
+
+  #run(at: PastMoment | undefined, task: PastTask | FeedTask, onProgress: Job['onProgress']): Promise<string | object> {
     if (at !== undefined && at !== this.#moment && at !== this.#alias) {
       if (this.#moment !== undefined) this.#stop('another request is reading a different restore point: try again');
       this.#checkMemory();
@@ -84,7 +94,9 @@ export class PastThread implements PastReader {
     const [archive, keys] = withoutKeySource(this.#archive);
     this.#thread ??= this.#start(keys);
     const job = ++this.#lastJob;
-    const promise = new Promise<string>((resolve, reject) => this.#jobs.set(job, { resolve, reject, onProgress }));
+    const promise = new Promise<string | object>((resolve, reject) =>
+      this.#jobs.set(job, { resolve, reject, onProgress }),
+    );
     const message: ToPast<PastSource> = {
       job,
       task,
@@ -160,6 +172,7 @@ function received(jobs: Map<number, Job>, message: FromPast): void {
   const job = jobs.get(message.job);
   jobs.delete(message.job);
   if ('json' in message) job?.resolve(message.json);
+  else if ('batch' in message) job?.resolve(message.batch);
   else job?.reject(new DqliteError('CONFIGURATION', message.error, { hint: message.hint }));
 }
 

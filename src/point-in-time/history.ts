@@ -52,7 +52,7 @@ export async function openEntry(options: Omit<PastOptions, 'at'>, database: stri
   return new PastEntry(await openStep({ archive, database, spool: spoolFor(options) }, entry));
 }
 
-const spoolFor = ({ scratch }: PastOptions): SpoolOptions =>
+export const spoolFor = ({ scratch }: PastOptions): SpoolOptions =>
   spoolOf(nodeHost(), scratch ?? { directory: temporaryDirectory() });
 
 /** One commit of a database. Call `close` to free its memory and temporary files. */

@@ -4,6 +4,7 @@ import { RemoteKeys, type KeysMessage, type ThreadMain } from '../host/index.ts'
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { momentText, type FromPast, type PastMoment, type PastTask, type ToPast } from '../lib/past-question.ts';
 import { firstRows } from '../admin/index.ts';
+import { FeedReplays } from './feed-replays.ts';
 import { historyPage, rowsPage } from './history-pages.ts';
 import { openEntry, type PastEntry } from './history.ts';
 import type { PastOptions, PastPlace } from './locate.ts';
@@ -55,16 +56,20 @@ export const main: ThreadMain = (port, { clock }) => {
         return JSON.stringify({ ...point, notes: await past.undo(database, task) });
     }
   };
+  const replays = new FeedReplays();
   const keys = new RemoteKeys(request => port.post(request));
   return received => {
     const message = received as ToPast<Omit<PastOptions, 'archive'> & { readonly archive: PastPlace }> | KeysMessage;
     if ('kind' in message) return keys.answered(message);
     const { job, task, at, options, asksForKeys } = message;
     const archive = asksForKeys ? { ...options.archive, keys: keys.source } : options.archive;
-    answer(task, { ...options, archive, at: typeof at === 'string' ? new Date(at) : at }).then(
-      json => post({ job, json, at: restored }),
-      (error: unknown) =>
-        post({ job, error: messageOf(error), hint: error instanceof DqliteError ? error.hint : undefined }),
+    const complete = { ...options, archive, at: typeof at === 'string' ? new Date(at) : at };
+    const answered: Promise<FromPast> =
+      task.kind === 'feed'
+        ? replays.next(complete, task).then(batch => ({ job, batch }))
+        : answer(task, complete).then(json => ({ job, json, at: restored }));
+    answered.then(post, (error: unknown) =>
+      post({ job, error: messageOf(error), hint: error instanceof DqliteError ? error.hint : undefined }),
     );
   };
 };

@@ -6,6 +6,7 @@
 import { writeFile } from 'node:fs/promises';
 import { sqliteCodeName } from '../lib/errors.ts';
 import type { LockSignal } from './lock-signal.ts';
+import type { ChangeWatcher, WatchOptions } from './watch-types.ts';
 
 export type SqlValue = null | number | bigint | string | Uint8Array;
 
@@ -127,9 +128,17 @@ export interface SyncConnection {
   serialize(schema: string): Uint8Array;
   /** Runs `work` under a distributed lock. */
   locked<T>(name: string, work: (signal: LockSignal) => T): T;
+  /** Returns once the feed has started. */
+  watch(options: WatchOptions, format: WatchFormat): ChangeWatcher;
   /** In defensive mode, statements cannot write to SQLite's internal tables. */
   setDefensive(isOn: boolean): void;
   close(): void;
+}
+
+/** How an API presents the values and errors of a change feed. */
+export interface WatchFormat {
+  readonly value: (value: SqlValue) => unknown;
+  readonly error: (failure: SqlFailure) => unknown;
 }
 
 /** Writes a database to a file. Resolves with the number of pages. */

@@ -49,6 +49,7 @@ export type Transaction<F extends Work = Work> = Database.Transaction<F>;
 export type Options = Database.Options;
 export type RunResult = Database.RunResult;
 export type { LockSignal } from './lock-signal.ts';
+export type { ChangeWatcher, WatchOptions } from './watch-types.ts';
 export type { Database };
 export { backup, DatabaseSync, SqliteError, StatementSync, Database as 'module.exports' };
 // oxlint-disable-next-line import/no-default-export -- better-sqlite3 has a default export

@@ -5,6 +5,7 @@ import { rm } from 'node:fs/promises';
 import { test, type TestContext } from 'node:test';
 import { connect, type ChangeEvent, type ChangesOptions, type Client } from '../../src/client/index.ts';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
+import { parseToken } from '../../src/lib/read-token.ts';
 import { bulkWrite, FEED_SCHEMA, FeedCopy } from '../support/client/feed-copy.ts';
 import { TestNode, type StartOptions } from '../support/cluster/node.ts';
 import { freePort } from '../support/ports.ts';
@@ -45,9 +46,10 @@ test('delivers inserts, updates and deletes with the values that a query returns
   await db.exec("INSERT INTO t VALUES (9007199254740993, 1, 'a' || char(0) || 'é', x'00ff', 1, '2026-01-02 03:04:05')");
   const [row] = await db.sql`SELECT * FROM t`.with({ dates: 'date', integers: 'bigint' });
   const common = { table: 't', key: [9007199254740993n] };
-  const inserted = await next(feed);
+  const { position, ...inserted } = await next(feed);
+  assert.deepEqual(parseToken(position), parseToken(await db.token()));
   assert.deepEqual(inserted, {
-    ...{ position: await db.token(), reset: false, partial: false, merged: false, schema: [] },
+    ...{ reset: false, partial: false, merged: false, schema: [] },
     changes: [{ ...common, kind: 'insert', before: undefined, after: row }],
   });
   await db.exec('UPDATE t SET s = NULL');
@@ -85,7 +87,10 @@ test('resumes after a position, and resets for one that is too old or from anoth
   for (let i = 0; i < 30; i++) await db.exec('UPDATE t SET x = x + 1');
   for (const old of [after, (await db.token()).replace(/^\w*/, 'f'.repeat(32))]) {
     const event = await next(db.changes({ after: old }));
-    assert.deepEqual([event.reset, event.changes, event.position], [true, [], await db.token()]);
+    assert.deepEqual(
+      [event.reset, event.changes, parseToken(event.position)],
+      [true, [], parseToken(await db.token())],
+    );
     const reloaded = await next(db.changes({ after: old, initial: true }));
     assert.deepEqual([reloaded.reset, brief(reloaded)], [true, ['insert t 1', 'insert t 2']]);
   }

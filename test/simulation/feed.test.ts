@@ -96,6 +96,6 @@ test('the position of an idle listener keeps up, and a position from the future 
     await next(feed);
     await db.exec('INSERT INTO t (n) VALUES (1)');
     const token = await db.token();
-    assert.deepEqual([(await next(feed)).position, world.scheduler.nowMs > 10_000], [token, true]);
+    assert.deepEqual([(await next(feed)).position.split('_')[0], world.scheduler.nowMs > 10_000], [token, true]);
     assert.equal((await next(db.changes({ after: `${token}000` }))).reset, true);
   }));

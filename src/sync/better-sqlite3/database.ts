@@ -1,14 +1,17 @@
 /** A database with better-sqlite3's interface. */
 
 import { inspect } from 'node:util';
-import type { Definition } from '../connection.ts';
+import type { Row } from '../../client/index.ts';
+import type { Definition, SqlValue } from '../connection.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction } from '../definition-types.ts';
 import type { LockSignal } from '../lock-signal.ts';
+import { narrowed } from '../change-watcher.ts';
+import type { ChangeWatcher, WatchOptions } from '../watch-types.ts';
 import { openConnection } from '../open.ts';
 import { backUp, type BackupOptions, type BackupProgress } from './backup.ts';
 import { aggregateOf, functionOf, tableOf } from './definitions.ts';
-import { SqliteError, translated } from './error.ts';
+import { SqliteError, translated, translatedError } from './error.ts';
 import { attachedName, booleanOption, optionsOf } from './options.ts';
 import { checkIdle, checkMayChange, checkNoIterators, checkOpen, checkReady, whileBusy, type State } from './state.ts';
 import { INTERNAL, Statement, type Use } from './statement.ts';
@@ -148,6 +151,20 @@ export class Database {
     checkReady(this.#state);
     // Pass the signal only if `work` declares it, so that it does not override a default as in `migrate(dir = 'sql')`.
     return translated(() => this.#state.connection.locked(name, work.length > 0 ? work : () => (work as () => T)()));
+  }
+
+  /**
+   * Emits a `change` event with the rows that each commit changes, on any instance. The feed has started when this
+   * method returns, and its events arrive through the event loop.
+   */
+  changes<T = Row>(options: WatchOptions = {}): ChangeWatcher<T> {
+    const state = this.#state;
+    checkReady(state);
+    const value = (stored: SqlValue): unknown => {
+      if (stored instanceof Uint8Array) return Buffer.from(stored.buffer, stored.byteOffset, stored.length);
+      return state.bigints ? stored : narrowed(stored);
+    };
+    return translated(() => state.connection.watch(options, { value, error: translatedError })) as ChangeWatcher<T>;
   }
 
   pragma(source: string, options?: PragmaOptions): unknown {

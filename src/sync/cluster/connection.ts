@@ -4,6 +4,7 @@
  */
 
 import path from 'node:path';
+import { MessageChannel } from 'node:worker_threads';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
 import {
@@ -18,7 +19,10 @@ import {
   type Rows,
   type SqlValue,
   type SyncConnection,
+  type WatchFormat,
 } from '../connection.ts';
+import { checkWatchOptions, Watcher } from '../change-watcher.ts';
+import type { ChangeWatcher, WatchOptions } from '../watch-types.ts';
 import { lockSignal, newExpiry, type LockSignal } from '../lock-signal.ts';
 import { register } from '../plain/register.ts';
 import { nodeThread } from './node.ts';
@@ -55,6 +59,7 @@ export class ClusterConnection implements SyncConnection {
   readonly #pragmas: Pragmas;
   /** Where reads outside transactions run (the `reads` option). */
   readonly #readMode: 'local' | 'leader';
+  readonly #watchers = new Set<Watcher>();
   readonly #placement = new Placement(() => this.#schema.definitions);
   /** Whether the latest transaction began on the leader because the local replica was behind. */
   #beganBehind = false;
@@ -456,7 +461,22 @@ export class ClusterConnection implements SyncConnection {
     this.#settings.isDefensive = on;
   }
 
+  watch(options: WatchOptions, format: WatchFormat): ChangeWatcher {
+    checkWatchOptions(options);
+    const { port1, port2 } = new MessageChannel();
+    const watcher: Watcher = new Watcher(port1, format, () => this.#watchers.delete(watcher));
+    this.#watchers.add(watcher);
+    try {
+      this.#handle.call('watch', options, port2);
+    } catch (error) {
+      watcher.close();
+      throw error;
+    }
+    return watcher;
+  }
+
   close(): void {
+    for (const watcher of this.#watchers) watcher.close();
     this.#local.close();
     this.#schema.close();
     this.#handle.close();

@@ -1,10 +1,12 @@
 /** The messages between the application and the node's thread. The application blocks until each response arrives. */
 
 import type { MessagePort } from 'node:worker_threads';
+import type { ChangeEvent } from '../../client/index.ts';
 import type { ShippedPages, OwnTransaction } from '../../client/internal.ts';
 import type { HeldVersion } from '../../local/index.ts';
 import type { Changes, Rows, SqlValue } from '../connection.ts';
 import type { Expiry } from '../lock-signal.ts';
+import type { WatchOptions } from '../watch-types.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
 /** Indexes into the shared `signs` array. The first slot counts responses. */
@@ -86,6 +88,8 @@ export interface Calls {
   unlock(id: number, name: string): void;
   /** Returns a database as a SQLite file, without uncommitted changes. */
   file(id: number, database: string): Uint8Array;
+  /** Starts a change feed, whose events arrive at `port` as `FeedMessage`. The application acknowledges each one. */
+  watch(id: number, options: WatchOptions, port: MessagePort): void;
   close(id: number): void;
   /** Transfers leadership, then stops the node. */
   end(): void;
@@ -135,3 +139,5 @@ export interface Answer {
   /** The leader runs C dqlite or a version before 0.3.0, so statements cannot run on the application's replica. */
   readonly isLeaderOld: boolean;
 }
+
+export type FeedMessage = { readonly event: ChangeEvent } | { readonly failed: Failed };

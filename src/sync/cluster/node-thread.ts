@@ -40,7 +40,8 @@ export class NodeThread {
   }
 
   exchange(method: keyof Calls, values: readonly unknown[]): Answer {
-    this.#thread.post({ kind: 'call', method, values });
+    const ports = method === 'watch' ? [values.at(-1) as ArrayBuffer] : undefined;
+    this.#thread.post({ kind: 'call', method, values }, ports);
     return this.#wait();
   }
 

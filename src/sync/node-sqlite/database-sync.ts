@@ -2,11 +2,14 @@
 
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import type { Row } from '../../client/index.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import { statementsOf } from '../cluster/script.ts';
-import { NO_STATEMENT, writeBackup, type SyncConnection } from '../connection.ts';
+import { NO_STATEMENT, writeBackup, type SqlValue, type SyncConnection } from '../connection.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction } from '../definition-types.ts';
 import { locationOf } from '../location.ts';
+import { narrowed } from '../change-watcher.ts';
+import type { ChangeWatcher, WatchOptions } from '../watch-types.ts';
 import { openConnection } from '../open.ts';
 import { aggregateOf, functionOf } from './definitions.ts';
 import { codedError, translated, translatedError, wrongState, wrongType } from './errors.ts';
@@ -110,6 +113,16 @@ export class DatabaseSync {
     const connection = this.#opened();
     if (typeof sql !== 'string') throw wrongType('the SQL must be a string');
     translated(() => connection.exec(sql));
+  }
+
+  /**
+   * Emits a `change` event with the rows that each commit changes, on any instance. The feed has started when this
+   * method returns, and its events arrive through the event loop.
+   */
+  changes<T = Row>(options: WatchOptions = {}): ChangeWatcher<T> {
+    const connection = this.#opened();
+    const value = (stored: SqlValue): unknown => (this.#options.readBigInts === true ? stored : narrowed(stored));
+    return translated(() => connection.watch(options, { value, error: translatedError })) as ChangeWatcher<T>;
   }
 
   /** If `sql` contains several statements, only the first is prepared. */

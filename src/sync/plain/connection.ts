@@ -270,6 +270,12 @@ export class PlainConnection implements SyncConnection {
     return work(NEVER_LOST);
   }
 
+  watch(): never {
+    throw new TypeError(
+      'changes() requires a replicated database: in-memory and temporary databases have no change feed',
+    );
+  }
+
   serialize(schema: string): Uint8Array {
     const { exports: c, heap, out } = this.#sqlite;
     const data = withText(this.#sqlite, schema, name => c.sqlite3_serialize(this.#db, name, out, 0));

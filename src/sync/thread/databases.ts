@@ -8,8 +8,10 @@ import { sleep } from '../../client/internal.ts';
 import type { MessagePort } from '../../host/mailbox.ts';
 import type { Node } from '../../node/index.ts';
 import type { Answer, Begun, Opening, Request } from '../cluster/messages.ts';
+import type { WatchOptions } from '../watch-types.ts';
 import { Copies, type CopiesAccess } from './copies.ts';
 import { failedOf } from './failures.ts';
+import { startFeed } from './feed.ts';
 import type { LinkHost } from './leader-link.ts';
 import type { Held, OwnCopy } from './local-replica.ts';
 import { DriverSession } from './session.ts';
@@ -22,6 +24,8 @@ const LEADER_MS = 5000;
 const PATIENT_MS = 5000;
 /** The minimum time that a call waits for the replica, regardless of its `timeout`. */
 const CATCH_UP_MS = 1000;
+/** A change feed that finds no node for this long emits an error, which may end the application. */
+const FEED_LEADER_MS = 30_000;
 
 /** Access to this machine's node, from a primary or a secondary process. */
 export interface NodeAccess extends LinkHost, Pick<CopiesAccess, 'follow' | 'cacheBytes'> {
@@ -96,6 +100,7 @@ export class Databases {
     return this.answer(() => {
       if (method === 'begin') return this.#begin(opened, rest[0]!);
       if (method === 'commit') return session.commit(rest[0]!, opened.held!.index);
+      if (method === 'watch') return this.#watch(opened, rest[0]!, rest[1]!);
       if (method === 'ensureReplica') return this.#ensureReplica(opened);
       if (method === 'setLockTimeout') return this.#setLockTimeout(opened, rest[0]!);
       if (method === 'lock') return session.lock(rest[0]!, rest[1]!).then(() => this.#copies.refresh(CATCH_UP_MS));
@@ -173,6 +178,17 @@ export class Databases {
     const waitMs = Math.max(session.timeoutMs, CATCH_UP_MS);
     await this.#copyOf(database)?.catchUp(this.#clock.monotonicMs() + waitMs, undefined);
     session.hasWritten = false;
+  }
+
+  /** The feed has its own client, because `setLockTimeout` replaces that of the session. */
+  async #watch(
+    { database, session }: Opened,
+    options: WatchOptions,
+    port: Parameters<typeof startFeed>[2],
+  ): Promise<void> {
+    const client = await this.#clientOf(database, Math.max(session.timeoutMs, FEED_LEADER_MS));
+    const reach = async (index: number): Promise<unknown> => this.#copies.of(database)?.reach(index, CATCH_UP_MS);
+    await startFeed(client, options, port, reach);
   }
 
   #unpin(opened: Opened): void {

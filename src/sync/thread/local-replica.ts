@@ -21,6 +21,8 @@ export interface OwnCopy {
    * `endMs` on the monotonic clock.
    */
   catchUp(endMs: number, index: number | undefined): Promise<void>;
+  /** Resolves with true if the replica applies `index` within the timeout. Unlike `catchUp`, it leaves `isBehind` alone. */
+  reach(index: number, timeoutMs: number): Promise<boolean>;
   /** Resolves with true if a wait has timed out, and the replica still has not applied that index. */
   isStalled(): Promise<boolean>;
   /** Gives the application's thread read access to a database. `port` comes from `LocalSqlite.open`. */

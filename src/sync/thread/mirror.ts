@@ -97,7 +97,7 @@ export class Mirror implements OwnCopy {
     let messages = -1;
     while (!this.#isClosed && this.#index === 0 && (this.#messages > messages || this.#clock.monotonicMs() < endMs)) {
       messages = this.#messages;
-      await this.#reach(1, SILENCE_MS);
+      await this.reach(1, SILENCE_MS);
     }
   }
 
@@ -107,7 +107,7 @@ export class Mirror implements OwnCopy {
     this.isCatchingUp = true;
     const leftMs = (): number => Math.max(1, Math.ceil(endMs - this.#clock.monotonicMs()));
     const needed = index ?? (await this.#committedIndex(leftMs()));
-    const isReached = needed !== undefined && (await this.#reach(needed, leftMs()));
+    const isReached = needed !== undefined && (await this.reach(needed, leftMs()));
     if (!isReached && this.#index >= this.#missed) this.#missed = needed ?? 0;
     if (number !== this.#catchUps) return;
     this.isBehind = !isReached;
@@ -126,8 +126,7 @@ export class Mirror implements OwnCopy {
     }
   }
 
-  /** Resolves with true if the mirror applies `index` within the timeout. */
-  #reach(index: number, timeoutMs: number): Promise<boolean> {
+  reach(index: number, timeoutMs: number): Promise<boolean> {
     const needed = Math.max(1, index);
     if (needed > this.#index && !this.#isClosed) this.#stream?.want(needed);
     return new Promise(resolve => this.#applied.wait(needed, this.#isClosed ? 0 : timeoutMs, resolve));

@@ -51,6 +51,10 @@ export class NodeCopy implements OwnCopy {
     this.#missed = this.isBehind ? (this.#missed ?? needed) : undefined;
   }
 
+  async reach(index: number, timeoutMs: number): Promise<boolean> {
+    return (await runningNodeOf(this.#node).reach(index, timeoutMs)).index >= index;
+  }
+
   async isStalled(): Promise<boolean> {
     const missed = this.#missed;
     if (missed !== undefined && (await runningNodeOf(this.#node).reach(missed, 0)).index < missed) return true;

@@ -1,0 +1,72 @@
+/** `dqlite-node watch`: prints the change feed of a database as JSON lines. */
+
+import { Client, type ChangeEvent, type ChangesOptions } from '../client/index.ts';
+import { absentDatabase, AS_STORED } from '../client/internal.ts';
+import { feedOptionsDefect } from '../lib/feed-position.ts';
+import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
+import { printed } from './printed.ts';
+import { namedWords, readArguments, UsageError } from './usage.ts';
+
+export const USAGE: string = `dqlite-node watch -s <host:port,...> <database> [--table <name>] [--after <position>] [--initial]
+
+Prints the rows that each commit inserts, updates and deletes, as one line of JSON per event, until it is interrupted.
+The first line has the starting position. If its node fails, the command continues on another one without losing changes.
+
+  --table NAME             show only this table; can be repeated
+  --after POSITION         continue after the event with this "position" (default: start now)
+  --initial                print all current rows first, unless the feed continues at --after
+${CONNECTION_USAGE}`;
+
+const OPTIONS = {
+  table: { type: 'string', multiple: true },
+  after: { type: 'string' },
+  initial: { type: 'boolean' },
+  ...CONNECTION_OPTIONS,
+} as const;
+
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
+  const [database] = namedWords(positionals, ['database']);
+  const { table: tables, after, initial } = values;
+  if (tables?.includes('') === true) throw new UsageError('--table requires a name');
+  const defect = feedOptionsDefect({ tables, after });
+  if (defect !== undefined) throw new UsageError(defect.replace('"after"', '--after'));
+  const { servers, host } = connectionOf(values);
+  const db = await Client.connect({ servers, database }, host);
+  try {
+    await warnOfAbsent(db, database, tables ?? []);
+    const options = { tables, after, initial, integers: 'bigint', [AS_STORED]: true } as ChangesOptions;
+    for await (const event of db.changes(options)) if (!(await printed(lineOf(event)))) break;
+  } finally {
+    await db.close();
+  }
+  return 0;
+}
+
+/** A misspelled name would otherwise look like a quiet table. */
+async function warnOfAbsent(db: Client, database: string, tables: readonly string[]): Promise<void> {
+  const absent = await absentDatabase(db.cluster, database);
+  if (absent !== undefined) return console.error(`${absent.message} (${absent.hint}): waiting for it to be created`);
+  for (const name of tables) {
+    const table = await db.sql<{ root: number }>`
+      SELECT rootpage AS root FROM sqlite_schema WHERE type IN ('table', 'view') AND name = ${name} COLLATE NOCASE`.first();
+    if (table === undefined) console.error(`${database} has no table "${name}": waiting for it to be created`);
+    else if (table.root === 0) console.error(`"${name}" is a view or a virtual table, so it has no changes`);
+  }
+}
+
+/** The format of the server-sent events. */
+function lineOf({ changes, ...event }: ChangeEvent): string {
+  const rows = changes.map(change => ({ ...change, before: change.before ?? null, after: change.after ?? null }));
+  return jsonOf({ ...event, changes: rows });
+}
+
+function jsonOf(value: unknown): string {
+  if (typeof value === 'bigint') return Number.isSafeInteger(Number(value)) ? `${value}` : `{"integer":"${value}"}`;
+  if (value === Infinity || value === -Infinity) return value > 0 ? '1e999' : '-1e999';
+  if (value instanceof Uint8Array) return `{"base64":"${Buffer.from(value).toString('base64')}"}`;
+  if (Array.isArray(value)) return `[${value.map(jsonOf).join()}]`;
+  if (typeof value !== 'object' || value === null) return JSON.stringify(value);
+  const fields = Object.entries(value).map(([name, field]) => `${JSON.stringify(name)}:${jsonOf(field)}`);
+  return `{${fields.join()}}`;
+}

@@ -1,0 +1,17 @@
+/** Consumers of the change feed through 100 killed leaders (or KILLS), in the simulator and with real processes. */
+
+import { test } from 'node:test';
+import { feedThroughKills } from '../chaos/feed.ts';
+import { simulateFeed } from '../simulation/feed-simulation.ts';
+import { freshSeed } from '../support/fresh-seed.ts';
+
+const KILLS = Number(process.env['KILLS'] ?? 100);
+const seed = freshSeed();
+
+test(`simulated leaders are killed, seed ${seed}`, async t => {
+  t.diagnostic(JSON.stringify(await simulateFeed(seed, KILLS)));
+});
+
+test(`real leaders are killed, seed ${seed}`, async t => {
+  t.diagnostic(JSON.stringify(await feedThroughKills(t, seed, KILLS)));
+});

@@ -1,0 +1,35 @@
+/** Bugs in the change feed, each in a copy of the compiled package, where the named test must fail. */
+
+import assert from 'node:assert/strict';
+import path from 'node:path';
+import { test } from 'node:test';
+import { patchedBuild } from '../support/builds/patched-build.ts';
+import { run } from '../support/child.ts';
+
+const MUTANTS = [
+  {
+    what: 'the other members do not retain versions',
+    patch: { file: 'cluster/retain-notices', find: 'JSON.stringify(keys)', replace: "'[]'" },
+    foundBy: ['simulation/feed', 'leaves a node that is cut off'],
+  },
+  {
+    what: 'a position that a snapshot has skipped counts as retained',
+    patch: { file: 'feed/history', find: ' && index < version.until', replace: '' },
+    foundBy: ['simulation/feed', 'installs a snapshot'],
+  },
+  {
+    what: 'a key that moves to another part is deleted after its insertion',
+    patch: { file: 'feed/parts', find: 'movable.add(name);', replace: ';' },
+    foundBy: ['feed/events', 'in parts'],
+  },
+] as const;
+
+for (const { what, patch, foundBy } of MUTANTS) {
+  test(what, async t => {
+    const file = path.join(patchedBuild(t, [patch]), 'dist/test', `${foundBy[0]}.test.js`);
+    const args = ['--test-reporter=tap', `--test-name-pattern=${foundBy[1]}`, file];
+    const env = { ...process.env, NODE_TEST_CONTEXT: undefined, SUMMARY_FILE: undefined };
+    const { stdout } = await run(t, process.execPath, args, { env });
+    assert.match(stdout, /^not ok .*\n[^]*ERR_ASSERTION/m);
+  });
+}
