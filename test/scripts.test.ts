@@ -12,6 +12,7 @@ const SCRIPTS = [
   ['failover'],
   ['large'],
   ['overhead'],
+  ['changes'],
   ['sim'],
   ['soak'],
   ['test', 'unit'],

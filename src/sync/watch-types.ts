@@ -9,6 +9,7 @@ export interface ChangeWatcher<T = Row> {
   on(name: 'change', listener: (event: ChangeEvent<T>) => void): this;
   /** The feed has ended. Start a new one after the last position. */
   on(name: 'error', listener: (error: Error) => void): this;
-  off(name: 'change' | 'error', listener: (value: never) => void): this;
+  off(name: 'change', listener: (event: ChangeEvent<T>) => void): this;
+  off(name: 'error', listener: (error: Error) => void): this;
   close(): void;
 }

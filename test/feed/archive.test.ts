@@ -1,11 +1,9 @@
 /** Positions that no node retains: the feed resumes from the archive, unless the position is from a lost history. */
 
 import assert from 'node:assert/strict';
-import { cpSync } from 'node:fs';
 import { test } from 'node:test';
-import { parsePosition } from '../../src/lib/feed-position.ts';
 import { Node } from '../../src/node/index.ts';
-import { bulkWrite, FEED_SCHEMA, FeedCopy } from '../support/client/feed-copy.ts';
+import { bulkWrite, FEED_SCHEMA } from '../support/client/feed-copy.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { within } from '../support/wait.ts';
@@ -46,36 +44,4 @@ test('resumes from the archive with the same events, also inside a large commit'
   } finally {
     await node.close();
   }
-});
-
-test('resets if the cluster has lost the entry of the position, and has used its index again', async t => {
-  const [directory, older, address] = [temporaryDirectory(t), temporaryDirectory(t), `127.0.0.1:${await freePort()}`];
-  const copy = new FeedCopy();
-  const run = async (place: string, writes: readonly string[], isListening: boolean): Promise<void> => {
-    const node = await Node.start({ address, directory: place, thread: false });
-    try {
-      const db = await node.connect('app');
-      // Makes the node retain the new versions.
-      await db.changes().next();
-      for (const sql of writes) await db.exec(sql);
-      if (!isListening) return;
-      await within(copy.readTo(db.changes({ after: copy.position, initial: true }), await db.token()), 'the events');
-      await copy.assertEqual(db, ['t']);
-    } finally {
-      await node.close();
-    }
-  };
-  await run(directory, ['CREATE TABLE t (x)'], false);
-  cpSync(directory, older, { recursive: true });
-  await run(directory, ["INSERT INTO t VALUES ('lost')"], true);
-  const lost = parsePosition(copy.position!)!;
-  await run(
-    older,
-    Array.from({ length: 3 }, (_, x) => `INSERT INTO t VALUES (${x})`),
-    true,
-  ).catch((error: unknown) => {
-    // A single voter picks its next term at random, and may have picked the same one twice.
-    if (parsePosition(copy.position!)!.term !== lost.term) throw error;
-  });
-  assert.equal(copy.counts.resets, parsePosition(copy.position!)!.term === lost.term ? 1 : 2);
 });

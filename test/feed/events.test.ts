@@ -85,7 +85,9 @@ test('resumes after a position, and resets for one that is too old or from anoth
   await copy.readTo(db.changes({ after, initial: true }), await db.token());
   assert.deepEqual([copy.counts.changes, copy.counts.resets], [2, 0]);
   for (let i = 0; i < 30; i++) await db.exec('UPDATE t SET x = x + 1');
-  for (const old of [after, (await db.token()).replace(/^\w*/, 'f'.repeat(32))]) {
+  const { position: now } = await next(db.changes());
+  // The last one names an entry that a recovered cluster has replaced.
+  for (const old of [after, now.replace(/^\w*/, 'f'.repeat(32)), now.replace(/_\d+$/, '_0')]) {
     const event = await next(db.changes({ after: old }));
     assert.deepEqual(
       [event.reset, event.changes, parseToken(event.position)],
