@@ -2,7 +2,7 @@
 
 import { EventEmitter } from 'node:events';
 import type { MessagePort } from 'node:worker_threads';
-import type { ChangeEvent, Row, RowChange, Value } from '../client/index.ts';
+import type { Row, RowChange, Value } from '../client/index.ts';
 import { feedOptionsDefect } from '../lib/feed-position.ts';
 import type { FeedMessage } from './cluster/messages.ts';
 import type { ChangeWatcher, WatchOptions } from './watch-types.ts';
@@ -44,7 +44,7 @@ export class Watcher extends EventEmitter implements ChangeWatcher {
     }
     this.#port.postMessage('taken');
     const { event } = message;
-    this.emit('change', { ...event, changes: event.changes.map(change => this.#converted(change)) } as ChangeEvent);
+    this.emit('change', { ...event, changes: event.changes.map(change => this.#converted(change)) });
   }
 
   #converted({ table, kind, key, before, after }: RowChange): object {
