@@ -5,6 +5,8 @@
 
 import { decodeUtf8 } from '../lib/bytes.ts';
 import type { Engine } from './engine.ts';
+import type { WriteReport } from './runners/write-meter.ts';
+import { LongWrite } from './session/long-write.ts';
 import { Session } from './session/session.ts';
 import { keyBytes } from './text/sql-text.ts';
 
@@ -41,6 +43,10 @@ interface ClientActivity {
   /** Whether others wait for this client before they can write. */
   readonly holdsLock: boolean;
   readonly waitsForLock: boolean;
+  /** Set while a runner executes the client's write. */
+  readonly progress: WriteReport | undefined;
+  /** The write has finished and is being replicated, so it cannot be canceled. */
+  readonly isCommitting: boolean;
 }
 
 export class Activities {
@@ -68,11 +74,13 @@ export class Activities {
     return { locks, clients: clients.slice(0, MAX_CLIENTS).map(({ client }) => client) };
   }
 
-  /** Ends work that `list` has named. Returns false if it is over already. */
-  end(id: string, cause: string): boolean {
+  /** Ends work that `list` has named. Returns `ended`, or why that is impossible. */
+  end(id: string, cause: string): 'ended' | 'finished' | 'committing' {
     const found = this.#busy().find(({ session }) => this.#idOf(session) === id);
-    found?.session.endWork(cause);
-    return found !== undefined;
+    if (found === undefined) return 'finished';
+    if (found.session.isCommitting) return 'committing';
+    found.session.endWork(cause);
+    return 'ended';
   }
 
   #busy(): { readonly session: Session; readonly key: string; readonly ageMs: number }[] {
@@ -88,7 +96,8 @@ export class Activities {
 
   #describe(session: Session, key: string): ClientActivity {
     const { peer, running } = session;
-    const { transactionSinceMs } = session.client;
+    const { transactionSinceMs, database } = session.client;
+    const { owner } = database.lock;
     const nowMs = this.#engine.clock.monotonicMs();
     return {
       id: this.#idOf(session),
@@ -99,6 +108,8 @@ export class Activities {
       transactionForMs: transactionSinceMs && nowMs - transactionSinceMs,
       holdsLock: session.keepsLock,
       waitsForLock: session.waitsForLock,
+      progress: session.keepsLock && owner instanceof LongWrite ? owner.report() : undefined,
+      isCommitting: session.isCommitting,
     };
   }
 

@@ -30,6 +30,7 @@ export {
   type ValueLayout,
 } from './internals/value-layout.ts';
 export { SharedBudget } from './temp-file.ts';
+export { TRAFFIC } from './traffic.ts';
 export type { CallbackName, Environment, Moment } from './vfs.ts';
 export { Instance } from './internals/instance.ts';
 export type { Exports, Pointer } from './internals/wasm.ts';

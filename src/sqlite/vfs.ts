@@ -44,6 +44,7 @@ import type { MainFile } from './main-file.ts';
 import { readSource, type PageSource } from './page-source.ts';
 import { databasesFull, pageFileError, sizeRefusal } from './size-limits.ts';
 import { Budget, isFileError, TempFile, type Spill } from './temp-file.ts';
+import { countTraffic, TRAFFIC } from './traffic.ts';
 import type { Heap } from './internals/heap.ts';
 import type { Instance } from './internals/instance.ts';
 import type { Pointer } from './internals/wasm.ts';
@@ -126,6 +127,8 @@ export class Vfs {
   hasWaited: boolean = false;
   /** An exception in a callback, which should be impossible. */
   defect: unknown = undefined;
+  /** If set, reads and writes are counted here (`TRAFFIC`). */
+  traffic: Uint32Array | undefined = undefined;
   /** Only for tests. */
   fault: Fault | undefined = undefined;
 
@@ -251,6 +254,7 @@ export class Vfs {
       const page = Math.floor(offset / PAGE_SIZE) + 1;
       const within = offset % PAGE_SIZE;
       if (within + size > PAGE_SIZE) return this.#fail(new Error('read across pages'), SQLITE_IOERR_READ);
+      countTraffic(this.traffic, TRAFFIC.read, size);
       const { set, store } = file;
       const version = file.version;
       const isWritten = set?.has(page) === true;
@@ -292,6 +296,7 @@ export class Vfs {
       const offset = Number(offset64);
       const fault = this.fault?.('write', offset, !(file instanceof TempFile));
       if (fault !== undefined) return fault;
+      countTraffic(this.traffic, file instanceof TempFile ? TRAFFIC.temporary : TRAFFIC.written, size);
       if (file instanceof TempFile) {
         if (file.write(heap, source, size, offset)) return SQLITE_OK;
         this.cause = 'temporary files have reached the size limit for this connection or for the node';

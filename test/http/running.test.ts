@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { TestCluster } from '../support/cluster/cluster.ts';
-import { ask, execute, httpNode, pipeline, results } from '../support/http/http.ts';
+import { ask, execute, httpNode, PATIENT, pipeline, results } from '../support/http/http.ts';
 import { TestNode } from '../support/cluster/node.ts';
 import { until, within } from '../support/wait.ts';
 
@@ -19,6 +19,8 @@ interface Client {
   readonly sql?: string;
   readonly holdsLock: boolean;
   readonly waitsForLock: boolean;
+  readonly isCommitting: boolean;
+  readonly progress?: { readonly statement: string; readonly readBytes: number };
 }
 
 const ENDLESS = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s)';
@@ -85,6 +87,36 @@ for (const [kind, sql] of [
     assert.match((await within(answer, 'it has ended')).text, /an operator canceled it/);
   });
 }
+
+test('reports the progress of a table rebuild, and cancels it without a trace', async t => {
+  const cluster = await TestCluster.start(t, 1, { http: { address: '127.0.0.1:0' } });
+  const address = cluster.members[0]!.node.httpAddress!;
+  const db = await cluster.client('app');
+  await db.exec(`CREATE TABLE old AS ${ENDLESS} SELECT n, randomblob(1000) AS data FROM s LIMIT 1000`);
+  const rebuild = db.exec(`BEGIN; CREATE TABLE new (n); INSERT INTO new SELECT sum(length(hex(data))) FROM old;
+    CREATE TABLE never AS ${ENDLESS} SELECT count(*) FROM s; COMMIT`);
+  const rejected = assert.rejects(rebuild, /an operator canceled it/);
+  const { id } = await listed(
+    address,
+    ({ progress }) => progress?.statement === 'CREATE TABLE' && progress.readBytes >= 1_000_000,
+  );
+  assert.equal((await end(address, id)).status, 200);
+  await rejected;
+  assert.deepEqual(await (await cluster.client('app')).query('SELECT name FROM sqlite_schema'), [{ name: 'old' }]);
+});
+
+test('does not claim to cancel a write that is being committed', async t => {
+  const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' }, ...PATIENT });
+  const db = await cluster.client('app');
+  await db.exec('CREATE TABLE t (a)');
+  const leader = await cluster.leader();
+  const address = leader.node.httpAddress!;
+  await Promise.all(cluster.members.filter(member => member !== leader).map(member => member.stop()));
+  void ask(address, '/app/query', { body: '{"sql":"INSERT INTO t VALUES (1)"}' }).catch(() => {});
+  const { id } = await listed(address, ({ isCommitting }) => isCommitting);
+  const { status, text } = await end(address, id);
+  assert.deepEqual([status, (JSON.parse(text) as { code: string }).code], [409, 'COMMITTING']);
+});
 
 test('what is quick is not listed, and a database may be called running', async t => {
   const address = await httpNode(t);

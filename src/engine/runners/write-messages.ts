@@ -25,6 +25,8 @@ export interface WriteJob extends ReadJob {
 export interface WriteStart extends WriteJob, Pick<ReadStart, 'version'> {
   /** Lets the runner write to the page file. */
   readonly claim: Claim | undefined;
+  /** Where the runner reports its progress (`write-meter.ts`). */
+  readonly meter: Uint32Array;
   readonly mayShrink: boolean;
   /** The size of all other databases, in pages. */
   readonly otherPages: number;

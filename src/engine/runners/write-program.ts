@@ -37,6 +37,7 @@ import { wantsKeysOff } from '../text/useless-pragma.ts';
 import type { Broken, Failure } from './read-messages.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import type { FromWriteRunner, ToWriteRunner, WriteJob, WriteResult, WriteStart } from './write-messages.ts';
+import { beginStatement } from './write-meter.ts';
 
 /** The thread's entry point. The first message is always `begin`. */
 export const main: ThreadMain = (port, host) => {
@@ -72,6 +73,7 @@ class WriteProgram {
   receive({ job, maxMs, start }: ToWriteRunner & { kind: 'run' }): void {
     const startMs = this.#clock.begin(job);
     this.#clock.wallMs = start.wallMs;
+    this.#sqlite.vfs.traffic = start.meter;
     try {
       const limits = { maxStepMs: maxMs, refusal: 'pages' } as const;
       const result = this.#sqlite.run(() => this.#sqlite.limited(limits, () => this.#run(start, maxMs)));
@@ -128,6 +130,7 @@ class WriteProgram {
     // All statements share one time limit.
     const restMs = (): number => (this.#endMs === Infinity ? 0 : Math.max(1, this.#endMs - this.#clock.monotonicMs()));
     const offset = progress.tail;
+    beginStatement(start.meter, offset);
     const kind = statementKind(sql, offset);
     const compiled = this.#sqlite.limited({ maxStepMs: restMs() }, () => compile(connection, start, offset, false));
     const { statement, tail } = compiled;

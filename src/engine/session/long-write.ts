@@ -6,7 +6,7 @@
 
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import { SQLITE_FULL } from '../../lib/sqlite-codes.ts';
-import { unpackPages, type Claim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
+import { freePages, unpackPages, type Claim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
 import { databasesFull, FACT_DEFINES, SqliteError, type Statement } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { cannotShrink, notLeader } from '../failure.ts';
@@ -16,6 +16,7 @@ import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import { readJobOf } from '../runners/read-job.ts';
 import type { RemoteWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
+import { newMeter, readMeter, type WriteReport } from '../runners/write-meter.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import { isLongChange, statementName } from '../text/sql-text.ts';
 
@@ -101,6 +102,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
   #image: DatabaseImage | undefined = undefined;
   /** Protects the slots of the page file that the thread writes, until they are published or the thread has stopped. */
   #claim: Claim | undefined = undefined;
+  #meter: Uint32Array | undefined = undefined;
   #isOver = false;
 
   /** `ended` is called once, unless `cancel` is called before. */
@@ -126,6 +128,13 @@ export class LongWrite implements RemoteWrite, LockOwner {
   describe(): string {
     const { sql, offset, isTransaction } = this.#job;
     return `${isTransaction ? 'a transaction' : statementName(sql, offset)} has been running`;
+  }
+
+  /** Returns undefined until a runner has taken the write. */
+  report(): WriteReport | undefined {
+    if (this.#meter === undefined) return undefined;
+    const { store } = this.#client.database;
+    return readMeter(this.#meter, this.#job.sql, store.size - freePages(store.firstPage(store.newest)));
   }
 
   /** Ends the write, and does not call `ended`. It has changed nothing. */
@@ -154,10 +163,12 @@ export class LongWrite implements RemoteWrite, LockOwner {
     const { pool } = store;
     this.#image = new DatabaseImage(database);
     this.#claim = pool.file?.slots.openClaim();
+    this.#meter = newMeter(this.#job.offset);
     return {
       ...this.#job,
       version: this.#image.shared(),
       claim: this.#claim,
+      meter: this.#meter,
       mayShrink: store.mayShrink,
       otherPages: pool.databasePages - store.size,
       limits: pool.limits,

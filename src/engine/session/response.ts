@@ -155,6 +155,11 @@ export class Response implements StreamResponse {
     if (!isQuery) this.#issueReceipt(version, tail);
   }
 
+  /** Whether the request's changes are being replicated. Only a change of leader can stop them now. */
+  get isCommitting(): boolean {
+    return this.#state === 'waitingForCommit' && this.#isOwnVersion;
+  }
+
   /** Records that the statement ran in a group that ended at `version`. `isOwn` is true if the group created it. */
   groupPublished(version: number, isOwn: boolean): void {
     this.#version = Math.max(this.#version, version);

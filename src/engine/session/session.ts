@@ -277,6 +277,10 @@ export class Session implements DatabaseUser, ConnectionHolder {
     return this.#execution?.waitsForLock === true;
   }
 
+  get isCommitting(): boolean {
+    return this.#execution?.response.isCommitting === true;
+  }
+
   /** Aborts the client's transaction or its pending request. */
   endWork(cause: string): void {
     if (this.client.inTransaction && this.idleSince !== undefined) this.#abort(cause);

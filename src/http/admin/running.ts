@@ -14,7 +14,10 @@ export function answerRunning(exchange: Exchange, { rights }: Engine, activities
 
 export function endRunning(exchange: Exchange, { rights }: Engine, activities: Activities, fields: Fields): void {
   rights.check(exchange.user, '', 'admin');
-  const isEnded = activities.end(text(fields, 'end'), CAUSE);
-  if (!isEnded) throw new Failure('NOT_FOUND', 'the statement or transaction has already finished', 404);
+  const outcome = activities.end(text(fields, 'end'), CAUSE);
+  if (outcome === 'finished') throw new Failure('NOT_FOUND', 'the statement or transaction has already finished', 404);
+  if (outcome === 'committing') {
+    throw new Failure('COMMITTING', 'the write is already being committed, so it cannot be canceled', 409);
+  }
   sendText(exchange, 200, '{"ended":true}', 'application/json');
 }

@@ -1,0 +1,40 @@
+/** The progress of a long write, in memory that the runner shares with the node. A busy runner sends no messages. */
+
+import { PAGE_SIZE } from '../../pages/index.ts';
+import { TRAFFIC } from '../../sqlite/index.ts';
+import { statementName } from '../text/sql-text.ts';
+
+export interface WriteReport {
+  /** The kind of the current statement, such as `CREATE INDEX`. A transaction has several. */
+  readonly statement: string;
+  /** The totals of the statement, or of its transaction so far. */
+  readonly readBytes: number;
+  readonly writtenBytes: number;
+  readonly temporaryBytes: number;
+  /** An estimate from 0 to 1. Only for VACUUM, because the total work of other statements is unknown. */
+  readonly fraction: number | undefined;
+}
+
+/** The slot after those of `TRAFFIC`: the offset of the current statement in the SQL string. */
+const OFFSET = TRAFFIC.size;
+
+export function newMeter(offset: number): Uint32Array {
+  const meter = new Uint32Array(new SharedArrayBuffer(4 * (OFFSET + 1)));
+  beginStatement(meter, offset);
+  return meter;
+}
+
+export function beginStatement(meter: Uint32Array, offset: number): void {
+  Atomics.store(meter, OFFSET, offset);
+}
+
+/** `usedPages` is the size of the database without its free pages. */
+export function readMeter(meter: Uint32Array, sql: Uint8Array, usedPages: number): WriteReport {
+  const bytes = (slot: number): number => 1024 * Atomics.load(meter, slot);
+  const statement = statementName(sql, Atomics.load(meter, OFFSET));
+  const [readBytes, writtenBytes] = [bytes(TRAFFIC.read), bytes(TRAFFIC.written)];
+  // VACUUM reads every used page into a temporary copy, and then writes that copy back.
+  const share = (done: number): number => Math.min(1, done / (Math.max(1, usedPages) * PAGE_SIZE));
+  const fraction = statement === 'VACUUM' ? (share(readBytes) + share(writtenBytes)) / 2 : undefined;
+  return { statement, readBytes, writtenBytes, temporaryBytes: bytes(TRAFFIC.temporary), fraction };
+}
