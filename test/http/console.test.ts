@@ -43,6 +43,13 @@ test('the page loads only files of its node, and all that it names exist', async
   assert.doesNotMatch([...found.values()].join('\n'), /innerHTML|outerHTML|insertAdjacentHTML|\sstyle="|eval\(/);
 });
 
+test('the editor has the licenses of its packages, and loads only on demand', async () => {
+  const { text } = await ask(address, '/console/editor.js');
+  assert.match(text, /^\/\*![^]*@codemirror\/view [^]*Permission is hereby granted[^]*?\*\//);
+  assert.doesNotMatch(text, /\bfrom\s*["']@/);
+  assert.doesNotMatch((await ask(address, '/', { headers: BROWSER })).text, /editor\.js/);
+});
+
 test('a database may have the name of the console', async () => {
   assert.equal((await ask(address, '/console/query', { body: QUERY })).status, 200);
   for (const path of ['/console/none.js', '/console/..%2findex.js', '/console/index.html']) {

@@ -21,6 +21,17 @@ const PROGRAM = `
   console.log(await db.query(numbers + ' SELECT count(*) AS count FROM c').first());
   await node.close();`;
 
+const CONSOLE_PROGRAM = `
+  import { Node } from 'dqlite-node';
+  const http = { address: '127.0.0.1:0' };
+  const node = await Node.start({ address: 'node.test:1', bind: '127.0.0.1:0', directory: 'data', http });
+  for (const file of ['main.js', 'editor.js']) {
+    const response = await fetch('http://' + node.httpAddress + '/console/' + file);
+    await response.text();
+    console.log(String(response.status));
+  }
+  await node.close();`;
+
 const SYNC_PROGRAM = `
   import Database from 'dqlite-node/sync';
   const db = new Database('app.db', { address: '127.0.0.1:0', directory: 'data' });
@@ -60,6 +71,12 @@ test('esbuild finds the program of the thread and the WebAssembly', async t => {
   rmSync(path.join(project, 'dist/dqlite-node-thread.js'));
   const refused = await run(t, process.execPath, program, { cwd: project, deadlineMs: DEADLINE_MS });
   assert.match(refused.stderr, /dqlite-node-thread\.js is missing.*\n[\s\S]*docs\/guides\/embedding\.md/);
+});
+
+test('a bundled program serves the console', async t => {
+  const project = await bundled(t, CONSOLE_PROGRAM);
+  const { stdout, stderr } = await run(t, process.execPath, program, { cwd: project, deadlineMs: DEADLINE_MS });
+  assert.equal(stdout, '200\n200\n', stderr);
 });
 
 test('a bundled program has the synchronous driver', async t => {

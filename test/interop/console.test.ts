@@ -1,59 +1,13 @@
 /** The web console in Chromium, at nodes of a real cluster. PICTURES=FOLDER writes what it looks like. */
 
 import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
-import path from 'node:path';
-import { before, test } from 'node:test';
-import { Page, withoutBrowser } from '../support/http/browser.ts';
+import { test } from 'node:test';
+import { Page } from '../support/http/browser.ts';
+import { choose, CONTROL, fits, HTTP, options, runSql, select, typeSql } from '../support/http/console.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { httpNode, PATIENT } from '../support/http/http.ts';
-import { load } from '../support/builds/packages.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
-
-const SCREENS = {
-  phone: { width: 390, height: 844 },
-  laptop: { width: 1280, height: 800 },
-  large: { width: 2560, height: 1300 },
-} as const;
-
-const HTTP = { http: { address: '127.0.0.1:0' } };
-const options = { skip: withoutBrowser };
-/** The modifier key in Chromium's protocol. */
-const CONTROL = 2;
-
-/** The program of axe-core, which finds what people with disabilities cannot use. */
-let axe = '';
-before(async () => {
-  if (withoutBrowser === false) axe = (await load<{ default: { source: string } }>('axe-core')).default.source;
-});
-
-/** No part of the page may stick out at any size, and axe-core finds nothing in light and in dark. */
-async function fits(page: Page, name: string): Promise<void> {
-  await page.evaluate(`${axe};undefined`);
-  for (const [size, screen] of Object.entries(SCREENS)) {
-    for (const isDark of [false, true]) {
-      await page.resize({ ...screen, isDark });
-      const width = await page.evaluate<number>('document.documentElement.scrollWidth');
-      assert.ok(width <= screen.width, `${name}, ${size}: the page is ${width} wide`);
-      if (size === 'laptop') {
-        const found = await page.evaluate('axe.run().then(({ violations }) => JSON.stringify(violations, null, 1))');
-        assert.equal(found, '[]', `${name}${isDark ? ', dark' : ''}`);
-      }
-      const folder = process.env['PICTURES'];
-      if (folder === undefined) continue;
-      writeFileSync(path.join(folder, `${name}-${size}-${isDark ? 'dark' : 'light'}.png`), await page.picture());
-    }
-  }
-}
-
-/** Focuses the first button or link with this text, and presses Enter. */
-async function choose(page: Page, text: string): Promise<void> {
-  const isThere = `[...document.querySelectorAll('button, a, summary')].find(({ innerText }) => innerText.includes(${JSON.stringify(text)}))`;
-  await page.becomes(`${isThere} !== undefined`, `there is a button "${text}"`);
-  await page.evaluate(`${isThere}.focus()`);
-  await page.press('Enter');
-}
 
 test('the console moves the lead, and shows a failover and why nobody leads', options, async t => {
   const cluster = await TestCluster.start(t, 3, HTTP);
@@ -82,9 +36,10 @@ test('the console moves the lead, and shows a failover and why nobody leads', op
   const second = await cluster.leader();
   assert.equal(await leader(), second.address);
   await page.shows(new RegExp(`Events[^]*${second.address} became the leader`));
+  await page.shows(/Least free disk\s+[\d.]+[KMGT]iB/);
   await fits(page, 'one-gone');
   await page.evaluate('location.hash = "#rates"');
-  await page.shows(/Statements per second[^]*became the leader/);
+  await page.shows(/Statements per second[^]*Disk\s[^]*B free[^]*became the leader/);
   await fits(page, 'rates');
   await page.evaluate('location.hash = "#members"');
 
@@ -151,17 +106,19 @@ test(
     await page.shows(/2 rows in [^]*<img src=x onerror="document.title=1">\s+350\s+BLOB of 2 bytes[^]*NULL/);
     await fits(page, 'sql');
 
-    const run = async (text: string): Promise<void> => {
-      await page.evaluate('document.querySelector("#sql").focus(), document.querySelector("#sql").select()');
-      await page.type(text);
-      await page.press('Enter', CONTROL);
-    };
+    const run = (text: string): Promise<void> => runSql(page, text);
     await run('DELETE FROM item');
     await page.shows(/This statement would modify the database/);
     await choose(page, 'Plan');
     await page.shows(/SCAN item|has no query plan/);
     await page.evaluate('document.querySelector("#changes").click()');
     await run('DELETE FROM item');
+    await page.shows(/Delete every row\?\s+This DELETE in shop has no WHERE clause/);
+    await fits(page, 'sql-question');
+    await page.press('Escape');
+    assert.deepEqual(await db.query('SELECT count(*) AS count FROM item'), [{ count: 2 }]);
+    await run('DELETE FROM item');
+    await choose(page, 'Delete all rows');
     await page.shows(/2 rows changed in/);
     const endless = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s) SELECT';
     await run(`${endless} n FROM s`);
@@ -267,4 +224,85 @@ test('the console asks for a token, and goes on by keyboard alone', options, asy
   await page.type('a-token-of-this-test');
   await page.press('Enter');
   await page.shows(/Accepting writes/);
+});
+
+test('the editor highlights and completes SQL, and never shows a result under another statement', options, async t => {
+  const cluster = await TestCluster.start(t, 1, HTTP);
+  const page = await Page.open(t);
+  const db = await cluster.client('shop');
+  await db.exec(`CREATE TABLE customer (id INTEGER PRIMARY KEY, email TEXT, "e mail" TEXT); CREATE TABLE gone (a);
+    CREATE VIEW broken AS SELECT a FROM gone; DROP TABLE gone; INSERT INTO customer VALUES (1, 'ada@example.com', NULL)`);
+  await (await cluster.client('wiki')).exec('CREATE TABLE article (title)');
+  await page.visit(`http://${cluster.members[0]!.node.httpAddress}/#sql`);
+  await page.shows(/customer[^]*Read-only mode/);
+  const editor = 'document.querySelector("#sql").shadowRoot';
+  const text = `${editor}.querySelector('.cm-content').innerText`;
+  const selected = `${editor}.querySelector('.cm-tooltip:not(.cm-tooltip-autocomplete-disabled) [aria-selected]')`;
+  const offers = (name: string): Promise<void> => {
+    let askedMs = performance.now();
+    return until(async () => {
+      // On a slow machine, the parser can lag behind the completion that typing starts. Ctrl+Space asks again.
+      if (performance.now() - askedMs > 2000) await page.press(' ', CONTROL).then(() => (askedMs = performance.now()));
+      return (await page.evaluate(`${selected}?.firstChild.textContent`)) === name;
+    }, `the editor offers ${name}`);
+  };
+  // CodeMirror ignores keys for a moment after the list has opened, but accepts a click at once.
+  const accept = `${selected}.dispatchEvent(new MouseEvent('mousedown', { bubbles: true }))`;
+  await typeSql(page, 'SELECT count(*), 42 FROM cust');
+  await offers('customer');
+  await page.evaluate(accept);
+  await page.type(" WHERE id <> '' AND e");
+  await offers('e mail');
+  await fits(page, 'completion');
+  await offers('e mail');
+  await page.evaluate(accept);
+  assert.match(await page.evaluate(text), /^SELECT count\(\*\), 42 FROM customer WHERE id <> '' AND "e mail"$/);
+  const colors = `new Set([...${editor}.querySelectorAll('.cm-line span')].map(span => getComputedStyle(span).color)).size`;
+  assert.ok((await page.evaluate<number>(colors)) >= 4, 'keywords, numbers, strings and names have their colors');
+  await page.press('Tab');
+  assert.equal(await page.evaluate('document.activeElement.id'), 'run', 'Tab leaves the editor');
+
+  await runSql(page, "SELECT json_object('token', hex(randomblob(80))) AS payload, email FROM customer");
+  await page.shows(/1 row in [^]*ada@example/);
+  assert.equal(await page.evaluate('(td => td.scrollWidth - td.clientWidth)(document.querySelector("td"))'), 0);
+  await fits(page, 'long-value');
+  const isHidden = '!document.body.innerText.includes("ada@example")';
+  await page.type(' WHERE 0');
+  await page.becomes(isHidden, 'an edit hides the result');
+  await choose(page, 'Show previous result');
+  await page.shows(/Result of the previous statement in shop:\s+SELECT json_object.*customer\s[^]*ada@example/);
+  await runSql(page, 'SELECT email FROM customer');
+  await page.shows(/1 row in [^]*ada@example/);
+  await select(page, '#database', 'wiki');
+  await page.shows(/article/);
+  assert.ok(await page.evaluate(isHidden), 'another database hides the result');
+  assert.deepEqual(page.complaints, []);
+});
+
+test('the console shows the progress of a long write, and cancels that of another client', options, async t => {
+  const cluster = await TestCluster.start(t, 1, HTTP);
+  const page = await Page.open(t);
+  const db = await cluster.client('shop');
+  const numbers = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s)';
+  await db.exec(`CREATE TABLE old AS ${numbers} SELECT randomblob(1000) AS data FROM s LIMIT 2000`);
+  const rebuild = `CREATE TABLE new AS ${numbers} SELECT count(*) FROM s WHERE n > (SELECT sum(length(hex(data))) FROM old)`;
+  const progress = /CREATE TABLE\s+2\.\dMiB read/;
+  const rejected = assert.rejects(db.exec(rebuild), /an operator canceled it/);
+  await page.visit(`http://${cluster.members[0]!.node.httpAddress}/`);
+  await page.shows(progress);
+  await fits(page, 'progress');
+  await choose(page, 'Terminate …');
+  await page.shows(/leaves no changes/);
+  await page.evaluate('document.querySelector("#confirm").click()');
+  await rejected;
+
+  await page.evaluate('location.hash = "#sql"');
+  await page.shows(/Allow changes/);
+  await page.evaluate('document.querySelector("#changes").click()');
+  await runSql(page, rebuild);
+  await page.shows(progress);
+  await choose(page, 'Cancel');
+  await page.shows(/Canceled/);
+  await db.exec('CREATE TABLE new (a)');
+  assert.deepEqual(page.complaints, []);
 });

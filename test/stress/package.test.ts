@@ -136,7 +136,13 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
 
   test('has what is needed and no more', () => {
     const files = readdirSync(home, { recursive: true, encoding: 'utf8' });
-    for (const file of ['LICENSE', 'README.md', 'CHANGELOG.md', 'docs/reference/api.md'])
+    for (const file of [
+      'LICENSE',
+      'README.md',
+      'CHANGELOG.md',
+      'docs/reference/api.md',
+      'dist/src/http/console/files.js',
+    ])
       assert.ok(files.includes(file), file);
     assert.deepEqual(
       files.filter(file => /\.test\.|simulation|fixtures|tsbuildinfo|\.map$|(?<!\.d)\.ts$/.test(file)),

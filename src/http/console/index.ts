@@ -1,12 +1,12 @@
 /**
- * The web console: files that a node sends to browsers as they are in the package. They hold no data. What the page
- * shows, it asks the node for, with the rights of the one who looks at it.
+ * Serves the files of the web console. They hold no data: the page requests that from the node, with the permissions of
+ * its user. The build packs `page/` into one module (`scripts/console.ts`), so bundled applications include it.
  */
 
-import { readdir, readFile } from 'node:fs/promises';
+import { promisify } from 'node:util';
+import { gunzip } from 'node:zlib';
 
-/** Beside `dist`, because the compiler copies only what it compiles. */
-const FOLDER = new URL('../../../../src/http/console/page/', import.meta.url);
+const NOT_BUILT = '<!doctype html><html lang="en"><p>This build has no console. Run <code>npm run build</code>.</html>';
 
 const TYPES: Readonly<Record<string, string>> = {
   html: 'text/html; charset=utf-8',
@@ -54,24 +54,18 @@ export function consoleFileName(url: string, accept: string | undefined): string
   return /^\/console\/([a-z]+\.(?:js|css|svg))$/.exec(path!)?.[1];
 }
 
-/**
- * Returns the page with links to all its modules. So the browser fetches them at once, and not one after the other as it
- * finds their names.
- */
-async function page(text: string): Promise<Buffer> {
-  const modules = (await readdir(FOLDER)).filter(name => name.endsWith('.js') && name !== 'main.js');
-  const links = modules.map(name => `<link rel="modulepreload" href="console/${name}" />`);
-  return Buffer.from(text.replace('</head>', `${links.join('')}</head>`));
+/** Resolves with undefined if there is no such file. */
+export async function consoleFile(name: string): Promise<ConsoleFile | undefined> {
+  const files = await import('./files.js').then(
+    ({ FILES }) => FILES,
+    () => undefined,
+  );
+  if (files === undefined) return name === 'index.html' ? fileOf(name, Buffer.from(NOT_BUILT)) : undefined;
+  const packed = files.get(name);
+  return packed === undefined ? undefined : fileOf(name, await promisify(gunzip)(Buffer.from(packed, 'base64')));
 }
 
-/** Resolves with undefined if there is no such file, as in programs that are bundled without it. */
-export async function consoleFile(name: string): Promise<ConsoleFile | undefined> {
-  try {
-    const content = await readFile(new URL(name, FOLDER));
-    const body = name === 'index.html' ? await page(content.toString()) : content;
-    const type = TYPES[name.slice(name.lastIndexOf('.') + 1)]!;
-    return { body, headers: { ...HEADERS, 'content-type': type, 'content-length': String(body.length) } };
-  } catch {
-    return undefined;
-  }
+function fileOf(name: string, body: Buffer): ConsoleFile {
+  const type = TYPES[name.slice(name.lastIndexOf('.') + 1)]!;
+  return { body, headers: { ...HEADERS, 'content-type': type, 'content-length': String(body.length) } };
 }

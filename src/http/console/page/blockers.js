@@ -2,6 +2,7 @@
 
 import { h } from './dom.js';
 import { ask } from './node.js';
+import { card } from './running.js';
 import { ofMember } from './series.js';
 import { recent } from './watch.js';
 import { counted, duration, sentence } from './words.js';
@@ -10,13 +11,16 @@ const EVERY_MS = 1500;
 /** A disk is slow if its p99 write latency has exceeded this for 30 s. */
 const SLOW_MS = 100;
 const SLOW_STEPS = 3;
+/** Shorter writes would only make the home page flicker. */
+const LONG_MS = 2000;
 
 let locks = [];
+let clients = [];
 let askedMs = -Infinity;
 
 /** Returns a warning if writes are blocked. The check requires a leader and administrator permissions. */
 export function waiting({ leader }, page) {
-  if (leader === undefined) locks = [];
+  if (leader === undefined) [locks, clients] = [[], []];
   else if (performance.now() - askedMs >= EVERY_MS) void look(page);
   const held = locks.filter(lock => lock.waiting > 0 && lock.holder !== undefined);
   if (held.length === 0) return undefined;
@@ -34,9 +38,22 @@ export function waiting({ leader }, page) {
   );
 }
 
+/** Returns the long writes that `waiting` has seen, such as VACUUM, with their progress. */
+export function longWrites(page) {
+  const long = clients.filter(({ progress, runsForMs }) => progress !== undefined && runsForMs > LONG_MS);
+  if (long.length === 0) return undefined;
+  return h(
+    'section.work',
+    { 'aria-label': 'Long-running writes' },
+    h('h2', {}, 'Long-running writes'),
+    h('ul', {}, ...long.map(client => h('li', {}, card(client, page)))),
+  );
+}
+
 async function look(page) {
   askedMs = performance.now();
-  ({ locks } = await ask('running', undefined, AbortSignal.timeout(EVERY_MS)).catch(() => ({ locks: [] })));
+  const answer = await ask('running', undefined, AbortSignal.timeout(EVERY_MS)).catch(() => ({}));
+  ({ locks = [], clients = [] } = answer);
   page.redraw();
 }
 

@@ -7,10 +7,10 @@ const NOTE_MS = 8000;
 let timer;
 
 /**
- * Asks the user. `perform` gets the form's values, and returns what has happened, as a sentence. If it fails, the dialog stays open
+ * Asks the user. `perform` gets the form's values, and may return what has happened, as a sentence. If it fails, the dialog stays open
  * and shows why.
  *
- * @param {{ title: string, content: unknown[], action: string, isDanger?: boolean, perform: (values: FormData) => Promise<string> }} question
+ * @param {{ title: string, content: unknown[], action: string, isDanger?: boolean, perform: (values: FormData) => Promise<string | void> }} question
  */
 export function confirm({ title, content, action, isDanger = false, perform }) {
   const problem = h('p.problem', { role: 'alert', hidden: true });
@@ -24,7 +24,7 @@ export function confirm({ title, content, action, isDanger = false, perform }) {
     try {
       const outcome = await perform(new FormData(event.target));
       dialog.close();
-      note(outcome);
+      if (outcome !== undefined) note(outcome);
     } catch (error) {
       problem.textContent = `${sentence(error.message)}.`;
       problem.hidden = false;
@@ -44,10 +44,28 @@ export function confirm({ title, content, action, isDanger = false, perform }) {
       h('p.actions', {}, h('button.plain', { type: 'button', onclick: close }, 'Cancel'), button),
     ),
   );
+  open(dialog);
+}
+
+/** Shows something that needs no decision. */
+export function inform(title, content) {
+  const close = h('button.plain', { type: 'button', onclick: () => dialog.close() }, 'Close');
+  const dialog = h(
+    'dialog.wide',
+    { 'aria-labelledby': 'question' },
+    h('form', {}, h('div.toolbar', {}, h('h2', { id: 'question' }, title), h('div.pager', {}, close)), content),
+  );
+  open(dialog);
+}
+
+function open(dialog) {
   dialog.addEventListener('close', () => dialog.remove());
   document.body.append(dialog);
   dialog.showModal();
 }
+
+export const checkbox = (name, value, text, checked = false) =>
+  h('label.switch', {}, h('input', { type: 'checkbox', name, value, checked }), text);
 
 /** Shows a sentence for a while. */
 export function note(text) {

@@ -65,11 +65,14 @@ function syncChildren(old, next) {
 const isSameKind = (a, b) => a.nodeName === b.nodeName && a.id === b.id;
 
 function syncElement(old, next) {
+  const isNewlySelected = next.hasAttribute('selected') && !old.hasAttribute('selected');
   for (const { name } of [...old.attributes])
     if (!next.hasAttribute(name) && name !== OF_USER) old.removeAttribute(name);
   for (const { name, value } of next.attributes) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
+  // Once the user has chosen an option, browsers ignore its `selected` attribute.
+  if (old.nodeName === 'OPTION' && isNewlySelected) old.selected = true;
   for (const handler of HANDLERS) old[handler] = next[handler];
   if (!next.hasAttribute('data-own')) syncChildren(old, next);
 }

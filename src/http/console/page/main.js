@@ -1,15 +1,17 @@
 /** Shows one section of the console, and polls the node while the page is visible. */
 
 import { backup } from './backup.js';
+import { expireSchema } from './database.js';
 import { banner, h, show } from './dom.js';
 import { members } from './members.js';
 import { hasToken, Refusal, setToken } from './node.js';
 import { rates } from './rates.js';
 import { running } from './running.js';
 import { sql } from './sql.js';
+import { tables } from './tables.js';
 import { sentence } from './words.js';
 
-const PARTS = { members, running, rates, sql, backup };
+const PARTS = { members, running, rates, tables, sql, backup };
 
 /** The retry delay for sections that do not poll. */
 const RETRY_MS = 2000;
@@ -22,11 +24,12 @@ let visit = 0;
 /** The latest response for the current section. */
 let answer;
 
-const current = () => PARTS[location.hash.slice(1)] ?? members;
+/** The section that `answer` belongs to. `location.hash` changes before its event arrives. */
+let current;
 
 function showParts() {
   const items = Object.entries(PARTS).map(([key, part]) =>
-    h('a', { href: `#${key}`, 'aria-current': part === current() && 'page' }, part.name),
+    h('a', { href: `#${key}`, 'aria-current': part === current && 'page' }, part.name),
   );
   show(document.querySelector('#parts'), ...items);
 }
@@ -35,17 +38,18 @@ function showParts() {
 const page = { refresh: () => void refresh(), redraw };
 
 function redraw() {
-  if (answer === undefined) return;
-  show(view, ...current().view(answer, page));
-  const title = view.querySelector('h1')?.textContent ?? current().name;
+  if (answer === undefined || document.hidden) return;
+  show(view, ...current.view(answer, page));
+  const title = view.querySelector('h1')?.textContent ?? current.name;
   document.title = `${title} · dqlite-node`;
 }
 
 async function refresh() {
   clearTimeout(timer);
-  if (document.hidden) return;
+  // A hidden tab must not keep a change feed open.
+  if (document.hidden) return tables.leave();
   const own = visit;
-  const part = current();
+  const part = current;
   let nextMs = part.everyMs;
   try {
     const latest = await part.load();
@@ -107,6 +111,9 @@ function askForToken() {
 
 function visitPart() {
   visit++;
+  current = PARTS[location.hash.slice(1)] ?? members;
+  for (const part of Object.values(PARTS)) part.leave?.();
+  expireSchema();
   answer = undefined;
   showParts();
   show(view, h('p.quiet.late', {}, 'Loading …'));

@@ -1,6 +1,6 @@
 /** The members page: roles, failure tolerance, and the causes of slow writes. */
 
-import { slowDisks, waiting } from './blockers.js';
+import { longWrites, slowDisks, waiting } from './blockers.js';
 import { factList, h, smallButton } from './dom.js';
 import { latestEvents } from './events.js';
 import { changeRole, lead, remove } from './membership.js';
@@ -30,6 +30,7 @@ function view(status, page) {
     blocked,
     headline(status, slowDisks(status, page), blocked !== undefined),
     figures(status, page),
+    longWrites(page),
     all.length > 0 &&
       h(
         'section.tree',

@@ -19,7 +19,8 @@ export function setToken(token) {
 
 export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
 
-async function send(path, body, signal) {
+/** Resolves with the response. Rejects as `ask`. */
+export async function send(path, body, signal) {
   const token = sessionStorage.getItem(TOKEN);
   const response = await fetch(path, {
     method: body === undefined ? 'GET' : 'POST',

@@ -12,6 +12,8 @@ export const rates = { name: 'Metrics', load: () => ask('status'), everyMs: 4000
 
 const rate = value => (value < 10 ? String(Math.round(value * 10) / 10) : number(Math.round(value)));
 
+const percent = value => `${Math.round(value * 10) / 10}%`;
+
 function view(status, page) {
   const { histories, events } = recent(status, page);
   const marks = elections(events);
@@ -53,7 +55,7 @@ function view(status, page) {
     const hitRates = paged.map(history => ({ name: history.address, points: hitRate(history) }));
     charts.push(
       { title: 'Page file', format: bytes, lines: each('pageFileBytes') },
-      { title: 'Page cache hit rate', format: percent => `${Math.round(percent * 10) / 10}%`, lines: hitRates },
+      { title: 'Page cache hit rate', format: percent, lines: hitRates },
     );
   }
   const isEmpty = histories.every(({ rows }) => rows.length === 0);
@@ -74,6 +76,10 @@ function freeSpace(history) {
 export function figures(status, page) {
   const { histories } = recent(status, page);
   const last = points => points.at(-1)?.[1];
+  const lowest = valueOf => {
+    const values = histories.map(valueOf).filter(value => value !== undefined);
+    return values.length === 0 ? undefined : Math.min(...values);
+  };
   const items = [
     ['Writes per second', last(total(histories, 'writes')), rate],
     ['Reads per second', last(total(histories, 'reads')), rate],
@@ -83,7 +89,10 @@ export function figures(status, page) {
       Math.max(...histories.map(history => last(ofMember(history, 'databaseBytes')) ?? 0), 0) || undefined,
       bytes,
     ],
+    ['Least free disk', lowest(history => last(ofMember(history, 'diskFreeBytes')) || undefined), bytes],
   ];
+  const hits = lowest(history => last(hitRate(history)));
+  if (hits !== undefined) items.push(['Lowest cache hit rate', hits, percent]);
   return h(
     'dl.figures',
     { 'aria-label': 'Load' },

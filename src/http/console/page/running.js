@@ -3,6 +3,7 @@
 import { confirm } from './dialog.js';
 import { h, smallButton } from './dom.js';
 import { ask } from './node.js';
+import { progressBar } from './progress.js';
 import { counted, duration, sentence } from './words.js';
 
 export const running = { name: 'Activity', load: () => ask('running'), everyMs: 1000, view };
@@ -42,8 +43,8 @@ const reason = ({ holder, waiting }) =>
 
 const nameOf = ({ client }) => (client === undefined ? 'An HTTP client' : `The client at ${client}`);
 
-function card(work, page) {
-  const { database, sql, runsForMs, transactionForMs, holdsLock, waitsForLock } = work;
+export function card(work, page) {
+  const { database, sql, runsForMs, transactionForMs, holdsLock, waitsForLock, isCommitting } = work;
   const times = [
     transactionForMs !== undefined && `in a transaction for ${duration(transactionForMs)}`,
     runsForMs !== undefined && `${waitsForLock ? 'waiting for the write lock' : 'running'} for ${duration(runsForMs)}`,
@@ -54,11 +55,13 @@ function card(work, page) {
     h('h3', {}, nameOf(work), h('span.quiet', {}, ` in ${database}`)),
     h('p.state', {}, holdsLock && h('span.badge.warn', {}, 'holds the write lock'), sentence(times.join(', '))),
     sql === undefined ? h('p.quiet', {}, 'The client is idle.') : h('pre', { tabindex: '0' }, sql),
-    h(
-      'p.actions',
-      {},
-      smallButton('Terminate …', () => end(work, page)),
-    ),
+    progressBar(work),
+    !isCommitting &&
+      h(
+        'p.actions',
+        {},
+        smallButton('Terminate …', () => end(work, page)),
+      ),
   );
 }
 
@@ -71,6 +74,7 @@ function end(work, page) {
         'p',
         {},
         `${nameOf(work)} will get an error${isTransaction ? ', and its transaction will be rolled back' : ''}.`,
+        work.progress !== undefined && ' The unfinished work is discarded, and leaves no changes.',
       ),
       work.sql !== undefined && h('pre', { tabindex: '0' }, work.sql),
     ],

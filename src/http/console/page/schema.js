@@ -3,23 +3,37 @@
 import { h, smallButton } from './dom.js';
 import { ask } from './node.js';
 
-const OBJECTS = `SELECT m.name, m.type, m.sql, c.name, c.type, c.pk, c."notnull" FROM sqlite_schema AS m, pragma_table_info(m.name) AS c
-  WHERE m.type IN ('table', 'view') AND m.name NOT LIKE 'sqlite!_%' ESCAPE '!' ORDER BY m.name, c.cid`;
+/** A view that refers to a missing table has no columns, and reading them would fail the whole query. */
+const OBJECTS = `SELECT m.name, l.type, l.wr, m.sql, c.name, c.type, c.pk, c."notnull"
+  FROM pragma_table_list AS l CROSS JOIN sqlite_schema AS m CROSS JOIN pragma_table_xinfo(m.name) AS c
+  WHERE l.schema = 'main' AND l.type <> 'shadow' AND l.ncol > 0 AND m.name = l.name AND m.type IN ('table', 'view')
+  AND m.name NOT LIKE 'sqlite!_%' ESCAPE '!' AND c.hidden <> 1 ORDER BY m.name, c.cid`;
 const INDEXES = `SELECT m.tbl_name, m.name, group_concat(coalesce(i.name, 'an expression'), ', ') FROM sqlite_schema AS m, pragma_index_info(m.name) AS i
   WHERE m.type = 'index' GROUP BY m.name ORDER BY m.name`;
 
-/** Resolves with tables and views by name. Empty if the user may not read the database. */
+/** Resolves with tables and views by name. Rejects as `ask`. */
 export async function readSchema(path) {
-  const read = sql => ask(path, { sql }).catch(() => ({ rows: [] }));
-  const [objects, indexes] = await Promise.all([read(OBJECTS), read(INDEXES)]);
+  const [objects, indexes] = await Promise.all([ask(path, { sql: OBJECTS }), ask(path, { sql: INDEXES })]);
   const schema = new Map();
-  for (const [name, type, sql, column, declared, key, isNeeded] of objects.rows) {
-    if (!schema.has(name)) schema.set(name, { type, sql, columns: [], indexes: [] });
-    const notes = [declared.toLowerCase(), key !== 0 && 'key', isNeeded !== 0 && 'not null'];
-    schema.get(name).columns.push({ column, about: notes.filter(Boolean).join(', ') });
+  for (const [name, type, withoutRowid, sql, column, declared, keyPosition, isNeeded] of objects.rows) {
+    if (!schema.has(name)) schema.set(name, { type, withoutRowid, sql, columns: [], indexes: [] });
+    const notes = [declared.toLowerCase(), keyPosition !== 0 && 'key', isNeeded !== 0 && 'not null'];
+    schema.get(name).columns.push({ column, declared, keyPosition, about: notes.filter(Boolean).join(', ') });
   }
   for (const [table, name, columns] of indexes.rows) schema.get(table)?.indexes.push({ name, columns });
+  for (const table of schema.values()) table.key = keyOf(table);
   return schema;
+}
+
+/** Returns the columns that identify a row, in storage order. A column can hide a name of the rowid. */
+function keyOf({ type, withoutRowid, columns }) {
+  if (type === 'view') return [];
+  if (withoutRowid === 0) {
+    const isFree = name => columns.every(({ column }) => column.toLowerCase() !== name);
+    return ['rowid', '_rowid_', 'oid'].filter(isFree).slice(0, 1);
+  }
+  const key = columns.filter(({ keyPosition }) => keyPosition > 0);
+  return key.toSorted((a, b) => a.keyPosition - b.keyPosition).map(({ column }) => column);
 }
 
 export const quoted = name => `"${name.replaceAll('"', '""')}"`;

@@ -1,142 +1,135 @@
 /** Runs SQL on current data or at a restore point. Read-only unless the user allows changes. */
 
-import { h, show, smallButton } from './dom.js';
+import {
+  chooseDatabase,
+  currentSchema,
+  database,
+  databasePicker,
+  expireSchema,
+  pathOf,
+  requireDatabase,
+} from './database.js';
+import { confirm } from './dialog.js';
+import { h, smallButton } from './dom.js';
 import { momentField } from './moments.js';
 import { ask, lines, save } from './node.js';
 import { askPast } from './past.js';
 import { planTree } from './plan.js';
-import { readSchema, schemaTree } from './schema.js';
+import { progressBar } from './progress.js';
+import { schemaTree } from './schema.js';
 import { csvOf, growingTable, MAX_ROWS } from './table.js';
-import { bytes, counted, duration, number, sentence } from './words.js';
+import { unfilteredVerb } from './unfiltered.js';
+import { counted, duration, number, sentence } from './words.js';
 
-export const sql = { name: 'SQL', load: () => ask('databases'), view };
+export const sql = { name: 'SQL', load, view };
 
 const HISTORY = 'dqlite-node-sql';
 const MAX_HISTORY = 50;
+const PROGRESS_MS = 500;
 
-let database;
-/** Tables and views by name. Undefined until the node has answered. */
-let schema;
+let createEditor;
+let editor;
 let draft = '';
 let mayChange = false;
 /** The restore point that statements run against, or undefined for current data. */
 let moment;
-let running;
-let status = '';
-/** The rows of the last statement, for a file. */
-let outcome;
-/** Holds the last result, which survives redraws of the rest of the page. */
+/**
+ * The latest execution: its `database`, `text` and `moment`, and its `status`, `outcome` and `work` (its progress).
+ * It has a `controller` while it runs.
+ */
+let last;
+/** These elements survive redraws of the rest of the page. */
+const editorHost = h('div.editor', { id: 'sql' });
 const result = h('div.result');
 
-const editor = () => document.querySelector('#sql');
-const pathOf = route => `${encodeURIComponent(database)}/${route}`;
+async function load() {
+  const [databases, module] = await Promise.all([ask('databases'), import('./editor.js')]);
+  ({ createEditor } = module);
+  return databases;
+}
+
+function setText(text) {
+  draft = text;
+  editor?.setText(text);
+}
 
 /** Opens the SQL page with a prefilled statement. Called by other pages. */
 export function prepare(name, text, at) {
-  [database, draft, moment, schema] = [name, text, at, undefined];
+  chooseDatabase(name);
+  moment = at;
+  setText(text);
   location.hash = '#sql';
 }
 
-function view(databases, page) {
-  if (databases.length === 0) {
-    return [
-      h(
-        'section.headline',
-        {},
-        h('h1', {}, 'No databases yet'),
-        h('p.lead', {}, 'The first write creates a database.'),
-      ),
-    ];
-  }
-  if (!databases.some(({ name }) => name === database)) choose(databases[0].name);
-  if (schema === undefined) void learnSchema(page);
-  const look = (text, isToRun) => {
+/** Whether the latest result belongs to another statement, database or restore point than the page shows. */
+const isStale = () =>
+  last !== undefined && (last.text !== draft.trim() || last.database !== database || last.moment !== moment);
+
+function startEditor(page) {
+  const changed = text => {
     draft = text;
-    editor().value = text;
-    if (isToRun) void run(page);
+    // A redraw can update the editor, which is not allowed during its own update.
+    queueMicrotask(page.redraw);
   };
+  editor = createEditor(editorHost, { changed, run: () => submit(page), recall: earlier });
+  editor.setText(draft);
+}
+
+function view(databases, page) {
+  const notice = requireDatabase(databases);
+  if (notice !== undefined) return [notice];
+  if (editor === undefined) startEditor(page);
+  const schema = currentSchema(page);
+  if (schema !== undefined) editor.setSchema(schema);
+  const look = (text, isToRun) => {
+    setText(text);
+    if (isToRun) submit(page);
+  };
+  const isHidden = isStale() && !last.isRevealed;
   return [
     h('h1.hidden', {}, 'SQL'),
     h(
       'div.desk',
       {},
-      h('section.schema', { 'aria-label': 'Tables' }, picker(databases, page), ...schemaTree(schema, look)),
+      h('section.schema', { 'aria-label': 'Tables' }, databasePicker(databases, page), ...schemaTree(schema, look)),
       h(
         'section.query',
         { 'aria-label': 'SQL' },
         form(page),
-        h('div.place', { id: 'result', 'data-own': true }, !result.isConnected && result),
+        h('div.previous', { hidden: !isStale() || isHidden }, isStale() && origin(last)),
+        h('div', { id: 'result', 'data-own': true, hidden: isHidden }, !result.isConnected && result),
       ),
     ),
   ];
 }
 
-function choose(name) {
-  database = name;
-  schema = undefined;
-  status = '';
-  show(result);
-}
-
-let learning;
-
-async function learnSchema(page) {
-  if (learning === database) return;
-  const own = (learning = database);
-  const found = await readSchema(pathOf('read'));
-  learning = undefined;
-  if (own !== database) return;
-  schema = found;
-  page.redraw();
-}
-
-const picker = (databases, page) => [
-  h('label', { for: 'database' }, 'Database'),
-  h(
-    'select',
-    { id: 'database', onchange: event => page.redraw(choose(event.target.value)) },
-    ...databases.map(({ name, bytes: size }) =>
-      h('option', { value: name, selected: name === database }, `${name} (${bytes(size)})`),
-    ),
-  ),
+const origin = ({ text, database: name, moment: at }) => [
+  h('p.quiet', {}, `Result of the previous statement in ${name}${at === undefined ? '' : `, as it was ${at.when}`}:`),
+  h('pre', { tabindex: '0' }, text),
 ];
 
 function form(page) {
-  const submit = event => {
+  const onsubmit = event => {
     event.preventDefault();
-    void run(page);
+    submit(page);
   };
-  const keys = event => {
-    if (!event.ctrlKey && !event.metaKey) return;
-    if (event.key === 'Enter') submit(event);
-    else if (event.key === 'ArrowUp') earlier(1);
-    else if (event.key === 'ArrowDown') earlier(-1);
-  };
-  const choosing = chosen => page.redraw(([moment, status] = [chosen, '']));
+  const choosing = chosen => page.redraw((moment = chosen));
   return h(
     'form',
-    { onsubmit: submit },
-    h('label', { for: 'sql' }, 'SQL statement'),
+    { onsubmit },
+    h('p', {}, 'SQL statement'),
+    h('div', { id: 'editor', 'data-own': true }, !editorHost.isConnected && editorHost),
     h(
-      'textarea',
-      {
-        id: 'sql',
-        rows: 6,
-        spellcheck: 'false',
-        autocapitalize: 'off',
-        'aria-describedby': 'keys',
-        oninput: event => void (draft = event.target.value),
-        onkeydown: keys,
-      },
-      draft,
+      'p.quiet.keys',
+      {},
+      'Ctrl+Enter runs the statement. Ctrl+Space completes names. Ctrl+↑ recalls earlier statements.',
     ),
-    h('p.quiet.keys', { id: 'keys' }, 'Ctrl+Enter runs the statement. Ctrl+↑ recalls earlier statements.'),
     h(
       'div.actions',
       {},
-      running === undefined
+      last?.controller === undefined
         ? h('button', { id: 'run' }, 'Run')
-        : h('button.danger', { id: 'cancel', type: 'button', onclick: () => running?.abort() }, 'Cancel'),
+        : h('button.danger', { id: 'cancel', type: 'button', onclick: () => last.controller?.abort() }, 'Cancel'),
       h('button.plain', { type: 'button', onclick: () => void run(page, true) }, 'Plan'),
       momentField({ id: 'moment', label: 'As of', chosen: moment, hasPresent: true, choose: choosing }, page),
       moment === undefined &&
@@ -156,21 +149,29 @@ function form(page) {
       'p.quiet.summary',
       { role: 'status' },
       h('span', {}, state()),
-      outcome !== undefined && saveButton(),
+      isStale() ? last.controller === undefined && revealButton(page) : last?.outcome !== undefined && saveButton(),
       moment !== undefined && h('a', { href: '#backup' }, 'Restore rows'),
     ),
+    last?.controller !== undefined && last.work !== undefined && progressBar(last.work),
   );
 }
 
 function state() {
-  if (status !== '') return status;
+  if (isStale() && last.controller !== undefined) return 'The previous statement is still running …';
+  if (isStale() && last.isWrite) return `Previous statement: ${last.status || 'failed.'}`;
+  if (last?.status && !isStale()) return last.status;
   if (moment !== undefined) return `Statements read ${database} as it was ${moment.when}.`;
   return mayChange ? 'Statements can modify the database.' : 'Read-only mode.';
 }
 
+const revealButton = page =>
+  smallButton(`${last.isRevealed ? 'Hide' : 'Show'} previous result`, () =>
+    page.redraw((last.isRevealed = !last.isRevealed)),
+  );
+
 const saveButton = () =>
   smallButton('Save as CSV', () =>
-    save(new Blob([csvOf(outcome.columns, outcome.rows)], { type: 'text/csv' }), 'rows.csv'),
+    save(new Blob([csvOf(last.outcome.columns, last.outcome.rows)], { type: 'text/csv' }), 'rows.csv'),
   );
 
 // --- Earlier statements -----------------------------------------------------------------------------------------------
@@ -189,38 +190,74 @@ function remember(text) {
 function earlier(step) {
   const texts = earlierTexts();
   back = Math.min(Math.max(back + step, 1), texts.length);
-  draft = texts[back - 1] ?? draft;
-  editor().value = draft;
+  setText(texts[back - 1] ?? draft);
 }
 
 // --- Running ----------------------------------------------------------------------------------------------------------
 
+const isWritable = () => mayChange && moment === undefined;
+
+function submit(page) {
+  const verb = isWritable() && last?.controller === undefined ? unfilteredVerb(draft) : undefined;
+  if (verb === undefined) return void run(page);
+  const action = sentence(verb.toLowerCase());
+  confirm({
+    title: `${action} every row?`,
+    content: [
+      h('p', {}, `This ${verb} in ${database} has no WHERE clause.`),
+      h('pre', { tabindex: '0' }, draft.trim()),
+    ],
+    action: `${action} all rows`,
+    isDanger: true,
+    perform: async () => void run(page),
+  });
+}
+
 async function run(page, isPlan = false) {
-  const text = editor().value.trim();
-  if (running !== undefined || text === '') return;
-  const own = new AbortController();
+  const text = draft.trim();
+  if (last?.controller !== undefined || text === '') return;
+  const controller = new AbortController();
   const startMs = performance.now();
-  running = own;
-  outcome = undefined;
+  const own = (last = { database, text, moment, controller, isWrite: isWritable() && !isPlan });
   remember(text);
-  const say = words => page.redraw((status = words));
+  const say = words => page.redraw((own.status = words));
+  result.replaceChildren();
   say('Running …');
-  show(result);
+  if (own.isWrite) void watchProgress(own, page);
   // In read-only mode, the node rejects even the query plan of a write.
-  const isChange = isPlan || (mayChange && moment === undefined);
+  const isChange = isPlan || own.isWrite;
   const sent = isPlan ? `EXPLAIN QUERY PLAN ${text}` : text;
   try {
-    const effect =
-      moment === undefined ? await stream(sent, isChange, isPlan, own, say) : await restored(sent, isPlan, own, say);
-    status = `${effect} in ${duration(performance.now() - startMs)}${moment === undefined ? '' : `, as it was ${moment.when}`}.`;
+    const effect = await (moment === undefined
+      ? stream(sent, isChange, isPlan, own, say)
+      : restored(sent, isPlan, own, say));
+    const when = own.moment === undefined ? '' : `, as it was ${own.moment.when}`;
+    own.status = `${effect} in ${duration(performance.now() - startMs)}${when}.`;
   } catch (error) {
-    status = '';
-    const words = own.signal.aborted ? 'Canceled.' : explained(error, isChange);
-    result.prepend(h('p.problem', { role: 'alert' }, words));
+    own.status = '';
+    const canceled = own.isWrite
+      ? 'Canceled. A write that had already begun to commit still takes effect.'
+      : 'Canceled.';
+    result.prepend(
+      h('p.problem', { role: 'alert' }, controller.signal.aborted ? canceled : explained(error, isChange)),
+    );
   }
-  running = undefined;
-  if (isChange && !isPlan) schema = undefined;
+  own.controller = undefined;
+  if (own.isWrite) expireSchema();
   page.redraw();
+}
+
+/** Polls the progress of a write. Only administrators may see it. */
+async function watchProgress(own, page) {
+  const isOwn = work =>
+    work.database === own.database && (work.holdsLock || work.isCommitting) && own.text.startsWith(work.sql);
+  for (;;) {
+    await new Promise(resolve => setTimeout(resolve, PROGRESS_MS));
+    if (own.controller === undefined) return;
+    const answer = await ask('running').catch(() => undefined);
+    if (answer === undefined) return;
+    page.redraw((own.work = answer.clients.find(isOwn)));
+  }
 }
 
 /** Shows rows as they arrive. Returns what the statement has done. */
@@ -229,7 +266,7 @@ async function stream(text, changes, isPlan, own, say) {
   let table;
   let columns;
   let end;
-  for await (const batch of lines(pathOf('rows'), { sql: text, changes }, own.signal)) {
+  for await (const batch of lines(pathOf('rows'), { sql: text, changes }, own.controller.signal)) {
     const arrived = batch.filter(Array.isArray).slice(0, MAX_ROWS - rows.length);
     for (const line of batch) {
       if (line.columns !== undefined) ({ columns } = line);
@@ -241,25 +278,25 @@ async function stream(text, changes, isPlan, own, say) {
     table.add(arrived);
     if (rows.length === MAX_ROWS && end === undefined) {
       // Nobody reads the rest. What a statement changes is committed before its first row.
-      own.abort();
-      outcome = { columns, rows };
+      own.controller.abort();
+      own.outcome = { columns, rows };
       return `The first ${number(MAX_ROWS)} rows`;
     }
     say(`${counted(rows.length, 'row')} …`);
   }
   if (isPlan) return plan(rows);
   if (columns === undefined) return `${counted(end.rowsAffected, 'row')} changed`;
-  outcome = { columns, rows };
+  own.outcome = { columns, rows };
   return counted(rows.length, 'row');
 }
 
 async function restored(text, isPlan, own, say) {
-  const { columns, rows, isCut } = await askPast(database, { at: moment.at, sql: text }, say, own.signal);
+  const { columns, rows, isCut } = await askPast(database, { at: moment.at, sql: text }, say, own.controller.signal);
   if (isPlan) return plan(rows);
   const table = growingTable(columns, rows[0]);
   result.append(table.element);
   table.add(rows);
-  outcome = { columns, rows };
+  own.outcome = { columns, rows };
   return `${isCut ? 'The first ' : ''}${counted(rows.length, 'row')}`;
 }
 

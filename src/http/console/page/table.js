@@ -5,9 +5,9 @@ import { number } from './words.js';
 
 /** More would make the page slow. */
 export const MAX_ROWS = 1000;
-const MAX_LENGTH = 1000;
+export const MAX_LENGTH = 1000;
 
-const isNumber = value => typeof value === 'number' || value?.integer !== undefined;
+export const isNumber = value => typeof value === 'number' || value?.integer !== undefined;
 
 /** Returns an element for rows, and a function that adds some. `first`: the first row, if there is one. */
 export function growingTable(columns, first = []) {
@@ -21,10 +21,12 @@ export function growingTable(columns, first = []) {
   return { element, add: rows => body.append(...rows.map(row => h('tr', {}, ...row.map(cell)))) };
 }
 
-function cell(value) {
+/** A BLOB has its content in `base64`, or only its size in `bytes`. */
+export function cell(value) {
   if (value === null) return h('td.quiet', {}, 'NULL');
   if (isNumber(value)) return h('td.number', {}, String(value.integer ?? value));
-  if (typeof value === 'object') return h('td.quiet', {}, `BLOB of ${number(sizeOf(value.base64))} bytes`);
+  if (typeof value === 'object')
+    return h('td.quiet', {}, `BLOB of ${number(value.bytes ?? sizeOf(value.base64))} bytes`);
   return h('td', {}, value.length > MAX_LENGTH ? `${value.slice(0, MAX_LENGTH)} …` : value);
 }
 

@@ -1,6 +1,6 @@
 /** The dialogs that restore tables or a whole database. Each one previews the affected rows. */
 
-import { choices, confirm } from './dialog.js';
+import { checkbox, choices, confirm } from './dialog.js';
 import { h, show } from './dom.js';
 import { askPast } from './past.js';
 import { counted, sentence } from './words.js';
@@ -25,7 +25,7 @@ export const kindOf = ({ type }) => OBJECTS[type] ?? type;
 
 const earlierValues = changed => `${counted(changed, 'changed row')} will be reverted`;
 
-function effect({ type, state, added, removed, changed }, missing) {
+function effect({ type, state, added, removed, changed }, missing, addedRow) {
   if (type !== undefined)
     return { new: 'will be dropped', gone: 'will be recreated', other: 'will be restored' }[state];
   if (state === 'new') return `will be dropped with its ${counted(added, 'row')}`;
@@ -34,15 +34,21 @@ function effect({ type, state, added, removed, changed }, missing) {
     state === 'gone' && `will be recreated with ${counted(removed, 'row')}`,
     state === 'same' && removed > 0 && `${counted(removed, 'deleted row')} will be restored`,
     changed > 0 && (missing ? `${counted(changed, 'row')} will be skipped` : earlierValues(changed)),
-    added > 0 && `${counted(added, 'newer row')} will be deleted`,
+    added > 0 && `${counted(added, addedRow)} will be deleted`,
   ]
     .filter(Boolean)
     .join(', ');
 }
 
-function effects(tables, missing) {
+function effects(tables, missing, addedRow = 'newer row') {
   const item = table =>
-    h('li', {}, table.type && `${kindOf(table)} `, h('strong', {}, table.table), ` ${effect(table, missing)}`);
+    h(
+      'li',
+      {},
+      table.type && `${kindOf(table)} `,
+      h('strong', {}, table.table),
+      ` ${effect(table, missing, addedRow)}`,
+    );
   const others = tables.length - MAX_NAMED;
   return h('ul.effects', {}, ...tables.slice(0, MAX_NAMED).map(item), others > 0 && h('li', {}, `and ${others} more`));
 }
@@ -61,8 +67,6 @@ export function bringAllBack(database, { at, since, tables }, done) {
     perform: () => undo(database, { at }, database, done),
   });
 }
-
-const checkbox = (name, value, text) => h('label.switch', {}, h('input', { type: 'checkbox', name, value }), text);
 
 export function bringBack(database, { at, since, tables }, { table, type, state, removed, changed }, done) {
   const all = [
@@ -122,13 +126,14 @@ export const inConsoleWords = text =>
       .replaceAll('the "missing" option', '"Missing rows only"'),
   );
 
-function previewOf({ tables = [], notes = [], refusal }, missing) {
+/** Returns the effects or the error, followed by the notes. `addedRow` is the name for a row that will be deleted. */
+export function previewOf({ tables = [], notes = [], refusal }, missing, addedRow) {
   if (refusal !== undefined) {
     const texts = [refusal.message, refusal.hint].filter(Boolean);
     return [h('p.problem', {}, texts.map(text => `${inConsoleWords(text)}.`).join(' '))];
   }
   return [
-    tables.length === 0 ? h('p', {}, 'Nothing will change.') : effects(tables, missing),
+    tables.length === 0 ? h('p', {}, 'Nothing will change.') : effects(tables, missing, addedRow),
     ...notes.map(text => h('p.quiet', {}, `${inConsoleWords(text)}.`)),
   ];
 }

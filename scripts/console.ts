@@ -1,0 +1,53 @@
+/**
+ * Packs the web console into `dist/src/http/console/files.js`. Only `editor.js` imports packages (CodeMirror). It is
+ * bundled with them and with their licenses. The other files are served as they are written.
+ */
+
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { gzipSync } from 'node:zlib';
+import { build } from 'esbuild';
+
+const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+const PAGE = path.join(ROOT, 'src/http/console/page');
+const EDITOR = 'editor.js';
+
+const read = (...parts: readonly string[]): string => readFileSync(path.join(...parts), 'utf8');
+
+/** Returns the bundle, and the licenses of the packages in it as a comment. */
+async function bundleEditor(): Promise<{ code: string; licenses: string }> {
+  const { outputFiles, metafile } = await build({
+    ...{ absWorkingDir: ROOT, entryPoints: [path.join(PAGE, EDITOR)] },
+    ...{ bundle: true, minify: true, format: 'esm', target: 'es2022', write: false, metafile: true },
+  });
+  const directories = Object.keys(metafile.inputs).flatMap(
+    file => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(file)?.[0] ?? [],
+  );
+  const namesByLicense = new Map<string, string[]>();
+  for (const directory of [...new Set(directories)].sort()) {
+    const license = read(ROOT, directory, 'LICENSE').trim();
+    const { name, version } = JSON.parse(read(ROOT, directory, 'package.json')) as Record<string, string>;
+    namesByLicense.set(license, [...(namesByLicense.get(license) ?? []), `${name} ${version}`]);
+  }
+  const sections = [...namesByLicense].map(([license, names]) => `${names.join(', ')}\n\n${license}`);
+  const licenses = `/*! The console's SQL editor includes these packages.\n\n${sections.join('\n\n---\n\n')}\n*/\n`;
+  return { code: outputFiles[0]!.text, licenses };
+}
+
+const names = readdirSync(PAGE).filter(name => /\.(?:html|css|js|svg)$/.test(name));
+const files = new Map(names.sort().map(name => [name, read(PAGE, name)]));
+const { code, licenses } = await bundleEditor();
+files.set(EDITOR, licenses + code);
+
+// With these links, the browser fetches all modules in parallel. The editor is large, and loads when it is needed.
+const links = names
+  .filter(name => name.endsWith('.js') && name !== 'main.js' && name !== EDITOR)
+  .map(name => `<link rel="modulepreload" href="console/${name}" />`);
+files.set('index.html', files.get('index.html')!.replace('</head>', `${links.join('')}</head>`));
+
+const packed = [...files].map(([name, text]) => [name, gzipSync(text).toString('base64')]);
+writeFileSync(
+  path.join(ROOT, 'dist/src/http/console/files.js'),
+  `${licenses}export const FILES = new Map(${JSON.stringify(packed, undefined, 2)});\n`,
+);

@@ -1,0 +1,74 @@
+/**
+ * Repeats a query when its tables change. The change feed carries whole rows, so this module disconnects at the first
+ * change, pauses, and subscribes again. The browser's load therefore does not depend on the write rate.
+ */
+
+import { send } from './node.js';
+
+const MIN_PAUSE_MS = 1000;
+/** The pause is at least this multiple of the query's duration, so that a slow query does not keep the node busy. */
+const PAUSE_FACTOR = 5;
+/** The node sends a heartbeat every second. */
+const SILENCE_MS = 5000;
+/** An event without changes is much shorter than this. */
+const MAX_EMPTY_LENGTH = 4096;
+
+/**
+ * Calls `refresh` now and after changes, until `signal` aborts. Its argument is false if the feed is unavailable. Then,
+ * and while `refresh` resolves with false, the query is polled.
+ *
+ * @param {string | undefined} path The URL of the change feed
+ * @param {(isLive: boolean) => Promise<boolean>} refresh
+ * @param {AbortSignal} signal
+ */
+export async function keepFresh(path, refresh, signal) {
+  while (!signal.aborted) {
+    const stream = new AbortController();
+    // Subscribe before the query, so that no change falls between the two.
+    const feed = path === undefined ? undefined : await subscribe(path, stream, signal);
+    if (signal.aborted) return;
+    const startMs = performance.now();
+    const isFresh = await refresh(feed !== undefined);
+    const pause = sleep(Math.max(MIN_PAUSE_MS, PAUSE_FACTOR * (performance.now() - startMs)));
+    if (isFresh) await feed?.changed;
+    stream.abort();
+    await pause;
+  }
+}
+
+const sleep = ms => new Promise(resolve => setTimeout(resolve, ms));
+
+/** Resolves with undefined on failure. `changed` resolves at the first change, or when the stream ends. */
+function subscribe(path, stream, signal) {
+  return new Promise(resolve => {
+    const changed = readUntilChange(path, stream, signal, () => resolve({ changed }))
+      .catch(() => {})
+      .finally(() => {
+        stream.abort();
+        resolve(undefined);
+      });
+  });
+}
+
+async function readUntilChange(path, stream, signal, subscribed) {
+  const watch = () => setTimeout(() => stream.abort(), SILENCE_MS);
+  let watchdog = watch();
+  const response = await send(path, undefined, AbortSignal.any([stream.signal, signal]));
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = '';
+  while (rest.length <= MAX_EMPTY_LENGTH) {
+    const { done, value } = await reader.read();
+    if (done) return;
+    clearTimeout(watchdog);
+    watchdog = watch();
+    const lines = (rest + value).split('\n');
+    rest = lines.pop();
+    for (const line of lines.filter(text => text.startsWith('data:'))) {
+      const { error, changes, schema, reset } = JSON.parse(line.slice('data:'.length));
+      if (error !== undefined) return;
+      subscribed();
+      if (reset || changes.length > 0 || schema.length > 0) return;
+    }
+  }
+  subscribed();
+}

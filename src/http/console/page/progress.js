@@ -1,0 +1,27 @@
+/** Shows how far a long write has come, such as VACUUM or an index build. */
+
+import { h } from './dom.js';
+import { bytes } from './words.js';
+
+/** `work` is a client in the response of `GET /running`. Returns undefined if it is not a long write. */
+export function progressBar({ progress, isCommitting }) {
+  if (isCommitting) return bar('Committing', undefined, 'The changes are being written to the log and replicated.');
+  if (progress === undefined) return undefined;
+  const { statement, fraction, readBytes, writtenBytes, temporaryBytes } = progress;
+  const amounts = [
+    `${bytes(readBytes)} read`,
+    temporaryBytes > 0 && `${bytes(temporaryBytes)} to temporary files`,
+    `${bytes(writtenBytes)} written`,
+  ];
+  return bar(statement, fraction, amounts.filter(Boolean).join(' · '));
+}
+
+function bar(name, fraction, detail) {
+  return h(
+    'div.progress',
+    {},
+    h('strong', {}, name, fraction !== undefined && ` about ${Math.min(99, Math.floor(100 * fraction))}%`),
+    h('span.quiet', {}, detail),
+    h('progress', { value: fraction, 'aria-label': `Progress of ${name}` }),
+  );
+}

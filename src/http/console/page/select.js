@@ -1,0 +1,66 @@
+/** Builds the query for one page of the table browser. */
+
+import { quoted } from './schema.js';
+import { MAX_LENGTH } from './table.js';
+
+export const PAGE_ROWS = 50;
+
+/** The SQL after the column name, by the name that the user sees. */
+export const OPERATORS = {
+  '=': '= ?',
+  '≠': 'IS NOT ?',
+  '<': '< ?',
+  '≤': '<= ?',
+  '>': '> ?',
+  '≥': '>= ?',
+  contains: "LIKE ? ESCAPE '!'",
+  'is NULL': 'IS NULL',
+  'is not NULL': 'IS NOT NULL',
+};
+
+export const needsValue = operator => OPERATORS[operator].includes('?');
+
+const columnOf = name => `t.${quoted(name)}`;
+
+/** Limits the size of a page: text is cut off, and a BLOB is replaced by the digits of its length. */
+const shortened = value =>
+  `CASE typeof(${value}) WHEN 'text' THEN substr(${value}, 1, ${MAX_LENGTH + 1})` +
+  ` WHEN 'blob' THEN CAST(length(${value}) AS BLOB) ELSE ${value} END`;
+
+function argumentOf({ column, operator, value }, { columns }) {
+  if (operator === 'contains') return `%${value.replaceAll(/[!%_]/g, '!$&')}%`;
+  // SQLite converts text to a number only for columns with a numeric type.
+  const declared = columns.find(other => other.column === column)?.declared ?? '';
+  if (!/^(?:|any|blob)$/i.test(declared)) return value;
+  if (/^-?\d{1,18}$/.test(value)) return { integer: value };
+  return /^-?\d*\.\d+$/.test(value) ? { real: Number(value) } : value;
+}
+
+/**
+ * Returns the request for a page, plus one row that shows whether another page follows. Counting the rows would scan
+ * the whole table. The key makes the order unambiguous, and has the same direction so that an index can provide it.
+ */
+export function pageQuery(name, table, { filters, sort, offset }) {
+  const values = [...table.columns.map(({ column }) => column), ...table.key].map(columnOf).map(shortened);
+  const conditions = filters.map(({ column, operator }) => `${columnOf(column)} ${OPERATORS[operator]}`);
+  const order = [...(sort === undefined ? [] : [sort.column]), ...table.key].map(
+    column => `${columnOf(column)}${sort?.isDescending ? ' DESC' : ''}`,
+  );
+  const clauses = [
+    `SELECT ${values.join(', ')} FROM ${quoted(name)} AS t`,
+    conditions.length > 0 && `WHERE ${conditions.join(' AND ')}`,
+    order.length > 0 && `ORDER BY ${order.join(', ')}`,
+    `LIMIT ${PAGE_ROWS + 1} OFFSET ${offset}`,
+  ];
+  const args = filters.filter(({ operator }) => needsValue(operator)).map(filter => argumentOf(filter, table));
+  return { sql: clauses.filter(Boolean).join(' '), args };
+}
+
+/** Splits a result row of `pageQuery` into its values and its key. Rows of views have no key. */
+export function rowOf(row, { columns, key }) {
+  const values = row.map(value => (value?.base64 === undefined ? value : { bytes: Number(atob(value.base64)) }));
+  return {
+    values: values.slice(0, columns.length),
+    key: key.length === 0 ? undefined : JSON.stringify(values.slice(columns.length)),
+  };
+}
