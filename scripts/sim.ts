@@ -11,6 +11,7 @@ import { DEFAULT_HAPPENINGS, simulateCluster } from '../test/simulation/cluster-
 import { DEFAULT_FAULTS, simulateCoordination } from '../test/simulation/coordination/simulation.ts';
 import { DEFAULT_LOSSES, simulateRecovery } from '../test/simulation/recovery-simulation.ts';
 import { DEFAULT_STEPS, simulate } from '../test/simulation/simulation.ts';
+import { DEFAULT_SUPERVISION_FAULTS, simulateSupervision } from '../test/simulation/supervision/simulation.ts';
 import { freshSeed } from '../test/support/fresh-seed.ts';
 import { orUsage, scriptArguments } from './options.ts';
 
@@ -21,9 +22,10 @@ Runs whole nodes, and whole clusters, in a simulated world with faults, each run
   --seconds N            as many runs as fit in this time (default 10; with --seed: one)
   --runs N               at least so many seeds, however long they take
   --seed N               the first seed (default: from the clock)
-  --kind KIND            runs of one kind only: node, cluster, coordination (once and locks), or recovery (all disks lost)
+  --kind KIND            runs of one kind only: node, cluster, coordination (once and locks), recovery (all disks lost), or
+                         supervision (dqlite-node run)
   --steps N              starts of the node in a run (default ${DEFAULT_STEPS}), or faults of a cluster (${DEFAULT_HAPPENINGS}; coordination: ${DEFAULT_FAULTS};
-                         recovery: ${DEFAULT_LOSSES} losses)
+                         recovery: ${DEFAULT_LOSSES} losses; supervision: ${DEFAULT_SUPERVISION_FAULTS})
   --on-runners           all statements of a cluster move to other threads (default: in every fifth seed)
   --paged                nodes use the page file from a few pages on, and it has faults (default: in every third seed)
   --bail                 stop after the first run that fails
@@ -34,6 +36,7 @@ const KINDS = {
   cluster: { run: simulateCluster, steps: DEFAULT_HAPPENINGS },
   coordination: { run: simulateCoordination, steps: DEFAULT_FAULTS },
   recovery: { run: simulateRecovery, steps: DEFAULT_LOSSES },
+  supervision: { run: simulateSupervision, steps: DEFAULT_SUPERVISION_FAULTS },
 };
 type Kind = keyof typeof KINDS;
 

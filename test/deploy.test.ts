@@ -50,3 +50,10 @@ test('all files name the same minimum of memory, which has room for the page cac
   const { cacheBytes, maxMemoryBytes } = engineOptionsOf({}, mib * MIB);
   assert.deepEqual([Math.round(cacheBytes / MIB), Math.round(maxMemoryBytes / MIB)], [154, 819]);
 });
+
+test('deploy/compose-run.yaml has only options that `run` has', async t => {
+  const { stdout: help } = await run(t, process.execPath, [MAIN, 'run', '--help']);
+  const options = [...readFileSync(path.join(ROOT, 'deploy/compose-run.yaml'), 'utf8').matchAll(/^ +- (--[a-z-]+)=/gm)];
+  assert.ok(options.length >= 5);
+  for (const [, option] of options) assert.match(help, new RegExp(`${option}\\b`));
+});

@@ -29,6 +29,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   lib: { may: [], pure: true, open: true },
   'lib/sql': { may: [], pure: true, open: true },
   host: { may: ['lib'], node: true, packages: ['aws4'] },
+  lease: { may: [], pure: true },
   raft: { may: ['lib'], pure: true },
   'protocol/client': { may: ['lib'], pure: true },
   'protocol/peer': { may: ['lib', 'raft'], pure: true },
@@ -45,6 +46,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   engine: {
     may: [
       'lib',
+      'lease',
       'host:types',
       'protocol/client:types',
       'protocol/disk',
@@ -94,6 +96,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     may: [
       'lib',
       'lib/sql',
+      'lease:types',
       'protocol/client:types',
       'sqlite',
       'engine',
@@ -106,7 +109,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   },
   'engine/upkeep': { may: ['host:types', 'pages:types', 'sqlite', 'engine:types'] },
   feed: { may: ['lib', 'host:types', 'pages', 'row-diff', 'engine'] },
-  server: { may: ['lib', 'host:types', 'protocol/client', 'pages', 'engine', 'feed', 'raft:types'] },
+  server: { may: ['lib', 'lease', 'host:types', 'protocol/client', 'pages', 'engine', 'feed', 'raft:types'] },
   'http/console': { may: [], node: true },
   http: {
     may: [
@@ -126,7 +129,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   },
   peers: { may: ['lib', 'host:types', 'protocol/client', 'protocol/peer', 'raft:types'] },
   coordination: { may: ['lib', 'lib/sql'], node: true },
-  client: { may: ['coordination', 'lib', 'lib/sql', 'host', 'protocol/client'] },
+  client: { may: ['coordination', 'lib', 'lib/sql', 'lease', 'host', 'protocol/client'] },
   drivers: { may: ['client:types'] },
   'drivers/drizzle': {
     may: ['client'],
@@ -134,11 +137,12 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   },
   'drivers/kysely': { may: ['lib/sql', 'client', 'drivers'], packages: ['kysely'] },
   'drivers/prisma': { may: ['client', 'drivers'], packages: ['@prisma/driver-adapter-utils'] },
-  cluster: { may: ['lib', 'host:types', 'client'] },
+  cluster: { may: ['lib', 'lease:types', 'host:types', 'client'] },
   replica: { may: ['lib', 'host', 'pages', 'engine', 'raft', 'log', 'peers', 'cluster:types'] },
   node: {
     may: [
       'lib',
+      'lease',
       'host',
       'engine',
       'feed',
@@ -159,6 +163,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     may: ['lib', 'lib/sql', 'host', 'local', 'node', 'client', 'pages', 'sqlite', 'sqlite/internals', 'engine'],
     node: true,
   },
+  supervisor: { may: ['lib', 'lease', 'host', 'client'], node: true },
   'thread.ts': { may: ['archive', 'engine', 'host', 'node', 'point-in-time', 'sync'] },
   admin: {
     may: [
@@ -195,7 +200,19 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     ],
   },
   cli: {
-    may: ['lib', 'host', 'raft:types', 'node', 'client', 'cluster', 'point-in-time', 'admin', 'cli/shell'],
+    may: [
+      'lib',
+      'lease',
+      'host',
+      'raft:types',
+      'node',
+      'client',
+      'cluster',
+      'point-in-time',
+      'admin',
+      'supervisor',
+      'cli/shell',
+    ],
     node: true,
   },
   'cli/shell': { may: ['lib', 'lib/sql', 'host', 'client'], node: true, open: true },
@@ -239,7 +256,7 @@ const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'http/options.ts': undefined,
   'raft/configuration.ts': undefined,
   'node/node.ts': ['sync'],
-  'node/options.ts': ['sync'],
+  'node/options.ts': ['sync', 'cli'],
   'node/thread/node-thread.ts': ['thread.ts'],
   'point-in-time/internal.ts': ['cli'],
   'point-in-time/past-program.ts': ['thread.ts'],
@@ -248,7 +265,7 @@ const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'sync/thread/sync-thread.ts': ['thread.ts'],
   'node/directory/id-file.ts': ['cli'],
   'node/directory/restored-identity.ts': ['point-in-time'],
-  'client/internal.ts': ['cli', 'cli/shell', 'cluster', 'drivers/kysely', 'sync', 'admin'],
+  'client/internal.ts': ['supervisor', 'cli', 'cli/shell', 'cluster', 'drivers/kysely', 'sync', 'admin'],
 };
 
 function isExit(file: string, importer: string): boolean {

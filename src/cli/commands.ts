@@ -15,6 +15,10 @@ Run a cluster:
   dqlite-node cluster    manage members, roles, leadership and permissions
   dqlite-node secret     generate a cluster secret or client credentials
 
+Run an existing application:
+  dqlite-node run        run a node, and the application on one machine of the cluster, with failover
+  dqlite-node move       move the application to another machine
+
 Work with databases:
   dqlite-node sql        open an SQL shell, or run SQL from an argument or a script
   dqlite-node watch      print the rows that each commit changes, as they happen
@@ -51,6 +55,8 @@ const COMMANDS: Readonly<Record<string, () => Promise<Command>>> = {
   serve: () => import('./serve.ts'),
   bootstrap: () => bootstrapAs('bootstrap'),
   found: () => bootstrapAs('found'),
+  run: () => import('./run.ts'),
+  move: () => import('./move.ts'),
   demo: () => import('./demo.ts'),
   sql: () => import('./sql.ts'),
   watch: () => import('./watch.ts'),

@@ -102,34 +102,44 @@ A SIZE is written like 2GB or 512MiB, and a DURATION like 500ms, 30s, 5m, 12h or
 option's name. The node prints "ready <address>" once it accepts connections. With --http, it first prints
 "http <address>".`;
 
-const OPTIONS = {
+const OWN_OPTIONS = {
   id: { type: 'string' },
   new: { type: 'boolean' },
   address: { type: 'string' },
   dir: { type: 'string' },
   join: { type: 'string', multiple: true },
-  ...PROTECTION_OPTIONS,
   'tls-member-ca': { type: 'string' },
   'plain-text-until': { type: 'string' },
   insecure: { type: 'boolean' },
   bind: { type: 'string' },
-  ...HTTP_OPTIONS,
-  ...ARCHIVE_OPTIONS,
-  ...S3_OPTIONS,
   'latency-ms': { type: 'string' },
   leases: { type: 'boolean' },
   // Accepted for compatibility. It has no effect, because leases are off by default.
   'no-leases': { type: 'boolean' },
   'snapshot-threshold': { type: 'string' },
   'snapshot-trailing': { type: 'string' },
-  ...ROLE_OPTIONS,
   'failure-domain': { type: 'string' },
   weight: { type: 'string' },
-  ...LIMIT_OPTIONS,
   'slow-query-ms': { type: 'string' },
   'no-double-quoted-strings': { type: 'boolean' },
   'log-level': { type: 'string' },
 } as const;
+
+export const OPTIONS: typeof OWN_OPTIONS &
+  typeof PROTECTION_OPTIONS &
+  typeof HTTP_OPTIONS &
+  typeof ARCHIVE_OPTIONS &
+  typeof S3_OPTIONS &
+  typeof ROLE_OPTIONS &
+  typeof LIMIT_OPTIONS = {
+  ...OWN_OPTIONS,
+  ...PROTECTION_OPTIONS,
+  ...HTTP_OPTIONS,
+  ...ARCHIVE_OPTIONS,
+  ...S3_OPTIONS,
+  ...ROLE_OPTIONS,
+  ...LIMIT_OPTIONS,
+};
 
 const MAX_MS = 3_600_000;
 /** How often certificate and token files are reloaded. */
@@ -139,33 +149,49 @@ export async function run(args: string[]): Promise<number> {
   const values = readOptions(args, OPTIONS);
   const logger = stderrLogger(choiceOption('log-level', values['log-level'] ?? 'info', LOG_LEVELS));
   const options = optionsOf(values, logger);
-  const protection = protectionOf(values);
-  if (process.env['DQLITE_SECRET_FILE'] && Object.values(protection).every(value => value === undefined)) {
+  if (process.env['DQLITE_SECRET_FILE'] && Object.values(protectionOf(values)).every(value => value === undefined)) {
     logger.warn({}, 'serve ignores DQLITE_SECRET_FILE: pass --secret-file to encrypt connections');
   }
-  for (const file of openFiles(values)) {
-    logger.warn({ file }, 'every user of this machine can read the key in this file: chmod 600 it');
-  }
-  let failure: ((error: unknown) => void) | undefined;
-  const failed = new Promise<unknown>(resolve => (failure = resolve));
   const stopped = stopSignal();
-  const node = await Node.start({ ...options, ...protection, onFailure: error => failure?.(error) });
-  warnOfAddress(options.address, node.boundAddress, protection, logger);
-  const renewals = keepAllRenewed(values, node, protection, logger);
+  const { node, failed, close } = await startNode(values, options, logger);
   if (node.httpAddress !== undefined) console.log(`http ${node.httpAddress}`);
   console.log(`ready ${node.boundAddress}`);
   const outcome = await Promise.race([stopped, failed]);
-  for (const renewal of renewals) clearInterval(renewal);
-  await node.close();
+  await close();
   if (outcome === 'stopped') return 0;
   if (outcome instanceof DqliteError) throw outcome;
   return 1;
 }
 
+export interface StartedNode {
+  readonly node: Node;
+  /** Resolves with the error if the node cannot continue. */
+  readonly failed: Promise<unknown>;
+  readonly close: () => Promise<void>;
+}
+
+/** Starts a node with the secret or certificates in `values`. Rejects like `Node.start`. */
+export async function startNode(values: ServeValues, options: NodeOptions, logger: Logger): Promise<StartedNode> {
+  const protection = protectionOf(values);
+  for (const file of openFiles(values)) {
+    logger.warn({ file }, 'every user of this machine can read the key in this file: chmod 600 it');
+  }
+  let failure: ((error: unknown) => void) | undefined;
+  const failed = new Promise<unknown>(resolve => (failure = resolve));
+  const node = await Node.start({ ...options, ...protection, onFailure: error => failure?.(error) });
+  warnOfAddress(options.address, node.boundAddress, protection, logger);
+  const renewals = keepAllRenewed(values, node, protection, logger);
+  const close = (): Promise<void> => {
+    for (const renewal of renewals) clearInterval(renewal);
+    return node.close();
+  };
+  return { node, failed, close };
+}
+
 type ServeValues = Values<typeof OPTIONS>;
 
 /** Returns the node options, except for the secret and certificates. Throws UsageError. */
-function optionsOf(values: ServeValues, logger: Logger): NodeOptions {
+export function optionsOf(values: ServeValues, logger: Logger): NodeOptions {
   const id = idOption('id', values.id, 1n);
   const address = requiredOption('address', values.address).trim();
   const dir = requiredOption('dir', values.dir);

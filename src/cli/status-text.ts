@@ -1,6 +1,7 @@
 /** Prints the status of a cluster. */
 
 import { REPLACE_AFTER_MS, type ArchiveReport, type ClusterStatus, type MemberStatus } from '../cluster/index.ts';
+import type { ApplicationStatus } from '../lease/index.ts';
 import { bytesText } from '../lib/bytes-text.ts';
 import { counted } from '../lib/counted.ts';
 import { aligned, onOneLine } from './shell/width.ts';
@@ -57,11 +58,22 @@ export function statusText(status: ClusterStatus): string {
   if (status.archive !== undefined) facts.push(['archive', archiveText(status.archive)]);
   lines.push(...aligned(facts), '');
   lines.push(...aligned([['id', 'address', 'role', 'version', 'state'], ...members.map(memberRow)]));
+  for (const application of status.applications ?? []) lines.push('', ...applicationLines(application));
   if (members.some(({ storage }) => (storage?.pageFileBytes ?? 0) > 0)) {
     const head = ['address', 'page file', 'disk used', 'disk free', 'cache hit rate'];
     lines.push('', ...aligned([head, ...members.flatMap(storageRows)]));
   }
   return ended(lines);
+}
+
+function applicationLines({ name, isEverywhere, epoch, active, movingTo, machines }: ApplicationStatus): string[] {
+  const place = active === undefined ? 'no active machine' : `active on ${active}`;
+  const move = movingTo === undefined ? '' : `, moving to ${movingTo}`;
+  const rows = machines.map(({ address, state, listen, failure }) => [address, state, listen ?? '', failure ?? '']);
+  return [
+    `application ${name}: ${isEverywhere ? 'on every machine' : `${place}, epoch ${epoch}${move}`}`,
+    ...aligned([['address', 'state', 'listens on', 'last failure'], ...rows]),
+  ];
 }
 
 function storageRows({ address, storage }: MemberStatus): string[][] {

@@ -6,6 +6,7 @@ export { hasFeeds, ServerConnection } from './transport/connection.ts';
 export { CopyStream, type CopiedPages, type CopyReceiver, type WantedCopy } from './local/mirror-stream.ts';
 export { Dump } from './admin/dump.ts';
 export { withEffect } from './transport/failure.ts';
+export { fencingOptions, requireFencing, stateEpoch } from './transport/fencing.ts';
 export { allServersAt, sleep, within, type ClientHost } from './host.ts';
 export { clusterOf, leaderNamedBy, leads, membersOf } from './transport/leader.ts';
 export { askReport } from './admin/report.ts';

@@ -1,15 +1,18 @@
 /** Validates the client's options. The error for an invalid name or value lists what is allowed. */
 
 import { parseAddress, serverAddresses, type Protection } from '../host/index.ts';
+import { parseEpoch } from '../lease/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { ConnectOptions, QueryOptions } from './types.ts';
 
+type WithoutDefault = 'lockTimeoutMs' | 'epoch' | 'onFenced';
+
 export type Settings = {
-  readonly [Name in Exclude<keyof ConnectOptions, keyof Protection | 'dial' | 'lockTimeoutMs'>]-?: Exclude<
+  readonly [Name in Exclude<keyof ConnectOptions, keyof Protection | 'dial' | WithoutDefault>]-?: Exclude<
     ConnectOptions[Name],
     undefined
   >;
-} & Pick<ConnectOptions, 'lockTimeoutMs'>;
+} & Pick<ConnectOptions, WithoutDefault>;
 
 const DEFAULTS: Omit<Settings, 'servers' | 'database'> = {
   minConnections: 0,
@@ -70,6 +73,8 @@ export function settingsOf(options: ConnectOptions, areDialled = false): Setting
     'dial',
     'lockTimeoutMs',
     ...Object.keys(DEFAULTS),
+    'epoch',
+    'onFenced',
   ];
   for (const [name, value] of Object.entries(options)) {
     if (!names.includes(name)) refuse(`unknown option "${name}"`, `valid options are ${names.join(', ')}`);
@@ -82,7 +87,10 @@ export function settingsOf(options: ConnectOptions, areDialled = false): Setting
     const choices = CHOICES[name as keyof ConnectOptions];
     if (choices?.includes(value) === false) refuse(`${name} must be ${choices.join(' or ')}, not ${String(value)}`);
   }
-  const { servers, database, dial } = options;
+  const { servers, database, dial, epoch, onFenced } = options;
+  if (epoch !== undefined && (typeof epoch !== 'string' || parseEpoch(epoch) === undefined))
+    refuse(`invalid epoch "${epoch}"`, 'pass the value of DQLITE_EPOCH, which "dqlite-node run" sets');
+  if (onFenced !== undefined && typeof onFenced !== 'function') refuse('the "onFenced" option must be a function');
   if (dial !== undefined && typeof dial !== 'function')
     refuse('the "dial" option must be a function that connects to an address');
   const addresses = checkServers(servers, areDialled && dial === undefined);

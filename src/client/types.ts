@@ -157,6 +157,13 @@ export interface ConnectOptions extends PoolOptions, Protection {
    * SQLITE_DQS=0. C dqlite always treats it as a string.
    */
   readonly doubleQuotedStrings?: boolean | undefined;
+  /**
+   * For an application under `dqlite-node run`: pass `process.env.DQLITE_EPOCH`. Once another instance has replaced this
+   * one, all calls that need the leader fail with SQLITE_PERM_FENCED.
+   */
+  readonly epoch?: string | undefined;
+  /** Called when the leader rejects `epoch`. The application should exit. */
+  readonly onFenced?: ((error: Error) => void) | undefined;
   /** The default for queries that do not set it. */
   readonly integers?: Integers | undefined;
   /** The default for queries that do not set it. */

@@ -18,6 +18,7 @@ export type {
   NodeReport,
   StorageMetrics,
 } from './report.ts';
+export { readReport } from './report.ts';
 export { Joiner, type JoiningNode } from './joiner.ts';
 export { REPLACE_AFTER_MS, RoleKeeper, type LeadingNode, type LedMember, type RoleOptions } from './role-keeper.ts';
 export { removeMember, type DamagedNode } from './removal.ts';

@@ -4,6 +4,7 @@
  */
 
 import type { ArchiveProof, Server } from '../client/index.ts';
+import type { ApplicationStatus } from '../lease/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 import type { RoleOptions } from './role-keeper.ts';
 
@@ -34,6 +35,8 @@ export interface NodeReport {
   readonly archiveFormat?: number | undefined;
   /** What is wrong with the node's page file, and what to do. Undefined if no damage is known. */
   readonly pageDamage?: string | undefined;
+  /** The applications that `dqlite-node run` supervises. Only the leader reports them, and only if there are any. */
+  readonly applications?: readonly ApplicationStatus[] | undefined;
   readonly metrics: NodeMetrics;
 }
 

@@ -2,6 +2,7 @@
 
 import type { ClientHost } from '../client/internal.ts';
 import type { ServerRole } from '../client/index.ts';
+import type { ApplicationStatus } from '../lease/index.ts';
 import type { ArchiveReport, EncryptionReport, Following, Lag, NodeReport, StorageMetrics } from './report.ts';
 import type { RoleOptions } from './role-keeper.ts';
 import { nextRoleChange } from './roles.ts';
@@ -34,6 +35,8 @@ export interface ClusterStatus {
   readonly archive: ArchiveReport | undefined;
   /** Whether permissions are enforced and effective. */
   readonly rights: RightsStatus;
+  /** The applications that `dqlite-node run` supervises. Undefined if there are none, or if there is no leader. */
+  readonly applications?: readonly ApplicationStatus[] | undefined;
   readonly members: readonly MemberStatus[];
   /** Servers that were queried but are not members. */
   readonly others: readonly ServerStatus[];
@@ -112,6 +115,7 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
     const { pageDamage } = answers.find(({ report }) => report?.id === id)?.report ?? {};
     return pageDamage === undefined ? [] : [`${address} has a damaged page file: ${pageDamage}`];
   });
+  const applications = leading?.report?.applications;
   const problems = [
     ...ofMembers,
     ...damage,
@@ -120,6 +124,7 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
       : []),
     ...archiveProblems(archive),
     ...unarchived(members, answers),
+    ...(applications ?? []).flatMap(applicationProblems),
     ...ofOthers,
   ];
   return {
@@ -135,9 +140,19 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
     roles: leading?.report?.roles,
     rights,
     archive,
+    ...(applications && { applications }),
     members,
     others,
   };
+}
+
+function applicationProblems({ name, obstacle, machines }: ApplicationStatus): string[] {
+  if (obstacle !== undefined) return [`the application "${name}" cannot be started: ${obstacle}`];
+  if (machines.some(({ state }) => state === 'running')) return [];
+  const failures = machines.flatMap(({ address, failure }) =>
+    failure === undefined ? [] : `; on ${address} it ${failure}`,
+  );
+  return [`the application "${name}" is not running${failures.join('')}`];
 }
 
 /** Followers verify the archive, so the verification result may come from a different member than the other fields. */

@@ -7,6 +7,7 @@
  */
 
 import type { Clock, Logger, Threads } from '../host/types.ts';
+import type { Epoch } from '../lease/index.ts';
 import { assert } from '../lib/assert.ts';
 import { messageOf } from '../lib/errors.ts';
 import type { Observer } from '../lib/observer.ts';
@@ -41,7 +42,9 @@ import { Unfinished } from './database/pieces.ts';
 import type { SharedReaders } from './database/shared-readers.ts';
 import { Proposer } from './database/proposer.ts';
 import { CommittedReceipts } from './database/receipts.ts';
-import { Rights, RIGHTS_DATABASE } from './rights.ts';
+import { isSystemDatabase, Rights, RIGHTS_DATABASE } from './rights.ts';
+import { Epochs } from './epochs.ts';
+import { EPOCHS_DATABASE } from './system-database.ts';
 import { ReadRunners } from './runners/read-runners.ts';
 import { WriteRunners } from './runners/write-runners.ts';
 import { Session, type Dialect } from './session/session.ts';
@@ -60,11 +63,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   concurrentBytes = 0;
   readonly options: EngineOptions;
   readonly pool: PagePool = new PagePool();
-  readonly catalog: Databases = new Databases(
-    this.pool,
-    key => this.#newDatabase(key),
-    key => key === RIGHTS_DATABASE,
-  );
+  readonly catalog: Databases = new Databases(this.pool, key => this.#newDatabase(key), isSystemDatabase);
   readonly flusher: Flusher = new Flusher(this);
   readonly forks: Forks = new Forks(this);
   readonly unread: UnreadAnswers;
@@ -98,6 +97,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Whether a snapshot is replacing the databases, so that their content belongs to no log index. */
   isInstalling = false;
   readonly rights: Rights = new Rights(this);
+  readonly epochs: Epochs = new Epochs(this);
   readonly receipts: CommittedReceipts = new CommittedReceipts();
   readonly unfinished: Unfinished = new Unfinished();
 
@@ -141,6 +141,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#replicator = replicator;
     this.proposer.replicator = replicator;
     this.rights.renew();
+    this.epochs.renew();
     this.#maintenance.start();
   }
 
@@ -320,6 +321,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Opens a database for a client, and creates it if necessary. `peer` is the client's address, for messages. */
   open(key: string, dialect: Dialect, user: string, peer?: string): Session {
     this.rights.check(user, key, 'read');
+    const fenced = this.epochs.refusal(dialect.epoch);
+    if (fenced !== undefined) throw fenced;
     return new Session(this, this.catalog.open(key), dialect, user, peer);
   }
 
@@ -348,7 +351,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /** Starts uploading an SQLite file, either into an empty database or to replace the existing contents. */
-  upload(key: string, user: string, replaces: boolean): Upload {
+  upload(key: string, user: string, replaces: boolean, epoch?: Epoch): Upload {
     this.rights.check(user, key, 'owner');
     const { maxWholePages, maxResidentPages } = this.pool.limits;
     return new Upload({
@@ -358,7 +361,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       runners: this.readRunners,
       clock: this.clock,
       refusal: () => this.writeRefusal(),
-      rightRefusal: () => this.rights.refusal(user, key, 'owner'),
+      rightRefusal: () => this.epochs.refusal(epoch) ?? this.rights.refusal(user, key, 'owner'),
       maxBytes: Math.min(
         this.options.sqlite.maxTransactionBytes,
         Math.min(maxWholePages, maxResidentPages) * PAGE_SIZE,
@@ -430,6 +433,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     database.store.mayShrink = this.#mayShrink;
     if (this.#isHandingOver) database.lock.pause('handover');
     if (key === RIGHTS_DATABASE) database.changes.listen({ committed: () => this.rights.renew() });
+    if (key === EPOCHS_DATABASE) database.changes.listen({ committed: () => this.epochs.renew() });
     return database;
   }
 
@@ -505,6 +509,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
         this.sqlite = sqlite;
         this.#isRestarting = false;
         this.rights.renew();
+        this.epochs.renew();
         this.#wake();
       },
       (failure: unknown) => this.#logger.fatal({ error: messageOf(failure) }, 'the SQL engine could not be restarted'),

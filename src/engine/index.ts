@@ -2,6 +2,7 @@ export { Activities } from './activity.ts';
 export type { ChangeListener, CommittedChange } from './database/changes.ts';
 export { ReplicatedDatabase } from './database/database.ts';
 export { nameDefect } from './database/database-name.ts';
+export { advanceEpoch } from './epoch-change.ts';
 export { Engine } from './engine.ts';
 export type { Command, Obstacle, Replicator } from './interfaces.ts';
 export { executionRequest, type Answer, type ExecutionMode, type RowSource } from './request.ts';

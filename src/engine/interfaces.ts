@@ -4,6 +4,7 @@
  */
 
 import type { Clock } from '../host/types.ts';
+import type { Epoch } from '../lease/index.ts';
 import type { Observer } from '../lib/observer.ts';
 import type { PagePool, PageStore, TableNotice } from '../pages/index.ts';
 import type { Connection, InstanceBroken, Sqlite, SqliteError } from '../sqlite/index.ts';
@@ -100,6 +101,8 @@ export interface DatabaseUser {
   forget(error: SqliteError): void;
   /** Must be called when the permissions of clients have changed. */
   rightsChanged(): void;
+  /** Ends the session if its epoch is ending. */
+  epochChanged(): void;
 }
 
 /** The database as its write group sees it. */
@@ -178,6 +181,7 @@ export interface SessionEngine extends StreamEngine {
   writeRefusal(): SqliteError | undefined;
   /** What each client may do with each database. */
   readonly rights: { levelOf(client: string, key: string): number };
+  readonly epochs: { refusal(epoch: Epoch | undefined): SqliteError | undefined };
   readonly observer: Observer | undefined;
   readonly unread: UnreadAnswers;
   /** Whether all members have a page file. */

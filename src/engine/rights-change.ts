@@ -1,11 +1,9 @@
 /** Changes the grants, in one transaction of their database (`rights.ts`). */
 
-import { encodeUtf8 } from '../lib/bytes.ts';
 import type { Engine } from './engine.ts';
-import { noDatabase } from './failure.ts';
 import type { Callback } from './interfaces.ts';
-import { executionRequest } from './request.ts';
-import { NODE, RIGHTS_DATABASE, type Grant } from './rights.ts';
+import { RIGHTS_DATABASE, type Grant } from './rights.ts';
+import { quoted, writeAsNode } from './system-write.ts';
 
 export type RightsChange =
   | ({ readonly kind: 'grant' } & Grant)
@@ -21,18 +19,7 @@ const TABLES = `
 
 /** `finished` is called when the change is committed and in force on this node, or with an error. Texts must have no NUL. */
 export function changeRights(engine: Engine, change: RightsChange, finished: Callback): void {
-  const session = engine.open(RIGHTS_DATABASE, { storedValues: true, strictNames: true }, NODE);
-  const done: Callback = error => {
-    session.forget(noDatabase());
-    finished(error);
-  };
-  const text = session.text(encodeUtf8(`BEGIN IMMEDIATE; ${TABLES} ${statementOf(change)}; COMMIT`));
-  session.execute(executionRequest(text, 'script', undefined), {
-    prepared() {},
-    rows: source => source.close(),
-    result: () => done(undefined),
-    failed: done,
-  });
+  writeAsNode(engine, RIGHTS_DATABASE, `${TABLES} ${statementOf(change)}`, finished);
 }
 
 function statementOf(change: RightsChange): string {
@@ -50,5 +37,3 @@ function statementOf(change: RightsChange): string {
       return change.isOn ? 'REPLACE INTO enforced VALUES (1)' : 'DELETE FROM enforced';
   }
 }
-
-const quoted = (text: string): string => `'${text.replaceAll("'", "''")}'`;

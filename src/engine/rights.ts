@@ -6,20 +6,24 @@
  */
 
 import { decodeUtf8, encodeUtf8 } from '../lib/bytes.ts';
-import { SQLITE_DONE, SQLITE_PERM, SQLITE_ROW } from '../lib/sqlite-codes.ts';
-import { Connection, SqliteError, type Sqlite } from '../sqlite/index.ts';
+import { SQLITE_PERM } from '../lib/sqlite-codes.ts';
+import { SqliteError, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 import { noDatabase } from './failure.ts';
+import { EPOCHS_DATABASE, readTexts } from './system-database.ts';
 import { bytesKey, keyBytes } from './text/sql-text.ts';
 
 /** The name of the database with the grants. Administrators can read it. Only `changeRights` writes to it. */
 export const RIGHTS_DATABASE = 'dqlite-node-rights';
 
+/** Whether only the node writes to a database. Administrators can read it. */
+export const isSystemDatabase = (key: string): boolean => key === RIGHTS_DATABASE || key === EPOCHS_DATABASE;
+
 /** The identity of anyone who authenticates as a member. It has all permissions. */
 export const MEMBER = 'member';
 /** A grant to this name applies to all clients. It also identifies clients that present neither a key nor a token. */
 export const EVERYBODY = 'everybody';
-/** This node itself, when it changes the grants. */
+/** This node itself, when it changes the grants or an epoch. */
 export const NODE = 'node';
 
 export const RIGHTS = ['read', 'write', 'owner', 'admin'] as const;
@@ -83,7 +87,7 @@ export class Rights {
     if (client === NODE) return LEVEL.admin;
     const isFree = !this.#state.isOn || client === MEMBER;
     const level = isFree ? LEVEL.admin : Math.max(this.#granted(client, key), this.#granted(EVERYBODY, key));
-    if (key !== RIGHTS_DATABASE) return level;
+    if (!isSystemDatabase(key)) return level;
     return level === LEVEL.admin ? LEVEL.read : LEVEL.none;
   }
 
@@ -148,30 +152,15 @@ export class Rights {
 }
 
 /** Throws SqliteError. */
-function read(sqlite: Sqlite, { store }: ReplicatedDatabase): RightsState {
-  const connection = new Connection(sqlite, store, 'shared');
-  try {
-    const texts = (sql: string, columns: number): string[][] => {
-      const statement = connection.prepareOwn(sql);
-      const rows: string[][] = [];
-      for (let code = statement.step(); code !== SQLITE_DONE; code = statement.step()) {
-        if (code !== SQLITE_ROW) throw connection.error(code);
-        rows.push(Array.from({ length: columns }, (_, column) => statement.text(column)));
-      }
-      return rows;
-    };
-    const grants = texts('SELECT client, name, database, level FROM grants ORDER BY name, client, database', 4);
-    const isOn = texts('SELECT 1 FROM enforced', 1).length > 0;
-    return {
-      isOn,
-      grants: grants.flatMap(([client, name, database, text]) => {
-        const right = RIGHTS.find(known => known === text);
-        return right === undefined ? [] : [{ client: client!, name: name!, database: database!, right }];
-      }),
-    };
-  } finally {
-    connection.close();
-  }
+function read(sqlite: Sqlite, database: ReplicatedDatabase): RightsState {
+  const query = 'SELECT client, name, database, level FROM grants ORDER BY name, client, database';
+  return {
+    isOn: readTexts(sqlite, database, 'SELECT 1 FROM enforced', 1).length > 0,
+    grants: readTexts(sqlite, database, query, 4).flatMap(([client, name, database, text]) => {
+      const right = RIGHTS.find(known => known === text);
+      return right === undefined ? [] : [{ client: client!, name: name!, database: database!, right }];
+    }),
+  };
 }
 
 /** The error for a client that lacks a permission. `key` is the database name as a byte string. */

@@ -41,3 +41,4 @@ export {
 } from './tls/secret.ts';
 export { diagnosticsChannel, tracingChannel, type DiagnosticsChannel, type TracingChannel } from './diagnostics.ts';
 export { HttpsPort, type HttpsServer } from './tls/https-port.ts';
+export { terminate } from './terminate.ts';

@@ -109,6 +109,8 @@ export const SQLITE_AUTH_USER = 279;
 export const SQLITE_IOERR_NOT_LEADER = 10250;
 /** dqlite's code for a leader that was replaced before it knew that the write is durable. The outcome is unknown. */
 export const SQLITE_IOERR_LEADERSHIP_LOST = 10506;
+/** Only in dqlite-node: the client belongs to an instance of an application that has been replaced. */
+export const SQLITE_PERM_FENCED = 10243;
 /** The same two codes in dqlite servers before 1.0. */
 export const LEGACY_IOERR_NOT_LEADER = 8202;
 export const LEGACY_IOERR_LEADERSHIP_LOST = 8458;

@@ -16,6 +16,7 @@ import type { Parts } from './directory/open-directory.ts';
 import { feedNode } from './feed-node.ts';
 import { gatewayNode, getsData } from './gateway-node.ts';
 import { HttpAccess } from './http-access.ts';
+import { makeLeases } from './leases.ts';
 import { archiveOf, timingOf } from './options.ts';
 import { PastThread } from './past-thread.ts';
 import { EventStream } from './report/event-stream.ts';
@@ -112,8 +113,10 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
     },
     options.http,
   );
+  const leases = makeLeases(parts, replica, followers);
   const reporter: Reporter = new Reporter({
     ...parts,
+    leases,
     followers,
     replica,
     joiner,
@@ -121,7 +124,7 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
     storage,
     connectionCount: () => acceptor.connectionCount,
   });
-  const gateway = Object.assign(gatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds });
+  const gateway = Object.assign(gatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds, leases });
   const acceptor = makeAcceptor(parts, gateway);
   const services = { replica, httpReads, feeds, acceptor, events, followers, joiner, reporter, storage, http };
   return { ...services, archiver, history, past };

@@ -7,6 +7,7 @@
  * transactions"). The next one asks the leader to announce commits (design rules, "Local reads"). The third
  * one promises that transactions of any size need no more memory on the member (design rules, "The page file"). The
  * fourth one promises that it can apply forks (design rules, "Forks").
+ * Bit 12 promises that the member, as a leader, rejects clients of old epochs (design rules, "Fencing").
  */
 
 /** The highest byte of the word, by which a dqlite-node member is recognised. */
@@ -18,10 +19,11 @@ const ACCEPTS_PARTS = 1n;
 const WANTS_COMMITS = 2n;
 const HAS_PAGE_FILE = 4n;
 const ACCEPTS_FORKS = 8n;
+const FENCES = 1n << 12n;
 
 export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false): bigint {
   const timeout = BigInt(Math.min(Math.round(electionTimeoutMs), Number(TIMEOUT_MASK)));
-  const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | ACCEPTS_FORKS | (wantsCommits ? WANTS_COMMITS : 0n);
+  const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | ACCEPTS_FORKS | FENCES | (wantsCommits ? WANTS_COMMITS : 0n);
   return (DQLITE_NODE << MARK_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
 }
 
@@ -45,6 +47,10 @@ export function hasPageFile(features: bigint | undefined): boolean {
 
 export function acceptsForks(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & ACCEPTS_FORKS) !== 0n;
+}
+
+export function fences(features: bigint | undefined): boolean {
+  return isDqliteNode(features) && (features & FENCES) !== 0n;
 }
 
 /** Returns whether a member wants to know of each commit at once. */

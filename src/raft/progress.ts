@@ -14,7 +14,7 @@
  */
 
 import { Queue } from '../lib/queue.ts';
-import { acceptsForks, acceptsParts, electionTimeoutOf, hasPageFile, wantsCommits } from './features.ts';
+import { acceptsForks, acceptsParts, electionTimeoutOf, fences, hasPageFile, wantsCommits } from './features.ts';
 import type { Index, Peer } from './types.ts';
 
 interface Sent {
@@ -85,6 +85,8 @@ export class Progress {
   acceptsForks: boolean | undefined = undefined;
   /** Whether the member can keep its databases on disk; undefined before the first reply. */
   hasPageFile: boolean | undefined = undefined;
+  /** Undefined until the member has answered this leader. */
+  fences: boolean | undefined = undefined;
   /** Whether the member wants to know of each commit at once, because clients read its copy. */
   wantsCommits = false;
   /** The commit index in the last message to the member. */
@@ -150,6 +152,7 @@ export class Progress {
     this.acceptsParts = acceptsParts(features);
     this.acceptsForks = acceptsForks(features);
     this.hasPageFile = hasPageFile(features);
+    this.fences = fences(features);
     this.wantsCommits = wantsCommits(features);
   }
 

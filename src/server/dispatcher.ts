@@ -3,12 +3,14 @@
  * file follows 1.18.6.
  */
 
+import { parseEpoch, type Epoch } from '../lease/index.ts';
 import {
   DQLITE_PARSE,
   SQLITE_BUSY,
   SQLITE_CANTOPEN,
   SQLITE_ERROR,
   SQLITE_IOERR_NOT_LEADER,
+  SQLITE_MISUSE,
 } from '../lib/sqlite-codes.ts';
 import {
   bytesKey,
@@ -64,6 +66,8 @@ export class Dispatcher implements Answer {
   /** The name of the database that the client opened last, as a byte string. */
   #key: string | undefined = undefined;
   readonly #receiver: FileReceiver;
+  /** Set if the client belongs to a supervised application. */
+  #epoch: Epoch | undefined = undefined;
   /** Whether the last LEADER response named this node. If so, the client expects the leader's data. */
   #hasClaimedToLead = false;
 
@@ -96,6 +100,8 @@ export class Dispatcher implements Answer {
         const { features, cluster } = agreement?.granted ?? {};
         return this.#respond({ kind: 'welcome', heartbeatTimeoutMs: HEARTBEAT_TIMEOUT_MS, features, cluster });
       }
+      case 'epoch':
+        return this.#setEpoch(request.epoch);
       case 'open':
         return this.#whenServing(() => this.#attempt(() => this.#open(request)));
       case 'prepare':
@@ -208,6 +214,15 @@ export class Dispatcher implements Answer {
     });
   }
 
+  #setEpoch(text: string): void {
+    if (this.#epoch !== undefined || this.#key !== undefined || this.#receiver.isReceiving) {
+      return this.fail(SQLITE_MISUSE, 'EPOCH can be sent only once, before OPEN and UPLOAD');
+    }
+    this.#epoch = parseEpoch(text);
+    if (this.#epoch === undefined) return this.fail(SQLITE_MISUSE, 'invalid epoch: expected NAME:NUMBER');
+    return this.#answerEmpty();
+  }
+
   #open({ name, flags }: Extract<Request, { kind: 'open' }>): void {
     if (this.#openSession() !== undefined) {
       return this.fail(SQLITE_BUSY, 'a database for this connection is already open');
@@ -217,7 +232,7 @@ export class Dispatcher implements Answer {
     this.#key = bytesKey(name);
     const { user, peer } = this.#requester;
     this.#node.archived?.prepare(this.#key);
-    this.session = this.#node.engine.open(this.#key, this.#agreement.dialect, user, peer);
+    this.session = this.#node.engine.open(this.#key, { ...this.#agreement.dialect, epoch: this.#epoch }, user, peer);
     if (this.#agreement.hasLockTimeout) this.session.client.lockTimeoutMs = Math.min(Number(flags), MAX_TIME_MS);
     return this.#respond({ kind: 'db', database: 0 });
   }
@@ -278,7 +293,7 @@ export class Dispatcher implements Answer {
   }
 
   #receive(piece: Extract<Request, { kind: 'upload' }>): void {
-    this.#receiver.add(piece, error => this.#respond(error ?? { kind: 'empty' }));
+    this.#receiver.add(piece, this.#epoch, error => this.#respond(error ?? { kind: 'empty' }));
   }
 
   #fork({ name, source }: Extract<Request, { kind: 'fork' }>): void {

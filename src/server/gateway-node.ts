@@ -7,6 +7,7 @@ import type { Writer } from '../lib/bytes.ts';
 import type { Request, Response } from '../protocol/client/index.ts';
 import type { Change, Configuration, RaftErrorCode, ServerId } from '../raft/index.ts';
 import type { DumpedDatabase } from './dump.ts';
+import type { Leases } from './leases.ts';
 import type { Successor } from './stream.ts';
 
 /** The identity of a connection's client. */
@@ -38,6 +39,8 @@ export interface GatewayNode {
   };
   /** Undefined for a restore point. */
   readonly feeds?: Feeds;
+  /** Undefined if the node cannot supervise applications. */
+  readonly leases?: Leases;
   readonly clock: Clock;
   /** The response buffer that all connections share. Flush it in the same event loop turn as the write. */
   readonly writer: Writer;

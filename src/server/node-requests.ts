@@ -1,9 +1,11 @@
 /** Handles requests about the node and its cluster. `dispatcher.ts` handles database requests. */
 
-import { lacksRight } from '../engine/index.ts';
+import { lacksRight, SqliteError } from '../engine/index.ts';
+import { readLeaseRequest, type LeaseRequest } from '../lease/index.ts';
 import { unreachable } from '../lib/assert.ts';
 import { decodeUtf8 } from '../lib/bytes.ts';
-import { DQLITE_PARSE, SQLITE_ERROR, SQLITE_PROTOCOL } from '../lib/sqlite-codes.ts';
+import { messageOf } from '../lib/errors.ts';
+import { DQLITE_PARSE, SQLITE_ERROR, SQLITE_MISUSE, SQLITE_PROTOCOL } from '../lib/sqlite-codes.ts';
 import { clientRole, type Request } from '../protocol/client/index.ts';
 import type { RaftErrorCode } from '../raft/index.ts';
 import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
@@ -27,6 +29,7 @@ type NodeRequestKind =
   | 'databases'
   | 'prove'
   | 'readIndex'
+  | 'lease'
   | 'rights';
 
 /** Returns whether a request changes the cluster, or lists all clients' permissions. */
@@ -38,6 +41,7 @@ function isAdministration(request: NodeRequest): boolean {
     case 'transfer':
     case 'weight':
     case 'rights':
+    case 'lease':
       return true;
     case 'found':
       return request.isQuestion === 0;
@@ -61,7 +65,8 @@ export function answerNodeRequest(
   return node.engine.whenReady(() => {
     const isRefused = !node.engine.rights.mayAdminister(requester.user);
     // Clients retry FOUND until all nodes are running, so it is logged only when it bootstraps the cluster.
-    const isToBeLogged = request.kind === 'rights' ? request.change !== '' : request.kind !== 'found';
+    // Supervisors send LEASE ten times per second, so `answerLease` logs only a move.
+    const isToBeLogged = request.kind === 'rights' ? request.change !== '' : !['found', 'lease'].includes(request.kind);
     if (isRefused || isToBeLogged) node.administered(requester, request, isRefused);
     if (!isRefused) return answer(request, node, requester, legacy, respond);
     return respond(lacksRight('', 'admin'));
@@ -142,9 +147,30 @@ function answer(
           else respond(result);
         });
       });
+    case 'lease':
+      return answerLease(request, node, requester, respond);
     default:
       return unreachable(request);
   }
+}
+
+function answerLease(
+  request: Extract<Request, { kind: 'lease' }>,
+  node: GatewayNode,
+  requester: Requester,
+  respond: Respond,
+): void {
+  if (node.leases === undefined) return respond({ code: SQLITE_ERROR, message: 'this server runs no applications' });
+  let lease: LeaseRequest;
+  try {
+    lease = readLeaseRequest(JSON.parse(request.json));
+  } catch (error) {
+    return respond({ code: SQLITE_MISUSE, message: `invalid lease request: ${messageOf(error)}` });
+  }
+  if (lease.kind === 'move') node.administered(requester, request, false);
+  node.leases.answer(lease, result =>
+    respond(result instanceof SqliteError ? result : { kind: 'report', json: JSON.stringify(result) }),
+  );
 }
 
 /** A deposed leader may be missing entries, so leadership is confirmed after the commit index is read. */

@@ -21,6 +21,7 @@ import { Collected, type Call, type CallEnd } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
 import { ofKind, type ServerConnection } from './connection.ts';
 import { committedAfter, failureError, notRun, RetryElsewhere, withEffect, type Sent } from './failure.ts';
+import { noteFenced, stateEpoch, type Fencing } from './fencing.ts';
 import type { ClientHost } from '../host.ts';
 import type { LocalCalls } from '../local/local-calls.ts';
 import type { ConnectionUse } from '../pool/connection-state.ts';
@@ -43,7 +44,7 @@ export const STORED: RowFormat = { asArrays: true, integers: 'bigint', dates: fa
 /** Sent with the values 7 and 8. It succeeds only on dqlite 1.18.2 or later, which binds each statement separately. */
 const MODERN_PROBE = 'SELECT 1 WHERE ? IS NOT 7; SELECT 1 WHERE ? IS NOT 8';
 
-export interface SessionOptions {
+export interface SessionOptions extends Fencing {
   readonly host: ClientHost;
   readonly connectTimeoutMs: number;
   /** How long a canceled call waits for the server before the connection is closed. May be Infinity. */
@@ -118,6 +119,7 @@ export class LeaderSession {
     const message = `${connection.address} did not open the database in time`;
     const timer = connection.closeAfter(options.host.clock, options.connectTimeoutMs, message);
     try {
+      if (options.epoch !== undefined && options.readsLocally !== true) await stateEpoch(connection, options.epoch);
       const features =
         feature.storedValues |
         feature.keptRows |
@@ -135,6 +137,7 @@ export class LeaderSession {
       if (welcome.kind === 'welcome') granted = welcome.features ?? 0;
     } catch (error) {
       connection.close();
+      noteFenced(options, error);
       throw error;
     } finally {
       timer.cancel();

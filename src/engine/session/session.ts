@@ -3,6 +3,7 @@
  * `client-state.ts` holds the state between requests, and `execution.ts` runs each request.
  */
 
+import type { Epoch } from '../../lease/index.ts';
 import { assert } from '../../lib/assert.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_PERM } from '../../lib/sqlite-codes.ts';
 import { LOCK_NONE, SqliteError, type ClientCounters } from '../../sqlite/index.ts';
@@ -26,6 +27,8 @@ export interface Dialect {
   readonly isLocal?: boolean;
   /** The client may only read, regardless of its permissions. */
   readonly isReader?: boolean;
+  /** The epoch of the supervised application that the client belongs to. */
+  readonly epoch?: Epoch | undefined;
 }
 
 const RIGHTS_CHANGED = "this client's permissions have changed";
@@ -37,6 +40,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
   readonly #database: ReplicatedDatabase;
   readonly #strictNames: boolean;
   readonly #isReader: boolean;
+  readonly #epoch: Epoch | undefined;
   /** The identity that the client's permissions are granted to. */
   readonly #user: string;
   /** The client's address, if it is known. */
@@ -57,7 +61,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
   constructor(
     engine: SessionEngine,
     database: ReplicatedDatabase,
-    { storedValues, strictNames, isLocal = false, isReader = false }: Dialect,
+    { storedValues, strictNames, isLocal = false, isReader = false, epoch }: Dialect,
     user: string,
     peer?: string,
   ) {
@@ -66,6 +70,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     this.#database = database;
     this.#strictNames = strictNames;
     this.#isReader = isReader;
+    this.#epoch = epoch;
     this.#user = user;
     this.client = new ClientState(engine, database, this, storedValues, isLocal, this.#level);
     database.addSession(this);
@@ -293,6 +298,15 @@ export class Session implements DatabaseUser, ConnectionHolder {
     const former = client.level;
     client.level = this.#level;
     if (client.level < former) this.#engine.clock.defer(() => this.#rightsLost());
+  }
+
+  epochChanged(): void {
+    const error = this.#engine.epochs.refusal(this.#epoch);
+    if (error === undefined) return;
+    // Every write path checks the level, so no step of this client that is still scheduled can commit.
+    this.client.level = LEVEL.none;
+    this.#execution?.response.endStream(error);
+    this.forget(error);
   }
 
   #rightsLost(): void {

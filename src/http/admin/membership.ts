@@ -11,7 +11,7 @@ import { text, type Fields } from '../shape.ts';
 /** The dqlite protocol requests that these routes correspond to. */
 type MemberChange = Extract<Request, { kind: 'assign' | 'remove' | 'transfer' }>;
 
-export type AdministeredNode = Pick<GatewayNode, 'engine' | 'administered' | 'change' | 'transfer'>;
+export type AdministeredNode = Pick<GatewayNode, 'engine' | 'administered' | 'change' | 'transfer' | 'leases'>;
 
 /** Makes one change, and responds when it is committed. Rejects with Failure or SqliteError. */
 export async function changeMembers(exchange: Exchange, node: AdministeredNode, fields: Fields): Promise<void> {

@@ -2,6 +2,7 @@
 
 import { Activities } from '../../engine/index.ts';
 import { changeMembers, type AdministeredNode } from './membership.ts';
+import { answerApplications, moveApplication } from './applications.ts';
 import { answerDatabases } from './databases.ts';
 import { withJson } from '../body.ts';
 import { sendText, type Exchange } from '../exchange.ts';
@@ -47,6 +48,10 @@ export class Operators {
         return this.#change(exchange, true, async fields => endRunning(exchange, engine, this.#activities, fields));
       case 'POST cluster':
         return this.#change(exchange, false, fields => changeMembers(exchange, this.#node.administration(), fields));
+      case 'GET applications':
+        return atLeader(async () => answerApplications(exchange, this.#node.administration()));
+      case 'POST applications':
+        return this.#change(exchange, true, fields => moveApplication(exchange, this.#node.administration(), fields));
       case 'GET history':
         return this.#atMember(exchange, after => this.#node.history(after));
       case 'GET events':

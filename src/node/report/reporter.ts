@@ -5,6 +5,7 @@ import { ARCHIVE_FORMAT, type Archiver } from '../../archive/index.ts';
 import { VERSION } from '../../lib/version.ts';
 import type { Server } from '../../raft/index.ts';
 import type { Followers, Replica, ReplicaEvent } from '../../replica/index.ts';
+import type { Leases } from '../../server/index.ts';
 import type { Parts } from '../directory/open-directory.ts';
 import { rolesOf } from '../options.ts';
 import type { StorageMeter } from './storage.ts';
@@ -15,6 +16,7 @@ interface Reported extends Parts {
   readonly joiner: Joiner | undefined;
   readonly archiver: Archiver | undefined;
   readonly storage: StorageMeter;
+  readonly leases: Leases;
   readonly connectionCount: () => number;
 }
 
@@ -51,6 +53,7 @@ export class Reporter {
       archive: archiver?.report,
       archiveFormat: ARCHIVE_FORMAT,
       pageDamage: replica.pageDamage,
+      applications: this.#of.leases.status(),
       metrics: this.metrics(),
     };
   }

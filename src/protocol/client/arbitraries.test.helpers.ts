@@ -84,6 +84,8 @@ export const request: fc.Arbitrary<Request> = fc.oneof(
   message('transfer', { id: uint64 }),
   message('describe', { format: word }),
   message('weight', { weight: uint64 }),
+  message('epoch', { epoch: text }),
+  message('lease', { json: text }),
   message('found', { isQuestion: word }),
   message('report', {}),
   message('http', {}),

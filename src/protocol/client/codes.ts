@@ -34,6 +34,9 @@ export const requestType = {
   transfer: 17,
   describe: 18,
   weight: 19,
+  /** These two only in dqlite-node, for servers that have granted the feature `fencing`. */
+  epoch: 230,
+  lease: 231,
   /** Only in dqlite-node. C dqlite answers that it does not know this type. */
   found: 240,
   /** Only in dqlite-node, for servers that have granted the feature `report`. */
@@ -105,6 +108,8 @@ export const feature = {
   watch: 8192,
   /** The server answers FORK. */
   forks: 16_384,
+  /** The server answers EPOCH and LEASE. */
+  fencing: 1_048_576,
 } as const;
 
 /** The options of an UPLOAD request, as bits. */

@@ -35,6 +35,10 @@ const requestFields = {
   transfer: { id: 'uint64' },
   describe: { format: 'word' },
   weight: { weight: 'uint64' },
+  /** States the epoch of the application that this connection belongs to, such as `app:7`. */
+  epoch: { epoch: 'text' },
+  /** Renews the lease of an application, or moves it. `json`: `LeaseRequest`. */
+  lease: { json: 'text' },
   /** Founds a cluster. With `isQuestion` 1, only asks whether the node waits for a cluster to be founded. */
   found: { isQuestion: 'word' },
   report: { unused: 'unused64' },

@@ -5,8 +5,9 @@
 
 import type { MessagePort } from 'node:worker_threads';
 import { connect, type Client } from '../../client/index.ts';
-import { CopyStream } from '../../client/internal.ts';
+import { CopyStream, fencingOptions } from '../../client/internal.ts';
 import { hostOfClient, nodeHost, type ThreadHost, type ThreadPort } from '../../host/index.ts';
+import { optional } from '../../lib/environment.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { Node } from '../../node/index.ts';
 import {
@@ -47,6 +48,8 @@ class SyncThread implements NodeAccess {
   readonly clock: ThreadHost['clock'];
   readonly random: ThreadHost['random'];
   readonly databases: Databases;
+  /** Under `dqlite-node run`, the node belongs to the supervisor. It also bootstraps the cluster. */
+  readonly #isSupervised = optional(process.env, 'DQLITE_SUPERVISED') === '1';
   readonly #answers: MessagePort;
   readonly #signs: Int32Array;
   readonly #options: ThreadNodeOptions;
@@ -100,7 +103,7 @@ class SyncThread implements NodeAccess {
       return this.connect('dqlite-node-sync', { acquireTimeoutMs });
     };
     const { join, address } = this.#options;
-    const founder = join === undefined ? undefined : (join[0] ?? address);
+    const founder = join === undefined || this.#isSupervised ? undefined : (join[0] ?? address);
     const servers = join ?? [address];
     await leaderFound({ clock: this.clock, connect, founder, servers, report: text => this.report(text) });
   }
@@ -134,6 +137,7 @@ class SyncThread implements NodeAccess {
   }
 
   takeOverIfLost(): () => void {
+    if (this.#isSupervised) return () => {};
     return succeedTo(this.#options, this.clock, () => this.takeOver());
   }
 
@@ -145,6 +149,7 @@ class SyncThread implements NodeAccess {
 
   async #startNode(): Promise<boolean> {
     if (this.#node !== undefined) return true;
+    if (this.#isSupervised) return false;
     const onFailure = (error: unknown): void => {
       // This thread is useless without its node. The application gets an error on its next call.
       console.error('the node has stopped', error);
@@ -163,7 +168,8 @@ class SyncThread implements NodeAccess {
   connect(...[database, options]: Parameters<NodeAccess['connect']>): Promise<Client> {
     if (this.#node !== undefined) return this.#node.connect(database, options);
     const { address, join = [], secret, secretFile, tls } = this.#options;
-    return connect({ ...options, database, servers: [address, ...join], secret, secretFile, tls });
+    const servers = [address, ...join];
+    return connect({ ...options, ...fencingOptions(process.env), database, servers, secret, secretFile, tls });
   }
 
   follow(...[wanted, receiver]: Parameters<NodeAccess['follow']>): Promise<CopyStream> {

@@ -1,0 +1,79 @@
+/** `dqlite-node move`: moves a supervised application to another machine. */
+
+import { askReport, LeaderAccess, requireFencing, type ServerConnection } from '../client/internal.ts';
+import { readReport } from '../cluster/index.ts';
+import { sleep } from '../host/index.ts';
+import type { ApplicationStatus } from '../lease/index.ts';
+import { DqliteError } from '../lib/errors.ts';
+import { askLease } from '../supervisor/index.ts';
+import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
+import { serverNamed } from './shell/cluster-admin.ts';
+import { durationOption } from './units.ts';
+import { namedWords, readArguments } from './usage.ts';
+
+export const USAGE: string = `dqlite-node move -s <host:port,...> [--name <name>] <server>
+
+Moves an application that "dqlite-node run" supervises to another machine, and waits until it is running there. The
+server is the address or id of that machine's node. New connections are held while the application restarts.
+
+  --name NAME              the application, if the cluster has more than one
+  --timeout-seconds DURATION
+                           how long to wait for the application (default: 5m)
+${CONNECTION_USAGE}`;
+
+const OPTIONS = { ...CONNECTION_OPTIONS, name: { type: 'string' }, 'timeout-seconds': { type: 'string' } } as const;
+const POLL_MS = 100;
+const ANSWER_MS = 10_000;
+
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
+  const [server] = namedWords(positionals, ['server']);
+  const seconds = durationOption('timeout-seconds', values['timeout-seconds'], [1, 86_400]) ?? 300;
+  const { servers, host } = connectionOf(values);
+  const { clock } = host;
+  const access = new LeaderAccess(host, servers);
+  const atLeader = async <T>(work: (connection: ServerConnection) => Promise<T>): Promise<T> => {
+    const connection = await access.connect();
+    const timer = connection.closeAfter(clock, ANSWER_MS);
+    return work(connection).finally(() => {
+      timer.cancel();
+      connection.close();
+    });
+  };
+  const { address } = await serverNamed(access.cluster, server);
+  const { name, epoch } = await atLeader(async connection => {
+    await requireFencing(connection);
+    return askLease(connection, { kind: 'move', application: values.name, address });
+  });
+  for (
+    const endMs = clock.monotonicMs() + seconds * 1000;
+    clock.monotonicMs() < endMs;
+    await sleep(clock, POLL_MS, true)
+  ) {
+    // Leadership follows the application, so a request can fail meanwhile.
+    const json = await atLeader(askReport).catch(() => undefined);
+    const status = json === undefined ? undefined : readReport(json).applications?.find(one => one.name === name);
+    if (status === undefined || !hasArrived(status, address, epoch)) continue;
+    console.log(`${name} is running on ${address}`);
+    return 0;
+  }
+  throw new DqliteError('TIMEOUT', `"${name}" is not running on ${address} after ${seconds} s`, { hint: HINT });
+}
+
+const HINT = 'check "dqlite-node status" and the log of that machine';
+
+/** `firstEpoch` is the epoch before the move. Throws DqliteError if the move has failed. */
+function hasArrived(
+  { name, epoch, active, movingTo, machines }: ApplicationStatus,
+  address: string,
+  firstEpoch: number,
+): boolean {
+  const stateOf = (wanted: string | undefined): string | undefined =>
+    machines.find(machine => machine.address === wanted)?.state;
+  if (active === address) return stateOf(address) === 'running';
+  const isSettled = epoch > firstEpoch ? active !== undefined : stateOf(active) === 'running';
+  if (movingTo !== undefined || !isSettled) return false;
+  const failure = machines.find(machine => machine.address === address && machine.state === 'backoff')?.failure;
+  const reason = failure === undefined ? 'the move was interrupted' : `on ${address} it ${failure}`;
+  throw new DqliteError('CONFIGURATION', `"${name}" is on ${active}: ${reason}`, { hint: HINT });
+}

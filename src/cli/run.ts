@@ -1,0 +1,171 @@
+/** `dqlite-node run`: runs a node, and an application on the machine that holds its lease. */
+
+import path from 'node:path';
+import { LeaderAccess } from '../client/internal.ts';
+import { hostOfClient, LOG_LEVELS, nodeHost, sleep, stderrLogger } from '../host/index.ts';
+import type { Host, Logger, Protection } from '../host/index.ts';
+import { leaseTimes } from '../lease/index.ts';
+import { addressList, decisive, optional } from '../lib/environment.ts';
+import { DqliteError, messageOf } from '../lib/errors.ts';
+import type { Node, NodeOptions } from '../node/index.ts';
+import { timingOf } from '../node/options.ts';
+import { Machine } from '../supervisor/index.ts';
+import { protectionOf } from './connection-options.ts';
+import { applicationOf, RUN_OPTIONS, RUN_USAGE, transactionIdleMsOf } from './run-options.ts';
+import { OPTIONS as NODE_OPTIONS, optionsOf, startNode, type StartedNode } from './serve.ts';
+import { choiceOption, readArguments, UsageError, type Values } from './usage.ts';
+
+export const USAGE: string = `dqlite-node run --address <host:port> --join <host:port,...> [options] -- <command...>
+
+Runs a node, and starts an unmodified application on one machine of the cluster. If that machine fails, another one
+starts the application. Use the same command on each machine, with its own --address. The cluster is bootstrapped once
+all machines have started (docs/guides/existing-applications.md).
+
+    dqlite-node run --address 10.0.0.1:9001 --join 10.0.0.1:9001,10.0.0.2:9001,10.0.0.3:9001 \\
+      --secret-file cluster.secret --replicate data/app.db --listen :8080 --to 127.0.0.1:3000 -- npm start
+
+${RUN_USAGE}
+
+Node:
+  --address HOST:PORT      address that other nodes use to reach this node (or DQLITE_ADDRESS)
+  --join HOST:PORT,...     addresses of all nodes, in the same order on every machine (or DQLITE_JOIN)
+  --dir PATH               data directory (or DQLITE_DIRECTORY; default: dqlite-data)
+  --secret-file FILE       cluster secret (or DQLITE_SECRET_FILE; DQLITE_SECRET holds the contents instead of a path)
+
+The other options of "dqlite-node serve" work too, such as --bind, --http and --archive, but --tls-cert does not.
+
+SIGTERM and SIGINT stop the application and hand it over to another machine. The exit code is then the application's,
+or 0 if the signal ended it. SIGHUP, SIGQUIT and SIGUSR2 are passed on to the application.`;
+
+const OPTIONS = { ...NODE_OPTIONS, ...RUN_OPTIONS } as const;
+type RunValues = Values<typeof OPTIONS>;
+
+/** How long one attempt to bootstrap the cluster waits for the other nodes. */
+const BOOTSTRAP_MS = 3000;
+const POLL_MS = 50;
+/** How often a spare asks for the leader. */
+const SPARE_MS = 1000;
+
+export async function run(args: string[]): Promise<number> {
+  const { values, command } = parse(args);
+  const logger = stderrLogger(choiceOption('log-level', values['log-level'] ?? 'info', LOG_LEVELS));
+  const served = optionsOf(values, logger);
+  const options: NodeOptions = {
+    ...served,
+    directory: path.resolve(served.directory),
+    engine: { ...served.engine, transactionIdleTimeoutMs: transactionIdleMsOf(values) },
+    // Forwarded traffic must not delay heartbeats.
+    thread: true,
+  };
+  const application = applicationOf(values, options.address, options.join !== undefined);
+  const protection = protectionOf(values);
+  const host = hostOfClient(nodeHost(), protection);
+  const times = leaseTimes(timingOf(options).electionTimeoutMs);
+  const env = environmentOf(options, protection);
+  const machine = new Machine({ ...application, host, logger, command, env, times });
+  let started: StartedNode | undefined;
+  let failure: { readonly error: unknown } | undefined;
+  const fail = (error: unknown): void => {
+    failure ??= { error };
+    machine.stop();
+  };
+  try {
+    await machine.open();
+    started = await startNode(values, options, logger);
+    void started.failed.then(fail);
+    const { node } = started;
+    await joinCluster(node, options, host, logger, machine.stopping);
+    const code = await machine.run(leaderOf(node, host), async () => {});
+    if (failure === undefined) return code;
+    throw failure.error;
+  } finally {
+    machine.close();
+    await started?.close();
+  }
+}
+
+/** Splits the options from the command, and fills in options from the environment. Throws UsageError. */
+function parse(args: string[]): { readonly values: RunValues; readonly command: readonly string[] } {
+  const end = args.includes('--') ? args.indexOf('--') : args.length;
+  const { values, positionals } = readArguments(args.slice(0, end), OPTIONS);
+  const command = args.slice(end + 1);
+  if (positionals.length > 0)
+    throw new UsageError(`unexpected argument "${positionals[0]}": put -- before the command`);
+  if (!command[0]) throw new UsageError('missing the command of the application, such as: -- npm start');
+  if (Object.keys(values).some(name => name.startsWith('tls-'))) {
+    throw new UsageError('run does not support certificates: use --secret-file');
+  }
+  if (process.platform === 'win32') throw new UsageError('run requires process groups, which Windows does not have');
+  const { env } = process;
+  try {
+    const hasSecret = optional(env, 'DQLITE_SECRET') !== undefined;
+    const filled = {
+      address: values.address ?? decisive(env, 'DQLITE_ADDRESS'),
+      join: values.join ?? addressList(env, 'DQLITE_JOIN'),
+      dir: values.dir ?? decisive(env, 'DQLITE_DIRECTORY') ?? 'dqlite-data',
+      'secret-file': values['secret-file'] ?? (hasSecret ? undefined : optional(env, 'DQLITE_SECRET_FILE')),
+    };
+    return { values: { ...values, ...filled } as RunValues, command };
+  } catch (error) {
+    throw error instanceof TypeError ? new UsageError(error.message) : error;
+  }
+}
+
+/** Returns the application's environment. Its children may change their working directory, so paths are absolute. */
+function environmentOf(
+  { address, join, directory }: NodeOptions,
+  { secret, secretFile }: Protection,
+): NodeJS.ProcessEnv {
+  return {
+    ...process.env,
+    DQLITE_SUPERVISED: '1',
+    DQLITE_ADDRESS: address,
+    DQLITE_JOIN: join?.join(),
+    DQLITE_DIRECTORY: directory,
+    DQLITE_SECRET: secret,
+    DQLITE_SECRET_FILE: secretFile && path.resolve(secretFile),
+  };
+}
+
+/** Resolves when the node is a member, or when `signal` aborts. Bootstraps the cluster if none exists. */
+async function joinCluster(
+  node: Node,
+  { join }: NodeOptions,
+  host: Host,
+  logger: Logger,
+  signal: AbortSignal,
+): Promise<void> {
+  const cluster = join && new LeaderAccess(host, join, false, undefined, { acquireTimeoutMs: BOOTSTRAP_MS }).cluster;
+  let reported = '';
+  while (node.role === undefined && !signal.aborted) {
+    try {
+      await cluster?.found({ signal });
+    } catch (error) {
+      if (!(error instanceof DqliteError) || error.code === 'CONFIGURATION') throw error;
+      const reason = [messageOf(error), error.hint].filter(Boolean).join(': ');
+      if (reason !== reported && !signal.aborted) logger.warn({ reason }, 'waiting for the other machines');
+      reported = reason;
+    }
+    await sleep(host.clock, POLL_MS, true);
+  }
+}
+
+/** Returns a function that returns the leader's address. A spare gets no heartbeats, so it asks the members. */
+function leaderOf(node: Node, host: Host): () => string | undefined {
+  let asked: string | undefined;
+  let nextMs = 0;
+  const ask = async (): Promise<void> => {
+    nextMs = Infinity;
+    const { cluster } = new LeaderAccess(
+      host,
+      node.configuration.servers.map(({ address }) => address),
+    );
+    asked = (await cluster.leader({ timeoutMs: SPARE_MS }).catch(() => undefined))?.address;
+    nextMs = host.clock.monotonicMs() + SPARE_MS;
+  };
+  return () => {
+    if (node.role !== 'spare') return node.leader?.address;
+    if (host.clock.monotonicMs() >= nextMs) void ask();
+    return asked;
+  };
+}

@@ -1,0 +1,39 @@
+/** Ties connections to the epoch of a supervised application (design rules, "Fencing"). */
+
+import { terminate } from '../../host/index.ts';
+import { optional, type Environment } from '../../lib/environment.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { SQLITE_PERM_FENCED } from '../../lib/sqlite-codes.ts';
+import { EXTENSION_ID, feature } from '../../protocol/client/index.ts';
+import type { ConnectOptions } from '../types.ts';
+import type { ServerConnection } from './connection.ts';
+
+export type Fencing = Pick<ConnectOptions, 'epoch' | 'onFenced'>;
+
+/** Returns the client options for a driver in an application that `dqlite-node run` may have started. */
+export function fencingOptions(env: Environment): Fencing {
+  const epoch = optional(env, 'DQLITE_EPOCH');
+  // Applications catch database errors and continue, so an error is not enough.
+  return epoch === undefined ? {} : { epoch, onFenced: ({ message }) => terminate(`dqlite-node: ${message}`) };
+}
+
+/** Rejects with DqliteError UNSUPPORTED unless the server answers EPOCH and LEASE. */
+export async function requireFencing(connection: ServerConnection): Promise<void> {
+  const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: feature.fencing });
+  if (welcome.kind === 'welcome' && ((welcome.features ?? 0) & feature.fencing) !== 0) return;
+  throw new DqliteError(
+    'UNSUPPORTED',
+    `the leader ${connection.address} cannot fence applications, because it runs C dqlite or an older version`,
+    { hint: 'upgrade all voters' },
+  );
+}
+
+/** Must be called before the connection negotiates its features and opens a database. */
+export async function stateEpoch(connection: ServerConnection, epoch: string): Promise<void> {
+  await requireFencing(connection);
+  await connection.call({ kind: 'epoch', epoch });
+}
+
+export function noteFenced({ onFenced }: Fencing, error: unknown): void {
+  if (error instanceof DqliteError && error.sqliteCode === SQLITE_PERM_FENCED) onFenced?.(error);
+}

@@ -1,0 +1,158 @@
+/**
+ * Decides which machine runs an application (design rules, "Application leases"). Each leader has its own arbiter, which
+ * knows the committed assignment and the reports that it has received. Renewals never reach the log.
+ */
+
+import type { ApplicationStatus, Renewal } from './messages.ts';
+import type { LeaseTimes } from './times.ts';
+
+/** The committed row of an application. */
+export interface Assignment {
+  /** 0 before the first start. */
+  readonly epoch: number;
+  /** The node address of the holder, or of the last holder. */
+  readonly address: string;
+  /** The holder's id. Empty if nobody holds the lease. */
+  readonly supervisor: string;
+}
+
+interface Heard {
+  readonly renewal: Renewal;
+  readonly atMs: number;
+}
+
+export class Arbiter {
+  readonly #name: string;
+  readonly #times: LeaseTimes;
+  readonly #startMs: number;
+  /** By node address. */
+  readonly #heard = new Map<string, Heard>();
+  /** The epoch whose holder has failed the connection check. */
+  #deadEpoch = 0;
+  #movingTo: string | undefined = undefined;
+
+  constructor(name: string, times: LeaseTimes, nowMs: number) {
+    this.#name = name;
+    this.#times = times;
+    this.#startMs = nowMs;
+  }
+
+  /** Records a report. Returns why it is rejected, or undefined. */
+  heard(renewal: Renewal, nowMs: number): string | undefined {
+    this.#forgetSilent(nowMs);
+    const other = this.#reports().find(
+      ({ address, isEverywhere }) => address !== renewal.address && isEverywhere !== renewal.isEverywhere,
+    );
+    if (other !== undefined) {
+      const mode = other.isEverywhere ? 'with' : 'without';
+      return `${other.address} runs "${this.#name}" ${mode} --all: use the same mode on every machine`;
+    }
+    this.#heard.set(renewal.address, { renewal, atMs: nowMs });
+    return undefined;
+  }
+
+  /** Returns when the holder last reported, if it has been silent for so long that its process may be dead. */
+  suspectSinceMs({ epoch, address, supervisor }: Assignment, nowMs: number): number | undefined {
+    if (supervisor === '' || epoch === this.#deadEpoch) return undefined;
+    const atMs = this.#heard.get(address)?.atMs ?? -Infinity;
+    return nowMs - atMs > this.#times.suspectMs ? atMs : undefined;
+  }
+
+  /** Records that the holder's address accepted no connection, unless the holder has reported since `sinceMs`. */
+  unreachable({ epoch, address }: Assignment, sinceMs: number): void {
+    if ((this.#heard.get(address)?.atMs ?? -Infinity) > sinceMs) return;
+    this.#heard.delete(address);
+    this.#deadEpoch = epoch;
+  }
+
+  /** Asks the holder to release the lease to another machine. Returns why that is impossible, or undefined. */
+  move(address: string, current: Assignment, nowMs: number): string | undefined {
+    this.#forgetSilent(nowMs);
+    const target = this.#heard.get(address)?.renewal;
+    if (target === undefined) {
+      const known = this.#reports().map(report => report.address);
+      return `${address} does not supervise "${this.#name}": choose one of ${known.join(', ')}`;
+    }
+    if (target.isEverywhere) return `"${this.#name}" cannot be moved, because it runs on every machine (--all)`;
+    const isThere = target.supervisor === current.supervisor;
+    if (!isThere && target.state !== 'standby') {
+      return `${address} cannot start "${this.#name}" now, because its state is ${target.state}: try again later`;
+    }
+    this.#movingTo = isThere ? undefined : address;
+    return undefined;
+  }
+
+  /**
+   * Returns the assignment that must replace `current`, or undefined. `leader` is this node's address. `isFollowing`
+   * states whether the holder's node has acknowledged this leader. Without `mayGrant`, a lease can only end.
+   */
+  next(
+    current: Assignment,
+    { leader, isFollowing, mayGrant }: { leader: string; isFollowing: boolean; mayGrant: boolean },
+    nowMs: number,
+  ): Assignment | undefined {
+    this.#forgetSilent(nowMs);
+    const state = this.#stateOf(current, isFollowing, nowMs);
+    if (state === 'held') {
+      if (this.#movingTo === current.address) this.#movingTo = undefined;
+      return undefined;
+    }
+    const last = this.#heard.get(current.address)?.renewal;
+    const stays = state === 'released' && last?.stays === true;
+    // After a loss, the leader's machine saves a leadership transfer.
+    const preferred = [this.#movingTo, stays ? current.address : undefined, state === 'lost' ? leader : undefined];
+    const chosen = mayGrant ? this.#choose(preferred, current.address) : undefined;
+    if (chosen === undefined && state === 'vacant') return undefined;
+    return {
+      epoch: current.epoch + 1,
+      address: chosen?.address ?? current.address,
+      supervisor: chosen?.supervisor ?? '',
+    };
+  }
+
+  #stateOf(
+    { epoch, address, supervisor }: Assignment,
+    isFollowing: boolean,
+    nowMs: number,
+  ): 'vacant' | 'held' | 'released' | 'lost' {
+    if (supervisor === '') return 'vacant';
+    const holder = this.#heard.get(address)?.renewal;
+    if (holder?.supervisor === supervisor) return holder.released >= epoch ? 'released' : 'held';
+    // Only one process can have the address.
+    if (holder !== undefined || epoch === this.#deadEpoch) return 'lost';
+    // A node that missed a whole election has already been silent for a long time.
+    const { expireMs, graceMs } = this.#times;
+    return nowMs - this.#startMs > (isFollowing ? expireMs : graceMs) ? 'lost' : 'held';
+  }
+
+  /** Without a preference, machines take turns in the order of their addresses. */
+  #choose(preferred: readonly (string | undefined)[], last: string): Renewal | undefined {
+    const ready = this.#reports().filter(({ state }) => state === 'standby');
+    const wanted = preferred.flatMap(address => ready.filter(report => report.address === address));
+    return wanted[0] ?? ready.find(({ address }) => address > last) ?? ready[0];
+  }
+
+  /** Returns undefined if no supervisor has reported recently. */
+  status({ epoch, address, supervisor }: Assignment, nowMs: number): ApplicationStatus | undefined {
+    this.#forgetSilent(nowMs);
+    const reports = this.#reports();
+    if (reports.length === 0) return undefined;
+    return {
+      name: this.#name,
+      isEverywhere: reports[0]!.isEverywhere,
+      epoch,
+      active: supervisor === '' ? undefined : address,
+      movingTo: this.#movingTo,
+      machines: reports.map(({ address, state, listen, failure }) => ({ address, state, listen, failure })),
+    };
+  }
+
+  #reports(): Renewal[] {
+    return Array.from(this.#heard.values(), ({ renewal }) => renewal).sort((a, b) => (a.address < b.address ? -1 : 1));
+  }
+
+  #forgetSilent(nowMs: number): void {
+    for (const [address, { atMs }] of this.#heard) if (nowMs - atMs > this.#times.expireMs) this.#heard.delete(address);
+    if (this.#heard.get(this.#movingTo ?? '')?.renewal.state !== 'standby') this.#movingTo = undefined;
+  }
+}

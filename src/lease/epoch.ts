@@ -1,0 +1,17 @@
+/** An epoch identifies one start of a supervised application (design rules, "Fencing"). */
+
+import { isApplicationName } from './messages.ts';
+
+export interface Epoch {
+  readonly application: string;
+  readonly number: number;
+}
+
+/** Returns the value of DQLITE_EPOCH. */
+export const epochText = ({ application, number }: Epoch): string => `${application}:${number}`;
+
+/** Returns undefined if the text is not an epoch. */
+export function parseEpoch(text: string): Epoch | undefined {
+  const [, application, digits] = /^(.*):([1-9]\d{0,14})$/.exec(text) ?? [];
+  return isApplicationName(application) ? { application, number: Number(digits) } : undefined;
+}

@@ -1,0 +1,25 @@
+/** The timeouts of a lease. They affect only how fast an application moves: fencing does not depend on time. */
+
+export interface LeaseTimes {
+  /** How often each supervisor reports to the leader. */
+  readonly renewMs: number;
+  /** After this silence of the holder, the leader checks whether its address still accepts connections. */
+  readonly suspectMs: number;
+  /** The timeout of that check. */
+  readonly probeMs: number;
+  /** How long a new leader waits for a holder whose node does not follow it. */
+  readonly graceMs: number;
+  /** After this silence, the leader gives the lease to another machine. */
+  readonly expireMs: number;
+  /** A holder that cannot renew for this long kills its application. It outlasts the slowest normal election. */
+  readonly giveUpMs: number;
+}
+
+export const leaseTimes = (electionTimeoutMs: number): LeaseTimes => ({
+  renewMs: 100,
+  suspectMs: 300,
+  probeMs: Math.max(400, electionTimeoutMs / 6),
+  graceMs: Math.max(500, electionTimeoutMs / 6),
+  expireMs: Math.max(1000, electionTimeoutMs),
+  giveUpMs: 2 * electionTimeoutMs + 1000,
+});

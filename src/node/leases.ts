@@ -1,0 +1,37 @@
+/** Connects the leases of supervised applications (`server/leases.ts`) with this node. */
+
+import { leaseTimes } from '../lease/index.ts';
+import type { Server } from '../raft/index.ts';
+import type { Followers, Replica } from '../replica/index.ts';
+import { Leases } from '../server/index.ts';
+import type { Parts } from './directory/open-directory.ts';
+import { timingOf } from './options.ts';
+
+export function makeLeases(
+  { options, host, logger, raft, engine }: Parts,
+  replica: Replica,
+  followers: Followers,
+): Leases {
+  const { clock } = host;
+  const memberAt = (address: string): Server | undefined =>
+    raft.configuration.servers.find(server => server.address === address);
+  return new Leases({
+    ...{ address: raft.address, engine, clock, logger },
+    times: leaseTimes(timingOf(options).electionTimeoutMs),
+    term: () => raft.term,
+    isMember: address => memberAt(address) !== undefined,
+    isFollowing: address =>
+      address === raft.address || (raft.progress?.get(memberAt(address)?.id ?? 0n)?.match ?? 0) > 0,
+    voterWithoutFencing: () =>
+      raft.configuration.servers.find(({ id, role }) => role === 'voter' && raft.progress?.get(id)?.fences === false)
+        ?.address,
+    accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
+    transferTo(address) {
+      const member = memberAt(address);
+      const progress = member?.role === 'voter' ? raft.progress?.get(member.id) : undefined;
+      if (progress === undefined || followers.stateOf(progress, clock.monotonicMs()) !== 'upToDate') return false;
+      replica.transfer(member!.id, () => {});
+      return true;
+    },
+  });
+}

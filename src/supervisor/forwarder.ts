@@ -1,0 +1,113 @@
+/**
+ * Forwards TCP connections to the application, so any protocol works, including WebSocket and TLS. While no application
+ * accepts them, new connections are held.
+ */
+
+import net from 'node:net';
+import { connectTo, listenOn, type Endpoint } from './endpoint.ts';
+
+export interface Target {
+  /** The node address of the machine. */
+  readonly machine: string;
+  readonly endpoint: Endpoint;
+}
+
+/** Includes held connections. Further ones are closed at once. */
+const MAX_CONNECTIONS = 10_000;
+const RETRY_MS = 50;
+/** Keepalive probes find clients that have vanished. */
+const KEEP_ALIVE_MS = 60_000;
+
+interface Link {
+  readonly client: net.Socket;
+  /** Closes the client unless it is forwarded in time. */
+  readonly holdTimer: NodeJS.Timeout;
+  retryTimer: NodeJS.Timeout | undefined;
+  upstream: net.Socket | undefined;
+  /** The machine that the client is connected to. Undefined while the client is held. */
+  machine: string | undefined;
+}
+
+export class Forwarder {
+  readonly #server: net.Server;
+  readonly #holdMs: number;
+  readonly #links = new Set<Link>();
+  #target: Target | undefined = undefined;
+
+  constructor(holdMs: number) {
+    this.#holdMs = holdMs;
+    const keepAlive = { keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
+    const options = { allowHalfOpen: true, pauseOnConnect: true, noDelay: true, ...keepAlive };
+    this.#server = net.createServer(options, client => this.#accepted(client));
+    this.#server.maxConnections = MAX_CONNECTIONS;
+  }
+
+  /** Rejects with DqliteError CONFIGURATION. */
+  listen(endpoint: Endpoint): Promise<void> {
+    return listenOn(this.#server, endpoint, '--listen');
+  }
+
+  /** Sets where held and new connections go. Undefined holds them. */
+  route(target: Target | undefined): void {
+    if (JSON.stringify(target) === JSON.stringify(this.#target)) return;
+    this.#target = target;
+    for (const link of this.#links) if (link.machine === undefined) this.#connect(link);
+  }
+
+  /** Resets the connections to a lost machine. TCP would take minutes to notice. */
+  dropMachine(machine: string): void {
+    for (const link of this.#links) if (link.machine === machine) reset(link.client);
+  }
+
+  /** Stops accepting connections. Resolves when the existing ones have ended. */
+  drain(): Promise<void> {
+    return new Promise(resolve => this.#server.close(() => resolve()));
+  }
+
+  close(): void {
+    this.#server.close();
+    for (const { client } of this.#links) client.destroy();
+  }
+
+  #accepted(client: net.Socket): void {
+    const holdTimer = setTimeout(() => client.destroy(), this.#holdMs);
+    const link: Link = { client, holdTimer, retryTimer: undefined, upstream: undefined, machine: undefined };
+    this.#links.add(link);
+    client.on('error', () => {});
+    client.once('close', hadError => {
+      this.#links.delete(link);
+      clearTimeout(holdTimer);
+      clearTimeout(link.retryTimer);
+      // After an orderly end, the upstream connection may still have bytes to send.
+      if (hadError || !client.readableEnded || link.machine === undefined) link.upstream?.destroy();
+      else link.upstream!.destroySoon();
+    });
+    this.#connect(link);
+  }
+
+  /** Nothing is read from the client before a connection exists, so every attempt is safe to repeat. */
+  #connect(link: Link): void {
+    clearTimeout(link.retryTimer);
+    link.upstream?.destroy();
+    link.upstream = undefined;
+    const target = this.#target;
+    const { client } = link;
+    if (target === undefined || client.destroyed) return;
+    const upstream = (link.upstream = connectTo(target.endpoint));
+    upstream.on('error', () => {
+      if (link.machine !== undefined) reset(client);
+      else if (link.upstream === upstream) link.retryTimer = setTimeout(() => this.#connect(link), RETRY_MS);
+    });
+    upstream.once('connect', () => {
+      clearTimeout(link.holdTimer);
+      link.machine = target.machine;
+      client.pipe(upstream).pipe(client);
+    });
+  }
+}
+
+/** A reset shows the client that the response is incomplete. It fails on a socket that has begun to close. */
+function reset(client: net.Socket): void {
+  if (client.destroyed || client.writableEnded) client.destroy();
+  else client.resetAndDestroy();
+}

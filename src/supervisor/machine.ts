@@ -1,0 +1,118 @@
+/** Connects a supervisor with this machine: the application's processes, its ports, and signals. */
+
+import { within, type Host, type Logger } from '../host/index.ts';
+import { ApplicationProcess } from './application-process.ts';
+import type { Endpoint } from './endpoint.ts';
+import { Forwarder } from './forwarder.ts';
+import { Guard } from './guard.ts';
+import { serveHealth, type Health } from './health.ts';
+import { Routes } from './routes.ts';
+import { Supervisor, type SupervisorOptions } from './supervisor.ts';
+
+export interface MachineOptions extends Pick<
+  SupervisorOptions,
+  'application' | 'address' | 'isEverywhere' | 'maxRestarts' | 'times'
+> {
+  readonly host: Host;
+  readonly logger: Logger;
+  readonly command: readonly string[];
+  readonly env: NodeJS.ProcessEnv;
+  /** Where this machine accepts connections for the application, and the address at which other machines reach that. */
+  readonly listen: { readonly endpoint: Endpoint; readonly advertised: string } | undefined;
+  /** Where the application listens. Required with `listen`. */
+  readonly to: Endpoint | undefined;
+  readonly health: Endpoint | undefined;
+  readonly holdMs: number;
+  readonly stopTimeoutMs: number;
+}
+
+const STOP_SIGNALS = ['SIGTERM', 'SIGINT'] as const;
+const PASSED_SIGNALS = ['SIGHUP', 'SIGQUIT', 'SIGUSR2'] as const;
+
+export class Machine {
+  readonly #options: MachineOptions;
+  readonly #forwarder: Forwarder;
+  readonly #stopping = new AbortController();
+  readonly #cleanUps: (() => void)[] = [];
+  #supervisor: Supervisor | undefined = undefined;
+  #process: ApplicationProcess | undefined = undefined;
+
+  constructor(options: MachineOptions) {
+    this.#options = options;
+    this.#forwarder = new Forwarder(options.holdMs);
+  }
+
+  /** Aborted when the machine has been asked to stop. */
+  get stopping(): AbortSignal {
+    return this.#stopping.signal;
+  }
+
+  /** Opens the ports and begins to handle signals. Rejects with DqliteError CONFIGURATION. */
+  async open(): Promise<void> {
+    const { listen, health } = this.#options;
+    for (const signal of STOP_SIGNALS) this.#handle(signal, () => this.#signaled(signal));
+    for (const signal of PASSED_SIGNALS) this.#handle(signal, () => this.#process?.signal(signal));
+    if (listen !== undefined) await this.#forwarder.listen(listen.endpoint);
+    if (health === undefined) return;
+    const read = (): Health => {
+      const { state = 'waiting', lease } = this.#supervisor ?? {};
+      return { state, active: lease?.active, epoch: lease?.epoch };
+    };
+    this.#cleanUps.push(await serveHealth(health, read));
+  }
+
+  #handle(signal: NodeJS.Signals, handler: () => void): void {
+    process.on(signal, handler);
+    this.#cleanUps.push(() => process.off(signal, handler));
+  }
+
+  #signaled(signal: NodeJS.Signals): void {
+    if (this.stopping.aborted) {
+      // A second signal ends the process as usual. The guard kills the application.
+      this.close();
+      process.kill(process.pid, signal);
+      return;
+    }
+    if (this.#process !== undefined) this.#process.stopSignal = signal;
+    this.stop();
+  }
+
+  /** Makes `run` stop the application and hand it over to another machine. */
+  stop(): void {
+    this.#stopping.abort();
+    this.#supervisor?.leave();
+  }
+
+  /**
+   * Competes for the lease until the machine stops, and resolves with the exit code. `prepare` runs before each start of
+   * the application. Rejects with DqliteError if the cluster cannot supervise it.
+   */
+  async run(leader: () => string | undefined, prepare: () => Promise<void>): Promise<number> {
+    if (this.stopping.aborted) return 0;
+    const options = this.#options;
+    const { host, address, listen, to, env } = options;
+    const guard = new Guard();
+    this.#cleanUps.push(() => guard.close());
+    const routes = listen && new Routes(this.#forwarder, address, to!);
+    const supervisor: Supervisor = (this.#supervisor = new Supervisor({
+      ...options,
+      listen: listen?.advertised,
+      leader,
+      start: epoch =>
+        (this.#process = new ApplicationProcess({ ...options, env: { ...env, DQLITE_EPOCH: epoch }, guard, prepare })),
+      changed: () => routes?.update(supervisor.state, supervisor.lease, host.clock.monotonicMs()),
+    }));
+    const exit = await supervisor.finished;
+    // Connections that this machine has accepted continue to the next active machine.
+    const { active, isEverywhere } = supervisor.lease ?? {};
+    const hasSuccessor = active !== undefined && active !== address && isEverywhere === false;
+    if (listen !== undefined && hasSuccessor) await within(host.clock, options.stopTimeoutMs, this.#forwarder.drain());
+    return exit?.code ?? 0;
+  }
+
+  close(): void {
+    this.#supervisor?.close();
+    this.#forwarder.close();
+    for (const cleanUp of this.#cleanUps.splice(0)) cleanUp();
+  }
+}

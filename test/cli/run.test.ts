@@ -1,0 +1,196 @@
+/** `dqlite-node run` with real processes: failover, forwarding, fencing, signals and exit codes. */
+
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { writeFileSync } from 'node:fs';
+import net from 'node:net';
+import path from 'node:path';
+import { test, type TestContext } from 'node:test';
+import { connect } from '../../src/client/index.ts';
+import { createSecret } from '../../src/host/index.ts';
+import type { ClusterStatus } from '../../src/node/index.ts';
+import { Child, run } from '../support/child.ts';
+import { MAIN } from '../support/paths.ts';
+import { freePort, freePorts } from '../support/ports.ts';
+import { checkCounts, isAlive, SupervisedMachine, type CounterAnswer } from '../support/supervision/machine.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+import { until, within } from '../support/wait.ts';
+
+/** Opens a WebSocket by hand, sends "hi", and resolves with the socket and the reply. */
+async function webSocket(address: string): Promise<{ socket: net.Socket; reply: string }> {
+  const socket = net.connect(Number(address.split(':')[1]), '127.0.0.1').on('error', () => {});
+  const headers = ['Host: app', 'Connection: Upgrade', 'Upgrade: websocket', 'Sec-WebSocket-Version: 13'];
+  socket.write(['GET / HTTP/1.1', ...headers, `Sec-WebSocket-Key: ${'A'.repeat(22)}==`, '', ''].join('\r\n'));
+  assert.match(String(await within(once(socket, 'data'), 'the upgrade')), /^HTTP\/1.1 101/);
+  socket.write(Buffer.from([0x81, 0x82, 0, 0, 0, 0, ...Buffer.from('hi')]));
+  const [frame] = (await within(once(socket, 'data'), 'the reply')) as [Buffer];
+  return { socket, reply: frame.subarray(2).toString() };
+}
+
+test('three machines run one instance of an application through moves, kills, a pause and a restart', async t => {
+  const root = temporaryDirectory(t);
+  const secretFile = path.join(root, 'cluster.secret');
+  writeFileSync(secretFile, createSecret(), { mode: 0o600 });
+  const machines: SupervisedMachine[] = [];
+  for (const name of ['a', 'b', 'c']) {
+    const setting = { name, directory: path.join(root, name), host: '127.0.0.1', port: await freePorts(5) };
+    machines.push(new SupervisedMachine(t, { ...setting, args: ['--secret-file', '../cluster.secret'] }));
+  }
+  const servers = machines.map(({ address }) => address);
+  const command = (...args: string[]): ReturnType<typeof run> =>
+    run(t, process.execPath, [MAIN, ...args, '-s', servers.join(), '--secret-file', secretFile]);
+  const acknowledged: number[] = [];
+  const add = async (machine: SupervisedMachine): Promise<CounterAnswer> => {
+    const answer = await machine.ask('/add');
+    if (answer.n !== undefined) acknowledged.push(answer.n);
+    return answer;
+  };
+  const healthOf = ({ health }: SupervisedMachine, route: string): Promise<number> =>
+    fetch(`http://${health}${route}`).then(
+      ({ status }) => status,
+      () => 0,
+    );
+  /** Waits until all machines are voters and have reported. Returns the active one first. */
+  const settled = async (): Promise<[SupervisedMachine, SupervisedMachine, SupervisedMachine]> => {
+    let active: string | undefined;
+    await until(async () => {
+      const response = await fetch(`http://${machines[0]!.http}/status`).catch(() => undefined);
+      const status = (await response?.json()) as ClusterStatus | undefined;
+      const [application] = status?.applications ?? [];
+      active = application?.active;
+      const states = application?.machines.map(({ state }) => state).toSorted();
+      return status?.mayFail === 1 && states?.join() === 'running,standby,standby';
+    }, 'one machine runs the application and two stand by');
+    return machines.toSorted((x, y) => Number(y.address === active) - Number(x.address === active)) as never;
+  };
+  for (const machine of machines) machine.start(machines);
+
+  await t.test('every machine forwards HTTP and WebSocket to the active one', async () => {
+    const [active, ...others] = await settled();
+    for (const machine of machines) assert.equal((await add(machine)).machine, active.name);
+    const { socket, reply } = await webSocket(others[0].listen);
+    socket.destroy();
+    assert.equal(reply, `${active.name}: hi`);
+    assert.deepEqual(await Promise.all([active, ...others].map(one => healthOf(one, '/active'))), [200, 503, 503]);
+    assert.deepEqual([await healthOf(others[0], '/live'), await healthOf(active, '/')], [200, 404]);
+    assert.match((await command('status')).stdout, new RegExp(`^application app: active on ${active.address}, `, 'm'));
+  });
+
+  await t.test('the command and the HTTP route move the application', async () => {
+    const [first, second, third] = await settled();
+    const { stdout, stderr } = await command('move', second.address);
+    assert.equal(stdout, `app is running on ${second.address}\n`, stderr);
+    assert.equal((await add(first)).machine, second.name);
+    const post = (move: string): Promise<Response> =>
+      fetch(`http://${first.http}/applications`, {
+        method: 'POST',
+        headers: { 'content-type': 'application/json' },
+        body: JSON.stringify({ move }),
+      });
+    await settled();
+    assert.match(await (await post('nowhere:1')).text(), /nowhere:1 does not supervise/);
+    assert.equal((await post(third.address)).status, 202);
+    await until(async () => (await healthOf(third, '/active')) === 200, 'the second move');
+    const listed = (await (await fetch(`http://${first.http}/applications`)).json()) as { active: string }[];
+    assert.equal(listed[0]!.active, third.address);
+  });
+
+  await t.test('the guard kills the application of a killed supervisor, and new connections are held', async () => {
+    const [active, other] = await settled();
+    const { pid } = await add(other);
+    active.supervisor.signal('SIGKILL');
+    await active.supervisor.end();
+    assert.equal(isAlive(pid), false);
+    assert.notEqual((await add(other)).machine, active.name);
+    active.start(machines);
+  });
+
+  await t.test('the leader fences an application that has outlived its supervisor and its guard', async () => {
+    const [active, other] = await settled();
+    const { pid } = await active.ask('/');
+    t.after(() => void (isAlive(pid) && process.kill(pid, 'SIGKILL')));
+    const to = Number(active.listen.split(':')[1]) + 1;
+    const { guard } = active;
+    process.kill(guard, 'SIGSTOP');
+    active.supervisor.signal('SIGKILL');
+    process.kill(guard, 'SIGKILL');
+    await once(active.supervisor.process, 'exit');
+    assert.notEqual((await add(other)).machine, active.name);
+    assert.equal(isAlive(pid), true);
+    await assert.rejects(fetch(`http://127.0.0.1:${to}/add`));
+    await active.supervisor.end();
+    assert.match(active.supervisor.stderr, /this instance of the application is fenced: its epoch is app:\d+/);
+    active.start(machines);
+  });
+
+  await t.test('a paused supervisor loses its application, its open transaction and its connections', async () => {
+    const [active, other] = await settled();
+    const { socket } = await webSocket(other.listen);
+    const { pid } = await other.ask('/lock');
+    active.supervisor.signal('SIGSTOP');
+    await until(() => socket.destroyed, 'the forwarded connection is closed');
+    assert.notEqual((await add(other)).n, undefined);
+    await until(() => !isAlive(pid), 'the guard kills the application');
+    active.supervisor.signal('SIGCONT');
+  });
+
+  await t.test('a planned stop hands over, and a full restart keeps every write', async () => {
+    const [active, ...others] = await settled();
+    active.supervisor.signal('SIGTERM');
+    assert.deepEqual(await active.supervisor.end(), { code: 0, signal: null });
+    assert.notEqual((await add(others[0])).n, undefined);
+    for (const { supervisor } of others) supervisor.signal('SIGINT');
+    for (const { supervisor } of others) assert.equal((await supervisor.end()).code, 0, supervisor.stderr);
+    for (const machine of machines) machine.start(machines);
+    await add((await settled())[1]);
+    await using db = await connect({ servers, database: 'app.db', secretFile });
+    checkCounts(await db.query('SELECT n, epoch FROM counts ORDER BY rowid'), acknowledged);
+    assert.ok(acknowledged.length >= 7, acknowledged.join());
+  });
+});
+
+/** Starts a cluster of one machine. */
+async function single(t: TestContext, ...args: string[]): Promise<Child> {
+  const address = `127.0.0.1:${await freePort()}`;
+  return new Child(t, process.execPath, [MAIN, 'run', '--address', address, ...args], { cwd: temporaryDirectory(t) });
+}
+
+test('passes on signals, output and the exit code', async t => {
+  const script =
+    'trap "echo reloaded" HUP; trap "echo bye >&2; exit 7" TERM; echo "$DQLITE_EPOCH"; while :; do sleep 0.05; done';
+  const child = await single(t, '--', 'sh', '-c', script);
+  await child.line(/^app:1$/);
+  child.signal('SIGHUP');
+  await child.line(/^reloaded$/);
+  child.signal('SIGTERM');
+  assert.equal((await child.end()).code, 7);
+  assert.equal(child.stdout, 'app:1\nreloaded\n');
+  assert.match(child.stderr, /^bye$/m);
+});
+
+test('kills the children of the command if they ignore a stop', async t => {
+  const script = `sh -c 'trap "" TERM; echo $$; while :; do sleep 0.05; done' & wait`;
+  const child = await single(t, '--stop-timeout-seconds', '1', '--', 'sh', '-c', script);
+  const pid = Number(await child.line(/^\d+$/));
+  child.signal('SIGTERM');
+  await child.end();
+  assert.match(child.stderr, /has not exited within --stop-timeout-seconds/);
+  assert.equal(isAlive(pid), false);
+});
+
+test('ends with the exit code of an application that keeps failing, or cannot start', async t => {
+  const port = await freePort();
+  const stranger = net.createServer().listen(port, '127.0.0.1');
+  t.after(() => void stranger.close());
+  const cases = [
+    [3, /exited with code 3/, '--max-restarts', '0', '--', 'sh', '-c', 'exit 3'],
+    [127, /no-such-program was not found/, '--', 'no-such-program'],
+    [1, /another process listens on 127/, '--max-restarts', '0', '--to', `127.0.0.1:${port}`, '--', 'true'],
+    [1, /cannot listen on .* \(--listen\): EADDRINUSE/, '--listen', `127.0.0.1:${port}`, '--to', ':1', '--', 'true'],
+  ] as const;
+  for (const [code, message, ...args] of cases) {
+    const child = await single(t, ...args);
+    assert.equal((await child.end()).code, code, child.stderr);
+    assert.match(child.stderr, message);
+  }
+});

@@ -1,0 +1,125 @@
+/** A machine that runs `dqlite-node run` with the application `counter.ts`. */
+
+import assert from 'node:assert/strict';
+import { mkdirSync, readFileSync } from 'node:fs';
+import http from 'node:http';
+import path from 'node:path';
+import { json } from 'node:stream/consumers';
+import { Child } from '../child.ts';
+import { MAIN, ROOT } from '../paths.ts';
+import type { Scope } from '../temporary.ts';
+
+const COUNTER: readonly string[] = [process.execPath, path.join(ROOT, 'dist/test/support/supervision/counter.js')];
+
+export interface CounterAnswer {
+  readonly machine: string;
+  readonly pid: number;
+  readonly epoch: number;
+  /** The stored number, if the request has written one. */
+  readonly n?: number;
+}
+
+export interface MachineSetting {
+  readonly name: string;
+  /** The working directory. */
+  readonly directory: string;
+  readonly host: string;
+  /** The first of five ports: the node, `--listen`, `--to`, `--health` and `--http`. */
+  readonly port: number;
+  readonly args: readonly string[];
+  readonly env?: NodeJS.ProcessEnv;
+  /** A command that runs the supervisor, such as `ip netns exec`. */
+  readonly prefix?: readonly string[];
+}
+
+export class SupervisedMachine {
+  readonly name: string;
+  readonly address: string;
+  readonly listen: string;
+  readonly health: string;
+  readonly http: string;
+  readonly directory: string;
+  /** All its supervisors so far. */
+  readonly children: Child[] = [];
+  readonly #scope: Scope;
+  readonly #setting: MachineSetting;
+
+  constructor(scope: Scope, setting: MachineSetting) {
+    const { name, host, port, directory } = setting;
+    this.#scope = scope;
+    this.#setting = setting;
+    this.name = name;
+    this.directory = directory;
+    this.address = `${host}:${port}`;
+    this.listen = `${host}:${port + 1}`;
+    this.health = `${host}:${port + 3}`;
+    this.http = `127.0.0.1:${port + 4}`;
+    mkdirSync(directory, { recursive: true });
+  }
+
+  get supervisor(): Child {
+    return this.children.at(-1)!;
+  }
+
+  /** The instances of the application that have started here. */
+  get starts(): { readonly pid: number; readonly epoch: number; readonly atMs: number }[] {
+    const lines = this.children.flatMap(({ stdout }) => [...stdout.matchAll(/^started (\d+) (\d+) (\d+)$/gm)]);
+    return lines.map(([, pid, epoch, atMs]) => ({ pid: Number(pid), epoch: Number(epoch), atMs: Number(atMs) }));
+  }
+
+  start(all: readonly SupervisedMachine[]): Child {
+    const { name, directory, port, args, env, prefix = [] } = this.#setting;
+    const [program, ...words] = [
+      ...[...prefix, process.execPath, MAIN, 'run', '--address', this.address],
+      ...['--join', all.map(({ address }) => address).join(), '--listen', this.listen, '--to', `127.0.0.1:${port + 2}`],
+      ...['--health', this.health, '--http', this.http, ...args, '--', ...COUNTER],
+    ];
+    const variables = { ...process.env, ...env, MACHINE: name, PORT: String(port + 2) };
+    this.children.push(new Child(this.#scope, program!, words, { cwd: directory, env: variables }));
+    return this.supervisor;
+  }
+
+  /** Sends a request through this machine's `--listen` port. */
+  ask(route: string, timeoutMs = 60_000): Promise<CounterAnswer> {
+    return new Promise((resolve, reject) => {
+      const options = { agent: false, signal: AbortSignal.timeout(timeoutMs) };
+      const request = http.get(`http://${this.listen}${route}`, options, response => {
+        resolve(json(response) as Promise<CounterAnswer>);
+      });
+      request.on('error', reject);
+    });
+  }
+
+  /** The process id of the current supervisor's guard. */
+  get guard(): number {
+    const { pid } = this.supervisor;
+    const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').trim().split(' ');
+    return Number(children.find(child => commandOf(Number(child)).startsWith('application guard')));
+  }
+}
+
+function commandOf(pid: number): string {
+  try {
+    return readFileSync(`/proc/${pid}/cmdline`, 'utf8');
+  } catch {
+    return '';
+  }
+}
+
+/** A zombie has no command line. */
+export const isAlive = (pid: number): boolean => commandOf(pid) !== '';
+
+/** Checks the rows of `counter.ts`, in the order of their rowids. */
+export function checkCounts(rows: readonly { n: number; epoch: number }[], acknowledged: readonly number[]): void {
+  for (const [position, { n, epoch }] of rows.entries()) {
+    const before = rows[position - 1] ?? { n: 0, epoch: 0 };
+    assert.ok(epoch >= before.epoch, `epoch ${epoch} wrote after epoch ${before.epoch} had begun`);
+    assert.ok(n > before.n, `epoch ${epoch} wrote ${n} after epoch ${before.epoch} had written ${before.n}`);
+  }
+  const stored = new Set(rows.map(({ n }) => n));
+  assert.deepEqual(
+    acknowledged.filter(n => !stored.has(n)),
+    [],
+    'acknowledged writes are lost',
+  );
+}
