@@ -9,6 +9,7 @@ export { dumpDatabase, type DumpOptions } from './directory/dump.ts';
 export { exportDatabase } from './transfer/export-database.ts';
 export {
   importDatabase,
+  MARKER as UNFINISHED_IMPORT,
   ONE_TRANSACTION_BYTES,
   type Imported,
   type ImportOptions,

@@ -8,6 +8,7 @@ import {
   type Imported,
   type ImportOptions,
 } from '../admin/index.ts';
+import { openSource, type SourceFiles } from '../admin/source/index.ts';
 import { bytesText } from '../lib/bytes-text.ts';
 import { counted } from '../lib/counted.ts';
 import { withProgress } from './progress.ts';
@@ -19,7 +20,6 @@ import {
   clientProtectionOf,
 } from './connection-options.ts';
 import { startOwnNode } from './own-node.ts';
-import { openSource, type SourceFiles } from './source-file.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node import -s <host:port,...> <database> <file> [--replace | --add | --restart]

@@ -71,6 +71,12 @@ export const FACT_CHECK = 2048;
 /** The statement may change rows of other tables by the actions of foreign keys, such as ON DELETE CASCADE. */
 export const FACT_KEY_ACTION = 4096;
 
+/** The statement updates definitions in `sqlite_schema` (design rules, "Schema edits"). */
+export const FACT_EDITS_SCHEMA = 8192;
+
+/** Allows such statements on a connection. SQLite ignores this pragma, as it does all unknown ones. */
+const SCHEMA_EDITS = 'dqlite_writable_schema';
+
 /** Facts that do not matter for where an autocommit write runs. */
 export const HARMLESS_FACTS: number = FACT_RANDOM | FACT_LONG | FACT_CHECK | FACT_KEY_ACTION;
 
@@ -151,6 +157,7 @@ const CHECKS: ReadonlySet<string> = new Set(['foreign_key_check', 'integrity_che
 const PORTABLE_SETTINGS: ReadonlySet<string> = new Set([
   'cache_size',
   'defer_foreign_keys',
+  SCHEMA_EDITS,
   'foreign_keys',
   'ignore_check_constraints',
   'legacy_alter_table',
@@ -216,6 +223,19 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
       return ACTIONS_THAT_DEFINE.includes(action) ? DEFINES : ALLOWED;
     }
   }
+}
+
+/** Returns the new setting if the action is the pragma that allows schema edits. */
+export function schemaEditsSetting(heap: Heap, action: number, name: Pointer, value: Pointer): boolean | undefined {
+  if (action !== ACTION_PRAGMA || value === 0 || lowercase(heap, name) !== SCHEMA_EDITS) return undefined;
+  return ['1', 'on', 'yes', 'true'].includes(lowercase(heap, value));
+}
+
+/** Replaces `authorize` for changes while the schema is unprotected. Only the text of definitions may change. */
+export function authorizeSchemaEdit(heap: Heap, action: number, name: Pointer, column: Pointer): Verdict {
+  const isAllowed =
+    action === ACTION_UPDATE && lowercase(heap, name) === 'sqlite_master' && lowercase(heap, column) === 'sql';
+  return isAllowed ? { answer: SQLITE_OK, facts: FACT_SESSION | FACT_DEFINES | FACT_EDITS_SCHEMA } : DENIED;
 }
 
 function ofFunction(name: string): Verdict {

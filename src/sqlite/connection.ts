@@ -21,7 +21,15 @@ import {
   SQLITE_TOOBIG,
 } from '../lib/sqlite-codes.ts';
 import type { SqlitePages } from '../pages/index.ts';
-import { authorize, FACT_CHECK, FACT_LONG, isSetting } from './authorizer.ts';
+import {
+  authorize,
+  FACT_CHECK,
+  FACT_LONG,
+  isSetting,
+  authorizeSchemaEdit,
+  isChange,
+  schemaEditsSetting,
+} from './authorizer.ts';
 import {
   ACTION_READ,
   AUTHORIZER_DENY,
@@ -103,6 +111,7 @@ export class Connection implements OpenConnection, StatementOwner {
   /** Internal SQL is running, so the authorizer is bypassed. */
   #trusted = true;
   #compiling = false;
+  #isCompilingEdit = false;
   /** The schema cookie of the schema that SQLite has parsed; -1 if it is unknown. */
   #schemaCookie = -1;
   #schemaProbe: Statement | undefined = undefined;
@@ -338,15 +347,41 @@ export class Connection implements OpenConnection, StatementOwner {
    */
   prepareReserved(sql: string): Statement {
     this.readSchema();
-    const { flags } = this;
-    this.flags = ((flags | FLAG_WRITABLE_SCHEMA) & ~FLAG_DEFENSIVE) >>> 0;
+    const { statement } = this.unprotected(() => this.prepare(encodeUtf8(sql)));
+    assert(statement !== undefined, 'an empty statement of our own');
+    return statement;
+  }
+
+  /** Like `prepare`, for a client's UPDATE of `sqlite_schema.sql`. Any other change is denied. */
+  prepareSchemaEdit(sql: Uint8Array, offset: number): { statement: Statement | undefined; tail: number } {
+    this.readSchema();
+    this.#isCompilingEdit = true;
     try {
-      const { statement } = this.prepare(encodeUtf8(sql));
-      assert(statement !== undefined, 'an empty statement of our own');
-      return statement;
+      return this.unprotected(() => this.prepare(sql, offset));
     } finally {
-      this.flags = flags;
+      this.#isCompilingEdit = false;
     }
+  }
+
+  /** Runs `work` while SQLite allows writes to its own tables. */
+  unprotected<T>(work: () => T): T {
+    const { flags } = this;
+    const mask = FLAG_WRITABLE_SCHEMA | FLAG_DEFENSIVE;
+    this.flags = ((flags & ~mask) | FLAG_WRITABLE_SCHEMA) >>> 0;
+    try {
+      return work();
+    } finally {
+      this.flags = ((this.flags & ~mask) | (flags & mask)) >>> 0;
+    }
+  }
+
+  /** Whether the client has allowed schema edits. In defensive mode, SQLite's flag alone permits nothing. */
+  get mayEditSchema(): boolean {
+    return (this.flags & FLAG_WRITABLE_SCHEMA) !== 0;
+  }
+
+  set mayEditSchema(isAllowed: boolean) {
+    this.flags = ((this.flags & ~FLAG_WRITABLE_SCHEMA) | (isAllowed ? FLAG_WRITABLE_SCHEMA : 0)) >>> 0;
   }
 
   /** Runs internal SQL, without authorization and without results. */
@@ -396,8 +431,14 @@ export class Connection implements OpenConnection, StatementOwner {
 
   /** Returns the authorizer's decision. `trigger` is the name of the trigger that is being compiled, or 0. */
   authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number {
+    const { heap } = this.sqlite;
+    const setting = this.role === 'session' ? schemaEditsSetting(heap, action, first, second) : undefined;
+    if (setting !== undefined && (this.#trusted || this.#compiling)) this.mayEditSchema = setting;
     if (this.#trusted) return SQLITE_OK;
-    const verdict = authorize(this.sqlite.heap, action, first, second, schema);
+    const verdict =
+      this.#isCompilingEdit && isChange(action)
+        ? authorizeSchemaEdit(heap, action, first, second)
+        : authorize(heap, action, first, second, schema);
     // Statements that SQLite runs for its own purposes (FTS5, VACUUM) are compiled while another one steps. None of
     // them changes a setting of the connection, so such a change is denied.
     if (!this.#compiling) return isSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.answer;

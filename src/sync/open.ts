@@ -38,7 +38,7 @@ function openInCluster(file: string, options: ClusterOpening): SyncConnection {
     const isNew = !connection.exists;
     if (isNew) createDatabase(connection, file, options);
     checkOwner(file, options);
-    if (!isNew) reportUnusedFile(file, options);
+    if (!isNew && options.isPublished !== true) reportUnusedFile(file, options);
     return connection;
   } catch (error) {
     connection.close();

@@ -23,6 +23,7 @@ import {
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import type { ParameterCursor } from '../../protocol/client/index.ts';
 import {
+  FACT_EDITS_SCHEMA,
   FACT_KEY_ACTION,
   SqliteError,
   type ClientCounters,
@@ -35,6 +36,7 @@ import type { UnreadAnswers } from '../unread.ts';
 import { bindParameters } from './bind.ts';
 import { Cursor } from './cursor.ts';
 import { rowWriter } from './row-writer.ts';
+import { editSchema } from './schema-edit.ts';
 
 export interface StatementRules extends TimeLimits {
   /** Reject the statement if foreign key actions change rows (design rules, "Foreign keys that stay on"). */
@@ -75,6 +77,8 @@ export function runStatement<T>(
   const isGuarded = rules.keepsChildren === true && (facts & FACT_KEY_ACTION) !== 0;
   const work = (): T => {
     bind();
+    if ((facts & FACT_EDITS_SCHEMA) !== 0)
+      return inSavepoint(statement, counters, () => editSchema(statement, step), false);
     return isAtomic || isGuarded ? inSavepoint(statement, counters, step, isGuarded) : step(statement);
   };
   connection.continueCounting(counters);

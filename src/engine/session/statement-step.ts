@@ -5,7 +5,14 @@
 
 import type { Writer } from '../../lib/bytes.ts';
 import type { StatementKind } from '../../lib/sql/statements.ts';
-import { FACT_CHECK, FACT_MAY_WRITE, FACT_STICKY, SqliteError, type Statement } from '../../sqlite/index.ts';
+import {
+  FACT_CHECK,
+  FACT_EDITS_SCHEMA,
+  FACT_MAY_WRITE,
+  FACT_STICKY,
+  SqliteError,
+  type Statement,
+} from '../../sqlite/index.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { LEVEL } from '../rights.ts';
 import { bindParameters } from '../rows/bind.ts';
@@ -157,5 +164,5 @@ function noteEffects(
   }
   // SQLite reports ATTACH and DETACH as read-only, but they change the schema too.
   const changesSchema = kind === 'other' && (!statement.isReadOnly || (statement.facts & FACT_STICKY) !== 0);
-  client.statementEnded(kind, failure, changesSchema);
+  client.statementEnded(kind, failure, changesSchema || (statement.facts & FACT_EDITS_SCHEMA) !== 0);
 }

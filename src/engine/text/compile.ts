@@ -27,6 +27,8 @@ const OWN_TABLES: ReadonlySet<string> = new Set([
 /** How SQLite's message begins if a statement creates one of them. */
 const IS_RESERVED = 'object name reserved for internal use: sqlite_';
 
+const IS_PROTECTED = 'table sqlite_master may not be modified';
+
 /** Matches SQLite's syntax error for BEGIN CONCURRENT, which SQLite itself does not support. */
 const IS_CONCURRENT = /^near "concurrent"/i;
 const BEGIN = encodeUtf8('BEGIN');
@@ -49,6 +51,7 @@ export function compile(
     return connection.prepare(sql, offset, persistent, strictNames);
   } catch (error) {
     if (!(error instanceof SqliteError)) throw error;
+    if (error.message === IS_PROTECTED && connection.mayEditSchema) return connection.prepareSchemaEdit(sql, offset);
     const own = error.message.startsWith(IS_RESERVED) ? compileOwnTable(connection, sql, offset) : undefined;
     if (own !== undefined) return own;
     const tail = IS_CONCURRENT.test(error.message) ? concurrentBegin(sql, offset) : undefined;

@@ -7,6 +7,7 @@ import path from 'node:path';
 import { MessageChannel } from 'node:worker_threads';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
+import { withSchemaEdits } from '../../lib/sql/writable-schema.ts';
 import {
   isPromise,
   SqlFailure,
@@ -25,6 +26,7 @@ import { checkWatchOptions, Watcher } from '../change-watcher.ts';
 import type { ChangeWatcher, WatchOptions } from '../watch-types.ts';
 import { lockSignal, newExpiry, type LockSignal } from '../lock-signal.ts';
 import { register } from '../plain/register.ts';
+import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { nodeThread } from './node.ts';
 import { Handle } from './handle.ts';
 import { nodeOptionsOf, readsOf, type ClusterOptions } from './options.ts';
@@ -120,7 +122,7 @@ export class ClusterConnection implements SyncConnection {
 
   compile(sql: string): ClusterStatement {
     try {
-      return new ClusterStatement(sql, this.#schema);
+      return new ClusterStatement(withSchemaEdits(sql, process.env), this.#schema);
     } catch (error) {
       // A transaction on the leader cannot see local temporary objects.
       const isAtLeader = error instanceof SqlFailure && this.#handle.transaction === 'leader';
@@ -166,6 +168,8 @@ export class ClusterConnection implements SyncConnection {
   }
 
   #run(sql: string, text: StatementText, values: readonly SqlValue[]): Changes {
+    const query = text.verb === 'VACUUM' ? targetQueryOf(sql) : undefined;
+    if (query !== undefined) return this.#vacuumInto(query, values);
     const changes = this.#checked(sql, text, () =>
       isTransactionControl(text)
         ? this.#control(sql, text)
@@ -173,6 +177,13 @@ export class ClusterConnection implements SyncConnection {
     );
     this.#latest = changes ?? this.#unchanged;
     return this.#latest;
+  }
+
+  #vacuumInto(query: string, values: readonly SqlValue[]): Changes {
+    const target = new VacuumTarget(this.rows(this.compile(query), values, false, 1).rows[0]?.[0], this.inTransaction);
+    this.#handle.call('export', target.temporary);
+    target.finish();
+    return this.#unchanged;
   }
 
   /**
@@ -407,7 +418,7 @@ export class ClusterConnection implements SyncConnection {
     if (text.kind !== 'pragma') this.#local.defersKeys = false;
     // Like ROLLBACK, an error can end the transaction and undo a schema change.
     const mayBeUndone = this.#hasUncommittedSchema && (text.kind === 'rollbackTo' || !this.inTransaction);
-    if (!mayChangeSchema(text) && !mayBeUndone) return;
+    if (!mayChangeSchema(text) && !mayBeUndone && !this.#schema.mayBeEdited) return;
     this.#schema.forget();
     this.#hasUncommittedSchema = this.inTransaction;
   }

@@ -5,6 +5,8 @@ import path from 'node:path';
 import { decisive, type Environment } from '../../lib/environment.ts';
 import { withoutQuotes } from '../../lib/user-text.ts';
 
+export const DEFAULT_DIRECTORY = 'dqlite-data';
+
 const hasNode = (directory: string): boolean =>
   ['dqlite-node-id', 'metadata1'].some(file => existsSync(path.join(directory, file)));
 

@@ -90,6 +90,8 @@ export interface Calls {
   file(id: number, database: string): Uint8Array;
   /** Starts a change feed, whose events arrive at `port` as `FeedMessage`. The application acknowledges each one. */
   watch(id: number, options: WatchOptions, port: MessagePort): void;
+  /** Writes the committed database to a new file. */
+  export(id: number, path: string): void;
   close(id: number): void;
   /** Transfers leadership, then stops the node. */
   end(): void;

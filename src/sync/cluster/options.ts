@@ -2,7 +2,7 @@
 
 import { OPTION_NAMES, type NodeOptions } from '../../node/options.ts';
 import { addressList, decisive, optional, type Environment } from '../../lib/environment.ts';
-import { dataDirectoryOf } from './environment.ts';
+import { dataDirectoryOf, DEFAULT_DIRECTORY } from './environment.ts';
 
 /** The node options that can be sent to another thread. */
 export type ThreadNodeOptions = Omit<NodeOptions, 'server' | 'dial' | 'host' | 'logger' | 'onFailure' | 'thread'>;
@@ -19,9 +19,10 @@ export interface ClusterOptions extends Partial<ThreadNodeOptions> {
    * `leader`: reads are linearizable.
    */
   readonly reads?: 'local' | 'leader';
+  /** @internal Set by `dqlite-node/register`, which keeps a copy of the database at the path. */
+  readonly isPublished?: boolean;
 }
 
-const DIRECTORY = 'dqlite-data';
 /** Options that cannot be sent to another thread, each with the reason. */
 const REFUSED: Readonly<Record<string, string>> = {
   server:
@@ -78,7 +79,7 @@ export function readsOf({ reads }: ClusterOptions, env: Environment): 'local' | 
 
 /** Returns the data directory of the node. Throws TypeError. */
 export const directoryOf = (given: Partial<ThreadNodeOptions>, env: Environment): string =>
-  given.directory ?? dataDirectoryOf(env) ?? DIRECTORY;
+  given.directory ?? dataDirectoryOf(env) ?? DEFAULT_DIRECTORY;
 
 /** Fills in omitted options from the environment. Throws TypeError if there is no address. */
 export function completed(given: Partial<ThreadNodeOptions>, env: Environment): ThreadNodeOptions {

@@ -17,6 +17,7 @@ const IS_THERE = /already exists/;
  * Matches the start of a definition in `sqlite_schema`, where SQLite writes the keywords in upper case and omits TEMP.
  */
 const CREATE = /^CREATE (?:UNIQUE |VIRTUAL )?\w+ /;
+const IS_PROTECTED = 'table sqlite_master may not be modified';
 const BUILT_IN = `SELECT 1 FROM (SELECT name FROM pragma_function_list UNION ALL SELECT name FROM pragma_module_list)
   WHERE name = ? COLLATE NOCASE`;
 
@@ -53,6 +54,11 @@ export class SchemaCopy {
     return this.#definitions;
   }
 
+  /** Whether an UPDATE can change the schema. */
+  get mayBeEdited(): boolean {
+    return this.#settings.includes('PRAGMA dqlite_writable_schema = ON');
+  }
+
   /** Discards the copy. Must be called whenever the schema may have changed. */
   forget(): void {
     this.#connection?.close();
@@ -67,6 +73,7 @@ export class SchemaCopy {
       return this.#current(false).compile(sql);
     } catch (error) {
       if (!(error instanceof SqlFailure)) throw error;
+      if (error.message === IS_PROTECTED && this.mayBeEdited) return undefined;
       // Another connection may have changed the schema.
       if (!isNew || (needsNewest && !this.#isNewest)) return this.#compileAgain(sql, needsNewest);
       if (this.#isPartial) return undefined;

@@ -28,9 +28,11 @@ export function statementsOf(sql: string): Piece[] {
   return pieces;
 }
 
-/** Whether a statement can be batched with others: it returns no rows and does not control the transaction. */
+/** Whether a statement can be batched with others: it returns no rows, and the driver has nothing to do for it. */
 const isPlain = ({ statements }: Piece): boolean =>
-  statements.every(statement => !statement.givesRows && !isTransactionControl(statement));
+  statements.every(
+    statement => !statement.givesRows && !isTransactionControl(statement) && statement.verb !== 'VACUUM',
+  );
 
 /** Joins consecutive statements that can be sent as one batch. */
 export function joined(pieces: readonly Piece[]): Piece[] {

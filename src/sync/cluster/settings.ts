@@ -58,6 +58,7 @@ const OF_CONNECTION: ReadonlySet<string> = new Set([
   'automatic_index',
   'case_sensitive_like',
   'cell_size_check',
+  'dqlite_writable_schema',
   'foreign_keys',
   'full_column_names',
   'ignore_check_constraints',

@@ -36,6 +36,8 @@ export interface NodeAccess extends LinkHost, Pick<CopiesAccess, 'follow' | 'cac
   /** Keeps calling `takeOver` while no leader responds. Returns a function that stops the attempts. */
   takeOverIfLost(): () => void;
   connect(database: string, options: Omit<ConnectOptions, 'servers' | 'database'>): Promise<Client>;
+  /** Streams a database from the leader to a new file. Simulated processes have no files. */
+  export?(database: string, path: string): Promise<unknown>;
   /** Prints why a call is waiting. */
   report(text: string): void;
 }
@@ -102,6 +104,7 @@ export class Databases {
       if (method === 'commit') return session.commit(rest[0]!, opened.held!.index);
       if (method === 'watch') return this.#watch(opened, rest[0]!, rest[1]!);
       if (method === 'ensureReplica') return this.#ensureReplica(opened);
+      if (method === 'export') return this.#access.export!(database, rest[0]!);
       if (method === 'setLockTimeout') return this.#setLockTimeout(opened, rest[0]!);
       if (method === 'lock') return session.lock(rest[0]!, rest[1]!).then(() => this.#copies.refresh(CATCH_UP_MS));
       return Reflect.apply(session[method as 'run'] as () => Promise<unknown>, session, rest);

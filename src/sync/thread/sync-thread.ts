@@ -4,6 +4,7 @@
  */
 
 import type { MessagePort } from 'node:worker_threads';
+import { exportDatabase } from '../../admin/index.ts';
 import { connect, type Client } from '../../client/index.ts';
 import { CopyStream, fencingOptions } from '../../client/internal.ts';
 import { hostOfClient, nodeHost, type ThreadHost, type ThreadPort } from '../../host/index.ts';
@@ -170,6 +171,12 @@ class SyncThread implements NodeAccess {
     const { address, join = [], secret, secretFile, tls } = this.#options;
     const servers = [address, ...join];
     return connect({ ...options, ...fencingOptions(process.env), database, servers, secret, secretFile, tls });
+  }
+
+  export(database: string, path: string): Promise<number> {
+    const { address, join = [], ...protection } = this.#options;
+    const host = hostOfClient(nodeHost(), protection);
+    return exportDatabase({ host, servers: [address, ...join], database, path, force: false, onProgress: () => {} });
   }
 
   follow(...[wanted, receiver]: Parameters<NodeAccess['follow']>): Promise<CopyStream> {

@@ -1,9 +1,9 @@
 /** Opens an SQLite file for an import, without modifying it or its journal files. */
 
 import fs from 'node:fs';
-import { systemText } from '../host/index.ts';
-import { DqliteError } from '../lib/errors.ts';
-import type { SyncFile } from '../admin/index.ts';
+import { systemText } from '../../host/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import type { SyncFile } from '../transfer/wal-overlay.ts';
 
 /** The first bytes of a rollback journal that SQLite would have to roll back (SQLite file format, section 3). */
 const JOURNAL_MAGIC = 'd9d505f920a163d7';

@@ -3,7 +3,7 @@ import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { test } from 'node:test';
-import { openSource } from './source-file.ts';
+import { openSource } from './index.ts';
 
 test('a file can be imported while a program appends to its write-ahead log, and not after a checkpoint', t => {
   const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-source-'));

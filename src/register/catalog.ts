@@ -1,0 +1,184 @@
+/** The helper database in which the machines report their files and record imports. */
+
+import path from 'node:path';
+import { importDatabase, SourceDatabase, UNFINISHED_IMPORT } from '../admin/index.ts';
+import { openSource } from '../admin/source/index.ts';
+import type { Client } from '../client/index.ts';
+import { DqliteError, messageOf } from '../lib/errors.ts';
+import { CREATE } from '../sync/cluster/pragmas.ts';
+import { targetOf, type FilesOptions } from './options.ts';
+import type { ReplicatedFile } from './patterns.ts';
+
+const NAME = 'dqlite-node-register';
+const SCHEMA = [
+  'CREATE TABLE IF NOT EXISTS report (address TEXT PRIMARY KEY, files TEXT NOT NULL)',
+  'CREATE TABLE IF NOT EXISTS import (database TEXT PRIMARY KEY, fingerprint TEXT, source TEXT, is_done INTEGER)',
+  'CREATE TABLE IF NOT EXISTS started (at INTEGER)',
+];
+const STATE = `SELECT schema_version > 0 AS isWritten, (SELECT count(*) FROM sqlite_schema) AS objects,
+  EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?) AS isPartial FROM pragma_schema_version`;
+const DISCARD_MS = 5000;
+
+export interface ReportedFile extends ReplicatedFile {
+  readonly fingerprint: string;
+}
+
+interface Import {
+  readonly fingerprint: string;
+  /** The file and its machine, for messages. */
+  readonly source: string;
+  readonly isDone: number;
+}
+
+export class Catalog {
+  readonly #options: FilesOptions;
+  readonly #client: Client;
+  readonly #existing = new Set<string>();
+
+  static async open(options: FilesOptions): Promise<Catalog> {
+    const client = await options.connect(NAME);
+    try {
+      const tables = await client.query("SELECT 1 FROM sqlite_schema WHERE name = 'started'");
+      if (tables.length === 0) await client.batch(SCHEMA);
+      return new Catalog(options, client);
+    } catch (error) {
+      await client.close();
+      throw error;
+    }
+  }
+
+  private constructor(options: FilesOptions, client: Client) {
+    this.#options = options;
+    this.#client = client;
+  }
+
+  /** Whether the first start of the cluster is over. */
+  async hasStarted(): Promise<boolean> {
+    return (await this.#client.query('SELECT 1 FROM started')).length > 0;
+  }
+
+  async markStarted(): Promise<void> {
+    await this.#client.exec('INSERT OR IGNORE INTO started (rowid, at) VALUES (1, unixepoch())');
+  }
+
+  async report(files: readonly ReportedFile[]): Promise<void> {
+    const { address } = this.#options.node;
+    await this.#client.exec('INSERT OR REPLACE INTO report VALUES (?, ?)', [address, JSON.stringify(files)]);
+  }
+
+  /** Never rejects, because the other machines may have stopped already. */
+  async discardReports(): Promise<void> {
+    await this.#client.exec('DELETE FROM report', [], { timeoutMs: DISCARD_MS }).catch(() => {});
+  }
+
+  /** Returns the files of each machine that has reported, by its address. */
+  async reports(): Promise<Map<string, ReportedFile[]>> {
+    const rows = await this.#client.query<{ address: string; files: string }>('SELECT * FROM report ORDER BY address');
+    return new Map(rows.map(({ address, files }) => [address, JSON.parse(files) as ReportedFile[]]));
+  }
+
+  token(): Promise<string> {
+    return this.#client.token();
+  }
+
+  importOf(database: string): Promise<Import | undefined> {
+    const sql = 'SELECT fingerprint, source, is_done AS isDone FROM import WHERE database = ?';
+    return this.#client.query<Import>(sql, [database]).first();
+  }
+
+  /** Returns the cluster's databases that belong to a replicated path. */
+  async replicated(): Promise<ReplicatedFile[]> {
+    const found: ReplicatedFile[] = [];
+    for (const { name: database } of await this.#client.cluster.databases()) {
+      const file = this.#options.files.fileOf(database);
+      if (file !== undefined && (await this.exists(database))) found.push({ database, file });
+    }
+    return found;
+  }
+
+  /** Whether the database has been created or completely imported. */
+  async exists(database: string): Promise<boolean> {
+    if (this.#existing.has(database)) return true;
+    const { isWritten, objects, isPartial } = await this.#using(
+      database,
+      async client => (await client.query(STATE, [UNFINISHED_IMPORT]).first())!,
+    );
+    if (isWritten === 0 || isPartial === 1) return false;
+    // A failed import removes its tables, but leaves a schema version.
+    if (objects === 0 && (await this.importOf(database))?.isDone === 0) return false;
+    this.#existing.add(database);
+    return true;
+  }
+
+  /** Creates an empty database, unless it exists. */
+  create(database: string): Promise<void> {
+    return this.#unlessExists(database, undefined, async () => {
+      const unfinished = await this.importOf(database);
+      if (unfinished?.isDone === 0) {
+        throw new DqliteError('CONFIGURATION', `the import of ${unfinished.source} did not finish`, {
+          hint: 'start the application on that machine, or load the data with "dqlite-node import --restart"',
+        });
+      }
+      await this.#using(database, client => client.exec(CREATE));
+    });
+  }
+
+  /** Imports a file, unless its database exists. */
+  import({ database, file, fingerprint }: ReportedFile, signal?: AbortSignal): Promise<void> {
+    const { node, report } = this.#options;
+    return this.#unlessExists(database, signal, async lost => {
+      const files = openSource(file);
+      let source: SourceDatabase | undefined;
+      try {
+        source = await SourceDatabase.open(files);
+        const sql = 'INSERT OR REPLACE INTO import VALUES (?, ?, ?, 0)';
+        await this.#client.exec(sql, [database, fingerprint, `${file} on ${node.address}`]);
+        report(`dqlite-node is importing ${file} as the database ${database}`);
+        const { notes } = await importDatabase({
+          ...{ source, target: targetOf(this.#options, database), sourceName: path.basename(file) },
+          ...{ add: false, restart: true, replace: false },
+          isStopped: () => lost.aborted || signal?.aborted === true,
+          checkSource: () => files.check(),
+        });
+        for (const note of notes) report(`dqlite-node: ${file}: ${note}`);
+        if (source.texts('SELECT 1 FROM sqlite_schema').length === 0)
+          await this.#using(database, client => client.exec(CREATE));
+        await this.#client.exec('UPDATE import SET is_done = 1 WHERE database = ?', [database]);
+      } catch (error) {
+        if (!(error instanceof DqliteError)) throw error;
+        throw new DqliteError(error.code, `${file} cannot be imported: ${messageOf(error)}`, {
+          cause: error,
+          hint: error.hint,
+        });
+      } finally {
+        source?.close();
+        files.close();
+      }
+    });
+  }
+
+  async #unlessExists(
+    database: string,
+    signal: AbortSignal | undefined,
+    work: (lost: AbortSignal) => Promise<void>,
+  ): Promise<void> {
+    if (await this.exists(database)) return;
+    const locked = async (lost: AbortSignal): Promise<void> => {
+      if (!(await this.exists(database))) await work(lost);
+    };
+    await this.#client.lock(database, locked, { signal });
+  }
+
+  async #using<T>(database: string, work: (client: Client) => Promise<T>): Promise<T> {
+    const client = await this.#options.connect(database);
+    try {
+      return await work(client);
+    } finally {
+      await client.close();
+    }
+  }
+
+  close(): Promise<void> {
+    return this.#client.close({ timeoutMs: 0 });
+  }
+}

@@ -1,0 +1,117 @@
+/**
+ * Remembers which file this machine has published for a database, so that any other file at the path is noticed. The
+ * record is in the node's directory, and all processes of the machine share it.
+ */
+
+import { createHash } from 'node:crypto';
+import fs from 'node:fs';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { hasContent, type ReplicatedFile } from './patterns.ts';
+
+/** The lock is held for a few system calls, so an older one belongs to a process that has died. */
+const STALE_LOCK_MS = 30_000;
+const LOCK_PAUSE_MS = 10;
+
+export interface Copy {
+  /** The result of `statOf`. */
+  readonly stat: string;
+  readonly fingerprint: string;
+}
+
+export interface Published {
+  /** Has two entries while the file is being replaced, because a crash can leave either file. */
+  readonly copies: readonly Copy[];
+  /** The file has all commits up to this read token. */
+  readonly token: string;
+  /** When the file was last known to be current. */
+  readonly atMs: number;
+}
+
+/** Returns what changes when a file is written or replaced, or undefined if it is missing or empty. */
+export function statOf(file: string): string | undefined {
+  const stats = fs.statSync(file, { bigint: true, throwIfNoEntry: false });
+  return stats === undefined || stats.size === 0n ? undefined : `${stats.size}:${stats.mtimeNs}`;
+}
+
+/** Makes a rename in a directory durable, where the system supports that. */
+export function syncDirectory(directory: string): void {
+  if (process.platform === 'win32') return;
+  const descriptor = fs.openSync(directory, 'r');
+  try {
+    fs.fsyncSync(descriptor);
+  } finally {
+    fs.closeSync(descriptor);
+  }
+}
+
+export class CopyRecord {
+  readonly directory: string;
+  readonly #file: string;
+  readonly #path: string;
+
+  constructor(nodeDirectory: string, { database, file }: ReplicatedFile) {
+    this.directory = path.resolve(nodeDirectory, 'published');
+    this.#file = file;
+    this.#path = path.join(this.directory, createHash('sha256').update(database).digest('hex').slice(0, 32));
+  }
+
+  read(): Published | undefined {
+    try {
+      return JSON.parse(fs.readFileSync(this.#path, 'utf8')) as Published;
+    } catch (error) {
+      if (error instanceof SyntaxError || (error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
+      throw error;
+    }
+  }
+
+  /** Looks at the path without reading the file. An `unknown` file may be our copy with a new modification time. */
+  get state(): 'absent' | 'ours' | 'unknown' {
+    const file = this.#file;
+    if (hasContent(`${file}-wal`) || hasContent(`${file}-journal`)) return 'unknown';
+    // Another process may replace the file between these calls, so accept the records before and after.
+    const before = this.read()?.copies ?? [];
+    const stat = statOf(file);
+    if (stat === undefined) return 'absent';
+    const isListed = (copy: Copy): boolean => copy.stat === stat;
+    return before.some(isListed) || this.read()?.copies.some(isListed) === true ? 'ours' : 'unknown';
+  }
+
+  /** Must be called under the lock. */
+  write(published: Published): void {
+    fs.writeFileSync(`${this.#path}.new`, JSON.stringify(published), { flush: true });
+    fs.renameSync(`${this.#path}.new`, this.#path);
+    syncDirectory(this.directory);
+  }
+
+  /** The permissions of the imported file, which its copies inherit. */
+  get mode(): number | undefined {
+    return fs.statSync(`${this.#path}.mode`, { throwIfNoEntry: false })?.mode;
+  }
+
+  setMode(mode: number): void {
+    fs.closeSync(fs.openSync(`${this.#path}.mode`, fs.constants.O_CREAT));
+    fs.chmodSync(`${this.#path}.mode`, mode);
+  }
+
+  /** Must be called under the lock. */
+  remove(): void {
+    fs.rmSync(this.#path, { force: true });
+  }
+
+  /** Runs `work` while no other process or thread changes the record or the published file. */
+  async locked<T>(work: () => T): Promise<T> {
+    const lock = `${this.#path}.lock`;
+    fs.mkdirSync(this.directory, { recursive: true, mode: 0o700 });
+    while (fs.mkdirSync(lock, { recursive: true }) === undefined) {
+      const takenMs = fs.statSync(lock, { throwIfNoEntry: false })?.mtimeMs ?? Date.now();
+      if (Math.abs(Date.now() - takenMs) > STALE_LOCK_MS) fs.rmSync(lock, { recursive: true, force: true });
+      await sleep(LOCK_PAUSE_MS);
+    }
+    try {
+      return work();
+    } finally {
+      fs.rmSync(lock, { recursive: true, force: true });
+    }
+  }
+}

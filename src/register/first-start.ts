@@ -1,0 +1,119 @@
+/**
+ * Imports an application's existing files once for the whole cluster. The data may be on only one machine, so on the
+ * first start no machine continues until all have reported their files.
+ */
+
+import { setTimeout as sleep } from 'node:timers/promises';
+import { DqliteError } from '../lib/errors.ts';
+import { Catalog, type ReportedFile } from './catalog.ts';
+import { fingerprintOf } from './fingerprint.ts';
+import type { FilesOptions } from './options.ts';
+import type { ReplicatedFile } from './patterns.ts';
+import { PublishedFile } from './published-file.ts';
+
+const PAUSE_MS = 100;
+/** How long a wait lasts before it is reported. */
+const QUIET_MS = 1000;
+/** How long a refusing machine keeps its node running, so that the others still have a quorum and refuse too. */
+const LINGER_MS = 2000;
+const TRANSIENT: readonly unknown[] = ['CONNECTION', 'NO_LEADER', 'NOT_LEADER', 'LEADERSHIP_LOST', 'TIMEOUT'];
+
+export interface ImportFilesOptions extends FilesOptions {
+  readonly signal?: AbortSignal;
+}
+
+/** Rejects if the machines have different files, or if a local file differs from the cluster's database. */
+export async function importFiles(options: ImportFilesOptions): Promise<void> {
+  let reported = '';
+  const startMs = performance.now();
+  const waitsFor = (what: string): void => {
+    if (what === reported || performance.now() - startMs < QUIET_MS) return;
+    reported = what;
+    options.report(`dqlite-node is waiting for ${what}`);
+  };
+  for (;;) {
+    let catalog: Catalog | undefined;
+    try {
+      catalog = await Catalog.open(options);
+      if (!(await catalog.hasStarted())) await startTogether(options, catalog, waitsFor);
+      for (const one of options.files.existing()) await adopt(options, catalog, one);
+      return;
+    } catch (error) {
+      if (!(error instanceof DqliteError) || !TRANSIENT.includes(error.code)) throw error;
+      waitsFor(`the cluster: ${error.message}`);
+    } finally {
+      await catalog?.close();
+    }
+    await sleep(PAUSE_MS, undefined, { signal: options.signal });
+  }
+}
+
+/** Imports a local file if the cluster has no database for it, and otherwise checks that it has no other content. */
+export async function adopt(options: ImportFilesOptions, catalog: Catalog, one: ReplicatedFile): Promise<void> {
+  if (!(await catalog.exists(one.database))) {
+    await catalog.import({ ...one, fingerprint: await fingerprintOf(one.file) }, options.signal);
+  }
+  await new PublishedFile(options, one).verify(catalog);
+}
+
+async function startTogether(
+  options: ImportFilesOptions,
+  catalog: Catalog,
+  waitsFor: (what: string) => void,
+): Promise<void> {
+  const { address, join = [address] } = options.node;
+  const own: ReportedFile[] = [];
+  for (const one of options.files.existing()) own.push({ ...one, fingerprint: await fingerprintOf(one.file) });
+  await catalog.report(own);
+  /** Returns what is still missing, or undefined. */
+  const step = async (): Promise<string | undefined> => {
+    if ((await catalog.hasStarted()) || (await hasOtherOrigin(catalog))) return undefined;
+    const reports = await catalog.reports();
+    if (!reports.has(address)) await catalog.report(own);
+    // Counting also works if the join list spells the addresses differently.
+    if (reports.size < new Set(join).size) {
+      return `${join.filter(other => !reports.has(other)).join(', ')} to report their database files. Start the application there`;
+    }
+    const difference = differenceIn(reports);
+    if (difference !== undefined) {
+      await sleep(LINGER_MS);
+      // The next start must not judge by the files of this one.
+      await catalog.discardReports();
+      throw difference;
+    }
+    for (const one of own) await catalog.import(one, options.signal);
+    for (const [other, files] of reports) {
+      for (const { database, file } of files)
+        if (!(await catalog.exists(database))) return `${other} to import ${file}`;
+    }
+    return undefined;
+  };
+  for (let missing = await step(); missing !== undefined; missing = await step()) {
+    waitsFor(missing);
+    await sleep(PAUSE_MS, undefined, { signal: options.signal });
+  }
+  await catalog.markStarted();
+}
+
+/** Whether a database was imported manually or created without the hook. The operator has then chosen the data. */
+async function hasOtherOrigin(catalog: Catalog): Promise<boolean> {
+  for (const { database } of await catalog.replicated())
+    if ((await catalog.importOf(database)) === undefined) return true;
+  return false;
+}
+
+function differenceIn(reports: ReadonlyMap<string, readonly ReportedFile[]>): DqliteError | undefined {
+  const first = new Map<string, ReportedFile & { readonly address: string }>();
+  for (const [address, files] of reports) {
+    for (const one of files) {
+      const other = first.get(one.database) ?? { ...one, address };
+      first.set(one.database, other);
+      if (other.fingerprint === one.fingerprint) continue;
+      const message = `${other.file} on ${other.address} and ${one.file} on ${address} have different contents, so nothing was imported`;
+      return new DqliteError('CONFIGURATION', message, {
+        hint: 'keep the file on the machine with the correct data, move it elsewhere on the others, and restart all machines',
+      });
+    }
+  }
+  return undefined;
+}

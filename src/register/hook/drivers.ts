@@ -1,0 +1,122 @@
+/** The stand-ins for the SQLite drivers. Each opens replicated paths with our driver, and all others with the real one. */
+
+import path from 'node:path';
+import type * as Sync from '../../sync/index.ts';
+import { locationOf } from '../../sync/location.ts';
+import { either, implementationOf, union, type Class } from './either.ts';
+import { pathOf } from './file-guard.ts';
+import { load, type Keeper } from './keeper.ts';
+import { print } from './print.ts';
+
+type Exports = Readonly<Record<string, unknown>>;
+/** The real driver's exports, or the error from loading it. */
+export type RealModule = Exports | Error;
+
+const MAX_REPORTED = 100;
+const reported = new Set<string>();
+
+interface Api {
+  readonly Ours: Class;
+  readonly Real: Class | undefined;
+  readonly real: RealModule;
+  /** Returns the name of the database, if the first argument is one. */
+  nameOf(first: unknown): string | undefined;
+  mayCreate(values: readonly unknown[]): boolean;
+  /** Returns the arguments for our class. */
+  valuesFor(values: readonly unknown[], database: string): unknown[];
+}
+
+function redirected(keeper: Keeper, api: Api): Class {
+  const { Ours, Real, real } = api;
+  const choose = (values: unknown[]): readonly [Class, unknown[]] => {
+    const name = api.nameOf(values[0]);
+    const { file, isReadOnly, mustExist } = locationOf(name ?? '');
+    const one = file === undefined ? undefined : keeper.inside(() => keeper.files.find(file));
+    if (one !== undefined) {
+      keeper.prepare(one, api.mayCreate(values) && isReadOnly !== true && mustExist !== true);
+      return [Ours, api.valuesFor(values, one.database)];
+    }
+    if (file === undefined) return [Real ?? Ours, values];
+    const absolute = path.resolve(file);
+    if (Real === undefined) {
+      throw new Error(`${absolute} is not in DQLITE_REPLICATE, and the native driver cannot be loaded`, {
+        cause: real,
+      });
+    }
+    if (!reported.has(absolute) && reported.size < MAX_REPORTED) {
+      reported.add(absolute);
+      print(`dqlite-node: ${absolute} is not in DQLITE_REPLICATE, so it stays on this machine`);
+    }
+    return [Real, values];
+  };
+  return either(Ours, Real, choose, work => keeper.inside(work));
+}
+
+const exportsOf = (real: RealModule): Exports | undefined => (real instanceof Error ? undefined : real);
+const optionsIn = (values: readonly unknown[]): Exports => (values[1] ?? {}) as Exports;
+
+/** Keeps only the options that the real driver knows, because `database` or `address` would configure ours. */
+const withOptions =
+  (known: readonly string[]): Api['valuesFor'] =>
+  (values, database) => {
+    const options = Object.entries(optionsIn(values)).filter(([name]) => known.includes(name));
+    return [values[0], { ...Object.fromEntries(options), database, isPublished: true }];
+  };
+
+/** `require` returns the default export, which has the others as properties. */
+const syncDriver = (): typeof Sync.default & typeof Sync =>
+  load('../../sync/index.js') as typeof Sync.default & typeof Sync;
+
+export function betterSqlite3(keeper: Keeper, real: RealModule): unknown {
+  const Ours = syncDriver();
+  const Database = redirected(keeper, {
+    ...{ Ours, Real: exportsOf(real) as Class | undefined, real },
+    nameOf: first => (typeof first === 'string' ? first.trim() : undefined),
+    mayCreate: values => optionsIn(values)['readonly'] !== true && optionsIn(values)['fileMustExist'] !== true,
+    valuesFor: withOptions(['readonly', 'fileMustExist', 'timeout', 'verbose', 'readOnly', 'memory']),
+  });
+  return Object.assign(Database, {
+    SqliteError: union(Ours.SqliteError, exportsOf(real)?.['SqliteError'] as Class | undefined),
+  });
+}
+
+const NODE_SQLITE_OPTIONS = [
+  ...[
+    'open',
+    'readOnly',
+    'timeout',
+    'enableForeignKeyConstraints',
+    'enableDoubleQuotedStringLiterals',
+    'allowExtension',
+  ],
+  ...['readBigInts', 'returnArrays', 'allowBareNamedParameters', 'allowUnknownNamedParameters', 'defensive', 'limits'],
+];
+
+export function nodeSqlite(keeper: Keeper, real: RealModule): unknown {
+  const { DatabaseSync: Ours, StatementSync, backup } = syncDriver();
+  const native = exportsOf(real);
+  const Real = native?.['DatabaseSync'] as Class | undefined;
+  return {
+    constants: {},
+    ...native,
+    DatabaseSync: redirected(keeper, {
+      ...{ Ours, Real, real },
+      nameOf: first => (first instanceof URL ? first.href : pathOf(first)),
+      mayCreate: values => optionsIn(values)['readOnly'] !== true,
+      valuesFor: withOptions(NODE_SQLITE_OPTIONS),
+    }),
+    StatementSync: union(StatementSync as unknown as Class, native?.['StatementSync'] as Class | undefined),
+    backup: (...values: Parameters<typeof backup>) =>
+      (Real !== undefined && implementationOf(values[0]) === Real ? (native!['backup'] as typeof backup) : backup)(
+        ...values,
+      ),
+  };
+}
+
+export const SQLITE3_EXPORTS: readonly string[] = [];
+
+/** Until our driver exists, the addon guard rejects replicated paths. */
+export function sqlite3(_keeper: Keeper, real: RealModule): unknown {
+  if (real instanceof Error) throw real;
+  return real;
+}

@@ -1,0 +1,71 @@
+/** Joins our class and a real driver's class into one, so that `instanceof`, subclasses and patched prototypes work. */
+
+export type Class = (new (...values: never[]) => object) & { readonly prototype: object };
+
+/** The class that implements each instance. */
+const implementations = new WeakMap<object, Class>();
+/** The class whose constructor is running. Constructors may call methods. */
+let constructing: Class | undefined;
+
+export const implementationOf = (instance: unknown): Class | undefined =>
+  implementations.get(instance as object) ?? constructing;
+
+function* membersOf({ prototype }: Class): Generator<[PropertyKey, PropertyDescriptor]> {
+  for (let one = prototype; one !== Object.prototype; one = Object.getPrototypeOf(one) as object) {
+    for (const key of Reflect.ownKeys(one)) yield [key, Reflect.getOwnPropertyDescriptor(one, key)!];
+  }
+}
+
+/** `choose` returns the class and the arguments for a new instance. `construct` must run the function that it gets. */
+export function either(
+  Ours: Class,
+  Real: Class | undefined,
+  choose: (values: unknown[]) => readonly [Class, unknown[]],
+  construct: (work: () => object) => object,
+): Class {
+  // better-sqlite3 can be called without `new`.
+  function Database(...given: unknown[]): object {
+    const [Chosen, values] = choose(given);
+    const target = (new.target as unknown as Class | undefined) ?? Database;
+    const outer = constructing;
+    constructing = Chosen;
+    try {
+      const instance = construct(() => Reflect.construct(Chosen, values, target) as object);
+      implementations.set(instance, Chosen);
+      return instance;
+    } finally {
+      constructing = outer;
+    }
+  }
+  // Native code checks that an instance inherits from the real class.
+  const { prototype: base } = Real ?? Ours;
+  const prototype = Object.setPrototypeOf(Database.prototype, base) as object;
+  const lookUp = (self: object, key: PropertyKey): unknown =>
+    Reflect.get(implementationOf(self)?.prototype ?? base, key, self);
+  for (const [key, member] of Real === undefined ? [] : membersOf(Ours)) {
+    if (Object.hasOwn(prototype, key)) continue;
+    if (member.get !== undefined) {
+      Object.defineProperty(prototype, key, {
+        get(this: object) {
+          return lookUp(this, key);
+        },
+        configurable: true,
+      });
+    } else if (typeof member.value === 'function') {
+      const method = function (this: object, ...values: unknown[]): unknown {
+        return Reflect.apply(lookUp(this, key) as () => unknown, this, values);
+      };
+      Object.defineProperty(prototype, key, { value: method, writable: true, configurable: true });
+    }
+  }
+  return Database as unknown as Class;
+}
+
+/** Returns a class whose `instanceof` accepts the instances of both. */
+export function union(Ours: Class, Real: Class | undefined): Class {
+  if (Real === undefined) return Ours;
+  const isInstance = (value: unknown): boolean => value instanceof Ours || value instanceof Real;
+  return new Proxy(Real, {
+    get: (target, key) => (key === Symbol.hasInstance ? isInstance : (Reflect.get(target, key) as unknown)),
+  });
+}

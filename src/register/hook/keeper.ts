@@ -1,0 +1,145 @@
+/** The hook's interface to the thread that imports and publishes files. Each call blocks until that thread is done. */
+
+import { statSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { isMainThread, MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
+import type * as Host from '../../host/index.ts';
+import type * as SyncNode from '../../sync/cluster/node.ts';
+import type * as SyncOptions from '../../sync/cluster/options.ts';
+import { CopyRecord } from '../copy-record.ts';
+import type { ReplicatedFile, ReplicatedFiles } from '../patterns.ts';
+import type { Answer, Call, Start } from './keeper-thread.ts';
+import { print } from './print.ts';
+
+/** Loads one of our modules on demand. The path is relative to this directory. */
+export const load: (module: string) => unknown = createRequire(import.meta.url);
+
+const STEP_MS = 1000;
+const THREAD_START_MS = 60_000;
+/** How often a process that has not used a replicated path looks for writes that bypass the hook. */
+const IDLE_CHECK_MS = 10_000;
+
+export interface KeeperOptions {
+  readonly files: ReplicatedFiles;
+  readonly directory: string;
+  readonly maxAgeMs: number | undefined;
+  /** Whether a supervisor runs the node, the first import and the periodic publishing. */
+  readonly isSupervised: boolean;
+}
+
+export class Keeper {
+  readonly files: ReplicatedFiles;
+  readonly #options: KeeperOptions;
+  #link: { readonly port: MessagePort; readonly signs: Int32Array } | undefined = undefined;
+  readonly #prepared = new Set<string>();
+  readonly #reported = new Set<string>();
+  /** Whether our own code is running. Its file accesses are not intercepted. */
+  isInside = false;
+  #isStopping = false;
+
+  constructor(options: KeeperOptions) {
+    this.files = options.files;
+    this.#options = options;
+    if (!isMainThread || options.isSupervised) return;
+    const timer = setInterval(
+      () => (this.#link === undefined ? this.#reportBypass() : clearInterval(timer)),
+      IDLE_CHECK_MS,
+    ).unref();
+    process.once('exit', () => this.#link === undefined && this.#reportBypass());
+  }
+
+  inside<T>(work: () => T): T {
+    const { isInside } = this;
+    this.isInside = true;
+    try {
+      return work();
+    } finally {
+      this.isInside = isInside;
+    }
+  }
+
+  /** Whether this machine has published the file that is at the path now. */
+  isPublished(one: ReplicatedFile): boolean {
+    return this.inside(() => new CopyRecord(this.#options.directory, one).state === 'ours');
+  }
+
+  /** Imports or creates the database, unless it exists. */
+  prepare(one: ReplicatedFile, mayCreate: boolean): void {
+    if (!this.#prepared.has(one.database) && this.#call({ method: 'prepare', one, mayCreate }))
+      this.#prepared.add(one.database);
+  }
+
+  /** Makes one file current, or all of them. */
+  refresh(one: ReplicatedFile | undefined): void {
+    this.#call({ method: 'refresh', one });
+  }
+
+  /** Warns about files that a driver has written without the hook noticing, such as libSQL or Prisma's engine. */
+  #reportBypass(): void {
+    try {
+      this.inside(() => {
+        for (const one of this.files.existing()) {
+          const { file } = one;
+          const isNew = (name: string): boolean =>
+            (statSync(name, { throwIfNoEntry: false })?.mtimeMs ?? 0) > performance.timeOrigin;
+          if (this.#reported.has(file) || this.isPublished(one) || ![file, `${file}-wal`].some(isNew)) continue;
+          this.#reported.add(file);
+          print(`dqlite-node: ${file} was written without a supported driver, so these changes are NOT replicated`);
+        }
+      });
+    } catch (error) {
+      print(`dqlite-node cannot check the replicated files: ${String(error)}`);
+    }
+  }
+
+  #call(call: Call): boolean {
+    if (this.#isStopping) return false;
+    const { port, signs } = (this.#link ??= this.inside(() => this.#start()));
+    port.postMessage(call);
+    for (let waitedMs = 0; ;) {
+      const seen = Atomics.load(signs, 0);
+      const answer = receiveMessageOnPort(port)?.message as Answer | undefined;
+      if (answer?.mustStop === true) this.#stop(answer.error!);
+      if (answer?.error !== undefined) throw Object.assign(new Error(answer.error), { code: 'EIO' });
+      if (answer !== undefined) return answer.exists === true;
+      // A blocked thread gets no exit event. The other thread sets the counter to 1 at its start, and to -1 at its end.
+      if (seen < 0 || (seen === 0 && waitedMs >= THREAD_START_MS))
+        throw new Error("dqlite-node's file thread has exited");
+      if (Atomics.wait(signs, 0, seen, STEP_MS) === 'timed-out') waitedMs += STEP_MS;
+    }
+  }
+
+  #start(): { readonly port: MessagePort; readonly signs: Int32Array } {
+    const { files, maxAgeMs, isSupervised } = this.#options;
+    const node = (load('../../sync/cluster/options.js') as typeof SyncOptions).completed({}, process.env);
+    if (!isSupervised) (load('../../sync/cluster/node.js') as typeof SyncNode).nodeThread({});
+    const { NodeThreads } = load('../../host/index.js') as typeof Host;
+    const thread = new NodeThreads().start(
+      { module: new URL('./keeper-thread.js', import.meta.url).href },
+      { received: message => this.#stop(message as string), ended: () => {} },
+    );
+    const { port1, port2 } = new MessageChannel();
+    const signs = new Int32Array(new SharedArrayBuffer(4));
+    const start: Start = { patterns: String(files).split(','), node, maxAgeMs, isSupervised, port: port2, signs };
+    thread.post(start, [port2]);
+    // Nothing updates the files after this process. The node stops only after the exit handlers.
+    if (!isSupervised && isMainThread) process.once('exit', () => this.#refreshAtExit());
+    return { port: port1, signs };
+  }
+
+  #refreshAtExit(): void {
+    try {
+      if (this.#prepared.size > 0) this.refresh(undefined);
+    } catch (error) {
+      print(`dqlite-node could not update the database files before exiting: ${(error as Error).message}`);
+    }
+  }
+
+  /** Exits instead of throwing, because an application that catches the error would continue with the wrong data. */
+  #stop(message: string): void {
+    this.#isStopping = true;
+    print(`dqlite-node is stopping the application: ${message}`);
+    if (!isMainThread) process.kill(process.pid, 'SIGTERM');
+    process.exit(1);
+  }
+}

@@ -1,0 +1,83 @@
+/** Makes `require`, `import` and `process.getBuiltinModule` return the stand-ins for the SQLite drivers. */
+
+import Module, { createRequire } from 'node:module';
+import path from 'node:path';
+import { betterSqlite3, nodeSqlite, sqlite3, SQLITE3_EXPORTS, type RealModule } from './drivers.ts';
+import type { Keeper } from './keeper.ts';
+
+const SQLITE3_PACKAGES = ['sqlite3', '@louislam/sqlite3', '@vscode/sqlite3'];
+const GLOBAL = 'dqlite-node/register';
+
+interface Loader {
+  _load: (
+    name: string,
+    parent: { readonly filename?: string | null } | null | undefined,
+    ...rest: unknown[]
+  ) => unknown;
+  registerHooks?: (hooks: { readonly resolve: Resolve }) => void;
+}
+
+interface Context {
+  readonly conditions: Iterable<string>;
+  readonly parentURL: string | undefined;
+}
+
+type Resolve = (name: string, context: Context, next: (name: string, context: Context) => unknown) => unknown;
+
+/**
+ * Returns a resolve hook that turns the import of a driver into a module that exports its stand-in. Node.js 20 runs the
+ * source of this function on another thread, so it must not use anything outside itself.
+ */
+function resolverFor(exported: Readonly<Record<string, readonly string[]>>, global: string): Resolve {
+  return (name, context, next) => {
+    if (!Object.hasOwn(exported, name) || ![...context.conditions].includes('import')) return next(name, context);
+    const source = `const driver = globalThis[Symbol.for(${JSON.stringify(global)})](...${JSON.stringify([name, context.parentURL])});
+      export default driver; export const { ${exported[name]!.join()} } = driver;`;
+    return { url: `data:text/javascript,${encodeURIComponent(source)}`, shortCircuit: true };
+  };
+}
+
+export function redirectDrivers(keeper: Keeper, morePackages: readonly string[]): void {
+  const exported: Readonly<Record<string, readonly string[]>> = {
+    ...Object.fromEntries([...SQLITE3_PACKAGES, ...morePackages].map(name => [name, SQLITE3_EXPORTS])),
+    'better-sqlite3': ['SqliteError'],
+    'node:sqlite': ['DatabaseSync', 'StatementSync', 'Session', 'backup', 'constants'],
+  };
+  const loader = Module as unknown as Loader;
+  const { _load: load } = loader;
+  /** Keyed by the real driver's file, because an application can have several versions of a package. */
+  const standIns = new Map<string, unknown>();
+
+  function standIn(name: string, parent: string | null | undefined): unknown {
+    const from = parent != null && /^file:|^[/\\]|^\w:/.test(parent) ? parent : path.resolve('application.js');
+    const attempt = <T>(work: () => T): T | Error => {
+      try {
+        return work();
+      } catch (error) {
+        return error as Error;
+      }
+    };
+    const file = name === 'node:sqlite' ? name : attempt(() => createRequire(from).resolve(name));
+    const key = file instanceof Error ? name : file;
+    if (!standIns.has(key)) {
+      const real = (
+        file instanceof Error ? file : attempt(() => load.call(Module, file, undefined, false))
+      ) as RealModule;
+      const make = name === 'better-sqlite3' ? betterSqlite3 : name === 'node:sqlite' ? nodeSqlite : sqlite3;
+      standIns.set(key, make(keeper, real));
+    }
+    return standIns.get(key);
+  }
+
+  Reflect.set(globalThis, Symbol.for(GLOBAL), standIn);
+  loader._load = function (this: unknown, name, parent, ...rest) {
+    return Object.hasOwn(exported, name) ? standIn(name, parent?.filename) : load.call(this, name, parent, ...rest);
+  };
+  const builtin = process.getBuiltinModule.bind(process);
+  Reflect.set(process, 'getBuiltinModule', (name: string) =>
+    name === 'node:sqlite' ? standIn(name, undefined) : builtin(name),
+  );
+  if (loader.registerHooks !== undefined) return loader.registerHooks({ resolve: resolverFor(exported, GLOBAL) });
+  const source = `export const resolve = (${String(resolverFor)})(...${JSON.stringify([exported, GLOBAL])});`;
+  Module.register(`data:text/javascript,${encodeURIComponent(source)}`);
+}

@@ -1,0 +1,41 @@
+/**
+ * Stops a native driver from opening a replicated path. A bundled or renamed driver bypasses the module hooks, but it
+ * still has to load its addon.
+ */
+
+import { locationOf } from '../../sync/location.ts';
+import type { Keeper } from './keeper.ts';
+import { print } from './print.ts';
+
+type Constructor = new (...values: unknown[]) => object;
+
+function refuse(keeper: Keeper, name: unknown): void {
+  if (typeof name !== 'string') return;
+  const { file } = locationOf(name);
+  if (file === undefined || keeper.inside(() => keeper.files.find(file)) === undefined) return;
+  const message =
+    `${file} would not be replicated, because the application opens it with a native driver that dqlite-node/register ` +
+    'cannot redirect. If the driver is bundled, mark it as external. If it is a fork of sqlite3, add its package name ' +
+    'to DQLITE_SQLITE3_PACKAGES';
+  // The application may swallow the exception.
+  print(`dqlite-node: ${message}`);
+  throw new Error(message);
+}
+
+export function guardAddons(keeper: Keeper): void {
+  process.dlopen = new Proxy(process.dlopen.bind(process), {
+    apply(dlopen, _self, values: [{ exports?: Record<string, unknown> }, ...unknown[]]) {
+      Reflect.apply(dlopen, process, values);
+      // File names do not identify a driver: better-sqlite3 names its addon after the platform.
+      const { exports } = values[0];
+      if (typeof exports?.['Database'] !== 'function' || typeof exports['Statement'] !== 'function') return;
+      const guarded = new Proxy(exports['Database'] as Constructor, {
+        construct(Database, given: unknown[], target): object {
+          refuse(keeper, given[0]);
+          return Reflect.construct(Database, given, target === guarded ? Database : target) as object;
+        },
+      });
+      Reflect.set(exports, 'Database', guarded);
+    },
+  });
+}

@@ -1,0 +1,24 @@
+/** What the import and the publisher need to reach the cluster. */
+
+import type { Client } from '../client/index.ts';
+import { hostOfClient, nodeHost, type Host } from '../host/index.ts';
+import type { ThreadNodeOptions } from '../sync/cluster/options.ts';
+import type { ReplicatedFiles } from './patterns.ts';
+
+export interface FilesOptions {
+  readonly files: ReplicatedFiles;
+  /** The options of this machine's node. */
+  readonly node: Pick<ThreadNodeOptions, 'address' | 'directory' | 'join' | 'secret' | 'secretFile' | 'tls'>;
+  /** Returns a new client, which the caller closes. */
+  connect(database: string): Promise<Client>;
+  /** Prints progress or a warning. */
+  report(text: string): void;
+}
+
+/** Returns the target for imports and exports, which open their own connections. */
+export function targetOf(
+  { node: { address, join = [], secret, secretFile, tls } }: FilesOptions,
+  database: string,
+): { readonly host: Host; readonly servers: readonly string[]; readonly database: string } {
+  return { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers: [address, ...join], database };
+}

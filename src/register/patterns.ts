@@ -1,0 +1,169 @@
+/** Parses DQLITE_REPLICATE, and maps files to databases and back. */
+
+import { readdirSync, realpathSync, statSync } from 'node:fs';
+import path from 'node:path';
+
+/** SQLite's side files, and originals that were set aside after their import. */
+const NEVER = /-(?:wal|shm|journal)$|\.imported-[0-9a-f]{8}$/;
+const LABEL = /^([\w.-]+)=(.+)$/s;
+/** The prefix of the helper databases. */
+const RESERVED = 'dqlite-node-';
+
+export interface ReplicatedFile {
+  readonly database: string;
+  /** Absolute, and without symbolic links. */
+  readonly file: string;
+}
+
+interface Pattern {
+  /** The pattern with an absolute path. */
+  readonly text: string;
+  /** The file, or the directory before the first wildcard. */
+  readonly root: string;
+  /** The database name of a plain path, or the prefix of the names of a glob. */
+  readonly name: string;
+  /** Matches paths below the root, with `/` as the separator. Undefined for a plain path. */
+  readonly glob: RegExp | undefined;
+  readonly depth: number;
+  readonly baseName: RegExp;
+}
+
+/** Resolves symbolic links in the part of a path that exists. */
+function canonical(file: string): string {
+  try {
+    return realpathSync.native(file);
+  } catch {
+    const parent = path.dirname(file);
+    return parent === file ? file : path.join(canonical(parent), path.basename(file));
+  }
+}
+
+const escaped = (text: string): string => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, String.raw`\$&`);
+
+/** As in a shell, a wildcard does not match a leading dot. */
+const segmentOf = (glob: string): string =>
+  (glob.startsWith('*') ? '(?!\\.)' : '') + glob.split(/\*+/).map(escaped).join('[^/]*');
+
+function patternOf(given: string, cwd: string): Pattern {
+  const [, label, written = given] = LABEL.exec(given) ?? [];
+  const absolute = path.resolve(cwd, written);
+  const segments = absolute.split(path.sep);
+  const last = segments.at(-1)!;
+  const invalid = (reason: string): TypeError => new TypeError(`cannot replicate "${given}": ${reason}`);
+  if (absolute.includes(',')) throw invalid(`${absolute} contains a comma`);
+  if (/[?[{]/.test(written)) throw invalid('the only wildcards are * and **');
+  if (/[/\\]$/.test(written) || ['', '**'].includes(last)) throw invalid('name files, such as data/*.db');
+  if (NEVER.test(last) || last === ':memory:' || (label ?? last).startsWith(RESERVED))
+    throw invalid('that name is reserved');
+  const text = label === undefined ? absolute : `${label}=${absolute}`;
+  const wild = segments.findIndex(segment => segment.includes('*'));
+  if (wild === -1) {
+    if (statSync(absolute, { throwIfNoEntry: false })?.isDirectory() === true) throw invalid('it is a directory');
+    const baseName = new RegExp(`^(?:${escaped(last)}|${escaped(path.basename(canonical(absolute)))})$`);
+    return { text, root: absolute, name: label ?? last, glob: undefined, depth: 0, baseName };
+  }
+  const rest = segments.slice(wild);
+  const directories = rest.slice(0, -1).map(one => (one === '**' ? '(?:(?!\\.)[^/]+/)*' : `${segmentOf(one)}/`));
+  return {
+    text,
+    root: path.resolve(segments.slice(0, wild).join(path.sep) + path.sep),
+    name: label === undefined ? '' : `${label}-`,
+    glob: new RegExp(`^${directories.join('')}${segmentOf(last)}$`),
+    depth: rest.includes('**') ? Infinity : rest.length,
+    baseName: new RegExp(`^${segmentOf(last)}$`),
+  };
+}
+
+function databaseIn({ root, name, glob }: Pattern, file: string): string | undefined {
+  if (glob === undefined) return canonical(root) === file ? name : undefined;
+  const relative = path.relative(canonical(root), file).split(path.sep).join('/');
+  if (!glob.test(relative) || NEVER.test(relative)) return undefined;
+  return name + relative.replaceAll('%', '%25').replaceAll('/', '%2F');
+}
+
+function fileIn({ root, name, glob }: Pattern, database: string): string {
+  const relative = database.slice(name.length).replaceAll('%2F', '/').replaceAll('%25', '%');
+  return glob === undefined ? canonical(root) : path.join(canonical(root), relative);
+}
+
+function* filesBelow(directory: string, depth: number): Generator<string> {
+  if (statSync(directory, { throwIfNoEntry: false })?.isDirectory() !== true) return;
+  for (const entry of readdirSync(directory, { withFileTypes: true })) {
+    const child = path.join(directory, entry.name);
+    if (entry.isFile()) yield child;
+    else if (entry.isDirectory() && depth > 1) yield* filesBelow(child, depth - 1);
+  }
+}
+
+export class ReplicatedFiles {
+  readonly #patterns: readonly Pattern[];
+
+  /** Throws TypeError. */
+  constructor(patterns: readonly string[], cwd: string = process.cwd()) {
+    if (patterns.length === 0)
+      throw new TypeError('no file to replicate: set DQLITE_REPLICATE, for example to data/app.db');
+    // Plain paths take precedence, and then the globs with the longest names.
+    const rank = ({ glob, name }: Pattern): number => (glob === undefined ? Number.MAX_SAFE_INTEGER : name.length);
+    this.#patterns = patterns.map(pattern => patternOf(pattern, cwd)).toSorted((a, b) => rank(b) - rank(a));
+    for (const { root, glob } of this.#patterns) if (glob === undefined) this.find(root);
+  }
+
+  /** A cheap test that ignores directories, for paths that are rarely databases. */
+  mayMatch(file: string): boolean {
+    const name = path.basename(file);
+    return this.#patterns.some(({ baseName }) => baseName.test(name));
+  }
+
+  /** Returns undefined if the file is not replicated. Throws TypeError if another file has its database name. */
+  find(given: string): ReplicatedFile | undefined {
+    const file = canonical(path.resolve(given));
+    const database = this.#nameOf(file);
+    if (database === undefined) return undefined;
+    const owner = this.fileOf(database);
+    if (owner === file) return { database, file };
+    throw new TypeError(
+      `${file} cannot use the database name "${database}", which ${owner === undefined ? 'is reserved' : `belongs to ${owner}`}: ` +
+        'give its entry in DQLITE_REPLICATE a name, as in users=data/users/*.db',
+    );
+  }
+
+  #nameOf(file: string): string | undefined {
+    return this.#patterns.map(pattern => databaseIn(pattern, file)).find(name => name !== undefined);
+  }
+
+  databaseOf(file: string): string | undefined {
+    return this.find(file)?.database;
+  }
+
+  fileOf(database: string): string | undefined {
+    if (database.startsWith(RESERVED)) return undefined;
+    // The round trip also rejects names that would lead out of the directory.
+    return this.#patterns.map(pattern => fileIn(pattern, database)).find(file => this.#nameOf(file) === database);
+  }
+
+  /** Whether a directory may contain replicated files. */
+  isAbove(given: string): boolean {
+    const directory = path.join(canonical(path.resolve(given)), path.sep);
+    return this.#patterns.some(({ root, glob }) => {
+      const inner = path.join(canonical(root), path.sep);
+      return inner.startsWith(directory) || (glob !== undefined && directory.startsWith(inner));
+    });
+  }
+
+  /** Returns the replicated files that exist and are not empty. */
+  existing(): ReplicatedFile[] {
+    const candidates = this.#patterns.flatMap(({ root, glob, depth }) =>
+      glob === undefined ? [canonical(root)] : [...filesBelow(canonical(root), depth)],
+    );
+    return [...new Set(candidates)]
+      .flatMap(file => (this.mayMatch(file) && this.find(file)) || [])
+      .filter(({ file }) => [file, `${file}-wal`].some(hasContent));
+  }
+
+  /** Returns the value for DQLITE_REPLICATE, which is valid in any working directory. */
+  toString(): string {
+    return this.#patterns.map(({ text }) => text).join();
+  }
+}
+
+export const hasContent = (file: string): boolean => (statSync(file, { throwIfNoEntry: false })?.size ?? 0) > 0;

@@ -1,0 +1,164 @@
+/**
+ * The SQLite file at a replicated path. It is a copy of the cluster's database, and is only ever replaced by a rename.
+ * A file that someone else has written is never deleted or overwritten.
+ */
+
+import { randomUUID } from 'node:crypto';
+import fs from 'node:fs';
+import path from 'node:path';
+import { exportDatabase } from '../admin/index.ts';
+import { DqliteError } from '../lib/errors.ts';
+import { parseToken } from '../lib/read-token.ts';
+import { importCommandOf } from '../sync/cluster/options.ts';
+import type { Catalog } from './catalog.ts';
+import { CopyRecord, statOf, syncDirectory, type Copy } from './copy-record.ts';
+import { fingerprintOf } from './fingerprint.ts';
+import { targetOf, type FilesOptions } from './options.ts';
+import { hasContent, type ReplicatedFile } from './patterns.ts';
+
+const TEMPORARY = '.dqlite-copy-';
+/** A temporary file that nobody has written for this long was left by a crash. */
+const ABANDONED_MS = 600_000;
+
+/** Something other than dqlite-node has written to a replicated path. */
+export class FileChanged extends Error {
+  override readonly name = 'FileChanged';
+}
+
+function isSameOrLater(token: string, other: string): boolean {
+  const [one, two] = [parseToken(token), parseToken(other)];
+  return one !== undefined && two !== undefined && one.clusterId === two.clusterId && one.index >= two.index;
+}
+
+function removeAbandoned(directory: string): void {
+  for (const name of fs.readdirSync(directory).filter(one => one.startsWith(TEMPORARY))) {
+    const file = path.join(directory, name);
+    const writtenMs = fs.statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? Infinity;
+    if (Date.now() - writtenMs > ABANDONED_MS) fs.rmSync(file, { force: true });
+  }
+}
+
+export class PublishedFile {
+  readonly #options: FilesOptions;
+  readonly #database: string;
+  readonly #file: string;
+  readonly record: CopyRecord;
+  /** Temporary files stay in the node's directory if possible, so that `cp -r` does not see them vanish. */
+  #temporaries: string;
+
+  constructor(options: FilesOptions, replicated: ReplicatedFile) {
+    this.#options = options;
+    this.#database = replicated.database;
+    this.#file = replicated.file;
+    this.record = new CopyRecord(options.node.directory, replicated);
+    this.#temporaries = this.record.directory;
+  }
+
+  /**
+   * Ensures that the path has our copy or no file. Sets a file aside if the cluster has its content. The database must
+   * exist. Rejects with `FileChanged` if the file has other content.
+   */
+  async verify(catalog: Catalog): Promise<void> {
+    const { record } = this;
+    if (record.state !== 'unknown') return;
+    const stat = statOf(this.#file);
+    const fingerprint = await fingerprintOf(this.#file).catch((error: unknown) => {
+      if (error instanceof DqliteError) return undefined;
+      throw error;
+    });
+    const published = record.read();
+    const isTouched =
+      published?.copies.some(copy => copy.fingerprint === fingerprint) === true && !hasContent(`${this.#file}-wal`);
+    // After the first copy, the original file can only have come back through a restore, which must not be ignored.
+    const isImported = async (): Promise<boolean> =>
+      (published === undefined && (await catalog.importOf(this.#database))?.fingerprint === fingerprint) ||
+      (await this.#withExport(async (_temporary, copy) => copy.fingerprint === fingerprint));
+    const isKnown = fingerprint !== undefined && (isTouched || (await isImported()));
+    await record.locked(() => {
+      // Another process has dealt with the file meanwhile.
+      if (record.state !== 'unknown') return;
+      if (!isKnown || statOf(this.#file) !== stat) throw this.#changed();
+      if (isTouched) record.write({ ...published, copies: [{ stat: stat!, fingerprint }] });
+      else this.#setAside(fingerprint);
+    });
+  }
+
+  #setAside(fingerprint: string): void {
+    const file = this.#file;
+    const target = `${file}.imported-${fingerprint.slice(0, 8)}`;
+    const mode = fs.statSync(file).mode;
+    fs.renameSync(file, target);
+    if (fs.existsSync(`${file}-wal`)) fs.renameSync(`${file}-wal`, `${target}-wal`);
+    for (const suffix of ['-shm', '-journal']) fs.rmSync(file + suffix, { force: true });
+    this.record.setMode(mode);
+    this.#options.report(`dqlite-node moved ${file} to ${target}. The cluster has its data, so you can delete it`);
+  }
+
+  #changed(): FileChanged {
+    const file = this.#file;
+    return new FileChanged(
+      `${file} was written or replaced outside the cluster, so it differs from the database ${this.#database}. ` +
+        `To replace the database with this file, run: ${importCommandOf(this.#options.node, this.#database, file)} --replace\n` +
+        'After the import, or to keep the database as it is, move the file and its -wal or -journal file elsewhere, and restart',
+    );
+  }
+
+  /** Whether the path has a copy with all commits up to a read token. */
+  includes(token: string): boolean {
+    return this.record.state === 'ours' && isSameOrLater(this.record.read()?.token ?? '', token);
+  }
+
+  /** Replaces the file with a new copy. `token` must have been read before this call. Rejects like `verify`. */
+  async publish(token: string, atMs: number): Promise<void> {
+    const { record } = this;
+    const directory = path.dirname(this.#file);
+    fs.mkdirSync(directory, { recursive: true });
+    const replace = (temporary: string, copy: Copy): void => {
+      // A process that began later may have finished first.
+      if (this.includes(token)) return;
+      if (record.state === 'unknown') throw this.#changed();
+      const previous = record.read();
+      const mode = fs.statSync(this.#file, { throwIfNoEntry: false })?.mode ?? record.mode;
+      if (mode !== undefined) fs.chmodSync(temporary, mode);
+      const current = previous?.copies.filter(({ stat }) => stat === statOf(this.#file)) ?? [];
+      record.write({ token: previous?.token ?? '', atMs: previous?.atMs ?? 0, copies: [...current, copy] });
+      fs.renameSync(temporary, this.#file);
+      syncDirectory(directory);
+      record.write({ token, atMs, copies: [copy] });
+    };
+    try {
+      await this.#withExport((temporary, copy) => record.locked(() => replace(temporary, copy)));
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'EXDEV' || this.#temporaries === directory) throw error;
+      this.#temporaries = directory;
+      await this.publish(token, atMs);
+    }
+  }
+
+  async #withExport<T>(use: (temporary: string, copy: Copy) => Promise<T>): Promise<T> {
+    fs.mkdirSync(this.record.directory, { recursive: true, mode: 0o700 });
+    removeAbandoned(this.#temporaries);
+    const temporary = path.join(this.#temporaries, TEMPORARY + randomUUID());
+    try {
+      await exportDatabase({
+        ...targetOf(this.#options, this.#database),
+        path: temporary,
+        force: true,
+        onProgress: () => {},
+      });
+      return await use(temporary, { stat: statOf(temporary)!, fingerprint: await fingerprintOf(temporary) });
+    } finally {
+      fs.rmSync(temporary, { force: true });
+    }
+  }
+
+  /** Removes our copy, which would otherwise become silently outdated. */
+  async withdraw(): Promise<void> {
+    const { record } = this;
+    if (record.read() === undefined) return;
+    await record.locked(() => {
+      if (record.state === 'ours') fs.rmSync(this.#file);
+      record.remove();
+    });
+  }
+}

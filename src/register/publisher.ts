@@ -1,0 +1,233 @@
+/** Keeps the files at the replicated paths up to date, and notices when something else writes to them. */
+
+import fs from 'node:fs';
+import { messageOf } from '../lib/errors.ts';
+import { Catalog } from './catalog.ts';
+import { CommitWatch } from './commit-watch.ts';
+import { adopt } from './first-start.ts';
+import type { FilesOptions } from './options.ts';
+import { hasContent, type ReplicatedFile } from './patterns.ts';
+import { FileChanged, PublishedFile } from './published-file.ts';
+
+const CHECK_MS = 1000;
+/** Rounds start at least this many times their duration apart, so large databases do not keep the disk busy. */
+const REST_FACTOR = 10;
+/** How often to look for new files if publishing is off. */
+const OFF_ROUND_MS = 30_000;
+/** Each watch keeps a connection. Further databases are copied after a commit to any database. */
+const MAX_WATCHES = 256;
+
+export interface PublishOptions extends FilesOptions {
+  /** Undefined turns publishing off. Writes to the paths are still noticed. */
+  readonly maxAgeMs: number | undefined;
+  /** Called once, when something else has written to a replicated path. */
+  onChanged(error: Error): void;
+}
+
+interface Entry {
+  readonly file: PublishedFile;
+  readonly watch: CommitWatch | undefined;
+  /** The watch's version before the latest copy. */
+  version?: string | undefined;
+  /** Whether the previous check found an unknown file. */
+  isSuspect?: boolean;
+  queue: Promise<unknown>;
+}
+
+/** Returns SQLite's change counter, which copying a file does not change, but writing to the database does. */
+function changeCounterOf(file: string): number {
+  const counter = Buffer.alloc(4);
+  const descriptor = fs.openSync(file, 'r');
+  try {
+    fs.readSync(descriptor, counter, 0, 4, 24);
+    return counter.readUint32BE();
+  } finally {
+    fs.closeSync(descriptor);
+  }
+}
+
+/** Resolves once all files are current, and then keeps them within their maximum age. */
+export async function publishFiles(options: PublishOptions): Promise<FilePublisher> {
+  const publisher = await FilePublisher.open(options);
+  try {
+    await publisher.refresh();
+  } catch (error) {
+    await publisher.close();
+    throw error;
+  }
+  publisher.start();
+  return publisher;
+}
+
+export class FilePublisher {
+  readonly #options: PublishOptions;
+  readonly #catalog: Catalog;
+  readonly #entries = new Map<string, Entry>();
+  /** The change counters of files that have no database, as of the previous round. */
+  #strays = new Map<string, number>();
+  readonly #timers = new Map<unknown, NodeJS.Timeout>();
+  #isFailing = false;
+  #isStopped = false;
+
+  static async open(options: PublishOptions): Promise<FilePublisher> {
+    return new FilePublisher(options, await Catalog.open(options));
+  }
+
+  private constructor(options: PublishOptions, catalog: Catalog) {
+    this.#options = options;
+    this.#catalog = catalog;
+  }
+
+  /** Starts the periodic work. */
+  start(): void {
+    const { maxAgeMs } = this.#options;
+    const roundMs = maxAgeMs === undefined ? OFF_ROUND_MS : maxAgeMs / 2;
+    this.#repeat(roundMs, roundMs, () => this.#round());
+    this.#repeat(CHECK_MS, CHECK_MS, () => this.#check());
+  }
+
+  #repeat(delayMs: number, periodMs: number, work: () => Promise<void>): void {
+    const run = async (): Promise<void> => {
+      const startMs = performance.now();
+      const isDone = await work().then(
+        () => true,
+        (error: unknown) => this.#failed(error),
+      );
+      const tookMs = performance.now() - startMs;
+      this.#repeat(isDone ? Math.max(periodMs, REST_FACTOR * tookMs) - tookMs : periodMs, periodMs, work);
+    };
+    if (!this.#isStopped) this.#timers.set(work, setTimeout(() => void run(), delayMs).unref());
+  }
+
+  #failed(error: unknown): false {
+    if (this.#isStopped) return false;
+    if (error instanceof FileChanged) {
+      this.#stop();
+      this.#options.onChanged(error);
+    } else if (!this.#isFailing) {
+      this.#options.report(
+        `dqlite-node cannot update the database files, so they are getting older: ${messageOf(error)}`,
+      );
+    }
+    this.#isFailing = true;
+    return false;
+  }
+
+  async #round(): Promise<void> {
+    // Another process of this machine may have just published a file.
+    await this.#refreshAll((this.#options.maxAgeMs ?? 0) / 4);
+    await this.#checkStrays();
+    if (this.#isFailing) this.#options.report('dqlite-node has updated the database files');
+    this.#isFailing = false;
+  }
+
+  /** Verifies a file when it is unknown twice in a row, because the application may still be copying a template. */
+  async #check(): Promise<void> {
+    for (const entry of this.#entries.values()) {
+      const wasSuspect = entry.isSuspect;
+      entry.isSuspect = entry.file.record.state === 'unknown';
+      if (wasSuspect && entry.isSuspect) await entry.file.verify(this.#catalog);
+    }
+  }
+
+  /** Looks at files for which the application has never opened a database. A driver without the hook may own them. */
+  async #checkStrays(): Promise<void> {
+    const strays = new Map<string, number>();
+    for (const { database, file } of this.#options.files.existing()) {
+      if (await this.#catalog.exists(database)) continue;
+      const counter = changeCounterOf(file);
+      const before = this.#strays.get(file);
+      strays.set(file, counter);
+      if (before === undefined) {
+        this.#options.report(
+          `dqlite-node: ${file} is not replicated yet, because the application has not opened it with a supported driver`,
+        );
+      } else if (counter !== before || hasContent(`${file}-wal`)) {
+        throw new FileChanged(
+          `${file} is being written without replication: the application does not open it with a supported driver, or ` +
+            'that process does not load dqlite-node/register (see docs/guides/register.md)',
+        );
+      }
+    }
+    this.#strays = strays;
+  }
+
+  /** Makes all files current. */
+  refresh(): Promise<void> {
+    return this.#refreshAll(0);
+  }
+
+  async #refreshAll(allowedMs: number): Promise<void> {
+    let failure: { readonly error: unknown } | undefined;
+    for (const one of await this.#catalog.replicated()) {
+      // One failing file must not let the others get old.
+      await this.#refresh(one, allowedMs).catch((error: unknown) => {
+        if (error instanceof FileChanged) throw error;
+        failure ??= { error };
+      });
+    }
+    if (failure !== undefined) throw failure.error;
+  }
+
+  /** Makes one file current, if the cluster has its database. */
+  async refreshFile(one: ReplicatedFile): Promise<void> {
+    if (await this.#catalog.exists(one.database)) await this.#refresh(one, 0);
+  }
+
+  /** Must be called before the application opens a file. Imports a file that the application has put there. */
+  async prepare(one: ReplicatedFile, mayCreate: boolean): Promise<boolean> {
+    if (hasContent(one.file) || hasContent(`${one.file}-wal`)) await adopt(this.#options, this.#catalog, one);
+    else if (mayCreate) await this.#catalog.create(one.database);
+    if (!(await this.#catalog.exists(one.database))) return false;
+    if (this.#entryOf(one).file.record.state === 'absent') await this.#refresh(one, 0);
+    return true;
+  }
+
+  #entryOf(replicated: ReplicatedFile): Entry {
+    const { database } = replicated;
+    const options = this.#options;
+    const entry = this.#entries.get(database) ?? {
+      file: new PublishedFile(options, replicated),
+      watch: this.#entries.size < MAX_WATCHES ? new CommitWatch(() => options.connect(database)) : undefined,
+      queue: Promise.resolve(),
+    };
+    this.#entries.set(database, entry);
+    return entry;
+  }
+
+  /** A copy that was current at most `allowedMs` ago is kept. */
+  #refresh(one: ReplicatedFile, allowedMs: number): Promise<void> {
+    const entry = this.#entryOf(one);
+    const done = entry.queue.then(() => this.#update(entry, allowedMs));
+    entry.queue = done.catch(() => {});
+    return done;
+  }
+
+  async #update(entry: Entry, allowedMs: number): Promise<void> {
+    if (this.#isStopped) return;
+    const { file, watch } = entry;
+    if (this.#options.maxAgeMs === undefined) return file.withdraw();
+    await file.verify(this.#catalog);
+    const atMs = Date.now();
+    const isPresent = file.record.state === 'ours';
+    const ageMs = atMs - (file.record.read()?.atMs ?? 0);
+    if (isPresent && ageMs >= 0 && ageMs < allowedMs) return;
+    // Both are read before the copy, so a commit during the copy causes another one.
+    const version = await watch?.version();
+    if (isPresent && version !== undefined && version === entry.version) return;
+    const token = await this.#catalog.token();
+    if (!file.includes(token)) await file.publish(token, atMs);
+    entry.version = version;
+  }
+
+  #stop(): void {
+    this.#isStopped = true;
+    for (const timer of this.#timers.values()) clearTimeout(timer);
+  }
+
+  async close(): Promise<void> {
+    this.#stop();
+    for (const { queue, watch } of this.#entries.values()) await queue.then(() => watch?.close());
+    await this.#catalog.close();
+  }
+}

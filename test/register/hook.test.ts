@@ -1,0 +1,66 @@
+/** `dqlite-node/register` redirects the drivers, and no miss is silent (docs/guides/register.md). */
+
+import assert from 'node:assert/strict';
+import fs from 'node:fs';
+import { test } from 'node:test';
+import { freePort } from '../support/ports.ts';
+import { Machine, outputOf, valuesIn } from './machine.ts';
+
+const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
+
+test('opens replicated paths in the cluster and all others with the real driver', async t => {
+  const machine = new Machine(t, await freeAddress(), { DQLITE_REPLICATE: 'data/app.db,data/users/*/own.db' });
+  const writer = (name: string): string =>
+    `const db = new (require('better-sqlite3'))(${JSON.stringify(machine.file)}); db.exec("INSERT INTO t VALUES ('${name}')");`;
+  fs.writeFileSync(machine.at('worker.cjs'), writer('worker'));
+  fs.writeFileSync(machine.at('child.cjs'), writer('child'));
+  const application = machine.start(`
+    import { DatabaseSync } from 'node:sqlite';
+    assert.equal(require('better-sqlite3'), Database);
+    assert.equal(process.getBuiltinModule('node:sqlite').DatabaseSync, DatabaseSync);
+    assert.throws(() => new Database('data/app.db', { fileMustExist: true }), { code: 'SQLITE_CANTOPEN' });
+    class Store extends Database { add(value) { this.prepare('INSERT INTO t VALUES (?)').run(value); } }
+    const db = new Store('data/app.db', { database: 'not ours', logger: console });
+    db.pragma('auto_vacuum = INCREMENTAL');
+    db.exec('CREATE TABLE t (a)').add('subclass');
+    assert.equal(db.pragma('auto_vacuum', { simple: true }), 2);
+    assert.throws(() => db.exec('wrong'), error => error instanceof Database.SqliteError);
+    const local = Database('cache.db');
+    assert.ok(db instanceof Store && db instanceof Database && local instanceof Database);
+    assert.deepEqual([local.prepare(), new Database(':memory:').prepare()], ['real', 'real']);
+    new DatabaseSync(new URL('data/app.db', import.meta.url)).exec("INSERT INTO t VALUES ('node:sqlite')");
+    for (const user of ['ada', 'bob']) new Database('data/users/' + user + '/own.db').exec("CREATE TABLE t AS SELECT '" + user + "' AS a");
+    await require('events').once(new (require('worker_threads').Worker)('./worker.cjs'), 'exit');
+    require('child_process').execFileSync(process.execPath, ['../child.cjs'], { cwd: 'data' });`);
+  const lines = (await outputOf(application)).split('\n').filter(line => line.includes('dqlite-node'));
+  assert.deepEqual(lines, [
+    `dqlite-node: ${machine.at('cache.db')} is not in DQLITE_REPLICATE, so it stays on this machine`,
+  ]);
+  assert.deepEqual(valuesIn(machine.file), ['subclass', 'node:sqlite', 'worker', 'child']);
+  assert.deepEqual(valuesIn(machine.at('data/users/bob/own.db')), ['bob']);
+});
+
+test('rejects a replicated path in a bundled native driver, without starting a node', async t => {
+  const machine = new Machine(t, await freeAddress());
+  const addon = 'process.dlopen = addon => { addon.exports = { Database: class {}, Statement: class {} }; };';
+  fs.writeFileSync(machine.at('addon.cjs'), addon);
+  const source = `
+    const addon = {};
+    process.dlopen(addon, 'linux-x64.node');
+    new addon.exports.Database('cache.db');
+    try { new addon.exports.Database('./data/app.db'); } catch { process.exit(7); }`;
+  const output = await outputOf(machine.start(source, {}, ['--require', './addon.cjs']), 7);
+  assert.match(output, /app\.db would not be replicated.*mark it as external/);
+  assert.ok(!fs.existsSync(machine.at('dqlite-data')));
+});
+
+test('warns if an unsupported driver writes to a replicated path', async t => {
+  const machine = new Machine(t, await freeAddress());
+  const source = `require('child_process').execSync('echo data > data/app.db', { env: {} });`;
+  assert.match(await outputOf(machine.start(source)), /app\.db was written without a supported driver.*NOT replicated/);
+});
+
+test('refuses to start without a file to replicate', async t => {
+  const machine = new Machine(t, await freeAddress(), { DQLITE_REPLICATE: '' });
+  assert.match(await outputOf(machine.start(''), 1), /no file to replicate: set DQLITE_REPLICATE/);
+});
