@@ -66,6 +66,15 @@ const MODULES: readonly Module[] = [
     },
   },
   {
+    name: 'dqlite-node/sqlite3',
+    summary:
+      'The [API of the `sqlite3` package](../guides/sqlite3.md). Members without a description behave as in that package.',
+    others: {
+      'sync/sqlite3/database.d.ts': ['DatabaseOptions'],
+      'sync/sqlite3/callbacks.d.ts': ['Sqlite3Error'],
+    },
+  },
+  {
     name: 'dqlite-node/past',
     summary: 'Point-in-time recovery and historical queries. See [Undo](../operations/undo.md).',
     index: 'point-in-time/index.d.ts',

@@ -14,6 +14,7 @@ export { LeaderAccess } from './transport/leader-access.ts';
 export { Plan, Plans } from './query/plan.ts';
 export { openBatches } from './query/row-batches.ts';
 export { AS_STORED, STORED_ROWS } from './values/row-decoder.ts';
+export type { RowIterator } from './query/row-iterator.ts';
 export {
   askOutcome,
   hasReceipts,

@@ -60,6 +60,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'optimistic transaction, replayed alone': path('optimistic', 'engine/session/concurrent-transaction', 'takeOver'),
   'transaction that ships pages': path('sync', 'engine/session/shipped-pages', 'shipPages'),
   'synchronous transaction at the leader': path('sync-fallback', 'sync/cluster/cursors', 'withNumbers'),
+  'statement of the sqlite3 API': path('sqlite3', 'sync/sqlite3/replicated', '#call'),
 
   'cold read': coldRead('paged-inline', 'write in a group'),
   'cold read on a runner': coldRead('paged-runners', 'read on a runner'),

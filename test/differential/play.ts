@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { inspect } from 'node:util';
 import { Reference, type Answer } from './reference.ts';
-import type { Subject } from './subjects.ts';
+import { withObjects, type Subject } from './subjects.ts';
 import { plain, SCHEMA, Workload, type Step, type TransactionUnit, type Unit } from './workload.ts';
 
 const UNITS = 120;
@@ -124,7 +124,8 @@ class Player {
       'code' in answer && this.#stage.subject.hasPrimaryCodes === true
         ? { ...answer, code: answer.code.split('_', 2).join('_') }
         : { ...answer };
-    assert.deepEqual(comparable(ours), comparable(theirs));
+    const shown = (answer: Answer): Answer => (this.#stage.subject.hasObjects === true ? withObjects(answer) : answer);
+    assert.deepEqual(comparable(shown(ours)), comparable(shown(theirs)));
   }
 
   async #step(step: Step): Promise<void> {

@@ -7,12 +7,13 @@ import { nodeHost } from '../../src/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
 import { PAGE_SIZE } from '../../src/pages/index.ts';
 import Database from '../../src/sync/index.ts';
+import sqlite3 from '../../src/sync/sqlite3/index.ts';
 import type { Patch } from '../support/builds/patched-build.ts';
 import { freePort } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
 import type { Scope } from '../support/temporary.ts';
 import type { Stage } from './play.ts';
-import { clientSubject, httpSubject, syncSubject, type Subject } from './subjects.ts';
+import { clientSubject, httpSubject, sqlite3Subject, syncSubject, type Subject } from './subjects.ts';
 
 type Engine = NonNullable<NodeOptions['engine']>;
 
@@ -125,6 +126,21 @@ const NO_MIRROR: Patch = {
   replace: 'maxBytes: 0',
 };
 
+const sqlite3Route: Route = {
+  async start(_scope, directory) {
+    const address = await freeAddress();
+    return database => {
+      const db = new sqlite3.Database(path.join(directory, database), { address, directory, engine: INLINE });
+      db.exec('PRAGMA busy_timeout = 60000; PRAGMA foreign_keys = ON');
+      return stageOf(address, database, sqlite3Subject(db), {
+        transactions: 'locked',
+        hasFunctions: false,
+        hasTime: false,
+      });
+    };
+  },
+};
+
 export const ROUTES: Readonly<Record<string, Route>> = {
   inline: serverRoute(INLINE, 'locked'),
   runners: serverRoute(RUNNERS, 'locked'),
@@ -143,6 +159,7 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'sync-mirror': syncRoute('secondary', 'leader'),
   'sync-partial-mirror': syncRoute('secondary', 'leader', { ...RUNNERS, cacheBytes: 3 * PAGE_SIZE }),
   'sync-fallback': syncRoute('secondary without mirror', 'leader'),
+  sqlite3: sqlite3Route,
   'paged-inline': serverRoute({ ...INLINE, ...PAGED }, 'locked'),
   'paged-runners': serverRoute({ ...RUNNERS, ...PAGED }, 'locked'),
   'paged-local-reads': serverRoute({ ...INLINE, ...PAGED }, 'optimistic', 'local reads'),

@@ -3,7 +3,9 @@
 import assert from 'node:assert/strict';
 import { DqliteError, type Client, type Transaction } from '../../src/client/index.ts';
 import { Plan } from '../../src/client/query/plan.ts';
+import { scanSql } from '../../src/lib/sql/statements.ts';
 import { SqliteError, type Database } from '../../src/sync/index.ts';
+import type * as sqlite3 from '../../src/sync/sqlite3/index.ts';
 import { counted, nameOfCode, type Answer } from './reference.ts';
 import type { Step, Value } from './workload.ts';
 
@@ -13,6 +15,8 @@ export interface Subject {
   readonly hasBooleans?: boolean;
   /** Errors have primary result codes only. */
   readonly hasPrimaryCodes?: boolean;
+  /** Rows are objects, and integers are numbers. */
+  readonly hasObjects?: boolean;
   run(step: Step): Promise<Answer>;
   /** Runs several statements as one text, up to the first error. */
   script?(sql: string, parameters: readonly Value[]): Promise<Answer>;
@@ -96,6 +100,52 @@ export function syncSubject(db: Database): Subject {
       return db.inTransaction;
     },
     close: async () => db.close(),
+  };
+}
+
+/** Reduces an answer to what the API of the `sqlite3` package can show. */
+export function withObjects(answer: Answer): Answer {
+  if (!('rows' in answer)) return answer;
+  const { columns, rows } = answer;
+  const number = (value: Value): Value => (typeof value === 'bigint' ? Number(value) : value);
+  return objectsAnswer(rows.map(row => Object.fromEntries(row.map((value, i) => [columns[i]!, number(value)]))));
+}
+
+const objectsAnswer = (rows: readonly object[]): Answer => ({
+  columns: Object.keys(rows[0] ?? {}),
+  rows: rows.map(row => Object.values(row).map(storedValue)),
+});
+
+/** Takes turns with `all` and `each`, and with prepared and one-off statements. */
+export function sqlite3Subject(db: sqlite3.Database): Subject {
+  let turn = 0;
+  const run = ({ sql, parameters }: Step, resolve: (answer: Answer) => void): void => {
+    // This API binds a whole number as an integer, but a Date as a real number.
+    const values = parameters.map(value => (Number.isInteger(value) ? new Date(value as number) : value));
+    const answer = (error: Error | null, result: () => Answer): void => {
+      const { message = '', code = '' } = (error ?? {}) as Partial<sqlite3.Sqlite3Error>;
+      resolve(error === null ? result() : { error: message.slice(code.length + 2), code });
+    };
+    const rows: object[] = [];
+    const onRow = (error: Error | null, row: object): unknown => (error ? answer(error, () => ({})) : rows.push(row));
+    function ran(this: sqlite3.RunResult, error: Error | null): void {
+      answer(error, () => counted(sql, this.changes, () => BigInt(this.lastID)));
+    }
+    const isEven = turn++ % 2 === 0;
+    if (scanSql(sql).statements[0]!.givesRows && !/^PRAGMA.*=/.test(sql)) {
+      if (isEven) db.each(sql, values, onRow, () => resolve(objectsAnswer(rows)));
+      else db.all<object>(sql, values, (error, all) => answer(error, () => objectsAnswer(all)));
+    } else if (isEven) db.run(sql, values, ran);
+    else
+      db.prepare(sql, error => error && answer(error, () => ({})))
+        .run(values, ran)
+        .finalize();
+  };
+  return {
+    hasPrimaryCodes: true,
+    hasObjects: true,
+    run: step => new Promise(resolve => run(step, resolve)),
+    close: () => new Promise(resolve => db.close(resolve)),
   };
 }
 

@@ -48,4 +48,19 @@ describe('ORMs on three nodes', { timeout: 300_000 }, () => {
       });
     }
   });
+
+  test('Sequelize, knex and TypeORM run on the API of sqlite3, and survive a killed leader', async t => {
+    const cluster = await ServedCluster.start(t, 3);
+    const leader = await cluster.leader();
+    const { address, directory } = cluster.members.find(member => member !== leader)!;
+    const env = { ...process.env, DQLITE_ADDRESS: address, DQLITE_DIRECTORY: directory };
+    const child = new Child(t, process.execPath, [path.join(CLIENTS, 'sqlite3-orms.mjs')], {
+      cwd: temporaryDirectory(t),
+      env,
+    });
+    await child.line(/^idle$/, DEADLINE_MS);
+    await leader.server.kill();
+    child.input('go on\n');
+    assert.equal((await child.end(DEADLINE_MS)).code, 0, child.stderr);
+  });
 });

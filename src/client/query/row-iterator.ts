@@ -1,6 +1,7 @@
 /** `for await` over a stream of rows. It holds a connection from the first row to the last. */
 
 import { DqliteError } from '../../lib/errors.ts';
+import type { Column } from '../types.ts';
 import type { RowStream } from './row-stream.ts';
 
 export interface OpenedStream {
@@ -20,6 +21,11 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
 
   constructor(open: () => Promise<OpenedStream>) {
     this.#open = open;
+  }
+
+  /** Known once a row has been returned. */
+  get columns(): readonly Column[] {
+    return this.#opened?.stream.shape?.columns ?? [];
   }
 
   [Symbol.asyncIterator](): this {

@@ -10,7 +10,7 @@ import type { Frame } from '../../protocol/client/index.ts';
 import { Call, type CallEnd } from '../transport/call.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 import type { Plan } from './plan.ts';
-import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
+import { RowDecoder, type RowFormat, type RowShape } from '../values/row-decoder.ts';
 
 /** The client stops reading when this many bytes are buffered. */
 const HIGH_WATER_BYTES = 256 * 1024;
@@ -33,6 +33,10 @@ export class RowStream extends Call {
     super(plan, format);
     this.#connection = connection;
     this.#reader = new RowDecoder(format, plan.shape);
+  }
+
+  get shape(): RowShape | undefined {
+    return this.#reader.shape;
   }
 
   protected override rowsArrived(message: Frame): void {

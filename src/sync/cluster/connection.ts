@@ -31,7 +31,7 @@ import { nodeThread } from './node.ts';
 import { Handle } from './handle.ts';
 import { nodeOptionsOf, readsOf, type ClusterOptions } from './options.ts';
 import { SchemaCopy } from './schema-copy.ts';
-import { SCHEMA, type SchemaObject } from './messages.ts';
+import { SCHEMA, type Opening, type SchemaObject } from './messages.ts';
 import { ClusterStatement } from './cluster-statement.ts';
 import { LocalReads } from './local-reads.ts';
 import { LocalConnection } from './local-connection.ts';
@@ -51,8 +51,8 @@ export interface ClusterOpening extends ClusterOptions {
 }
 
 export class ClusterConnection implements SyncConnection {
+  readonly opening: Opening;
   readonly #handle: Handle;
-  readonly #database: string;
   readonly #schema: SchemaCopy;
   readonly #settings: Settings;
   readonly #local: LocalConnection;
@@ -74,9 +74,9 @@ export class ClusterConnection implements SyncConnection {
     const { database = path.basename(file), isReadOnly, timeoutMs } = options;
     this.#readMode = readsOf(options, process.env);
     const thread = nodeThread(nodeOptionsOf(options));
-    this.#database = database;
+    this.opening = { database, timeoutMs, isReadOnly };
     this.#settings = new Settings(timeoutMs, isReadOnly);
-    this.#handle = new Handle(thread, { database, timeoutMs, isReadOnly });
+    this.#handle = new Handle(thread, this.opening);
     this.#local = new LocalConnection(thread, database);
     this.#reads = new LocalReads(this.#handle, this.#local);
     this.#transaction = new LocalTransaction(this.#handle, this.#local);
@@ -464,7 +464,7 @@ export class ClusterConnection implements SyncConnection {
     if (this.inTransaction) {
       throw busy('only committed data can be copied: end the transaction first');
     }
-    return this.#handle.call('file', this.#database);
+    return this.#handle.call('file', this.opening.database);
   }
 
   /** Only records the setting: applications can never write to SQLite's internal tables in a cluster. */

@@ -4,8 +4,10 @@ import type { Calls, Opening } from './messages.ts';
 import { valueOf, type NodeThread } from './node-thread.ts';
 import type { TransactionPlace } from './route.ts';
 
-type Method = Exclude<keyof Calls, 'start' | 'open' | 'end'>;
-type Arguments<M extends Method> = Calls[M] extends (id: number, ...values: infer Values) => unknown ? Values : never;
+export type Method = Exclude<keyof Calls, 'start' | 'open' | 'end'>;
+export type Arguments<M extends Method> = Calls[M] extends (id: number, ...values: infer Values) => unknown
+  ? Values
+  : never;
 
 export class Handle {
   #transaction: TransactionPlace = 'none';

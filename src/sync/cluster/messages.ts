@@ -1,4 +1,4 @@
-/** The messages between the application and the node's thread. The application blocks until each response arrives. */
+/** The messages between the application and the node's thread. The synchronous driver blocks until each response arrives. */
 
 import type { MessagePort } from 'node:worker_threads';
 import type { ChangeEvent } from '../../client/index.ts';
@@ -32,6 +32,8 @@ export interface Opening {
   /** How long a statement waits for a lock. The wait for a leader is always at least 5 s. */
   readonly timeoutMs: number;
   readonly isReadOnly: boolean;
+  /** The handle serves the API of the `sqlite3` package, so the leader runs all its statements. */
+  readonly isAsync?: boolean;
 }
 
 export interface Begun extends HeldVersion {
@@ -53,6 +55,11 @@ export interface Batch {
   readonly isLast: boolean;
 }
 
+export interface FirstBatch extends Batch {
+  readonly cursor: number;
+  readonly names: readonly string[];
+}
+
 /** The requests that the application can send, and their results. `id` identifies an open handle. */
 export interface Calls {
   start(): void;
@@ -61,7 +68,7 @@ export interface Calls {
   run(id: number, sql: string, values: readonly SqlValue[]): Changes;
   rows(id: number, sql: string, values: readonly SqlValue[], limit: number): Rows;
   /** Starts reading rows in batches. Several cursors can be open at once. */
-  iterate(id: number, sql: string, values: readonly SqlValue[]): Batch & { readonly cursor: number };
+  iterate(id: number, sql: string, values: readonly SqlValue[]): FirstBatch;
   more(id: number, cursor: number): Batch;
   stop(id: number, cursor: number): void;
   script(id: number, sql: string): void;
@@ -101,6 +108,13 @@ export interface Request {
   readonly kind: 'call';
   readonly method: keyof Calls;
   readonly values: readonly unknown[];
+  /** Set if the application does not block. The response is then an ordinary message with the same number. */
+  readonly number?: number;
+}
+
+export interface Response {
+  readonly number: number;
+  readonly answer: Answer;
 }
 
 /** Gives the application's thread direct read access to a database. This message has no response. */

@@ -1,9 +1,19 @@
-/** The application's interface to the node's thread. Sends one request at a time and blocks until the response. */
+/** The application's interface to the node's thread. `exchange` blocks until the response, and `request` does not. */
 
 import { MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
 import { NodeThreads, type Thread } from '../../host/index.ts';
 import { SqlFailure } from '../connection.ts';
-import { ANSWERS, ENDED, PULSE, WORK, WORKER, type Answer, type Calls, type Notice } from './messages.ts';
+import {
+  ANSWERS,
+  ENDED,
+  PULSE,
+  WORK,
+  WORKER,
+  type Answer,
+  type Calls,
+  type Notice,
+  type Response,
+} from './messages.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
 const STEP_MS = 1000;
@@ -18,10 +28,18 @@ export function valueOf({ value, failed }: Answer): unknown {
   throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, failed.committed);
 }
 
+const exited = (): SqlFailure =>
+  new SqlFailure("the node's thread has exited", 'DQLITE_OUTCOME_UNKNOWN', undefined, 'unknown');
+
 export class NodeThread {
   readonly #signs = new Int32Array(new SharedArrayBuffer(20));
   readonly #answers: MessagePort;
   readonly #thread: Thread;
+  readonly #requests = new Map<number, (answer: Answer | undefined) => void>();
+  #lastRequest = 0;
+  #hasExited = false;
+  /** Keeps the process alive while requests are pending. */
+  #timer: NodeJS.Timeout | undefined = undefined;
   /**
    * For each open database, whether the local replica may be missing the application's writes. See `Handle.isBehind`.
    */
@@ -33,7 +51,13 @@ export class NodeThread {
     this.#answers = port1;
     this.#thread = new NodeThreads().start(
       { module: new URL('../thread/sync-thread.js', import.meta.url).href },
-      { received: () => {}, ended: () => {} },
+      {
+        received: message => this.#settle((message as Response).number, (message as Response).answer),
+        ended: () => {
+          this.#hasExited = true;
+          for (const number of this.#requests.keys()) this.#settle(number, undefined);
+        },
+      },
     );
     this.#thread.post({ kind: 'start', options, answers: port2, signs: this.#signs }, [port2]);
     valueOf(this.#wait());
@@ -43,6 +67,33 @@ export class NodeThread {
     const ports = method === 'watch' ? [values.at(-1) as ArrayBuffer] : undefined;
     this.#thread.post({ kind: 'call', method, values }, ports);
     return this.#wait();
+  }
+
+  /** Rejects with SqlFailure if the thread has exited. */
+  async request(method: keyof Calls, values: readonly unknown[]): Promise<Answer> {
+    if (this.#hasExited) throw exited();
+    const number = ++this.#lastRequest;
+    this.#thread.post({ kind: 'call', method, values, number });
+    (this.#timer ??= setInterval(() => this.#receive(), STEP_MS)).ref();
+    const answer = await new Promise<Answer | undefined>(resolve => this.#requests.set(number, resolve));
+    if (answer === undefined) throw exited();
+    return answer;
+  }
+
+  #settle(number: number, answer: Answer | undefined): void {
+    this.#requests.get(number)?.(answer);
+    this.#requests.delete(number);
+    if (this.#requests.size === 0) this.#timer?.unref();
+  }
+
+  /** Returns the response to `exchange`, if it has arrived. */
+  #receive(): Answer | undefined {
+    for (;;) {
+      const message = receiveMessageOnPort(this.#answers)?.message as Answer | Notice | undefined;
+      if (message === undefined || !('notice' in message)) return message;
+      // Print on behalf of the node's thread: Node.js routes a worker's output through this thread, which may be blocked.
+      console.error(message.notice);
+    }
   }
 
   /** Gives this thread direct read access to a database through `port`. */
@@ -69,7 +120,7 @@ export class NodeThread {
     if (Atomics.load(this.#signs, ENDED) === 1) return;
     this.#thread.post({ kind: 'call', method: 'end', values: [] });
     const endMs = performance.now() + END_MS;
-    while (receiveMessageOnPort(this.#answers) === undefined && performance.now() < endMs) {
+    while (this.#receive() === undefined && performance.now() < endMs) {
       Atomics.wait(this.#signs, ANSWERS, Atomics.load(this.#signs, ANSWERS), STEP_MS / 10);
     }
   }
@@ -83,19 +134,13 @@ export class NodeThread {
     let silentMs = 0;
     for (;;) {
       const answers = Atomics.load(this.#signs, ANSWERS);
-      const received = receiveMessageOnPort(this.#answers);
-      if (received !== undefined) {
-        const message = received.message as Answer | Notice;
-        if (!('notice' in message)) return message;
-        // Print on behalf of the node's thread: Node.js routes a worker's output through this thread, which is blocked.
-        console.error(message.notice);
-        continue;
-      }
+      const answer = this.#receive();
+      if (answer !== undefined) return answer;
       const next = Atomics.load(this.#signs, PULSE);
       silentMs = next === pulse ? silentMs : 0;
       pulse = next;
       if (Atomics.load(this.#signs, ENDED) === 1 || silentMs >= SILENCE_MS) {
-        throw new SqlFailure("the node's thread has exited", 'DQLITE_OUTCOME_UNKNOWN', undefined, 'unknown');
+        throw exited();
       }
       if (Atomics.wait(this.#signs, ANSWERS, answers, STEP_MS) === 'timed-out') silentMs += STEP_MS;
     }

@@ -175,7 +175,7 @@ export class PlainConnection implements SyncConnection {
       throw new RangeError(SEVERAL_STATEMENTS);
     }
     const statement = new PlainStatement(this.#sqlite, pointer, sql);
-    forgotten.register(statement, { owner: this, pointer });
+    forgotten.register(statement, { owner: this, pointer }, statement);
     return statement;
   }
 
@@ -312,6 +312,11 @@ export class PlainConnection implements SyncConnection {
     for (const pointer of this.#statements) this.finalize(pointer);
     this.#isOpen = false;
     this.#sqlite.exports.sqlite3_close_v2(this.#db);
+  }
+
+  /** Frees a statement without waiting for the garbage collector. */
+  release(statement: PlainStatement): void {
+    if (forgotten.unregister(statement)) this.finalize(statement.pointer);
   }
 
   finalize(pointer: Pointer): void {

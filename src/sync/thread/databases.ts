@@ -45,6 +45,7 @@ export interface NodeAccess extends LinkHost, Pick<CopiesAccess, 'follow' | 'cac
 interface Opened {
   readonly session: DriverSession;
   readonly database: string;
+  readonly isAsync: boolean;
   /** The version that is pinned for the application's transaction. */
   held: Held | undefined;
 }
@@ -98,7 +99,7 @@ export class Databases {
     const { session, database } = opened;
     // No read follows, so the replica does not need to catch up.
     if (method === 'close') return this.answer(() => this.#close(id, opened));
-    if (this.#access.node() === undefined) this.#copies.used(database);
+    if (this.#access.node() === undefined && !opened.isAsync) this.#copies.used(database);
     return this.answer(() => {
       if (method === 'begin') return this.#begin(opened, rest[0]!);
       if (method === 'commit') return session.commit(rest[0]!, opened.held!.index);
@@ -189,7 +190,7 @@ export class Databases {
     options: WatchOptions,
     port: Parameters<typeof startFeed>[2],
   ): Promise<void> {
-    const client = await this.#clientOf(database, Math.max(session.timeoutMs, FEED_LEADER_MS));
+    const client = await this.#clientOf({ database, isAsync: false }, Math.max(session.timeoutMs, FEED_LEADER_MS));
     const reach = async (index: number): Promise<unknown> => this.#copies.of(database)?.reach(index, CATCH_UP_MS);
     await startFeed(client, options, port, reach);
   }
@@ -199,28 +200,32 @@ export class Databases {
     opened.held = undefined;
   }
 
-  async #open({ database, timeoutMs, isReadOnly }: Opening): Promise<number> {
-    const client = await this.#clientOf(database, timeoutMs);
-    const session = new DriverSession(client, this.#access, timeoutMs, isReadOnly, text => this.#access.report(text));
+  async #open({ database, timeoutMs, isReadOnly, isAsync = false }: Opening): Promise<number> {
+    const client = await this.#clientOf({ database, isAsync }, timeoutMs);
+    // An asynchronous application can have several open transactions, and one may wait for another.
+    const keepsBegin = isReadOnly || isAsync;
+    const session = new DriverSession(client, this.#access, timeoutMs, keepsBegin, text => this.#access.report(text));
     session.leaderMs = LEADER_MS;
     if (this.#isStarting && timeoutMs >= PATIENT_MS) session.minWaitMs = START_MS;
-    this.#opened.set(++this.#lastId, { session, database, held: undefined });
+    this.#opened.set(++this.#lastId, { session, database, isAsync, held: undefined });
     return this.#lastId;
   }
 
-  #clientOf(database: string, timeoutMs: number): Promise<Client> {
+  #clientOf({ database, isAsync }: Pick<Opened, 'database' | 'isAsync'>, timeoutMs: number): Promise<Client> {
     const acquireTimeoutMs = Math.max(timeoutMs, LEADER_MS);
     return this.#access.connect(database, {
       acquireTimeoutMs,
       lockTimeoutMs: timeoutMs,
       integers: 'bigint',
       maxConnections: 2,
+      doubleQuotedStrings: isAsync,
     });
   }
 
-  async #setLockTimeout({ session, database }: Opened, timeoutMs: number): Promise<void> {
+  async #setLockTimeout(opened: Opened, timeoutMs: number): Promise<void> {
+    const { session } = opened;
     if (timeoutMs < PATIENT_MS) session.minWaitMs = 0;
-    await session.use(await this.#clientOf(database, timeoutMs), timeoutMs);
+    await session.use(await this.#clientOf(opened, timeoutMs), timeoutMs);
   }
 
   async #close(id: number, opened: Opened): Promise<void> {

@@ -24,6 +24,7 @@ import {
   type OwnTransaction,
   type Receipt,
   type Reserved,
+  type RowIterator,
 } from '../../client/internal.ts';
 import { delayOf } from '../../lib/backoff.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
@@ -31,7 +32,7 @@ import { scanSql, type StatementText } from '../../lib/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import type { Changes, Rows, SqlValue } from '../connection.ts';
-import { SCHEMA, type Batch, type SchemaObject } from '../cluster/messages.ts';
+import { SCHEMA, type Batch, type FirstBatch, type SchemaObject } from '../cluster/messages.ts';
 import { setExpiry, type Expiry } from '../lock-signal.ts';
 import { changesConnection, withLatest } from '../cluster/settings.ts';
 import { createsTemporary } from '../cluster/placement.ts';
@@ -63,7 +64,8 @@ export class DriverSession {
   readonly #link: LeaderLink;
   readonly #clock: LinkHost['clock'];
   timeoutMs: number;
-  readonly #isReadOnly: boolean;
+  /** Whether a plain BEGIN stays deferred. */
+  readonly #keepsBegin: boolean;
   readonly #report: (text: string) => void;
   /** The minimum time that a statement waits for a lock or a leader. */
   minWaitMs = 0;
@@ -102,7 +104,7 @@ export class DriverSession {
     client: Client,
     host: LinkHost,
     timeoutMs: number,
-    isReadOnly: boolean,
+    keepsBegin: boolean,
     report: (text: string) => void = () => {},
   ) {
     this.#report = report;
@@ -118,7 +120,7 @@ export class DriverSession {
       },
     });
     this.timeoutMs = timeoutMs;
-    this.#isReadOnly = isReadOnly;
+    this.#keepsBegin = keepsBegin;
   }
 
   get #patienceMs(): number {
@@ -202,15 +204,16 @@ export class DriverSession {
     return result;
   }
 
-  async iterate(sql: string, values: readonly SqlValue[]): Promise<Batch & { readonly cursor: number }> {
+  async iterate(sql: string, values: readonly SqlValue[]): Promise<FirstBatch> {
     const cursor = ++this.#lastCursor;
-    const open = (connection: Reserved): Promise<Batch> => {
-      const query = connection.query(sql, values.map(parameterOf), STORED_ROWS);
-      this.#cursors.set(cursor, query[Symbol.asyncIterator]());
+    const open = async (connection: Reserved): Promise<FirstBatch> => {
+      const rows = connection.query(sql, values.map(parameterOf), STORED_ROWS)[Symbol.asyncIterator]();
+      this.#cursors.set(cursor, rows);
       this.#isStreaming = true;
-      return this.#batch(cursor);
+      const batch = await this.#batch(cursor);
+      return { ...batch, cursor, names: (rows as RowIterator).columns.map(({ name }) => name) };
     };
-    return { ...(await this.#attempt(sql, () => this.#link.call(open))), cursor };
+    return this.#attempt(sql, () => this.#link.call(open));
   }
 
   async more(cursor: number): Promise<Batch> {
@@ -409,7 +412,7 @@ export class DriverSession {
    * read, which an application written for a local SQLite file does not expect.
    */
   #withLock(sql: string, { kind }: StatementText): string {
-    if (kind !== 'begin' || this.#isReadOnly) return sql;
+    if (kind !== 'begin' || this.#keepsBegin) return sql;
     return /\b(?:IMMEDIATE|EXCLUSIVE|CONCURRENT)\b/i.test(sql) ? sql : BEGIN;
   }
 
@@ -463,7 +466,9 @@ export class DriverSession {
         this.hasWritten = isWrite;
         if (statements.length === 1) this.#transaction.ran(sql, statements[0]!);
         const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
-        if (changesConnection(pragma, this.#transaction.isOpen)) this.#settings = withLatest(this.#settings, sql);
+        const isQueryOnly = pragma?.name === 'query_only' && pragma.value !== undefined;
+        if (isQueryOnly || changesConnection(pragma, this.#transaction.isOpen))
+          this.#settings = withLatest(this.#settings, sql);
         this.#isAltered ||= createsTemporary(sql);
         return result;
       } catch (error) {

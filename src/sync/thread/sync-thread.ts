@@ -34,14 +34,15 @@ const PULSE_MS = 500;
 const KEEP_ALIVE_MS = 5000;
 
 /** The entry point of the thread. */
-export function main(_port: ThreadPort, host: ThreadHost): (message: unknown) => void {
+export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => void {
   let thread: SyncThread | undefined;
   return message => {
     const received = message as Start | Request | Share | Started;
     if (received.kind === 'start') thread = new SyncThread(received, host);
     else if (received.kind === 'share') thread!.databases.share(received.database, received.port);
     else if (received.kind === 'started') thread!.databases.started();
-    else void thread!.received(received);
+    else if (received.number === undefined) void thread!.received(received);
+    else void thread!.databases.call(received).then(answer => port.post({ number: received.number, answer }));
   };
 }
 
