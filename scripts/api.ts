@@ -95,6 +95,11 @@ const MODULES: readonly Module[] = [
     summary: 'The [Prisma adapter](../guides/orms.md#prisma).',
     index: 'drivers/prisma/index.d.ts',
   },
+  {
+    name: 'dqlite-node/socket.io',
+    summary: 'The [Socket.IO adapter](../guides/live-queries.md#socketio).',
+    index: 'drivers/socket.io/index.d.ts',
+  },
 ];
 
 /** Members that only Kysely and Prisma call. */

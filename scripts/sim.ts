@@ -8,7 +8,7 @@
 import { appendFileSync } from 'node:fs';
 import { numberOption, UsageError } from '../src/cli/usage.ts';
 import { DEFAULT_HAPPENINGS, simulateCluster } from '../test/simulation/cluster-simulation.ts';
-import { DEFAULT_FAULTS, simulateCoordination } from '../test/simulation/coordination/simulation.ts';
+import { DEFAULT_FAULTS, simulateCoordination, simulateLive } from '../test/simulation/coordination/simulation.ts';
 import { DEFAULT_LOSSES, simulateRecovery } from '../test/simulation/recovery-simulation.ts';
 import { DEFAULT_STEPS, simulate } from '../test/simulation/simulation.ts';
 import { DEFAULT_SUPERVISION_FAULTS, simulateSupervision } from '../test/simulation/supervision/simulation.ts';
@@ -22,9 +22,9 @@ Runs whole nodes, and whole clusters, in a simulated world with faults, each run
   --seconds N            as many runs as fit in this time (default 10; with --seed: one)
   --runs N               at least so many seeds, however long they take
   --seed N               the first seed (default: from the clock)
-  --kind KIND            runs of one kind only: node, cluster, coordination (once and locks), recovery (all disks lost), or
-                         supervision (dqlite-node run)
-  --steps N              starts of the node in a run (default ${DEFAULT_STEPS}), or faults of a cluster (${DEFAULT_HAPPENINGS}; coordination: ${DEFAULT_FAULTS};
+  --kind KIND            runs of one kind only: node, cluster, coordination (once and locks), recovery (all disks lost),
+                         live (notifications and live queries), or supervision (dqlite-node run)
+  --steps N              starts of the node in a run (default ${DEFAULT_STEPS}), or faults of a cluster (${DEFAULT_HAPPENINGS}; coordination and live: ${DEFAULT_FAULTS};
                          recovery: ${DEFAULT_LOSSES} losses; supervision: ${DEFAULT_SUPERVISION_FAULTS})
   --on-runners           all statements of a cluster move to other threads (default: in every fifth seed)
   --paged                nodes use the page file from a few pages on, and it has faults (default: in every third seed)
@@ -35,6 +35,7 @@ const KINDS = {
   node: { run: simulate, steps: DEFAULT_STEPS },
   cluster: { run: simulateCluster, steps: DEFAULT_HAPPENINGS },
   coordination: { run: simulateCoordination, steps: DEFAULT_FAULTS },
+  live: { run: simulateLive, steps: DEFAULT_FAULTS },
   recovery: { run: simulateRecovery, steps: DEFAULT_LOSSES },
   supervision: { run: simulateSupervision, steps: DEFAULT_SUPERVISION_FAULTS },
 };

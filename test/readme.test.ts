@@ -23,6 +23,7 @@ const PLAYED = [
     'guides/client',
     'guides/migrations',
     'guides/multiple-instances',
+    'guides/live-queries',
     'operations/import-and-export',
     'guides/orms',
     'operations/undo',

@@ -29,7 +29,10 @@ import type { Fragment } from './values/fragment.ts';
 import type { ClientHost } from './host.ts';
 import { LeaderFinder } from './transport/leader.ts';
 import { LocalReplica, type EmbeddedNode } from './local/local-replica.ts';
-import { settingsOf, type Settings } from './options.ts';
+import { LiveQueries } from './live/live-queries.ts';
+import { MessageFeed } from './live/message-feed.ts';
+import { Subscription, type ListenOptions } from './live/subscription.ts';
+import { checkCallOptions, settingsOf, type Settings } from './options.ts';
 import { Plan, Plans, type Bound } from './query/plan.ts';
 import { Pool, type PoolState } from './pool/pool.ts';
 import { askToken } from './local/read-token.ts';
@@ -78,6 +81,8 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #owner: TransactionOwner;
   readonly #streams: StreamContext;
   readonly #closed: (() => void) | undefined;
+  #live: LiveQueries | undefined = undefined;
+  #messages: MessageFeed | undefined = undefined;
   #locks: Locks | undefined = undefined;
   /**
    * Internal clients for distributed locks. They have separate pools, so that application queries cannot delay a lease
@@ -196,6 +201,47 @@ export class Client extends Executor implements AsyncDisposable {
       isClosed: () => this.#isClosing,
     };
     return changeFeed(source, options) as AsyncGenerator<ChangeEvent<T>, void>;
+  }
+
+  /**
+   * Subscribes to the messages that `notify` sends on a channel, from any instance. They arrive once each, in commit
+   * order, also across failovers. The loop ends when the client is closed.
+   *
+   *     const orders = db.listen<{ id: number }>('orders');
+   *     await orders.ready;
+   *     for await (const { missed, message } of orders) console.log(missed ? 'reload' : message.id);
+   */
+  listen<T = unknown>(channel: string, options: ListenOptions = {}): Subscription<T> {
+    if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
+    checkCallOptions(options);
+    return new Subscription<T>(channel, options, () => {
+      if (this.#messages === undefined || this.#messages.end !== undefined) this.#messages = this.#followMessages();
+      return this.#messages;
+    });
+  }
+
+  #followMessages(): MessageFeed {
+    const replica = this.#replica;
+    return new MessageFeed({
+      changes: (table, signal) => this.changes({ tables: [table], integers: 'number', signal }),
+      read: (sql, parameters, signal) => {
+        const plan = Object.assign(new Plan(sql), { needsLeader: true });
+        return this.iterate({ plan, parameters }, { integers: 'number', timeoutMs: 0, signal });
+      },
+      seen: token => replica?.seen(token),
+    });
+  }
+
+  /** @internal */
+  override live(bound: Bound, options: QueryOptions): AsyncGenerator<unknown[], void> {
+    checkCallOptions(options);
+    const { database, dateParameters, doubleQuotedStrings } = this.#settings;
+    this.#live ??= new LiveQueries({
+      ...{ context: this.#streams, database, dateParameters, doubleQuotedStrings },
+      token: signal => this.token({ signal }),
+      isClosed: () => this.#isClosing,
+    });
+    return this.#live.open(bound, this.format(options), options.signal);
   }
 
   // --- Statements -----------------------------------------------------------------------------------------------
@@ -402,6 +448,7 @@ export class Client extends Executor implements AsyncDisposable {
    */
   async close({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number } = {}): Promise<void> {
     this.#isClosing = true;
+    this.#messages?.stop();
     for (const stream of this.#streams.streams) stream.close();
     // Release the locks while their connections are still open.
     await this.#locks?.close(timeoutMs);

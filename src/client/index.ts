@@ -38,6 +38,7 @@ export {
 export type { ConnectEvent, FailoverEvent, QueryEvent, RetryEvent, TransactionEvent } from './tracing/events.ts';
 export type { QueryTag } from './query/executor.ts';
 export { Fragment, sql, type SqlBuilder, type SqlHelpers, type TemplateValue } from './values/fragment.ts';
+export { Subscription, type ListenOptions, type Notification } from './live/subscription.ts';
 export type { PoolState } from './pool/pool.ts';
 export { Query } from './query/query.ts';
 export { real, type Real } from './values/real.ts';

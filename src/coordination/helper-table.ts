@@ -15,7 +15,7 @@ export const isTransient = ({ code, sqliteCode = 0 }: DqliteError): boolean =>
  * idempotent.
  */
 export async function withTable<T>(
-  db: Statements,
+  db: Pick<Statements, 'exec'>,
   table: string,
   definition: string,
   work: () => Promise<T>,
@@ -30,7 +30,7 @@ export async function withTable<T>(
 }
 
 /** Errors have `committed: false`, because that flag refers to the caller's work, which has not run. */
-async function create(db: Statements, table: string, definition: string): Promise<void> {
+async function create(db: Pick<Statements, 'exec'>, table: string, definition: string): Promise<void> {
   for (let attempt = 1; ; attempt++) {
     try {
       await db.exec(definition);

@@ -1,10 +1,11 @@
-/** Coordinates the instances of an application: idempotent transactions, locks and migrations. */
+/** Coordinates the instances of an application: idempotent transactions, locks, notifications and migrations. */
 export { Locks, type LockOptions } from './lock.ts';
 export { followLease } from './lock-lease.ts';
 export { migrate, migrationStatus, type MigrateOptions, type MigrationStatusOptions } from './migrations/migrate.ts';
 export type { MigrationState, MigrationStatus } from './migrations/plan.ts';
 export { sleep } from './database.ts';
-export { missingRight } from './helper-table.ts';
+export { isTransient, missingRight } from './helper-table.ts';
+export { checkChannel, MESSAGE_TABLE, notify } from './message-table.ts';
 export { once, type OnceOptions } from './once.ts';
 export type { KeyFor, OnceResult } from './once-result.ts';
 export { KEEP_SECONDS, ONCE } from './once-table.ts';

@@ -34,6 +34,7 @@ import type {
   RestingDatabase,
   SessionEngine,
 } from './interfaces.ts';
+import { LiveQueries } from './live/live-queries.ts';
 import { Maintenance } from './maintenance.ts';
 import { bufferBytesOf, RESIDENT_TRANSACTION_BYTES, type EngineOptions } from './options.ts';
 import { DedicatedConnections } from './upkeep/dedicated-connections.ts';
@@ -66,6 +67,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly catalog: Databases = new Databases(this.pool, key => this.#newDatabase(key), isSystemDatabase);
   readonly flusher: Flusher = new Flusher(this);
   readonly forks: Forks = new Forks(this);
+  readonly live: LiveQueries = new LiveQueries(this);
   readonly unread: UnreadAnswers;
   readonly heapRoom: HeapRoom;
   readonly pause: Pause;
@@ -479,6 +481,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.isInstalling = false;
     this.receipts.restored(index);
     this.catalog.restored(index);
+    this.live.resume();
   }
 
   /** Returns a receiver for the content of a snapshot, for an engine without databases. */

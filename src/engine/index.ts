@@ -10,6 +10,7 @@ export type { Parameters, SqlValue } from './rows/json/parameters.ts';
 export { columnsOf, frame, headOf, type RowStyle, type ValueStyle } from './rows/json/rows.ts';
 export * from './failure.ts';
 export { commandDefect } from './database/foreign-command.ts';
+export type { LiveSubscriber, LiveSubscription } from './live/live-queries.ts';
 export { LongWrite } from './session/long-write.ts';
 export { bufferBytesOf, defaultEngineOptions, type EngineOptions } from './options.ts';
 export { main as runnerMain } from './runners/read-program.ts';

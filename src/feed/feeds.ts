@@ -24,6 +24,12 @@ const MAX_DATABASES = 30_000;
 
 const elsewhere = (reason: string): SqliteError => new SqliteError(SQLITE_IOERR_NOT_LEADER, reason);
 
+/** A stream that gets a heartbeat each second, and ends when its client should use another node. */
+interface Attended {
+  beat(): void;
+  end(error: SqliteError): void;
+}
+
 export class Feeds implements HistoryOwner, SubscriptionOwner {
   readonly node: FeedNode;
   readonly recent: RecentVersions;
@@ -32,6 +38,8 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   readonly #slice: TimeSlice;
   readonly #databases = new Map<string, WatchedDatabase>();
   readonly #subscriptions = new Set<Subscription>();
+  /** The connections of live queries. */
+  readonly #attended = new Set<Attended>();
   /** The subscriptions that can advance. They take turns. */
   readonly #ready = new Set<Subscription>();
   /** The subscriptions that wait for this node to catch up. */
@@ -104,12 +112,22 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
       this.#databases.set(key, (database = new WatchedDatabase(engine.catalog.open(key), this)));
     }
     database.wantedMs = clock.monotonicMs();
-    if (this.#stopObserving === undefined) {
-      this.#stopObserving = this.node.whenApplied(() => this.#applied());
-      this.#applied();
-      this.#timer = clock.setTimer(TICK_MS, () => this.#tick());
-    }
+    this.#observe();
     return database;
+  }
+
+  /** Gives a stream that is not a change feed the same heartbeats and failover, until the returned function is called. */
+  attend(stream: Attended): () => void {
+    this.#attended.add(stream);
+    this.#observe();
+    return () => void this.#attended.delete(stream);
+  }
+
+  #observe(): void {
+    if (this.#stopObserving !== undefined) return;
+    this.#stopObserving = this.node.whenApplied(() => this.#applied());
+    this.#applied();
+    this.#timer = this.node.clock.setTimer(TICK_MS, () => this.#tick());
   }
 
   #applied(): void {
@@ -169,7 +187,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   #tick(): void {
     this.#noteProgress();
     const refusal = this.#progress.stuckTicks < STUCK_TICKS && this.node.getsData() ? undefined : this.unavailable();
-    for (const subscription of this.#subscriptions) {
+    for (const subscription of [...this.#subscriptions, ...this.#attended]) {
       if (refusal === undefined) subscription.beat();
       else subscription.end(refusal);
     }
@@ -177,7 +195,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.recent.expire();
     this.#limitHeld();
     this.#renew();
-    if (this.#databases.size === 0) this.#rest();
+    if (this.#databases.size + this.#attended.size === 0) this.#rest();
     else this.#timer = this.node.clock.setTimer(TICK_MS, () => this.#tick());
   }
 
@@ -241,7 +259,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   /** Sends all listeners to other nodes. */
   close(): void {
     this.#isClosed = true;
-    for (const subscription of this.#subscriptions) subscription.end(this.unavailable()!);
+    for (const subscription of [...this.#subscriptions, ...this.#attended]) subscription.end(this.unavailable()!);
     this.comparisons.clear();
     for (const { history } of this.#databases.values()) history.close();
     this.#databases.clear();

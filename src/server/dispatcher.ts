@@ -30,6 +30,7 @@ import { DumpStream, type PieceSource } from './dump.ts';
 import { agree, type Agreement } from './features.ts';
 import { FeedSender, retain } from './feed-sender.ts';
 import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
+import { LiveSender } from './live-sender.ts';
 import { answerNodeRequest } from './node-requests.ts';
 import { prepareRefusal } from './prepare-refusal.ts';
 import { FileReceiver } from './receiver.ts';
@@ -88,6 +89,7 @@ export class Dispatcher implements Answer {
     this.session?.forget(noDatabase());
   }
 
+  // oxlint-disable-next-line max-lines-per-function -- a list: one case for each request
   dispatch(request: Request): void {
     this.request = request;
     const node = this.#node;
@@ -136,6 +138,8 @@ export class Dispatcher implements Answer {
         return this.#attempt(() => this.#inbound.takeOver(CopySender.prepare(node, this.#requester, request)));
       case 'watch':
         return this.#attempt(() => this.#inbound.takeOver(FeedSender.prepare(node, this.#requester, request)));
+      case 'live':
+        return this.#attempt(() => this.#serveLive(request));
       case 'retain':
         return this.#attempt(() => this.#respond(retain(node, this.#requester, request.json)));
       case 'heartbeat':
@@ -290,6 +294,11 @@ export class Dispatcher implements Answer {
     const session = this.#openSession();
     if (session === undefined || session.isLocal) return this.failed(noDatabase());
     answerDriverRequest(request, session, this.#node, this.#respond);
+  }
+
+  #serveLive(request: Extract<Request, { kind: 'live' }>): void {
+    const { strictNames } = this.#agreement.dialect;
+    this.#inbound.takeOver(LiveSender.prepare(this.#node, this.#requester, request, strictNames));
   }
 
   #receive(piece: Extract<Request, { kind: 'upload' }>): void {

@@ -17,6 +17,7 @@ export {
 export { Connection, type ClientCounters, type Role, type Statement } from './connection.ts';
 export { InstanceBroken, SqliteError } from './error.ts';
 export type { PageSource } from './page-source.ts';
+export { ReadSet, type Dependencies } from './read-set.ts';
 export { Heap } from './internals/heap.ts';
 export { Sqlite, type SqliteLimits, type TimeLimits } from './sqlite.ts';
 export { CANNOT_SHRINK, type MainFile, type View } from './main-file.ts';

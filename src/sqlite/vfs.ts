@@ -42,6 +42,7 @@ import {
 import { SqliteError } from './error.ts';
 import type { MainFile } from './main-file.ts';
 import { readSource, type PageSource } from './page-source.ts';
+import type { ReadSet } from './read-set.ts';
 import { databasesFull, pageFileError, sizeRefusal } from './size-limits.ts';
 import { Budget, isFileError, TempFile, type Spill } from './temp-file.ts';
 import { countTraffic, TRAFFIC } from './traffic.ts';
@@ -121,6 +122,8 @@ export class Vfs {
   cause: string | undefined = undefined;
   /** Overrides the time and random numbers that SQL functions see. If undefined, real values are used. */
   moment: Moment | undefined = undefined;
+  /** Records what the running statement reads, for live queries. */
+  readSet: ReadSet | undefined = undefined;
   /** Whether the running statement has published its transaction, so that it must not be interrupted any more. */
   hasPublished: boolean = false;
   /** Whether the running statement has waited for the disk. That time counts toward its limit. */
@@ -255,6 +258,7 @@ export class Vfs {
       const within = offset % PAGE_SIZE;
       if (within + size > PAGE_SIZE) return this.#fail(new Error('read across pages'), SQLITE_IOERR_READ);
       countTraffic(this.traffic, TRAFFIC.read, size);
+      this.readSet?.add(page);
       const { set, store } = file;
       const version = file.version;
       const isWritten = set?.has(page) === true;
@@ -463,6 +467,7 @@ export class Vfs {
 
   #currentTime(out: Pointer): number {
     try {
+      if (this.readSet !== undefined) this.readSet.usedClock = true;
       const time = Math.floor(this.moment?.wallMs ?? this.#environment.wallMs()) + JULIAN_EPOCH_MS;
       this.#heap.setUint32(out, time);
       return this.#heap.setUint32(out + 4, Math.floor(time / 4294967296));

@@ -172,6 +172,7 @@ test('unknown types and schemas are refused, and the connection goes on', async 
     requestType.execSql,
     requestType.querySql,
     requestType.changes,
+    requestType.live,
   ];
   for (const type of Object.values(requestType)) {
     if (type === requestType.heartbeat) continue;

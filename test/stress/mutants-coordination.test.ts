@@ -11,19 +11,19 @@ import { COORDINATION_MUTANTS } from './mutants-coordination.ts';
 
 const SEEDS = 150;
 /** Prints the first seed that fails, and its violation. */
-const SEARCH = `
-  import { simulateCoordination } from './dist/test/simulation/coordination/simulation.js';
+const search = (simulate: string): string => `
+  import { ${simulate} } from './dist/test/simulation/coordination/simulation.js';
   for (let seed = 1; seed <= ${SEEDS}; seed++) {
-    const { failure } = await simulateCoordination({ seed });
+    const { failure } = await ${simulate}({ seed });
     if (failure === undefined) continue;
     console.log('seed ' + seed + ': ' + failure.message);
     break;
   }`;
 
-for (const { what, violation, ...patch } of COORDINATION_MUTANTS) {
+for (const { what, violation, simulate = 'simulateCoordination', ...patch } of COORDINATION_MUTANTS) {
   test(what, async t => {
     const folder = patchedBuild(t, [patch]);
-    writeFileSync(path.join(folder, 'search.js'), SEARCH);
+    writeFileSync(path.join(folder, 'search.js'), search(simulate));
     const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });
     t.diagnostic(stdout.trim());
     assert.match(stdout, violation);

@@ -1,10 +1,12 @@
-/** Bugs in `once`, idempotency keys and locks. `find` occurs once in the file of `dist/src`, and `replace` takes its place. */
+/** Bugs in `once`, idempotency keys, locks, notifications and live queries. `find` occurs once in the file of `dist/src`, and `replace` takes its place. */
 
 import type { Mutant } from './mutants.ts';
 
 export interface CoordinationMutant extends Mutant {
   /** The violation that the simulation reports. */
   readonly violation: RegExp;
+  /** The simulation that must find it. Default `simulateCoordination`. */
+  readonly simulate?: 'simulateLive';
 }
 
 const TOOK_EFFECT = /took effect although it failed/;
@@ -94,5 +96,21 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
     find: 'this.#clock.monotonicMs() - state.silentMs;',
     replace: 'this.#clock.monotonicMs();',
     violation: /impatient new clients/,
+  },
+  {
+    what: 'a node serves a live query before it has the entries that the client has seen',
+    file: 'server/live-sender',
+    find: '? 0 : token.index',
+    replace: '? 0 : 0',
+    violation: /went back in time/,
+    simulate: 'simulateLive',
+  },
+  {
+    what: 'a listener that resumes skips the messages that it has to replay',
+    file: 'client/live/subscription',
+    find: 'if (this.#read !== undefined)',
+    replace: 'if (false)',
+    violation: /lost, repeated or invented/,
+    simulate: 'simulateLive',
   },
 ];

@@ -42,7 +42,15 @@ async function install(scope: Scope, project: string, tarball: string): Promise<
   const modules = path.join(project, 'node_modules');
   mkdirSync(modules);
   renameSync(path.join(project, 'package'), path.join(modules, NAME));
-  for (const dependency of ['@sqlite.org', '@types', 'undici-types', 'kysely', '@prisma', 'drizzle-orm']) {
+  for (const dependency of [
+    '@sqlite.org',
+    '@types',
+    'undici-types',
+    'kysely',
+    '@prisma',
+    'drizzle-orm',
+    'socket.io-adapter',
+  ]) {
     symlinkSync(tool(dependency), path.join(modules, dependency), 'junction');
   }
   return path.join(modules, NAME);
@@ -55,6 +63,7 @@ import { connect, administer, sql, DqliteError, type Client } from 'dqlite-node/
 import { DqliteDialect } from 'dqlite-node/kysely';
 import { openPast } from 'dqlite-node/past';
 import { PrismaDqlite } from 'dqlite-node/prisma';
+import { createAdapter } from 'dqlite-node/socket.io';
 import Database, { DatabaseSync } from 'dqlite-node/sync';
 import { Kysely } from 'kysely';
 export async function main(options: NodeOptions): Promise<Client> {
@@ -67,6 +76,7 @@ export async function main(options: NodeOptions): Promise<Client> {
   new DatabaseSync(':memory:').exec(String(memory.prepare<[], { a: string }>('SELECT 1 AS a').get()?.a));
   const [user] = await db.sql<{ name: string }>\`SELECT name FROM user WHERE id = \${1} AND \${sql\`true\`}\`;
   const text: string | undefined = user?.name;
+  createAdapter(db, { heartbeatInterval: 1000 });
   const kysely = new Kysely<{ user: { name: string } }>({ dialect: new DqliteDialect(db) });
   const named: { name: string } | undefined = await kysely.selectFrom('user').selectAll().executeTakeFirst();
   await new PrismaDqlite(() => connect({ servers, database: 'app.db' }), { timestampFormat: 'iso8601' }).connect();

@@ -31,6 +31,8 @@ export interface StreamContext {
 export interface StreamOptions {
   /** The feature bit that a server must grant. */
   readonly feature: number;
+  /** Further feature bits to ask for. */
+  readonly wishes?: number;
   /** The name of the feature in error messages, such as "change feeds". */
   readonly what: string;
   /** Called for each connection. */
@@ -42,6 +44,8 @@ export class NodeStream {
   readonly #context: StreamContext;
   readonly #options: StreamOptions;
   #connection: ServerConnection | undefined = undefined;
+  /** The last connection that has carried the request. */
+  #streaming: ServerConnection | undefined = undefined;
   #queue = new Queue<{ readonly answer: Answer; readonly bytes: number }>();
   #queuedBytes = 0;
   /** The addresses that remain to be tried in this round, and the errors of the others. */
@@ -106,6 +110,13 @@ export class NodeStream {
     this.#alternatives = 'looking';
     this.#disconnect();
     return true;
+  }
+
+  /** Sends a further request on the connection that has carried the first one. If that is broken, the request is lost. */
+  send(request: Request): void {
+    if (this.#streaming === undefined) return;
+    encodeRequest(this.#streaming.writer, request);
+    this.#streaming.tell();
   }
 
   accept(): void {
@@ -210,7 +221,9 @@ export class NodeStream {
       if (this.closed.aborted) return connection.close();
       this.#connection = connection;
       const timer = connection.closeAfter(host.clock, settings.connectTimeoutMs);
-      const isSupported = await grants(connection, this.#options.feature).finally(() => timer.cancel());
+      const isSupported = await grants(connection, this.#options.feature, this.#options.wishes).finally(() =>
+        timer.cancel(),
+      );
       finder.checkCluster(connection);
       if (!isSupported) throw new DqliteError('UNSUPPORTED', 'it runs C dqlite or a version before 0.5.0');
       if (connection.error !== undefined) throw connection.error;
@@ -234,6 +247,7 @@ export class NodeStream {
       }
       return false;
     };
+    this.#streaming = connection;
     encodeRequest(connection.writer, this.#options.request());
     connection.submit({ message, broken: () => connection === this.#connection && this.#wake?.() });
   }

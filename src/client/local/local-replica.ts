@@ -148,6 +148,16 @@ export class LocalReplica {
     return true;
   }
 
+  /**
+   * Must be called when the client has received data from elsewhere, which is as new as `token` or, without one, as the
+   * leader's. Until the replica has that data, reads go to the leader.
+   */
+  async seen(token: string | undefined): Promise<void> {
+    const parsed = token === undefined ? undefined : parseToken(token);
+    if (parsed !== undefined && !this.#has(parsed)) await this.#reach(parsed.index, CHECK_MS);
+    if (parsed === undefined || !this.#has(parsed)) this.#writtenMs = this.#host.clock.monotonicMs();
+  }
+
   /** Must be called when a statement of this client may have written. `isDone` is true if it succeeded. */
   written({ connection }: LeaderSession, isDone: boolean): void {
     // If the embedded node is the leader, its replica already has the write.

@@ -1,5 +1,6 @@
 /** The query methods shared by the client and transactions. */
 
+import { notify } from '../../coordination/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { Collected } from '../transport/call.ts';
 import { withHelpers, type Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
@@ -156,6 +157,21 @@ export abstract class Executor {
     options?: CallOptions,
   ): Promise<ExecResult>;
 
+  /**
+   * Sends a message to every listener on a channel (`listen`). In a transaction, the message is delivered if and only
+   * if the transaction commits. It passes through JSON, and can have up to 4 MiB.
+   *
+   *     await tx.notify('orders', { id });
+   */
+  notify(channel: string, message?: unknown, options: CallOptions = {}): Promise<void> {
+    return notify(this, statements => this.execAtomically(statements, options), channel, message, options);
+  }
+
+  /** @internal */
+  protected execAtomically(statements: readonly string[], options: CallOptions): Promise<ExecResult> {
+    return this.batch(statements, options);
+  }
+
   /** @internal */
   abstract collect(bound: Bound, options: QueryOptions): Promise<Collected>;
 
@@ -168,6 +184,14 @@ export abstract class Executor {
   async *#iterateCollected(bound: Bound, options: QueryOptions): AsyncGenerator<unknown, void> {
     const { rows } = await this.collect(bound, options);
     yield* rows;
+  }
+
+  /** @internal */
+  live({ plan }: Bound, _options: QueryOptions): AsyncGenerator<unknown[], void> {
+    throw new DqliteError('USAGE', 'a live query cannot run in a transaction or on a reserved connection', {
+      hint: 'create the query with the client',
+      sql: plan.sql,
+    });
   }
 
   /** Starts a streaming query. @internal */

@@ -7,12 +7,13 @@ import type { Collected } from '../transport/call.ts';
 import { Fragment } from '../values/fragment.ts';
 import { Plan, type Bound } from './plan.ts';
 import { RowIterator } from './row-iterator.ts';
-import type { ExecResult, QueryOptions, QueryResult, Row, Value } from '../types.ts';
+import type { CallOptions, ExecResult, QueryOptions, QueryResult, Row, Value } from '../types.ts';
 
 /** Runs queries. Implemented by the client and by transactions. */
 export interface Runner {
   collect(bound: Bound, options: QueryOptions): Promise<Collected>;
   iterate(bound: Bound, options: QueryOptions): AsyncIterableIterator<unknown>;
+  live(bound: Bound, options: QueryOptions): AsyncGenerator<unknown[], void>;
 }
 
 export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R> {
@@ -87,6 +88,16 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
     return (await this.#runner.collect(this.#bound, this.#options)).result;
   }
 
+  /**
+   * Returns the rows, and again whenever a commit changes them. A slow loop skips to the latest rows. The query must be
+   * a SELECT statement that uses neither random numbers nor the current time. The loop ends when the client is closed.
+   *
+   *     for await (const rows of db.sql`SELECT * FROM orders WHERE user = ${me}`.live()) render(rows);
+   */
+  live({ signal = this.#options.signal }: Pick<CallOptions, 'signal'> = {}): AsyncGenerator<R[], void> {
+    return this.#runner.live(this.#bound, { ...this.#options, signal }) as AsyncGenerator<R[], void>;
+  }
+
   /** Streams the rows, with backpressure. Breaking out of the loop cancels the query on the server. */
   [Symbol.asyncIterator](): AsyncIterableIterator<R> {
     return this.#runner.iterate(this.#bound, this.#options) as AsyncIterableIterator<R>;
@@ -100,7 +111,10 @@ export function refusedQuery<R>(error: unknown): Query<R> {
   const fail = async (): Promise<never> => {
     throw error;
   };
-  const runner: Runner = { collect: fail, iterate: () => new RowIterator(fail) };
+  const live = async function* (): AsyncGenerator<never, void> {
+    yield await fail();
+  };
+  const runner: Runner = { collect: fail, iterate: () => new RowIterator(fail), live };
   // Embedding the query in a template throws the same error.
   return Object.defineProperty(new Query<R>(runner, NOTHING, {}), 'sql', {
     get(): never {

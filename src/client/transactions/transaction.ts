@@ -292,6 +292,11 @@ export class Transaction extends Executor {
     });
   }
 
+  /** Uses no savepoint, because an open one would reject the caller's concurrent statements. @internal */
+  protected override execAtomically(statements: readonly string[], options: CallOptions): Promise<ExecResult> {
+    return this.exec(statements.join(';\n'), [], options);
+  }
+
   /**
    * Runs a function in a savepoint. If it throws, its changes are rolled back and the outer transaction continues.
    * Concurrent calls run one at a time. Until they finish, run statements only on the function's argument.

@@ -226,8 +226,9 @@ export class ServerConnection implements ConnectionHandlers {
  * Resolves with whether the server grants a feature, and records its cluster id. Ask before sending the feature's
  * requests, because C dqlite 1.11.1 never responds to an unknown request (wire spec section 1.5).
  */
-export async function grants(connection: ServerConnection, wanted: number): Promise<boolean> {
-  const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: wanted | feature.clusterId });
+export async function grants(connection: ServerConnection, wanted: number, wishes = 0): Promise<boolean> {
+  const features = wanted | wishes | feature.clusterId;
+  const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features });
   if (welcome.kind !== 'welcome') return false;
   connection.clusterId = welcome.cluster;
   return ((welcome.features ?? 0) & wanted) !== 0;

@@ -1,6 +1,6 @@
 /** What a node and its runners send each other. */
 
-import type { SqliteLimits } from '../../sqlite/index.ts';
+import type { Dependencies, SqliteLimits } from '../../sqlite/index.ts';
 import type { SharedVersion } from '../../pages/index.ts';
 import type { JsonForm } from '../rows/form.ts';
 
@@ -17,6 +17,8 @@ export interface ReadJob {
   readonly storedValues: boolean;
   /** The time that SQL sees, for example in `datetime('now')`. */
   readonly wallMs: number;
+  /** The last chunk must have `dependencies`. */
+  readonly recordsReads?: boolean;
 }
 
 export interface ReadStart extends ReadJob {
@@ -82,6 +84,7 @@ export type FromReadRunner =
       readonly computedMs: number;
       /** Running the statement again at the same version returns the same rows in the same order. */
       readonly isRepeatable: boolean;
+      readonly dependencies: Dependencies | undefined;
     }
   | ({ readonly kind: 'failed' } & Failure)
   | { readonly kind: 'dropped' };

@@ -13,6 +13,7 @@ import {
   FACT_CHECK,
   FACT_RANDOM,
   InstanceBroken,
+  ReadSet,
   Sqlite,
   SqliteError,
   type Statement,
@@ -43,6 +44,7 @@ interface RunningRead {
   readonly cursor: Cursor;
   readonly connection: Connection;
   readonly isRepeatable: boolean;
+  readonly readSet: ReadSet | undefined;
 }
 
 class ReadProgram {
@@ -91,7 +93,8 @@ class ReadProgram {
     }
     const running = this.#jobs.get(number);
     assert(running !== undefined, 'a job that runs was started');
-    const { cursor, job, isRepeatable } = running;
+    const { cursor, job, isRepeatable, readSet } = running;
+    this.#sqlite.vfs.readSet = readSet;
     this.#clock.wallMs = job.wallMs;
     const writer = this.#writer;
     writer.clear();
@@ -102,13 +105,17 @@ class ReadProgram {
     const bytes = writer.copy();
     if (writer.bytes.length > 16 * PIECE_SIZE) writer.renew();
     const computedMs = this.#clock.monotonicMs() - startMs;
-    this.#send({ kind: 'piece', bytes, rows, isLast, computedMs, isRepeatable }, [bytes.buffer as ArrayBuffer]);
+    const dependencies = isLast ? readSet?.dependencies : undefined;
+    const piece = { kind: 'piece', bytes, rows, isLast, computedMs, isRepeatable, dependencies } as const;
+    this.#send(piece, [bytes.buffer as ArrayBuffer]);
   }
 
   /** Compiles the statement on a new connection to its version. Throws SqliteError. */
   #start(number: number, start: ReadStart, maxMs: number): void {
     const { version, parameters, form, storedValues, skippedRows, ...job } = start;
     const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
+    // Record from the start, because a virtual table reads its configuration when the statement is compiled.
+    const readSet = (this.#sqlite.vfs.readSet = job.recordsReads === true ? new ReadSet() : undefined);
     const connection = new Connection(this.#sqlite, store, 'session');
     try {
       const { statement } = compile(connection, job, 0, false);
@@ -118,7 +125,7 @@ class ReadProgram {
       bindParameters(statement, { parameters: tuple, form, mode: 'query' });
       const cursor = new Cursor(statement, rowWriter(statement, this.#maxRowBytes, form), maxMs, storedValues);
       const isRepeatable = (statement.facts & FACT_RANDOM) === 0;
-      this.#jobs.set(number, { job: start, cursor, connection, isRepeatable });
+      this.#jobs.set(number, { job: start, cursor, connection, isRepeatable, readSet });
       this.#sqlite.limited({ maxStepMs: maxMs, refusal: refusalOf(statement) }, () => cursor.skip(skippedRows, maxMs));
     } catch (error) {
       if (!this.#jobs.has(number)) connection.close();

@@ -85,6 +85,7 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
         result.rows = message.rows;
         result.computedMs += message.computedMs;
         result.isRepeatable = message.isRepeatable;
+        result.dependencies = message.dependencies;
         if (message.isLast) this.#forget(result);
         result.received(message.bytes, message.isLast);
         break;

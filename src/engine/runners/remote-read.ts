@@ -4,7 +4,7 @@ import type { Clock } from '../../host/types.ts';
 import type { Writer } from '../../lib/bytes.ts';
 import { Queue } from '../../lib/queue.ts';
 import { SQLITE_NOMEM } from '../../lib/sqlite-codes.ts';
-import { SqliteError } from '../../sqlite/index.ts';
+import { SqliteError, type Dependencies } from '../../sqlite/index.ts';
 import { UnreadAnswer, type UnreadAnswers } from '../unread.ts';
 import type { ReadJob, ReadStart } from './read-messages.ts';
 
@@ -56,6 +56,8 @@ export class RemoteRead {
   completed: () => void = () => {};
   /** Whether another runner would return the same rows in the same order. */
   isRepeatable = true;
+  /** Set with the last chunk, if the job has `recordsReads`. */
+  dependencies: Dependencies | undefined = undefined;
   readonly #pieces = new Queue<Uint8Array>();
   /** Accounts for the memory of the buffered chunks. */
   readonly #unread: UnreadAnswer;

@@ -110,6 +110,7 @@ export const request: fc.Arbitrary<Request> = fc.oneof(
   message('outcome', { writer: uint64, sequence: word, since: word }),
   message('watch', { name: textBytes, notBefore: word, json: text }),
   message('retain', { json: text }),
+  message('live', { action: word, id: word, name: textBytes, after: text, digest: text, sql: textBytes, parameters }),
 );
 
 export interface RowsPart {

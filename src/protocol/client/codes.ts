@@ -66,6 +66,8 @@ export const requestType = {
   retain: 254,
   /** Only in dqlite-node, for servers that have granted the feature `forks`. */
   fork: 239,
+  /** Only in dqlite-node, for servers that have granted the feature `live`. */
+  live: 238,
 } as const;
 
 export type RequestKind = keyof typeof requestType;
@@ -108,9 +110,17 @@ export const feature = {
   watch: 8192,
   /** The server answers FORK. */
   forks: 16_384,
+  /** The server answers LIVE. */
+  live: 32_768,
   /** The server answers EPOCH and LEASE. */
   fencing: 1_048_576,
 } as const;
+
+/** What a LIVE request does. */
+export const liveAction = { open: 0, subscribe: 1, next: 2, end: 3 } as const;
+
+/** The maximum size of a LIVE request's body. */
+export const MAX_LIVE_BYTES: number = 257 * 1024;
 
 /** The options of an UPLOAD request, as bits. */
 export const uploadOption = {
@@ -177,6 +187,8 @@ export const responseType = {
   outcome: 244,
   /** Only in dqlite-node. */
   event: 245,
+  /** Only in dqlite-node. */
+  live: 246,
 } as const;
 
 export type ResponseKind = keyof typeof responseType;

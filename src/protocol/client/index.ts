@@ -12,6 +12,7 @@ export {
   endMessage,
   writeHeader,
 } from './framing.ts';
+export { liveAction, MAX_LIVE_BYTES } from './codes.ts';
 export { ParameterCursor, ParameterTuple, type ParameterValue } from './parameters.ts';
 export { type Request, UnsupportedRequestError, decodeRequest, encodeRequest } from './requests.ts';
 export {

@@ -81,6 +81,16 @@ const requestFields = {
   retain: { json: 'text' },
   /** Makes the empty database `name` a copy of the current state of `source`. */
   fork: { name: 'textBytes', source: 'textBytes' },
+  /** Controls live queries. `action`: `liveAction`. `after`: a read token. `digest`: that of the client's last result. */
+  live: {
+    action: 'word',
+    id: 'word',
+    name: 'textBytes',
+    after: 'text',
+    digest: 'text',
+    sql: 'textBytes',
+    parameters: 'parameters',
+  },
 } as const;
 
 export type Request = { [Kind in RequestKind]: MessageOf<Kind, (typeof requestFields)[Kind]> }[RequestKind];

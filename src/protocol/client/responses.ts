@@ -39,6 +39,8 @@ const responseFields = {
   outcome: { state: 'word', index: 'word', tail: 'word', response: 'rest' },
   /** An event of a change feed. `json`: `EventHeader`. */
   event: { json: 'text', rows: 'rest' },
+  /** A result of a live query. `text`: its digest, or the error message if `code` is not 0. `position`: a read token. */
+  live: { id: 'word', code: 'word', text: 'text', position: 'text', rows: 'rest' },
 } as const;
 
 /** A heartbeat has only the position. */

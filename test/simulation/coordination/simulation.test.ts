@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { simulateCoordination } from './simulation.ts';
+import { simulateCoordination, simulateLive } from './simulation.ts';
 
 test('keys take effect once and locks have one owner, under random faults', async () => {
   const { failure, counts } = await simulateCoordination({ seed: 1 });
@@ -11,6 +11,14 @@ test('keys take effect once and locks have one owner, under random faults', asyn
     assert.ok(counts[what]! > 0, `${what}: ${JSON.stringify(counts)}`);
   }
 });
+
+for (const seed of [1, 3]) {
+  test(`listeners get each message once and live queries stay current, under random faults (seed ${seed})`, async () => {
+    const { failure, counts } = await simulateLive({ seed });
+    assert.equal(failure, undefined, `npm run sim -- --kind live --seed ${seed}: ${failure?.stack}`);
+    assert.ok(counts['listen: message']! > 0 && counts['live: result']! > 0, JSON.stringify(counts));
+  });
+}
 
 test('the same seed gives the same run', async () => {
   const { hash } = await simulateCoordination({ seed: 5, steps: 2 });

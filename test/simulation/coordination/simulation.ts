@@ -1,6 +1,6 @@
 /**
  * A seeded run of three nodes and three instances of an application that use `once`, idempotency keys over HTTP, and locks.
- * Nodes and instances are killed, paused and cut off, often just when a write commits. The same seed gives the same run.
+ * A run of kind `live` uses notifications and live queries instead. Nodes and instances are killed, paused and cut off, often just when a write commits. The same seed gives the same run.
  */
 
 import { createHash } from 'node:crypto';
@@ -11,6 +11,7 @@ import { ClusterWorld, type Member } from '../cluster-world.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';
 import { acceptHttpCallers, callHttp } from './http-caller.ts';
 import { Instance, type Stage } from './instance.ts';
+import { EVENTS, LiveCallers } from './live-callers.ts';
 import { BALLAST, LockCallers } from './lock-callers.ts';
 import { callOnce } from './once-caller.ts';
 import { EFFECTS, OnceHistory, type Effect } from './once-history.ts';
@@ -30,8 +31,11 @@ const AT_OWNER = ['instance cut off', 'instance gets no answers', 'connections s
 
 type Fault = (instance: Instance, leader: Member) => void;
 
-export async function simulateCoordination(options: SimulationOptions): Promise<SimulationReport> {
-  const simulation = new CoordinationSimulation(options);
+export const simulateCoordination = (options: SimulationOptions): Promise<SimulationReport> => simulate(options, false);
+export const simulateLive = (options: SimulationOptions): Promise<SimulationReport> => simulate(options, true);
+
+async function simulate(options: SimulationOptions, isLive: boolean): Promise<SimulationReport> {
+  const simulation = new CoordinationSimulation(options, isLive);
   const callers = acceptHttpCallers(simulation);
   const failure = await simulation.run().then(
     () => undefined,
@@ -52,20 +56,27 @@ class CoordinationSimulation implements Stage {
   readonly #once = new OnceHistory('once');
   readonly #http = new OnceHistory('http');
   readonly #locks = new LockCallers(this);
+  readonly #liveCallers: LiveCallers | undefined;
   /** The live instances, each with a promise for the end of its callers. */
   readonly #instances = new Map<Instance, Promise<unknown>>();
   #onCommit: ((instance: Instance | undefined) => void) | undefined = undefined;
   #slowNetwork = 1;
 
-  constructor(options: SimulationOptions) {
+  constructor(options: SimulationOptions, isLive: boolean) {
     const { seed } = options;
     const latencies = streamOf(seed, 'latencies');
     this.#options = options;
     this.random = streamOf(seed, 'coordination');
-    const storage = { snapshotThreshold: 200, snapshotTrailing: 100, logCacheBytes: 2 ** 20 };
+    this.#liveCallers = isLive ? new LiveCallers(this) : undefined;
+    // With a short log, a follower that was away installs a snapshot.
+    const snapshotTrailing = isLive ? this.random.pick([5, 100]) : 100;
+    const storage = { snapshotThreshold: 2 * snapshotTrailing, snapshotTrailing, logCacheBytes: 2 ** 20 };
+    const runnerHangs = isLive && seed % 3 === 0 ? () => false : undefined;
     const fileLatencyMs = (random: SeededRandom): number => 0.02 + random.float() * 0.4;
     const latencyMs = (): number => (0.2 + latencies.float() * 0.8) * this.#slowNetwork;
-    this.world = new ClusterWorld({ seed, nodes: 3, ...storage, fileLatencyMs, latencyMs }, line => this.#note(line));
+    this.world = new ClusterWorld({ seed, nodes: 3, ...storage, fileLatencyMs, latencyMs, runnerHangs }, line =>
+      this.#note(line),
+    );
   }
 
   get hash(): string {
@@ -91,7 +102,7 @@ class CoordinationSimulation implements Stage {
     await world.found();
     const instances = MACHINES.map(machine => Instance.start(world, seed, machine, random));
     await world.sleep(3000);
-    await instances[0]!.db.exec(`${EFFECTS}; ${BALLAST}`);
+    await instances[0]!.db.exec(this.#liveCallers === undefined ? `${EFFECTS}; ${BALLAST}` : EVENTS);
     for (const instance of instances) this.#employ(instance);
     for (let step = 0; step < steps; step++) {
       await world.sleep(await this.#injectFault());
@@ -107,16 +118,21 @@ class CoordinationSimulation implements Stage {
   }
 
   #employ(instance: Instance): void {
-    const locks = this.#locks;
-    const callers = [callOnce(this, instance, this.#once), callHttp(this, instance, this.#http)];
-    const working = Promise.all([...callers, locks.run(instance), locks.run(instance)]);
+    const working = this.#liveCallers?.run(instance) ?? this.#coordinate(instance);
     working.catch((error: unknown) => this.world.violated(error as Error));
     this.#instances.set(instance, working);
+  }
+
+  #coordinate(instance: Instance): Promise<unknown> {
+    const locks = this.#locks;
+    const callers = [callOnce(this, instance, this.#once), callHttp(this, instance, this.#http)];
+    return Promise.all([...callers, locks.run(instance), locks.run(instance)]);
   }
 
   async #verify(): Promise<void> {
     const [owner, caller] = [...this.#instances.keys()] as [Instance, Instance];
     await this.world.sleep(QUIET_MS);
+    if (this.#liveCallers !== undefined) return this.#liveCallers.verify(caller.db);
     const rows = await caller.db.query<Effect>('SELECT * FROM effect');
     this.#once.verify(rows);
     this.#http.verify(rows);
@@ -150,7 +166,9 @@ class CoordinationSimulation implements Stage {
       if (random.chance(0.7)) name = random.pick(AT_COMMIT);
       else await world.sleep(random.float() * 3);
     }
-    const leader = world.leader() ?? random.pick(world.members);
+    let leader = world.leader() ?? random.pick(world.members);
+    // Listeners use followers too, which then fall behind.
+    if (this.#liveCallers !== undefined && random.chance(0.3)) leader = random.pick(world.members);
     this.count(`fault: ${name}`);
     this.#note(`the victims are ${victim.machine} and ${leader.machine}`);
     this.hasFault = true;

@@ -1,0 +1,223 @@
+/**
+ * The live queries of a client, which share one connection. A query asks for its next result only when the application
+ * does, so results never queue up. After a reconnect it names the newest log entry that the client has seen.
+ */
+
+import { encodeUtf8, Reader, Writer } from '../../lib/bytes.ts';
+import { abortError, DqliteError } from '../../lib/errors.ts';
+import { isForeign, parseToken } from '../../lib/read-token.ts';
+import { feature, liveAction, MAX_LIVE_BYTES, ParameterTuple, responseType } from '../../protocol/client/index.ts';
+import { STORED_ROWS_SCHEMA, type Request } from '../../protocol/client/index.ts';
+import type { FeedSource } from '../changes/feed.ts';
+import { NodeStream } from '../changes/node-stream.ts';
+import type { Bound } from '../query/plan.ts';
+import { ofKind, type AnswerOf } from '../transport/connection.ts';
+import { failureError, withEffect } from '../transport/failure.ts';
+import type { DateParameters } from '../types.ts';
+import { writeParameters } from '../values/parameters.ts';
+import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
+
+/** The fields of a request besides its SQL and parameters take less than this. */
+const HEADER_BYTES = 1024;
+const NOTHING = new Uint8Array();
+const BLANK = {
+  ...({ kind: 'live', id: 0, name: NOTHING, after: '', digest: '', sql: NOTHING } as const),
+  parameters: ParameterTuple.of([]),
+};
+
+export interface LiveSource extends Pick<FeedSource, 'context' | 'database' | 'token' | 'isClosed'> {
+  readonly dateParameters: DateParameters;
+  readonly doubleQuotedStrings: boolean;
+}
+
+interface Query {
+  readonly id: number;
+  readonly sql: Uint8Array;
+  readonly parameters: ParameterTuple;
+  /** Aborted when the query ends. The reason is an error, or null for a normal end. */
+  readonly ended: AbortController;
+  digest: string;
+  /** Whether the current connection knows the query. */
+  isSubscribed: boolean;
+  /** Set while the application waits for a result. */
+  deliver: ((rows: Uint8Array | undefined) => void) | undefined;
+}
+
+export class LiveQueries {
+  readonly #source: LiveSource;
+  readonly #queries = new Map<number, Query>();
+  #lastId = 0;
+  #stream: NodeStream | undefined = undefined;
+  /** Whether the current connection accepts queries. */
+  #isOpen = false;
+  /** A read token for the newest result so far. */
+  #position = '';
+
+  constructor(source: LiveSource) {
+    this.#source = source;
+  }
+
+  open(bound: Bound, format: RowFormat, signal: AbortSignal | undefined): AsyncGenerator<unknown[], void> {
+    const ended = new AbortController();
+    const results = this.#results(bound, format, signal, ended);
+    // A generator runs `return` only after a pending `next`, which may wait for a commit forever.
+    const finish = results.return.bind(results);
+    results.return = value => {
+      ended.abort(null);
+      return finish(value);
+    };
+    return results;
+  }
+
+  async *#results(
+    bound: Bound,
+    format: RowFormat,
+    signal: AbortSignal | undefined,
+    ended: AbortController,
+  ): AsyncGenerator<unknown[], void> {
+    if (this.#source.isClosed()) throw new DqliteError('CLOSED', 'the client was closed');
+    const query = this.#queryOf(bound, ended);
+    const aborted = (): void => ended.abort(abortError(signal!));
+    signal?.addEventListener('abort', aborted);
+    ended.signal.addEventListener('abort', () => {
+      signal?.removeEventListener('abort', aborted);
+      this.#remove(query);
+    });
+    this.#queries.set(query.id, query);
+    try {
+      if (signal?.aborted === true) aborted();
+      else this.#connect();
+      await this.#seeOwnWrites(ended.signal);
+      for (let rows = await this.#next(query); rows !== undefined; rows = await this.#next(query)) {
+        yield decodeRows(rows, format);
+      }
+      const reason: unknown = ended.signal.reason;
+      if (reason instanceof DqliteError) throw withEffect(reason, { sql: bound.plan.sql, committed: undefined });
+      if (reason !== null) throw reason;
+    } finally {
+      ended.abort(null);
+    }
+  }
+
+  /** Throws DqliteError USAGE. */
+  #queryOf({ plan, parameters: values }: Bound, ended: AbortController): Query {
+    const { sql, bytes } = plan;
+    if (!plan.isRead) throw new DqliteError('USAGE', 'a live query must be a SELECT statement', { sql });
+    const writer = new Writer();
+    writeParameters(writer, values, 1, this.#source.dateParameters);
+    if (bytes.length + writer.offset > MAX_LIVE_BYTES - HEADER_BYTES) {
+      const message = `the SQL and the parameters of a live query must be less than ${MAX_LIVE_BYTES - HEADER_BYTES} bytes`;
+      throw new DqliteError('USAGE', message, { sql });
+    }
+    const parameters = ParameterTuple.decode(new Reader(writer.copy()), 1);
+    return { id: ++this.#lastId, sql: bytes, parameters, ended, digest: '', isSubscribed: false, deliver: undefined };
+  }
+
+  /** Makes the first result include every write that was acknowledged before. */
+  async #seeOwnWrites(ended: AbortSignal): Promise<void> {
+    try {
+      this.#advance(await this.#source.token(ended));
+    } catch (error) {
+      // A C leader does not report its commit index.
+      if (!ended.aborted && !(error instanceof DqliteError && error.code === 'UNSUPPORTED')) throw error;
+    }
+  }
+
+  #advance(position: string): void {
+    const [known, token] = [parseToken(this.#position), parseToken(position)];
+    if (token === undefined) return;
+    if (known === undefined || token.index > known.index || isForeign(known, token.clusterId || undefined)) {
+      this.#position = position;
+    }
+  }
+
+  /** Resolves with undefined when the query has ended. */
+  #next(query: Query): Promise<Uint8Array | undefined> {
+    return new Promise(resolve => {
+      if (query.ended.signal.aborted) return resolve(undefined);
+      query.deliver = resolve;
+      this.#ask(query);
+    });
+  }
+
+  #ask(query: Query): void {
+    if (!this.#isOpen) return;
+    const { id, digest, sql, parameters, isSubscribed } = query;
+    query.isSubscribed = true;
+    if (isSubscribed) this.#stream!.send({ ...BLANK, action: liveAction.next, id });
+    else
+      this.#stream!.send({
+        ...BLANK,
+        action: liveAction.subscribe,
+        id,
+        after: this.#position,
+        digest,
+        sql,
+        parameters,
+      });
+  }
+
+  #remove(query: Query): void {
+    this.#queries.delete(query.id);
+    query.deliver?.(undefined);
+    if (this.#queries.size === 0) {
+      this.#stream?.close();
+      this.#stream = undefined;
+      this.#isOpen = false;
+    } else if (this.#isOpen && query.isSubscribed) {
+      this.#stream!.send({ ...BLANK, action: liveAction.end, id: query.id });
+    }
+  }
+
+  #connect(): void {
+    if (this.#stream !== undefined) return;
+    const { context, database, doubleQuotedStrings } = this.#source;
+    const request = (): Request => {
+      this.#isOpen = false;
+      return { ...BLANK, action: liveAction.open, name: encodeUtf8(database) };
+    };
+    const wishes = doubleQuotedStrings ? 0 : feature.strictNames;
+    const stream = new NodeStream(context, { feature: feature.live, wishes, what: 'live queries', request });
+    this.#stream = stream;
+    const endAll = (reason: unknown): void => {
+      if (this.#stream !== stream) return;
+      this.#isOpen = false;
+      for (const { ended } of this.#queries.values()) ended.abort(reason);
+    };
+    this.#receive(stream).then(() => endAll(null), endAll);
+  }
+
+  async #receive(stream: NodeStream): Promise<void> {
+    for (let answer = await stream.next(); answer !== undefined; answer = await stream.next()) {
+      if (this.#stream === stream) this.#received(ofKind('live', answer));
+    }
+  }
+
+  #received({ id, code, text, position, rows }: AnswerOf<'live'>): void {
+    if (id === 0) return this.#opened();
+    const query = this.#queries.get(id);
+    if (query === undefined) return;
+    if (code !== 0) return query.ended.abort(failureError({ code, message: text }, undefined));
+    this.#advance(position);
+    query.digest = text;
+    query.deliver?.(rows);
+    query.deliver = undefined;
+  }
+
+  #opened(): void {
+    this.#isOpen = true;
+    for (const query of this.#queries.values()) {
+      query.isSubscribed = false;
+      if (query.deliver !== undefined) this.#ask(query);
+    }
+  }
+}
+
+/** Throws RangeError for a value that the format cannot represent. */
+export function decodeRows(body: Uint8Array, format: RowFormat): unknown[] {
+  const decoder = new RowDecoder(format, undefined);
+  decoder.begin({ type: responseType.rows, schema: STORED_ROWS_SCHEMA, body });
+  const rows: unknown[] = [];
+  for (let row = decoder.row(); row !== undefined; row = decoder.row()) rows.push(row);
+  return rows;
+}

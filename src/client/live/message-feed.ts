@@ -1,0 +1,188 @@
+/**
+ * Follows the message table for all subscriptions of a client, and buffers the latest messages. The buffer is only a
+ * shortcut. Whenever it cannot prove that it is complete, subscriptions read the table (design rules, "Notifications").
+ */
+
+import { isTransient, MESSAGE_TABLE } from '../../coordination/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import type { ChangeEvent } from '../changes/types.ts';
+import type { Parameter } from '../types.ts';
+
+const MAX_BUFFER_BYTES = 4 * 1024 * 1024;
+const MESSAGE_BYTES = 100;
+const NEWEST = `SELECT id, at FROM ${MESSAGE_TABLE} ORDER BY id DESC LIMIT 1`;
+const SINCE = `SELECT id, at, channel, CASE WHEN channel = ? THEN message END AS message FROM ${MESSAGE_TABLE}
+  WHERE id >= ? ORDER BY id LIMIT 1000`;
+
+/** Identifies a message. The time distinguishes it from a message that has the same id after a restore. */
+export interface MessageMark {
+  readonly id: number;
+  readonly at: number;
+}
+
+export interface StoredMessage extends MessageMark {
+  readonly channel: string;
+  /** JSON. */
+  readonly message: string;
+}
+
+const START: MessageMark = { id: 0, at: 0 };
+
+/** What the feed needs from its client. */
+export interface MessageSource {
+  changes(table: string, signal: AbortSignal): AsyncIterable<ChangeEvent>;
+  /** Reads on the leader. */
+  read(sql: string, parameters: readonly Parameter[], signal: AbortSignal): AsyncIterable<unknown>;
+  /** Makes the client's later reads see everything up to a read token or, without one, up to now. */
+  seen(token?: string): Promise<void> | undefined;
+}
+
+/** Called when there may be something to read. The waiter has missed nothing on its channel up to `upTo`. */
+export type Waiter = (upTo: MessageMark) => void;
+
+export class MessageFeed {
+  readonly #source: MessageSource;
+  readonly #controller = new AbortController();
+  /** Consecutive messages by id, up to `newest`. */
+  readonly #buffer = new Map<number, StoredMessage>();
+  #bytes = 0;
+  readonly #waiters = new Map<string, Set<Waiter>>();
+  newest: MessageMark = START;
+  /** Increases whenever the buffer restarts. */
+  generation = 0;
+  /** Why the feed has ended. The error is undefined if the client was closed. */
+  end: { readonly error: unknown } | undefined = undefined;
+  /** Resolves when the feed has started or ended. */
+  readonly started: Promise<void>;
+  /** The number of open subscriptions. */
+  users = 0;
+
+  constructor(source: MessageSource) {
+    this.#source = source;
+    this.started = new Promise(started => {
+      void this.#follow(started)
+        .then(
+          () => this.stop(),
+          (error: unknown) => this.stop(error),
+        )
+        .then(started);
+    });
+  }
+
+  stop(error?: unknown): void {
+    this.end ??= { error };
+    this.#controller.abort();
+    this.#wakeAll();
+  }
+
+  /** Whether the buffer has every message after this one. */
+  covers({ id }: MessageMark): boolean {
+    return id >= this.newest.id - this.#buffer.size;
+  }
+
+  buffered(id: number): StoredMessage | undefined {
+    return this.#buffer.get(id);
+  }
+
+  /** The waiter must have read the buffer to its end. It is called once. Returns a function that cancels the wait. */
+  wait(channel: string, waiter: Waiter): () => void {
+    const waiters = this.#waiters.get(channel) ?? new Set();
+    this.#waiters.set(channel, waiters.add(waiter));
+    return () => {
+      if (waiters.delete(waiter) && waiters.size === 0) this.#waiters.delete(channel);
+    };
+  }
+
+  async readNewest(): Promise<MessageMark> {
+    const [newest = START] = await this.#read(NEWEST, []);
+    return newest;
+  }
+
+  /** Reads some messages, starting at `id`. Only those on the channel have their text. */
+  async readSince(id: number, channel: string): Promise<StoredMessage[]> {
+    const rows = await this.#read(SINCE, [channel, id]);
+    await this.#source.seen();
+    return rows;
+  }
+
+  async #read(sql: string, parameters: readonly Parameter[]): Promise<StoredMessage[]> {
+    const { signal } = this.#controller;
+    const rows: StoredMessage[] = [];
+    let bytes = 0;
+    try {
+      for await (const row of this.#source.read(sql, parameters, signal) as AsyncIterable<StoredMessage>) {
+        bytes += row.message?.length ?? 0;
+        // The first row is the one that the caller already has.
+        if (rows.push(row) > 1 && bytes > MAX_BUFFER_BYTES) break;
+      }
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      // The client retries a stream only until its first row.
+      if (rows.length > 0 && isTransient(error)) return this.#read(sql, parameters);
+      if (!error.message.includes(`no such table: ${MESSAGE_TABLE}`)) throw error;
+    }
+    return rows;
+  }
+
+  async #follow(started: () => void): Promise<void> {
+    let isComplete = false;
+    for await (const event of this.#source.changes(MESSAGE_TABLE, this.#controller.signal)) {
+      // Only the last event of a large commit has a read token.
+      isComplete &&= !event.partial && !event.reset && event.schema.length === 0;
+      if (isComplete && event.changes.length > 0) {
+        await this.#source.seen(event.position);
+        isComplete = this.#append(event);
+      }
+      if (isComplete || event.partial) continue;
+      await this.restart();
+      isComplete = true;
+      started();
+    }
+  }
+
+  /** Returns false if the event does not continue the buffer. */
+  #append({ changes }: ChangeEvent): boolean {
+    // Pruning spares the newest message. Its id may be reused if anything else deletes it.
+    if (changes.some(({ before }) => before?.['id'] === this.newest.id)) return false;
+    for (const { kind, after } of changes) {
+      const stored = after as unknown as StoredMessage;
+      // `restart` may have read ahead of the events.
+      if (kind !== 'insert' || stored.id <= this.newest.id) continue;
+      if (stored.id !== this.newest.id + 1) return false;
+      this.#wake(stored.channel);
+      this.#buffer.set(stored.id, stored);
+      this.#bytes += bytesOf(stored);
+      this.newest = { id: stored.id, at: stored.at };
+    }
+    while (this.#bytes > MAX_BUFFER_BYTES) {
+      const oldest = this.#buffer.get(this.newest.id - this.#buffer.size + 1)!;
+      this.#buffer.delete(oldest.id);
+      this.#bytes -= bytesOf(oldest);
+    }
+    return true;
+  }
+
+  /** Empties the buffer and continues after the table's newest message. */
+  async restart(): Promise<void> {
+    const newest = await this.readNewest();
+    this.#wakeAll();
+    this.#buffer.clear();
+    this.#bytes = 0;
+    this.newest = newest;
+    this.generation++;
+  }
+
+  #wake(channel: string): void {
+    const waiters = this.#waiters.get(channel);
+    if (waiters === undefined) return;
+    this.#waiters.delete(channel);
+    for (const waiter of waiters) waiter(this.newest);
+    waiters.clear();
+  }
+
+  #wakeAll(): void {
+    for (const channel of this.#waiters.keys()) this.#wake(channel);
+  }
+}
+
+const bytesOf = ({ channel, message }: StoredMessage): number => MESSAGE_BYTES + channel.length + message.length;

@@ -1,0 +1,210 @@
+/** One listener's position in the message table. */
+
+import { checkChannel } from '../../coordination/index.ts';
+import { abortError, DqliteError } from '../../lib/errors.ts';
+import { Queue } from '../../lib/queue.ts';
+import type { MessageFeed, MessageMark, StoredMessage } from './message-feed.ts';
+
+export interface ListenOptions {
+  /** The `position` of a notification or of a subscription. Later messages are replayed. Default: only new messages. */
+  readonly after?: string | undefined;
+  /** Ends the subscription. The loop throws DqliteError ABORTED. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** A message, or with `missed`, a gap: messages were deleted before this listener had read them. */
+export type Notification<T = unknown> =
+  | { readonly missed: false; readonly message: T; readonly position: string }
+  | { readonly missed: true; readonly message: undefined; readonly position: string };
+
+/** A notification that has not been delivered yet. A gap has no `json`. */
+interface Pending {
+  readonly mark: MessageMark;
+  readonly json: string | undefined;
+}
+
+const DONE = { done: true, value: undefined } as const;
+const positionOf = ({ id, at }: MessageMark): string => `${id}.${at}`;
+
+function parsePosition(position: string): MessageMark {
+  const match = /^(\d{1,15})\.(-?\d{1,15})$/.exec(position);
+  if (match !== null) return { id: Number(match[1]), at: Number(match[2]) };
+  throw new DqliteError('USAGE', `"after" is not the position of a notification: ${position}`, {
+    hint: 'pass the position of a notification or a subscription, not a read token or a position from changes()',
+  });
+}
+
+/** The messages on a channel, in commit order. Leaving the loop ends the subscription. */
+export class Subscription<T = unknown> implements AsyncIterableIterator<Notification<T>>, AsyncDisposable {
+  /** Resolves when listening has begun: every message that commits from then on arrives. */
+  readonly ready: Promise<void>;
+  readonly #channel: string;
+  readonly #feed: MessageFeed;
+  readonly #signal: AbortSignal | undefined;
+  /** Everything up to this message is delivered or pending. Undefined until listening has begun. */
+  #read: MessageMark | undefined;
+  #delivered: MessageMark | undefined;
+  readonly #pending = new Queue<Pending>();
+  /** The generation of the feed's buffer that `#read` is known to belong to. */
+  #generation = -1;
+  /** Serializes calls of `next`. */
+  #turn: Promise<unknown>;
+  #stopWaiting: (() => void) | undefined = undefined;
+  #isClosed = false;
+  /** What the next call of `next` throws. */
+  #error: unknown = undefined;
+
+  /** Throws DqliteError USAGE. @internal */
+  constructor(channel: string, { after, signal }: ListenOptions, openFeed: () => MessageFeed) {
+    checkChannel(channel);
+    this.#channel = channel;
+    this.#delivered = this.#read = after === undefined ? undefined : parsePosition(after);
+    this.#signal = signal;
+    this.#feed = openFeed();
+    this.#feed.users++;
+    const closed = new Promise<void>(resolve => (this.#stopWaiting = resolve));
+    signal?.addEventListener('abort', this.#aborted);
+    if (signal?.aborted === true) this.#aborted();
+    this.ready = Promise.race([this.#begin().catch((error: unknown) => this.#fail(error)), closed]).then(() => {
+      if (this.#isClosed) throw this.#error ?? new DqliteError('CLOSED', 'the subscription was closed');
+    });
+    // The loop reports the error too, so the application need not await `ready`.
+    this.#turn = this.ready.catch(() => {});
+  }
+
+  /** Where a new subscription can resume (`after`), even if no message has arrived. Undefined until `ready`. */
+  get position(): string | undefined {
+    const mark = this.#delivered;
+    return mark && positionOf(mark);
+  }
+
+  async #begin(): Promise<void> {
+    const feed = this.#feed;
+    await feed.started;
+    if (feed.end !== undefined) return this.#close(feed.end.error);
+    if (this.#read !== undefined) return;
+    const { generation } = feed;
+    this.#delivered = this.#read = await feed.readNewest();
+    this.#generation = generation;
+  }
+
+  next(): Promise<IteratorResult<Notification<T>, undefined>> {
+    const result = this.#turn.then(() => this.#next());
+    this.#turn = result.catch(() => {});
+    return result;
+  }
+
+  async #next(): Promise<IteratorResult<Notification<T>, undefined>> {
+    const feed = this.#feed;
+    while (!this.#isClosed) {
+      const pending = this.#pending.shift();
+      if (pending !== undefined) return { done: false, value: this.#deliver(pending) };
+      this.#delivered = this.#read;
+      if (feed.end !== undefined) this.#close(feed.end.error);
+      else if (this.#generation !== feed.generation || !feed.covers(this.#read!)) await this.#catchUp();
+      else if (!this.#readBuffer()) await this.#wait();
+    }
+    const error = this.#error;
+    this.#error = undefined;
+    if (error !== undefined) throw error;
+    return DONE;
+  }
+
+  #deliver({ mark, json }: Pending): Notification<T> {
+    this.#delivered = mark;
+    const position = positionOf(mark);
+    if (json === undefined) return { missed: true, message: undefined, position };
+    return { missed: false, message: JSON.parse(json) as T, position };
+  }
+
+  /** Advances to the next message on the channel. Returns whether there is one. */
+  #readBuffer(): boolean {
+    while (this.#pending.length === 0) {
+      const stored = this.#feed.buffered(this.#read!.id + 1);
+      if (stored === undefined) return false;
+      this.#take(stored);
+    }
+    return true;
+  }
+
+  #take({ id, at, channel, message }: StoredMessage): void {
+    if (id !== this.#read!.id + 1) this.#pending.push({ mark: { id: id - 1, at: 0 }, json: undefined });
+    this.#read = { id, at };
+    if (channel === this.#channel) this.#pending.push({ mark: this.#read, json: message });
+  }
+
+  #wait(): Promise<void> {
+    return new Promise(resolve => {
+      const woken = (upTo: MessageMark): void => {
+        if (upTo.id > this.#read!.id) this.#delivered = this.#read = upTo;
+        this.#stopWaiting = undefined;
+        resolve();
+      };
+      const cancel = this.#feed.wait(this.#channel, woken);
+      this.#stopWaiting = () => {
+        cancel();
+        woken(this.#feed.newest);
+      };
+    });
+  }
+
+  #catchUp(): Promise<void> {
+    return new Promise(resolve => {
+      this.#stopWaiting = resolve;
+      void this.#readTable()
+        .catch((error: unknown) => this.#fail(error))
+        .then(resolve);
+    });
+  }
+
+  async #readTable(): Promise<void> {
+    const feed = this.#feed;
+    const { generation } = feed;
+    const { id, at } = this.#read!;
+    const rows = await feed.readSince(id, this.#channel);
+    const [first] = rows;
+    // The table was emptied or restored, so the ids after this listener's position mean other messages.
+    const isReplaced = first === undefined ? id > 0 : first.id === id && first.at !== at;
+    if (isReplaced) {
+      // The feed may not have seen that yet, and must not replay its buffer.
+      await feed.restart();
+      this.#read = feed.newest;
+      this.#pending.push({ mark: this.#read, json: undefined });
+    } else {
+      for (const row of rows) if (row.id > id) this.#take(row);
+    }
+    this.#generation = generation;
+  }
+
+  /** A read that fails because the feed has ended reports the feed's reason. */
+  #fail(error: unknown): void {
+    const { end } = this.#feed;
+    this.#close(end === undefined ? error : end.error);
+  }
+
+  readonly #aborted = (): void => this.#close(abortError(this.#signal!));
+
+  #close(error: unknown): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#error = error;
+    this.#pending.drain();
+    this.#signal?.removeEventListener('abort', this.#aborted);
+    this.#stopWaiting?.();
+    if (--this.#feed.users === 0) this.#feed.stop();
+  }
+
+  /** Ends the subscription. A loop that is waiting for a message ends normally. */
+  async return(): Promise<IteratorResult<Notification<T>, undefined>> {
+    this.#close(undefined);
+    return DONE;
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#close(undefined);
+  }
+}

@@ -1,0 +1,77 @@
+/**
+ * The table behind `notify` and `listen` (design rules, "Notifications"). Ids are consecutive in commit order, so a
+ * listener detects every gap.
+ *
+ * The table has no rowid, so a notification leaves `last_insert_rowid()` alone. A trigger prunes it, because the change
+ * count of a separate DELETE would make optimistic transactions conflict. The newest row is never deleted.
+ */
+
+import { DqliteError } from '../lib/errors.ts';
+import type { CallOptions, Statements } from './database.ts';
+import { withTable } from './helper-table.ts';
+
+export const MESSAGE_TABLE = 'dqlite_message';
+
+const KEEP_SECONDS = 300;
+const KEEP_MESSAGES = 100_000;
+/** A message from further in the future was written under a wrong clock, and must not hold up pruning. */
+const FUTURE_SECONDS = 24 * 60 * 60;
+const MAX_CHANNEL_LENGTH = 255;
+const MAX_MESSAGE_BYTES = 4 * 1024 * 1024;
+
+const DEFINITION = [
+  `CREATE TABLE IF NOT EXISTS ${MESSAGE_TABLE} (id INTEGER PRIMARY KEY, at INTEGER NOT NULL DEFAULT (unixepoch()),
+  channel TEXT NOT NULL, message TEXT NOT NULL CHECK (json_valid(message))) STRICT, WITHOUT ROWID`,
+  `CREATE TRIGGER IF NOT EXISTS ${MESSAGE_TABLE}_prune AFTER INSERT ON ${MESSAGE_TABLE} BEGIN
+  DELETE FROM ${MESSAGE_TABLE} WHERE id <= (SELECT min(id) + 1 FROM ${MESSAGE_TABLE})
+  AND (id <= NEW.id - ${KEEP_MESSAGES} OR at NOT BETWEEN NEW.at - ${KEEP_SECONDS} AND NEW.at + ${FUTURE_SECONDS}); END`,
+];
+const INSERT = `INSERT INTO ${MESSAGE_TABLE} (id, channel, message)
+  VALUES ((SELECT coalesce(max(id), 0) + 1 FROM ${MESSAGE_TABLE}), ?, ?)`;
+
+/** Throws DqliteError USAGE. */
+export function checkChannel(channel: unknown): void {
+  // The database would replace a lone surrogate, and the name would then match no listener.
+  const isText = typeof channel === 'string' && !/[\0\p{Surrogate}]/u.test(channel);
+  if (isText && channel !== '' && channel.length <= MAX_CHANNEL_LENGTH) return;
+  throw new DqliteError('USAGE', `a channel must be a string of 1 to ${MAX_CHANNEL_LENGTH} characters, without NUL`, {
+    committed: false,
+  });
+}
+
+/** `atomically` must run its statements in one transaction, because a table without its trigger would grow forever. */
+export async function notify(
+  db: Pick<Statements, 'exec'>,
+  atomically: (statements: readonly string[]) => ReturnType<Statements['exec']>,
+  channel: string,
+  message: unknown,
+  options: CallOptions,
+): Promise<void> {
+  checkChannel(channel);
+  const parameters = [channel, jsonOf(message)];
+  const creator = { exec: () => atomically(DEFINITION) };
+  await withTable(creator, MESSAGE_TABLE, DEFINITION.join(';\n'), () => db.exec(INSERT, parameters, options));
+}
+
+function jsonOf(message: unknown): string {
+  let json: string | undefined;
+  let cause: unknown;
+  try {
+    json = JSON.stringify(message ?? null);
+  } catch (error) {
+    cause = error;
+  }
+  if (json === undefined) {
+    throw new DqliteError('USAGE', 'the message of notify() cannot be serialized as JSON', {
+      hint: 'pass plain values: convert a bigint to a string, for example',
+      committed: false,
+      cause,
+    });
+  }
+  const bytes = Buffer.byteLength(json);
+  if (bytes <= MAX_MESSAGE_BYTES) return json;
+  throw new DqliteError('USAGE', `the message of notify() has ${bytes} bytes, but the limit is ${MAX_MESSAGE_BYTES}`, {
+    hint: 'store the data in a table, and send its key',
+    committed: false,
+  });
+}

@@ -1,0 +1,186 @@
+/**
+ * Carries packets between the instances of an application, in order and exactly once. An instance has one numbered
+ * batch in flight, and sends it again if a failover leaves its outcome unknown. Receivers drop numbers that they have
+ * seen.
+ */
+
+import { randomUUID } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { DqliteError, type Client, type Subscription } from '../../client/index.ts';
+import { isTransient } from '../../coordination/index.ts';
+import { decode, encode } from './encoding.ts';
+
+/** A batch takes no more packets once it has this many characters. */
+const BATCH_LENGTH = 256 * 1024;
+/** Limits the packets that wait while the cluster is unavailable, in characters. */
+const MAX_QUEUED_LENGTH = 16 * 1024 * 1024;
+/** How many senders are remembered. Every restart of an instance adds one. */
+const MAX_SENDERS = 10_000;
+const RETRY_MS = 100;
+/** How long closing waits for queued packets. */
+const CLOSE_MS = 5000;
+
+export interface Packet {
+  readonly namespace: string;
+  /** The adapter that a response is for. */
+  readonly to?: string;
+  readonly body: unknown;
+}
+
+interface Batch {
+  readonly sender: string;
+  readonly sequence: number;
+  readonly packets: readonly string[];
+}
+
+interface Queued {
+  readonly text: string;
+  readonly resolve: () => void;
+  readonly reject: (error: unknown) => void;
+}
+
+type Receiver = (packet: Packet) => void;
+
+const mayPass = (error: unknown): boolean =>
+  error instanceof DqliteError && (isTransient(error) || error.code === 'NO_LEADER' || error.code === 'TIMEOUT');
+
+export class Bus {
+  readonly #db: Client;
+  readonly #channel: string;
+  readonly #onError: (error: Error) => void;
+  readonly #id = randomUUID();
+  /** By namespace. */
+  readonly #receivers = new Map<string, Set<Receiver>>();
+  /** The last batch of each sender, least recent first. */
+  readonly #sequences = new Map<string, number>();
+  #sequence = 0;
+  #queue: Queued[] = [];
+  #queuedLength = 0;
+  #sending: Promise<void> | undefined = undefined;
+  /** Aborted when the last receiver has left. */
+  #open = new AbortController();
+  /** Resolves when listening has begun or failed. Sending waits for it, so that no response is missed. */
+  #listening: Promise<void> | undefined = undefined;
+
+  constructor(db: Client, channel: string, onError: (error: Error) => void) {
+    this.#db = db;
+    this.#channel = channel;
+    this.#onError = onError;
+  }
+
+  /** Throws DqliteError USAGE if the channel is invalid, or CLOSED. */
+  attach(namespace: string, receiver: Receiver): void {
+    if (this.#listening === undefined) {
+      this.#open = new AbortController();
+      const { signal } = this.#open;
+      const subscription = this.#db.listen<Batch>(this.#channel, { signal });
+      this.#listening = new Promise(begun => {
+        void this.#listen(subscription, signal, begun)
+          .catch((error: Error) => signal.aborted || this.#onError(error))
+          .then(() => begun());
+      });
+    }
+    this.#receivers.set(namespace, (this.#receivers.get(namespace) ?? new Set()).add(receiver));
+  }
+
+  async detach(namespace: string, receiver: Receiver): Promise<void> {
+    const receivers = this.#receivers.get(namespace)!;
+    receivers.delete(receiver);
+    if (receivers.size === 0) this.#receivers.delete(namespace);
+    if (this.#receivers.size > 0) return;
+    const open = this.#open;
+    this.#listening = undefined;
+    const timer = setTimeout(() => open.abort(), CLOSE_MS);
+    await this.#sending;
+    clearTimeout(timer);
+    open.abort();
+  }
+
+  /** Resolves when the packet is committed. */
+  async send(packet: Packet): Promise<void> {
+    try {
+      const text = encode(packet);
+      if (this.#queuedLength + text.length > MAX_QUEUED_LENGTH) {
+        throw new Error(
+          `a Socket.IO packet was not sent: more than ${MAX_QUEUED_LENGTH} bytes would wait for a commit`,
+        );
+      }
+      this.#queuedLength += text.length;
+      await new Promise<void>((resolve, reject) => {
+        this.#queue.push({ text, resolve, reject });
+        this.#sending ??= this.#sendAll();
+      });
+    } catch (error) {
+      // Socket.IO reports a failed packet only in its debug log.
+      if (!this.#open.signal.aborted) this.#onError(error as Error);
+      throw error;
+    }
+  }
+
+  async #sendAll(): Promise<void> {
+    await this.#listening;
+    while (this.#queue.length > 0) {
+      let length = 0;
+      // A large packet goes alone, so that no other fails with it.
+      const end = this.#queue.findIndex(({ text }, i) => (length += text.length) > BATCH_LENGTH && i > 0);
+      const batch = this.#queue.splice(0, end === -1 ? Infinity : end);
+      try {
+        await this.#commit({ sender: this.#id, sequence: ++this.#sequence, packets: batch.map(({ text }) => text) });
+        for (const { resolve } of batch) resolve();
+      } catch (error) {
+        for (const { reject } of batch) reject(error);
+      }
+      for (const { text } of batch) this.#queuedLength -= text.length;
+    }
+    this.#sending = undefined;
+  }
+
+  async #commit(batch: Batch): Promise<void> {
+    const { signal } = this.#open;
+    for (;;) {
+      try {
+        return await this.#db.notify(this.#channel, batch, { signal });
+      } catch (error) {
+        if (!mayPass(error)) throw error;
+        await sleep(RETRY_MS, undefined, { signal });
+      }
+    }
+  }
+
+  async #listen(first: Subscription<Batch>, signal: AbortSignal, begun: () => void): Promise<void> {
+    for (let subscription = first; ;) {
+      try {
+        await subscription.ready;
+        begun();
+        for await (const { missed, message } of subscription) {
+          if (missed) this.#onError(new Error('this instance fell behind and may have missed Socket.IO packets'));
+          else this.#receive(message);
+        }
+        return;
+      } catch (error) {
+        if (!mayPass(error)) throw error;
+        await sleep(RETRY_MS, undefined, { signal });
+        subscription = this.#db.listen(this.#channel, { after: subscription.position, signal });
+      }
+    }
+  }
+
+  #receive(batch: Batch): void {
+    if (!Array.isArray(batch?.packets)) {
+      return this.#onError(new Error(`a message on the channel "${this.#channel}" is not from the Socket.IO adapter`));
+    }
+    const { sender, sequence, packets } = batch;
+    if (sequence <= (this.#sequences.get(sender) ?? 0)) return;
+    this.#sequences.delete(sender);
+    this.#sequences.set(sender, sequence);
+    if (this.#sequences.size > MAX_SENDERS) this.#sequences.delete(this.#sequences.keys().next().value!);
+    for (const text of packets) {
+      try {
+        const packet = decode(text) as Packet;
+        for (const receiver of this.#receivers.get(packet.namespace) ?? []) receiver(packet);
+      } catch (error) {
+        this.#onError(error as Error);
+      }
+    }
+  }
+}

@@ -1,0 +1,57 @@
+/** Finds the queries that have read a changed page. */
+
+/** A query with more pages is searched instead of indexed, because an index entry takes about 40 times the memory. */
+const MAX_INDEXED_PAGES = 64;
+const INDEX_ENTRY_BYTES = 160;
+
+/** Returns whether a page is in an ascending list. Undefined stands for all pages. */
+export function hasPage(pages: Uint32Array | undefined, page: number): boolean {
+  if (pages === undefined) return true;
+  let low = 0;
+  for (let high = pages.length; low < high;) {
+    const middle = (low + high) >> 1;
+    if (pages[middle]! < page) low = middle + 1;
+    else high = middle;
+  }
+  return pages[low] === page;
+}
+
+const isIndexed = (pages: Uint32Array): boolean => pages.length <= MAX_INDEXED_PAGES;
+
+/** Returns about how much memory it takes to watch these pages. */
+export const watchBytes = (pages: Uint32Array | undefined): number =>
+  pages === undefined ? 0 : isIndexed(pages) ? pages.length * INDEX_ENTRY_BYTES : pages.byteLength;
+
+export class PageWatchers<Watcher> {
+  readonly #byPage = new Map<number, Set<Watcher>>();
+  readonly #indexed = new Map<Watcher, Uint32Array>();
+  readonly #searched = new Map<Watcher, Uint32Array | undefined>();
+
+  /** The watcher must not be watching yet. */
+  add(watcher: Watcher, pages: Uint32Array | undefined): void {
+    if (pages === undefined || !isIndexed(pages)) {
+      this.#searched.set(watcher, pages);
+      return;
+    }
+    this.#indexed.set(watcher, pages);
+    for (const page of pages) this.#byPage.set(page, (this.#byPage.get(page) ?? new Set()).add(watcher));
+  }
+
+  delete(watcher: Watcher): void {
+    for (const page of this.#indexed.get(watcher) ?? []) {
+      const watchers = this.#byPage.get(page)!;
+      watchers.delete(watcher);
+      if (watchers.size === 0) this.#byPage.delete(page);
+    }
+    this.#indexed.delete(watcher);
+    this.#searched.delete(watcher);
+  }
+
+  /** Returns the watchers of any of these pages. */
+  of(changed: readonly number[]): Set<Watcher> {
+    const found = new Set<Watcher>();
+    for (const page of changed) for (const watcher of this.#byPage.get(page) ?? []) found.add(watcher);
+    for (const [watcher, pages] of this.#searched) if (changed.some(page => hasPage(pages, page))) found.add(watcher);
+    return found;
+  }
+}
