@@ -3,7 +3,7 @@
 import path from 'node:path';
 import { importDatabase, SourceDatabase, UNFINISHED_IMPORT } from '../admin/index.ts';
 import { openSource } from '../admin/source/index.ts';
-import type { Client } from '../client/index.ts';
+import type { CallOptions, Client } from '../client/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { CREATE } from '../sync/cluster/pragmas.ts';
 import { targetOf, type FilesOptions } from './options.ts';
@@ -77,8 +77,8 @@ export class Catalog {
     return new Map(rows.map(({ address, files }) => [address, JSON.parse(files) as ReportedFile[]]));
   }
 
-  token(): Promise<string> {
-    return this.#client.token();
+  token(options: CallOptions = {}): Promise<string> {
+    return this.#client.token(options);
   }
 
   importOf(database: string): Promise<Import | undefined> {

@@ -1,6 +1,7 @@
 /** Identifies the content of a database file, regardless of its journal mode and change counters. */
 
 import { createHash } from 'node:crypto';
+import { closeSync, openSync, readSync } from 'node:fs';
 import { setImmediate } from 'node:timers/promises';
 import { SourceDatabase } from '../admin/index.ts';
 import { openSource } from '../admin/source/index.ts';
@@ -13,6 +14,18 @@ const VOLATILE = [
   [40, 44],
   [92, 100],
 ] as const;
+
+/** Returns the 100 bytes of a database file's header. */
+export function headerOf(file: string): Buffer {
+  const header = Buffer.alloc(100);
+  const descriptor = openSync(file, 'r');
+  try {
+    readSync(descriptor, header);
+    return header;
+  } finally {
+    closeSync(descriptor);
+  }
+}
 
 /** Includes the write-ahead log. Rejects with DqliteError if the file is unreadable or changes meanwhile. */
 export async function fingerprintOf(file: string): Promise<string> {

@@ -12,10 +12,13 @@ import { parseToken } from '../lib/read-token.ts';
 import { importCommandOf } from '../sync/cluster/options.ts';
 import type { Catalog } from './catalog.ts';
 import { CopyRecord, statOf, syncDirectory, type Copy } from './copy-record.ts';
-import { fingerprintOf } from './fingerprint.ts';
+import { fingerprintOf, headerOf } from './fingerprint.ts';
 import { targetOf, type FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 
+/** A leader that sends nothing for this long is frozen or unreachable. */
+const STALL_MS = 15_000;
+const WRITE_VERSION = 18;
 const TEMPORARY = '.dqlite-copy-';
 /** A temporary file that nobody has written for this long was left by a crash. */
 const ABANDONED_MS = 600_000;
@@ -73,7 +76,9 @@ export class PublishedFile {
     const isImported = async (): Promise<boolean> =>
       (published === undefined && (await catalog.importOf(this.#database))?.fingerprint === fingerprint) ||
       (await this.#withExport(async (_temporary, copy) => copy.fingerprint === fingerprint));
-    const isKnown = fingerprint !== undefined && (isTouched || (await isImported()));
+    // Our copies are in rollback mode. A program that switches one to WAL mode is about to write to it.
+    const isKnown =
+      fingerprint !== undefined && (isTouched ? headerOf(this.#file)[WRITE_VERSION] === 1 : await isImported());
     await record.locked(() => {
       // Another process has dealt with the file meanwhile.
       if (record.state !== 'unknown') return;
@@ -145,6 +150,7 @@ export class PublishedFile {
         path: temporary,
         force: true,
         onProgress: () => {},
+        stallMs: STALL_MS,
       });
       return await use(temporary, { stat: statOf(temporary)!, fingerprint: await fingerprintOf(temporary) });
     } finally {

@@ -1,15 +1,19 @@
 /** Keeps the files at the replicated paths up to date, and notices when something else writes to them. */
 
-import fs from 'node:fs';
 import { messageOf } from '../lib/errors.ts';
 import { Catalog } from './catalog.ts';
 import { CommitWatch } from './commit-watch.ts';
+import { headerOf } from './fingerprint.ts';
 import { adopt } from './first-start.ts';
 import type { FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 import { FileChanged, PublishedFile } from './published-file.ts';
 
 const CHECK_MS = 1000;
+/** The header field that changes when SQLite writes to a database, but not while the file is being copied. */
+const CHANGE_COUNTER = 24;
+/** The other nodes may be stopping too, so an exiting process waits only briefly for a leader. */
+const EXIT_MS = 2000;
 /** Rounds start at least this many times their duration apart, so large databases do not keep the disk busy. */
 const REST_FACTOR = 10;
 /** How often to look for new files if publishing is off. */
@@ -32,18 +36,6 @@ interface Entry {
   /** Whether the previous check found an unknown file. */
   isSuspect?: boolean;
   queue: Promise<unknown>;
-}
-
-/** Returns SQLite's change counter, which copying a file does not change, but writing to the database does. */
-function changeCounterOf(file: string): number {
-  const counter = Buffer.alloc(4);
-  const descriptor = fs.openSync(file, 'r');
-  try {
-    fs.readSync(descriptor, counter, 0, 4, 24);
-    return counter.readUint32BE();
-  } finally {
-    fs.closeSync(descriptor);
-  }
 }
 
 /** Resolves once all files are current, and then keeps them within their maximum age. */
@@ -135,7 +127,7 @@ export class FilePublisher {
     const strays = new Map<string, number>();
     for (const { database, file } of this.#options.files.existing()) {
       if (await this.#catalog.exists(database)) continue;
-      const counter = changeCounterOf(file);
+      const counter = headerOf(file).readUint32BE(CHANGE_COUNTER);
       const before = this.#strays.get(file);
       strays.set(file, counter);
       if (before === undefined) {
@@ -155,6 +147,13 @@ export class FilePublisher {
   /** Makes all files current. */
   refresh(): Promise<void> {
     return this.#refreshAll(0);
+  }
+
+  /** Like `refresh`, but rejects quickly if there is no leader. */
+  async refreshAtExit(): Promise<void> {
+    if (this.#options.maxAgeMs === undefined) return;
+    await this.#catalog.token({ timeoutMs: EXIT_MS });
+    await this.refresh();
   }
 
   async #refreshAll(allowedMs: number): Promise<void> {

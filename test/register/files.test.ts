@@ -4,8 +4,12 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import fs from 'node:fs';
 import { test } from 'node:test';
+import { exportDatabase } from '../../src/admin/index.ts';
 import { connect } from '../../src/client/index.ts';
+import { nodeHost } from '../../src/host/index.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { freePort, freePorts } from '../support/ports.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 import { fileWith, Machine, outputOf, valuesIn } from './machine.ts';
 
@@ -106,4 +110,15 @@ test('cp -r under load gives an intact database, which follows the commits of a 
     const { count } = (await client.query<{ count: number }>('SELECT count(*) AS count FROM t').first())!;
     await until(() => copiedRows() > count, 'a copy has the rows that were committed before', 60_000);
   }
+});
+
+test('a copy fails instead of hanging when the leader freezes', async t => {
+  const [address, directory] = [await freeAddress(), temporaryDirectory(t)];
+  const { child } = await serve(t, { address, directory: `${directory}/node` });
+  await using client = await connect({ servers: [address], database: 'app.db' });
+  await client.exec('CREATE TABLE t AS SELECT zeroblob(4e7)');
+  const target = { host: nodeHost(), servers: [address], database: 'app.db', path: `${directory}/copy`, force: false };
+  const copy = exportDatabase({ ...target, stallMs: 1000, onProgress: () => child.signal('SIGSTOP') });
+  await assert.rejects(copy, /stopped sending the database "app\.db"/).finally(() => child.signal('SIGCONT'));
+  assert.deepEqual(fs.readdirSync(directory), ['node']);
 });

@@ -60,6 +60,17 @@ test('warns if an unsupported driver writes to a replicated path', async t => {
   assert.match(await outputOf(machine.start(source)), /app\.db was written without a supported driver.*NOT replicated/);
 });
 
+test('stops when a process without the hook opens the published file for writing', async t => {
+  const machine = new Machine(t, await freeAddress());
+  const application = machine.start(`new Database('data/app.db'); console.log('open'); process.stdin.resume();`);
+  await application.line(/^open/);
+  // This is all that `PRAGMA journal_mode = WAL` changes.
+  const descriptor = fs.openSync(machine.file, 'r+');
+  fs.writeSync(descriptor, Uint8Array.of(2, 2), 0, 2, 18);
+  fs.closeSync(descriptor);
+  assert.match(await outputOf(application, 1), /app\.db was written or replaced outside the cluster/);
+});
+
 test('refuses to start without a file to replicate', async t => {
   const machine = new Machine(t, await freeAddress(), { DQLITE_REPLICATE: '' });
   assert.match(await outputOf(machine.start(''), 1), /no file to replicate: set DQLITE_REPLICATE/);

@@ -3,7 +3,7 @@
  * and its write-ahead log.
  */
 
-import type { File } from '../../host/index.ts';
+import type { File, Timer } from '../../host/index.ts';
 import { absentDatabase, Dump, LeaderAccess } from '../../client/internal.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { DQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
@@ -17,6 +17,8 @@ export interface ExportOptions extends DatabaseAddress {
   /** Whether to replace an existing file. */
   readonly force: boolean;
   readonly onProgress: (written: number, total: number) => void;
+  /** Fails the export if it makes no progress for this long. By default, it waits for a frozen server forever. */
+  readonly stallMs?: number;
 }
 
 /** Returns the number of pages. Rejects with DqliteError or `FileError`, and creates no file in that case. */
@@ -30,17 +32,29 @@ export async function exportDatabase({ host, servers, database, path, ...options
     new DqliteError('CONFIGURATION', `the cluster has no database "${database}"`, {
       hint: 'database names are case-sensitive',
     });
+  const stalled = (): void =>
+    connection.close(new DqliteError('TIMEOUT', `${connection.address} stopped sending the database "${database}"`));
+  let timer: Timer | undefined;
+  const progressed = (): void => {
+    timer?.cancel();
+    if (options.stallMs !== undefined) timer = host.clock.setTimer(options.stallMs, stalled);
+  };
   try {
+    progressed();
     const dump = await Dump.begin(connection, database).catch(async (error: unknown) => {
       throw error instanceof DqliteError && error.sqliteCode === DQLITE_NOTFOUND ? await noDatabase() : error;
     });
     let pageCount = 0;
     await createOutput(output, async file => {
-      pageCount = await write(dump, file, options.onProgress);
+      pageCount = await write(dump, file, (written, total) => {
+        progressed();
+        options.onProgress(written, total);
+      });
       if (pageCount === 0) throw await noDatabase();
     });
     return pageCount;
   } finally {
+    timer?.cancel();
     connection.close();
   }
 }

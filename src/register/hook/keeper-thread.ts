@@ -24,7 +24,8 @@ export interface Start {
 
 export type Call =
   | { readonly method: 'prepare'; readonly one: ReplicatedFile; readonly mayCreate: boolean }
-  | { readonly method: 'refresh'; readonly one: ReplicatedFile | undefined };
+  | { readonly method: 'refresh'; readonly one: ReplicatedFile | undefined }
+  | { readonly method: 'exit' };
 
 export interface Answer {
   readonly exists?: boolean;
@@ -50,7 +51,8 @@ function serve({ patterns, node, maxAgeMs, isSupervised, port, signs }: Start, p
     try {
       publisher ??= await open(options, isSupervised);
       if (call.method === 'prepare') return { exists: await publisher.prepare(call.one, call.mayCreate) };
-      await (call.one === undefined ? publisher.refresh() : publisher.refreshFile(call.one));
+      if (call.method === 'exit') await publisher.refreshAtExit();
+      else await (call.one === undefined ? publisher.refresh() : publisher.refreshFile(call.one));
       return {};
     } catch (error) {
       const hint = error instanceof DqliteError && error.hint !== undefined ? `: ${error.hint}` : '';

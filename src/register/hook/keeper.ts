@@ -129,7 +129,7 @@ export class Keeper {
 
   #refreshAtExit(): void {
     try {
-      if (this.#prepared.size > 0) this.refresh(undefined);
+      if (this.#prepared.size > 0) this.#call({ method: 'exit' });
     } catch (error) {
       print(`dqlite-node could not update the database files before exiting: ${(error as Error).message}`);
     }

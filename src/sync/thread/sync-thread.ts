@@ -30,6 +30,7 @@ import { leaderFound, nodeLogger } from './start.ts';
 import { succeedTo } from './succession.ts';
 
 const PULSE_MS = 500;
+const EXPORT_STALL_MS = 15_000;
 /** How often an active transaction sends a keepalive. Without it, the leader would end the transaction as idle. */
 const KEEP_ALIVE_MS = 5000;
 
@@ -177,7 +178,15 @@ class SyncThread implements NodeAccess {
   export(database: string, path: string): Promise<number> {
     const { address, join = [], ...protection } = this.#options;
     const host = hostOfClient(nodeHost(), protection);
-    return exportDatabase({ host, servers: [address, ...join], database, path, force: false, onProgress: () => {} });
+    return exportDatabase({
+      host,
+      servers: [address, ...join],
+      database,
+      path,
+      force: false,
+      onProgress: () => {},
+      stallMs: EXPORT_STALL_MS,
+    });
   }
 
   follow(...[wanted, receiver]: Parameters<NodeAccess['follow']>): Promise<CopyStream> {
