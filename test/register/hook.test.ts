@@ -40,6 +40,36 @@ test('opens replicated paths in the cluster and all others with the real driver'
   assert.deepEqual(valuesIn(machine.at('data/users/bob/own.db')), ['bob']);
 });
 
+test('redirects sqlite3 and its forks, with auto_vacuum, writable_schema and VACUUM INTO', async t => {
+  const env = { DQLITE_SQLITE3_PACKAGES: 'fork', DQLITE_WRITABLE_SCHEMA: '1' };
+  const machine = new Machine(t, await freeAddress(), env);
+  const real = `exports.Database = class extends require('events') { run() { return 'real'; } };
+    exports.Statement = class {}; exports.verbose = () => exports;`;
+  machine.install('@louislam/sqlite3', real);
+  const application = machine.start(`
+    import { Database as NotInstalled, OPEN_READWRITE } from 'sqlite3';
+    const sqlite3 = require('@louislam/sqlite3').verbose();
+    const call = (object, method, ...values) => require('util').promisify(object[method]).call(object, ...values);
+    const missing = await new Promise(resolve => new NotInstalled('data/app.db', OPEN_READWRITE, resolve));
+    assert.equal(missing.code, 'SQLITE_CANTOPEN');
+    assert.throws(() => new NotInstalled('cache.db'), /not in DQLITE_REPLICATE, and the native driver cannot be loaded/);
+    assert.equal(new sqlite3.Database('cache.db').run(), 'real');
+    const db = sqlite3.cached.Database('data/app.db');
+    await require('events').once(db, 'open');
+    assert.ok(db.open && db instanceof sqlite3.Database && db === sqlite3.cached.Database('./data/app.db'));
+    await call(db, 'exec', 'PRAGMA auto_vacuum = INCREMENTAL; CREATE TABLE t (a CHECK (a < 1))');
+    assert.deepEqual(await call(db, 'get', 'PRAGMA auto_vacuum'), { auto_vacuum: 2 });
+    await call(db, 'run', 'BEGIN');
+    await call(db, 'all', 'PRAGMA writable_schema = ON');
+    await call(db.prepare("UPDATE sqlite_master SET sql = replace(sql, '< 1', ?)"), 'run', '< 9');
+    await call(db, 'exec', 'PRAGMA writable_schema = OFF; INSERT INTO t VALUES (5); COMMIT');
+    await assert.rejects(call(db, 'run', 'UPDATE sqlite_master SET sql = sql'), /may not be modified/);
+    await call(new sqlite3.Statement(db, 'VACUUM INTO ?'), 'run', 'copy.db');
+    await call(new (require('fork').Database)('data/app.db'), 'run', 'INSERT INTO t VALUES (6)');`);
+  assert.doesNotMatch(await outputOf(application), /not the file/);
+  assert.deepEqual([valuesIn(machine.at('copy.db')), valuesIn(machine.file)], [[5], [5, 6]]);
+});
+
 test('rejects a replicated path in a bundled native driver, without starting a node', async t => {
   const machine = new Machine(t, await freeAddress());
   const addon = 'process.dlopen = addon => { addon.exports = { Database: class {}, Statement: class {} }; };';

@@ -3,6 +3,9 @@
 import path from 'node:path';
 import type * as Sync from '../../sync/index.ts';
 import { locationOf } from '../../sync/location.ts';
+import type * as Cached from '../../sync/sqlite3/cached.ts';
+import * as constants from '../../sync/sqlite3/constants.ts';
+import type * as Sqlite3 from '../../sync/sqlite3/index.ts';
 import { either, implementationOf, union, type Class } from './either.ts';
 import { pathOf } from './file-guard.ts';
 import { load, type Keeper } from './keeper.ts';
@@ -113,10 +116,41 @@ export function nodeSqlite(keeper: Keeper, real: RealModule): unknown {
   };
 }
 
-export const SQLITE3_EXPORTS: readonly string[] = [];
+export const SQLITE3_EXPORTS: readonly string[] = [
+  ...Object.keys(constants),
+  'Database',
+  'Statement',
+  'Backup',
+  'cached',
+  'verbose',
+];
 
-/** Until our driver exists, the addon guard rejects replicated paths. */
-export function sqlite3(_keeper: Keeper, real: RealModule): unknown {
-  if (real instanceof Error) throw real;
-  return real;
+export function sqlite3(keeper: Keeper, real: RealModule): unknown {
+  const ours = load('../../sync/sqlite3/index.js') as typeof Sqlite3.default;
+  const native = exportsOf(real) as typeof ours | undefined;
+  const modeOf = ([, mode]: readonly unknown[]): number | undefined => (typeof mode === 'number' ? mode : undefined);
+  const Database = redirected(keeper, {
+    ...{ Ours: ours.Database, Real: native?.Database, real },
+    nameOf: first => (typeof first === 'string' ? first : undefined),
+    mayCreate: values => ((modeOf(values) ?? constants.OPEN_CREATE) & constants.OPEN_CREATE) !== 0,
+    valuesFor: (values, database) => [
+      values[0],
+      { mode: modeOf(values), database, isPublished: true },
+      values.find(value => typeof value === 'function'),
+    ],
+  }) as typeof ours.Database;
+  const standIn: Exports = {
+    ...ours,
+    ...native,
+    Database,
+    Statement: union(ours.Statement, native?.Statement, native?.Database),
+    Backup: union(ours.Backup, native?.Backup, native?.Database),
+    cached: (load('../../sync/sqlite3/cached.js') as typeof Cached).cacheOf(() => Database),
+    verbose: () => {
+      ours.verbose();
+      native?.verbose();
+      return standIn;
+    },
+  };
+  return standIn;
 }

@@ -61,11 +61,21 @@ export function either(
   return Database as unknown as Class;
 }
 
-/** Returns a class whose `instanceof` accepts the instances of both. */
-export function union(Ours: Class, Real: Class | undefined): Class {
+/**
+ * Returns a class whose `instanceof` accepts the instances of both. If its constructor takes a database,
+ * `RealDatabase` selects the class for a new instance.
+ */
+export function union(Ours: Class, Real: Class | undefined, RealDatabase?: Class): Class {
   if (Real === undefined) return Ours;
   const isInstance = (value: unknown): boolean => value instanceof Ours || value instanceof Real;
-  return new Proxy(Real, {
+  const isOurs = (database: unknown): boolean =>
+    RealDatabase !== undefined && implementationOf(database) !== RealDatabase;
+  const both: Class = new Proxy(Real, {
     get: (target, key) => (key === Symbol.hasInstance ? isInstance : (Reflect.get(target, key) as unknown)),
+    construct: (_target, values: unknown[], subclass): object =>
+      (isOurs(values[0])
+        ? Reflect.construct(Ours, values)
+        : Reflect.construct(Real, values, subclass === both ? Real : subclass)) as object,
   });
+  return both;
 }

@@ -9,6 +9,7 @@ import type { Handle } from './handle.ts';
 import { readOnly } from './refusals.ts';
 import type { SchemaCopy } from './schema-copy.ts';
 import { changesConnection, isOn, withLatest, type Settings } from './settings.ts';
+import type { Pragma } from './words.ts';
 
 /** Callbacks that produce the result of a statement, one for each place where it can run. */
 export interface Execution<T> {
@@ -22,9 +23,18 @@ export const NO_ROWS: Rows = { names: [], rows: [] };
 
 /** Creates a database by writing to it. This matches SQLite, where a file exists as soon as it is opened. */
 export const CREATE = 'BEGIN IMMEDIATE; CREATE TABLE first (a); DROP TABLE first; COMMIT';
-const IS_NEW = 'SELECT schema_version = 2 AND NOT EXISTS (SELECT 1 FROM main.sqlite_schema) FROM pragma_schema_version';
+export const IS_NEW =
+  'SELECT schema_version = 2 AND NOT EXISTS (SELECT 1 FROM main.sqlite_schema) FROM pragma_schema_version';
 /** Applications detect a new database by checking that these PRAGMAs return 0. */
 const SIZES: ReadonlySet<string> = new Set(['schema_version', 'page_count', 'freelist_count']);
+
+export const enablesAutoVacuum = ({ name, value }: Pragma): boolean =>
+  name === 'auto_vacuum' && value !== undefined && !['0', 'none'].includes(value);
+
+/** Members that run C dqlite cannot shrink a database. In that case, `auto_vacuum` stays off and reads as 0. */
+export function ignoreRefusedShrink(error: unknown): void {
+  if (!(error instanceof SqlFailure) || error.sqliteCode !== SQLITE_IOERR_WRITE) throw error;
+}
 
 interface Parts {
   readonly handle: Handle;
@@ -81,7 +91,7 @@ export class Pragmas {
       local.defersKeys = isOn(value);
       return result;
     }
-    if (!setsAutoVacuum || inTransaction || ['0', 'none'].includes(value) || !this.#isNew) return asUsual();
+    if (!enablesAutoVacuum(pragma) || inTransaction || !this.#isNew) return asUsual();
     const result = execution.atLeader();
     this.#vacuum();
     return result;
@@ -112,8 +122,7 @@ export class Pragmas {
     try {
       handle.call('run', 'VACUUM', []);
     } catch (error) {
-      // Members that run C dqlite cannot shrink a database. In that case, `auto_vacuum` stays off and reads as 0.
-      if (!(error instanceof SqlFailure) || error.sqliteCode !== SQLITE_IOERR_WRITE) throw error;
+      ignoreRefusedShrink(error);
     }
   }
 }

@@ -1,17 +1,11 @@
 /** The callback API of the `sqlite3` package (docs/guides/sqlite3.md). */
 
-import path from 'node:path';
 import { Backup } from './backup.ts';
+import { cacheOf, type Cached } from './cached.ts';
 import { beVerbose } from './callbacks.ts';
 import * as constants from './constants.ts';
 import { Database } from './database.ts';
 import { Statement } from './statement.ts';
-
-interface Cached {
-  /** Returns the same database for the same path. */
-  Database(filename: string, ...rest: unknown[]): Database;
-  objects: Record<string, Database>;
-}
 
 type Sqlite3 = typeof constants & {
   Database: typeof Database;
@@ -21,21 +15,7 @@ type Sqlite3 = typeof constants & {
   verbose: typeof verbose;
 };
 
-/** Applications call this with and without `new`. */
-function cachedDatabase(filename: string, ...rest: unknown[]): Database {
-  const create = (name: string): Database => new sqlite3.Database(name, ...(rest as []));
-  if (filename === '' || filename === ':memory:') return create(filename);
-  const file = path.resolve(filename);
-  const database = cached.objects[file];
-  if (database === undefined) return (cached.objects[file] = create(file));
-  const callback = rest.find(value => typeof value === 'function') as ((error: null) => void) | undefined;
-  const opened = (): void => callback?.call(database, null);
-  if (database.open) process.nextTick(opened);
-  else database.once('open', opened);
-  return database;
-}
-
-export const cached: Cached = { Database: cachedDatabase, objects: {} };
+export const cached: Cached = cacheOf(() => sqlite3.Database);
 
 /** Adds the call that caused an error to its stack. */
 export function verbose(): Sqlite3 {

@@ -6,14 +6,17 @@
 
 import { SQLITE_ABORT_ROLLBACK } from '../../lib/sqlite-codes.ts';
 import { isTransactionControl } from '../../lib/sql/statements.ts';
+import { withSchemaEdits } from '../../lib/sql/writable-schema.ts';
 import type { Arguments, Method } from '../cluster/handle.ts';
 import type { Calls, Opening } from '../cluster/messages.ts';
 import { valueOf, type NodeThread } from '../cluster/node-thread.ts';
+import { enablesAutoVacuum, ignoreRefusedShrink, IS_NEW } from '../cluster/pragmas.ts';
 import { afterCommit } from '../cluster/refusals.ts';
 import { joined, statementsOf, type Piece } from '../cluster/script.ts';
 import { answeredColumns, Settings } from '../cluster/settings.ts';
 import { pragmaOf } from '../cluster/words.ts';
 import { SqlFailure, type Changes, type Rows, type SqlValue } from '../connection.ts';
+import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { closed, type AsyncConnection, type AsyncCursor } from './connection.ts';
 
 export class ReplicatedConnection implements AsyncConnection {
@@ -65,6 +68,9 @@ export class ReplicatedConnection implements AsyncConnection {
     const settings = this.#settings;
     const pragma = statements[0]!.kind === 'pragma' ? pragmaOf(text) : undefined;
     if (pragma === undefined || (pragma.name === 'query_only' && !settings.isReadOnly)) return undefined;
+    const edits = withSchemaEdits(text, process.env);
+    if (edits !== text) return this.#call('rows', edits, [], Infinity);
+    if (enablesAutoVacuum(pragma) && !this.#inTransaction && !settings.isReadOnly) return this.#enableAutoVacuum(text);
     const names = answeredColumns(pragma);
     if (names === undefined) return undefined;
     const { timeoutMs } = settings;
@@ -73,8 +79,26 @@ export class ReplicatedConnection implements AsyncConnection {
     return { names, rows: names.length > 0 ? [row] : [] };
   }
 
+  /** Creating a database writes to it, so even a new one needs a VACUUM. */
+  async #enableAutoVacuum(pragma: string): Promise<Rows> {
+    const isNew = Number((await this.#call('rows', IS_NEW, [], 1)).rows[0]![0]) === 1;
+    await this.#call('run', pragma, []);
+    if (isNew) await this.#call('run', 'VACUUM', []).catch(ignoreRefusedShrink);
+    return { names: [], rows: [] };
+  }
+
+  async #vacuumInto(query: string, values: readonly SqlValue[]): Promise<void> {
+    const { rows } = await this.#call('rows', query, values, 1);
+    const target = new VacuumTarget(rows[0]?.[0], this.#inTransaction);
+    await this.#call('export', target.temporary);
+    target.finish();
+  }
+
   async #run(statement: Piece, values: readonly SqlValue[]): Promise<Changes> {
-    if ((await this.#emulated(statement)) === undefined) this.#latest = await this.#call('run', statement.text, values);
+    const query = statement.statements[0]!.verb === 'VACUUM' ? targetQueryOf(statement.text) : undefined;
+    if (query !== undefined) await this.#vacuumInto(query, values);
+    else if ((await this.#emulated(statement)) === undefined)
+      this.#latest = await this.#call('run', statement.text, values);
     return this.#latest;
   }
 
@@ -91,7 +115,7 @@ export class ReplicatedConnection implements AsyncConnection {
     const isCompiled = kind !== 'pragma' && verb !== 'EXPLAIN' && !isTransactionControl(statement!);
     const values = Array.from({ length: parameterCount }, () => null);
     return this.#inTurn(async () => {
-      if (isCompiled) await this.#call('rows', `EXPLAIN QUERY PLAN ${text}`, values, 0);
+      if (isCompiled) await this.#call('rows', `EXPLAIN QUERY PLAN ${targetQueryOf(text) ?? text}`, values, 0);
     });
   }
 
