@@ -108,7 +108,7 @@ export function nodeSqlite(keeper: Keeper, real: RealModule): unknown {
       mayCreate: values => optionsIn(values)['readOnly'] !== true,
       valuesFor: withOptions(NODE_SQLITE_OPTIONS),
     }),
-    StatementSync: union(StatementSync as unknown as Class, native?.['StatementSync'] as Class | undefined),
+    StatementSync: union(StatementSync, native?.['StatementSync'] as Class | undefined),
     backup: (...values: Parameters<typeof backup>) =>
       (Real !== undefined && implementationOf(values[0]) === Real ? (native!['backup'] as typeof backup) : backup)(
         ...values,

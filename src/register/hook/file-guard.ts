@@ -77,7 +77,7 @@ function guarded(
         }
       } catch (error) {
         const callback = values.at(-1);
-        if (style === 'promise') return Promise.reject(error as Error);
+        if (style === 'promise') return Promise.reject(error);
         // The callback of `exists` takes no error, and `false` would make the application start from scratch.
         if (style === 'sync' || name === 'exists' || typeof callback !== 'function') throw error;
         return process.nextTick(callback, error);

@@ -49,7 +49,8 @@ export function redirectDrivers(keeper: Keeper, morePackages: readonly string[])
   const standIns = new Map<string, unknown>();
 
   function standIn(name: string, parent: string | null | undefined): unknown {
-    const from = parent != null && /^file:|^[/\\]|^\w:/.test(parent) ? parent : path.resolve('application.js');
+    const from =
+      typeof parent === 'string' && /^file:|^[/\\]|^\w:/.test(parent) ? parent : path.resolve('application.js');
     const attempt = <T>(work: () => T): T | Error => {
       try {
         return work();
