@@ -124,7 +124,9 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   },
   'engine/upkeep': { may: ['host:types', 'pages:types', 'sqlite', 'engine:types'] },
   feed: { may: ['lib', 'host:types', 'pages', 'row-diff', 'engine'] },
-  server: { may: ['lib', 'lease', 'host:types', 'protocol/client', 'pages', 'engine', 'feed', 'raft:types'] },
+  server: {
+    may: ['lib', 'lease', 'host:types', 'protocol/client', 'protocol/disk', 'pages', 'engine', 'feed', 'raft:types'],
+  },
   'http/console': { may: [], node: true },
   http: {
     may: [

@@ -28,7 +28,9 @@ export { connectServer } from './transfer/server.ts';
 export { SourceDatabase } from './transfer/source-database.ts';
 export type { TableDifference } from './undo/differences.ts';
 export type { UndoOptions } from './undo/scope.ts';
-export { previewUndo, undo, type UndoPreview } from './undo/undo.ts';
+export type { UndoTarget } from './undo/live-pages.ts';
+export type { RevertOptions } from './undo/revert-plan.ts';
+export { previewRevert, previewUndo, revert, undo, type UndoPreview } from './undo/undo.ts';
 export {
   survey,
   type EntryReport,

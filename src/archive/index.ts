@@ -13,8 +13,8 @@ export { Archive, type AbandonedHistory, type Moment, type RestorePoint } from '
 export { commitsBetween, type Change, type Commit } from './read/changes.ts';
 export { clustersIn, listClusters, type ArchivedCluster } from './read/clusters.ts';
 export { PageCache, type PagePiece } from './read/page-cache.ts';
-export type { VersionPages, VersionPair } from './read/page-overlay.ts';
+export { PageOverlay, type VersionPages, type VersionPair } from './read/page-overlay.ts';
 export { PageReader } from './read/page-reader.ts';
 export type { SpoolOptions } from './read/page-spool.ts';
 export type { Span } from './read/spans.ts';
-export type { VersionStep } from './read/versions.ts';
+export { effectOf, type VersionStep } from './read/versions.ts';

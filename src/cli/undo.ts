@@ -1,26 +1,39 @@
-/** `dqlite-node undo`: rolls back tables or a whole database in a running cluster to a restore point. */
+/** `dqlite-node undo`: reverts one commit, or rolls back tables or a whole database in a running cluster. */
 
 import { DqliteError } from '../lib/errors.ts';
 import { momentText } from '../lib/past-question.ts';
 import { counted } from '../lib/counted.ts';
-import type { Past, TableDifference, UndoOptions } from '../point-in-time/index.ts';
+import {
+  openEntry,
+  type Past,
+  type PastEntry,
+  type RevertOptions,
+  type TableDifference,
+  type UndoOptions,
+} from '../point-in-time/index.ts';
 import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE, restoring } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText, withValue } from './command-text.ts';
 import { confirmed } from './confirm.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
 import { momentOption, understoodText } from './moment.ts';
-import { namedWords, readArguments, UsageError } from './usage.ts';
+import { namedWords, numberOption, readArguments, UsageError } from './usage.ts';
 
-export const USAGE: string = `dqlite-node undo -s <host:port,...> <database> --to <time> [--table <name> [--missing]]
+export const USAGE: string = `dqlite-node undo -s <host:port,...> <database> --entry <n> [--table <name>] [--merge]
+dqlite-node undo -s <host:port,...> <database> --to <time> [--table <name> [--missing]]
 dqlite-node undo -s <host:port,...> <database> --find [--to <time>]
 
-Rolls back tables in a running cluster to a restore point, including their indexes, triggers and search indexes. Without
---table, it rolls back the whole database. Rows written after the restore point are deleted, unless you use --missing.
+With --entry, reverts the rows of one commit and keeps all later writes. Rows that were changed since are reported and left
+as they are. Use "dqlite-node history" to find the commit.
+
+With --to, rolls back tables to a restore point, including their indexes, triggers and search indexes. Without --table, it
+rolls back the whole database. Rows written after the restore point are deleted, unless you use --missing.
 
 The command shows a preview and asks for confirmation. The undo runs as one transaction and can itself be undone. It
 requires an archive (serve --archive). See docs/operations/undo.md for runbooks.
 
+  --entry N                the log entry to revert
+  --merge                  with --entry: also revert rows in which later writes changed only other columns
   --to TIME                the restore point: "10 minutes ago", 2026-12-24T09:30 (local time), "2026-12-24 09:30:00 UTC",
                            @1798104600, or a log entry number
   --table NAME             table, view, index or trigger to restore; can be repeated
@@ -34,6 +47,8 @@ ${CONNECTION_USAGE}
 ${PAST_USAGE}`;
 
 const OPTIONS = {
+  entry: { type: 'string' },
+  merge: { type: 'boolean' },
   to: { type: 'string' },
   table: { type: 'string', multiple: true },
   missing: { type: 'boolean' },
@@ -49,9 +64,15 @@ export async function run(args: string[]): Promise<number> {
   const { values, positionals } = readArguments(args, OPTIONS);
   const [database] = namedWords(positionals, ['database']);
   const to = momentOption(values.to, Date.now(), 'to');
-  const { table: tables, missing, 'trust-keys': trustKeys, force } = values;
+  const { table: tables, missing, 'trust-keys': trustKeys, force, merge } = values;
+  const entry = numberOption('entry', values.entry, [1, Number.MAX_SAFE_INTEGER]);
+  if (entry !== undefined && (to ?? missing ?? values.find) !== undefined) {
+    throw new UsageError('--entry cannot be combined with --to, --missing or --find');
+  }
+  if (merge === true && entry === undefined) throw new UsageError('--merge requires --entry');
   if (values.find !== true) {
-    if (to === undefined) throw new UsageError('--to is required: use --find to list restore points');
+    if ((to ?? entry) === undefined)
+      throw new UsageError('--to or --entry is required: "dqlite-node history" lists the commits');
     if (missing === true && tables === undefined) throw new UsageError('--missing requires --table');
     if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   }
@@ -59,6 +80,11 @@ export async function run(args: string[]): Promise<number> {
   if (understood !== undefined) console.log(understood);
   try {
     if (values.find === true) return await showChanges(pastOptionsOf(values, to), database, '--to', tables);
+    if (entry !== undefined) {
+      const opened = await openEntry(pastOptionsOf(values, undefined), database, entry);
+      const command = values.yes === true ? undefined : commandText(['undo', ...args, '--yes']);
+      return await revert(opened, database, { tables, merge, trustKeys, force }, command).finally(() => opened.close());
+    }
     const past = await loadPast(pastOptionsOf(values, to));
     // A relative time such as "10 minutes ago" would mean a different point when the command is rerun.
     const command = commandText(['undo', ...withValue(args, '--to', String(momentText(past.at))), '--yes']);
@@ -76,18 +102,18 @@ export async function run(args: string[]): Promise<number> {
 /** Rewrites option names in messages that are shared with the API and with the commands that take `--at`. */
 const withFlags = (text: string): string =>
   text
-    .replaceAll(/the "(missing|force|trustKeys)" option/gi, (_all, name: string) => `--${name.replace('K', '-k')}`)
+    .replaceAll(
+      /the "(missing|merge|force|trustKeys)" option/gi,
+      (_all, name: string) => `--${name.replace('K', '-k')}`,
+    )
     .replaceAll(/--at\b/g, '--to');
 
 /** `command` is set if the user must confirm. It is the equivalent command line with `--yes`. */
 async function undo(past: Past, database: string, options: UndoOptions, command: string | undefined): Promise<number> {
   const { tables, missing = false } = options;
-  const { differences, notes, refusal } = await restoring(past, () => past.preview(database, options));
+  const { differences, notes, refusal } = await past.preview(database, options);
   const shown = new Set<string>();
-  const show = (all: readonly string[]): void => {
-    for (const note of all) if (!shown.has(note)) console.log(`note: ${withFlags(note)}`);
-    for (const note of all) shown.add(note);
-  };
+  const show = (all: readonly string[]): void => showNotes(all, shown);
   console.log(`Undo ${database} to entry ${past.entry}:`);
   for (const difference of differences) console.log(`  ${differenceText(difference, missing)}`);
   if (refusal !== undefined) {
@@ -109,20 +135,62 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
     const changes = counted(await past.changesSince(database), 'later change');
     console.log(`${changes} to ${database} will be reverted.`);
   } else if (!missing && differences.some(({ added, changed }) => added + changed > 0)) {
-    console.log('To keep existing rows and restore only the deleted ones, add --missing.');
+    const hasDeleted = differences.some(({ removed }) => removed > 0);
+    if (hasDeleted) console.log('To keep existing rows and restore only the deleted ones, add --missing.');
+    else if (differences.some(({ added }) => added > 0))
+      console.log('To revert one commit and keep later writes, use --entry.');
   }
-  if (command !== undefined && !(await confirmed(`to confirm, run: ${command}`))) {
-    console.log(`Nothing was changed. To run this undo later: ${command}`);
-    return 1;
-  }
-  show(await past.undo(database, options));
+  if (!(await isConfirmed(command))) return 1;
+  show(await restoring(past, () => past.undo(database, options)));
   const except = shown.size > 0 ? ', except as noted' : '';
   if (missing) console.log(`Restored missing data in ${name} from entry ${past.entry}${except}.`);
   else console.log(`Restored ${name} to entry ${past.entry}${except}.`);
   return 0;
 }
 
-function differenceText({ table, type, state, added, removed, changed }: TableDifference, missing: boolean): string {
+/** Like `undo`, for one commit. */
+async function revert(
+  commit: PastEntry,
+  database: string,
+  options: RevertOptions,
+  command: string | undefined,
+): Promise<number> {
+  const { differences, notes, refusal } = await commit.preview(options);
+  const shown = new Set<string>();
+  console.log(`Revert entry ${commit.entry} of ${database}:`);
+  for (const difference of differences) console.log(`  ${differenceText(difference, false)}`);
+  if (refusal !== undefined) {
+    throw new DqliteError('CONFIGURATION', `${refusal.message}; nothing was changed`, { hint: refusal.hint });
+  }
+  if (differences.length === 0) console.log('  no rows are left to revert');
+  showNotes(notes, shown);
+  if (differences.every(({ added, removed, changed }) => added + removed + changed === 0)) {
+    if (differences.length > 0) console.log('No rows can be reverted; nothing was changed.');
+    return 0;
+  }
+  if (!(await isConfirmed(command))) return 1;
+  showNotes(await commit.revert(options), shown);
+  console.log(`Reverted entry ${commit.entry}${shown.size > 0 ? ', except as noted' : ''}.`);
+  return 0;
+}
+
+function showNotes(notes: readonly string[], shown: Set<string>): void {
+  for (const note of notes) {
+    // On a busy database, the rows of this warning differ between the preview and the undo.
+    const identity = / would refer to (.*? may have been reused)/.exec(note)?.[1] ?? note;
+    if (!shown.has(identity)) console.log(`note: ${withFlags(note)}`);
+    shown.add(identity);
+  }
+}
+
+async function isConfirmed(command: string | undefined): Promise<boolean> {
+  if (command === undefined || (await confirmed(`to confirm, run: ${command}`))) return true;
+  console.log(`Nothing was changed. To run this undo later: ${command}`);
+  return false;
+}
+
+function differenceText(difference: TableDifference, missing: boolean): string {
+  const { table, type, state, added, removed, changed, conflicts } = difference;
   if (type === 'pragma') return `${table} will be reset to its earlier value`;
   if (type === 'sequence') return `the AUTOINCREMENT counter of ${table} will be reset to its earlier value`;
   if (type !== undefined) {
@@ -141,7 +209,8 @@ function differenceText({ table, type, state, added, removed, changed }: TableDi
     ...(removed > 0 ? [`${counted(removed, 'deleted row')} will be restored`] : []),
     ...leftOut,
     ...(!missing && changed > 0 ? [`${counted(changed, 'changed row')} will be reverted`] : []),
-    ...(added > 0 ? [`${counted(added, 'newer row')} will be deleted`] : []),
+    ...(added > 0 ? [`${counted(added, conflicts === undefined ? 'newer row' : 'inserted row')} will be deleted`] : []),
+    ...(conflicts ? [`${counted(conflicts, 'conflict')} will be skipped`] : []),
   ];
   return `${table}: ${parts.join(', ')}`;
 }

@@ -40,10 +40,22 @@ export interface FeedTask {
   readonly last: number;
 }
 
+export interface RevertTask {
+  readonly database: string;
+  readonly kind: 'revert';
+  readonly isPreview: boolean;
+  readonly entry: number;
+  readonly tables: readonly string[] | undefined;
+  readonly merge: boolean;
+  readonly trustKeys: boolean;
+  readonly force: boolean;
+}
+
 /** A point-in-time operation on a database. */
 export type PastTask = { readonly database: string } & (
   | HistoryTask
   | RowsTask
+  | RevertTask
   | { readonly kind: 'read'; readonly sql: string }
   | { readonly kind: 'changes' }
   | {

@@ -23,7 +23,7 @@ const NOT_ADMINISTRATOR = 'a client without the right to administer the cluster 
 
 // oxlint-disable-next-line max-lines-per-function -- a list: one entry for each thing that clients need of the node
 export function gatewayNode(
-  { options, host, raft, engine, encryption, logger }: Parts,
+  { options, host, raft, log, engine, encryption, logger }: Parts,
   replica: Replica,
   joiner: Joiner | undefined,
   reporter: Reporter,
@@ -43,6 +43,14 @@ export function gatewayNode(
     leader: () => (findServer(raft.configuration, raft.id)?.role === 'voter' ? raft.leader : undefined),
     configuration: () => raft.committedConfiguration,
     commitIndex: () => raft.commitIndex,
+    readLog: ({ index, term }, last, maxBytes) => {
+      if (index < log.firstIndex - 1 || raft.log.termAt(index) !== term) return undefined;
+      // Until this node's write has finished, its disk can have entries of another term in place of committed ones.
+      return log.readEntries(index + 1, Math.min(last, log.lastIndex), maxBytes).then(entries => {
+        const end = entries.findIndex((entry, i) => entry.term !== raft.log.termAt(index + 1 + i));
+        return end === -1 ? entries : entries.slice(0, end);
+      });
+    },
     appliedIndex: () => replica.appliedIndex,
     whenApplied: listener => replica.whenApplied(listener),
     getsData: id => getsData(raft, id),

@@ -4,16 +4,21 @@ import {
   entryRows,
   historyOf,
   openStep,
+  previewRevert,
+  revert,
   spoolOf,
   type EntryRow,
   type HistoryEntry,
   type HistoryFilter,
   type OpenedStep,
+  type RevertOptions,
+  type UndoPreview,
+  type UndoTarget,
 } from '../admin/index.ts';
 import type { SpoolOptions } from '../archive/index.ts';
 import { nodeHost, temporaryDirectory } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
-import { currentArchiveOf, momentOf, type PastOptions } from './locate.ts';
+import { currentArchiveOf, momentOf, undoTarget, type PastOptions } from './locate.ts';
 
 export interface HistoryOptions extends HistoryFilter {
   /** The oldest entry to list: a time, a log index, or any string that `--at` accepts. Default: the oldest one. */
@@ -48,8 +53,10 @@ export async function openEntry(options: Omit<PastOptions, 'at'>, database: stri
   if (!Number.isSafeInteger(entry) || entry < 1) {
     throw new DqliteError('USAGE', `"entry" must be a log entry number, not ${String(entry)}`);
   }
-  const { archive } = await currentArchiveOf({ ...options, at: entry });
-  return new PastEntry(await openStep({ archive, database, spool: spoolFor(options) }, entry));
+  const { access, archive } = await currentArchiveOf({ ...options, at: entry });
+  const spool = spoolFor(options);
+  const opened = await openStep({ archive, database, spool }, entry);
+  return new PastEntry(opened, () => undoTarget(access, { archive, point: opened.point, spool }, database));
 }
 
 export const spoolFor = ({ scratch }: PastOptions): SpoolOptions =>
@@ -62,17 +69,32 @@ export class PastEntry implements AsyncDisposable {
   /** The commit time, in milliseconds since the Unix epoch. */
   readonly timeMs: number;
   readonly #opened: OpenedStep;
+  readonly #target: () => UndoTarget;
 
   /** Use `openEntry`. @internal */
-  constructor(opened: OpenedStep) {
+  constructor(opened: OpenedStep, target: () => UndoTarget) {
     this.entry = opened.step.entry;
     this.timeMs = opened.step.timeMs;
     this.#opened = opened;
+    this.#target = target;
   }
 
   /** Yields the changed rows with their values before and after the commit. Rows of virtual tables are left out. */
   rows({ tables }: { readonly tables?: readonly string[] | undefined } = {}): AsyncGenerator<EntryRow> {
     return entryRows(this.#opened.step, tables);
+  }
+
+  /** Reports what `revert` would change, which rows are conflicts, and whether it would fail. Takes no write lock. */
+  async preview(options: RevertOptions = {}): Promise<UndoPreview> {
+    return previewRevert(this.#opened.step, this.#target(), options);
+  }
+
+  /**
+   * Reverts the rows of this commit in the running cluster, in one transaction (docs/operations/undo.md). A row that was
+   * changed since, or whose reversal would violate a constraint, stays as it is. Resolves with notes that name such rows.
+   */
+  async revert(options: RevertOptions = {}): Promise<readonly string[]> {
+    return revert(this.#opened.step, this.#target(), options);
   }
 
   close(): Promise<void> {

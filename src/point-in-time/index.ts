@@ -12,6 +12,7 @@ export type {
   EntryRow,
   HistoryEntry,
   HistoryFilter,
+  RevertOptions,
   TableCounts,
   SavedDatabase,
   TableDifference,

@@ -1,7 +1,14 @@
 /** Finds the archive of a cluster, and waits until it has a restore point. */
 
-import { openArchive } from '../admin/index.ts';
-import type { Archive, Moment, PlaceOptions } from '../archive/index.ts';
+import { openArchive, type UndoTarget } from '../admin/index.ts';
+import {
+  effectOf,
+  type Archive,
+  type Moment,
+  type PlaceOptions,
+  type RestorePoint,
+  type SpoolOptions,
+} from '../archive/index.ts';
 import { clusterStatus, type ClusterStatus } from '../cluster/index.ts';
 import {
   archiveSecrets,
@@ -41,6 +48,8 @@ export interface PastOptions extends Protection {
 export interface Access {
   readonly host: Host;
   readonly servers: readonly string[];
+  /** The id under which the running cluster archives, if it has reported one. */
+  readonly cluster?: string | undefined;
 }
 
 /** Entries are normally archived within a second. After this long, the archive is reported as lagging. */
@@ -66,7 +75,7 @@ export async function archiveOf(options: PastOptions): Promise<{ access: Access 
     restoredFrom: options.cluster === undefined ? status?.archive?.restoredFrom : undefined,
     secrets: text === undefined ? [] : archiveSecrets(text, secretFile ?? 'the secret'),
   });
-  return { access, archive: opened };
+  return { access: access && { ...access, cluster: status?.cluster ?? status?.archive?.cluster }, archive: opened };
 }
 
 export function momentOf({ at }: PastOptions, name = 'at'): Moment {
@@ -121,4 +130,18 @@ export function currentArchiveOf(options: PastOptions): ReturnType<typeof archiv
 export function runningCluster(access: Access | undefined): Access {
   if (access !== undefined) return access;
   throw new DqliteError('USAGE', 'this operation requires a running cluster: specify its servers');
+}
+
+/** Returns a database of the running cluster, and the way from a restore point to its live state. */
+export function undoTarget(
+  access: Access | undefined,
+  { archive, point, spool }: { readonly archive: Archive; readonly point: RestorePoint; readonly spool: SpoolOptions },
+  database: string,
+): UndoTarget {
+  const { host, servers, cluster } = runningCluster(access);
+  const laterLog: UndoTarget['laterLog'] = async () => {
+    const log = cluster === archive.cluster ? await archive.laterLog(point, database) : undefined;
+    return log && { commands: effectOf(log), end: { cluster: archive.cluster, index: log.last, term: log.term } };
+  };
+  return { host, servers, database, spool, laterLog };
 }

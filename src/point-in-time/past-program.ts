@@ -2,7 +2,14 @@
 
 import { RemoteKeys, type KeysMessage, type ThreadMain } from '../host/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
-import { momentText, type FromPast, type PastMoment, type PastTask, type ToPast } from '../lib/past-question.ts';
+import {
+  momentText,
+  type FromPast,
+  type PastMoment,
+  type PastTask,
+  type RevertTask,
+  type ToPast,
+} from '../lib/past-question.ts';
 import { firstRows } from '../admin/index.ts';
 import { FeedReplays } from './feed-replays.ts';
 import { historyPage, rowsPage } from './history-pages.ts';
@@ -38,6 +45,7 @@ export const main: ThreadMain = (port, { clock }) => {
     if (task.kind === 'changes') return JSON.stringify(await latestChanges(options, database));
     if (task.kind === 'history') return inTurn(() => historyPage(options, task));
     if (task.kind === 'rows') return inTurn(() => withEntry(options, task, entry => rowsPage(entry, task)));
+    if (task.kind === 'revert') return inTurn(() => withEntry(options, task, entry => reverted(entry, task)));
     opened ??= openPast({ ...options, onProgress });
     const past = await opened;
     restored = momentText(past.at);
@@ -81,6 +89,13 @@ async function withEntry(
 ): Promise<string> {
   const opened = await openEntry(options, database, entry);
   return use(opened).finally(() => opened.close());
+}
+
+async function reverted(opened: PastEntry, task: RevertTask): Promise<string> {
+  const { entry } = opened;
+  if (!task.isPreview) return JSON.stringify({ entry, notes: await opened.revert(task) });
+  const { differences, notes, refusal } = await opened.preview(task);
+  return JSON.stringify({ entry, tables: differences, ...(notes.length > 0 && { notes }), refusal });
 }
 
 async function latestChanges(options: PastOptions, database: string): Promise<object[]> {

@@ -32,6 +32,7 @@ import {
   type TableDifference,
   type UndoOptions,
   type UndoPreview,
+  type UndoTarget,
 } from '../admin/index.ts';
 import {
   archiveOf,
@@ -39,6 +40,7 @@ import {
   currentArchiveOf,
   momentOf,
   runningCluster,
+  undoTarget,
   type Access,
   type PastOptions,
 } from './locate.ts';
@@ -48,8 +50,6 @@ import { PastServer } from './past-server.ts';
 export type PastClientOptions = Omit<ConnectOptions, 'servers' | 'database' | 'dial' | keyof Protection>;
 
 const RESTORED_ID = 1n;
-/** Fetching this much of a database costs less than finding out which pages an undo needs. */
-const SMALL_DATABASE_BYTES = 32 * 1024 * 1024;
 
 /**
  * Opens a restore point without affecting the cluster. Pages are read from the archive when they are needed, so the
@@ -113,8 +113,8 @@ export class Past implements AsyncDisposable {
   readonly #server: PastServer;
   readonly #access: Access | undefined;
   readonly #archive: Archive;
-  /** The database of the last undo, preview or fork, and the options of its previews. */
-  #last: { readonly source: RestoredSource; readonly previews: Set<string>; users: number } | undefined = undefined;
+  /** The database of the last undo, preview or fork. */
+  #last: { readonly source: RestoredSource; users: number } | undefined = undefined;
 
   /** Use `openPast`. @internal */
   constructor(restored: Restored, at: number | Date, server: PastServer, access: Access | undefined, archive: Archive) {
@@ -148,13 +148,8 @@ export class Past implements AsyncDisposable {
 
   /** Reports what `undo` would change, what would still differ, and whether it would fail. Takes no write lock. */
   async preview(database: string, options: UndoOptions = {}): Promise<UndoPreview> {
-    const target = { ...runningCluster(this.#access), database };
-    return this.#withSource(database, async (restored, previews) => {
-      if (options.tables === undefined) await restored.fill(this.onProgress);
-      const preview = await withOpened(restored, source => previewUndo(source, target, options));
-      previews.add(JSON.stringify(options.tables));
-      return preview;
-    });
+    const target = this.#target(database);
+    return this.#withSource(database, restored => withOpened(restored, source => previewUndo(source, target, options)));
   }
 
   /** Returns the `differences` of `preview`. */
@@ -178,14 +173,10 @@ export class Past implements AsyncDisposable {
    * inconsistent, it changes nothing and rejects with DqliteError CONFIGURATION.
    */
   async undo(database: string, options: UndoOptions = {}): Promise<readonly string[]> {
-    const target = { ...runningCluster(this.#access), database };
-    return this.#withSource(database, async (restored, previews) => {
-      // Fetch the pages first, so that writers do not wait for the archive while the undo holds the lock.
-      if (options.tables === undefined || (await restored.size()) <= SMALL_DATABASE_BYTES)
-        await restored.fill(this.onProgress);
-      // If the preview fails, the undo reports the same error with its outcome.
-      else if (!previews.has(JSON.stringify(options.tables)))
-        await withOpened(restored, source => previewUndo(source, target, options)).catch(() => {});
+    const target = this.#target(database);
+    return this.#withSource(database, async restored => {
+      // A whole database is uploaded.
+      if (options.tables === undefined) await restored.fill(this.onProgress);
       return withOpened(restored, source => undo(source, target, options));
     });
   }
@@ -240,21 +231,23 @@ export class Past implements AsyncDisposable {
     return this.close();
   }
 
+  #target(database: string): UndoTarget {
+    const { point, pages } = this.#restored;
+    return undoTarget(this.#access, { archive: this.#archive, point, spool: pages.spool }, database);
+  }
+
   /** Keeps the fetched pages of the last database, because an undo usually follows its preview. */
-  async #withSource<T>(
-    database: string,
-    use: (source: RestoredSource, previews: Set<string>) => Promise<T>,
-  ): Promise<T> {
+  async #withSource<T>(database: string, use: (source: RestoredSource) => Promise<T>): Promise<T> {
     const { pages } = this.#restored;
     const key = keyOf(pages, database);
     if (this.#last?.source.key !== key) {
       if (this.#last?.users === 0) this.#last.source.close();
-      this.#last = { source: new RestoredSource(pages, key), previews: new Set(), users: 0 };
+      this.#last = { source: new RestoredSource(pages, key), users: 0 };
     }
     const current = this.#last;
     current.users++;
     try {
-      return await use(current.source, current.previews);
+      return await use(current.source);
     } finally {
       if (--current.users === 0 && current !== this.#last) current.source.close();
     }

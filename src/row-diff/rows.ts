@@ -27,7 +27,8 @@ export interface KeyedChange extends RowChange {
   readonly key: readonly Value[];
 }
 
-function fieldsOf({ table, rowid, record }: Row): Field[] {
+/** Like `valuesOf`, with text as its stored bytes. */
+export function fieldsOf({ table, rowid, record }: Row): Field[] {
   const fields = decodeRecord(record)!;
   return table.columns.map(({ field, missing, affinity }) => {
     if (field === undefined) return rowid!;
@@ -56,7 +57,7 @@ function isSameField(a: Field, b: Field): boolean {
   return a instanceof Uint8Array ? b instanceof Uint8Array && isSameBytes(a, b) : a === b;
 }
 
-function hasSameValues(a: Row, b: Row): boolean {
+export function hasSameValues(a: Row, b: Row): boolean {
   const [these, those] = [fieldsOf(a), fieldsOf(b)];
   return these.length === those.length && these.every((field, i) => isSameField(field, those[i]!));
 }

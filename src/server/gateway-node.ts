@@ -5,7 +5,7 @@ import type { Feeds } from '../feed/index.ts';
 import type { Clock, Connection } from '../host/types.ts';
 import type { Writer } from '../lib/bytes.ts';
 import type { Request, Response } from '../protocol/client/index.ts';
-import type { Change, Configuration, RaftErrorCode, ServerId } from '../raft/index.ts';
+import type { Change, Configuration, Entry, RaftErrorCode, ServerId } from '../raft/index.ts';
 import type { DumpedDatabase } from './dump.ts';
 import type { Leases } from './leases.ts';
 import type { Successor } from './stream.ts';
@@ -53,6 +53,8 @@ export interface GatewayNode {
   configuration(): Configuration;
   /** The last committed entry that this node knows of. */
   commitIndex(): number;
+  /** Reads stored entries after the given one, up to `last`. Returns undefined if the log does not continue that entry. */
+  readLog?(after: { index: number; term: number }, last: number, maxBytes: number): Promise<Entry[]> | undefined;
   /** The last entry that this node has applied. */
   appliedIndex(): number;
   /** Calls `listener` whenever entries were applied, until the returned function is called. */

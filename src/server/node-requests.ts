@@ -9,6 +9,7 @@ import { DQLITE_PARSE, SQLITE_ERROR, SQLITE_MISUSE, SQLITE_PROTOCOL } from '../l
 import { clientRole, type Request } from '../protocol/client/index.ts';
 import type { RaftErrorCode } from '../raft/index.ts';
 import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
+import { answerLog } from './log-request.ts';
 import { membershipFailure } from './membership.ts';
 import { answerRights } from './rights-requests.ts';
 
@@ -27,6 +28,7 @@ type NodeRequestKind =
   | 'found'
   | 'report'
   | 'databases'
+  | 'log'
   | 'prove'
   | 'readIndex'
   | 'lease'
@@ -131,6 +133,8 @@ function answer(
       return respond({ kind: 'report', json: node.report() });
     case 'databases':
       return node.engine.whenReady(() => answerDatabases(node, requester, respond));
+    case 'log':
+      return node.engine.whenReady(() => answerLog(request, node, requester, respond));
     case 'prove':
       return node.prove((json, error) => {
         if (json === undefined) respond({ code: SQLITE_ERROR, message: error });

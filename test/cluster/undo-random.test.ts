@@ -149,6 +149,7 @@ async function run(cluster: TestCluster, seed: number): Promise<'refused' | 'res
   const ballast = random.below(2) === 0 ? ['CREATE TABLE ballast (b)', BALLAST, BALLAST] : [];
   const setup = schema.setup.filter(sql => sql !== '').join(';\n');
   const scene = await UndoScene.play(cluster, [`BEGIN; ${setup}; COMMIT`, ...ballast].join(';\n'));
+  if (seed % 4 === 0) scene.laterLog = undefined;
   const accidents = Array.from({ length: 1 + random.below(8) }, () => schema.accident());
   const then = await stateOf(scene, schema);
   const options = optionsFor(random, schema, then, accidents);
@@ -190,6 +191,81 @@ test('undo after random accidents restores, names what it does not restore, or c
   for (let seed = first; seed < first + RUNS; seed++) counts[await run(cluster, seed)]++;
   t.diagnostic(JSON.stringify(counts));
   assert.ok(counts.restored > counts.refused, `undo refuses too often: ${JSON.stringify(counts)}`);
+});
+
+/** Rows are told apart by their tags. Returns what the revert has done. */
+async function runRevert(cluster: TestCluster, seed: number): Promise<'refused' | 'reverted' | 'conflicts'> {
+  const random = new SeededRandom(seed);
+  const schema = new RandomSchema(random);
+  const setup = schema.setup.filter(sql => sql !== '').join(';\n');
+  const scene = await UndoScene.play(cluster, `BEGIN; ${setup}; COMMIT`);
+  if (seed % 4 === 0) scene.laterLog = undefined;
+  const write = (): string => {
+    const sql = schema.accident();
+    return /^(?:DELETE FROM|UPDATE|INSERT INTO) (?:t\d|doc|box) /.test(sql) ? sql : write();
+  };
+  const [entry, later] = [1 + random.below(4), random.below(5)].map(length => Array.from({ length }, write));
+  let notes: string[] = [];
+  try {
+    const before = await stateOf(scene, schema);
+    for (const sql of entry!) await scene.db.exec(sql).catch(() => {});
+    await scene.endEntry();
+    const written = await stateOf(scene, schema);
+    for (const sql of later!) await scene.db.exec(sql).catch(() => {});
+    const live = await stateOf(scene, schema);
+    const { differences, refusal } = await scene.previewRevert();
+    if (refusal !== undefined) {
+      await assert.rejects(scene.revert(), { code: 'CONFIGURATION' });
+      assert.deepEqual(await stateOf(scene, schema), live, 'a refusal changes nothing');
+      return 'refused';
+    }
+    notes = await scene.revert();
+    const after = await stateOf(scene, schema);
+    // The documented limit: a row that the entry replaced by one with nearly the same values counts as updated.
+    const hasTwin = schema.tables.some(({ name }) => {
+      const untagged = (row: string): string => row.replace(/\|r\d+/, '');
+      return without(written.rows[name]!, before.rows[name]!).some(row =>
+        before.rows[name]!.map(untagged).includes(untagged(row)),
+      );
+    });
+    const faults = without(after.faults, live.faults);
+    assert.deepEqual(
+      faults.filter(fault => !hasTwin || !fault.startsWith('adopted')),
+      [],
+    );
+    const hasConflicts = differences.some(({ conflicts }) => conflicts! > 0);
+    if (later!.length === 0) assert.deepEqual([after.rows, hasConflicts], [before.rows, false]);
+    for (const { name } of schema.tables) {
+      const states = [before, written, live, after].map(
+        ({ rows }) => new Map(rows[name]!.map(row => [row.split('|')[1], row])),
+      );
+      let left = 0;
+      for (const tag of new Set(states.flatMap(state => [...state.keys()]))) {
+        const [a, b, c, d] = states.map(state => state.get(tag));
+        if (a === b || b !== c) assert.equal(d, c, `${name} ${tag} keeps its later state`);
+        else if (d !== a) left += (assert.equal(d, c, `${name} ${tag} is reverted or unchanged`), 1);
+      }
+      const isNoted = notes.some(note => note.startsWith(`${name}: some rows are not reverted`));
+      assert.ok(left === 0 || isNoted, `${name} has rows that are not reverted, and no note says so`);
+    }
+    await scene.revert();
+    assert.deepEqual(await stateOf(scene, schema), after, 'a second revert changes nothing');
+    return hasConflicts ? 'conflicts' : 'reverted';
+  } catch (error) {
+    const story = [`seed ${seed}`, setup, '-- entry', ...entry!, '-- later', ...later!, ...notes].join('\n');
+    throw new Error(`${messageOf(error)}\n${story}`, { cause: error });
+  } finally {
+    await scene.close();
+  }
+}
+
+test('reverting an entry keeps later writes, constraints and search indexes, and names what it leaves', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const counts = { refused: 0, reverted: 0, conflicts: 0 };
+  const first = freshSeed();
+  for (let seed = first; seed < first + RUNS / 3; seed++) counts[await runRevert(cluster, seed)]++;
+  t.diagnostic(JSON.stringify(counts));
+  assert.ok(counts.reverted > counts.refused, `too little is reverted: ${JSON.stringify(counts)}`);
 });
 
 /** For each row, keyed like `t0 5`: when it was inserted, its name, and its parents. */

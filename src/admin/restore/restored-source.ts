@@ -20,14 +20,9 @@ export class RestoredSource {
     this.#cache = new PageCache(pages);
   }
 
-  /** Returns the size in bytes. */
-  async size(): Promise<number> {
-    return (await this.#cache.open([this.key]))[0]! * PAGE_SIZE;
-  }
-
   /** Fetches all pages. Without this, a `SourceDatabase` can be read only within its method `fetching`. */
   async fill(onProgress?: (share: number) => void): Promise<void> {
-    await this.size();
+    await this.#cache.open([this.key]);
     await this.#cache.fill(this.key, onProgress);
   }
 

@@ -1,16 +1,13 @@
-/**
- * Streams a database from a running server to a plain SQLite file. Merges the two files that DUMP sends: the main file
- * and its write-ahead log.
- */
+/** Streams a database from a running server to a plain SQLite file. */
 
 import type { File, Timer } from '../../host/index.ts';
 import { absentDatabase, Dump, LeaderAccess } from '../../client/internal.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { DQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
-import { checkOutput, createOutput, WRITE_BYTES } from '../output-file.ts';
+import { checkOutput, createOutput } from '../output-file.ts';
+import { dumpedPages } from './dumped-pages.ts';
 import type { DatabaseAddress } from './server.ts';
-import { inMemory, readWal } from './wal-overlay.ts';
 
 export interface ExportOptions extends DatabaseAddress {
   readonly path: string;
@@ -61,45 +58,14 @@ export async function exportDatabase({ host, servers, database, path, ...options
 
 /** Writes a database as it arrives. Returns its page count, or 0 if it does not exist (C dqlite 1.11). */
 async function write(dump: Dump, file: File, onProgress: ExportOptions['onProgress']): Promise<number> {
-  const mainSize = (await dump.nextFile())?.size ?? 0;
   let first: Uint8Array | undefined;
-  for (let offset = 0; offset < mainSize;) {
-    const pieces = await piecesOf(dump, Math.min(WRITE_BYTES, mainSize - offset));
-    first ??= Buffer.concat(pieces).subarray(0, PAGE_SIZE);
-    await file.write(pieces, offset);
-    for (const piece of pieces) offset += piece.length;
-    onProgress(offset, mainSize);
-  }
-  // Only C dqlite 1.11 sends a non-empty WAL. It is small, because the server checkpoints regularly.
-  const log = Buffer.concat(await piecesOf(dump, (await dump.nextFile())?.size ?? 0));
-  const overlay = log.length === 0 ? undefined : readWal(inMemory(log));
-  const pageCount = overlay?.pageCount ?? mainSize / PAGE_SIZE;
-  if (!Number.isInteger(mainSize / PAGE_SIZE) || (overlay !== undefined && overlay.pageSize !== PAGE_SIZE)) {
-    throw new DqliteError('PROTOCOL', `the server sent an invalid database file of ${mainSize} bytes`);
-  }
+  const pageCount = await dumpedPages(dump, async (page, bytes, mainSize) => {
+    if (page === 1) first = bytes.slice(0, PAGE_SIZE);
+    await file.write([bytes], (page - 1) * PAGE_SIZE);
+    if (mainSize !== undefined) onProgress((page - 1) * PAGE_SIZE + bytes.length, mainSize);
+  });
   if (pageCount === 0) return 0;
-  for (let page = 1; page <= pageCount; page++) {
-    const place = overlay?.pages.get(page);
-    if (place === undefined) {
-      if (page * PAGE_SIZE <= mainSize) continue;
-      throw new DqliteError('PROTOCOL', `page ${page} is missing from the server's response`);
-    }
-    const content = log.subarray(place, place + PAGE_SIZE);
-    if (page === 1) first = content;
-    else await file.write([content], (page - 1) * PAGE_SIZE);
-  }
   await file.write([plainFirstPage(first!, pageCount)], 0);
   await file.truncate(pageCount * PAGE_SIZE);
   return pageCount;
-}
-
-/** Returns the next `size` bytes, in the chunks in which they arrived. */
-async function piecesOf(dump: Dump, size: number): Promise<Uint8Array[]> {
-  const pieces: Uint8Array[] = [];
-  for (let left = size; left > 0;) {
-    const piece = await dump.read(left);
-    pieces.push(piece);
-    left -= piece.length;
-  }
-  return pieces;
 }

@@ -11,6 +11,23 @@ import {
 } from '../../client/internal.ts';
 import type { Value } from '../../client/index.ts';
 import type { Host } from '../../host/index.ts';
+import { encodeUtf8, Reader } from '../../lib/bytes.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { decodeCommand, type FramesCommand } from '../../protocol/disk/index.ts';
+
+/** An entry in the log of a cluster. */
+export interface LogPosition {
+  readonly cluster: string;
+  readonly index: number;
+  readonly term: number;
+}
+
+interface LogPiece {
+  readonly commands: readonly FramesCommand[];
+  readonly end: LogPosition;
+  /** The leader's commit index. */
+  readonly committed: number;
+}
 
 /** A database of a running cluster. */
 export interface DatabaseAddress {
@@ -43,6 +60,26 @@ export class Server {
   async rows(sql: string): Promise<Value[][]> {
     const { rows } = await this.#session.execute({ plan: this.#plans.of(sql), parameters: [] }, STORED);
     return rows as Value[][];
+  }
+
+  /** Whether `readLog` may be called. C dqlite 1.11.1 never responds to a request that it does not know. */
+  get hasLog(): boolean {
+    return this.#session.hasReceipts;
+  }
+
+  /** Reads the next committed commands of a database. Returns undefined if the server cannot or may not send them. */
+  async readLog(database: string, after: LogPosition): Promise<LogPiece | undefined> {
+    const request = { kind: 'log', ...after, name: encodeUtf8(database) } as const;
+    const answer = await this.#session.connection.call(request).catch((error: unknown) => {
+      if (!(error instanceof DqliteError) || error.sqliteCode === undefined) throw error;
+    });
+    if (answer?.kind !== 'log') return undefined;
+    const commands: FramesCommand[] = [];
+    for (const reader = new Reader(answer.commands); reader.remaining > 0;) {
+      const command = decodeCommand(reader.slice(reader.safeUint64('size'), 'command'));
+      if (command.kind === 'frames') commands.push(command);
+    }
+    return { commands, end: { ...after, index: answer.index, term: answer.term }, committed: answer.committed };
   }
 
   /** Releases free pages for use by other databases. Skipped on C dqlite, where VACUUM can break old versions. */

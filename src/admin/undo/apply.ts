@@ -8,11 +8,12 @@ import { isUnchanged } from './comparison.ts';
 import { hasInternalTable } from './counters.ts';
 import { clearIndex, fillFromContent, isSameIndex } from './fts5.ts';
 import type { Plan } from './plan.ts';
+import { RowIds } from './row-ids.ts';
 import type { Schema, SchemaObject, Table, Trigger } from './schema.ts';
 import { SchemaCheck } from './schema-check.ts';
 import { tablesRead, TriggerReplay } from './trigger-replay.ts';
 import { isFilledByTriggers, type IndexStep } from './virtual-tables.ts';
-import { removeRows, writeRows } from './write-rows.ts';
+import { removeRows, writeRows, type Written } from './write-rows.ts';
 
 export interface ApplyOptions {
   readonly missing: boolean;
@@ -51,20 +52,20 @@ export async function applyPlan(server: Server, plan: Plan, options: ApplyOption
   for (const { owner, sql } of triggers) if (result.table(owner) === undefined) await server.exec(sql);
   for (const [replay, source] of replays) {
     const hasGap = result.feeders(replay.index).some(trigger => trigger.owner === source && created.has(trigger));
-    await replay[hasGap && replay.index.kind === 'stored' ? 'resync' : 'run'](written.get(source) ?? []);
+    await replay[hasGap && replay.index.kind === 'stored' ? 'resync' : 'run'](written.get(source) ?? new RowIds());
   }
   for (const step of plan.indexes) {
     if (step.method === 'rebuild') await rebuild(server, plan, step);
-    else if (step.method === 'copy' && !step.isExact) await catchUp(server, plan, step.table);
+    else if (step.method === 'copy' && !step.isExact) await catchUp(server, plan, step.table, written);
   }
   for (const { owner, sql } of triggers) if (result.table(owner) !== undefined) await server.exec(sql);
   await check.after(plan);
 }
 
-async function tablesWithWrites({ copied, completed, comparison, missingRows }: Plan): Promise<string[]> {
+async function tablesWithWrites({ copied, completed, reverted, comparison, missingRows }: Plan): Promise<string[]> {
   const names = completed.filter(table => missingRows.restorable(table).length > 0).map(({ owner }) => owner);
   for (const { owner } of copied) if (!isUnchanged(await comparison.changes(owner))) names.push(owner);
-  return names;
+  return [...names, ...reverted.map(({ table }) => table.owner)];
 }
 
 /** Runs before the rows are written, to keep each statement short and let unique indexes reject conflicting rows. */
@@ -106,7 +107,11 @@ async function writeStatistics(server: Server, { comparison: { past, present }, 
   }
 }
 
-function replaysOf(server: Server, { comparison, scope: { result } }: Plan, index: Table): [TriggerReplay, string][] {
+function replaysOf(
+  server: Server,
+  { comparison, reverted, scope: { result } }: Plan,
+  index: Table,
+): [TriggerReplay, string][] {
   const feeders = result.feeders(index);
   // Without a foreign key, the parent is the table whose trigger creates index entries from its own rows.
   const createsEntries = (trigger: Trigger): boolean =>
@@ -116,7 +121,9 @@ function replaysOf(server: Server, { comparison, scope: { result } }: Plan, inde
   const owners = [...feeders.filter(createsEntries), ...feeders].map(({ owner }) => owner);
   const sources = parentsFirst(result, owners);
   const { reader } = comparison.present;
-  return sources.map(name => [new TriggerReplay(server, reader, result, index, result.table(name)!), name]);
+  const tableOf = (name: string): Table =>
+    reverted.find(({ table }) => table.owner === name)?.table ?? result.table(name)!;
+  return sources.map(name => [new TriggerReplay(server, reader, result, index, tableOf(name)), name]);
 }
 
 /** The triggers of a child table may extend the index entry of its parent row, which must exist by then. */
@@ -135,21 +142,27 @@ async function prepareReplays(server: Server, plan: Plan): Promise<[TriggerRepla
   const { reader, schema } = comparison.present;
   const replays = indexes.flatMap(({ table, method }) => (method === 'replay' ? replaysOf(server, plan, table) : []));
   for (const [replay, source] of replays) {
+    const reversal = plan.reverted.find(({ table }) => table.owner === source);
+    if (reversal !== undefined) await replay.remember(reader, reversal.table, reversal.removed);
     if (!copied.some(({ owner }) => owner === source)) continue;
     const { inserted, updated } = await comparison.changes(source);
-    await replay.remember(reader, schema.table(source), [...inserted, ...updated]);
+    await replay.remember(reader, schema.table(source), RowIds.of(inserted, updated));
   }
   return replays;
 }
 
 /** After an index was copied from the restore point, reindexes the source rows that have changed since then. */
-async function catchUp(server: Server, plan: Plan, index: Table): Promise<void> {
-  const { past } = plan.comparison;
-  const comparison = plan.comparison.renewed(plan.scope.result);
+async function catchUp(server: Server, plan: Plan, index: Table, written: Written): Promise<void> {
+  const { comparison, scope } = plan;
+  const { past } = comparison;
   for (const [replay, source] of replaysOf(server, plan, index)) {
-    const { inserted, deleted, updated } = await comparison.changes(source);
-    await replay.remember(past.reader, past.schema.table(source), [...deleted, ...updated]);
-    await replay.run([...inserted, ...updated]);
+    const { inserted, deleted, updated } = await comparison.changesAfter(
+      scope.result,
+      source,
+      written.get(source) ?? [],
+    );
+    await replay.remember(past.reader, past.schema.table(source), RowIds.of(deleted, updated));
+    await replay.run(RowIds.of(inserted, updated));
   }
 }
 

@@ -4,6 +4,7 @@ import { quoteName } from '../../lib/sql/quote.ts';
 import { isUnchanged } from './comparison.ts';
 import type { Plan } from './plan.ts';
 import { countOf } from './reader.ts';
+import type { Reversal } from './reversal.ts';
 import { hasRows, type SchemaObject, type Table } from './schema.ts';
 
 export interface TableDifference {
@@ -26,6 +27,8 @@ export interface TableDifference {
   readonly added: number;
   readonly removed: number;
   readonly changed: number;
+  /** Only when one entry is reverted: the number of its rows that stay as they are. The other numbers exclude them. */
+  readonly conflicts?: number;
 }
 
 const NO_ROWS = { added: 0, removed: 0, changed: 0 };
@@ -33,7 +36,9 @@ const NO_ROWS = { added: 0, removed: 0, changed: 0 };
 export async function differencesOf(plan: Plan): Promise<TableDifference[]> {
   const { scope, comparison, indexes, sequences, pragmas } = plan;
   const { past, present } = comparison;
-  const found: TableDifference[] = [];
+  const found = plan.reversals
+    .map(differenceOf)
+    .filter(one => one.added + one.removed + one.changed + one.conflicts! > 0);
   const rowsOf = async ({ reader }: typeof past, object: SchemaObject | undefined): Promise<number> =>
     object?.type === 'table' && hasRows(object) ? countOf(reader, quoteName(object.name)) : 0;
   const typeOf = (object: SchemaObject): Pick<TableDifference, 'type'> => {
@@ -80,6 +85,13 @@ export async function differencesOf(plan: Plan): Promise<TableDifference[]> {
   }
   for (const name of pragmas.keys()) changed(name, 'pragma');
   return found;
+}
+
+function differenceOf({ table, inserted, deleted, updated, conflicts }: Reversal): TableDifference {
+  return {
+    ...{ table: table.name, state: 'same', added: inserted.length, removed: deleted.length, changed: updated.length },
+    conflicts: [...conflicts.values()].reduce((sum, { length }) => sum + length, 0),
+  };
 }
 
 async function rowDifference(plan: Plan, table: Table): Promise<TableDifference[]> {

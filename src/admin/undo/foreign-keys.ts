@@ -4,6 +4,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { counted } from '../../lib/counted.ts';
 import { isUnchanged, type Comparison, type Side } from './comparison.ts';
 import { References, unprovenParents, type BrokenReference } from './references.ts';
+import { RowIds } from './row-ids.ts';
 import { allIds, batches, idOf, lookUp, nameRows } from './rows.ts';
 import type { ForeignKey, Table } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
@@ -12,6 +13,14 @@ export interface Findings {
   readonly notes: string[];
   /** Problems that block the undo unless `force` is set. */
   readonly objections: DqliteError[];
+}
+
+interface Warning {
+  readonly side: Side;
+  readonly child: Table;
+  readonly broken: readonly BrokenReference[];
+  /** Describes their parents. */
+  readonly what: string;
 }
 
 /** Checks the references to and from tables that are restored exactly. */
@@ -23,6 +32,9 @@ export async function checkReferences(
 ): Promise<void> {
   const object = (message: string, hint: string): number =>
     objections.push(new DqliteError('CONFIGURATION', message, { hint }));
+  const warnings = new Map<string, Warning[]>();
+  const warn = (parent: string, warning: Warning): unknown =>
+    warnings.set(parent, [...(warnings.get(parent) ?? []), warning]);
   for (const state of ['past', 'present'] as const) {
     // Restored children are checked against current parents, and current children against restored parents.
     const isChildRestored = state === 'past';
@@ -40,30 +52,33 @@ export async function checkReferences(
 
         const dangling = broken.filter(({ parentIs, isNew }) => parentIs === 'absent' && (isNew || !isChildRestored));
         if (dangling.length > 0) {
-          const message = await describe(side, child, dangling, `rows missing from ${parent}`);
+          const message = await describe([{ side, child, broken: dangling, what: `rows missing from ${parent}` }]);
           object(message, `${way}. The "force" option skips this check`);
         }
 
         if (trustKeys) continue;
         const unproven = broken.filter(({ parentIs, isNew }) => parentIs === 'unproven' && isNew);
-        if (unproven.length > 0) notes.push(await describe(side, child, unproven, unprovenParents(parent)));
+        if (unproven.length > 0) warn(parent, { side, child, broken: unproven, what: unprovenParents(parent) });
 
         const moved = broken.filter(({ parentIs }) => parentIs === 'different');
         if (moved.length === 0) continue;
-        const message = await describe(
+        const warning = {
           side,
           child,
-          moved,
-          `changed rows of ${parent}, whose keys may have been reused`,
-        );
+          broken: moved,
+          what: `changed rows of ${parent}, whose keys may have been reused`,
+        };
         const isLikely = isChildRestored
           ? moved.some(({ isNew }) => isNew)
           : await hasLostAllChildren(comparison, references, moved);
-        if (isLikely) object(message, `${way}. If those ${parent} rows were only edited, use the "trustKeys" option`);
-        else notes.push(message);
+        const hint = `${way}. If those ${parent} rows were only edited, use the "trustKeys" option`;
+        if (isLikely) object(await describe([warning]), hint);
+        else warn(parent, warning);
       }
     }
   }
+  // One UPDATE of a parent table must not cause a note for each table that refers to it.
+  for (const group of warnings.values()) notes.push(await describe(group));
 }
 
 /** Only rows that differ can break, unless the foreign key itself exists in only one of the two states. */
@@ -79,15 +94,26 @@ async function brokenReferences(
   }
   if (isUnchanged(await comparison.changes(isChildRestored ? child.owner : foreignKey.parent))) return [];
   const { inserted, deleted, updated } = await comparison.changes(child.owner);
-  return references.broken([...(isChildRestored ? deleted : inserted), ...updated]);
+  return references.broken(RowIds.of(isChildRestored ? deleted : inserted, updated));
 }
 
 const declares = (table: Table | undefined, foreignKey: ForeignKey): table is Table =>
   table?.foreignKeys.some(other => JSON.stringify(other) === JSON.stringify(foreignKey)) === true;
 
-async function describe(side: Side, child: Table, broken: readonly BrokenReference[], what: string): Promise<string> {
-  const ids = broken.map(({ row }) => row);
-  return `${counted(ids.length, 'row')} of ${child.name} would refer to ${what}: ${await nameRows(side.reader, child, ids)}`;
+/** The warnings must be about the same parent table. */
+async function describe(warnings: readonly Warning[]): Promise<string> {
+  const counts = warnings.map(({ child, broken }) => `${counted(broken.length, 'row')} of ${child.name}`);
+  const lists: string[] = [];
+  for (const { side, child, broken } of warnings) {
+    const names = await nameRows(
+      side.reader,
+      child,
+      broken.map(({ row }) => row),
+    );
+    lists.push(warnings.length > 1 ? `${child.name} (${names})` : names);
+  }
+  const { what } = warnings.find(({ broken }) => broken[0]!.parentIs === 'different') ?? warnings[0]!;
+  return `${counts.join(' and ')} would refer to ${what}: ${lists.join(', ')}`;
 }
 
 /** An edited parent row usually keeps some of its child rows, whereas a deleted one loses all of them. */
@@ -100,7 +126,7 @@ async function hasLostAllChildren(
   const earlier = schema.table(child.name);
   if (!declares(earlier, foreignKey)) return false;
   const { deleted, updated } = await comparison.changes(child.owner);
-  const lost = new Set([...deleted, ...updated]);
+  const lost = RowIds.of(deleted, updated);
   const key = foreignKey.columns.map(name => ({ name }));
   for (const tuples of batches([...new Map(moved.map(({ values }) => [idOf(values), values])).values()])) {
     const families = await lookUp(reader, earlier, key, tuples, []);
@@ -125,7 +151,7 @@ export async function cascadeNotes(
         if (ofParent.deleted.length + ofParent.updated.length === 0) continue;
         const { deleted, updated } = await comparison.changes(child.owner);
         const references = new References(comparison, 'past', child, foreignKey);
-        const report = async (ids: readonly string[], what: string, advice: string): Promise<boolean> => {
+        const report = async (ids: RowIds, what: string, advice: string): Promise<boolean> => {
           const broken = await references.broken(ids);
           const rows = broken.filter(({ isNew, parentIs }) => isNew && parentIs !== 'unproven').map(({ row }) => row);
           if (rows.length === 0) return false;

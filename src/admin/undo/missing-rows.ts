@@ -2,24 +2,25 @@
 
 import type { Comparison } from './comparison.ts';
 import { References, unprovenParents } from './references.ts';
-import { idOf, lookUp, nameRows, readRows, type RowId } from './rows.ts';
+import { addTo, RowIds, type RowId } from './row-ids.ts';
+import { idOf, lookUp, nameRows, readRows } from './rows.ts';
 import type { Table } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
 interface TableRows {
   readonly table: Table;
-  readonly restorable: Set<RowId>;
+  readonly restorable: RowIds;
   /** The skipped rows, grouped by reason. */
-  readonly leftOut: Map<string, RowId[]>;
+  readonly leftOut: Map<string, RowIds>;
   /** The rows whose parent's identity rests on an AUTOINCREMENT counter, grouped by parent table. */
-  readonly unproven: Map<string, Set<RowId>>;
+  readonly unproven: Map<string, RowIds>;
   /** For each restorable row, the rows that cannot be restored without it. */
   readonly children: Map<RowId, [TableRows, RowId][]>;
 }
 
-const TAKEN = 'their keys or UNIQUE values are already in use';
-const withoutParent = (parent: string): string => `their parent rows in ${parent} are missing`;
-const withOtherParent = (parent: string): string =>
+export const TAKEN = 'their keys or UNIQUE values are already in use';
+export const withoutParent = (parent: string): string => `their parent rows in ${parent} are missing`;
+export const withOtherParent = (parent: string): string =>
   `their parent rows in ${parent} have changed and may be different rows with reused keys (if not, use the "trustKeys" option)`;
 
 export class MissingRows {
@@ -43,8 +44,8 @@ export class MissingRows {
     for (const table of tables) await this.#add(table);
   }
 
-  restorable({ owner }: Table): RowId[] {
-    return [...this.#tables.get(owner)!.restorable];
+  restorable({ owner }: Table): RowIds {
+    return this.#tables.get(owner)!.restorable;
   }
 
   leftOutCount({ owner }: Table): number {
@@ -78,7 +79,7 @@ export class MissingRows {
     const candidates = await this.#candidates(table);
     const rows: TableRows = {
       table,
-      restorable: new Set(candidates),
+      restorable: RowIds.of(candidates),
       leftOut: new Map(),
       unproven: new Map(),
       children: new Map(),
@@ -86,11 +87,13 @@ export class MissingRows {
     this.#tables.set(table.owner, rows);
     const now = present.schema.table(table.name);
     if (now === undefined) return;
+    const { updated } = await this.#comparison.changes(table.owner);
+    if (!table.hasHiddenKey) for (const id of updated) leaveOut(rows, id, TAKEN);
     // Conflicts in partial and expression indexes are detected only when the rows are written.
     const hasKeyIndex = now.hasHiddenKey || now.key[0]?.collation !== undefined;
     for (const key of hasKeyIndex ? now.uniqueKeys : [now.key, ...now.uniqueKeys]) {
       const columns = key.map(({ name }) => name);
-      for await (const batch of readRows(past.reader, table, columns, [...rows.restorable])) {
+      for await (const batch of readRows(past.reader, table, columns, RowIds.of(rows.restorable))) {
         const tuples = batch.map(({ values }) => values);
         const holders = await lookUp(present.reader, now, key, tuples, []);
         for (const [position, { id }] of batch.entries()) if (holders[position]!.length > 0) leaveOut(rows, id, TAKEN);
@@ -99,25 +102,24 @@ export class MissingRows {
   }
 
   /** Returns the rows at the restore point that have no identical row in the live database. */
-  async #candidates(table: Table): Promise<RowId[]> {
+  async #candidates(table: Table): Promise<RowIds> {
     const { past, present } = this.#comparison;
     const { inserted, deleted, updated } = await this.#comparison.changes(table.owner);
-    const ids = [...deleted, ...updated];
+    const ids = RowIds.of(deleted, updated);
     if (!table.hasHiddenKey || ids.length === 0) return ids;
     // VACUUM, REPLACE or an earlier undo may have changed a row's rowid.
     const moved = new Map<string, number>();
-    for await (const rows of readRows(present.reader, table, table.columns, [...inserted, ...updated])) {
+    for await (const rows of readRows(present.reader, table, table.columns, RowIds.of(inserted, updated))) {
       for (const content of rows.map(({ values }) => idOf(values))) moved.set(content, (moved.get(content) ?? 0) + 1);
     }
-    ids.sort((a, b) => Number.parseFloat(a) - Number.parseFloat(b) || 0);
     if (moved.size === 0) return ids;
-    const missing: RowId[] = [];
+    const missing = new RowIds();
     for await (const rows of readRows(past.reader, table, table.columns, ids)) {
       for (const { id, values } of rows) {
         const content = idOf(values);
         const count = moved.get(content) ?? 0;
         if (count > 0) moved.set(content, count - 1);
-        else missing.push(id);
+        else missing.add(id);
       }
     }
     return missing;
@@ -128,12 +130,11 @@ export class MissingRows {
       for (const foreignKey of rows.table.foreignKeys) {
         const references = new References(this.#comparison, 'past', rows.table, foreignKey);
         const parents = this.#tables.get(foreignKey.parent);
-        for (const { row, parent, parentIs } of await references.broken([...rows.restorable])) {
+        for (const { row, parent, parentIs } of await references.broken(rows.restorable)) {
           if (parentIs === 'different') {
             if (!trustKeys) leaveOut(rows, row, withOtherParent(foreignKey.parent));
           } else if (parentIs === 'unproven') {
-            const ids = rows.unproven.get(foreignKey.parent) ?? new Set();
-            if (!trustKeys) rows.unproven.set(foreignKey.parent, ids.add(row));
+            if (!trustKeys) addTo(rows.unproven, foreignKey.parent, row);
           } else if (parents?.restorable.has(parent!) === true) {
             if (!parents.children.has(parent!)) parents.children.set(parent!, []);
             parents.children.get(parent!)!.push([rows, row]);
@@ -150,8 +151,7 @@ function leaveOut(first: TableRows, firstId: RowId, firstReason: string): void {
   const queue: [TableRows, RowId, string][] = [[first, firstId, firstReason]];
   for (const [{ table, restorable, leftOut, children }, id, reason] of queue) {
     if (!restorable.delete(id)) continue;
-    if (!leftOut.has(reason)) leftOut.set(reason, []);
-    leftOut.get(reason)!.push(id);
+    addTo(leftOut, reason, id);
     for (const [rows, child] of children.get(id) ?? []) queue.push([rows, child, withoutParent(table.owner)]);
   }
 }

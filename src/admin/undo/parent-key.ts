@@ -5,7 +5,8 @@ import { SourceText, textOf, type SourceValue } from '../transfer/source-databas
 import type { Comparison, Side } from './comparison.ts';
 import { readCounters } from './counters.ts';
 import { countOf, type Row } from './reader.ts';
-import { idOf, isSameValue, lookUp, type RowId, type StoredRow } from './rows.ts';
+import { RowIds, type RowId } from './row-ids.ts';
+import { idOf, isSameValue, lookUp, type StoredRow } from './rows.ts';
 import { hasColumn, type ForeignKey, type KeyColumn, type Table } from './schema.ts';
 import { fold } from './sql-text.ts';
 
@@ -113,9 +114,9 @@ export class ParentKey {
   async newestUnchanged(): Promise<Row[]> {
     const { side, table, key } = this.#own!;
     const { inserted, deleted, updated } = await this.#comparison.changes(this.#table);
-    const changed = new Set([...(side === this.#comparison.past ? deleted : inserted), ...updated]);
+    const changed = RowIds.of(side === this.#comparison.past ? deleted : inserted, updated);
     const rowid = quoteName(table.key[0]!.name);
-    const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${changed.size + NEWEST_ROWS}`;
+    const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${changed.length + NEWEST_ROWS}`;
     const rows = await side.reader.select([rowid, ...key.map(({ name }) => quoteName(name))], from);
     const unchanged = rows.filter(row => !changed.has(idOf(row.slice(0, 1))) && !row.includes(null));
     return unchanged.slice(0, NEWEST_ROWS).map(row => row.slice(1));
@@ -139,7 +140,9 @@ export class ParentKey {
 
   async #findUnchangedRow(): Promise<boolean> {
     const { deleted, updated } = await this.#comparison.changes(this.#table);
-    return deleted.length + updated.length < (await countOf(this.#comparison.past.reader, quoteName(this.#table)));
+    const changed = deleted.length + updated.length;
+    const rows = `(SELECT 1 FROM ${quoteName(this.#table)} LIMIT ${changed + 1})`;
+    return changed < (await countOf(this.#comparison.past.reader, rows));
   }
 }
 

@@ -3,7 +3,8 @@
 import type { Comparison } from './comparison.ts';
 import { ParentKey, type Likeness } from './parent-key.ts';
 import type { Row } from './reader.ts';
-import { batches, idOf, type RowId } from './rows.ts';
+import type { RowId } from './row-ids.ts';
+import { batches, idOf } from './rows.ts';
 import type { ForeignKey } from './schema.ts';
 
 export interface Verdict {

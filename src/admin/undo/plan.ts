@@ -5,6 +5,7 @@ import { isUnchanged, type Comparison } from './comparison.ts';
 import { PRAGMAS, readCounters } from './counters.ts';
 import { cascadeNotes, checkReferences, type Findings } from './foreign-keys.ts';
 import { MissingRows } from './missing-rows.ts';
+import type { Reversal } from './reversal.ts';
 import type { Table } from './schema.ts';
 import { scopeOf, type Scope, type UndoOptions } from './scope.ts';
 import { planIndexes, type IndexStep } from './virtual-tables.ts';
@@ -17,6 +18,12 @@ export interface Plan extends Findings {
   /** The tables in which only missing rows are restored, and those rows. */
   readonly completed: readonly Table[];
   readonly missingRows: MissingRows;
+  /** The tables in which the rows of one log entry are reverted. */
+  readonly reverted: readonly Reversal[];
+  /** Those, and the tables that have only conflicts. */
+  readonly reversals: readonly Reversal[];
+  /** The tables that the plan began with, by case-folded name. Undefined stands for the whole database. */
+  readonly subjects: readonly string[] | undefined;
   readonly indexes: readonly IndexStep[];
   /** The AUTOINCREMENT counters to set. An undefined value removes the counter. */
   readonly sequences: ReadonlyMap<Table, bigint | undefined>;
@@ -59,7 +66,8 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
     indexes.filter(step => step.method === method).map(({ table }) => comparison.past.schema.table(table.name)!);
   await missingRows.addTables(indexesBy('complete'));
   return {
-    ...{ ...findings, comparison, scope, indexes, missingRows },
+    ...{ ...findings, comparison, scope, indexes, missingRows, reverted: [], reversals: [] },
+    subjects: isWhole ? undefined : [...scope.named, ...scope.created].map(({ owner }) => owner),
     copied: [...(missing ? [] : tables), ...indexesBy('copy')],
     completed: [...(missing ? tables : []), ...indexesBy('complete')],
     ...(await planCounters(comparison, scope, tables, options, findings)),
@@ -67,7 +75,7 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
 }
 
 /** Triggers do not fire, so data that they maintain in other tables, such as totals or audit logs, is not updated. */
-function triggerNotes({ past }: Comparison, { result, named }: Scope, changed: ReadonlySet<string>): string[] {
+export function triggerNotes({ past }: Comparison, { result, named }: Scope, changed: ReadonlySet<string>): string[] {
   const views = result.objects.filter(({ type }) => type === 'view').map(({ owner }) => owner);
   return [...changed].flatMap(owner => {
     const isLeft = (table: Table | undefined): table is Table =>

@@ -3,7 +3,8 @@
 import type { Comparison, Side } from './comparison.ts';
 import { ParentRows, type Verdict } from './parent-rows.ts';
 import type { Row } from './reader.ts';
-import { isSameRow, readRows, type RowId, type StoredRow } from './rows.ts';
+import type { RowId } from './row-ids.ts';
+import { batches, isSameRow, readRows, rowsById, type StoredRow } from './rows.ts';
 import { hasColumn, type ForeignKey, type Table } from './schema.ts';
 
 export interface BrokenReference extends Verdict {
@@ -14,31 +15,40 @@ export interface BrokenReference extends Verdict {
   readonly isNew: boolean;
 }
 
+/** The ancestors of this many rows are in memory at a time. */
+const GROUP_ROWS = 25_000;
+
 /** One foreign key of a child table, as one of the two states defines it. */
 export class References {
   readonly child: Table;
   readonly foreignKey: ForeignKey;
   readonly #own: Side;
   readonly #other: Side;
-  readonly #parents: ParentRows;
+  readonly #parents: () => ParentRows;
 
   constructor(comparison: Comparison, state: 'past' | 'present', child: Table, foreignKey: ForeignKey) {
     this.child = child;
     this.foreignKey = foreignKey;
     this.#own = comparison[state];
     this.#other = comparison[state === 'past' ? 'present' : 'past'];
-    this.#parents = new ParentRows(comparison, state);
+    this.#parents = () => new ParentRows(comparison, state);
   }
 
   /** Returns the references of these rows that would lose or change their parent in the other state. */
-  async broken(ids: readonly RowId[]): Promise<BrokenReference[]> {
+  async broken(ids: Iterable<RowId>): Promise<BrokenReference[]> {
+    const found: BrokenReference[][] = [];
+    for (const group of batches(ids, GROUP_ROWS)) found.push(await this.#brokenIn(group));
+    return found.flat();
+  }
+
+  async #brokenIn(ids: readonly RowId[]): Promise<BrokenReference[]> {
     const rows: StoredRow[] = [];
     for await (const batch of readRows(this.#own.reader, this.child, this.foreignKey.columns, ids)) {
       rows.push(...batch.filter(({ values }) => !values.includes(null)));
     }
     if (rows.length === 0) return [];
     const tuples = rows.map(({ values }) => values);
-    const verdicts = await this.#parents.judge(this.foreignKey, tuples);
+    const verdicts = await this.#parents().judge(this.foreignKey, tuples);
     const others = await this.#otherValues(rows.filter((_row, i) => verdicts[i] !== undefined).map(({ id }) => id));
     return rows.flatMap(({ id, values }, i) => {
       const verdict = verdicts[i];
@@ -50,12 +60,8 @@ export class References {
   async #otherValues(ids: readonly RowId[]): Promise<Map<RowId, Row>> {
     const { columns } = this.foreignKey;
     const table = this.#other.schema.table(this.child.name);
-    const found = new Map<RowId, Row>();
-    if (table?.key.length !== this.child.key.length || !columns.every(name => hasColumn(table, name))) return found;
-    for await (const rows of readRows(this.#other.reader, table, columns, ids)) {
-      for (const { id, values } of rows) found.set(id, values);
-    }
-    return found;
+    if (table?.key.length !== this.child.key.length || !columns.every(name => hasColumn(table, name))) return new Map();
+    return rowsById(this.#other.reader, table, columns, ids);
   }
 }
 

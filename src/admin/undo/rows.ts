@@ -5,10 +5,8 @@ import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal, sizeOf } from '../transfer/insert.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
 import type { Reader, Row } from './reader.ts';
+import { RowIds, type RowId } from './row-ids.ts';
 import type { KeyColumn, Table } from './schema.ts';
-
-/** The values of a row's `Table.key`, as SQL literals. */
-export type RowId = string;
 
 export interface StoredRow {
   readonly id: RowId;
@@ -24,8 +22,14 @@ const FIRST_PAGE_ROWS = 16;
 const MAX_PAGE_ROWS = 4096;
 const PAGE_BYTES = 4 * 1024 * 1024;
 
-export function* batches<T>(items: readonly T[]): Generator<T[]> {
-  for (let start = 0; start < items.length; start += BATCH_ROWS) yield items.slice(start, start + BATCH_ROWS);
+export function* batches<T>(items: Iterable<T>, size: number = BATCH_ROWS): Generator<T[]> {
+  let batch: T[] = [];
+  for (const item of items) {
+    if (batch.push(item) < size) continue;
+    yield batch;
+    batch = [];
+  }
+  if (batch.length > 0) yield batch;
 }
 
 /** All statements alias their table as `t`. Without the prefix, SQLite would treat an unknown column as a string. */
@@ -33,9 +37,9 @@ const column = (name: string): string => `t.${quoteName(name)}`;
 const collated = (sql: string, { collation }: KeyColumn): string =>
   collation === undefined ? sql : `${sql} COLLATE ${quoteName(collation)}`;
 
-function keyComparison({ key }: Table, operator: string, id: RowId): string {
+function isAfter({ key }: Table, id: RowId): string {
   const values = id.split(SEPARATOR).map((value, position) => collated(value, key[position]!));
-  return `(${key.map(({ name }) => column(name)).join(', ')}) ${operator} (${values.join(', ')})`;
+  return `(${key.map(({ name }) => column(name)).join(', ')}) > (${values.join(', ')})`;
 }
 
 /** Returns `table AS t WHERE ...` for one batch of rows. */
@@ -61,33 +65,25 @@ export async function* readRows(
   reader: Reader,
   table: Table,
   columns: readonly string[],
-  ids: readonly RowId[],
+  ids: Iterable<RowId>,
 ): AsyncGenerator<StoredRow[]> {
   for (const batch of batches(ids)) {
     yield await select(reader, table, columns, `FROM ${rowsWith(table, batch)} ${orderOf(table)}`);
   }
 }
 
-export interface KeyRange {
-  readonly after?: RowId | undefined;
-  readonly last?: RowId | undefined;
-  /** How many rows the first page should have. */
-  readonly pageRows?: number;
+export async function rowsById(...query: Parameters<typeof readRows>): Promise<Map<RowId, Row>> {
+  const found = new Map<RowId, Row>();
+  for await (const rows of readRows(...query)) for (const { id, values } of rows) found.set(id, values);
+  return found;
 }
 
 /** Yields rows in the order of their keys. */
-export async function* scanRows(
-  reader: Reader,
-  table: Table,
-  columns: readonly string[],
-  { after, last, pageRows = FIRST_PAGE_ROWS }: KeyRange = {},
-): AsyncGenerator<StoredRow[]> {
-  for (;;) {
-    const bounds = [
-      after === undefined ? 1 : keyComparison(table, '>', after),
-      last === undefined ? 1 : keyComparison(table, '<=', last),
-    ];
-    const rest = `FROM ${orderedSource(table)} AS t WHERE ${bounds.join(' AND ')} ${orderOf(table)} LIMIT ${pageRows}`;
+export async function* scanRows(reader: Reader, table: Table, columns: readonly string[]): AsyncGenerator<StoredRow[]> {
+  let after: RowId | undefined;
+  for (let pageRows = FIRST_PAGE_ROWS; ;) {
+    const bound = after === undefined ? 1 : isAfter(table, after);
+    const rest = `FROM ${orderedSource(table)} AS t WHERE ${bound} ${orderOf(table)} LIMIT ${pageRows}`;
     const page = await select(reader, table, columns, rest);
     if (page.length > 0) yield page;
     if (page.length < pageRows) return;
@@ -104,10 +100,10 @@ function orderedSource({ name, sql, key }: Table): string {
   return `(SELECT k.rowid AS ${key[0]!.name}, r.* FROM ${tables})`;
 }
 
-export async function allIds(reader: Reader, table: Table): Promise<RowId[]> {
-  const ids: RowId[] = [];
+export async function allIds(reader: Reader, table: Table): Promise<RowIds> {
+  const ids = new RowIds();
   if (table.key.length === 0) return ids;
-  for await (const page of scanRows(reader, table, [])) for (const { id } of page) ids.push(id);
+  for await (const page of scanRows(reader, table, [])) for (const { id } of page) ids.add(id);
   return ids;
 }
 
@@ -146,13 +142,30 @@ export const isSameRow = (a: Row, b: Row): boolean => a.every((value, position) 
 const NAMED_ROWS = 20;
 const VALUE_CHARACTERS = 60;
 
-/** Identifies rows in a message by their primary key, or by all values if the table has none. */
-export async function nameRows(reader: Reader, table: Table, ids: readonly RowId[]): Promise<string> {
+/**
+ * Identifies rows in a message by their primary key, or by all values if the table has none. `fallback` is for the rows
+ * that `reader` does not have.
+ */
+export async function nameRows(
+  reader: Reader,
+  table: Table,
+  ids: readonly RowId[] | RowIds,
+  fallback?: Reader,
+): Promise<string> {
   const columns = table.primaryKey.length > 0 ? table.primaryKey.map(({ name }) => name) : table.columns;
-  const names: string[] = [];
-  for await (const rows of readRows(reader, table, columns, ids.slice(0, NAMED_ROWS))) {
-    for (const { values } of rows) names.push(values.map((value, i) => `${columns[i]} ${shown(value)}`).join(', '));
-  }
+  const [first = []] = batches(ids, NAMED_ROWS);
+  const rows = await rowsById(reader, table, columns, first);
+  const others =
+    fallback &&
+    (await rowsById(
+      fallback,
+      table,
+      columns,
+      first.filter(id => !rows.has(id)),
+    ));
+  const names = [...rows.values(), ...(others?.values() ?? [])].map(values =>
+    values.map((value, i) => `${columns[i]} ${shown(value)}`).join(', '),
+  );
   return names.join('; ') + (ids.length > NAMED_ROWS ? `, and ${ids.length - NAMED_ROWS} more` : '');
 }
 

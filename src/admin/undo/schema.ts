@@ -4,7 +4,7 @@ import { COPYABLE_MODULES, moduleOf } from '../../lib/virtual-table.ts';
 import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal } from '../transfer/insert.ts';
 import { textOf } from '../transfer/source-database.ts';
-import { selectTexts, type Reader } from './reader.ts';
+import { countOf, selectTexts, type Reader } from './reader.ts';
 import {
   fold,
   isSameSql,
@@ -47,6 +47,8 @@ export interface Table extends Definition {
   /** The columns that an INSERT can set. */
   readonly columns: readonly string[];
   readonly generatedColumns: readonly string[];
+  /** The number of columns of an R-Tree that are neither its id nor coordinates. */
+  readonly auxiliaryColumns: number;
   /** The rowid, or the primary key of a WITHOUT ROWID table. Empty if columns shadow all names of the rowid. */
   readonly key: readonly KeyColumn[];
   /** Whether `key` is a rowid without an alias column. Such a rowid is not a stable identity. */
@@ -80,9 +82,15 @@ export const hasRows = ({ kind }: Table): boolean => kind === 'ordinary' || kind
 const ROWID_NAMES = ['rowid', '_rowid_', 'oid'];
 
 /** Returns whether a SELECT can read a column with this name. */
-export function hasColumn({ columns, generatedColumns, key }: Table, name: string): boolean {
-  const isRowid = ROWID_NAMES.includes(fold(name)) && ROWID_NAMES.includes(key[0]?.name ?? '');
+export function hasColumn({ columns, generatedColumns, key, hasHiddenKey }: Table, name: string): boolean {
+  const isRowid = ROWID_NAMES.includes(fold(name)) && (hasHiddenKey || ROWID_NAMES.includes(key[0]?.name ?? ''));
   return isRowid || [...columns, ...generatedColumns].some(column => fold(column) === fold(name));
+}
+
+/** Returns the columns that reproduce a row. They include the rowid unless a column aliases it. */
+export function columnsOf({ columns, key, primaryKey, hasHiddenKey }: Table): string[] {
+  const needsRowid = hasHiddenKey || primaryKey.some(({ name }) => !columns.includes(name));
+  return [...(needsRowid ? key.map(({ name }) => name) : []), ...columns];
 }
 
 export class Schema {
@@ -226,6 +234,7 @@ async function readTable(reader: Reader, definition: Definition): Promise<Table>
     ...definition,
     ...{ type: 'table' as const, kind, columns, generatedColumns: named(([, hidden]) => Number(hidden) > 1) },
     ...{ key: rowid === undefined ? [] : [{ name: rowid }], uniqueKeys: [], foreignKeys: [], settings: [] },
+    auxiliaryColumns: 0,
   };
   if (kind === 'ordinary') {
     const { primaryIndex, isWithoutRowid, uniqueKeys } = await readKeys(reader, name);
@@ -236,7 +245,10 @@ async function readTable(reader: Reader, definition: Definition): Promise<Table>
     return { ...table, key, hasHiddenKey: !isAlias && !isWithoutRowid, primaryKey, uniqueKeys, foreignKeys };
   }
   if (moduleOf(sql) !== 'fts5') {
-    return { ...table, hasHiddenKey: false, primaryKey: columns.slice(0, 1).map(column => ({ name: column })) };
+    // The `_rowid` table has the id, the node and the auxiliary columns.
+    const stored = kind === 'opaque' ? 2 : await countOf(reader, `pragma_table_info(${quoteText(`${name}_rowid`)})`);
+    const primaryKey = columns.slice(0, 1).map(column => ({ name: column }));
+    return { ...table, hasHiddenKey: false, primaryKey, auxiliaryColumns: stored - 2 };
   }
   const options = await reader.select(
     ['k', 'v'],

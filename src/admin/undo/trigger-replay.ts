@@ -8,7 +8,8 @@ import { inserts } from '../transfer/insert.ts';
 import type { Server } from '../transfer/server.ts';
 import type { SourceValue } from '../transfer/source-database.ts';
 import type { Reader } from './reader.ts';
-import { batches, isSameValue, readRows, scanRows, type RowId } from './rows.ts';
+import type { RowId, RowIds } from './row-ids.ts';
+import { batches, isSameValue, readRows, scanRows } from './rows.ts';
 import { hasColumn, type Schema, type Table, type Trigger } from './schema.ts';
 import { fold, namesRead, type TriggerBody, type Word } from './sql-text.ts';
 
@@ -86,14 +87,13 @@ export class TriggerReplay {
   }
 
   /** Saves the currently indexed values of rows that will be deleted or updated. Call it before they change. */
-  async remember(reader: Reader, table: Table | undefined, ids: readonly RowId[]): Promise<void> {
+  async remember(reader: Reader, table: Table | undefined, ids: Iterable<RowId>): Promise<void> {
     if (table !== undefined) for (const [id, values] of await this.#read(reader, table, ids)) this.#old.set(id, values);
   }
 
   /** Updates the index. `written` lists the rows that were inserted or changed. */
-  async run(written: readonly RowId[]): Promise<void> {
-    const stays = new Set(written);
-    const gone = [...this.#old].filter(([id]) => !stays.has(id)).map(([, old]) => ({ old }));
+  async run(written: RowIds): Promise<void> {
+    const gone = [...this.#old].filter(([id]) => !written.has(id)).map(([, old]) => ({ old }));
     for (const changes of batches(gone)) await this.#fire('delete', changes);
     const hasUpdate = this.#triggers.some(({ body }) => body.event === 'update');
     for (const ids of batches(written)) {
@@ -123,7 +123,7 @@ export class TriggerReplay {
    * Like `run`, for an index that may have missed changes because its table or a trigger was dropped. The index must
    * store its rows: deleting a nonexistent row corrupts the other kinds.
    */
-  async resync(written: readonly RowId[]): Promise<void> {
+  async resync(written: RowIds): Promise<void> {
     const has = (event: string): boolean => this.#triggers.some(({ body }) => body.event === event);
     if (!has('delete') || !has('insert')) return this.run(written);
     for (const changes of batches([...this.#old.values()].map(old => ({ old })))) await this.#fire('delete', changes);
@@ -142,7 +142,7 @@ export class TriggerReplay {
     }
   }
 
-  async #read(reader: Reader, table: Table, ids: readonly RowId[]): Promise<Map<RowId, Values>> {
+  async #read(reader: Reader, table: Table, ids: Iterable<RowId>): Promise<Map<RowId, Values>> {
     const columns = [...this.#columns].filter(name => hasColumn(table, name));
     const found = new Map<RowId, Values>();
     for await (const rows of readRows(reader, table, columns, ids)) {

@@ -1,15 +1,20 @@
-/** Rolls back tables or a whole database in a running cluster to a restore point (design rules, "Undo"). */
+/** Rolls back tables or a whole database in a running cluster, or reverts one log entry (design rules, "Undo"). */
 
+import type { VersionStep } from '../../archive/index.ts';
 import { DqliteError, messageOf, TOO_SLOW } from '../../lib/errors.ts';
+import { tableFilter } from '../history/history.ts';
+import { openVersion } from '../restore/restored-source.ts';
 import { connectServer, type DatabaseAddress, type Server } from '../transfer/server.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { isSendable, upload } from '../transfer/upload.ts';
 import { applyPlan } from './apply.ts';
-import { Comparison } from './comparison.ts';
 import { differencesOf, type TableDifference } from './differences.ts';
+import type { UndoTarget } from './live-pages.ts';
 import { planUndo, type Plan } from './plan.ts';
-import { serverReader, sourceReader } from './reader.ts';
-import type { SchemaObject } from './schema.ts';
+import { Planner, type MakePlan } from './planner.ts';
+import { sourceReader } from './reader.ts';
+import { planRevert, readEntry, type RevertOptions } from './revert-plan.ts';
+import { readSchema, type SchemaObject } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
 export interface UndoPreview {
@@ -21,73 +26,116 @@ export interface UndoPreview {
   readonly refusal: { readonly message: string; readonly hint: string | undefined } | undefined;
 }
 
+type Work<Result> = (server: Server, planner: Planner, options: UndoOptions) => Promise<Result>;
+
 /** Takes no write lock. Rejects with DqliteError. */
 export async function previewUndo(
   source: SourceDatabase,
-  target: DatabaseAddress,
+  target: UndoTarget,
   options: UndoOptions,
 ): Promise<UndoPreview> {
-  return withServer(target, options, async server => {
-    const plan = await planned(source, server, options);
-    const differences = await differencesOf(plan);
-    // A whole database is replaced page by page, which restores even the indexes that SQL cannot.
-    if (options.tables === undefined) return { differences, notes: [], refusal: undefined };
-    const refusal = refusalOf(plan, options);
-    return {
-      differences,
-      notes: await notesOf(plan, options),
-      refusal: refusal && { message: refusal.message, hint: refusal.hint },
-    };
-  });
+  checkUndoOptions(options);
+  const found = await withPlanner(source, target, options, comparison => planUndo(comparison, options), preview);
+  // A whole database is replaced page by page, which restores even the indexes that SQL cannot.
+  return options.tables === undefined ? { ...found, notes: [], refusal: undefined } : found;
 }
 
 /** Resolves with notes once the undo is committed. Rejects with DqliteError, whose `committed` is false or `'unknown'`. */
-export async function undo(source: SourceDatabase, target: DatabaseAddress, options: UndoOptions): Promise<string[]> {
-  return withServer(target, options, async server => {
-    if (options.tables === undefined && (await replaceFile(source, target))) return [];
-    // Otherwise deleting a row would cascade to other tables.
-    await server.exec('PRAGMA foreign_keys = OFF');
-    const deferred = new Map<string, string>();
-    for (;;) {
-      let building: SchemaObject | undefined;
-      try {
-        const notes = await transaction(source, server, options, new Set(deferred.keys()), index => (building = index));
-        return [...notes, ...(await createDeferred(server, deferred))];
-      } catch (error) {
-        // The time limit is higher outside a transaction.
-        if (building === undefined || !messageOf(error).includes(TOO_SLOW)) throw error;
-        deferred.set(building.name, building.sql);
-      }
-    }
-  });
+export async function undo(source: SourceDatabase, target: UndoTarget, options: UndoOptions): Promise<string[]> {
+  checkUndoOptions(options);
+  if (options.tables === undefined && (await replaceFile(source, target))) return [];
+  return withPlanner(source, target, options, comparison => planUndo(comparison, options), commit);
 }
 
-async function withServer<T>(
-  target: DatabaseAddress,
-  options: UndoOptions,
-  use: (server: Server) => Promise<T>,
-): Promise<T> {
-  checkUndoOptions(options);
-  const server = await connectServer(target);
-  try {
-    return await use(server);
-  } finally {
-    server.close();
-  }
+/** Like `previewUndo`, for one entry. `target.laterLog` must begin with that entry. */
+export function previewRevert(step: VersionStep, target: UndoTarget, options: RevertOptions): Promise<UndoPreview> {
+  return withEntry(step, target, options, preview);
+}
+
+/** Like `undo`, for one entry. */
+export function revert(step: VersionStep, target: UndoTarget, options: RevertOptions): Promise<string[]> {
+  return withEntry(step, target, options, commit);
 }
 
 /** Throws DqliteError USAGE. */
 function checkUndoOptions({ tables, missing }: UndoOptions): void {
-  if (tables !== undefined && (!Array.isArray(tables) || tables.some(name => typeof name !== 'string'))) {
-    throw new DqliteError('USAGE', '"tables" must be an array of table names');
-  }
+  tableFilter(tables);
   if (missing === true && tables === undefined) {
     throw new DqliteError('USAGE', '"missing" requires "tables": list the tables with missing rows');
   }
 }
 
-async function planned(source: SourceDatabase, server: Server, options: UndoOptions): Promise<Plan> {
-  return planUndo(await Comparison.of(sourceReader(source), serverReader(server)), options);
+async function withEntry<Result>(
+  step: VersionStep,
+  target: UndoTarget,
+  options: RevertOptions,
+  work: Work<Result>,
+): Promise<Result> {
+  const { tables, force } = options;
+  tableFilter(tables);
+  if (step.before.size === 0 || step.after.size === 0) {
+    throw new DqliteError(
+      'CONFIGURATION',
+      `entry ${step.entry} created or deleted the database, and only rows can be reverted`,
+      {
+        hint: step.after.size === 0 ? `restore the whole database to entry ${step.entry - 1}` : 'delete the database',
+      },
+    );
+  }
+  const before = await openVersion(step.before);
+  let after: SourceDatabase | undefined;
+  try {
+    const reader = sourceReader((after = await openVersion(step.after)));
+    const entry = await readEntry(step.entry, step, { reader, schema: await readSchema(reader) });
+    return await withPlanner(before, target, { force }, comparison => planRevert(comparison, entry, options), work);
+  } finally {
+    before.close();
+    after?.close();
+  }
+}
+
+async function withPlanner<Result>(
+  source: SourceDatabase,
+  target: UndoTarget,
+  options: UndoOptions,
+  make: MakePlan,
+  work: Work<Result>,
+): Promise<Result> {
+  const server = await connectServer(target);
+  const planner = new Planner(source, server, target, make);
+  try {
+    return await work(server, planner, options);
+  } finally {
+    planner.close();
+    server.close();
+  }
+}
+
+async function preview(_server: Server, planner: Planner, options: UndoOptions): Promise<UndoPreview> {
+  const plan = await planner.plan();
+  const refusal = refusalOf(plan, options);
+  return {
+    differences: await differencesOf(plan),
+    notes: await notesOf(plan, options),
+    refusal: refusal && { message: refusal.message, hint: refusal.hint },
+  };
+}
+
+async function commit(server: Server, planner: Planner, options: UndoOptions): Promise<string[]> {
+  // Otherwise deleting a row would cascade to other tables.
+  await server.exec('PRAGMA foreign_keys = OFF');
+  const deferred = new Map<string, string>();
+  for (; ; planner.forget()) {
+    let building: SchemaObject | undefined;
+    try {
+      const notes = await transaction(server, planner, options, new Set(deferred.keys()), index => (building = index));
+      return [...notes, ...(await createDeferred(server, deferred))];
+    } catch (error) {
+      // The time limit is higher outside a transaction.
+      if (building === undefined || !messageOf(error).includes(TOO_SLOW)) throw error;
+      deferred.set(building.name, building.sql);
+    }
+  }
 }
 
 function refusalOf({ objections }: Plan, { force }: UndoOptions): DqliteError | undefined {
@@ -105,8 +153,8 @@ async function notesOf(plan: Plan, { force }: UndoOptions): Promise<string[]> {
 
 /** All checks run before the commit, so a failed check leaves the database unchanged. */
 async function transaction(
-  source: SourceDatabase,
   server: Server,
+  planner: Planner,
   options: UndoOptions,
   deferred: ReadonlySet<string>,
   onIndex: (index: SchemaObject | undefined) => void,
@@ -118,8 +166,11 @@ async function transaction(
     if (refusal !== undefined) throw refusal;
   };
   try {
+    await planner.prepare();
     await server.exec('BEGIN IMMEDIATE');
-    plan = await planned(source, server, options);
+    // The leader responds to a read only once everything that the transaction sees is committed, and so in its log.
+    await server.rows('SELECT 1 FROM sqlite_schema LIMIT 1');
+    plan = await planner.plan();
     check();
     await applyPlan(server, plan, { missing: options.missing === true, deferred, onIndex });
     check();

@@ -29,6 +29,8 @@ export interface IndexStep {
 export interface TableEffects {
   readonly missing: boolean;
   readonly isWhole: boolean;
+  /** Whether the rows of one log entry are reverted. */
+  readonly isRevert?: boolean;
   /** The tables that will exactly match the restore point. */
   readonly exact: ReadonlySet<string>;
   /** The tables in which rows are written or deleted. */
@@ -74,6 +76,7 @@ class Index {
   readonly #comparison: Comparison;
   readonly #scope: Scope;
   readonly #missing: boolean;
+  readonly #isRevert: boolean;
   readonly #table: Table;
   readonly #sources: readonly string[];
   readonly #isNamed: boolean;
@@ -84,13 +87,19 @@ class Index {
   readonly #hasTriggersIntact: boolean;
   readonly #changedSources: readonly string[];
 
-  constructor(comparison: Comparison, scope: Scope, { missing, exact, changed }: TableEffects, table: Table) {
+  constructor(
+    comparison: Comparison,
+    scope: Scope,
+    { missing, isRevert = false, exact, changed }: TableEffects,
+    table: Table,
+  ) {
     const { named, created, result } = scope;
     const { schema: past } = comparison.past;
     const then = past.table(table.name);
     this.#comparison = comparison;
     this.#scope = scope;
     this.#missing = missing;
+    this.#isRevert = isRevert;
     this.#table = table;
     this.#sources = result.sources(table);
     this.#isNamed = named.has(then!);
@@ -180,7 +189,9 @@ class Index {
     const has = (event: string): boolean => feeders.some(({ body }) => body.event === event);
     if (!this.#hasTriggersIntact || !has('delete') || !isFilledByTriggers(result, table)) return false;
     if (feeders.some(trigger => tablesRead(result, table, trigger).length > 0)) return false;
-    return table.kind === 'contentless' || (this.#missing && !(await this.#isOutOfDate()));
+    // Without an update trigger, the indexed values of a row may differ from its current ones.
+    const knowsValues = this.#missing || (this.#isRevert && has('update'));
+    return table.kind === 'contentless' || (knowsValues && !(await this.#isOutOfDate()));
   }
 
   async #isOutOfDate(): Promise<boolean> {

@@ -5,77 +5,84 @@ import { inserts } from '../transfer/insert.ts';
 import type { Server } from '../transfer/server.ts';
 import type { Plan } from './plan.ts';
 import type { Row } from './reader.ts';
-import { batches, readRows, rowsWith, scanRows, type RowId } from './rows.ts';
-import type { Table } from './schema.ts';
+import { RowIds, type RowId } from './row-ids.ts';
+import { batches, readRows, rowsById, rowsWith, scanRows } from './rows.ts';
+import { columnsOf, type Table } from './schema.ts';
 
 /** The current ids of the written rows, keyed by case-folded table name. */
-type Written = ReadonlyMap<string, readonly RowId[]>;
+export type Written = ReadonlyMap<string, RowIds>;
 
-async function deleteRows(server: Server, table: Table, ids: readonly RowId[]): Promise<void> {
+async function deleteRows(server: Server, table: Table, ids: Iterable<RowId>): Promise<void> {
   for (const batch of batches(ids)) await server.exec(`DELETE FROM ${rowsWith(table, batch)}`);
 }
 
 /** Removes the rows that are newer than the restore point or have changed. */
-export async function removeRows(server: Server, { copied, scope, comparison }: Plan): Promise<void> {
+export async function removeRows(server: Server, { copied, reverted, scope, comparison }: Plan): Promise<void> {
+  for (const { table, removed } of reverted) await deleteRows(server, table, removed);
   for (const table of copied.filter(other => !scope.created.has(other))) {
     const { inserted, updated } = await comparison.changes(table.owner);
-    await deleteRows(server, table, [...inserted, ...updated]);
+    await deleteRows(server, table, RowIds.of(inserted, updated));
   }
 }
 
 export async function writeRows(server: Server, plan: Plan): Promise<Written> {
   const { comparison, scope, missingRows } = plan;
   const { present } = comparison;
-  const written = new Map<string, readonly RowId[]>();
+  const written = new Map<string, RowIds>();
+  for (const reversal of plan.reverted) {
+    for await (const rows of reversal.rows()) await insertRows(server, reversal.table, 'ABORT', rows, reversal.columns);
+    written.set(reversal.table.owner, reversal.written);
+  }
   for (const table of plan.copied) {
     const { deleted, updated } = await comparison.changes(table.owner);
-    written.set(table.owner, [...deleted, ...updated]);
+    written.set(table.owner, RowIds.of(deleted, updated));
     if (!scope.created.has(table)) await copyRows(server, plan, table, written.get(table.owner)!, 'ABORT');
     else await copyTable(server, plan, table);
   }
   const targets = new Map<Table, (id: RowId) => RowId>();
-  const tried = new Map(plan.completed.map(table => [table, missingRows.restorable(table)]));
+  const tried = new Map(plan.completed.map(table => [table, RowIds.of(missingRows.restorable(table))]));
   for (const [table, ids] of tried) {
     const target = await rowidsFor(plan, table, ids);
     targets.set(table, target);
     if (table.key.length === 0) await copyTable(server, plan, table);
     else await copyRows(server, plan, table, ids, 'IGNORE', target);
-    const stored = new Set<RowId>();
-    for await (const rows of readRows(present.reader, table, [], ids.map(target)))
-      for (const { id } of rows) stored.add(id);
-    for (const id of ids) if (!stored.has(target(id))) missingRows.reject(table, id);
+    for (const batch of batches(ids)) {
+      const stored = await rowsById(present.reader, table, [], batch.map(target));
+      for (const id of batch) if (!stored.has(target(id))) missingRows.reject(table, id);
+    }
   }
   // The children of a rejected row may have been written before it.
   for (const [table, ids] of tried) {
     const target = targets.get(table)!;
-    const kept = new Set(missingRows.restorable(table));
-    await deleteRows(server, table, ids.filter(id => !kept.has(id)).map(target));
-    written.set(table.owner, [...kept].map(target));
+    const [kept, rejected] = [new RowIds(), new RowIds()];
+    for (const id of ids) (missingRows.restorable(table).has(id) ? kept : rejected).add(target(id));
+    await deleteRows(server, table, rejected);
+    written.set(table.owner, kept);
   }
   return written;
 }
 
 /** Missing rows keep their hidden rowids if all are free. Otherwise they are appended in order. */
-async function rowidsFor({ comparison }: Plan, table: Table, ids: readonly RowId[]): Promise<(id: RowId) => RowId> {
-  const taken = new Set((await comparison.changes(table.owner)).updated);
-  if (!table.hasHiddenKey || !ids.some(id => taken.has(id))) return id => id;
+async function rowidsFor({ comparison }: Plan, table: Table, ids: RowIds): Promise<(id: RowId) => RowId> {
+  const { updated: taken } = await comparison.changes(table.owner);
+  const all = table.hasHiddenKey && taken.length > 0 ? [...ids] : [];
+  if (!all.some(id => taken.has(id))) return id => id;
   const rowid = table.key[0]!.name;
   const [last] = await comparison.present.reader.select(
     [rowid],
     `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT 1`,
   );
-  const rowids = new Map(ids.map((id, position) => [id, String((last![0] as bigint) + BigInt(position + 1))]));
+  const rowids = new Map(all.map((id, position) => [id, String((last![0] as bigint) + BigInt(position + 1))]));
   return id => rowids.get(id)!;
 }
 
-/** Includes the rowid unless a column aliases it. */
-function columnsOf({ columns, key, primaryKey, hasHiddenKey }: Table): string[] {
-  const needsRowid = hasHiddenKey || primaryKey.some(({ name }) => !columns.includes(name));
-  return [...(needsRowid ? key.map(({ name }) => name) : []), ...columns];
-}
-
-async function insertRows(server: Server, table: Table, onConflict: string, rows: readonly Row[]): Promise<void> {
-  const columns = columnsOf(table);
+async function insertRows(
+  server: Server,
+  table: Table,
+  onConflict: string,
+  rows: readonly Row[],
+  columns: readonly string[] = columnsOf(table),
+): Promise<void> {
   // An explicit conflict clause overrides ON CONFLICT REPLACE in the table's definition, which would delete rows.
   const insert = `INSERT OR ${onConflict} INTO ${quoteName(table.name)} (${columns.map(quoteName).join(', ')})`;
   for (const { sql, parameters } of inserts({ insert, columnCount: columns.length }, rows)) {
@@ -87,7 +94,7 @@ async function copyRows(
   server: Server,
   { comparison }: Plan,
   table: Table,
-  ids: readonly RowId[],
+  ids: RowIds,
   onConflict: 'ABORT' | 'IGNORE',
   target: (id: RowId) => RowId = id => id,
 ): Promise<void> {

@@ -1,6 +1,6 @@
 /** Later versions of a database, as the pages that commits have written over an earlier version. */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { assert } from '../../lib/assert.ts';
 import { IntTable } from '../../lib/int-table.ts';
 import { PAGE_SIZE, sizeField, statedSize } from '../../pages/index.ts';
 import type { FramesCommand } from '../../protocol/disk/index.ts';
@@ -114,19 +114,16 @@ export class PageOverlay {
     return this.#committed.has(page);
   }
 
-  /** Returns false for a later part of a transaction whose earlier parts are not staged. */
-  accepts({ part }: FramesCommand): boolean {
+  /** Returns false for a fork, and for a later part of a transaction whose earlier parts are not staged. */
+  accepts({ part, source }: FramesCommand): boolean {
+    if (source !== undefined) return false;
     return part === undefined || part.pagesBefore === 0 || this.#staged.size > 0;
   }
 
   /** Stages a command, following the rules of `Database.apply`. Returns whether it completes its transaction. */
   add(command: FramesCommand): boolean {
     const { part, count, lastPage, firstPageIndex } = command;
-    if (command.source !== undefined) {
-      throw new DqliteError('CONFIGURATION', 'the database was created by a fork after this restore point', {
-        hint: 'choose a restore point after the fork',
-      });
-    }
+    assert(command.source === undefined, 'a fork does not contain its pages');
     if ((part?.pagesBefore ?? 0) === 0) this.discard();
     for (let i = 0; i < count; i++) this.stage(command.pageNumber(i), command.pageData(i));
     this.#stagedSize = Math.max(this.#stagedSize, lastPage);

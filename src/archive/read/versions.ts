@@ -102,6 +102,11 @@ async function openWalk(
   }
 }
 
+/** Yields commands with the same effect as the log. They may skip page versions that were overwritten later. */
+export async function* effectOf(log: DatabaseLog): AsyncGenerator<FramesCommand> {
+  for await (const batch of batchesOf(log, true)) for (const { command } of batch) yield command;
+}
+
 const pageNumbersOf = (command: FramesCommand): number[] =>
   Array.from({ length: command.count }, (_, i) => command.pageNumber(i));
 

@@ -70,6 +70,19 @@ function taskOf(database: string, fields: Fields): PastTask {
   if (kind !== 'compare' && kind !== 'undo')
     throw new Failure('REQUEST_INVALID', '"do" must be "history", "rows", "compare", "changes" or "undo"');
   const flag = (name: string): boolean => fields[name] !== undefined && isWanted(fields, name);
+  if (fields['entry'] !== undefined) {
+    if (fields['at'] !== undefined || flag('missing')) {
+      throw new Failure('REQUEST_INVALID', '"entry" cannot be combined with "at" or "missing"');
+    }
+    const flags = {
+      isPreview: kind === 'compare',
+      merge: flag('merge'),
+      trustKeys: flag('trustKeys'),
+      force: flag('force'),
+    };
+    return { database, kind: 'revert', entry: integer(fields, 'entry'), tables, ...flags };
+  }
+  if (flag('merge')) throw new Failure('REQUEST_INVALID', '"merge" requires "entry"');
   if (flag('missing') && tables === undefined) throw new Failure('REQUEST_INVALID', '"missing" requires "tables"');
   return { database, kind, tables, missing: flag('missing'), trustKeys: flag('trustKeys'), force: flag('force') };
 }

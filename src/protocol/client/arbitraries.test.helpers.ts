@@ -86,6 +86,7 @@ export const request: fc.Arbitrary<Request> = fc.oneof(
   message('weight', { weight: uint64 }),
   message('epoch', { epoch: text }),
   message('lease', { json: text }),
+  message('log', { cluster: text, index: word, term: word, name: textBytes }),
   message('found', { isQuestion: word }),
   message('report', {}),
   message('http', {}),
@@ -172,6 +173,7 @@ export const response: fc.Arbitrary<Response> = fc.oneof(
   message('files', { files: fc.array(file) }),
   message('metadata', { failureDomain: uint64, weight: uint64 }),
   message('report', { json: text }),
+  message('log', { index: word, term: word, committed: word, commands: wholeWords }),
   message('readIndex', { index: word }),
 );
 

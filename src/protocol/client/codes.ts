@@ -37,6 +37,8 @@ export const requestType = {
   /** These two only in dqlite-node, for servers that have granted the feature `fencing`. */
   epoch: 230,
   lease: 231,
+  /** Only in dqlite-node. */
+  log: 235,
   /** Only in dqlite-node. C dqlite answers that it does not know this type. */
   found: 240,
   /** Only in dqlite-node, for servers that have granted the feature `report`. */
@@ -175,6 +177,8 @@ export const responseType = {
   empty: 8,
   files: 9,
   metadata: 10,
+  /** Only in dqlite-node. */
+  log: 235,
   /** Only in dqlite-node. */
   report: 240,
   /** Only in dqlite-node. */

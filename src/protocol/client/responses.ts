@@ -25,6 +25,8 @@ const responseFields = {
   empty: { unused: 'unused64' },
   files: { files: 'files' },
   metadata: { failureDomain: 'uint64', weight: 'uint64' },
+  /** `index` and `term`: the last entry that was read. `commands`: for each one its size and its bytes. */
+  log: { index: 'word', term: 'word', committed: 'word', commands: 'rest' },
   /** The state of a node and what it knows of its cluster, as JSON. */
   report: { json: 'text' },
   readIndex: { index: 'word' },

@@ -3,7 +3,20 @@
 import assert from 'node:assert/strict';
 import type { Client } from '../../../src/client/index.ts';
 import { nodeHost } from '../../../src/host/index.ts';
-import { previewUndo, SourceDatabase, undo, type UndoOptions, type UndoPreview } from '../../../src/admin/index.ts';
+import type { VersionPages, VersionStep } from '../../../src/archive/index.ts';
+import { clusterStatus } from '../../../src/cluster/index.ts';
+import { PAGE_SIZE } from '../../../src/pages/index.ts';
+import {
+  previewRevert,
+  previewUndo,
+  revert,
+  SourceDatabase,
+  undo,
+  type RevertOptions,
+  type UndoOptions,
+  type UndoPreview,
+  type UndoTarget,
+} from '../../../src/admin/index.ts';
 import { inMemory } from '../../../src/admin/transfer/wal-overlay.ts';
 import type { AnyCluster } from '../cluster/cluster.ts';
 
@@ -16,6 +29,9 @@ export class UndoScene {
   readonly #cluster: Cluster;
   readonly #database: string;
   #source: SourceDatabase | undefined = undefined;
+  #step: VersionStep | undefined = undefined;
+  /** Undefined with a C leader. Set it to undefined to make undo use dumps instead of the leader's log. */
+  laterLog: UndoTarget['laterLog'] = undefined;
 
   private constructor(cluster: Cluster, database: string, db: Client) {
     this.#cluster = cluster;
@@ -28,10 +44,37 @@ export class UndoScene {
     const database = `undo-${count++}`;
     const scene = new UndoScene(cluster, database, await cluster.client(database));
     await scene.db.exec(setup);
-    const [main, wal] = (await cluster.admin.dump(database)).map(({ content }) => inMemory(content));
-    scene.#source = await SourceDatabase.open({ main: main!, wal });
+    scene.#source = await scene.#dump();
+    const { cluster: id, term } = await clusterStatus(nodeHost(), cluster.servers);
+    if (id !== undefined) {
+      const end = { cluster: id, index: Number((await scene.db.token()).split('-')[1]), term: term! };
+      scene.laterLog = async () => ({ commands: [], end });
+    }
     for (const accident of accidents) await scene.db.exec(accident);
     return scene;
+  }
+
+  /** Treats everything since the restore point as one log entry, which `revert` then reverts. */
+  async endEntry(): Promise<void> {
+    const after = await this.#dump();
+    const changed = new Set(Array.from({ length: after.size / PAGE_SIZE }, (_, i) => i + 1));
+    this.#step = {
+      entry: 9,
+      timeMs: 0,
+      before: pagesOf(this.#source!),
+      after: pagesOf(after),
+      changed,
+      fetch: noFetch,
+    };
+    after.close();
+  }
+
+  previewRevert(options: RevertOptions = {}): Promise<UndoPreview> {
+    return previewRevert(this.#step!, this.target, options);
+  }
+
+  revert(options: RevertOptions = {}): Promise<string[]> {
+    return revert(this.#step!, this.target, options);
   }
 
   preview(options: UndoOptions = {}): Promise<UndoPreview> {
@@ -61,7 +104,21 @@ export class UndoScene {
     await this.db.close();
   }
 
-  get target(): Parameters<typeof undo>[1] {
-    return { host: nodeHost(), servers: this.#cluster.servers, database: this.#database };
+  get target(): UndoTarget {
+    return { host: nodeHost(), servers: this.#cluster.servers, database: this.#database, laterLog: this.laterLog };
   }
+
+  async #dump(): Promise<SourceDatabase> {
+    const [main, wal] = (await this.#cluster.admin.dump(this.#database)).map(({ content }) => inMemory(content));
+    return SourceDatabase.open({ main: main!, wal });
+  }
+}
+
+const noFetch = (): never => assert.fail('all pages are in memory');
+
+function pagesOf(source: SourceDatabase): VersionPages {
+  const bytes = new Uint8Array(source.size);
+  source.read(bytes, 0);
+  const page = (number: number): Uint8Array => bytes.subarray((number - 1) * PAGE_SIZE, number * PAGE_SIZE);
+  return { size: source.size / PAGE_SIZE, page, fetch: noFetch };
 }

@@ -1,0 +1,151 @@
+/** The pages of the live database, as the restore point plus the commits since then (design rules, "Undo"). */
+
+import { PageOverlay, type SpoolOptions, type VersionPages, type VersionPair } from '../../archive/index.ts';
+import { Dump, LeaderAccess, sleep } from '../../client/internal.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { DQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
+import { PAGE_SIZE } from '../../pages/index.ts';
+import type { FramesCommand } from '../../protocol/disk/index.ts';
+import { dumpedPages } from '../transfer/dumped-pages.ts';
+import type { DatabaseAddress, LogPosition, Server } from '../transfer/server.ts';
+import type { SourceDatabase } from '../transfer/source-database.ts';
+
+/** The log from a restore point up to `end`, which the leader's log continues. */
+interface LaterLog {
+  /** Commands with the same effect on the database as that log. */
+  readonly commands: AsyncIterable<FramesCommand> | Iterable<FramesCommand>;
+  readonly end: LogPosition;
+}
+
+export interface UndoTarget extends DatabaseAddress {
+  /** Resolves with undefined if the restore point is not part of the running cluster's history. */
+  readonly laterLog?: (() => Promise<LaterLog | undefined>) | undefined;
+  /** Default: pages stay in memory. */
+  readonly spool?: SpoolOptions | undefined;
+}
+
+const IN_MEMORY: SpoolOptions = { open: undefined, memoryBytes: Infinity, maxMemoryBytes: Infinity };
+/** Followers can commit an entry before the leader has stored it. The leader gets this long to catch up. */
+const [STORE_PAUSE_MS, MAX_STORE_PAUSES] = [2, 1000];
+
+/** Methods reject with DqliteError. */
+export class LivePages {
+  readonly #overlay: PageOverlay;
+  readonly #server: Server;
+  readonly #target: UndoTarget;
+  /** Undefined if the log is unavailable, so that only a dump shows the live pages. */
+  #position: LogPosition | undefined = undefined;
+
+  /** The caller must call `start`, and finally `close`. */
+  constructor(source: SourceDatabase, server: Server, target: UndoTarget) {
+    this.#overlay = new PageOverlay(pagesOf(source), target.spool ?? IN_MEMORY);
+    this.#server = server;
+    this.#target = target;
+  }
+
+  /** The restore point, and the live database as of the last update. */
+  get versions(): VersionPair {
+    return this.#overlay.total;
+  }
+
+  /** Whether `update` reports single commits. */
+  get followsLog(): boolean {
+    return this.#position !== undefined;
+  }
+
+  async start(): Promise<void> {
+    this.#position = await this.#replay().catch((error: unknown) => {
+      // A gap or damage after the restore point does not prevent an undo.
+      if (!(error instanceof DqliteError) || error.code !== 'DAMAGED') throw error;
+      return undefined;
+    });
+    await this.update(async () => {});
+  }
+
+  /** Catches up with all earlier commits, and passes each to `onCommit`. Returns false if it had to skip that. */
+  async update(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
+    if (this.#position !== undefined && (await this.#follow(onCommit))) return true;
+    this.#position = undefined;
+    await this.#readDump();
+    return false;
+  }
+
+  close(): void {
+    this.#overlay.close();
+  }
+
+  /** Applies the archived log. Returns the entry after which the leader's log continues it, if there is one. */
+  async #replay(): Promise<LogPosition | undefined> {
+    const later = this.#server.hasLog ? await this.#target.laterLog?.() : undefined;
+    for await (const command of later?.commands ?? []) {
+      if (!this.#overlay.accepts(command)) return undefined;
+      if (this.#overlay.add(command)) this.#overlay.commit();
+    }
+    return later?.end;
+  }
+
+  async #follow(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
+    const overlay = this.#overlay;
+    for (let [goal, pauses] = [Infinity, 0]; this.#position!.index < goal;) {
+      const piece = await this.#server.readLog(this.#target.database, this.#position!);
+      if (piece === undefined) return false;
+      for (const command of piece.commands) {
+        if (!overlay.accepts(command)) return false;
+        if (!overlay.add(command)) continue;
+        await onCommit(overlay.step);
+        overlay.commit();
+      }
+      goal = Math.min(goal, piece.committed);
+      if (piece.end.index === this.#position!.index && piece.end.index < goal) {
+        if (++pauses > MAX_STORE_PAUSES) return false;
+        await sleep(this.#target.host.clock, STORE_PAUSE_MS);
+      }
+      this.#position = piece.end;
+    }
+    return true;
+  }
+
+  async #readDump(): Promise<void> {
+    const { host, servers, database } = this.#target;
+    const overlay = this.#overlay;
+    overlay.discard();
+    const known = overlay.total.after;
+    const connection = await new LeaderAccess(host, servers).connect();
+    try {
+      const dump = await Dump.begin(connection, database).catch((error: unknown) => {
+        if (!(error instanceof DqliteError) || error.sqliteCode !== DQLITE_NOTFOUND) throw error;
+      });
+      const stageChanged = async (first: number, bytes: Uint8Array, mainSize: number | undefined): Promise<void> => {
+        for (let [page, offset] = [first, 0]; offset < bytes.length; page++, offset += PAGE_SIZE) {
+          const image = bytes.subarray(offset, offset + PAGE_SIZE);
+          if (known.page(page) === undefined) await known.fetch(page);
+          if (mainSize === undefined || Buffer.compare(known.page(page)!, image) !== 0) overlay.stage(page, image);
+        }
+      };
+      overlay.resize(dump ? await dumpedPages(dump, stageChanged) : 0);
+      overlay.commit();
+    } finally {
+      connection.close();
+    }
+  }
+}
+
+function pagesOf(source: SourceDatabase): VersionPages {
+  const read = (page: number): Uint8Array => {
+    const bytes = new Uint8Array(PAGE_SIZE);
+    source.read(bytes, (page - 1) * PAGE_SIZE);
+    return bytes;
+  };
+  return {
+    size: source.size / PAGE_SIZE,
+    page(page) {
+      try {
+        return read(page);
+      } catch {
+        // `fetch` reports any error other than a page that has not been fetched.
+        return undefined;
+      }
+    },
+    fetch: async page => void (await source.fetching(() => read(page))),
+  };
+}

@@ -1,0 +1,220 @@
+/** The rows that one log entry changed in one table, and which of them can be reverted. */
+
+import { quoteName } from '../../lib/sql/quote.ts';
+import type { Comparison } from './comparison.ts';
+import { TAKEN } from './missing-rows.ts';
+import type { Reader, Row } from './reader.ts';
+import { addTo, RowIds, type RowId } from './row-ids.ts';
+import { batches, idOf, isSameRow, isSameValue, nameRows, readRows, rowsById } from './rows.ts';
+import { columnsOf, type Table } from './schema.ts';
+import { fold } from './sql-text.ts';
+
+/** A reverted row whose values change in some columns. Undefined stands for no row, or for a NULL among the values. */
+export interface Move {
+  readonly id: RowId;
+  readonly from: Row | undefined;
+  readonly to: Row | undefined;
+}
+
+const CHANGED = 'later writes changed them';
+const CHANGED_ELSEWHERE = 'later writes changed other columns of them (to revert them too, use the "merge" option)';
+const DELETED = 'later writes deleted them';
+const DUPLICATE = 'identical rows were added later';
+
+export class Reversal {
+  /** Its `key` is the declared primary key if there is one, because REPLACE and VACUUM change hidden rowids. */
+  readonly table: Table;
+  /** The columns of `rows`. */
+  readonly columns: readonly string[];
+  /** The rows that the entry inserted, deleted and updated, without the conflicts. */
+  readonly inserted: RowIds = new RowIds();
+  readonly deleted: RowIds = new RowIds();
+  readonly updated: RowIds = new RowIds();
+  /** The updated rows that differ so much that the entry may have deleted them and reused their keys. */
+  readonly rewritten: RowIds = new RowIds();
+  /** Grouped by reason. */
+  readonly conflicts: Map<string, RowIds> = new Map();
+  readonly #stored: Table;
+  /** Its `past` is the state before the entry. */
+  readonly #comparison: Comparison;
+  readonly #after: Reader;
+  /** The rows that differ from their state before the entry: they keep later values, or need another hidden rowid. */
+  readonly #overrides = new Map<RowId, Row>();
+  readonly #updatedColumns = new Set<string>();
+
+  private constructor(table: Table, isKeyed: boolean, comparison: Comparison, after: Reader) {
+    this.table = isKeyed ? { ...table, key: table.primaryKey } : table;
+    this.columns = columnsOf(table);
+    this.#stored = table;
+    this.#comparison = comparison;
+    this.#after = after;
+  }
+
+  /** `ids` must include the rows that the entry changed. They are primary keys if `isKeyed`. */
+  static async of(
+    { table, ids, isKeyed }: { readonly table: Table; readonly ids: RowIds; readonly isKeyed: boolean },
+    { comparison, after, merge }: { readonly comparison: Comparison; readonly after: Reader; readonly merge: boolean },
+  ): Promise<Reversal> {
+    const reversal = new Reversal(table, isKeyed, comparison, after);
+    for (const batch of batches(ids)) {
+      const read = (reader: Reader): Promise<Map<RowId, Row>> =>
+        rowsById(reader, reversal.table, reversal.columns, batch);
+      const states = [await read(comparison.past.reader), await read(after), await read(comparison.present.reader)];
+      for (const id of batch) reversal.#classify(id, merge, ...states.map(rows => rows.get(id)));
+    }
+    if (table.hasHiddenKey && !isKeyed) await reversal.#skipDuplicates();
+    if (table.hasHiddenKey) await reversal.#assignRowids();
+    return reversal;
+  }
+
+  /** The live rows to delete. An updated row is deleted and inserted again, so that rows can swap unique values. */
+  get removed(): RowIds {
+    return RowIds.of(this.inserted, this.updated);
+  }
+
+  /** The keys of `rows` once they are inserted. */
+  get written(): RowIds {
+    const ids = RowIds.of(this.updated);
+    const isMovable = this.table === this.#stored && this.table.hasHiddenKey;
+    for (const id of this.deleted) {
+      ids.add(isMovable && this.#overrides.has(id) ? idOf(this.#overrides.get(id)!.slice(0, 1)) : id);
+    }
+    return ids;
+  }
+
+  /** Yields the rows to insert. */
+  async *rows(): AsyncGenerator<Row[]> {
+    const ids = RowIds.of(this.deleted, this.updated);
+    for await (const rows of readRows(this.#comparison.past.reader, this.table, this.columns, ids)) {
+      yield rows.filter(({ id }) => ids.has(id)).map(({ id, values }) => this.#overrides.get(id) ?? values);
+    }
+  }
+
+  writes(id: RowId): boolean {
+    return this.deleted.has(id) || this.updated.has(id);
+  }
+
+  /** Yields batches of the reverted rows whose values in these columns change. */
+  async *moves(columns: readonly string[]): AsyncGenerator<Move[]> {
+    const { past, present } = this.#comparison;
+    const positions = columns.map(name => this.columns.findIndex(other => fold(other) === fold(name)));
+    const mayDiffer = positions.includes(-1) || columns.some(name => this.#updatedColumns.has(fold(name)));
+    for (const batch of batches(RowIds.of(this.inserted, this.deleted, mayDiffer ? this.updated : []))) {
+      const then = await rowsById(past.reader, this.table, columns, batch);
+      const now = await rowsById(present.reader, this.table, columns, batch);
+      const moves = batch.map((id): Move => {
+        const override = this.#overrides.get(id);
+        const to = then
+          .get(id)
+          ?.map((value, i) => (override === undefined || positions[i] === -1 ? value : override[positions[i]!]!));
+        const from = this.deleted.has(id) ? undefined : now.get(id);
+        return { id, from: from?.includes(null) ? undefined : from, to: to?.includes(null) ? undefined : to };
+      });
+      yield moves.filter(({ from, to }) => !isSame(from, to));
+    }
+  }
+
+  /** Leaves a row as it is. Returns false if it was not going to be reverted. */
+  skip(id: RowId, reason: string): boolean {
+    const isReverted = [this.inserted, this.deleted, this.updated].some(ids => ids.delete(id));
+    if (isReverted) addTo(this.conflicts, reason, id);
+    return isReverted;
+  }
+
+  async notes(): Promise<string[]> {
+    const notes: string[] = [];
+    for (const [reason, ids] of this.conflicts) {
+      // A row that the entry inserted exists only after it.
+      const names = await nameRows(this.#comparison.past.reader, this.table, ids, this.#after);
+      notes.push(`${this.table.name}: some rows are not reverted because ${reason}: ${names}`);
+    }
+    return notes;
+  }
+
+  #classify(id: RowId, merge: boolean, ...rows: (Row | undefined)[]): void {
+    // A hidden rowid is not a value of the row.
+    const hidden = Number(this.table.hasHiddenKey);
+    const [before, after, live] = rows.map(row => row?.slice(hidden));
+    const isKeyless = hidden === 1 && this.table === this.#stored;
+    if (isSame(before, after) || isSame(before, live)) return;
+    if (after === undefined) {
+      if (live === undefined || isKeyless) this.deleted.add(id);
+      else addTo(this.conflicts, TAKEN, id);
+    } else if (live === undefined) addTo(this.conflicts, DELETED, id);
+    else if (before === undefined) {
+      if (isSameRow(after, live)) this.inserted.add(id);
+      else addTo(this.conflicts, CHANGED, id);
+    } else {
+      const wrote = before.map((value, i) => !isSameValue(value, after[i]!));
+      const result = live.map((value, i) => (wrote[i] ? before[i]! : value));
+      if (isSameRow(result, live)) return;
+      if (!live.every((value, i) => !wrote[i] || isSameValue(value, after[i]!)))
+        return addTo(this.conflicts, CHANGED, id);
+      if (!merge && !isSameRow(after, live)) return addTo(this.conflicts, CHANGED_ELSEWHERE, id);
+      this.updated.add(id);
+      const count = wrote.filter(Boolean).length;
+      if (count > 1 && 2 * count >= wrote.length - this.table.primaryKey.length) this.rewritten.add(id);
+      for (const [i, isWritten] of wrote.entries())
+        if (isWritten) this.#updatedColumns.add(fold(this.columns[i + hidden]!));
+      const row = [...rows[2]!.slice(0, hidden), ...result];
+      if (!isSameRow(row, rows[0]!)) this.#overrides.set(id, row);
+    }
+  }
+
+  /** Without a key, only the values show that a deleted row is back already, possibly with another rowid. */
+  async #skipDuplicates(): Promise<void> {
+    if (this.deleted.length === 0) return;
+    const { past, present } = this.#comparison;
+    const { table } = this;
+    const { inserted, updated } = await this.#comparison.changes(table.owner);
+    const newer = new Map<string, number>();
+    for await (const rows of readRows(present.reader, table, table.columns, RowIds.of(inserted, updated))) {
+      for (const { id, values } of rows) {
+        if (!this.inserted.has(id) && !this.updated.has(id))
+          newer.set(idOf(values), (newer.get(idOf(values)) ?? 0) + 1);
+      }
+    }
+    for await (const rows of readRows(
+      past.reader,
+      table,
+      table.columns,
+      newer.size > 0 ? RowIds.of(this.deleted) : [],
+    )) {
+      for (const { id, values } of rows) {
+        const count = newer.get(idOf(values)) ?? 0;
+        if (count > 0 && this.skip(id, DUPLICATE)) newer.set(idOf(values), count - 1);
+      }
+    }
+  }
+
+  /** A deleted row gets its hidden rowid back if that is free, and otherwise a new one. */
+  async #assignRowids(): Promise<void> {
+    const { past, present } = this.#comparison;
+    let last: bigint | undefined;
+    for await (const rows of readRows(past.reader, this.table, this.columns, this.deleted)) {
+      const rowids = rows.map(({ values }) => idOf(values.slice(0, 1)));
+      const taken = await rowsById(present.reader, this.#stored, [], rowids);
+      for (const [position, { id, values }] of rows.entries()) {
+        if (!taken.has(rowids[position]!)) continue;
+        last = (last ?? (await this.#highestRowid())) + 1n;
+        this.#overrides.set(id, values.with(0, last));
+      }
+    }
+  }
+
+  async #highestRowid(): Promise<bigint> {
+    const { name, key } = this.#stored;
+    let highest = 0n;
+    for (const { reader } of [this.#comparison.past, this.#comparison.present]) {
+      const [row] = await reader.select(
+        [key[0]!.name],
+        `FROM ${quoteName(name)} ORDER BY ${key[0]!.name} DESC LIMIT 1`,
+      );
+      if (row !== undefined && (row[0] as bigint) > highest) highest = row[0] as bigint;
+    }
+    return highest;
+  }
+}
+
+const isSame = (a: Row | undefined, b: Row | undefined): boolean =>
+  a === undefined || b === undefined ? a === b : isSameRow(a, b);

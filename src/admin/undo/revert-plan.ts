@@ -1,0 +1,174 @@
+/** Plans the reversal of one log entry (design rules, "Undo"). */
+
+import type { VersionPair } from '../../archive/index.ts';
+import { crc32 } from '../../lib/crc32.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { tableFilter } from '../history/history.ts';
+import { StepDiffer, tableOf } from '../history/step-differ.ts';
+import { affectedIds, keyValues, ownerOf } from './changed-rows.ts';
+import type { Comparison, Side } from './comparison.ts';
+import type { Findings } from './foreign-keys.ts';
+import { MissingRows } from './missing-rows.ts';
+import { triggerNotes, type Plan } from './plan.ts';
+import { Reversal } from './reversal.ts';
+import { RevertConstraints } from './revert-constraints.ts';
+import { RowIds } from './row-ids.ts';
+import { idOf } from './rows.ts';
+import { hasRows, isSameDefinition, type Schema, type SchemaObject } from './schema.ts';
+import { fold } from './sql-text.ts';
+import { planIndexes } from './virtual-tables.ts';
+
+export interface RevertOptions {
+  /** Revert only the rows of these tables. Default: all tables that the entry changed, except `dqlite_message`. */
+  readonly tables?: readonly string[] | undefined;
+  /** Also revert an updated row if later writes changed only other columns of it. Those columns keep their values. */
+  readonly merge?: boolean | undefined;
+  /** Assume that a parent row with the same key is the same row, even if its other values have changed. */
+  readonly trustKeys?: boolean | undefined;
+  /** Do not check foreign keys, and leave out the tables and search indexes that cannot be reverted. */
+  readonly force?: boolean | undefined;
+}
+
+/** The keys of the rows that an entry may have changed in one table. */
+interface EntryKeys {
+  readonly rowids: RowIds;
+  /** Set if the table has a primary key next to a hidden rowid, and none of these keys has a NULL. */
+  primary: RowIds | undefined;
+  /** The checksums of the new records minus those of the old ones. */
+  balance: number;
+}
+
+export interface Entry {
+  readonly index: number;
+  readonly after: Side;
+  /** By case-folded name of the table or virtual table. */
+  readonly tables: ReadonlyMap<string, EntryKeys>;
+}
+
+/** A message that was delivered cannot be taken back. */
+const MESSAGE_TABLE = 'dqlite_message';
+
+export async function readEntry(index: number, versions: VersionPair, after: Side): Promise<Entry> {
+  const diff = await new StepDiffer().of(versions);
+  const mayBeVacuum = diff.before.schema.cookie !== diff.after.schema.cookie;
+  const tables = new Map<string, EntryKeys>();
+  for await (const batch of diff.rows(stored => stored.kind !== 'internal' && !diff.schema.includes(stored.name))) {
+    const table = after.schema.table(ownerOf(tableOf(batch[0]!)));
+    if (table === undefined) continue;
+    const primary = table.hasHiddenKey && table.primaryKey.length > 0 ? new RowIds() : undefined;
+    const keys = tables.get(table.owner) ?? { rowids: new RowIds(), primary, balance: 0 };
+    tables.set(table.owner, keys);
+    for (const change of hasRows(table) && table.key.length > 0 ? batch : []) {
+      for (const id of affectedIds(change, table)) keys.rowids.add(id);
+      for (const [row, sign] of [
+        [change.before, -1],
+        [change.after, 1],
+      ] as const) {
+        if (row === undefined) continue;
+        if (mayBeVacuum) keys.balance += sign * crc32(row.record);
+        const key = keys.primary && keyValues(row, table.primaryKey);
+        if (key?.includes(null) === false) keys.primary!.add(idOf(key));
+        else keys.primary = undefined;
+      }
+    }
+  }
+  // VACUUM gives the same records other hidden rowids.
+  for (const [name, { balance, primary }] of tables) {
+    if (mayBeVacuum && balance === 0 && primary === undefined && after.schema.table(name)!.hasHiddenKey)
+      tables.delete(name);
+  }
+  return { index, after, tables };
+}
+
+/** `comparison.past` is the state before the entry. Rejects with DqliteError CONFIGURATION. */
+export async function planRevert(comparison: Comparison, entry: Entry, options: RevertOptions): Promise<Plan> {
+  const { past, present } = comparison;
+  const findings: Findings = { notes: [], objections: [] };
+  const subjects = selectTables(comparison, entry, options, findings);
+  const all: Reversal[] = [];
+  for (const name of subjects) {
+    const { rowids, primary } = entry.tables.get(name)!;
+    const rows = { table: present.schema.table(name)!, ids: primary ?? rowids, isKeyed: primary !== undefined };
+    all.push(await Reversal.of(rows, { comparison, after: entry.after.reader, merge: options.merge === true }));
+  }
+  findings.notes.push(...(await RevertConstraints.enforce(comparison, all, options)));
+  for (const reversal of all.toReversed()) findings.notes.unshift(...(await reversal.notes()));
+
+  const reverted = all.filter(
+    ({ inserted, deleted, updated }) => inserted.length + deleted.length + updated.length > 0,
+  );
+  const changed = new Set(
+    reverted.map(({ table }) => table.owner).filter(name => present.schema.table(name)!.kind === 'ordinary'),
+  );
+  const scopeOf = (names: Iterable<string>): Plan['scope'] => ({
+    named: new Set([...names].map(name => past.schema.named(name)!)),
+    ...{ dropped: new Set(), created: new Set(), result: present.schema, notes: [] },
+  });
+  const scope = scopeOf(changed);
+  // What triggers wrote to ordinary tables is part of the entry.
+  const ordinary = past.schema.tables.filter(({ kind }) => kind === 'ordinary').map(({ owner }) => owner);
+  findings.notes.push(...triggerNotes(comparison, scopeOf([...subjects, ...ordinary]), changed));
+  const effects = { missing: false, isWhole: false, isRevert: true, exact: new Set<string>(), changed };
+  const indexes = await planIndexes(comparison, scope, effects, findings);
+  return {
+    ...{ ...findings, comparison, scope, indexes, reverted, subjects, copied: [], completed: [] },
+    ...{ missingRows: await MissingRows.find(comparison, [], {}), sequences: new Map(), pragmas: new Map() },
+    reversals: all,
+  };
+}
+
+/** Returns the tables whose rows are reverted, and reports what else the entry changed. */
+function selectTables(
+  { past, present }: Comparison,
+  entry: Entry,
+  { tables }: RevertOptions,
+  findings: Findings,
+): string[] {
+  const { schema: after } = entry.after;
+  const isWanted = tables === undefined ? (name: string): boolean => name !== MESSAGE_TABLE : tableFilter(tables);
+  const redefined = redefinedObjects(past.schema, after);
+  const unknown = tables?.find(
+    name => !entry.tables.has(fold(name)) && !redefined.some(({ owner }) => owner === fold(name)),
+  );
+  if (unknown !== undefined) {
+    const hint = `the tables that it changed: ${[...entry.tables.keys()].join(', ') || 'none'}`;
+    throw new DqliteError('CONFIGURATION', `entry ${entry.index} did not change the table "${unknown}"`, { hint });
+  }
+  const object = (message: string, way: string): void => {
+    const hint = `${way}. The "force" option reverts the rest of the entry`;
+    findings.objections.push(new DqliteError('CONFIGURATION', message, { hint }));
+  };
+  const restoreWay = `restore the table to the state before the entry, which is entry ${entry.index - 1}`;
+  for (const { type, name } of redefined.filter(({ owner }) => isWanted(owner))) {
+    const message = `entry ${entry.index} created, altered or dropped the ${type} ${name}, and only rows can be reverted`;
+    if (type === 'table') object(message, restoreWay);
+    else findings.notes.push(message);
+  }
+  const subjects: string[] = [];
+  for (const name of entry.tables.keys()) {
+    const [table, now] = [after.table(name)!, present.schema.table(name)];
+    // An index follows the tables that it indexes.
+    const isDerived = table.kind !== 'ordinary' && after.sources(table).some(source => entry.tables.has(source));
+    if (isDerived || redefined.some(other => other.type === 'table' && other.owner === name)) continue;
+    if (!isWanted(name)) {
+      if (name !== MESSAGE_TABLE) findings.notes.push(`the entry also changed ${table.name}, which is not reverted`);
+    } else if (!hasRows(table) || table.key.length === 0)
+      object(`the rows of ${table.name} cannot be read by key`, restoreWay);
+    else if (now === undefined || !isSameDefinition(table, now)) {
+      const way = `run "dqlite-node history --entry ${entry.index}" to see the old values, and write them back with SQL`;
+      object(`${table.name} was altered or dropped after entry ${entry.index}`, way);
+    } else subjects.push(name);
+  }
+  return subjects;
+}
+
+function redefinedObjects(before: Schema, after: Schema): SchemaObject[] {
+  const isKept = (object: SchemaObject): boolean => {
+    const other = after.counterpart(object);
+    return other !== undefined && isSameDefinition(object, other);
+  };
+  return [
+    ...before.objects.filter(object => !isKept(object)),
+    ...after.objects.filter(object => !before.counterpart(object)),
+  ];
+}

@@ -1,0 +1,77 @@
+/** Sets of row keys. An accident tends to hit consecutive rowids, so those are stored as ranges. */
+
+/** The values of a row's `Table.key`, as SQL literals. */
+export type RowId = string;
+
+/** Limits the cost of inserting a range. */
+const BLOCK_ROWS = 4096;
+const SMALL_INTEGER = /^-?\d{1,15}$/;
+
+/** Yields small integers in ascending order, and then the other keys in the order in which they were added. */
+export class RowIds implements Iterable<RowId> {
+  length = 0;
+  /** Each block has ascending bounds: the first integer of a range, the one after its last, and so on. */
+  readonly #blocks = new Map<number, number[]>();
+  readonly #others = new Set<RowId>();
+
+  static of(...lists: readonly Iterable<RowId>[]): RowIds {
+    const ids = new RowIds();
+    for (const list of lists) for (const id of list) ids.add(id);
+    return ids;
+  }
+
+  has(id: RowId): boolean {
+    if (!SMALL_INTEGER.test(id)) return this.#others.has(id);
+    return boundsUpTo(this.#blocks.get(Math.floor(Number(id) / BLOCK_ROWS)) ?? [], Number(id)) % 2 === 1;
+  }
+
+  add(id: RowId): this {
+    if (!this.has(id)) this.#toggle(id, 1);
+    return this;
+  }
+
+  /** Returns whether the set had the key. */
+  delete(id: RowId): boolean {
+    const isMember = this.has(id);
+    if (isMember) this.#toggle(id, -1);
+    return isMember;
+  }
+
+  /** The set must not change during an iteration. */
+  *[Symbol.iterator](): Iterator<RowId> {
+    for (const block of [...this.#blocks.keys()].sort((a, b) => a - b)) {
+      const bounds = this.#blocks.get(block)!;
+      for (let i = 0; i < bounds.length; i += 2) for (let id = bounds[i]!; id < bounds[i + 1]!; id++) yield String(id);
+    }
+    yield* this.#others;
+  }
+
+  #toggle(id: RowId, change: 1 | -1): void {
+    this.length += change;
+    if (!SMALL_INTEGER.test(id)) return void this.#others[change === 1 ? 'add' : 'delete'](id);
+    const block = Math.floor(Number(id) / BLOCK_ROWS);
+    const bounds = this.#blocks.get(block) ?? [];
+    this.#blocks.set(block, bounds);
+    for (const bound of [Number(id), Number(id) + 1]) {
+      const position = boundsUpTo(bounds, bound);
+      if (bounds[position - 1] === bound) bounds.splice(position - 1, 1);
+      else bounds.splice(position, 0, bound);
+    }
+  }
+}
+
+/** Returns the number of bounds that do not exceed a value. */
+function boundsUpTo(bounds: readonly number[], value: number): number {
+  let [low, high] = [0, bounds.length];
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (bounds[middle]! <= value) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+/** Adds a key to one of several sets, which is created if necessary. */
+export function addTo<Key>(sets: Map<Key, RowIds>, key: Key, id: RowId): void {
+  sets.set(key, (sets.get(key) ?? new RowIds()).add(id));
+}

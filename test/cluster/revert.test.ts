@@ -1,0 +1,204 @@
+/** Reverting one entry, and undo while others write. `undo-random.test.ts` combines accidents at random. */
+
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { Server } from '../../src/admin/transfer/server.ts';
+import { openEntry, openPast } from '../../src/point-in-time/index.ts';
+import { UndoScene } from '../support/archive/undo.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { ask } from '../support/http/http.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+
+const cluster = await TestCluster.start({ after }, 1, {
+  ...{ archive: temporaryDirectory({ after }), http: { address: '127.0.0.1:0' } },
+  engine: { divideBytes: 64 * 1024 },
+});
+
+async function play(setup: string, entry: string, ...later: string[]): Promise<UndoScene> {
+  const scene = await UndoScene.play(cluster, setup, entry);
+  await scene.endEntry();
+  for (const sql of later) await scene.db.exec(sql);
+  return scene;
+}
+
+const entryOf = (token: string): number => Number(token.split('-')[1]);
+const series = (count: number): string =>
+  `(WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count}) SELECT i FROM n)`;
+const SHOP = `CREATE TABLE customer (id INTEGER PRIMARY KEY, name, city); CREATE TABLE invoice (id INTEGER PRIMARY KEY, customer REFERENCES customer ON DELETE CASCADE);
+  INSERT INTO customer VALUES (1, 'Ada', 'London'), (2, 'Grace', 'Paris'); INSERT INTO invoice VALUES (7, 2)`;
+
+test('an operator finds an UPDATE without WHERE 1,000 commits back, and reverts it while others write', async t => {
+  const { dqliteNode } = new CommandLine(t);
+  const db = await cluster.client('desk');
+  await db.exec(`CREATE TABLE ticket (id INTEGER PRIMARY KEY, status, views DEFAULT 0);
+    INSERT INTO ticket (id, status) SELECT i, 'open ' || i FROM ${series(500)}`);
+  await db.exec("UPDATE ticket SET status = 'closed'");
+  const expected = new Map(Array.from({ length: 500 }, (_, i) => [i + 1, { status: `open ${i + 1}`, views: 0 }]));
+  let count = 0;
+  const write = async (): Promise<void> => {
+    const id = 1 + ((++count * 7) % 300);
+    if (count % 50 === 0)
+      await db.sql`UPDATE ticket SET status = ${(expected.get(id)!.status = 'urgent')} WHERE id = ${id}`;
+    else if (count % 2 === 0) await db.sql`UPDATE ticket SET views = ${++expected.get(id)!.views} WHERE id = ${id}`;
+    else {
+      await db.sql`INSERT INTO ticket (id, status) VALUES (${expected.size + 1}, 'new')`;
+      expected.set(expected.size + 1, { status: 'new', views: 0 });
+    }
+  };
+  while (count < 1000) await write();
+  const state = { isDone: false };
+  const writing = (async (): Promise<void> => {
+    while (!state.isDone) await write();
+  })();
+  const run = async (command: string, ...args: string[]): Promise<string> => {
+    const { code, stdout, stderr } = await dqliteNode(command, '-s', cluster.servers[0]!, 'desk', ...args);
+    assert.equal(code, 0, stderr);
+    return stdout;
+  };
+  try {
+    const [, entry] = /^entry (\d+), .*: ticket: 500 updated$/m.exec(
+      await run('history', '--table', 'ticket', '--min-rows', '100'),
+    )!;
+    assert.match(await run('history', '--entry', entry!), /^update ticket \(id 1\): status 'open 1' -> 'closed'\n/);
+    assert.match(
+      await run('undo', '--entry', entry!, '--yes'),
+      /conflicts will be skipped\n[^]*use --merge[^]*except as noted/,
+    );
+    assert.match(
+      await run('undo', '--entry', entry!, '--merge', '--yes'),
+      /not reverted because later writes changed them/,
+    );
+  } finally {
+    state.isDone = true;
+    await writing;
+  }
+  const rows = await db.query<{ id: number; status: string; views: number }>('SELECT * FROM ticket');
+  assert.deepEqual(new Map(rows.map(({ id, ...row }) => [id, row])), expected);
+});
+
+test('reverts a large transaction, also over HTTP, and undoes to a point inside it', async t => {
+  const db = await cluster.client('large');
+  await db.exec(`CREATE TABLE t (a, b); INSERT INTO t SELECT i, hex(randomblob(200)) FROM ${series(1000)}`);
+  const before = entryOf(await db.token());
+  await db.exec('UPDATE t SET a = -a');
+  const entry = entryOf(await db.token());
+  assert.ok(entry > before + 2, 'the transaction has several parts');
+  const reads = t.mock.method(Server.prototype, 'readLog');
+  const difference = { table: 't', state: 'same', added: 0, removed: 0, changed: 1000 };
+  const past = await openPast({ servers: cluster.servers, at: entry - 1 });
+  assert.deepEqual(await past.compare('large', { tables: ['t'] }).finally(() => past.close()), [difference]);
+  const opened = await openEntry({ servers: cluster.servers }, 'large', entry);
+  assert.deepEqual((await opened.preview().finally(() => opened.close())).differences, [
+    { ...difference, conflicts: 0 },
+  ]);
+  const pieces = await Promise.all(reads.mock.calls.map(async ({ result }) => result));
+  assert.ok(
+    pieces.length >= 2 && !pieces.includes(undefined),
+    'the leader continues the archive, so no dump is needed',
+  );
+
+  const post = async (body: object): Promise<unknown> => {
+    const request = { method: 'POST', body: JSON.stringify(body), headers: { 'content-type': 'application/json' } };
+    const { text } = await ask(cluster.members[0]!.node.httpAddress!, '/large/past', request);
+    return JSON.parse(text.trim().split('\n').at(-1)!);
+  };
+  assert.deepEqual(await post({ do: 'compare', entry }), {
+    result: { entry, tables: [{ ...difference, conflicts: 0 }] },
+  });
+  assert.deepEqual(await post({ do: 'undo', entry }), { result: { entry, notes: [] } });
+  assert.deepEqual(await db.query('SELECT min(a) AS a FROM t'), [{ a: 1 }]);
+});
+
+test('takes in the writes between planning and the lock, and reads only their rows under it', async t => {
+  const { exec, rows } = Server.prototype;
+  let [late, isLocked, rowsRead] = [async (): Promise<unknown> => 0, false, 0];
+  t.mock.method(Server.prototype, 'exec', async function (this: Server, ...args: Parameters<Server['exec']>) {
+    if (args[0] === 'BEGIN IMMEDIATE') await late();
+    isLocked = args[0] === 'BEGIN IMMEDIATE' || (isLocked && args[0] !== 'COMMIT' && args[0] !== 'ROLLBACK');
+    return exec.apply(this, args);
+  });
+  t.mock.method(Server.prototype, 'rows', async function (this: Server, sql: string) {
+    const found = await rows.call(this, sql);
+    if (isLocked) rowsRead += found.length;
+    return found;
+  });
+  const setup = `${SHOP}; INSERT INTO customer SELECT i + 2, i, i FROM ${series(5000)}`;
+  for (const usesLog of [true, false]) {
+    const exact = await UndoScene.play(cluster, setup, 'DELETE FROM customer WHERE id IN (10, 11)');
+    if (!usesLog) exact.laterLog = undefined;
+    late = () =>
+      exact.db.exec("UPDATE customer SET name = 'x' WHERE id = 20; INSERT INTO customer VALUES (11, 9, 9), (0, 0, 0)");
+    rowsRead = 0;
+    await exact.undo({ tables: ['customer'] });
+    assert.ok(rowsRead < 50, `${rowsRead} rows were read under the lock`);
+    assert.deepEqual((await exact.preview()).differences, []);
+
+    const child = await play(SHOP, "INSERT INTO customer VALUES (3, 'Alan', 'Rome')");
+    if (!usesLog) child.laterLog = undefined;
+    late = () => child.db.exec('INSERT INTO invoice VALUES (8, 3)');
+    assert.deepEqual(await child.revert(), [
+      'customer: some rows are not reverted because rows of invoice refer to them: id 3',
+    ]);
+
+    const altered = await play(SHOP, 'DELETE FROM invoice');
+    late = () => altered.db.exec('ALTER TABLE invoice ADD COLUMN total');
+    await assert.rejects(altered.revert(), /invoice was altered or dropped after entry 9; nothing was changed/);
+  }
+});
+
+test('reverts rows that swapped unique values, and skips those whose values are taken', async () => {
+  const setup =
+    "CREATE TABLE t (id TEXT PRIMARY KEY, code UNIQUE); INSERT INTO t VALUES ('a', 1), ('b', 2), ('c', 3), ('d', 4)";
+  const entry =
+    "UPDATE t SET code = -code; UPDATE t SET code = CASE id WHEN 'a' THEN 2 WHEN 'b' THEN 1 WHEN 'c' THEN 4 ELSE 5 END";
+  const scene = await play(setup, entry, "INSERT INTO t VALUES ('e', 3)", 'VACUUM');
+  assert.match((await scene.revert()).join(), /^t: .* already in use: id 'c'; id 'd'$/);
+  assert.deepEqual(await scene.rows('SELECT * FROM t ORDER BY id'), ['a|1', 'b|2', 'c|4', 'd|5', 'e|3']);
+});
+
+test('restores a cascade, but gives no row to a parent with a reused key', async () => {
+  const cascade = await play(SHOP, 'DELETE FROM customer WHERE id = 2');
+  const partial = await cascade.previewRevert({ tables: ['invoice'] });
+  assert.match(partial.notes.join('\n'), /parent rows in customer are missing: id 7\nthe entry also changed customer/);
+  assert.deepEqual(await cascade.revert(), []);
+  assert.deepEqual(await cascade.rows('SELECT name FROM invoice JOIN customer ON customer.id = customer'), ['Grace']);
+
+  const signUp = "INSERT INTO customer VALUES (NULL, 'Alan', 'Rome')";
+  const reused = await play(SHOP, 'DELETE FROM customer WHERE id = 2', signUp);
+  assert.equal((await reused.revert()).length, 2);
+  assert.deepEqual(await reused.rows('SELECT * FROM invoice'), []);
+
+  const replaced = await play(
+    SHOP,
+    `DELETE FROM customer WHERE id = 2; ${signUp}`,
+    'INSERT INTO invoice VALUES (8, 2)',
+  );
+  assert.match((await replaced.revert()).join(), /new rows with reused keys, and newer rows of invoice refer to them/);
+  assert.deepEqual(
+    await replaced.rows('SELECT invoice.id, name FROM invoice JOIN customer ON customer.id = customer'),
+    ['8|Alan'],
+  );
+});
+
+test('reverts only rows, and neither a VACUUM nor a message', async () => {
+  const setup =
+    'CREATE TABLE t (a); CREATE TABLE dqlite_message (m); CREATE TABLE old (a); INSERT INTO t VALUES (1), (2), (3); DELETE FROM t WHERE a = 1';
+  assert.deepEqual((await (await play(setup, 'VACUUM')).previewRevert()).differences, []);
+  const scene = await play(setup, 'DROP TABLE old; DELETE FROM t; INSERT INTO dqlite_message VALUES (1)');
+  await assert.rejects(scene.revert(), /dropped the table old, and only rows can be reverted; nothing was changed/);
+  await assert.rejects(scene.revert({ tables: ['tee'] }), /entry 9 did not change the table "tee"/);
+  await scene.revert({ force: true });
+  assert.deepEqual(await scene.rows('SELECT a FROM t UNION ALL SELECT m FROM dqlite_message'), ['2', '3', '1']);
+});
+
+test('warns once if several tables have newer rows under reverted parents', async () => {
+  const scene = await UndoScene.play(
+    cluster,
+    `${SHOP}; CREATE TABLE visit (customer REFERENCES customer)`,
+    "UPDATE customer SET name = 'x'; INSERT INTO invoice VALUES (8, 2); INSERT INTO visit VALUES (1)",
+  );
+  assert.deepEqual(await scene.undo({ tables: ['customer'] }), [
+    '1 row of invoice and 1 row of visit would refer to changed rows of customer, whose keys may have been reused: invoice (id 8), visit (customer 1)',
+  ]);
+});
