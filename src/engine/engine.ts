@@ -14,7 +14,7 @@ import type { Observer } from '../lib/observer.ts';
 import { SQLITE_ERROR, SQLITE_IOERR_NOT_LEADER } from '../lib/sqlite-codes.ts';
 import { PAGE_SIZE, PagePool, type HeldVersion, type PageFile } from '../pages/index.ts';
 import { InstanceBroken, Sqlite, SqliteError, type Environment } from '../sqlite/index.ts';
-import { decodeCommand, isFork } from '../protocol/disk/index.ts';
+import { decodeCommand, isFork, type FramesCommand } from '../protocol/disk/index.ts';
 import { ReplicatedDatabase } from './database/database.ts';
 import { DatabaseImage } from './database/database-image.ts';
 import { Databases, type DatabaseSize } from './database/databases.ts';
@@ -420,11 +420,22 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     const command = decodeCommand(data);
     if (command.kind !== 'frames') return undefined;
     if (command.source !== undefined) return this.forks.apply(index, command);
-    const database = this.catalog.open(bytesKey(command.name));
+    const database = this.catalog.tryOpen(bytesKey(command.name));
+    if (database === undefined) return this.#applyUnreadable(index, command);
     database.changedIndex = index;
     this.receipts.add(database.key, index, command.receipts);
     const obstacle = database.apply(command);
     this.dropIfUnused(database);
+    return obstacle;
+  }
+
+  #applyUnreadable(index: number, command: FramesCommand): Obstacle | undefined {
+    const key = bytesKey(command.name);
+    const obstacle = this.catalog.applyDormant(index, command, this.unfinished);
+    this.receipts.add(key, index, command.receipts);
+    // The command may have deleted the database.
+    const database = obstacle === 'shrink' ? this.catalog.tryOpen(key) : undefined;
+    if (database !== undefined) this.dropIfUnused(database);
     return obstacle;
   }
 

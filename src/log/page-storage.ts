@@ -1,6 +1,6 @@
 /** The file `pages` of a data directory: opens, syncs, sweeps and verifies it (design rules, "The page file"). */
 
-import type { File, Files } from '../host/types.ts';
+import { FileError, type File, type Files } from '../host/types.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { DamagedSlot, PAGE_SIZE, PageFile, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
 import { PAGES } from './own-files.ts';
@@ -21,6 +21,8 @@ export class PageStorage {
   readonly #file: File;
   #synced: Promise<void> = Promise.resolve();
   #isClosed = false;
+  /** Whether the databases have a damaged page. */
+  isDamaged = false;
   /** Set after a failed sync. The system may have dropped pages that are no longer in memory, so the node must stop. */
   failure: DqliteError | undefined = undefined;
 
@@ -82,13 +84,23 @@ export class PageStorage {
     const sweep = slots.sweep();
     try {
       for (let step = sweep.next(); step.done !== true && !isCanceled();) {
-        step = sweep.next(await readTable(this.#file, ...step.value));
+        step = sweep.next(await this.#readUnlessDamaged(...step.value));
       }
     } catch (error) {
       slots.hasGarbage = true;
       throw error;
     }
     for (const slot of slots.freeSlots) this.file.uncache(slot);
+  }
+
+  async #readUnlessDamaged(slot: number, checksum: number): Promise<Int32Array | undefined> {
+    try {
+      return await readTable(this.#file, slot, checksum);
+    } catch (error) {
+      if (!(error instanceof DamagedSlot || (error instanceof FileError && error.code === 'EIO'))) throw error;
+      this.file.suspect(slot);
+      return undefined;
+    }
   }
 
   /** Returns some of the free slots at the end of the file to the file system. Returns whether there were any. */
@@ -99,15 +111,17 @@ export class PageStorage {
     return true;
   }
 
-  /** A quick check that the file belongs to a snapshot and is complete: reads the table that is nearest to its end. */
+  /**
+   * A quick check that the file belongs to a snapshot and is complete: reads the table that is nearest to its end. If
+   * that one is damaged, the next one must be intact.
+   */
   async checkEnd(databases: readonly StoredDatabase[]): Promise<void> {
-    let [slot, checksum] = [0, 0];
-    for (const { stored } of databases) {
-      for (let i = 0; i < stored.root.length; i += 2) {
-        if (stored.root[i]! > slot) [slot, checksum] = [stored.root[i]!, stored.root[i + 1]!];
-      }
-    }
-    const table = await readTable(this.#file, slot, checksum);
+    const [last = [0, 0], next] = [...tablesOf(databases.map(({ stored }) => stored))].toSorted(([a], [b]) => b - a);
+    const table = await readTable(this.#file, ...last).catch((error: unknown) => {
+      if (!(error instanceof DamagedSlot) || next === undefined || last[0] >= this.file.slots.count) throw error;
+      this.file.suspect(error.slot);
+      return readTable(this.#file, ...next);
+    });
     const beyond = table.find((word, i) => i % 2 === 0 && word >= this.file.slots.count);
     if (beyond !== undefined) throw new DamagedSlot(beyond);
   }
@@ -117,18 +131,32 @@ export class PageStorage {
     await readTablePages(this.#file, version, table);
   }
 
-  /** Verifies a slot if any version uses it. A reader with an outdated version may have reported a reused slot. */
-  async verifySlot(slot: number): Promise<void> {
-    const seen = new Set<number>();
-    for (const { root } of this.file.slots.retained) {
-      for (let i = 0; i < root.length; i += 2) {
-        if (seen.has(root[i]!)) continue;
-        seen.add(root[i]!);
-        const table = await readTable(this.#file, root[i]!, root[i + 1]!);
-        const entry = table.findIndex((word, position) => position % 2 === 0 && word === slot);
-        if (entry !== -1) return void (await readSlots(this.#file, table.subarray(entry, entry + 2)));
-      }
+  /** Verifies a slot if one of these versions uses it. A reader with an outdated version may have reported a reused slot. */
+  async verifySlot(slot: number, versions: readonly StoredVersion[]): Promise<void> {
+    const tables = tablesOf(versions);
+    if (tables.has(slot)) return void (await readTable(this.#file, slot, tables.get(slot)!));
+    for (const location of tables) {
+      const table = await readTable(this.#file, ...location);
+      const entry = table.findIndex((word, position) => position % 2 === 0 && word === slot);
+      if (entry !== -1) return void (await readSlots(this.#file, table.subarray(entry, entry + 2)));
     }
+  }
+
+  /**
+   * Adds a slot to `PageFile.lostTables` if it is a table of these versions, and has a wrong checksum in two more reads.
+   * Returns whether it did. May run at any time.
+   */
+  async giveUpTable(slot: number, versions: readonly StoredVersion[]): Promise<boolean> {
+    const checksum = tablesOf(versions).get(slot);
+    if (checksum === undefined || this.file.lostTables.get(slot) === checksum) return false;
+    const isWrong = (): Promise<boolean> =>
+      readTable(this.#file, slot, checksum).then(
+        () => false,
+        (error: unknown) => error instanceof DamagedSlot,
+      );
+    if (!(await isWrong()) || !(await isWrong())) return false;
+    this.file.lostTables.set(slot, checksum);
+    return true;
   }
 
   /** No other thread may write to the file any more. */
@@ -137,4 +165,13 @@ export class PageStorage {
     await this.#synced.catch(() => {});
     await this.#file.close();
   }
+}
+
+/** Returns the checksums of the tables of these versions, by slot. */
+function tablesOf(versions: readonly StoredVersion[]): Map<number, number> {
+  const tables = new Map<number, number>();
+  for (const { root } of versions) {
+    for (let i = 0; i < root.length; i += 2) if (root[i] !== 0) tables.set(root[i]!, root[i + 1]!);
+  }
+  return tables;
 }

@@ -273,7 +273,9 @@ export class SnapshotStore {
   async write(meta: Omit<Snapshot, 'timestampMs'>, content: SnapshotContent): Promise<Snapshot> {
     const snapshot = this.#named(meta);
     try {
-      const stored = this.#isLarge(content.size) ? await content.store?.() : undefined;
+      // A whole snapshot would need the damaged pages.
+      const stored =
+        this.#isLarge(content.size) || this.pages?.isDamaged === true ? await content.store?.() : undefined;
       if (stored !== undefined) await this.#writeRoots(snapshot, stored);
       else await this.#writeWhole(snapshot, content.size, content.pieces());
       await this.#publish(snapshot);

@@ -40,6 +40,8 @@ export class PageFile {
   #cacheBytes = 0;
   /** Pages of this thread only go to empty cache lines, so that a scan does not displace what others use. */
   isScanner = false;
+  /** Tables whose damage was verified: their expected checksums, by slot. Writers replace them (`VersionWriter`). */
+  readonly lostTables: Map<number, number> = new Map();
 
   /** Opens the file on the node's thread. `bytes` is its size. */
   static open(file: BlockingFile, bytes: number, cacheBytes: number): PageFile {

@@ -40,6 +40,8 @@ export class Slots {
   readonly #reservations = new Set<Reservation>();
   /** The versions in use, with their reference counts. */
   readonly #retained = new Map<StoredVersion, number>();
+  /** The tables that the last sweep could not read, each with the size of the file when that first happened. */
+  #unreadable = new Map<number, number>();
   /** The number of slots in use after the last sweep. */
   #sweptSlots = 0;
   /** Whether a version or claim was released since the last sweep began, so that another one may find more. */
@@ -129,10 +131,10 @@ export class Slots {
   }
 
   /**
-   * Finds the free slots. Yields the location of each table in use, and must be resumed with its content. Other work
-   * can continue meanwhile, but no other sweep and no `trim`.
+   * Finds the free slots. Yields the location of each table in use, and must be resumed with its content, or with
+   * undefined if it is unreadable. Other work can continue meanwhile, but no other sweep and no `trim`.
    */
-  *sweep(): Generator<readonly [slot: number, checksum: number], void, Int32Array> {
+  *sweep(): Generator<readonly [slot: number, checksum: number], void, Int32Array | undefined> {
     // Versions created from now on consist of slots that are marked here, and of slots that these claims can reach.
     const versions = this.retained;
     const own = this.openClaim();
@@ -142,13 +144,15 @@ export class Slots {
     const used = new PageSet();
     used.add(0);
     const reservations = [...this.#reservations];
+    const unreadable = new Map<number, number>();
     for (const { root } of versions) {
       for (let i = 0; i < root.length; i += 2) {
         // Versions share most of their tables.
         if (used.has(root[i]!)) continue;
         used.add(root[i]!);
         const table = yield [root[i]!, root[i + 1]!];
-        for (let entry = 0; entry < table.length; entry += 2) used.add(table[entry]!);
+        if (table === undefined) unreadable.set(root[i]!, this.#unreadable.get(root[i]!) ?? own.firstNew);
+        else for (let entry = 0; entry < table.length; entry += 2) used.add(table[entry]!);
       }
     }
     // Not earlier: a reserved slot can be a table, which must not count as already read.
@@ -157,7 +161,19 @@ export class Slots {
         for (let bit = 0; bit < 32; bit++) if ((bits & (1 << bit)) !== 0) used.add(32 * group + bit);
       }
     }
+    this.#protectUnreadable(used, unreadable);
     this.#finishSweep(used, claims);
+  }
+
+  /** The pages of an unreadable table can be in any slot that existed at the time, and the next read may succeed. */
+  #protectUnreadable(used: PageSet, unreadable: Map<number, number>): void {
+    let end = 0;
+    for (const [table, count] of unreadable) {
+      end = Math.max(end, count);
+      if (!this.#unreadable.has(table)) this.hasGarbage = true;
+    }
+    for (let slot = 1; slot < end; slot++) used.add(slot);
+    this.#unreadable = unreadable;
   }
 
   #finishSweep(used: PageSet, claims: readonly Claim[]): void {

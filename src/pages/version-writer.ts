@@ -10,7 +10,7 @@ import type { PageFile } from './page-file.ts';
 import { PageSet } from './page-set.ts';
 import { PAGE_SIZE } from './slabs.ts';
 import type { Reservation } from './slots.ts';
-import { entryOf, NOTHING_STORED, TABLE_PAGES, tableOf, type StoredVersion } from './stored-version.ts';
+import { DamagedSlot, entryOf, NOTHING_STORED, TABLE_PAGES, tableOf, type StoredVersion } from './stored-version.ts';
 
 /** Changed tables are written out when there are more than this many (16 MiB, for 8 GiB of pages). */
 const MAX_TABLES = 4096;
@@ -20,6 +20,7 @@ export class VersionWriter {
   readonly #reservation: Reservation;
   /** The versions whose slots the new one refers to. */
   readonly #sources = new Set<StoredVersion>();
+  readonly #base: StoredVersion;
   #size: number;
   /** The locations of the tables. Those of changed tables are outdated. */
   readonly #root: number[];
@@ -32,6 +33,7 @@ export class VersionWriter {
   constructor(file: PageFile, base: StoredVersion = NOTHING_STORED) {
     this.#file = file;
     this.#reservation = file.slots.openReservation();
+    this.#base = base;
     this.#size = base.size;
     this.#root = Array.from(base.root);
     this.#use(base);
@@ -109,11 +111,25 @@ export class VersionWriter {
   #changeTable(number: number): Int32Array {
     let table = this.#changedTables.get(number);
     if (table === undefined) {
-      table = new Int32Array(PAGE_SIZE / 4);
-      this.#file.readSlot(this.#root[2 * number]!, this.#root[2 * number + 1]!, new Uint8Array(table.buffer), 0, false);
+      table = this.#readTable(number);
       this.#changedTables.set(number, table);
     }
     return table;
+  }
+
+  /** In place of a lost table, returns one whose pages have wrong checksums, so that other pages can still be written. */
+  #readTable(number: number): Int32Array {
+    const table = new Int32Array(PAGE_SIZE / 4);
+    const [slot, checksum] = [this.#root[2 * number]!, this.#root[2 * number + 1]!];
+    try {
+      this.#file.readSlot(slot, checksum, new Uint8Array(table.buffer), 0, false);
+      return table;
+    } catch (error) {
+      const isLost = this.#file.lostTables.get(slot) === checksum && this.#base.root[2 * number] === slot;
+      if (!(error instanceof DamagedSlot && isLost)) throw error;
+      const pages = this.#base.size - number * TABLE_PAGES;
+      return table.map((_, i) => (i >= 2 * pages ? 0 : i % 2 === 0 ? slot : ~checksum));
+    }
   }
 
   #writeTables(): void {

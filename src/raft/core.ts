@@ -42,6 +42,8 @@ export class Core {
   readonly configurations: Configurations;
   /** The feature word that this node sends in its results. */
   features: bigint;
+  #wantsCommits = false;
+  #isDamaged = false;
   nowMs = 0;
   role: RaftRole = 'follower';
   leader: Peer | undefined = undefined;
@@ -72,7 +74,7 @@ export class Core {
 
   constructor(options: RaftOptions, state: LoadedState) {
     this.settings = settingsOf(options);
-    this.features = this.#featuresWith(false);
+    this.features = this.#encodeFeatures();
     this.log = state.log;
     this.#term = state.term;
     this.#votedFor = state.votedFor;
@@ -97,12 +99,23 @@ export class Core {
 
   /** Asks the leader to announce commits at once, or no longer, from the next answer on. */
   wantCommits(isWanted: boolean): void {
-    this.features = this.#featuresWith(isWanted);
+    this.#wantsCommits = isWanted;
+    this.features = this.#encodeFeatures();
   }
 
-  #featuresWith(isWanted: boolean): bigint {
+  /** Whether this node's databases are damaged. Its answers then ask the leader for a snapshot. */
+  get isDamaged(): boolean {
+    return this.#isDamaged;
+  }
+
+  set isDamaged(isDamaged: boolean) {
+    this.#isDamaged = isDamaged;
+    this.features = this.#encodeFeatures();
+  }
+
+  #encodeFeatures(): bigint {
     const { leases, electionTimeoutMs } = this.settings;
-    return encodeFeatures(leases ? electionTimeoutMs : 0, isWanted);
+    return encodeFeatures(leases ? electionTimeoutMs : 0, this.#wantsCommits, this.#isDamaged);
   }
 
   get id(): ServerId {

@@ -6,7 +6,8 @@
  * "Leases"). The lowest bit promises that the member can apply parts of transactions (design rules, "Large
  * transactions"). The next one asks the leader to announce commits (design rules, "Local reads"). The third
  * one promises that transactions of any size need no more memory on the member (design rules, "The page file"). The
- * fourth one promises that it can apply forks (design rules, "Forks").
+ * fourth one promises that it can apply forks (design rules, "Forks"). The fifth one asks the leader for a
+ * snapshot, because the member's databases are damaged (design rules, "Repair").
  * Bit 12 promises that the member, as a leader, rejects clients of old epochs (design rules, "Fencing").
  */
 
@@ -19,11 +20,13 @@ const ACCEPTS_PARTS = 1n;
 const WANTS_COMMITS = 2n;
 const HAS_PAGE_FILE = 4n;
 const ACCEPTS_FORKS = 8n;
+const IS_DAMAGED = 16n;
 const FENCES = 1n << 12n;
 
-export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false): bigint {
+export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false, isDamaged = false): bigint {
   const timeout = BigInt(Math.min(Math.round(electionTimeoutMs), Number(TIMEOUT_MASK)));
-  const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | ACCEPTS_FORKS | FENCES | (wantsCommits ? WANTS_COMMITS : 0n);
+  const requests = (wantsCommits ? WANTS_COMMITS : 0n) | (isDamaged ? IS_DAMAGED : 0n);
+  const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | ACCEPTS_FORKS | FENCES | requests;
   return (DQLITE_NODE << MARK_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
 }
 
@@ -51,6 +54,10 @@ export function acceptsForks(features: bigint | undefined): boolean {
 
 export function fences(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & FENCES) !== 0n;
+}
+
+export function isDamaged(features: bigint | undefined): boolean {
+  return isDqliteNode(features) && (features & IS_DAMAGED) !== 0n;
 }
 
 /** Returns whether a member wants to know of each commit at once. */

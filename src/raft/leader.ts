@@ -18,6 +18,7 @@ import type { AppendEntriesResult, ReadProbeResult } from './messages.ts';
 import { Progress } from './progress.ts';
 import { Promotion } from './promotion.ts';
 import { majorityOf, reachedByMajority } from './quorum.ts';
+import { abandonStalledRepairs, beginRepair } from './repair.ts';
 import { Replicator } from './replicator.ts';
 import { encodeDemotion, nextRestoration } from './restoration.ts';
 import type { Transitions } from './roles.ts';
@@ -146,6 +147,8 @@ export class Leader {
     const core = this.#core;
     const { electionTimeoutMs } = core.settings;
     if (!this.#checkQuorum()) return;
+    abandonStalledRepairs(core, this.#progress);
+    if (this.canPropose && beginRepair(core, this.#progress)) this.appendBarrier();
     for (const progress of this.#progress.values()) this.#replicator.heartbeat(progress);
     this.confirmation.tick();
     const promotion = this.#promotion;
@@ -448,13 +451,14 @@ export class Leader {
     this.#core.finish(promotion.request, error);
   }
 
-  /** Returns the voter with the highest match index among those that have replied lately, or among all if none has. */
+  /** Returns the voter with the highest match index. Prefers those that have replied lately, and are not damaged. */
   #successor(): Progress | undefined {
     const core = this.#core;
     const candidates = core.configurations.voters.flatMap(({ id }) => this.#progress.get(id) ?? []);
     const active = candidates.filter(({ isActive, isTrusted }) => isActive && isTrusted);
+    const healthy = active.filter(({ isDamaged }) => !isDamaged);
     let best: Progress | undefined;
-    for (const progress of active.length > 0 ? active : candidates) {
+    for (const progress of [healthy, active].find(({ length }) => length > 0) ?? candidates) {
       if (best === undefined || progress.match >= best.match) best = progress;
     }
     return best;

@@ -234,3 +234,28 @@ test('a member that cannot apply forks gets the entries before one, and then a s
   const wanted = single.acknowledge(3, 3, earlier).find(({ kind }) => kind === 'takeSnapshot');
   assert.deepEqual(wanted, { kind: 'takeSnapshot', index: 4 });
 });
+
+test('a damaged member gets a snapshot instead of the next entry, unless the leader needs it to commit', () => {
+  const single = new Single();
+  const damaged = OURS | 16n;
+  const entriesTo3 = (outputs: readonly Output[]): number =>
+    sent(outputs).filter(
+      ({ to, message }) => to === 3 && message.kind === 'appendEntries' && message.entries.length > 0,
+    ).length;
+  single.lead();
+  single.step({ kind: 'stored', index: 2 });
+  single.acknowledge(3, 2, damaged);
+  assert.ok(!kinds(single.tick()).includes('append'), 'member 2 has not replied');
+  single.acknowledge(2, 2, OURS);
+  const begun = single.tick();
+  assert.deepEqual(
+    begun.find(({ kind }) => kind === 'takeSnapshot'),
+    { kind: 'takeSnapshot', index: 3 },
+  );
+  assert.equal(entriesTo3(begun), 0);
+  single.step({ kind: 'stored', index: 3 });
+  single.step({ kind: 'unreachable', peer: 2n });
+  assert.equal(entriesTo3(single.tick()), 1);
+  single.acknowledge(3, 3, damaged);
+  assert.equal(single.raft.commitIndex, 3);
+});

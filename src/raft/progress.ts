@@ -14,7 +14,15 @@
  */
 
 import { Queue } from '../lib/queue.ts';
-import { acceptsForks, acceptsParts, electionTimeoutOf, fences, hasPageFile, wantsCommits } from './features.ts';
+import {
+  acceptsForks,
+  acceptsParts,
+  electionTimeoutOf,
+  fences,
+  hasPageFile,
+  isDamaged,
+  wantsCommits,
+} from './features.ts';
 import type { Index, Peer } from './types.ts';
 
 interface Sent {
@@ -95,6 +103,12 @@ export class Progress {
   withheldPart: Index = 0;
   /** The same for a fork. */
   withheldFork: Index = 0;
+  /** Whether the member has reported that its databases are damaged. */
+  isDamaged = false;
+  /** The member gets a snapshot instead of the entries up to here, to repair it (`repair.ts`). */
+  repairIndex: Index = 0;
+  /** When a running repair is given up unless its snapshot is on the way, or when the next one may begin. */
+  repairMs: number = -Infinity;
   /** The number of rejections in a row of an entry that the member had acknowledged. */
   refusedMatches = 0;
   readonly #inflight = new Queue<Sent>();
@@ -151,6 +165,7 @@ export class Progress {
     this.electionTimeoutMs = electionTimeoutOf(features);
     this.acceptsParts = acceptsParts(features);
     this.acceptsForks = acceptsForks(features);
+    this.isDamaged = isDamaged(features);
     this.hasPageFile = hasPageFile(features);
     this.fences = fences(features);
     this.wantsCommits = wantsCommits(features);

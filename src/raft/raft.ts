@@ -165,6 +165,11 @@ export class Raft {
     return this.#leader?.hasPagedMembers === true;
   }
 
+  /** Set while this node's databases are damaged, so that the leader replaces them (design rules, "Repair"). */
+  set isDamaged(isDamaged: boolean) {
+    this.#core.isDamaged = isDamaged;
+  }
+
   /** Leader: whether a member that wants to know of each commit does not know of the last one. See `announce`. */
   get hasUnannounced(): boolean {
     return this.#leader?.hasUnannounced === true;

@@ -179,14 +179,14 @@ export class Replicator {
     return true;
   }
 
-  /** Returns the last entry that the member may be unable to apply, as far as this is known; 0 if it can apply all. */
+  /** Returns the last entry that the member may be unable to apply, or must not get before its repair; otherwise 0. */
   #unsafeIndex(progress: Progress): Index {
     const { isVersionKnown, isOld, acceptsParts, acceptsForks, maybeShrunkIndex, withheldPart, withheldFork } =
       progress;
     const shrunk = isVersionKnown && isOld === false ? 0 : Math.max(this.#core.shrunkIndex, maybeShrunkIndex);
     const part = isVersionKnown && acceptsParts === true ? 0 : withheldPart;
     const fork = isVersionKnown && acceptsForks === true ? 0 : withheldFork;
-    return Math.max(shrunk, part, fork);
+    return Math.max(shrunk, part, fork, progress.repairIndex);
   }
 
   /** Returns the entries before the first part of a transaction or fork that the member cannot apply. */

@@ -3,6 +3,7 @@
  */
 
 import { commandDefect, isFork, type Obstacle } from '../engine/index.ts';
+import { DamagedSlot } from '../pages/index.ts';
 import { decodeDemotion, type AppendEntries, type Entry, type Index } from '../raft/index.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
 import type { CoreLoop } from './core-loop.ts';
@@ -13,6 +14,8 @@ const READ_BYTES = 4 * 1024 * 1024;
 export interface ApplierEvents {
   /** Some versions of dqlite cannot apply the entry at this index. */
   obstacleApplied(index: Index, obstacle: Obstacle): void;
+  /** An entry needs this damaged slot of the page file. Resolves with whether another attempt can do without it. */
+  unreadable(slot: number): Promise<boolean>;
   /** No transaction is incomplete any more, as one was before this entry. Further entries may follow at once. */
   transactionsComplete(): void;
   /** All committed entries are applied. */
@@ -91,11 +94,13 @@ export class Applier {
     while (this.#lastIndex < commitIndex) {
       const index = this.#lastIndex + 1;
       const entry = log.entryAt(index);
-      if (entry === undefined) {
-        this.#applyFromDisk(commitIndex);
-        return;
+      if (entry === undefined) return this.#continueAfter(this.#readAndApply(commitIndex));
+      try {
+        this.#applyEntry(index, entry);
+      } catch (error) {
+        if (error instanceof DamagedSlot) return this.#continueAfter(Promise.reject(error));
+        throw error;
       }
-      this.#applyEntry(index, entry);
       const unused = raft.releaseData(index);
       if (unused !== undefined) this.unusedData.push(unused.data);
     }
@@ -104,9 +109,12 @@ export class Applier {
     this.#events.caughtUp();
   }
 
-  #applyFromDisk(commitIndex: Index): void {
+  #continueAfter(work: Promise<void>): void {
     const loop = this.#loop;
-    this.#readAndApply(commitIndex).then(
+    const retryIfPossible = async (error: unknown): Promise<void> => {
+      if (!(error instanceof DamagedSlot && (await this.#events.unreadable(error.slot)))) throw error;
+    };
+    work.catch(retryIfPossible).then(
       () => {
         this.#isApplying = false;
         if (loop.isStopped) return;

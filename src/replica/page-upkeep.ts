@@ -6,7 +6,7 @@
 import { FileError } from '../host/index.ts';
 import { messageOf } from '../lib/errors.ts';
 import type { PageStorage } from '../log/index.ts';
-import { DamagedSlot, PAGE_SIZE } from '../pages/index.ts';
+import { DamagedSlot, PAGE_SIZE, type StoredVersion } from '../pages/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 
 /** A sweep is due when this share of the data has been written since the last one. */
@@ -27,6 +27,9 @@ const FAILURE_PAUSE_MS = 10_000;
 /** The minimum time between handovers because of damage, in case the other voters are damaged too. */
 const HANDOVER_PAUSE_MS = 60_000;
 
+const REPAIR =
+  'the leader replaces the data of this node as soon as the other voters have a quorum. If the leader runs C dqlite or ' +
+  'an earlier version, create an empty file "pages-suspect" in the data directory, and restart this node with --join';
 const REPLACE =
   'restart this node with --join and the addresses of all nodes. It then fetches its data from the others';
 const RESTORE =
@@ -48,6 +51,9 @@ export class PageUpkeep {
   #running: Promise<void> | undefined = undefined;
   /** Why this node's pages cannot be trusted. */
   damage: string | undefined = undefined;
+  /** How often a snapshot from another node has replaced the databases. */
+  #replacements = 0;
+  #isSuspectOnDisk = false;
   #pausedUntilMs = 0;
   #nextSweepMs = 0;
   #nextHandoverMs = 0;
@@ -88,14 +94,50 @@ export class PageUpkeep {
    * Resolves when no task runs. A damaged page can be the reason for the stop. It must be recorded now, or the node would
    * stop at the same entry after each start. Does not reject.
    */
-  async stop(): Promise<void> {
+  async stop(hasFailed: boolean): Promise<void> {
     await this.#running;
-    await this.#verifySuspect().catch((error: unknown) => this.#failed(error));
+    try {
+      await this.#verifySuspect();
+      if (hasFailed && this.damage !== undefined && !this.#isAlone) await this.#markSuspect();
+    } catch (error) {
+      this.#failed(error);
+    }
+  }
+
+  /** Must be called when the databases have the content of a snapshot from another node. */
+  dataReplaced(): void {
+    const { log, logger, raft } = this.#loop;
+    this.#replacements++;
+    if (this.damage === undefined) return;
+    this.damage = undefined;
+    raft.isDamaged = this.#pages.isDamaged = false;
+    logger.info({}, 'the damaged data was replaced by a snapshot from another node');
+    // The older root file still has the damaged pages.
+    this.#events.snapshotsWanted();
+    // If the file stays, it only makes the next start slower.
+    if (this.#isSuspectOnDisk) log.clearPagesSuspect().catch(() => {});
+    this.#isSuspectOnDisk = false;
+  }
+
+  /** See `PageStorage.giveUpTable`. */
+  giveUpTable(slot: number): Promise<boolean> {
+    return this.#pages.giveUpTable(slot, this.#versions);
+  }
+
+  /** The versions that the node continues with. Damage in older ones disappears by itself. */
+  get #versions(): StoredVersion[] {
+    const { engine, log } = this.#loop;
+    return [
+      ...engine.catalog.bases().map(([, base]) => base),
+      ...(log.storedDatabases ?? []).map(({ stored }) => stored),
+    ];
   }
 
   async #verifySuspect(): Promise<void> {
     const suspect = this.#pages.file.takeSuspect();
-    if (suspect !== 0 && this.damage === undefined) await this.#verify(() => this.#pages.verifySlot(suspect));
+    if (suspect === 0) return;
+    if (this.damage === undefined) await this.#verify(() => this.#pages.verifySlot(suspect, this.#versions));
+    if (this.damage !== undefined) await this.giveUpTable(suspect);
   }
 
   async #work(): Promise<void> {
@@ -118,7 +160,8 @@ export class PageUpkeep {
     const flushPages = this.#pages.flushBytes / PAGE_SIZE;
     // Each database has at least one table.
     const needed = engine.pool.databasePages + engine.catalog.count;
-    const isSparse = slots.count > SPARSE_RATIO * needed + SPARE_FLUSHES * flushPages;
+    // Damaged pages cannot be moved.
+    const isSparse = this.damage === undefined && slots.count > SPARSE_RATIO * needed + SPARE_FLUSHES * flushPages;
     if (isSparse && this.#mayRelocate) return this.#relocate(Math.ceil(TARGET_RATIO * needed + flushPages));
     const sizes = `${slots.count} ${needed}`;
     if (isSparse && sizes !== this.#requestedFor) {
@@ -153,34 +196,49 @@ export class PageUpkeep {
       this.#scrubbed === undefined || due < this.#scrubbed ? due - 1 : this.#scrubbed,
     );
     this.#scrubbed = due;
+    const replacements = this.#replacements;
     let position = 0;
     for (const { stored } of first < due ? databases : []) {
       const tables = stored.root.length / 2;
       for (let table = Math.max(0, first - position); table < Math.min(tables, due - position); table++) {
-        await this.#verify(() => this.#pages.verifyTable(stored, table));
+        await this.#verify(() => this.#pages.verifyTable(stored, table), replacements);
       }
       position += tables;
     }
   }
 
-  /** A read error counts as damage only if it repeats. */
-  async #verify(check: () => Promise<void>): Promise<void> {
+  /** A read error counts as damage only if it repeats, and if the data has not been replaced since `replacements`. */
+  async #verify(check: () => Promise<void>, replacements: number = this.#replacements): Promise<void> {
     try {
       await check().catch(check);
     } catch (error) {
       if (!(error instanceof DamagedSlot || error instanceof FileError)) throw error;
-      await this.#damaged(error.message);
+      if (replacements === this.#replacements) await this.#damaged(error.message);
     }
   }
 
   async #damaged(reason: string): Promise<void> {
-    const { log, logger, raft } = this.#loop;
+    const { logger, raft } = this.#loop;
     if (this.damage !== undefined) return;
-    const isAlone = raft.configuration.servers.every(({ id, role }) => id === raft.id || role === 'spare');
-    this.damage = `${reason}: ${isAlone ? RESTORE : REPLACE}`;
-    logger.error({ error: reason, hint: isAlone ? RESTORE : REPLACE }, 'the page file is damaged');
-    // A single node must still start, because all its other pages are readable.
-    if (!isAlone) await log.markPagesSuspect();
+    const voters = raft.configuration.servers.filter(({ role }) => role === 'voter');
+    const isIndispensable = voters.length <= 2 && voters.some(({ id }) => id === raft.id);
+    const hint = this.#isAlone ? RESTORE : isIndispensable ? REPLACE : REPAIR;
+    this.damage = `${reason}: ${hint}`;
+    raft.isDamaged = this.#pages.isDamaged = true;
+    logger.error({ error: reason, hint }, 'the page file is damaged');
+    // In the other cases the node must still start: to serve its readable pages, or to be repaired.
+    if (hint === REPLACE) await this.#markSuspect();
+  }
+
+  get #isAlone(): boolean {
+    const { raft } = this.#loop;
+    return raft.configuration.servers.every(({ id, role }) => id === raft.id || role === 'spare');
+  }
+
+  async #markSuspect(): Promise<void> {
+    if (this.#isSuspectOnDisk) return;
+    await this.#loop.log.markPagesSuspect();
+    this.#isSuspectOnDisk = true;
   }
 
   #failed(error: unknown): void {

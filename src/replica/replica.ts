@@ -136,6 +136,7 @@ export class Replica implements Replicator, CoreLoop {
         this.#snapshots.obstacleApplied(index);
         if (obstacle === 'shrink') this.step({ kind: 'shrunk', index });
       },
+      unreadable: async slot => (await this.#pageUpkeep?.giveUpTable(slot)) === true,
       transactionsComplete: () => this.#snapshots.consider(),
       caughtUp: () => {
         this.#snapshots.consider();
@@ -236,6 +237,7 @@ export class Replica implements Replicator, CoreLoop {
       return this.step({ kind: 'found', snapshot });
     }
     this.logger.info({ index: snapshot.index }, 'installed a snapshot from another node');
+    this.#pageUpkeep?.dataReplaced();
     this.step({ kind: 'snapshotInstalled' });
   }
 
@@ -341,7 +343,7 @@ export class Replica implements Replicator, CoreLoop {
     await this.#writer.idle();
     await this.#recovery.idle();
     await this.#writer.snapshotTaken;
-    await this.#pageUpkeep?.stop();
+    await this.#pageUpkeep?.stop(this.#hasFailed);
     if (!this.#hasFailed && !this.#applier.isPaused) await this.#snapshots.prepareForStop();
     await this.#options.identity.saved;
   }

@@ -48,5 +48,9 @@ export function sizeRefusal(set: WriteSet, limits: Readonly<PageLimits>, maxPage
 export function pageFileError(error: unknown): unknown {
   if (!(error instanceof DamagedSlot || isFileError(error))) return error;
   const isFull = isFileError(error) && error.code === 'ENOSPC';
-  return new SqliteError(isFull ? SQLITE_FULL : SQLITE_IOERR_READ, `the node's disk failed: ${messageOf(error)}`);
+  const hint = error instanceof DamagedSlot ? '. "dqlite-node status" shows how to restore the data' : '';
+  return new SqliteError(
+    isFull ? SQLITE_FULL : SQLITE_IOERR_READ,
+    `the node's disk failed: ${messageOf(error)}${hint}`,
+  );
 }

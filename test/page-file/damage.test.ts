@@ -13,7 +13,8 @@ const BAD_ROW = 20;
 const HOUR_MS = 3_600_000;
 const UNREADABLE = { sqliteCode: SQLITE_IOERR_READ, message: /the file "pages" has a wrong checksum/ };
 const MUST_RESTORE = /the page file is damaged.*dqlite-node restore/;
-const MUST_REJOIN = /the page file is damaged.*--join/;
+const AWAITS_REPAIR = /the page file is damaged.*the leader replaces the data/;
+const REPAIRED = /the damaged data was replaced/;
 
 const lengthOf = (id: number): string => `SELECT length(body) FROM t WHERE id = ${id}`;
 
@@ -60,7 +61,6 @@ test('a damaged table fails only the statements that need its pages', () =>
   PagedWorld.run(1, async (world, node) => {
     await world.exec('a', 'CREATE TABLE early AS SELECT 7');
     await world.fill('a', 600);
-    // A start reads the last table of the file, which is one of these.
     await world.fill('b', 600);
     await world.replaceSnapshots();
     await node.stop();
@@ -70,6 +70,17 @@ test('a damaged table fails only the statements that need its pages', () =>
     assert.equal(await world.query('a', 'SELECT * FROM early'), 7n);
     assert.equal(await world.query('b', 'PRAGMA integrity_check'), 'ok');
     await node.logged(MUST_RESTORE);
+  }));
+
+test('a single node starts although the last table of the file is damaged', () =>
+  PagedWorld.run(1, async (world, node) => {
+    await prepare(world);
+    await node.stop();
+    const last = ['a', 'filler'].toSorted((a, b) => node.stored(b).root[0]! - node.stored(a).root[0]!);
+    node.flipBit(node.stored(last[0]!).root[0]! * PAGE_SIZE + 5);
+    await node.start();
+    await node.logged(MUST_RESTORE);
+    assert.equal(await world.query(last[1]!, 'PRAGMA integrity_check'), 'ok');
   }));
 
 test('the scrub finds a damaged page that nobody reads within a day', () =>
@@ -88,27 +99,175 @@ test('the scrub finds a damaged page that nobody reads within a day', () =>
     assert.ok(node.records.some(record => MUST_RESTORE.test(record)));
   }));
 
-test('a leader with a damaged page hands over, and replaces its data after a restart', () =>
+/** Waits until a member has been repaired in place, and checks that the result survives a power failure. */
+async function repaired(world: PagedWorld, member: PagedNode): Promise<void> {
+  const { id } = member.node!;
+  await member.logged(AWAITS_REPAIR);
+  await member.logged(REPAIRED);
+  assert.equal(member.node!.role, 'voter');
+  await world.converged('a');
+  await world.replaceSnapshots();
+  assert.equal(member.records.filter(record => AWAITS_REPAIR.test(record)).length, 1);
+  assert.deepEqual((await world.answered(member.node!.status(), 'the status')).problems, []);
+  member.cutPower();
+  await member.start();
+  await world.converged('a');
+  assert.equal(member.node!.id, id);
+}
+
+test('a leader with a damaged page hands over, and the next leader repairs it', () =>
   PagedWorld.run(3, async world => {
     await prepare(world);
     const damaged = world.leader!;
     damaged.damageRow(BAD_ROW);
     await assert.rejects(world.query('a', lengthOf(BAD_ROW)), UNREADABLE);
-    await damaged.logged(MUST_REJOIN);
     await world.until(() => (world.leader ?? damaged) !== damaged, 'another node leads');
     assert.equal(await world.query('a', 'PRAGMA integrity_check'), 'ok');
+    await repaired(world, damaged);
+  }));
+
+test('a repair waits while the cluster needs the damaged member for its quorum', () =>
+  PagedWorld.run(3, async world => {
+    await prepare(world);
+    const [damaged, down] = world.nodes.filter(node => node !== world.leader) as [PagedNode, PagedNode];
+    down.cutPower();
+    damaged.damageRow(BAD_ROW);
+    assert.match(String(await world.dump(damaged, 'a')), /DqliteError/);
+    await damaged.logged(AWAITS_REPAIR);
+    await world.replaceSnapshots();
+    assert.ok(!damaged.records.some(record => REPAIRED.test(record)));
+    await down.start();
+    await repaired(world, damaged);
+  }));
+
+test('two damaged members of three are repaired one after the other', () =>
+  PagedWorld.run(3, async world => {
+    await prepare(world);
+    const damaged = [world.follower, world.leader!];
+    for (const member of damaged) member.damageRow(BAD_ROW);
+    for (const member of damaged) await world.dump(member, 'a');
+    for (const member of damaged) await member.logged(REPAIRED);
+    await world.converged('a');
+  }));
+
+test('a member that starts with suspect pages rejoins with new data', () =>
+  PagedWorld.run(3, async world => {
+    await prepare(world);
+    const damaged = world.follower;
+    damaged.damageRow(BAD_ROW);
+    const { files } = damaged.host;
+    await (await files.open(`${DIRECTORY}/pages-suspect`, { mode: 'create' })).close();
+    await files.syncDirectory(DIRECTORY);
     await rejoin(world, damaged);
   }));
 
-test('a follower that cannot wake a damaged database stops, and replaces its data after a restart', () =>
+test('a follower that stops because it cannot read a table rejoins after a restart', () =>
+  PagedWorld.run(3, async world => {
+    await prepare(world);
+    const damaged = world.follower;
+    damaged.host.files.inject({ code: 'EIO', at: 1, repeat: true, kinds: ['read'], file: PAGES });
+    await world.exec('a', "UPDATE t SET body = 'x' WHERE id = 1");
+    await world.until(() => damaged.failure !== undefined, 'the follower stops');
+    await damaged.logged(AWAITS_REPAIR);
+    damaged.damageFirstPage('a');
+    await rejoin(world, damaged);
+  }));
+
+test('a follower that cannot wake a damaged database keeps running, and is repaired', () =>
   PagedWorld.run(3, async world => {
     await prepare(world);
     const damaged = world.follower;
     damaged.damageFirstPage('a');
     await world.exec('a', "UPDATE t SET body = 'x' WHERE id = 1");
-    await world.until(() => damaged.failure !== undefined, 'the follower stops');
-    await damaged.logged(MUST_REJOIN);
-    await rejoin(world, damaged);
+    await repaired(world, damaged);
+  }));
+
+/** Restarts a node so that it splits transactions into parts, and takes no snapshot for some seconds. */
+async function keepLog(world: PagedWorld, node: PagedNode): Promise<void> {
+  await node.stop();
+  await node.start({ snapshotThreshold: 0, engine: { divideBytes: 2 * PAGE_SIZE } });
+  // Only the first split transaction causes a snapshot at once.
+  await world.fill('split', 10);
+  await world.sleep(1000);
+}
+
+const FIRST_PAGE_DAMAGE: Readonly<Record<string, (node: PagedNode) => void>> = {
+  'page 1': node => node.damageFirstPage('a'),
+  'first table': node => node.flipBit(node.stored('a').root[0]! * PAGE_SIZE + 5),
+};
+
+for (const [what, damage] of Object.entries(FIRST_PAGE_DAMAGE)) {
+  test(`a single node starts although a database with newer log entries has a damaged ${what}`, () =>
+    PagedWorld.run(1, async (world, node) => {
+      await prepare(world);
+      await keepLog(world, node);
+      await world.exec('a', 'UPDATE t SET body = upper(body) WHERE id < 10');
+      await world.exec('b', 'CREATE TABLE t AS SELECT 7');
+      node.cutPower();
+      damage(node);
+      for (let starts = 0; starts < 2; starts++) {
+        await node.start();
+        assert.equal(await world.query('b', 'SELECT * FROM t'), 7n);
+        await assert.rejects(world.query('a', lengthOf(1)), { message: /wrong checksum.*how to restore/ });
+        await node.logged(MUST_RESTORE);
+        const before = node.newestSnapshot;
+        await world.replaceSnapshots();
+        assert.notEqual(node.newestSnapshot, before);
+        await node.stop();
+      }
+    }));
+}
+
+test('a log entry that writes a damaged page 1 makes its database readable again', () =>
+  PagedWorld.run(1, async (world, node) => {
+    await prepare(world);
+    await keepLog(world, node);
+    await world.exec('a', 'UPDATE t SET body = upper(body) WHERE id < 10', insertRows(100, 110));
+    const before = await world.dump(node, 'a');
+    node.cutPower();
+    node.damageFirstPage('a');
+    await node.start();
+    assert.equal(await world.query('a', 'PRAGMA integrity_check'), 'ok');
+    assert.deepEqual(await world.dump(node, 'a'), before);
+  }));
+
+test('a damaged database of one page does not block the start', () =>
+  PagedWorld.run(1, async (world, node) => {
+    await world.exec('tiny', 'PRAGMA user_version = 1');
+    await prepare(world);
+    await node.stop();
+    node.damageFirstPage('tiny');
+    await node.start();
+    await assert.rejects(world.query('tiny', 'PRAGMA user_version'), UNREADABLE);
+    assert.equal(await world.query('a', 'PRAGMA integrity_check'), 'ok');
+  }));
+
+test('snapshots and sweeps continue beside a damaged table', () =>
+  PagedWorld.run(1, async (world, node) => {
+    await world.fill('a', 1100);
+    await world.exec('a', 'CREATE TABLE log (body)');
+    await world.fill('b', ROWS);
+    await world.replaceSnapshots();
+    await world.sleep(IDLE_MS);
+    // This page stays in memory, so the next flush needs the table.
+    await world.exec('a', 'INSERT INTO log VALUES (1)');
+    for (const table of [1, 2]) node.flipBit(node.stored('a').root[2 * table]! * PAGE_SIZE + 5);
+    const rewrite = async (rounds: number): Promise<number> => {
+      for (let round = 0; round < rounds; round++) {
+        await world.exec('b', 'UPDATE t SET body = randomblob(3000)');
+        await world.sleep(1000);
+      }
+      return node.file().size;
+    };
+    const size = await rewrite(25);
+    assert.ok((await rewrite(25)) < size + 5 * ROWS * PAGE_SIZE, 'free slots are reused');
+    await node.logged(MUST_RESTORE);
+    assert.ok(node.records.findLast(record => record.includes('snapshot'))!.startsWith('snapshot taken'));
+    await node.stop();
+    await node.start();
+    assert.equal(await world.query('a', 'SELECT * FROM log'), 1n);
+    await assert.rejects(world.query('a', lengthOf(1090)), UNREADABLE);
+    assert.equal(await world.query('b', 'PRAGMA integrity_check'), 'ok');
   }));
 
 test('a damaged page is not sent in a snapshot', () =>
@@ -148,14 +307,11 @@ const ACCIDENTS: Readonly<Record<string, readonly [cause: (node: PagedNode) => u
   'is missing': [({ host }) => host.files.remove(`${DIRECTORY}/${PAGES}`), /the file "pages" is missing/],
   'is empty': [node => node.file().truncate(0), /the file "pages" has a wrong checksum/],
   'is cut short': [node => node.file().truncate((ROWS - 1) * PAGE_SIZE), /the file "pages" has a wrong checksum/],
-  'has a damaged page that the start needs': [node => node.damageFirstPage('tiny'), /has a wrong checksum/],
 };
 
 for (const [what, [cause, message]] of Object.entries(ACCIDENTS)) {
   test(`a start changes nothing and reports damage if the page file ${what}`, () =>
     PagedWorld.run(1, async (world, node) => {
-      // A database of one page is never dormant, so the start reads it.
-      await world.exec('tiny', 'PRAGMA user_version = 1');
       await world.fill('early', 10);
       await world.replaceSnapshots();
       await prepare(world);

@@ -128,13 +128,21 @@ test('another sweep is due if a claim has hidden free slots from the last one', 
   assert.deepEqual([slots.freeCount, slots.hasGarbage], [PAGES.length + 1, false]);
 });
 
-test('another sweep is due after one has failed', async () => {
+test('a sweep keeps the slots that an unreadable table may use, and frees later ones', async () => {
   const files = new SimulatedFiles();
   const pages = await open(files);
   pages.file.slots.retain(write(pages, pageOf(1)));
-  files.inject({ code: 'EIO', at: 1, kinds: ['read'] });
-  await assert.rejects(sweep(pages), { code: 'EIO' });
-  assert.ok(pages.file.slots.hasGarbage);
+  const { slots } = pages.file;
+  write(pages, pageOf(2));
+  files.inject({ code: 'EIO', at: 1, repeat: true, kinds: ['read'] });
+  await sweep(pages);
+  assert.deepEqual([slots.freeCount, slots.hasGarbage], [0, true]);
+  write(pages, pageOf(3));
+  await sweep(pages);
+  assert.deepEqual([slots.freeCount, slots.hasGarbage], [PAGES.length + 1, false]);
+  files.heal();
+  await sweep(pages);
+  assert.equal(slots.freeCount, 2 * (PAGES.length + 1));
 });
 
 test('no sync succeeds after one has failed', async () => {

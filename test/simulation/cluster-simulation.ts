@@ -11,6 +11,7 @@ import { DqliteError } from '../../src/lib/errors.ts';
 import type { SeededRandom } from '../../src/lib/random.ts';
 import { streamOf } from '../../src/simulation/index.ts';
 import { Applications } from './applications.ts';
+import { intactSlots } from './bit-rot.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { Forker } from './forker.ts';
 import { History, type Violation } from './history.ts';
@@ -43,9 +44,13 @@ const SAME_MS = 60_000;
 /** A leader without a majority has stepped down by then. */
 const DEPOSED_MS = 700;
 const WRITE_MS = 30_000;
+/** A repair can be given up and repeated, with pauses of 30 s. */
+const REPAIR_MS = 200_000;
+const HOUR_MS = 3_600_000;
 /** Log messages that show what the cluster does by itself. */
 const COUNTED = [
   'a member has another role',
+  'the damaged data was replaced by a snapshot from another node',
   'a member was removed from the cluster',
   'another node votes in place of this one, which stops',
   'removing the member that this node was at its former address',
@@ -220,6 +225,7 @@ class ClusterSimulation {
     const bias = this.#random.pick(LEADER_BIASES);
     this.#runnersHang = true;
     for (let step = 0; step < steps; step++) {
+      if (this.#paging?.isRotDue() === true) await Promise.race([this.#rot(this.#paging), broken]);
       if (this.#paging?.isFaultDue() === true) this.#pageFault(this.#paging);
       if (this.#paging?.isForkDue() === true) this.#fork();
       if (this.#paging?.isInterruptionDue() === true) await Promise.race([this.#interruptVacuum(), broken]);
@@ -639,6 +645,26 @@ class ClusterSimulation {
     this.#hasFaults = true;
     member.hasFaults = true;
     member.host.files.inject({ code, at: 1 + this.#random.below(30), repeat: this.#random.chance(0.3) });
+  }
+
+  /** A voter's page file is damaged for good. The cluster must repair it, while leaders and connections change. */
+  async #rot(paging: Paging): Promise<void> {
+    const world = this.#world;
+    await this.#settle();
+    const member = this.#someone();
+    if (!(await world.isWhole()) || member.node?.role !== 'voter' || !paging.rot(member.host.files)) return;
+    this.#note(`a page of ${member.machine} rots`);
+    this.#count('rotten pages');
+    this.#hasFaults = member.hasFaults = true;
+    const repair = async (): Promise<void> => {
+      while (intactSlots(member.host.files) === undefined) {
+        // The scrub follows the time of day.
+        member.host.clock.moveWall(3 * HOUR_MS);
+        if (this.#random.chance(0.1)) await this.#random.pick([this.#transfer, this.#reset]).call(this);
+        await world.sleep(100);
+      }
+    };
+    await world.answered(repair(), `the repair of ${member.machine}`, REPAIR_MS);
   }
 
   #pageFault(paging: Paging): void {

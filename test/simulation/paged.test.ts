@@ -52,6 +52,7 @@ test('a cluster with failing page files keeps all that was acknowledged, and all
     'spilled pages kept by a deposed leader',
     'dormant databases',
     'forks',
+    'the damaged data was replaced by a snapshot from another node',
     'EIO in page file reads',
   ]));
 

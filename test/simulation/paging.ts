@@ -8,6 +8,7 @@ import { PAGES } from '../../src/log/index.ts';
 import type { NodeOptions } from '../../src/node/index.ts';
 import { PAGE_SIZE } from '../../src/pages/index.ts';
 import { streamOf, type SimulatedFiles } from '../../src/simulation/index.ts';
+import { rot } from './bit-rot.ts';
 import { Violation } from './history.ts';
 
 export type PageThresholds = Pick<
@@ -25,6 +26,7 @@ const SNAPSHOT_THRESHOLDS = [3, 10, 40];
 /** The probability of a fault at each opportunity. Faults excuse some errors, so many runs have none. */
 const FAULT_RATES = [0, 0.1, 0.3];
 const INTERRUPTION_RATE = 0.15;
+const ROT_RATE = 0.2;
 const FORK_RATE = 0.2;
 const WRONG_CHECKSUM = 'has a wrong checksum';
 
@@ -61,6 +63,17 @@ export class Paging {
 
   isForkDue(): boolean {
     return this.#random.chance(FORK_RATE);
+  }
+
+  /** Whether to call `rot` now. */
+  isRotDue(): boolean {
+    return this.#mayFlipBits && this.#random.chance(ROT_RATE);
+  }
+
+  /** Damages a stored page for good. Returns false if there is none. */
+  rot(files: SimulatedFiles): boolean {
+    this.#hasFlippedBits = true;
+    return rot(files, this.#random);
   }
 
   /** Whether to call `injectFault` now. */

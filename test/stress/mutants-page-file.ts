@@ -111,10 +111,11 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   [
     'damage is not recorded at a stop',
     UPKEEP,
-    'await this.#verifySuspect().catch(',
-    'await Promise.resolve().catch(',
-    'cannot wake',
+    'hasFailed && this.damage',
+    'false && this.damage',
+    'cannot read a table',
   ],
+  ['a sweep frees the pages of an unreadable table', SLOTS, 'Math.max(end, count)', '0', 'unreadable table'],
   [
     'a damaged snapshot keeps its converted pages',
     'node/directory/open-directory',
@@ -157,7 +158,7 @@ export const SLOW_MUTANTS: readonly Mutant[] = [
     'false',
     'is not sent',
   ],
-  ['a start ignores that the pages are suspect', SNAPSHOTS, '|| names.includes(PAGES_SUSPECT)', '', 'hands over'],
+  ['a start ignores that the pages are suspect', SNAPSHOTS, '|| names.includes(PAGES_SUSPECT)', '', 'suspect pages'],
   [
     'an installed snapshot keeps dormant databases',
     'engine/engine',

@@ -3,14 +3,21 @@
  * name and a stored version, until something needs it again.
  */
 
-import { PAGE_SIZE, type PagePool, type StoredChange, type StoredDatabase } from '../../pages/index.ts';
+import { DamagedSlot, PAGE_SIZE, type PagePool, type StoredChange, type StoredDatabase } from '../../pages/index.ts';
 import type { StoredVersion, VersionPages } from '../../pages/index.ts';
-import { pageFileError } from '../../sqlite/index.ts';
+import { SQLITE_IOERR_READ } from '../../lib/sqlite-codes.ts';
+import type { FramesCommand } from '../../protocol/disk/index.ts';
+import { pageFileError, SqliteError } from '../../sqlite/index.ts';
+import type { DividedDatabase, Obstacle } from '../interfaces.ts';
 import { bytesKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
+import { DormantWrite } from './dormant-write.ts';
+import { obstacleOf } from './pieces.ts';
 
 interface Dormant extends StoredDatabase {
   changedIndex: number;
+  /** The transaction that `applyDormant` is collecting. */
+  pending?: DividedDatabase & { readonly write: DormantWrite };
 }
 
 export interface DatabaseSize {
@@ -55,7 +62,8 @@ export class Databases {
 
   /** Returns the size in pages, with the parts of a transaction that are applied so far; 0 if there is no database. */
   growingSizeOf(key: string): number {
-    return this.#active.get(key)?.growingSize ?? this.#dormant.get(key)?.stored.size ?? 0;
+    const dormant = this.#dormant.get(key);
+    return this.#active.get(key)?.growingSize ?? (dormant?.pending?.write ?? dormant?.stored)?.size ?? 0;
   }
 
   /** Returns the stored version that has the cold pages of each database. */
@@ -83,6 +91,8 @@ export class Databases {
     let database = this.#active.get(key);
     if (database !== undefined) return database;
     const dormant = this.#dormant.get(key);
+    if (dormant?.pending !== undefined)
+      throw new SqliteError(SQLITE_IOERR_READ, 'page 1 of the database is unreadable');
     let content: StoredChange | undefined;
     try {
       content = dormant && this.#changeTo(dormant.stored, Int32Array.of(1));
@@ -98,6 +108,37 @@ export class Databases {
     return database;
   }
 
+  /** Like `open`, but returns undefined if page 1 is unreadable. */
+  tryOpen(key: string): ReplicatedDatabase | undefined {
+    try {
+      return this.open(key);
+    } catch (error) {
+      if (error instanceof SqliteError) return undefined;
+      throw error;
+    }
+  }
+
+  /** Like `ReplicatedDatabase.apply`, for a database that `tryOpen` cannot open. Throws like `DormantWrite.add`. */
+  applyDormant(index: number, command: FramesCommand, unfinished: Set<DividedDatabase>): Obstacle | undefined {
+    const key = bytesKey(command.name);
+    const dormant = this.#dormant.get(key)!;
+    if ((command.part?.pagesBefore ?? 0) === 0) dormant.pending?.dropParts();
+    const pending = (dormant.pending ??= {
+      write: new DormantWrite(this.#pool.file!, dormant.stored),
+      dropParts: () => {
+        pending.write.close();
+        unfinished.delete(pending);
+        delete dormant.pending;
+      },
+    });
+    unfinished.add(pending);
+    const stored = pending.write.add(command);
+    if (stored === undefined) return 'part';
+    this.dropDormant(key);
+    this.#addDormant(key, { name: dormant.name, stored }, index);
+    return obstacleOf(stored.size < dormant.stored.size || stored.size === 1, command.part !== undefined);
+  }
+
   #changeTo(stored: StoredVersion, pages: Int32Array): StoredChange {
     const firstPage = new Uint8Array(PAGE_SIZE);
     this.#pool.file!.read(stored, 1, firstPage, 0);
@@ -110,8 +151,14 @@ export class Databases {
     this.dropDormant(key);
     if (!this.#active.has(key) && this.#mayBeDormant(key, stored)) return this.#addDormant(key, { name, stored }, 0);
     const allPages = new Int32Array(stored.size).map((_, i) => i + 1);
-    const content = this.#changeTo(stored, allPages);
-    this.open(key).replace(content);
+    let content: StoredChange;
+    try {
+      content = this.#changeTo(stored, allPages);
+    } catch (error) {
+      if (!(error instanceof DamagedSlot) || this.#active.has(key) || this.#isEssential(key)) throw error;
+      return this.#addDormant(key, { name, stored }, 0);
+    }
+    return this.open(key).replace(content);
   }
 
   /** A single page may stand for a deleted database. */
@@ -136,8 +183,9 @@ export class Databases {
   }
 
   dropDormant(key: string): void {
-    const stored = this.#dormant.get(key)?.stored;
+    const { stored, pending } = this.#dormant.get(key) ?? {};
     if (stored === undefined) return;
+    pending?.dropParts();
     this.#dormant.delete(key);
     this.#pool.file!.slots.release(stored);
     this.#pool.databasePages -= stored.size;

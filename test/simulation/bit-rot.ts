@@ -1,0 +1,43 @@
+/** Damages the page file of a simulated node for good, and checks its newest snapshot. */
+
+import type { SeededRandom } from '../../src/lib/random.ts';
+import { PAGES } from '../../src/log/index.ts';
+import { dataFileOf, inventoryOf } from '../../src/log/snapshot-inventory.ts';
+import { checksumOf, PAGE_SIZE } from '../../src/pages/index.ts';
+import { decodeRootFile, isRootFile } from '../../src/protocol/disk/index.ts';
+import type { SimulatedFiles } from '../../src/simulation/index.ts';
+import { DIRECTORY } from './node-world.ts';
+
+function read({ disk }: SimulatedFiles, name: string, offset = 0, size?: number): Uint8Array {
+  const file = disk.folder(DIRECTORY)!.get(name)!;
+  const bytes = new Uint8Array(size ?? file.size);
+  file.read(bytes, offset);
+  return bytes;
+}
+
+/** Returns the slots that the newest snapshot refers to, or undefined if one of them is damaged. */
+export function intactSlots(files: SimulatedFiles): { tables: number[]; pages: number[] } | undefined {
+  const newest = inventoryOf(DIRECTORY, [...files.disk.folder(DIRECTORY)!.names]).complete.at(-1);
+  const data = newest && read(files, dataFileOf(newest));
+  const found = { tables: [] as number[], pages: [] as number[] };
+  const visit = (locations: Int32Array, kind: keyof typeof found): boolean =>
+    locations.every((slot, i) => {
+      if (i % 2 === 1 || slot === 0) return true;
+      found[kind].push(slot);
+      const content = read(files, PAGES, slot * PAGE_SIZE, PAGE_SIZE);
+      if (checksumOf(content) !== locations[i + 1]) return false;
+      return kind === 'pages' || visit(new Int32Array(content.buffer), 'pages');
+    });
+  const databases = data !== undefined && isRootFile(data) ? decodeRootFile(data) : [];
+  return databases.every(({ stored }) => visit(stored.root, 'tables')) ? found : undefined;
+}
+
+/** Flips a bit in a page or table of the newest snapshot. Returns false if that is not a root file. */
+export function rot(files: SimulatedFiles, random: SeededRandom): boolean {
+  const slots = intactSlots(files)?.[random.pick(['pages', 'pages', 'tables'] as const)] ?? [];
+  if (slots.length === 0) return false;
+  const offset = random.pick(slots) * PAGE_SIZE + random.below(PAGE_SIZE);
+  const file = files.disk.folder(DIRECTORY)!.get(PAGES)!;
+  file.synced(file.write([Uint8Array.of(read(files, PAGES, offset, 1)[0]! ^ 1)], offset));
+  return true;
+}
