@@ -52,6 +52,8 @@ const MAX_PAUSE_MS = 60_000;
 
 const notNow = (reason: string, sqliteCode = SQLITE_ERROR): DqliteError =>
   new DqliteError('SQLITE', reason, { sqliteCode });
+/** Whether the archive has data that forbids a bootstrap. */
+const isForbidden = (error: unknown): boolean => error instanceof DqliteError && error.code === 'CONFIGURATION';
 const restoring = (): DqliteError => notNow('it is restoring the cluster from the archive', SQLITE_BUSY);
 
 export class Bootstrap {
@@ -80,8 +82,8 @@ export class Bootstrap {
       this.#checkIdle();
       if (question === 0) return await this.#attempt(true);
       if (question !== QUESTION || archive === undefined) return;
-      // The requesting node has no archive, or runs version 0.3.0, so it cannot know that there is data to restore.
-      if ((await archive.check(await allServersAt(host, servers), QUESTION_REACH_MS)) === undefined) return;
+      // The requesting node has no archive or runs version 0.3.0, or it wants this node to report the obstacle too.
+      if ((await this.#checkForOther(archive, await allServersAt(host, servers))) === undefined) return;
       throw notNow('it will restore the cluster from the archive');
     } catch (error) {
       if (error instanceof DqliteError && error.code === 'SQLITE') throw error;
@@ -104,6 +106,15 @@ export class Bootstrap {
     return this.#restored;
   }
 
+  async #checkForOther(archive: BootstrapArchive, servers: readonly string[]): Promise<Backup | undefined> {
+    try {
+      return await archive.check(servers, QUESTION_REACH_MS);
+    } catch (error) {
+      if (isForbidden(error) && !this.isActive) this.#ended(error);
+      throw error;
+    }
+  }
+
   #checkIdle(): void {
     const reason = this.#options.membership();
     if (reason !== undefined) throw notNow(reason);
@@ -120,7 +131,11 @@ export class Bootstrap {
       const servers = await allServersAt(host, this.#options.servers);
       const isListed = await this.#askAll(servers);
       this.#pauseMs = Math.min(MAX_PAUSE_MS, 2 * this.#pauseMs);
-      backup = await archive?.check(servers);
+      backup = await archive?.check(servers).catch(async (error: unknown) => {
+        // Otherwise the other nodes would keep advising a bootstrap. With `autoRestore`, each one checks by itself.
+        if (isForbidden(error) && !archive.autoRestore) await Promise.all(servers.map(one => this.#ask(one, QUESTION)));
+        throw error;
+      });
       if (backup !== undefined) {
         // The other nodes query only these addresses, so they would not notice a second restore elsewhere.
         const isAsked = [...this.#options.servers, ...backup.members].includes(address);
@@ -158,19 +173,20 @@ export class Bootstrap {
 
   /** Rejects unless each server confirms that it is empty and idle. Resolves with whether this node is one of them. */
   async #askAll(servers: readonly string[]): Promise<boolean> {
-    const answers = await Promise.all(servers.map(server => this.#ask(server)));
+    const question = this.#options.archive === undefined ? QUESTION : QUESTION_WITH_ARCHIVE;
+    const answers = await Promise.all(servers.map(server => this.#ask(server, question)));
     const refusals = answers.filter(answer => answer instanceof DqliteError);
     const refusal = refusals.find(({ sqliteCode }) => sqliteCode !== SQLITE_ERROR) ?? refusals[0];
     if (refusal !== undefined) throw refusal;
     return answers.includes('self');
   }
 
-  async #ask(server: string): Promise<DqliteError | 'self' | 'empty'> {
-    const { host, archive, isSelf } = this.#options;
+  async #ask(server: string, isQuestion: number): Promise<DqliteError | 'self' | 'empty'> {
+    const { host, isSelf } = this.#options;
     try {
       return await dial(host, server, async connection => {
         if (await isSelf(connection)) return 'self';
-        await connection.call({ kind: 'found', isQuestion: archive === undefined ? QUESTION : QUESTION_WITH_ARCHIVE });
+        await connection.call({ kind: 'found', isQuestion });
         return 'empty';
       });
     } catch (error) {

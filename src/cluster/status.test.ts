@@ -47,7 +47,7 @@ test('the status says how many more nodes may fail', () => {
     [1, {}, 'no further node may fail: there is one voter'],
     [2, { 2: 'upToDate' }, 'no further node may fail: 2 of 2 voters are up, and 2 are needed'],
     [3, { 2: 'upToDate', 3: 'upToDate' }, 'one more node may fail'],
-    [3, { 2: 'upToDate', 3: 'behind' }, 'no further node may fail: 2 of 3 voters are up, and 2 are needed'],
+    [3, { 2: 'upToDate', 3: 'behind' }, 'no further node may fail: 2 of 3 voters are up to date, and 2 are needed'],
     [3, { 2: 'gone', 3: 'gone' }, 'stopped: 1 of 3 voters is up, and 2 are needed'],
     [5, { 2: 'upToDate', 3: 'upToDate', 4: 'upToDate', 5: 'upToDate' }, '2 more nodes may fail'],
   ];
@@ -181,4 +181,20 @@ test('a cluster whose archive does not work is not healthy', () => {
   ]);
   const proof = { entry: 4, at: '2026-12-24T12:00:00.000Z', defect: 'page 2 of app.db differs' };
   assert.deepEqual(problemsWith({ ...whole, proof }), ['the databases cannot be restored: page 2 of app.db differs']);
+});
+
+test('merging is not reported as paused for a member that responds again', () => {
+  const mergeWaitsFor = `${address(2)} is not responding`;
+  const archive = {
+    place: '/a',
+    entry: 4,
+    lagMs: 0,
+    problem: undefined,
+    gap: undefined,
+    proof: undefined,
+    mergeWaitsFor,
+  };
+  const leader = ours(1, { state: 'leader', members: members(2), archive });
+  assert.equal(statusOf([leader, down(2)]).archive!.mergeWaitsFor, mergeWaitsFor);
+  assert.equal(statusOf([leader, ours(2, {})]).archive!.mergeWaitsFor, undefined);
 });

@@ -101,7 +101,12 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
   const others = answers.flatMap(answer => otherStatus(answer, source));
   const voters = members.filter(({ role }) => role === 'voter');
   const up = voters.filter(({ state }) => state !== 'gone' && state !== 'behind').length;
-  const writes = writesOf(leading !== undefined, up, voters.length);
+  const writes = writesOf(
+    leading !== undefined,
+    up,
+    voters.length,
+    voters.some(({ state }) => state === 'behind'),
+  );
   const rights = rightsOf(members, answers);
   const archive = archiveOf(answers, leading);
   const ofMembers =
@@ -163,7 +168,13 @@ function archiveOf(answers: readonly Answer[], leading: Answer | undefined): Arc
   const writing = leading?.report?.archive ?? known.find(({ isDeputy }) => isDeputy === true) ?? known[0];
   const [proof] = known.flatMap(archive => archive.proof ?? []).toSorted((a, b) => (a.at < b.at ? 1 : -1));
   const { restoredFrom } = known.find(archive => archive.restoredFrom !== undefined) ?? {};
-  return writing && { ...writing, proof, ...(restoredFrom && { restoredFrom }) };
+  // The archiving node asks the members only once in each maintenance cycle.
+  const isBack = answers.some(
+    ({ report }) => report && writing?.mergeWaitsFor === `${report.address} is not responding`,
+  );
+  return (
+    writing && { ...writing, proof, ...(isBack && { mergeWaitsFor: undefined }), ...(restoredFrom && { restoredFrom }) }
+  );
 }
 
 function archiveProblems(archive: ArchiveReport | undefined): string[] {
@@ -280,11 +291,16 @@ function otherStatus(answer: Answer, source: Answer | undefined): ServerStatus[]
   return members.length > 0 ? [] : other('it does not belong to a cluster');
 }
 
-function writesOf(isLed: boolean, up: number, voters: number): { canWrite: boolean; mayFail: number; words: string } {
+function writesOf(
+  isLed: boolean,
+  up: number,
+  voters: number,
+  isAnyBehind: boolean,
+): { canWrite: boolean; mayFail: number; words: string } {
   const needed = Math.floor(voters / 2) + 1;
   const canWrite = isLed && up >= needed;
   const mayFail = canWrite ? up - needed : 0;
-  const count = `${up} of ${voters} voters ${up === 1 ? 'is' : 'are'} up, and ${needed} ${needed === 1 ? 'is' : 'are'} needed`;
+  const count = `${up} of ${voters} voters ${up === 1 ? 'is' : 'are'} ${isAnyBehind ? 'up to date' : 'up'}, and ${needed} ${needed === 1 ? 'is' : 'are'} needed`;
   if (!canWrite) return { canWrite, mayFail, words: up < needed ? `stopped: ${count}` : 'stopped: no server leads' };
   if (mayFail > 1) return { canWrite, mayFail, words: `${mayFail} more nodes may fail` };
   if (mayFail === 1) return { canWrite, mayFail, words: 'one more node may fail' };

@@ -63,7 +63,7 @@ export interface EngineOptions {
    * version before 0.5.0.
    */
   readonly maxVacuumBytes: number;
-  /** On a worker thread, a temporary file larger than this spills to the data directory. Same default as `spillBytes`. */
+  /** A sort or journal larger than this spills to the data directory. Same default as `spillBytes`. */
   readonly tempSpillBytes: number;
   /** A larger transaction is split into several log entries, if all members support that. */
   readonly divideBytes: number;

@@ -22,6 +22,12 @@ const STAT_TIMEOUT_MS = 1000;
 /** The results of `askStat`, by device and transfer size. */
 const blockSizes = new Map<string, number>();
 
+/** The share of a disk that temporary files and archives leave free, because the log may need it. */
+export const RESERVED_SHARE = 0.1;
+const MIN_RESERVED_BYTES = 1024 ** 3;
+
+export const reservedBytes = (totalBytes: number): number => Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * totalBytes);
+
 export const spaceSync = (path: string): Space => spaceOf(path, fs.statfsSync(path));
 
 export const space = async (path: string): Promise<Space> => spaceOf(path, await fs.promises.statfs(path));

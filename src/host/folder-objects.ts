@@ -2,6 +2,7 @@
 
 import { opendir, rmdir, stat } from 'node:fs/promises';
 import { DqliteError } from '../lib/errors.ts';
+import { RESERVED_SHARE, reservedBytes, type Space } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 import { codeOf } from './system-text.ts';
 import {
@@ -15,9 +16,6 @@ import {
   type WriteOptions,
 } from './types.ts';
 
-/** The data directory may be on the same file system, so this share of its bytes and inodes stays free. */
-const RESERVED_SHARE = 0.1;
-const MIN_RESERVED_BYTES = 1024 ** 3;
 const MIN_RESERVED_INODES = 1000;
 const TEMPORARY = '.part-';
 /** A temporary file of this age was left by a crash. */
@@ -26,12 +24,7 @@ const MAX_REMEMBERED_TEMPORARIES = 1000;
 const DIRECTORY_BUFFER_ENTRIES = 1024;
 
 /** Returns the capacity of a directory's file system. `totalInodes` is 0 if it has no limit. Rejects if the directory is missing. */
-export type DiskSpace = (folder: string) => Promise<{
-  readonly freeBytes: number;
-  readonly totalBytes: number;
-  readonly freeInodes: number;
-  readonly totalInodes: number;
-}>;
+export type DiskSpace = (folder: string) => Promise<Space>;
 
 export class FolderObjects implements Objects {
   readonly name: string;
@@ -125,7 +118,7 @@ export class FolderObjects implements Objects {
       await this.#files.makeDirectory(folder);
       return this.#space(folder);
     });
-    const bytes = Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * totalBytes);
+    const bytes = reservedBytes(totalBytes);
     if (freeBytes - size < share * bytes) {
       throw new DqliteError(
         'LIMIT',

@@ -5,14 +5,12 @@ import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { NodeBlockingFile } from './blocking-file.ts';
-import { spaceSync } from './disk-space.ts';
+import { reservedBytes, spaceSync } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 import { FileError, type TemporaryFile } from './types.ts';
 
 const MIB = 1024 ** 2;
-/** The log needs the same disk, so this share of it stays free, within the two limits. */
-const RESERVED_SHARE = 0.1;
-const MIN_RESERVED_BYTES = 1024 * MIB;
+/** Unlike an archive, a temporary file soon returns its space, so it may use more of a large disk. */
 const MAX_RESERVED_BYTES = 4096 * MIB;
 /** Free space is checked whenever a file has grown by this much. */
 const CHECK_BYTES = 4 * MIB;
@@ -48,7 +46,7 @@ export class NodeTemporaryFile extends NodeBlockingFile implements TemporaryFile
   #checkSpace(): void {
     const directory = this.handle.path;
     const { freeBytes, totalBytes } = this.call(() => spaceSync(directory));
-    const reserved = Math.min(Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * totalBytes), MAX_RESERVED_BYTES);
+    const reserved = Math.min(reservedBytes(totalBytes), MAX_RESERVED_BYTES);
     if (freeBytes >= reserved) return;
     const reason = `the last ${Math.ceil(reserved / MIB)} MiB of the disk are reserved for the log and snapshots`;
     throw new FileError('ENOSPC', directory, `${directory}: ${reason}`);

@@ -26,6 +26,7 @@ import type { SimulatedNet } from './net.ts';
 import { Processor } from './processor.ts';
 import { streamOf } from './random.ts';
 import { Scheduler } from './scheduler.ts';
+import { simulatedTemporaryFile } from './temporary-file.ts';
 import { SimulatedThreads } from './threads.ts';
 
 export interface SimulatedHostOptions {
@@ -80,6 +81,8 @@ export class SimulatedHost implements Host {
   readonly net: SimulatedNet;
   readonly sameBytes: Host['sameBytes'] = sameBytes;
   readonly blockingFile: Host['blockingFile'] = handle => this.files.sharedFile(handle);
+  readonly temporaryFile: Host['temporaryFile'] = directory =>
+    simulatedTemporaryFile(directory, kind => this.files.nextFault(kind));
   readonly threads: SimulatedThreads;
   readonly #machine: Machine;
 

@@ -182,6 +182,11 @@ export class Connection implements OpenConnection, StatementOwner {
     );
   }
 
+  /** Moves the journals from SQLite's heap, which a large transaction would fill, to temporary files. */
+  useJournalFiles(): void {
+    this.execute('PRAGMA main.journal_mode=TRUNCATE');
+  }
+
   /** Turns the rollback journal off. After a failed write, the connection must be closed. */
   dropJournal(): void {
     const { flags } = this;

@@ -7,6 +7,9 @@ export const LOCK_RESERVED = 2;
 
 export const OPEN_READWRITE_CREATE = 6;
 export const OPEN_MAIN_DB = 0x100;
+export const OPEN_TEMP_DB = 0x200;
+/** The rollback journal, and the journal of statements and savepoints. */
+export const OPEN_JOURNALS: number = 0x800 | 0x2000;
 
 /** The file control that comes with each commit. */
 export const FCNTL_COMMIT_PHASETWO = 22;

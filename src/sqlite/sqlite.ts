@@ -246,6 +246,7 @@ export class Sqlite {
   abandon(): void {
     for (const connection of this.connections) connection.abandon();
     this.connections.clear();
+    this.vfs.abandon();
   }
 
   /**

@@ -1,7 +1,7 @@
 /**
  * An SQLite temporary file, used for sorting, materialized views, VACUUM and large statement journals. It is stored
  * outside the WASM heap, which is limited and never shrinks. Budgets limit the temporary files of each connection and
- * of the whole node. On a runner, a large file spills to disk (design rules, "The page store and its VFS").
+ * of the whole node. A large file spills to disk (design rules, "The page store and its VFS").
  */
 
 import type { FileError, TemporaryFile } from '../host/types.ts';
@@ -63,6 +63,8 @@ export class SharedBudget extends Budget {
 export interface Spill {
   /** Only this many bytes at the start of each file stay in memory. */
   readonly afterBytes: number;
+  /** Set if temporary tables must stay in memory, because a client can keep them for any length of time. */
+  readonly excludesTables?: boolean;
   /** Throws FileError. */
   open(): TemporaryFile;
 }
@@ -71,6 +73,15 @@ export const isFileError = (error: unknown): error is FileError => error instanc
 
 /** Marks a chunk that is in the spill file, at its own offset. */
 const ON_DISK = Symbol('on disk');
+
+/** A chunk of zeros. Each interactive transaction needs one for its journal, and allocating it would be slow. */
+let spareChunk: Uint8Array | undefined;
+
+function newChunk(): Uint8Array {
+  const chunk = spareChunk ?? new Uint8Array(CHUNK_SIZE);
+  spareChunk = undefined;
+  return chunk;
+}
 
 /** Methods throw FileError if disk I/O fails for a chunk that has already been spilled. */
 export class TempFile {
@@ -81,10 +92,16 @@ export class TempFile {
   /** Why spilling a new chunk failed. All later chunks stay in memory. */
   spillFailure: FileError | undefined = undefined;
   size = 0;
+  readonly isJournal: boolean;
 
-  constructor(budget: Budget, spill?: Spill) {
+  constructor(budget: Budget, spill?: Spill, isJournal = false) {
     this.#budget = budget;
     this.#spill = spill;
+    this.isJournal = isJournal;
+  }
+
+  get hasSpilled(): boolean {
+    return this.#disk !== undefined;
   }
 
   /**
@@ -115,7 +132,7 @@ export class TempFile {
       if (chunk === ON_DISK) this.#disk!.write(piece, offset + done);
       else if (chunk !== undefined) chunk.set(piece, within);
       else if (this.#spills(piece, offset + done)) this.#chunks[index] = ON_DISK;
-      else if (this.#budget.take(CHUNK_SIZE)) (this.#chunks[index] = new Uint8Array(CHUNK_SIZE)).set(piece, within);
+      else if (this.#budget.take(CHUNK_SIZE)) (this.#chunks[index] = newChunk()).set(piece, within);
       else return false;
       done += piece.length;
     }
@@ -144,6 +161,7 @@ export class TempFile {
     for (let i = chunks; i < this.#chunks.length; i++) {
       if (this.#chunks[i] instanceof Uint8Array) this.#budget.give(CHUNK_SIZE);
     }
+    if (size === 0 && this.#chunks[0] instanceof Uint8Array) spareChunk = this.#chunks[0].fill(0);
     this.#chunks.length = Math.min(this.#chunks.length, chunks);
     const last = this.#chunks[chunks - 1];
     if (size < this.size && last instanceof Uint8Array) last.fill(0, size - (chunks - 1) * CHUNK_SIZE);

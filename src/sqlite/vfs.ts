@@ -1,7 +1,7 @@
 /**
  * The VFS: implements SQLite's file callbacks on top of page stores and temporary files.
  *
- * SQLite runs in rollback mode with its journal in memory (`journal_mode=MEMORY`, `synchronous=OFF`). So a database is
+ * SQLite runs in rollback mode with its journal in memory or in a temporary file (`synchronous=OFF`). So a database is
  * one file, and a commit is: RESERVED lock, page writes, EXCLUSIVE lock, truncation, file control COMMIT_PHASETWO,
  * unlock. The PHASETWO callback publishes the transaction. It is called exactly once for each commit that reached
  * RESERVED. Each reader pins a version, so writers never wait for readers.
@@ -37,7 +37,9 @@ import {
   LOCK_NONE,
   LOCK_RESERVED,
   LOCK_SHARED,
+  OPEN_JOURNALS,
   OPEN_MAIN_DB,
+  OPEN_TEMP_DB,
 } from './constants.ts';
 import { SqliteError } from './error.ts';
 import type { MainFile } from './main-file.ts';
@@ -202,6 +204,11 @@ export class Vfs {
     return this.#lastFile;
   }
 
+  /** Closes the temporary files of an instance that is broken, so that their disk space is freed. */
+  abandon(): void {
+    for (const file of this.#files.values()) if (file instanceof TempFile) file.close();
+  }
+
   #open(name: Pointer, pointer: Pointer, flags: number, out: Pointer): number {
     try {
       const isMain = (flags & OPEN_MAIN_DB) !== 0;
@@ -217,7 +224,9 @@ export class Vfs {
         file.isOpen = true;
         file.source = this.#environment.sourceOf?.(file.schemaCookie);
       } else {
-        file = new TempFile(this.budget, this.#environment.spill);
+        const { spill } = this.#environment;
+        const staysInMemory = spill?.excludesTables === true && (flags & OPEN_TEMP_DB) !== 0;
+        file = new TempFile(this.budget, staysInMemory ? undefined : spill, (flags & OPEN_JOURNALS) !== 0);
       }
       this.#files.set(pointer, file);
       this.#heap.setUint32(pointer, this.#methods);
@@ -250,8 +259,11 @@ export class Vfs {
       const offset = Number(offset64);
       const fault = this.fault?.('read', offset, !(file instanceof TempFile));
       if (fault !== undefined) return fault;
-      if (this.stopsReads && ++this.#reads % READS_PER_LOOK === 0 && this.isLate()) return SQLITE_IOERR_READ;
+      // A statement that is late must still be able to roll back, if that is quick.
+      const mayStop = this.stopsReads && !(file instanceof TempFile && file.isJournal && !file.hasSpilled);
+      if (mayStop && ++this.#reads % READS_PER_LOOK === 0 && this.isLate()) return SQLITE_IOERR_READ;
       if (file instanceof TempFile) {
+        this.hasWaited ||= file.hasSpilled;
         return file.read(heap, target, size, offset) ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
       }
       const page = Math.floor(offset / PAGE_SIZE) + 1;
@@ -302,6 +314,7 @@ export class Vfs {
       if (fault !== undefined) return fault;
       countTraffic(this.traffic, file instanceof TempFile ? TRAFFIC.temporary : TRAFFIC.written, size);
       if (file instanceof TempFile) {
+        this.hasWaited ||= file.hasSpilled;
         if (file.write(heap, source, size, offset)) return SQLITE_OK;
         this.cause = 'temporary files have reached the size limit for this connection or for the node';
         if (file.spillFailure !== undefined) this.cause += `, and cannot spill to disk: ${file.spillFailure.message}`;

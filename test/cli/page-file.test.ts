@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { after, before, test, type TestContext } from 'node:test';
-import { assess, convert, dumpDatabase, replay, survey } from '../../src/admin/index.ts';
+import { assess, convert, dumpDatabase, forkInstantly, replay, survey } from '../../src/admin/index.ts';
 import { FileError, nodeHost, silentLogger, type Files, type Host } from '../../src/host/index.ts';
 import { ReadOnlyLog } from '../../src/log/index.ts';
 import { Node } from '../../src/node/index.ts';
@@ -326,4 +326,29 @@ test('status and the metrics show the page file, the cache, the disk and a damag
   assert.equal(metric('page_file_bytes'), statSync(path.join(directory, 'pages')).size);
   assert.ok(metric('page_cache_hits_total') > 0 && metric('page_cache_misses_total') >= 50, text);
   assert.ok(metric('disk_used_bytes') > ROWS * PAGE_SIZE && metric('disk_free_bytes') > 0, text);
+});
+
+test('inspect --dump follows forks in the log to their sources', async t => {
+  const place = { directory: temporaryDirectory(t), address: `127.0.0.1:${await freePort()}` };
+  let dumped: Buffer | undefined;
+  await withPagedNode(t, place, [], 'SIGKILL', async address => {
+    const app = await Connection.open(address, 'app');
+    await app.exec(`CREATE TABLE t (v); ${insert(20)}`);
+    // Only the first fork causes a snapshot at once.
+    for (const [source, database] of [
+      ['app', 'first'],
+      ['app', 'second'],
+      ['second', 'third'],
+    ] as const) {
+      await forkInstantly(source, { host: nodeHost(), servers: [address], database });
+      await app.exec(insert(1));
+    }
+    const response = await app.call({ kind: 'dump', name: Buffer.from('third') });
+    assert.ok(response.kind === 'files');
+    dumped = Buffer.from(response.files[0]!.content).fill(1, 18, 20);
+    app.close();
+  });
+  const file = path.join(temporaryDirectory(t), 'third.db');
+  const { stderr } = await dqliteNode('inspect', '--dump', place.directory, 'third', file);
+  assert.ok(existsSync(file) && readFileSync(file).equals(dumped!), stderr);
 });

@@ -42,6 +42,13 @@ test('undo prints the time as understood, and words its refusals for the command
   assert.match(taken.stderr, /shop: the database is not empty\n {2}hint: choose a new name/);
   const instant = await dqliteNode('fork', '-s', address, 'shop', '--as', 'now');
   assert.match(instant.stdout, /^copied shop to now as of entry \d+\n$/);
+  const verified = await dqliteNode('verify', '-s', address);
+  assert.equal(verified.code, 0, verified.stderr);
+  const forkEntry = /\d+$/m.exec(instant.stdout)![0];
+  const archived = await dqliteNode('sql', '-s', address, 'now', '--at', forkEntry, 'PRAGMA integrity_check');
+  assert.match(archived.stdout, /\bok\b/);
+  const history = await dqliteNode('history', '-s', address, 'now');
+  assert.match(history.stdout, new RegExp(`\\b${forkEntry}\\b.*invoice`), history.stderr);
   const copy = await dqliteNode('fork', '-s', address, 'shop', '--as', 'copy', '--at', entry);
   assert.equal(copy.code, 0, copy.stderr);
 });

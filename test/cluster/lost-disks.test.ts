@@ -5,7 +5,7 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'nod
 import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
-import { Client } from '../../src/client/index.ts';
+import { administer, Client } from '../../src/client/index.ts';
 import { nodeHost, silentLogger } from '../../src/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
 import { listClusters, openPast } from '../../src/point-in-time/index.ts';
@@ -184,4 +184,22 @@ test('an embedded node reports a failing archive on stderr, unless it has a logg
   assert.match(plain!, /level=(warn|error) name=dqlite-node msg=".*archive/);
   assert.doesNotMatch(plain!, /level=info/);
   assert.deepEqual(quiet, ['', '']);
+});
+
+test('every waiting node reports that the archive forbids the bootstrap', async t => {
+  const [join, to] = [[await freeAddress(), await freeAddress(), await freeAddress()], temporaryDirectory(t)];
+  await withNode(t, { address: join[0]!, archive: to }, db => archiveRow(db, 'first'));
+  const options = { join, archive: to, logger: silentLogger, thread: false };
+  const nodes = await Promise.all(
+    join.map(address => Node.start({ ...options, address, directory: temporaryDirectory(t) })),
+  );
+  try {
+    await assert.rejects(administer({ servers: join.slice(0, 1) }).found(), /contains data from/);
+    await until(async () => {
+      const { others } = await nodes[0]!.status();
+      return others.length === 3 && others.every(({ reason }) => reason.includes('contains data from'));
+    }, 'all nodes report the reason');
+  } finally {
+    await Promise.all(nodes.map(node => node.close()));
+  }
 });

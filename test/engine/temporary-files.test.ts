@@ -59,6 +59,24 @@ test('an index build is larger than the memory for temporary files', async t => 
   assert.deepEqual(await db.query('PRAGMA integrity_check'), [{ integrity_check: 'ok' }]);
 });
 
+test('an interactive transaction rebuilds a table that is larger than the heap and the memory for temporary files', async t => {
+  const sqlite = { tempBytes: 8 * MIB, heapBytes: 16 * MIB };
+  const { db, directory } = await start(t, { sqlite, maxStepMs: 120_000, maxFastWriteMs: 120_000 });
+  await db.exec(`CREATE TABLE t AS ${KEYS}`);
+  await db.transaction(async tx => {
+    await tx.exec('CREATE TABLE next AS SELECT * FROM t');
+    const savepoint = tx.transaction(async inner => {
+      await inner.exec("UPDATE t SET key = 'y' || substr(key, 2); UPDATE next SET key = 'y' || substr(key, 2)");
+      throw new Error(`${unnamedFiles(directory)} journals`);
+    });
+    await assert.rejects(savepoint, { message: '2 journals' });
+    await tx.exec('DROP TABLE t; ALTER TABLE next RENAME TO t; CREATE UNIQUE INDEX by_key ON t (key)');
+  });
+  assert.deepEqual(await db.query("SELECT count(*) AS n FROM t WHERE key LIKE '0%'"), [{ n: ROWS }]);
+  assert.deepEqual(await db.query('PRAGMA integrity_check'), [{ integrity_check: 'ok' }]);
+  await until(() => unnamedFiles(directory) === 0, 'the temporary files are closed');
+});
+
 test('with tempSpillBytes above the memory limit, such a sort fails', async t => {
   const { db } = await start(t, { tempSpillBytes: 1024 * MIB });
   await assert.rejects(db.query(SORT), /temporary files have reached the size limit/);

@@ -32,6 +32,17 @@ async function place(t: TestContext): Promise<Place> {
 /** One node's turn. Gives what the databases hold at its end. */
 type Turn = (address: string) => Promise<void>;
 
+/** Each turn checks what the previous one has left, and then writes more. */
+function newTurn(): Turn {
+  let contents: Map<string, Content> | undefined;
+  let stage = 0;
+  return async address => {
+    if (contents !== undefined) assert.deepEqual(await readAll(address), contents, `before stage ${stage}`);
+    await fill(address, stage++);
+    contents = await readAll(address);
+  };
+}
+
 async function ours(
   t: TestContext,
   { address, directory }: Place,
@@ -58,13 +69,7 @@ for (const [name, args] of [
 ] as const) {
   test(`there and back, four times, ${name}`, async t => {
     const where = await place(t);
-    let contents: Map<string, Content> | undefined;
-    let stage = 0;
-    const turn: Turn = async address => {
-      if (contents !== undefined) assert.deepEqual(await readAll(address), contents, `before stage ${stage}`);
-      await fill(address, stage++);
-      contents = await readAll(address);
-    };
+    const turn = newTurn();
     for (const [endOfOurs, endOfTheirs] of [
       ['stop', 'stop'],
       ['kill', 'stop'],
@@ -148,13 +153,7 @@ for (const [log, trailing] of [
   test(`C dqlite rejects root files with ${log}, and has all data after convert`, async t => {
     const where = await place(t);
     const args = ['--id', String(FOUNDER_ID), '--snapshot-threshold', '40', '--snapshot-trailing', trailing];
-    let contents: Map<string, Content> | undefined;
-    let stage = 0;
-    const turn: Turn = async address => {
-      if (contents !== undefined) assert.deepEqual(await readAll(address), contents, `before stage ${stage}`);
-      await fill(address, stage++);
-      contents = await readAll(address);
-    };
+    const turn = newTurn();
     await theirs(t, where, 'stop', turn);
     await withPagedNode(t, where, args, 'SIGKILL', turn);
     const roots = rootFiles(where.directory);

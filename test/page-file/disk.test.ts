@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SQLITE_FULL } from '../../src/lib/sqlite-codes.ts';
 import { PAGES } from '../../src/log/index.ts';
+import { PageStorage } from '../../src/log/page-storage.ts';
 import { PAGE_SIZE } from '../../src/pages/index.ts';
 import { IDLE_MS, insertRows, PagedWorld } from './paged-world.ts';
 
@@ -30,6 +31,39 @@ test('a failed sync of the page file stops the node, and a restart recovers ever
     assert.equal(await world.query('a', 'PRAGMA integrity_check'), 'ok');
     assert.equal(await world.query('a', COUNT), 40n);
   }));
+
+test('the page file is closed only after the write runners have ended', t =>
+  PagedWorld.run(
+    1,
+    async (world, node) => {
+      const events: string[] = [];
+      const { threads, clock } = node.host;
+      const start = threads.start.bind(threads);
+      threads.start = (program, handlers) => {
+        const ended = (error: Error | undefined): void => {
+          events.push('runner ended');
+          handlers.ended(error);
+        };
+        return start(program, {
+          received: message => handlers.received(message),
+          ended: error => clock.setTimer(5000, () => ended(error)),
+        });
+      };
+      await world.fill('a', 1);
+      threads.hangs = () => true;
+      const write = world.exec('a', insertRows(2, ROWS)).catch(() => {});
+      await world.sleep(100);
+      const close = t.mock.method(PageStorage.prototype, 'close', function (this: PageStorage) {
+        events.push('file closed');
+        close.mock.restore();
+        return this.close();
+      });
+      await node.stop();
+      await write;
+      assert.deepEqual(events, ['runner ended', 'file closed']);
+    },
+    ON_RUNNERS,
+  ));
 
 test('a conversion without enough disk space is refused and changes nothing', () =>
   PagedWorld.run(

@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { forkInstantly } from '../../src/admin/index.ts';
-import { SQLITE_CANTOPEN, SQLITE_FULL } from '../../src/lib/sqlite-codes.ts';
+import { RIGHTS_DATABASE } from '../../src/engine/index.ts';
+import { SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_PERM } from '../../src/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../../src/pages/index.ts';
 import { IDLE_MS, insertRows, PagedWorld } from './paged-world.ts';
 
@@ -73,13 +74,14 @@ test('a fork has the committed state of its source, and waits for the write lock
     assert.equal(await world.query('b', 'SELECT group_concat(name) FROM sqlite_schema'), 'mine');
   }));
 
-test('a fork of a missing database, or beyond the size limit, fails', () =>
+test('a fork of a missing database, without permission, or beyond the size limit, fails', () =>
   PagedWorld.run(
     1,
     async world => {
       await world.fill('a', 40);
       await assert.rejects(fork(world, 'missing', 'b'), { sqliteCode: SQLITE_CANTOPEN, message: /does not exist/ });
       await assert.rejects(fork(world, 'a', ':memory:'), { sqliteCode: SQLITE_CANTOPEN });
+      await assert.rejects(fork(world, 'a', RIGHTS_DATABASE), { sqliteCode: SQLITE_PERM });
       const outcomes = await Promise.allSettled([fork(world, 'a', 'b'), fork(world, 'a', 'c')]);
       const codes = outcomes.map(outcome => (outcome.status === 'rejected' ? outcome.reason.sqliteCode : 0));
       assert.deepEqual(new Set(codes), new Set([0, SQLITE_FULL]));

@@ -44,6 +44,13 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'after a VACUUM on a runner',
   ],
   ['a reused slot stays in the cache', 'pages/page-file', 'this.uncache(slot)', '', 'stale cache line'],
+  [
+    'the file is closed under a write runner',
+    'node/local-node',
+    'await this.#parts.engine.writeRunners?.close();',
+    '',
+    'only after the write runners',
+  ],
   // Readers
   ['a hold does not keep evicted images', STORE, 'marks[0].version >= version', 'false', MODEL],
   [

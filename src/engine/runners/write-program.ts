@@ -99,8 +99,7 @@ class WriteProgram {
     try {
       connection = new Connection(this.#sqlite, store, 'session');
       connection.lookAt('newest');
-      // The journal of a large transaction would fill SQLite's heap.
-      connection.execute('PRAGMA journal_mode=TRUNCATE');
+      connection.useJournalFiles();
       connection.flags = start.flags;
       connection.file.ticket = true;
       do {

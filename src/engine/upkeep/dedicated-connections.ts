@@ -23,6 +23,12 @@ export class DedicatedConnections implements Connections {
   open(holder: ConnectionHolder, store: PageStore): Connection {
     if (this.#holders.size >= MAX_IDLE_CONNECTIONS) this.#disposeOldest();
     const connection = new Connection(this.#engine.sqlite, store, 'session');
+    try {
+      connection.useJournalFiles();
+    } catch (error) {
+      this.close(connection);
+      throw error;
+    }
     this.#holders.add(holder);
     return connection;
   }

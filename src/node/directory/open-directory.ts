@@ -104,13 +104,18 @@ async function newEngine(
   { host, logger, directory }: Pick<Parts, 'host' | 'logger'> & { readonly directory: string },
   pages: PageStorage,
 ): Promise<Engine> {
-  const { clock, random, sameBytes, threads } = host;
+  const { clock, random, sameBytes, threads, temporaryFile } = host;
   const environment = {
     wallMs: () => clock.wallMs(),
     monotonicMs: () => clock.monotonicMs(),
     fillRandom: (bytes: Uint8Array) => random.fill(bytes),
     sameBytes,
     computedMs: () => host.computedMs(),
+    spill: temporaryFile && {
+      afterBytes: limits.tempSpillBytes,
+      excludesTables: true,
+      open: () => temporaryFile(directory),
+    },
   };
   const engine = await Engine.create(limits, clock, environment, logger);
   // The warm-up is slow, and benefits only this thread.

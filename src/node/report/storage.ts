@@ -13,6 +13,8 @@ export class StorageMeter {
   #cacheHits = 0;
   #cacheMisses = 0;
   #disk = { diskBytes: 0, diskFreeBytes: 0 };
+  /** The size of the page file when the disk was measured. */
+  #measuredPageFileBytes = 0;
   #timer: Timer | undefined = undefined;
   #isClosed = false;
 
@@ -27,7 +29,9 @@ export class StorageMeter {
     if (files.usedBytes === undefined || files.freeBytes === undefined) return;
     this.#countReads();
     try {
+      const pageFileBytes = this.#pageFileBytes;
       this.#disk = { diskBytes: await files.usedBytes(directory), diskFreeBytes: await files.freeBytes(directory) };
+      this.#measuredPageFileBytes = pageFileBytes;
     } catch {
       // Keep the previous values. The log reports a failing disk.
     }
@@ -41,14 +45,22 @@ export class StorageMeter {
 
   read(): StorageMetrics {
     this.#countReads();
-    const slots = this.#parts.engine.pool.file?.slots.count ?? 1;
+    const pageFileBytes = this.#pageFileBytes;
+    const otherBytes = Math.max(0, this.#disk.diskBytes - this.#measuredPageFileBytes);
     return {
       cacheHits: this.#cacheHits,
       cacheMisses: this.#cacheMisses,
-      // Slot 0 is never written.
-      pageFileBytes: slots === 1 ? 0 : slots * SLOT_BYTES,
-      ...this.#disk,
+      pageFileBytes,
+      // The page file can grow by gigabytes between two measurements.
+      diskBytes: otherBytes + pageFileBytes,
+      diskFreeBytes: this.#disk.diskFreeBytes,
     };
+  }
+
+  get #pageFileBytes(): number {
+    const slots = this.#parts.engine.pool.file?.slots.count ?? 1;
+    // Slot 0 is never written.
+    return slots === 1 ? 0 : slots * SLOT_BYTES;
   }
 
   #countReads(): void {
