@@ -14,8 +14,11 @@ export const OPEN_JOURNALS: number = 0x800 | 0x2000;
 /** The file control that comes with each commit. */
 export const FCNTL_COMMIT_PHASETWO = 22;
 
-/** POWERSAFE_OVERWRITE, ATOMIC4K and UNDELETABLE_WHEN_OPEN: SQLite needs no measures of its own against torn writes. */
-export const DEVICE_CHARACTERISTICS: number = 0x1000 | 0x10 | 0x800;
+/**
+ * POWERSAFE_OVERWRITE and ATOMIC4K: SQLite needs no measures of its own against torn writes. With UNDELETABLE_WHEN_OPEN, a
+ * journal would stay open after a failed rollback, and the next transaction would play it back into a newer version.
+ */
+export const DEVICE_CHARACTERISTICS: number = 0x1000 | 0x10;
 
 export const TYPE_INTEGER = 1;
 export const TYPE_FLOAT = 2;

@@ -16,6 +16,8 @@ interface Script {
   /** Executed as one text: one transaction, or one statement. */
   readonly sql: string;
   readonly cachePages: number;
+  /** Reading and truncating these files can fail too. */
+  readonly hasJournalFiles?: boolean;
 }
 
 const BASE = `CREATE TABLE t(id INTEGER PRIMARY KEY, k TEXT, v BLOB); CREATE INDEX tk ON t(k);
@@ -38,6 +40,13 @@ const scripts: Readonly<Record<string, Script>> = {
       INSERT INTO t SELECT value, 's', zeroblob(3000) FROM ${numbers(12, 200)}; ROLLBACK TO s;
       INSERT INTO t SELECT value, 'r', zeroblob(3000) FROM ${numbers(6, 300)}; RELEASE s; DELETE FROM t WHERE id = 5; COMMIT`,
     cachePages: 5,
+  },
+  'a transaction with journal files': {
+    base: BASE,
+    sql: `BEGIN; UPDATE t SET k = 'z' || id; SAVEPOINT s; UPDATE t SET v = zeroblob(3000) WHERE id < 9; ROLLBACK TO s;
+      DELETE FROM t WHERE id = 5; COMMIT`,
+    cachePages: 5,
+    hasJournalFiles: true,
   },
   'a statement that fails and is taken back alone': {
     base: `${BASE}; CREATE UNIQUE INDEX tu ON t(id % 100)`,
@@ -137,6 +146,7 @@ for (const [name, script] of Object.entries(scripts)) {
     /** A connection with a cache full of the old state. */
     const warm = (): Connection => {
       const connection = world.connect({ cachePages: script.cachePages });
+      if (script.hasJournalFiles === true) connection.useJournalFiles();
       content(connection);
       return connection;
     };
@@ -156,7 +166,11 @@ for (const [name, script] of Object.entries(scripts)) {
           const connection = warm();
           let count = 0;
           sqlite.vfs.fault = (called, _argument, isMain) =>
-            called === callback && (isMain || ofTemporaryFiles.has(called)) && ++count === nth ? code : undefined;
+            called === callback &&
+            (isMain || script.hasJournalFiles === true || ofTemporaryFiles.has(called)) &&
+            ++count === nth
+              ? code
+              : undefined;
           let error: SqliteError | undefined;
           try {
             error = execute(connection, script.sql);
@@ -170,6 +184,7 @@ for (const [name, script] of Object.entries(scripts)) {
           if (error === undefined) assert.ok(isDone, `${where}: success without effect`);
           // An error of unlocking comes after the transaction was published, all others before.
           else if (callback !== 'unlock') assert.ok(!isDone, `${where}: ${error.message}, with effect`);
+          if (script.hasJournalFiles === true) assert.equal(sqlite.vfs.openFiles, 1, `${where}: a journal is left`);
           const expected = isDone ? contentAfter : contentBefore;
           let survivor = connection;
           if (!isClean(connection)) {
