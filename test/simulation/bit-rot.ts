@@ -32,12 +32,17 @@ export function intactSlots(files: SimulatedFiles): { tables: number[]; pages: n
   return databases.every(({ stored }) => visit(stored.root, 'tables')) ? found : undefined;
 }
 
-/** Flips a bit in a page or table of the newest snapshot. Returns false if that is not a root file. */
+/** Clients soon overwrite most pages, so a single flipped bit would rarely need a repair. */
+const FLIPS = 8;
+
+/** Flips bits in pages or tables of the newest snapshot. Returns false if that is not a root file. */
 export function rot(files: SimulatedFiles, random: SeededRandom): boolean {
   const slots = intactSlots(files)?.[random.pick(['pages', 'pages', 'tables'] as const)] ?? [];
   if (slots.length === 0) return false;
-  const offset = random.pick(slots) * PAGE_SIZE + random.below(PAGE_SIZE);
   const file = files.disk.folder(DIRECTORY)!.get(PAGES)!;
-  file.synced(file.write([Uint8Array.of(read(files, PAGES, offset, 1)[0]! ^ 1)], offset));
+  for (let flips = 0; flips < FLIPS; flips++) {
+    const offset = random.pick(slots) * PAGE_SIZE + random.below(PAGE_SIZE);
+    file.synced(file.write([Uint8Array.of(read(files, PAGES, offset, 1)[0]! ^ 1)], offset));
+  }
   return true;
 }

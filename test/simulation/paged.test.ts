@@ -52,8 +52,13 @@ test('a cluster with failing page files keeps all that was acknowledged, and all
     'spilled pages kept by a deposed leader',
     'dormant databases',
     'forks',
-    'the damaged data was replaced by a snapshot from another node',
     'EIO in page file reads',
+  ]));
+
+test('a cluster repairs a member whose page file is damaged for good', () =>
+  runUntilSeen('cluster', { seed: 4, steps: 5 }, [
+    'rotten pages',
+    'the damaged data was replaced by a snapshot from another node',
   ]));
 
 test('a cluster is restored from base snapshots that were root files', () =>
