@@ -312,7 +312,7 @@ export class Dispatcher implements Answer {
       source: bytesKey(source),
       target: bytesKey(name),
       user: this.#requester.user,
-      epoch: this.#epoch,
+      fenced: () => this.#node.engine.epochs.refusal(this.#epoch),
       finished: outcome => this.#respond(typeof outcome === 'number' ? { kind: 'readIndex', index: outcome } : outcome),
     });
   }

@@ -225,7 +225,7 @@ class ClusterSimulation {
     const bias = this.#random.pick(LEADER_BIASES);
     this.#runnersHang = true;
     for (let step = 0; step < steps; step++) {
-      if (this.#paging?.isRotDue() === true) await Promise.race([this.#rot(this.#paging), broken]);
+      if (this.#paging?.isRotDue(this.#options.rots) === true) await Promise.race([this.#rot(this.#paging), broken]);
       if (this.#paging?.isFaultDue() === true) this.#pageFault(this.#paging);
       if (this.#paging?.isForkDue() === true) this.#fork();
       if (this.#paging?.isInterruptionDue() === true) await Promise.race([this.#interruptVacuum(), broken]);

@@ -56,7 +56,7 @@ test('a cluster with failing page files keeps all that was acknowledged, and all
   ]));
 
 test('a cluster repairs a member whose page file is damaged for good', () =>
-  runUntilSeen('cluster', { seed: 4, steps: 5 }, [
+  runUntilSeen('cluster', { seed: 1, steps: 4, rots: true }, [
     'rotten pages',
     'the damaged data was replaced by a snapshot from another node',
   ]));

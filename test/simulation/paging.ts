@@ -66,8 +66,8 @@ export class Paging {
   }
 
   /** Whether to call `rot` now. */
-  isRotDue(): boolean {
-    return this.#mayFlipBits && this.#random.chance(ROT_RATE);
+  isRotDue(isForced = false): boolean {
+    return isForced || (this.#mayFlipBits && this.#random.chance(ROT_RATE));
   }
 
   /** Damages a stored page for good. Returns false if there is none. */

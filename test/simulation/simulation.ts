@@ -30,6 +30,8 @@ export interface SimulationOptions {
   readonly countsOnce?: boolean;
   /** The page file has thresholds of a few pages, and faults (default: in every third seed). */
   readonly paged?: boolean;
+  /** In a paged cluster, a page file is damaged for good before each step. */
+  readonly rots?: boolean;
   /** Gets every line of the trace. */
   readonly onTrace?: (line: string) => void;
 }

@@ -4,7 +4,6 @@
  */
 
 import type { Clock } from '../../host/types.ts';
-import type { Epoch } from '../../lease/index.ts';
 import { DecodeError } from '../../lib/bytes.ts';
 import { SQLITE_CANTOPEN, SQLITE_FULL } from '../../lib/sqlite-codes.ts';
 import { Flush, isSchemaEmpty, PAGE_SIZE, restate, setSchemaCookie, statedSize } from '../../pages/index.ts';
@@ -26,7 +25,6 @@ interface ForkEngine {
   readonly catalog: Databases;
   readonly proposer: Proposer;
   readonly rights: Rights;
-  readonly epochs: { refusal(epoch: Epoch | undefined): SqliteError | undefined };
   readonly flusher: { readonly maxBytes: number };
   writeRefusal(): SqliteError | undefined;
   whenSendable(callback: Callback): void;
@@ -38,7 +36,8 @@ export interface ForkRequest {
   readonly source: string;
   readonly target: string;
   readonly user: string;
-  readonly epoch: Epoch | undefined;
+  /** Returns the error if the client's epoch has ended. */
+  readonly fenced: () => SqliteError | undefined;
   /** Receives the index of the committed entry, or 0 if nothing was changed and the client must copy the pages. */
   readonly finished: (outcome: number | SqliteError) => void;
 }
@@ -79,9 +78,9 @@ export class Forks {
     if (lock.request({ owner: fork, deadlineMs: 0, granted, expired })) granted();
   }
 
-  #checkAllowed({ source, target, user, epoch }: ForkRequest): void {
-    const { rights, epochs } = this.#engine;
-    const refusal = this.#engine.writeRefusal() ?? epochs.refusal(epoch);
+  #checkAllowed({ source, target, user, fenced }: ForkRequest): void {
+    const { rights } = this.#engine;
+    const refusal = this.#engine.writeRefusal() ?? fenced();
     if (refusal !== undefined) throw refusal;
     rights.check(user, source, 'read');
     rights.check(user, target, 'owner');
