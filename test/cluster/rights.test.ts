@@ -155,7 +155,7 @@ test('rights hold on every node and after a change of the leader, and a revocati
   await writer.exec('INSERT INTO t VALUES (1)');
   const editor = await writer.reserve();
   await editor.exec('PRAGMA dqlite_writable_schema = ON');
-  await assert.rejects(editor.exec('UPDATE sqlite_schema SET sql = sql'), /owner/);
+  await assert.rejects(editor.exec('UPDATE sqlite_schema SET sql = sql'), /no right to change the schema/);
   await editor.release();
   const none = { text: clientFile(readSecret(secret, 'the test')) };
   for (const { text } of [bob, none]) await assert.rejects(cluster.client('app.db', { secret: text }), NO_RIGHT);
