@@ -1,5 +1,6 @@
 /** The row diff of one step, computed once for all listeners that take this step at about the same time. */
 
+import { Queue } from '../lib/queue.ts';
 import { sizeField } from '../pages/index.ts';
 import { EMPTY, readSchema, type PageHints, type PageView, type Version } from '../row-diff/index.ts';
 import type { FeedEvent } from './events.ts';
@@ -8,8 +9,8 @@ import { partsOf, type Part, type Step } from './parts.ts';
 import type { TableFilter } from './table-filter.ts';
 import type { TimeSlice } from './time-slice.ts';
 
-/** A listener can be this many parts behind the fastest one before it needs its own comparison. */
-const KEPT_PARTS = 16;
+/** The parts of large steps that all comparisons together keep. A listener that is further behind compares again. */
+const KEPT_PARTS = 64;
 /** The number of comparisons that later listeners can join. */
 const MAX_SHARED = 32;
 
@@ -31,10 +32,14 @@ export class Comparison {
   readonly #parts: SharedPart[] = [];
   /** The number of the first kept part. */
   #first = 0;
+  readonly #kept: Queue<Comparison>;
+  #isComplete = false;
   #failure: { readonly error: unknown } | undefined = undefined;
   #users = 1;
 
-  constructor(key: ComparisonKey, source: Generator<Part | undefined, void>) {
+  /** `kept` is shared by all comparisons, and has one item for each part that they keep. */
+  constructor(key: ComparisonKey, source: Generator<Part | undefined, void>, kept: Queue<Comparison>) {
+    this.#kept = kept;
     this.key = key;
     this.#source = source;
   }
@@ -48,15 +53,27 @@ export class Comparison {
     if (this.#failure !== undefined) throw this.#failure.error;
     const parts = this.#parts;
     while (number >= this.#first + parts.length) {
-      if (parts.at(-1)?.isLast === true) throw new RangeError('the position is beyond the end of its commit');
+      if (this.#isComplete) throw new RangeError('the position is beyond the end of its commit');
       const part = this.#next();
       if (part === undefined) return undefined;
+      parts.push({ ...part, events: new Map() });
+      this.#isComplete = part.isLast;
       if (part.isLast) this.#source.return();
-      if (parts.push({ ...part, events: new Map() }) <= KEPT_PARTS) continue;
-      parts.shift();
-      this.#first++;
+      else this.#kept.push(this);
+      if (this.#kept.length > KEPT_PARTS) this.#kept.shift()!.#dropOldest();
     }
     return parts[number - this.#first];
+  }
+
+  /** Returns the event for a filter if the step has a single part, and another listener has already received it. */
+  onlyEvent(filter: TableFilter): FeedEvent | undefined {
+    const part = this.#parts[0];
+    return this.#first === 0 && part?.isLast === true ? part.events.get(filter) : undefined;
+  }
+
+  #dropOldest(): void {
+    this.#parts.shift();
+    this.#first++;
   }
 
   #next(): Part | undefined {
@@ -74,7 +91,9 @@ export class Comparison {
   }
 
   unuse(): void {
-    if (--this.#users === 0) this.#source.return();
+    if (--this.#users > 0) return;
+    this.#source.return();
+    this.#parts.length = 0;
   }
 }
 
@@ -82,6 +101,7 @@ export class Comparisons {
   readonly #slice: TimeSlice;
   /** From the newest on. */
   readonly #shared: Comparison[] = [];
+  readonly #kept = new Queue<Comparison>();
 
   constructor(slice: TimeSlice) {
     this.#slice = slice;
@@ -99,9 +119,15 @@ export class Comparisons {
     return comparison.use();
   }
 
+  /** A shortcut for the many listeners that take the latest step after the first one has. */
+  latestEvent(from: RetainedVersion, filter: TableFilter): FeedEvent | undefined {
+    const latest = this.#shared[0];
+    return latest?.key.from === from && latest.key.to === from.next ? latest.onlyEvent(filter) : undefined;
+  }
+
   /** Like `shared`, for a single listener. */
   separate(key: ComparisonKey, hints: PageHints): Comparison {
-    return new Comparison(key, compare(key, hints, this.#slice));
+    return new Comparison(key, compare(key, hints, this.#slice), this.#kept);
   }
 
   /** Stops sharing the current comparisons, which frees those without listeners. */
@@ -121,7 +147,8 @@ function* compare(
   const versionOf = ({ pin: { version }, schemaSlot }: RetainedVersion): Generator<undefined, Version> => {
     const size = store.sizeAt(version);
     const isDeleted = size === 1 && sizeField(store.firstPage(version)) === 0;
-    const page = (number: number): Uint8Array | undefined => (slice.take() ? store.page(number, version) : undefined);
+    const page = (number: number): Uint8Array | undefined =>
+      slice.takePage() ? store.page(number, version) : undefined;
     return withSchema(isDeleted ? undefined : { size, page }, schemaSlot);
   };
   try {

@@ -3,6 +3,7 @@
 import { keyBytes, nameDefect, SqliteError } from '../engine/index.ts';
 import type { Timer } from '../host/types.ts';
 import { feedOptionsDefect } from '../lib/feed-position.ts';
+import { Queue } from '../lib/queue.ts';
 import { SQLITE_CANTOPEN, SQLITE_IOERR_NOT_LEADER, SQLITE_MISUSE } from '../lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../pages/index.ts';
 import { Comparisons } from './comparison.ts';
@@ -41,7 +42,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   /** The connections of live queries. */
   readonly #attended = new Set<Attended>();
   /** The subscriptions that can advance. They take turns. */
-  readonly #ready = new Set<Subscription>();
+  readonly #ready = new Queue<Subscription>();
   /** The subscriptions that wait for this node to catch up. */
   readonly #early = new Set<Subscription>();
   readonly #replayQueue = new Set<Subscription>();
@@ -139,7 +140,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   // --- Running the subscriptions --------------------------------------------------------------------------------
 
   schedule(subscription: Subscription): void {
-    this.#ready.add(subscription);
+    this.#ready.push(subscription);
     this.#runLater();
   }
 
@@ -160,7 +161,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   }
 
   closed(subscription: Subscription): void {
-    for (const set of [this.#subscriptions, this.#ready, this.#early, this.#replayQueue]) set.delete(subscription);
+    for (const set of [this.#subscriptions, this.#early, this.#replayQueue]) set.delete(subscription);
     if (this.#subscriptions.size > 0) return;
     this.#readerGone?.();
     this.#readerGone = undefined;
@@ -172,13 +173,9 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.#isScheduled = true;
     this.node.clock.defer(() => {
       this.#slice.begin();
-      for (const subscription of this.#ready) {
-        if (!this.#slice.take()) break;
-        this.#ready.delete(subscription);
-        subscription.advance();
-      }
+      while (this.#ready.length > 0 && this.#slice.takeEvent()) this.#ready.shift()!.advance();
       this.#isScheduled = false;
-      if (this.#ready.size > 0) this.#runLater();
+      if (this.#ready.length > 0) this.#runLater();
     });
   }
 

@@ -53,8 +53,10 @@ export class Subscription implements Listener {
   #replay: Replay | undefined = undefined;
   #hasReplayFailed = false;
   #hasSent = false;
+  #isInsideStep = false;
   /** Since when the listener has not been reading. */
   stalledSinceMs: number = Infinity;
+  #isScheduled = false;
   #isClosed = false;
 
   constructor(owner: SubscriptionOwner, database: WatchedDatabase, request: FeedRequest, sink: FeedSink) {
@@ -70,7 +72,9 @@ export class Subscription implements Listener {
   }
 
   wake(): void {
-    if (!this.#isClosed && this.stalledSinceMs === Infinity) this.#owner.schedule(this);
+    if (this.#isClosed || this.#isScheduled || this.stalledSinceMs !== Infinity) return;
+    this.#isScheduled = true;
+    this.#owner.schedule(this);
   }
 
   /** Must be called when the sink is no longer full. */
@@ -82,7 +86,8 @@ export class Subscription implements Listener {
 
   /** Sends at most one event. */
   advance(): void {
-    if (!this.#isPermitted()) return;
+    this.#isScheduled = false;
+    if (this.#isClosed || !this.#isPermitted()) return;
     if (this.#sink.isFull) {
       this.stalledSinceMs = this.#owner.node.clock.monotonicMs();
       return;
@@ -174,9 +179,10 @@ export class Subscription implements Listener {
   #send(event: FeedEvent): void {
     const isNews = event.tables.length + event.schema.length > 0 || event.reset;
     // The last part of a step may be empty, but a listener that has seen earlier parts is waiting for it.
-    const isAwaited = !this.#hasSent || this.#position!.includes('.');
+    const isAwaited = !this.#hasSent || this.#isInsideStep;
     this.#position = event.position;
     this.#hasSent = true;
+    this.#isInsideStep = event.partial;
     if (isNews || isAwaited) this.#sink.send(event);
   }
 
@@ -202,10 +208,16 @@ export class Subscription implements Listener {
   #continue(): void {
     const version = this.#version;
     if (version !== undefined) {
-      if (version.next === undefined) return;
-      this.#step = this.#stepOf(version, version.next);
-      this.#version = undefined;
+      const { next } = version;
+      if (next === undefined) return;
+      const known = this.#owner.comparisons.latestEvent(version, this.#filter);
+      this.#step = known === undefined ? this.#stepOf(version, next) : undefined;
+      this.#version = known === undefined ? undefined : next.use();
       version.unuse();
+      if (known !== undefined) {
+        if (next.next !== undefined) this.wake();
+        return this.#send(known);
+      }
     }
     const step = this.#step!;
     const event = step.read(this.#owner.node);

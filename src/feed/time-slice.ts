@@ -5,6 +5,7 @@ import type { Clock } from '../host/types.ts';
 const SLICE_MS = 4;
 /** A slice also ends after this much work, so that it does not depend on the clock's resolution. */
 const SLICE_UNITS = 4096;
+const EVENTS_PER_READING = 8;
 
 export class TimeSlice {
   readonly #clock: Clock;
@@ -20,9 +21,14 @@ export class TimeSlice {
     this.#units = SLICE_UNITS;
   }
 
-  /** Counts one page read or one event. Returns false if the slice is over, but never at its first two calls. */
-  take(): boolean {
+  /** Counts a page read. Returns false if the slice is over, but never at its beginning. */
+  takePage(): boolean {
     if (this.#units < SLICE_UNITS - 1 && this.#clock.monotonicMs() >= this.#endMs) this.#units = 0;
     return this.#units-- > 0;
+  }
+
+  /** Like `takePage`, for a listener's turn. Most turns cost less than reading the clock. */
+  takeEvent(): boolean {
+    return this.#units % EVENTS_PER_READING === 0 ? this.takePage() : this.#units-- > 0;
   }
 }

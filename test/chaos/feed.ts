@@ -1,6 +1,6 @@
 /**
  * Consumers rebuild tables from the change feed of three real processes, whose leader is killed again and again. The
- * nodes keep their pages in the page file, and every third killed node needs a snapshot when it returns.
+ * nodes keep their pages in the page file, and after every third kill they remove log entries that the killed node lacks.
  */
 
 import assert from 'node:assert/strict';

@@ -210,3 +210,38 @@ test('a listener that stops reading gets merged events, then a reset, and does n
   await slowCopy.assertEqual(db, ['t']);
   assert.deepEqual([slowCopy.counts.resets, copy.counts.resets, copy.counts.merged], [2, 1, 0]);
 });
+
+test('listeners that read a large step at different speeds all get every row', async t => {
+  const { db } = await start(t);
+  await db.exec(`CREATE TABLE t (id INTEGER PRIMARY KEY, body);
+    WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 250) INSERT INTO t SELECT i, printf('%.70000c', 'x') FROM n`);
+  const token = await db.token();
+  const feeds = [db.changes({ initial: true }), db.changes({ initial: true })];
+  const firsts = await Promise.all(feeds.map(next));
+  for (const [i, feed] of feeds.entries()) {
+    const copy = new FeedCopy();
+    copy.apply(firsts[i]!);
+    await within(copy.readTo(feed, token), 'the rows');
+    assert.deepEqual([copy.counts.changes, copy.counts.resets], [250, 1]);
+  }
+});
+
+test('resumes on a database that has become dormant', async t => {
+  const { node, db } = await start(t, { snapshotThreshold: 1, engine: { flushBytes: 4096 } });
+  await db.exec('CREATE TABLE t (x); INSERT INTO t VALUES (1)');
+  const after = await db.token();
+  await db.close();
+  const other = await connect({ servers: [node.address], database: 'other' });
+  await other.exec('CREATE TABLE t (x)');
+  await until(async () => {
+    await other.exec('INSERT INTO t VALUES (1)');
+    node.host.clock.leap(11_000);
+    return !node.engine.databases.has('app');
+  }, 'the database is dormant');
+  await other.close();
+  await using woken = await connect({ servers: [node.address], database: 'app' });
+  const feed = woken.changes({ after });
+  assert.equal((await next(feed)).reset, false);
+  await woken.exec('UPDATE t SET x = 2');
+  assert.deepEqual(brief(await next(feed)), ['update t 1']);
+});

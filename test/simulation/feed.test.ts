@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ChangeEvent, Client } from '../../src/client/index.ts';
+import { PAGES } from '../../src/log/index.ts';
 import { FeedCopy } from '../support/client/feed-copy.ts';
 import type { ClusterWorld, ClusterWorldOptions } from './cluster-world.ts';
 import { clientOf, feedWorld, fillSegment, simulateFeed } from './feed-simulation.ts';
@@ -98,4 +99,16 @@ test('the position of an idle listener keeps up, and a position from the future 
     const token = await db.token();
     assert.deepEqual([(await next(feed)).position.split('_')[0], world.scheduler.nowMs > 10_000], [token, true]);
     assert.equal((await next(db.changes({ after: `${token}000` }))).reset, true);
+  }));
+
+test('a listener leaves a node that cannot read its page file', () =>
+  play({ thresholds: { flushBytes: 4096, cacheBytes: 4096 } }, async (world, db) => {
+    for (let i = 0; i < 60; i++) await db.exec('INSERT INTO t (n) VALUES (zeroblob(3000))');
+    await world.sleep(2000);
+    const member = world.members[1]!;
+    member.hasFaults = true;
+    member.host.files.inject({ code: 'EIO', at: 1, repeat: true, kinds: ['read'], file: PAGES });
+    const copy = new FeedCopy();
+    await copy.readTo((await member.node!.connect('app')).changes({ initial: true }), await db.token());
+    await copy.assertEqual(db, ['t']);
   }));

@@ -7,6 +7,7 @@ import type { Timer } from '../../host/types.ts';
 import { delayOf } from '../../lib/backoff.ts';
 import { abortError, DqliteError } from '../../lib/errors.ts';
 import { Queue } from '../../lib/queue.ts';
+import { SQLITE_BUSY, SQLITE_CORRUPT, SQLITE_IOERR } from '../../lib/sqlite-codes.ts';
 import { decodeResponse, encodeRequest, type Frame, type Request } from '../../protocol/client/index.ts';
 import { allServersAt, type ClientHost } from '../host.ts';
 import { grants, ServerConnection, type Answer } from '../transport/connection.ts';
@@ -51,6 +52,8 @@ export class NodeStream {
   /** The addresses that remain to be tried in this round, and the errors of the others. */
   #untried: string[] = [];
   readonly #errors = new Map<string, DqliteError>();
+  /** The nodes that could not read their pages. They would accept the request, and then fail again. */
+  readonly #damaged = new Map<string, DqliteError>();
   #rounds = 0;
   /** Since when no node has responded. */
   #searchMs: number | undefined = undefined;
@@ -165,7 +168,9 @@ export class NodeStream {
   /** Throws the error unless another node may do better. */
   #failed(address: string, error: DqliteError): void {
     this.#disconnect();
-    if (error.code === 'SQLITE') throw error;
+    const code = error.code === 'SQLITE' ? (error.sqliteCode ?? 0) & 0xff : SQLITE_BUSY;
+    if (code === SQLITE_IOERR || code === SQLITE_CORRUPT) this.#damaged.set(address, error);
+    else if (code !== SQLITE_BUSY) throw error;
     this.#errors.set(address, error);
   }
 
@@ -200,7 +205,9 @@ export class NodeStream {
       if (isLate || isUnsupported) throw this.#error(isUnsupported);
       await new Promise<void>(resolve => host.clock.setTimer(delayOf(BACKOFF, this.#rounds - 2), resolve, true));
     }
-    this.#untried = await allServersAt(host, this.#known());
+    const all = await allServersAt(host, this.#known());
+    this.#untried = all.filter(address => !this.#damaged.has(address));
+    if (this.#untried.length === 0 && all.length > 0) throw this.#damaged.get(all[0]!)!;
   }
 
   #error(isUnsupported: boolean): DqliteError {
