@@ -18,12 +18,13 @@ import { DEADLINE_MS, until } from '../support/wait.ts';
 const PATIENT = { acquireTimeoutMs: DEADLINE_MS };
 
 /** Resolves with the counts of the first consumer. Rejects if a change was lost or repeated, or a consumer was reset. */
-export async function feedThroughKills(scope: Scope, seed: number, kills: number): Promise<FeedCopy['counts']> {
+export async function feedThroughKills(scope: Scope, seed: number, kills: number): Promise<Record<string, number>> {
   const servers = await Promise.all([1, 2, 3].map(async () => `127.0.0.1:${await freePort()}`));
   const directories = new Map(servers.map(address => [address, temporaryDirectory(scope)]));
   const children = new Map<string, Child>();
+  const processes: Child[] = [];
   const start = async (address: string): Promise<void> => {
-    const place = ['--address', address, '--dir', directories.get(address)!, '--join', servers.join()];
+    const place = ['--address', address, '--dir', directories.get(address)!, '--join', servers.join(), '--verbose'];
     const child = new Child(scope, process.execPath, [
       PAGED_MAIN,
       ...place,
@@ -31,6 +32,7 @@ export async function feedThroughKills(scope: Scope, seed: number, kills: number
       '--snapshot-trailing=2',
     ]);
     children.set(address, child);
+    processes.push(child);
     await child.line(/^ready /);
   };
   await Promise.all(servers.map(start));
@@ -85,7 +87,8 @@ export async function feedThroughKills(scope: Scope, seed: number, kills: number
       await copy.assertEqual(db!);
       assert.equal(copy.counts.resets, 1, 'only the initial rows reset a consumer');
     }
-    return copies[0]!.counts;
+    const snapshots = processes.filter(({ stdout }) => stdout.includes('installed a snapshot')).length;
+    return { ...copies[0]!.counts, snapshots };
   } finally {
     isOver = true;
     await Promise.all([db!, ballast!, ...listeners].map(client => client.close()));

@@ -4,12 +4,14 @@
  */
 
 import { parseArgs } from 'node:util';
+import { silentLogger } from '../../../src/host/index.ts';
 import { Node } from '../../../src/node/index.ts';
 
 const text = { type: 'string' } as const;
 const { values } = parseArgs({
   allowPositionals: true,
   options: {
+    verbose: { type: 'boolean' },
     ...{ address: text, dir: text, id: text, join: text, archive: text },
     ...{ 'secret-file': text, 'plain-text-until': text, 'snapshot-threshold': text, 'snapshot-trailing': text },
   },
@@ -27,6 +29,7 @@ const node = await Node.start({
   snapshotTrailing: trailing === undefined ? undefined : Number(trailing),
   engine: { flushBytes: 32 * 1024, spillBytes: 64 * 1024 },
   thread: false,
+  ...(values.verbose === true && { logger: { ...silentLogger, info: (_fields, message) => console.log(message) } }),
 });
 process.once('SIGTERM', () => void node.close());
 console.log(`ready ${values.address}`);
