@@ -68,10 +68,11 @@ export const FEED_SCHEMA = `
   CREATE TABLE bulk (name TEXT PRIMARY KEY, body);
   CREATE TRIGGER audited AFTER UPDATE ON item BEGIN INSERT INTO audit VALUES (new.id, new.n); END;`;
 
-/** Replaces 80 rows of 4 kB in a new order: too large for one event, and the keys move to other rowids. */
+/** Replaces 80 rows of 4 kB in a new order: too large for one event, and the keys move to lower and higher rowids. */
 export const bulkWrite = (salt: number): string => `
   WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 80)
-  REPLACE INTO bulk SELECT 'k' || ((i * 7 + ${salt}) % 97), printf('%d%.4000c', ${salt}, 'x') FROM n`;
+  REPLACE INTO bulk (rowid, name, body)
+  SELECT (i * 31 + ${salt} * 401) % 1009, 'k' || ((i * 7 + ${salt}) % 97), printf('%d%.4000c', ${salt}, 'x') FROM n`;
 
 export function randomWrite(random: SeededRandom): string {
   const [id, n] = [random.below(40), random.below(1e6)];
