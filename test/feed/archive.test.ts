@@ -29,6 +29,8 @@ test('resumes from the archive with the same events, also inside a large commit'
       do events.push((await live.next()).value!);
       while (events.at(-1)!.partial);
     }
+    // Waits until the archive has every entry.
+    await db.cluster.proveArchive(address);
     const withoutTerm = (event: (typeof events)[0]): object => ({ ...event, position: event.position.split('_')[0] });
     assert.equal(events[3]!.partial, true);
     for (const start of [0, 3]) {
