@@ -1,16 +1,17 @@
 /** Measures nodes whose databases are much larger than their memory. */
 
+import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
 import { forkInstantly } from '../src/admin/index.ts';
 import { numberOption, UsageError } from '../src/cli/usage.ts';
 import { administer, type Client } from '../src/client/index.ts';
 import { nodeHost } from '../src/host/index.ts';
 import { freePort, NodeProcess, startCluster } from './bench/cluster.ts';
 import { median } from './bench/medians.ts';
-import { compareColdReads } from './large/cold-reads.ts';
 import {
   fill,
   logGrowth,
@@ -46,7 +47,7 @@ const TEXT = { type: 'string' } as const;
 const { values } = scriptArguments({ only: TEXT, mib: TEXT, databases: TEXT }, USAGE);
 const mib = orUsage(USAGE, () => numberOption('mib', values.mib, [8, 1e6])) ?? DEFAULT_MIB[values.only ?? ''] ?? 2048;
 const databases = orUsage(USAGE, () => numberOption('databases', values.databases, [1, 1e6])) ?? 10_000;
-const SCENARIOS = new Map(Object.entries({ serve, maintenance, many, fork, cold: () => compareColdReads(base, mib) }));
+const SCENARIOS = new Map(Object.entries({ serve, maintenance, many, fork, cold }));
 const scenario = orUsage(USAGE, () => {
   const chosen = SCENARIOS.get(values.only ?? 'serve');
   if (chosen === undefined) throw new UsageError(`--only must be one of ${[...SCENARIOS.keys()].join(', ')}`);
@@ -169,10 +170,15 @@ async function fork(): Promise<void> {
   }
 }
 
+/** Uses another process, because the node of the synchronous driver stops only when its process exits. */
+async function cold(): Promise<void> {
+  const program = fileURLToPath(new URL('large/cold-reads.js', import.meta.url));
+  process.exitCode = spawnSync(process.execPath, [program, base, String(mib)], { stdio: 'inherit' }).status ?? 1;
+}
+
 try {
   await scenario();
 } finally {
   for (const node of nodes) await node.stop();
-  // The node of the synchronous driver stops only when the process exits.
-  process.on('exit', () => rmSync(base, { recursive: true, force: true }));
+  rmSync(base, { recursive: true, force: true });
 }

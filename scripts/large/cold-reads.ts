@@ -1,4 +1,6 @@
 /**
+ * `cold-reads.js DIRECTORY MIB`
+ *
  * Compares the synchronous driver with better-sqlite3 on a database that is much larger than their caches. Both have
  * the same pages and the same cache size. The operating system may have both files in its own cache.
  */
@@ -42,7 +44,7 @@ function measure(db: Database, rows: number): { pointUs: number; scanMs: number 
 }
 
 /** Prints the medians of alternating rounds. */
-export async function compareColdReads(directory: string, mib: number): Promise<void> {
+async function compareColdReads(directory: string, mib: number): Promise<void> {
   // Fails before the slow part if the package is missing.
   openCopy(':memory:').close();
   const ours = new Database(path.join(directory, 'cold.db'), {
@@ -64,3 +66,5 @@ export async function compareColdReads(directory: string, mib: number): Promise<
     db.close();
   }
 }
+
+await compareColdReads(process.argv[2]!, Number(process.argv[3]));
