@@ -101,8 +101,8 @@ export class Applier {
         if (error instanceof DamagedSlot) return this.#continueAfter(Promise.reject(error));
         throw error;
       }
-      const unused = raft.releaseData(index);
-      if (unused !== undefined) this.unusedData.push(unused.data);
+      // One large entry can displace many small ones from the core's cache.
+      for (let unused; (unused = raft.releaseData(index)) !== undefined;) this.unusedData.push(unused.data);
     }
     this.#isApplying = false;
     this.#leadIfReady();

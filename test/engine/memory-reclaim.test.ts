@@ -1,7 +1,8 @@
-/** The memory that an engine returns when clients and statements no longer need it. */
+/** The memory that a node frees when clients and statements no longer need it. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { RaftLog } from '../../src/raft/raft-log.ts';
 import { insertRows, PagedWorld } from '../page-file/paged-world.ts';
 import { EngineWorld } from '../support/engine/engine-world.ts';
 
@@ -51,3 +52,21 @@ test('a runner stops at once after a write that was large and slow', () =>
     },
     { engine: { maxFastWriteMs: 0 } },
   ));
+
+test('the cache of log entries keeps its limit when large entries follow small ones', t => {
+  const logCacheBytes = 256 * 1024;
+  const { mock } = t.mock.method(RaftLog.prototype, 'append');
+  return PagedWorld.run(
+    3,
+    async world => {
+      const small = Array.from({ length: 40 }, (_, i) => `UPDATE t SET text = ${i} WHERE id = 1`);
+      const large = Array.from({ length: 10 }, (_, i) => insertRows(100 * i + 100, 100 * i + 130));
+      await world.exec('x', 'CREATE TABLE t (id INTEGER PRIMARY KEY, text)', insertRows(1, 1), ...small, ...large);
+      const logs = new Set(mock.calls.map(call => call.this as RaftLog));
+      assert.equal(logs.size, 3);
+      const fits = (log: RaftLog): boolean => log.dataBytes <= logCacheBytes;
+      await world.until(() => [...logs].every(fits), 'the caches are within their limit', 5000);
+    },
+    { logCacheBytes, snapshotThreshold: 0 },
+  );
+});
