@@ -5,6 +5,8 @@ import { test } from 'node:test';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { Page } from '../support/http/browser.ts';
 import { choose, fits, HTTP, options, select } from '../support/http/console.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
 
 const SHOP = `BEGIN;
   CREATE TABLE item (id INTEGER PRIMARY KEY, name TEXT NOT NULL, cents INT, stock INT, details TEXT, picture BLOB);
@@ -63,5 +65,50 @@ test('the table browser sorts, filters and pages, and follows changes at a limit
   await db.exec('DELETE FROM tag');
   await choose(page, 'Resume');
   await page.shows(/No rows\./);
+
+  await page.evaluate('location.hash = "#history"');
+  await page.shows(/History needs an archive\s+Start every node with --archive/);
+  assert.deepEqual(page.complaints, []);
+});
+
+test('the history shows row diffs, and reverts an entry without losing later writes', options, async t => {
+  const cluster = await TestCluster.start(t, 1, { ...HTTP, archive: temporaryDirectory(t) });
+  const { node } = cluster.members[0]!;
+  const page = await Page.open(t);
+  const db = await cluster.client('shop');
+  // Waiting for the archive also puts each write into its own log entry.
+  const write = async (sql: string): Promise<void> => {
+    await db.exec(sql);
+    const entry = Number((await db.token()).split('-')[1]);
+    await until(async () => (await node.status()).archive!.entry! >= entry, 'the write is archived', 60_000);
+  };
+  await write(SHOP);
+  await write('UPDATE item SET cents = 0');
+  await write(`BEGIN; UPDATE item SET cents = 999 WHERE id = 1; UPDATE item SET stock = 5 WHERE id = 2;
+    DELETE FROM tag WHERE name = 'green'; INSERT INTO tag VALUES ('white', 1); COMMIT`);
+  await page.visit(`http://${node.httpAddress}/#history`);
+  await page.shows(/item\s+2 updated\s+tag\s+1 inserted\s+1 deleted[^]*item\s+120 updated/);
+  await choose(page, '1 deleted');
+  await page.shows(/before\s+1\s+0\s[^]*after\s+1\s+999\s[^]*deleted\s+green\s+40\s+inserted\s+white\s+1/);
+  await fits(page, 'history');
+  await select(page, '#size', '100');
+  await page.becomes('document.querySelectorAll(".entry").length === 2', 'only the large entries are listed');
+  await choose(page, '120 updated');
+  await page.shows(/Rows 1–50[^]*before\s+1\s+305\s[^]*after\s+1\s+0\s/);
+  await choose(page, 'Next');
+  await page.shows(/Rows 51–100[^]*before\s+51\s+555\s/);
+  await choose(page, 'Revert …');
+  await page.shows(/item 118 changed rows will be reverted\s+2 conflicts/);
+  await fits(page, 'revert');
+  await page.evaluate('document.querySelector("[name=merge]").click()');
+  await page.shows(/item 119 changed rows will be reverted\s+1 conflict:/);
+  await page.evaluate('document.querySelector("#confirm").focus()');
+  await page.press('Enter');
+  await page.shows(/Reverted entry \d+, except as noted/);
+  assert.deepEqual(await db.query('SELECT cents, stock FROM item WHERE id <= 3'), [
+    { cents: 999, stock: 1 },
+    { cents: 310, stock: 5 },
+    { cents: 315, stock: 3 },
+  ]);
   assert.deepEqual(page.complaints, []);
 });

@@ -3,6 +3,7 @@
 import { backup } from './backup.js';
 import { expireSchema } from './database.js';
 import { banner, h, show } from './dom.js';
+import { timeline } from './history.js';
 import { members } from './members.js';
 import { hasToken, Refusal, setToken } from './node.js';
 import { rates } from './rates.js';
@@ -11,7 +12,7 @@ import { sql } from './sql.js';
 import { tables } from './tables.js';
 import { sentence } from './words.js';
 
-const PARTS = { members, running, rates, tables, sql, backup };
+const PARTS = { members, running, rates, tables, sql, history: timeline, backup };
 
 /** The retry delay for sections that do not poll. */
 const RETRY_MS = 2000;

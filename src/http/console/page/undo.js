@@ -118,13 +118,15 @@ export function bringBack(database, { at, since, tables }, { table, type, state,
 }
 
 /** The node's messages name the options of its API. */
-export const inConsoleWords = text =>
-  sentence(
-    text
-      .replaceAll(/\. The "force" option [^.]*/g, '')
-      .replaceAll('use the "trustKeys" option', 'select "Trust keys"')
-      .replaceAll('the "missing" option', '"Missing rows only"'),
-  );
+export function inConsoleWords(text) {
+  const words = text
+    .replaceAll(/\. The "force" option [^.]*/g, '')
+    .replaceAll('use the "trustKeys" option', 'select "Trust keys"')
+    .replaceAll('use the "merge" option', 'select "Merge"')
+    .replaceAll('the "missing" option', '"Missing rows only"');
+  // A name before a colon is that of a table, and keeps its case.
+  return /^\S+: /.test(words) ? words : sentence(words);
+}
 
 /** Returns the effects or the error, followed by the notes. `addedRow` is the name for a row that will be deleted. */
 export function previewOf({ tables = [], notes = [], refusal }, missing, addedRow) {

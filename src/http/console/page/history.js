@@ -1,0 +1,225 @@
+/** The history page: the log entries that changed a database, with their rows, newest first. */
+
+import { currentSchema, database, databasePicker, requireDatabase } from './database.js';
+import { diffTables } from './diff.js';
+import { banner, h, smallButton } from './dom.js';
+import { ask } from './node.js';
+import { askPast } from './past.js';
+import { revert } from './revert.js';
+import { clock, counted, number, sentence } from './words.js';
+
+export const timeline = { name: 'History', load, view, leave };
+
+const PAGE_ENTRIES = 30;
+const PAGE_ROWS = 50;
+const MIN_ROWS = [1, 10, 100, 1000];
+
+let filter = { database: undefined, table: '', minRows: 1 };
+/** The current page of entries. A new request gets a new object, so a late response cannot appear. */
+let listing;
+/** The open entry, and the current page of its rows. */
+let opened;
+/** Notes on anything that the last revert left unchanged. */
+let remarks = [];
+
+async function load() {
+  const [{ archive }, databases] = await Promise.all([ask('status'), ask('databases')]);
+  return { archive, databases };
+}
+
+function leave() {
+  for (const request of [listing, opened]) request?.controller.abort();
+  [listing, opened, remarks] = [undefined, undefined, []];
+}
+
+/** Sends a question to the archive. Returns an object that receives `result` or `error`. */
+function request(question, page) {
+  const own = { controller: new AbortController() };
+  void askPast(database, question, undefined, own.controller.signal).then(
+    result => page.redraw((own.result = result)),
+    error => page.redraw((own.error = error)),
+  );
+  return own;
+}
+
+const tablesOf = () => (filter.table === '' ? undefined : [filter.table]);
+
+/** `trail` has the `before` argument of each page after the first, up to the requested one. */
+function list(trail, page) {
+  leave();
+  const minRows = filter.minRows > 1 ? filter.minRows : undefined;
+  const question = { do: 'history', before: trail.at(-1), tables: tablesOf(), minRows, limit: PAGE_ENTRIES };
+  listing = Object.assign(request(question, page), { trail });
+}
+
+function open(entry, offset, page) {
+  opened?.controller.abort();
+  const question = { do: 'rows', entry, tables: tablesOf(), offset, limit: PAGE_ROWS };
+  opened = Object.assign(request(question, page), { entry, offset });
+}
+
+function view({ archive, databases }, page) {
+  if (archive === undefined) return [withoutArchive()];
+  const notice = requireDatabase(databases);
+  if (notice !== undefined) return [notice];
+  if (filter.database !== database) [filter, listing] = [{ ...filter, database, table: '' }, undefined];
+  if (listing === undefined) list([], page);
+  return [
+    h(
+      'div.intro',
+      {},
+      h('h1', {}, 'History'),
+      h('p.quiet', {}, 'Every write in the archive, newest first. Open an entry to see its rows or to revert it.'),
+    ),
+    controls(databases, page),
+    h(
+      'section.work',
+      { 'aria-label': 'Log entries' },
+      h('div.effects', { hidden: remarks.length === 0 }, ...remarks.map(text => h('p.conflicts', {}, `${text}.`))),
+      h('div', {}, pending(listing) ?? entries(listing.result.entries, page)),
+      pager(page),
+    ),
+  ];
+}
+
+const withoutArchive = () =>
+  banner('warn', 'History needs an archive', [
+    'Start every node with ',
+    h('code', {}, '--archive DIRECTORY'),
+    ' or ',
+    h('code', {}, '--archive s3://BUCKET/PREFIX'),
+    ', or with the ',
+    h('code', {}, 'archive'),
+    ' option of an embedded node. This page then lists every later write, and can revert it.',
+  ]);
+
+function controls(databases, page) {
+  const select = (id, label, options, chosen, changes) =>
+    h(
+      'span.field',
+      {},
+      h('label', { for: id }, label),
+      h(
+        'select',
+        { id, onchange: ({ target }) => page.redraw(leave(), Object.assign(filter, changes(target.value))) },
+        ...options.map(([value, text]) => h('option', { value, selected: value === chosen }, text)),
+      ),
+    );
+  const names = [...(currentSchema(page) ?? [])]
+    .filter(([, { type }]) => type === 'table')
+    .map(([name]) => [name, name]);
+  const sizes = MIN_ROWS.map(count => [count, count === 1 ? 'Any' : `${number(count)} rows or more`]);
+  return h(
+    'div.toolbar.fields',
+    {},
+    databasePicker(databases, page),
+    // With its own id for each database, the list cannot keep a choice that was made for another one.
+    select(`table-of-${encodeURIComponent(database)}`, 'Table', [['', 'All'], ...names], filter.table, table => ({
+      table,
+    })),
+    select('size', 'Size', sizes, filter.minRows, count => ({ minRows: Number(count) })),
+    h('button.plain', { type: 'button', onclick: () => page.redraw(leave()) }, 'Refresh'),
+  );
+}
+
+/** Returns what to show instead of the result of a request, or undefined if the result has arrived. */
+function pending({ result, error }) {
+  if (result !== undefined) return undefined;
+  if (error === undefined) return h('p.quiet.late', {}, 'Reading the archive …');
+  const hint = error.hint === undefined ? '' : ` (${error.hint})`;
+  return h('p.problem', { role: 'alert' }, `${sentence(error.message)}${hint}.`);
+}
+
+/** A disabled button would lose the keyboard focus. */
+const turn = (text, isPossible, action, page) =>
+  smallButton(text, () => isPossible && page.redraw(action()), { 'aria-disabled': !isPossible && 'true' });
+
+function pager(page) {
+  const { trail, result } = listing;
+  const next = result?.next ?? undefined;
+  return h(
+    'div.pager',
+    { hidden: trail.length === 0 && next === undefined },
+    turn('Newer', trail.length > 0, () => list(trail.slice(0, -1), page), page),
+    turn('Older', next !== undefined, () => list([...trail, next], page), page),
+  );
+}
+
+function entries(all, page) {
+  if (all.length === 0) return h('p.quiet', {}, 'No writes found. A write appears here once it is archived.');
+  return h('ol.timeline', {}, ...all.map(item => entryItem(item, page)));
+}
+
+/** Returns one element for each table that an entry changed. */
+function summaryOf({ tables, schema = [], virtualTables = [] }) {
+  const names = new Set([...tables.map(({ table }) => table), ...schema, ...virtualTables]);
+  return [...names].map(name => {
+    const { inserted, updated, deleted } = tables.find(({ table }) => table === name) ?? {};
+    return h(
+      'span.counts',
+      {},
+      h('strong', {}, name),
+      schema.includes(name) && h('span.badge', {}, 'schema changed'),
+      virtualTables.includes(name) && h('span.badge', {}, 'virtual table changed'),
+      inserted > 0 && h('span.badge.good', {}, `${number(inserted)} inserted`),
+      updated > 0 && h('span.badge.warn', {}, `${number(updated)} updated`),
+      deleted > 0 && h('span.badge.bad', {}, `${number(deleted)} deleted`),
+    );
+  });
+}
+
+function entryItem(item, page) {
+  const { entry, at, pages } = item;
+  const isOpen = opened?.entry === entry;
+  const toggle = () => {
+    opened?.controller.abort();
+    if (isOpen) opened = undefined;
+    else open(entry, 0, page);
+    page.redraw();
+  };
+  const summary = summaryOf(item);
+  return h(
+    'li',
+    {},
+    h(
+      'button.entry',
+      { type: 'button', 'aria-expanded': String(isOpen), onclick: toggle },
+      h('time', { datetime: at }, clock(at)),
+      h('span.tables', {}, summary.length > 0 ? summary : h('span.quiet', {}, `${counted(pages, 'page')}, no rows`)),
+      h('span.quiet', {}, `Entry ${number(entry)}`),
+    ),
+    isOpen && details(item, page),
+  );
+}
+
+function details(item, page) {
+  const { entry, offset, result } = opened;
+  const next = result?.next ?? undefined;
+  const rows = result?.rows ?? [];
+  const reverted = notes => {
+    list([], page);
+    page.redraw((remarks = notes));
+  };
+  return h(
+    'div.details',
+    {},
+    h(
+      'div.toolbar',
+      {},
+      (item.tables.length > 0 || item.virtualTables?.length > 0) &&
+        smallButton('Revert …', () => revert(database, item, tablesOf()?.[0], reverted)),
+      h(
+        'div.pager',
+        { hidden: offset === 0 && next === undefined },
+        h(
+          'span.quiet',
+          { role: 'status' },
+          rows.length > 0 && `Rows ${number(offset + 1)}–${number(offset + rows.length)}`,
+        ),
+        turn('Previous', offset > 0, () => open(entry, Math.max(0, offset - PAGE_ROWS), page), page),
+        turn('Next', next !== undefined, () => open(entry, next, page), page),
+      ),
+    ),
+    pending(opened) ?? (rows.length === 0 ? h('p.quiet', {}, 'This entry changed no rows.') : diffTables(rows)),
+  );
+}

@@ -1,0 +1,81 @@
+/** The dialog that reverts one log entry. It previews the effect and the conflicts. */
+
+import { checkbox, confirm } from './dialog.js';
+import { h, show } from './dom.js';
+import { zonedClock } from './moments.js';
+import { askPast } from './past.js';
+import { inConsoleWords, previewOf } from './undo.js';
+import { counted, number } from './words.js';
+
+/** `only` is the table that the user has filtered by, if any. `done` receives the notes of the revert. */
+export function revert(database, { entry, at, tables }, only, done) {
+  const names = only === undefined ? tables.map(({ table }) => table) : [only];
+  const questionOf = values => {
+    const chosen = names.length > 1 ? values.getAll('table') : names;
+    const flags = { merge: values.has('merge'), trustKeys: values.has('trust') };
+    return { entry, tables: only !== undefined || chosen.length < names.length ? chosen : undefined, ...flags };
+  };
+  const preview = h('div.effects.preview', { role: 'status' });
+  const option = (name, text) => h('div', { hidden: true }, checkbox(name, 'yes', text));
+  const merge = option('merge', 'Merge: also revert rows in which later writes changed only other columns');
+  const trust = option('trust', 'Trust keys: the parent rows were edited, not replaced');
+  let latest;
+  const update = async () => {
+    const form = preview.closest('form');
+    const button = form.querySelector('#confirm');
+    const question = (latest = questionOf(new FormData(form)));
+    button.disabled = true;
+    if (question.tables?.length === 0) return show(preview, h('p', {}, 'Select at least one table.'));
+    show(preview, h('p.quiet', {}, 'Comparing …'));
+    const answer = await askPast(database, { do: 'compare', ...question }).catch(refusal => ({ refusal }));
+    if (question !== latest) return;
+    const all = answer.tables ?? [];
+    const affected = all.filter(({ added, removed, changed }) => added + removed + changed > 0);
+    const conflicts = all.reduce((sum, table) => sum + table.conflicts, 0);
+    if (conflicts > 0) merge.hidden = false;
+    if (JSON.stringify(answer).includes('trustKeys')) trust.hidden = false;
+    const [effects, ...notes] = previewOf({ ...answer, tables: affected }, false, 'inserted row');
+    show(preview, effects, conflicts > 0 ? conflictBox(conflicts, notes) : notes);
+    button.disabled = answer.refusal !== undefined || affected.length === 0;
+  };
+  confirm({
+    title: `Revert entry ${number(entry)}?`,
+    content: [
+      h(
+        'p',
+        {},
+        `This reverts the rows${only === undefined ? '' : ` of ${only}`} that were written at ${zonedClock(at)}. Later writes are kept.`,
+      ),
+      names.length > 1 &&
+        h(
+          'fieldset',
+          { onchange: update },
+          h('legend', {}, 'Tables'),
+          ...names.map(name => checkbox('table', name, name, true)),
+        ),
+      preview,
+      h('div.effects', { onchange: update }, merge, trust),
+      h(
+        'p.quiet',
+        {},
+        'One entry can hold several transactions. The revert is a new entry, which you can also revert.',
+      ),
+    ],
+    action: 'Revert',
+    isDanger: true,
+    perform: async values => {
+      const { notes = [] } = await askPast(database, { do: 'undo', ...questionOf(values) });
+      done(notes.map(inConsoleWords));
+      return `Reverted entry ${number(entry)}${notes.length === 0 ? '' : ', except as noted on this page'}.`;
+    },
+  });
+  void update();
+}
+
+const conflictBox = (count, notes) =>
+  h(
+    'div.conflicts',
+    {},
+    h('p', {}, h('strong', {}, counted(count, 'conflict')), ': these rows keep their current values.'),
+    ...notes,
+  );
