@@ -76,12 +76,17 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     return this.#progress.stuckTicks < STUCK_TICKS ? undefined : elsewhere('this node has fallen behind the leader');
   }
 
+  /** Returns why this node accepts no further listener now, or undefined. */
+  refusal(): SqliteError | undefined {
+    const isFull = this.#subscriptions.size + this.#attended.size >= MAX_LISTENERS;
+    return isFull ? elsewhere(`this node already has ${MAX_LISTENERS} listeners`) : this.unavailable();
+  }
+
   /** Throws SqliteError if the request is invalid or not permitted, or if this node cannot serve it now. */
   subscribe(request: FeedRequest, sink: FeedSink): Subscription {
     const defect = feedOptionsDefect(request);
     if (defect !== undefined) throw new SqliteError(SQLITE_MISUSE, defect);
-    const isFull = this.#subscriptions.size >= MAX_LISTENERS;
-    const refusal = isFull ? elsewhere(`this node already has ${MAX_LISTENERS} listeners`) : this.unavailable();
+    const refusal = this.refusal();
     if (refusal !== undefined) throw refusal;
     const database = this.#watch(request.key, request.user);
     const subscription = new Subscription(this, database, request, sink);

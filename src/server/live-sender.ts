@@ -53,7 +53,7 @@ export class LiveSender implements Successor {
     if (node.feeds === undefined) throw new SqliteError(SQLITE_READONLY, 'a restore point has no live queries');
     const defect = nameDefect(name);
     if (defect !== undefined) throw new SqliteError(SQLITE_CANTOPEN, defect);
-    const refusal = node.feeds.unavailable();
+    const refusal = node.feeds.refusal();
     if (refusal !== undefined) throw refusal;
     const session = node.engine.open(bytesKey(name), DIALECT, user, peer);
     return connection => new LiveSender(connection, node, user, session, strictNames);

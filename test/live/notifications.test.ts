@@ -3,7 +3,10 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import type { Client, Subscription } from '../../src/client/index.ts';
+import { run } from '../support/child.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
+import { MAIN } from '../support/paths.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 import { within } from '../support/wait.ts';
 
 const GAP = Symbol('gap');
@@ -122,6 +125,26 @@ test('reports a gap when the table is emptied or dropped, and continues', async 
   await db.notify('news', 'restored');
   assert.deepEqual(await take(news, 1), ['restored']);
   assert.deepEqual(await take(db.listen('news', { after: '1.1' }), 1), [GAP], 'the id 1 is another message now');
+});
+
+test('an exported database keeps its messages, and replacing a database with an older copy is a gap', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const cwd = temporaryDirectory(t);
+  const command = async (name: string, ...args: string[]): Promise<void> => {
+    const { code, stderr } = await run(t, process.execPath, [MAIN, name, '-s', cluster.servers[0]!, ...args], { cwd });
+    assert.equal(code, 0, stderr);
+  };
+  const db = await cluster.client('app');
+  const news = await listening(db, 'news');
+  const after = news.position;
+  await db.notify('news', 1);
+  await command('export', 'app', 'copy.db');
+  await db.notify('news', 2);
+  assert.deepEqual(await take(news, 2), [1, 2]);
+  await command('import', '--replace', 'app', 'copy.db');
+  assert.deepEqual(await take(news, 1), [GAP]);
+  await db.notify('news', 3);
+  assert.deepEqual([await take(news, 1), await take(db.listen('news', { after }), 2)], [[3], [1, 3]]);
 });
 
 test('rejects invalid arguments, and ends with its signal, loop or client', async t => {

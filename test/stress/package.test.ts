@@ -63,7 +63,6 @@ import { connect, administer, sql, DqliteError, type Client } from 'dqlite-node/
 import { DqliteDialect } from 'dqlite-node/kysely';
 import { openPast } from 'dqlite-node/past';
 import { PrismaDqlite } from 'dqlite-node/prisma';
-import { createAdapter } from 'dqlite-node/socket.io';
 import Database, { DatabaseSync } from 'dqlite-node/sync';
 import { Kysely } from 'kysely';
 export async function main(options: NodeOptions): Promise<Client> {
@@ -76,7 +75,6 @@ export async function main(options: NodeOptions): Promise<Client> {
   new DatabaseSync(':memory:').exec(String(memory.prepare<[], { a: string }>('SELECT 1 AS a').get()?.a));
   const [user] = await db.sql<{ name: string }>\`SELECT name FROM user WHERE id = \${1} AND \${sql\`true\`}\`;
   const text: string | undefined = user?.name;
-  createAdapter(db, { heartbeatInterval: 1000 });
   const kysely = new Kysely<{ user: { name: string } }>({ dialect: new DqliteDialect(db) });
   const named: { name: string } | undefined = await kysely.selectFrom('user').selectAll().executeTakeFirst();
   await new PrismaDqlite(() => connect({ servers, database: 'app.db' }), { timestampFormat: 'iso8601' }).connect();
@@ -85,13 +83,15 @@ export async function main(options: NodeOptions): Promise<Client> {
 }
 `;
 
-/** Drizzle's own declarations have errors, so these are compiled without a look into declarations. */
+/** Compiled with skipLibCheck, because Drizzle's declarations have errors, and those of Socket.IO need @types/node. */
 const DRIZZLE_PROGRAM = `
 import type { Client } from 'dqlite-node/client';
 import { drizzle, type DqliteDatabase } from 'dqlite-node/drizzle';
+import { createAdapter } from 'dqlite-node/socket.io';
 import { integer, sqliteTable } from 'drizzle-orm/sqlite-core';
 const seat = sqliteTable('seat', { number: integer().primaryKey() });
 export async function main(client: Client): Promise<number | undefined> {
+  createAdapter(client, { heartbeatInterval: 1000 });
   const db: DqliteDatabase<{ seat: typeof seat }> = drizzle(client, { schema: { seat } });
   const { rowsAffected }: { rowsAffected: number } = await db.insert(seat).values({ number: 1 });
   return db.transaction(async tx => (await tx.query.seat.findFirst())?.number, { retries: rowsAffected });
