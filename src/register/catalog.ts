@@ -1,6 +1,7 @@
 /** The helper database in which the machines report their files and record imports. */
 
 import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { importDatabase, SourceDatabase, UNFINISHED_IMPORT } from '../admin/index.ts';
 import { openSource } from '../admin/source/index.ts';
 import type { CallOptions, Client } from '../client/index.ts';
@@ -11,13 +12,16 @@ import type { ReplicatedFile } from './patterns.ts';
 
 const NAME = 'dqlite-node-register';
 const SCHEMA = [
-  'CREATE TABLE IF NOT EXISTS report (address TEXT PRIMARY KEY, files TEXT NOT NULL)',
+  'CREATE TABLE IF NOT EXISTS report (address TEXT PRIMARY KEY, files TEXT NOT NULL, has_refused INTEGER)',
   'CREATE TABLE IF NOT EXISTS import (database TEXT PRIMARY KEY, fingerprint TEXT, source TEXT, is_done INTEGER)',
   'CREATE TABLE IF NOT EXISTS started (at INTEGER)',
 ];
 const STATE = `SELECT schema_version > 0 AS isWritten, (SELECT count(*) FROM sqlite_schema) AS objects,
   EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?) AS isPartial FROM pragma_schema_version`;
-const DISCARD_MS = 5000;
+/** How long a refusing machine waits for the others, and for each statement meanwhile. */
+const REFUSAL_MS = 30_000;
+const STATEMENT_MS = 5000;
+const PAUSE_MS = 100;
 
 export interface ReportedFile extends ReplicatedFile {
   readonly fingerprint: string;
@@ -63,12 +67,27 @@ export class Catalog {
 
   async report(files: readonly ReportedFile[]): Promise<void> {
     const { address } = this.#options.node;
-    await this.#client.exec('INSERT OR REPLACE INTO report VALUES (?, ?)', [address, JSON.stringify(files)]);
+    await this.#client.exec('INSERT OR REPLACE INTO report VALUES (?, ?, 0)', [address, JSON.stringify(files)]);
   }
 
-  /** Never rejects, because the other machines may have stopped already. */
-  async discardReports(): Promise<void> {
-    await this.#client.exec('DELETE FROM report', [], { timeoutMs: DISCARD_MS }).catch(() => {});
+  /**
+   * Keeps this machine's node in the quorum until the others have refused too. Then discards the reports, so that the
+   * next start does not use them.
+   */
+  async refuse(): Promise<void> {
+    const client = this.#client;
+    const options = { timeoutMs: STATEMENT_MS };
+    const endMs = performance.now() + REFUSAL_MS;
+    try {
+      await client.exec('UPDATE report SET has_refused = 1 WHERE address = ?', [this.#options.node.address], options);
+      const isOpen = async (): Promise<boolean> =>
+        (await client.query('SELECT 1 FROM report WHERE NOT has_refused', [], options)).length > 0;
+      while (performance.now() < endMs && (await isOpen())) await sleep(PAUSE_MS);
+      await client.exec('DELETE FROM report', [], options);
+    } catch (error) {
+      // The other machines have stopped already.
+      if (!(error instanceof DqliteError)) throw error;
+    }
   }
 
   /** Returns the files of each machine that has reported, by its address. */

@@ -4,6 +4,7 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';
+import { nodeHost } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { Catalog, type ReportedFile } from './catalog.ts';
 import { fingerprintOf } from './fingerprint.ts';
@@ -14,8 +15,6 @@ import { PublishedFile } from './published-file.ts';
 const PAUSE_MS = 100;
 /** How long a wait lasts before it is reported. */
 const QUIET_MS = 1000;
-/** How long a refusing machine keeps its node running, so that the others still have a quorum and refuse too. */
-const LINGER_MS = 2000;
 const TRANSIENT: readonly unknown[] = ['CONNECTION', 'NO_LEADER', 'NOT_LEADER', 'LEADERSHIP_LOST', 'TIMEOUT'];
 
 export interface ImportFilesOptions extends FilesOptions {
@@ -70,15 +69,15 @@ async function startTogether(
     if ((await catalog.hasStarted()) || (await hasOtherOrigin(catalog))) return undefined;
     const reports = await catalog.reports();
     if (!reports.has(address)) await catalog.report(own);
+    const machines = await machinesIn(join);
     // Counting also works if the join list spells the addresses differently.
-    if (reports.size < new Set(join).size) {
-      return `${join.filter(other => !reports.has(other)).join(', ')} to report their database files. Start the application there`;
+    if (reports.size < machines.length) {
+      const silent = machines.filter(other => !reports.has(other));
+      return `${silent.join(', ')} to report their database files. Start the application there`;
     }
     const difference = differenceIn(reports);
     if (difference !== undefined) {
-      await sleep(LINGER_MS);
-      // The next start must not judge by the files of this one.
-      await catalog.discardReports();
+      await catalog.refuse();
       throw difference;
     }
     for (const one of own) await catalog.import(one, options.signal);
@@ -93,6 +92,16 @@ async function startTogether(
     await sleep(PAUSE_MS, undefined, { signal: options.signal });
   }
   await catalog.markStarted();
+}
+
+/** Returns one address for each machine. A DNS name can stand for several. */
+async function machinesIn(join: readonly string[]): Promise<string[]> {
+  const machines = new Set<string>();
+  for (const entry of join) {
+    const others = ((await nodeHost().serversAt(entry)) ?? []).filter(server => server !== entry);
+    for (const server of others.length > 0 ? others : [entry]) machines.add(server);
+  }
+  return [...machines];
 }
 
 /** Whether a database was imported manually or created without the hook. The operator has then chosen the data. */

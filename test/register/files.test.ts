@@ -27,12 +27,16 @@ test('the first start waits for every machine, refuses different files, and impo
   for (const output of await Promise.all(machines.map(machine => outputOf(machine.start(SHOW), 1)))) {
     assert.match(output, /have different contents, so nothing was imported: keep the file/);
   }
-  // The two machines without data have a quorum, but must not start with an empty database.
+  // All nodes run, but the machines without data must not start with an empty database.
   fs.rmSync(second.file);
   const early = machines.slice(0, 2).map(machine => machine.start(SHOW + STAY));
-  await early[0]!.line(/is waiting for .* to (report|import)/, 60_000);
-  const all = [...early, third.start(SHOW + STAY)];
-  for (const child of all) assert.equal(await child.line(/^rows/, 60_000), 'rows new');
+  const late = third.start(`
+    assert.throws(() => new (require('dqlite-node/sync'))('other.db', { fileMustExist: true }), /has no database/);
+    await require('events').once(process.stdin, 'data');
+    ${SHOW}`);
+  await early[0]!.line(/is waiting for .* to report/, 120_000);
+  late.process.stdin.write('go');
+  for (const child of [...early, late]) assert.equal(await child.line(/^rows/, 60_000), 'rows new');
   for (const machine of machines) assert.deepEqual(valuesIn(machine.file), ['new']);
   const original = fs.readdirSync(third.at('data')).find(name => name.includes('.imported-'))!;
   assert.deepEqual(fs.readFileSync(third.at(`data/${original}`)), Buffer.from(fileWith('new')));
