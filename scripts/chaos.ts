@@ -21,10 +21,13 @@ directories, new addresses, partitions. In the end all nodes are lost for good, 
   --seed N         chooses what happens (default: from the clock). Real time decides how it meets the work of the nodes, so
                    the same seed gives a similar run, not the same one
   --nodes N        how many (default 5)
+  --supervisor     instead runs an application under "dqlite-node run" on three machines, and kills, pauses and partitions
+                   its supervisor, the application or both
   --lose-writes    replaces the directories of all nodes by older copies: the run must fail`;
 
 const TEXT = { type: 'string' } as const;
-const options = { seconds: TEXT, seed: TEXT, nodes: TEXT, 'lose-writes': { type: 'boolean' } } as const;
+const FLAG = { type: 'boolean' } as const;
+const options = { seconds: TEXT, seed: TEXT, nodes: TEXT, supervisor: FLAG, 'lose-writes': FLAG } as const;
 const { values } = scriptArguments(options, USAGE);
 const seconds = orUsage(USAGE, () => numberOption('seconds', values.seconds, [1, 1_000_000])) ?? 600;
 const seed = orUsage(USAGE, () => numberOption('seed', values.seed, [0, 2 ** 32])) ?? freshSeed();
@@ -49,14 +52,14 @@ async function outside(): Promise<void> {
 async function inside(): Promise<void> {
   endWithOutside(() => console.error('interrupted'));
   const { Chaos } = await import('../test/chaos/chaos.ts');
-  const cleanUp: (() => unknown)[] = [];
-  const chaos = new Chaos(
-    { after: work => void cleanUp.push(work) },
-    {
-      ...{ seconds, seed, nodes, folder: process.env[FOLDER]!, report: console.log },
-      losesWrites: values['lose-writes'] === true,
-    },
-  );
+  const { SupervisedChaos } = await import('../test/chaos/supervised.ts');
+  // The namespaces end with this process, and take everything in them along.
+  const scope = { after(): void {} };
+  const common = { seconds, seed, folder: process.env[FOLDER]!, report: console.log };
+  const isSupervised = values.supervisor === true;
+  const chaos = isSupervised
+    ? new SupervisedChaos(scope, common)
+    : new Chaos(scope, { ...common, nodes, losesWrites: values['lose-writes'] === true });
   console.log(`seed ${seed}`);
   let failure: unknown;
   try {
@@ -67,7 +70,8 @@ async function inside(): Promise<void> {
   for (const [what, count] of Object.entries(chaos.counts)) console.log(`${String(count).padStart(8)} ${what}`);
   if (failure !== undefined) {
     console.error(failure);
-    console.error(`a similar run: npm run chaos -- --seed ${seed} --seconds ${seconds} --nodes ${nodes}`);
+    const kind = isSupervised ? '--supervisor' : `--nodes ${nodes}`;
+    console.error(`a similar run: npm run chaos -- --seed ${seed} --seconds ${seconds} ${kind}`);
   }
   process.exit(failure === undefined ? 0 : 1);
 }

@@ -109,7 +109,9 @@ export class Supervisor {
     this.#settledMs = host.clock.monotonicMs();
     this.finished = new Promise((resolve, reject) => {
       this.#finish = resolve;
-      this.#run().catch(reject);
+      this.#run()
+        .finally(() => this.#link.close())
+        .catch(reject);
     });
   }
 
@@ -154,7 +156,6 @@ export class Supervisor {
         this.#clock.setTimer(pauseMs, resolve, true);
       });
     }
-    this.#link.close();
   }
 
   get #hasLiveHolder(): boolean {

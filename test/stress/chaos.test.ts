@@ -23,6 +23,12 @@ test('a cluster mends itself, and keeps what it has acknowledged', { skip }, asy
   assert.equal(code, 0, `${stdout}${stderr}`);
 });
 
+test('a supervised application fails over, and its old instances are fenced', { skip }, async t => {
+  const { code, stdout, stderr } = await chaos(t, '--seconds', '8', '--supervisor');
+  t.diagnostic(stdout);
+  assert.equal(code, 0, `${stdout}${stderr}`);
+});
+
 test('lost writes are found', { skip }, async t => {
   const { code, stdout, stderr } = await chaos(t, '--seconds', '1', '--nodes', '3', '--lose-writes');
   assert.equal(code, 1, `${stdout}${stderr}`);

@@ -12,7 +12,7 @@ const require = createRequire(import.meta.url);
 const Database = require('../../../src/sync/index.js') as typeof Driver;
 const { PORT, MACHINE, WRITE_MS, DQLITE_EPOCH = ':0' } = process.env;
 const epoch = Number(DQLITE_EPOCH.split(':')[1]);
-console.log(`started ${process.pid} ${epoch} ${Date.now()}`);
+console.log(`started ${process.pid} ${epoch}`);
 
 const db = new Database('app.db');
 db.exec('CREATE TABLE IF NOT EXISTS counts (n, epoch)');

@@ -62,9 +62,16 @@ export class SupervisedMachine {
   }
 
   /** The instances of the application that have started here. */
-  get starts(): { readonly pid: number; readonly epoch: number; readonly atMs: number }[] {
-    const lines = this.children.flatMap(({ stdout }) => [...stdout.matchAll(/^started (\d+) (\d+) (\d+)$/gm)]);
-    return lines.map(([, pid, epoch, atMs]) => ({ pid: Number(pid), epoch: Number(epoch), atMs: Number(atMs) }));
+  get starts(): { readonly pid: number; readonly epoch: number }[] {
+    const lines = this.children.flatMap(({ stdout }) => [...stdout.matchAll(/^started (\d+) (\d+)$/gm)]);
+    return lines.map(([, pid, epoch]) => ({ pid: Number(pid), epoch: Number(epoch) }));
+  }
+
+  /** Returns when a supervisor here started an epoch later than this one, or undefined. */
+  startMsAfter(epoch: number): number | undefined {
+    const lines = this.supervisor.stderr.matchAll(/^time=(\S+) .*"starting the application".* epoch=(\d+)$/gm);
+    const time = [...lines].find(([, , number]) => Number(number) > epoch)?.[1];
+    return time === undefined ? undefined : Date.parse(time);
   }
 
   start(all: readonly SupervisedMachine[]): Child {

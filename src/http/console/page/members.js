@@ -1,5 +1,6 @@
 /** The members page: roles, failure tolerance, and the causes of slow writes. */
 
+import { applications } from './applications.js';
 import { longWrites, slowDisks, waiting } from './blockers.js';
 import { factList, h, smallButton } from './dom.js';
 import { latestEvents } from './events.js';
@@ -38,6 +39,7 @@ function view(status, page) {
         h('div.top', {}, leader === undefined ? vacancy() : card(leader, status, page)),
         others.length > 0 && h('ul.rest', {}, ...others.map(member => h('li', {}, card(member, status, page)))),
       ),
+    ...applications(status, page),
     latestEvents(status, page),
     facts(status),
   ];

@@ -1,0 +1,206 @@
+/**
+ * `dqlite-node run` on three machines of their own. The active machine's supervisor, application or both are killed,
+ * paused and partitioned while the application writes.
+ */
+
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { connect } from '../../src/client/index.ts';
+import { clusterStatus } from '../../src/cluster/index.ts';
+import { createSecret, hostOfClient, nodeHost } from '../../src/host/index.ts';
+import { SeededRandom } from '../../src/lib/random.ts';
+import { checkCounts, isAlive, SupervisedMachine } from '../support/supervision/machine.ts';
+import type { Scope } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
+import { Lan } from './lan.ts';
+
+const NAMES = ['m1', 'm2', 'm3'];
+const PORT = 9001;
+const RECOVERY_MS = 120_000;
+
+export interface SupervisedOptions {
+  readonly seconds: number;
+  readonly seed: number;
+  readonly folder: string;
+  readonly report: (line: string) => void;
+}
+
+interface Active {
+  readonly machine: SupervisedMachine;
+  readonly epoch: number;
+  readonly supervisor: number;
+  readonly guard: number;
+  readonly application: number;
+}
+
+/** Resolves with a function that ends the fault, if it needs one. */
+type Fault = (active: Active) => Promise<(() => unknown) | void>;
+
+function signal(name: NodeJS.Signals, ...pids: number[]): void {
+  for (const pid of pids) {
+    try {
+      process.kill(pid, name);
+    } catch {
+      // The guard or the fence has ended it.
+    }
+  }
+}
+
+function pause(...pids: number[]): () => void {
+  signal('SIGSTOP', ...pids);
+  return () => signal('SIGCONT', ...pids);
+}
+
+export class SupervisedChaos {
+  readonly counts: Record<string, number> = {};
+  readonly #scope: Scope;
+  readonly #options: SupervisedOptions;
+  readonly #random: SeededRandom;
+  readonly #secretFile: string;
+  readonly #acknowledged: number[] = [];
+  #machines: readonly SupervisedMachine[] = [];
+  #lan: Lan | undefined = undefined;
+  #isOver = false;
+
+  constructor(scope: Scope, options: SupervisedOptions) {
+    this.#scope = scope;
+    this.#options = options;
+    this.#random = new SeededRandom(options.seed);
+    this.#secretFile = path.join(options.folder, 'cluster.secret');
+  }
+
+  async run(): Promise<void> {
+    const { folder } = this.#options;
+    writeFileSync(this.#secretFile, createSecret(), { mode: 0o600 });
+    const lan = (this.#lan = await Lan.create(NAMES));
+    this.#machines = NAMES.map(
+      name =>
+        new SupervisedMachine(this.#scope, {
+          ...{ name, directory: path.join(folder, name), host: lan.address(name), port: PORT },
+          ...{ args: ['--secret-file', this.#secretFile], env: { WRITE_MS: '50' }, prefix: ['ip', ...lan.place(name)] },
+        }),
+    );
+    try {
+      await this.#play();
+    } finally {
+      this.#isOver = true;
+      for (const { name, children } of this.#machines) {
+        writeFileSync(path.join(folder, `${name}.log`), children.map(({ stderr }) => stderr).join('\n'));
+      }
+    }
+  }
+
+  async #play(): Promise<void> {
+    for (const machine of this.#machines) {
+      machine.start(this.#machines);
+      void this.#request(machine);
+    }
+    let active = await this.#settled();
+    const names = Object.keys(this.#faults);
+    const endMs = performance.now() + this.#options.seconds * 1000;
+    for (let round = this.#random.below(names.length); performance.now() < endMs; round++) {
+      await sleep(this.#random.below(1000));
+      await this.#inject(names[round % names.length]!, active);
+      active = await this.#settled();
+      await this.#verify();
+    }
+    this.counts['acknowledged writes'] = this.#acknowledged.length;
+  }
+
+  async #inject(name: string, active: Active): Promise<void> {
+    this.counts[name] = (this.counts[name] ?? 0) + 1;
+    const startMs = Date.now();
+    const end = await this.#faults[name]!(active);
+    const next = (): number | undefined =>
+      this.#machines.flatMap(machine => machine.startMsAfter(active.epoch) ?? [])[0];
+    // The supervisor does not notice a paused application.
+    if (name === 'application paused') await sleep(this.#random.below(2000));
+    else await until(() => next() !== undefined, `a new instance after: ${name}`, RECOVERY_MS);
+    const outcome = next() === undefined ? 'no failover' : `a new instance was started after ${next()! - startMs} ms`;
+    this.#options.report(`${name} on ${active.machine.name}: ${outcome}`);
+    // The old instance must meet one that is already writing.
+    if (end !== undefined) await this.#written();
+    await end?.();
+    const { process: child } = active.machine.supervisor;
+    if (child.exitCode !== null || child.signalCode !== null) active.machine.start(this.#machines);
+  }
+
+  async #written(): Promise<void> {
+    const count = this.#acknowledged.length;
+    for (let waits = 0; waits < 50 && this.#acknowledged.length === count; waits++) await sleep(100);
+  }
+
+  readonly #faults: Readonly<Record<string, Fault>> = {
+    'supervisor killed': async ({ supervisor }) => signal('SIGKILL', supervisor),
+    'supervisor and guard paused': async ({ supervisor, guard }) => pause(guard, supervisor),
+    'application killed': async ({ application }) => signal('SIGKILL', application),
+    'machine partitioned': ({ machine }) => this.#partition(machine),
+    'supervisor and guard killed': async ({ supervisor, guard }) => signal('SIGKILL', guard, supervisor),
+    'application paused': async ({ application }) => pause(application),
+    'all killed': async ({ supervisor, guard, application }) => signal('SIGKILL', application, guard, supervisor),
+    'all paused': async ({ supervisor, guard, application }) => {
+      pause(application, guard, supervisor);
+      // The application wakes first, so that only the fence can stop it.
+      return async () => {
+        signal('SIGCONT', application);
+        await until(() => !isAlive(application), 'the fenced application ends', RECOVERY_MS);
+        signal('SIGCONT', guard, supervisor);
+      };
+    },
+    'supervisor paused': async ({ supervisor }) => pause(supervisor),
+    'supervisor stopped': async ({ machine: { supervisor } }) => {
+      supervisor.signal('SIGTERM');
+      assert.equal((await supervisor.end()).code, 0);
+    },
+  };
+
+  async #partition({ name }: SupervisedMachine): Promise<() => Promise<void>> {
+    const links = NAMES.filter(other => other !== name).flatMap(other => [
+      { from: name, to: other },
+      { from: other, to: name },
+    ]);
+    await this.#lan!.cut(links);
+    return () => this.#lan!.mend(links);
+  }
+
+  async #request(machine: SupervisedMachine): Promise<void> {
+    for (; !this.#isOver; await sleep(100)) {
+      const n = (await machine.ask('/add', 2000).catch(() => undefined))?.n;
+      if (n !== undefined) this.#acknowledged.push(n);
+    }
+  }
+
+  /** Waits until the cluster is healthy, and exactly one instance is alive. */
+  async #settled(): Promise<Active> {
+    const host = hostOfClient(nodeHost(), { secretFile: this.#secretFile });
+    for (const endMs = performance.now() + RECOVERY_MS; ; await sleep(200)) {
+      const { mayFail, problems, applications: [status] = [] } = await clusterStatus(host, this.#servers);
+      const states = status?.machines.map(({ state }) => state).toSorted();
+      const alive = this.#machines.flatMap(({ starts }) => starts).filter(({ pid }) => isAlive(pid));
+      const isOne = alive.length === 1 && alive[0]!.epoch === status?.epoch;
+      if (isOne && mayFail === 1 && problems.length === 0 && states!.join() === 'running,standby,standby') {
+        const machine = this.#machines.find(({ address }) => address === status!.active)!;
+        const { supervisor, guard } = machine;
+        // The supervisor replaces a killed guard within a second.
+        if (guard > 0)
+          return { machine, epoch: status!.epoch, supervisor: supervisor.pid, guard, application: alive[0]!.pid };
+      }
+      assert.ok(
+        performance.now() < endMs,
+        `the cluster did not recover: ${JSON.stringify({ problems, states, alive })}`,
+      );
+    }
+  }
+
+  get #servers(): string[] {
+    return this.#machines.map(({ address }) => address);
+  }
+
+  async #verify(): Promise<void> {
+    const acknowledged = [...this.#acknowledged];
+    await using db = await connect({ servers: this.#servers, database: 'app.db', secretFile: this.#secretFile });
+    checkCounts(await db.query('SELECT n, epoch FROM counts ORDER BY rowid'), acknowledged);
+  }
+}

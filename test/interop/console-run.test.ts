@@ -1,0 +1,34 @@
+/** The console's panel for `dqlite-node run`, in Chromium. */
+
+import { test } from 'node:test';
+import { nodeHost, stderrLogger } from '../../src/host/index.ts';
+import { leaseTimes } from '../../src/lease/index.ts';
+import { Supervisor, type Exit, type Instance } from '../../src/supervisor/supervisor.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { Page, withoutBrowser } from '../support/http/browser.ts';
+
+function idleInstance(): Instance {
+  let stop = (): void => {};
+  const ended = new Promise<Exit>(resolve => (stop = () => resolve({ code: 0, text: 'exited with code 0' })));
+  return { serving: Promise.resolve(), ended, stop, kill: stop, killAfter() {} };
+}
+
+test('the console shows where the application runs, and moves it', { skip: withoutBrowser }, async t => {
+  const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
+  for (const { node, address } of cluster.members) {
+    const supervisor = new Supervisor({
+      ...{ host: nodeHost(), logger: stderrLogger('error'), times: leaseTimes(3000), application: 'blog', address },
+      ...{ listen: undefined, isEverywhere: false, maxRestarts: Infinity, start: idleInstance, changed() {} },
+      leader: () => node.leader?.address,
+    });
+    t.after(() => supervisor.close());
+  }
+  const page = await Page.open(t);
+  await page.visit(`http://${cluster.members[0]!.node.httpAddress}/`);
+  const panel = `document.querySelector('[aria-label="Application blog"]')`;
+  await page.becomes(`${panel}?.querySelector('.leader') && ${panel}.querySelector('button') !== null`, 'it runs');
+  const button = `${panel}.querySelector('button')`;
+  const target = await page.evaluate<string>(`${button}.click(), ${button}.closest('article').firstChild.textContent`);
+  await page.evaluate(`document.querySelector('#confirm').click()`);
+  await page.becomes(`${panel}?.querySelector('.leader h3')?.textContent === '${target}'`, 'it has moved');
+});
