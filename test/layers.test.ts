@@ -242,7 +242,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
       'cluster',
       'point-in-time',
       'admin',
-      'supervisor',
+      'supervisor', 'register',
       'admin/source',
       'cli/shell',
     ],
@@ -306,7 +306,7 @@ const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'sync/cluster/pragmas.ts': ['register'],
   'node/directory/id-file.ts': ['cli'],
   'node/directory/restored-identity.ts': ['point-in-time'],
-  'client/internal.ts': ['supervisor', 'cli', 'cli/shell', 'cluster', 'drivers/kysely', 'sync', 'admin'],
+  'client/internal.ts': ['register', 'supervisor', 'cli', 'cli/shell', 'cluster', 'drivers/kysely', 'sync', 'admin'],
 };
 
 function isExit(file: string, importer: string): boolean {

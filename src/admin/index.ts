@@ -48,3 +48,4 @@ export {
   writeDirectory,
   type SavedDatabase,
 } from './restore/write-restored.ts';
+export type { DatabaseAddress } from './transfer/server.ts';

@@ -9,8 +9,10 @@ import { addressList, decisive, optional } from '../lib/environment.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
 import { timingOf } from '../node/options.ts';
+import { FileChanged } from '../register/index.ts';
 import { Machine } from '../supervisor/index.ts';
 import { protectionOf } from './connection-options.ts';
+import { RunFiles } from './run-files.ts';
 import { applicationOf, RUN_OPTIONS, RUN_USAGE, transactionIdleMsOf } from './run-options.ts';
 import { OPTIONS as NODE_OPTIONS, optionsOf, startNode, type StartedNode } from './serve.ts';
 import { choiceOption, readArguments, UsageError, type Values } from './usage.ts';
@@ -58,10 +60,13 @@ export async function run(args: string[]): Promise<number> {
     thread: true,
   };
   const application = applicationOf(values, options.address, options.join !== undefined);
+  const files = RunFiles.of(values);
   const protection = protectionOf(values);
   const host = hostOfClient(nodeHost(), protection);
   const times = leaseTimes(timingOf(options).electionTimeoutMs);
-  const env = environmentOf(options, protection);
+  const env = { ...environmentOf(options, protection), ...files?.env };
+  if (files === undefined)
+    logger.warn({}, "without --replicate, only databases of dqlite-node's own drivers are replicated");
   const machine = new Machine({ ...application, host, logger, command, env, times });
   let started: StartedNode | undefined;
   let failure: { readonly error: unknown } | undefined;
@@ -75,11 +80,16 @@ export async function run(args: string[]): Promise<number> {
     void started.failed.then(fail);
     const { node } = started;
     await joinCluster(node, options, host, logger, machine.stopping);
-    const code = await machine.run(leaderOf(node, host), async () => {});
+    await files?.open(node, { ...options, ...protection }, { logger, signal: machine.stopping, onChanged: fail });
+    const code = await machine.run(leaderOf(node, host), async () => files?.refresh());
     if (failure === undefined) return code;
     throw failure.error;
+  } catch (error) {
+    // The message has the command that imports the file.
+    throw error instanceof FileChanged ? new DqliteError('CONFIGURATION', error.message) : error;
   } finally {
     machine.close();
+    await files?.close();
     await started?.close();
   }
 }

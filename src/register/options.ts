@@ -1,7 +1,8 @@
 /** What the import and the publisher need to reach the cluster. */
 
+import type { DatabaseAddress } from '../admin/index.ts';
 import type { Client } from '../client/index.ts';
-import { hostOfClient, nodeHost, type Host } from '../host/index.ts';
+import { hostOfClient, nodeHost } from '../host/index.ts';
 import type { ThreadNodeOptions } from '../sync/cluster/options.ts';
 import type { ReplicatedFiles } from './patterns.ts';
 
@@ -9,6 +10,8 @@ export interface FilesOptions {
   readonly files: ReplicatedFiles;
   /** The options of this machine's node. */
   readonly node: Pick<ThreadNodeOptions, 'address' | 'directory' | 'join' | 'secret' | 'secretFile' | 'tls'>;
+  /** The epoch of a supervised application. It fences the application's imports. */
+  readonly epoch?: string | undefined;
   /** Returns a new client, which the caller closes. */
   connect(database: string): Promise<Client>;
   /** Prints progress or a warning. */
@@ -17,8 +20,8 @@ export interface FilesOptions {
 
 /** Returns the target for imports and exports, which open their own connections. */
 export function targetOf(
-  { node: { address, join = [], secret, secretFile, tls } }: FilesOptions,
+  { node: { address, join = [], secret, secretFile, tls }, epoch }: FilesOptions,
   database: string,
-): { readonly host: Host; readonly servers: readonly string[]; readonly database: string } {
-  return { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers: [address, ...join], database };
+): DatabaseAddress {
+  return { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers: [address, ...join], database, epoch };
 }

@@ -2,14 +2,19 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { writeFileSync } from 'node:fs';
+import { renameSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
+import { importDatabase, SourceDatabase } from '../../src/admin/index.ts';
+import { openSource } from '../../src/admin/source/index.ts';
+import { upload } from '../../src/admin/transfer/upload.ts';
 import { connect } from '../../src/client/index.ts';
-import { createSecret } from '../../src/host/index.ts';
+import { createSecret, nodeHost } from '../../src/host/index.ts';
 import type { ClusterStatus } from '../../src/node/index.ts';
+import Database from '../../src/sync/index.ts';
 import { Child, run } from '../support/child.ts';
+import { serve } from '../support/cluster/serve.ts';
 import { MAIN } from '../support/paths.ts';
 import { freePort, freePorts } from '../support/ports.ts';
 import { checkCounts, isAlive, SupervisedMachine, type CounterAnswer } from '../support/supervision/machine.ts';
@@ -63,11 +68,14 @@ test('three machines run one instance of an application through moves, kills, a 
     }, 'one machine runs the application and two stand by');
     return machines.toSorted((x, y) => Number(y.address === active) - Number(x.address === active)) as never;
   };
+  const existing = new Database(':memory:').exec('CREATE TABLE counts (n, epoch); INSERT INTO counts VALUES (100, 0)');
+  writeFileSync(path.join(machines[2]!.directory, 'app.db'), existing.serialize());
   for (const machine of machines) machine.start(machines);
 
   await t.test('every machine forwards HTTP and WebSocket to the active one', async () => {
     const [active, ...others] = await settled();
     for (const machine of machines) assert.equal((await add(machine)).machine, active.name);
+    assert.equal(acknowledged[0], 101, 'the existing file was imported');
     const { socket, reply } = await webSocket(others[0].listen);
     socket.destroy();
     assert.equal(reply, `${active.name}: hi`);
@@ -147,6 +155,15 @@ test('three machines run one instance of an application through moves, kills, a 
     checkCounts(await db.query('SELECT n, epoch FROM counts ORDER BY rowid'), acknowledged);
     assert.ok(acknowledged.length >= 7, acknowledged.join());
   });
+
+  await t.test('a machine stops if another program replaces its copy of the database', async () => {
+    const [active, other] = await settled();
+    writeFileSync(path.join(active.directory, 'backup'), existing.exec('DELETE FROM counts').serialize());
+    renameSync(path.join(active.directory, 'backup'), path.join(active.directory, 'app.db'));
+    assert.equal((await active.supervisor.end()).code, 1);
+    assert.match(active.supervisor.stderr, /^dqlite-node: .*app\.db.* import .*--replace/ms);
+    assert.notEqual((await add(other)).n, undefined);
+  });
 });
 
 /** Starts a cluster of one machine. */
@@ -193,4 +210,17 @@ test('ends with the exit code of an application that keeps failing, or cannot st
     assert.equal((await child.end()).code, code, child.stderr);
     assert.match(child.stderr, message);
   }
+});
+
+test('an import with an old epoch is rejected', async t => {
+  const { address } = await serve(t, { directory: temporaryDirectory(t) });
+  const file = path.join(temporaryDirectory(t), 'template.db');
+  writeFileSync(file, new Database(':memory:').exec('CREATE TABLE t (a)').serialize());
+  const files = openSource(file);
+  const source = await SourceDatabase.open(files);
+  t.after(() => (source.close(), files.close()));
+  const target = { host: nodeHost(), servers: [address], database: 'app.db', epoch: 'app:1' };
+  const options = { source, target, sourceName: 'template.db', add: false, restart: false, replace: false };
+  await assert.rejects(importDatabase(options), /is fenced/);
+  await assert.rejects(upload(target, { source, replaces: true }), /is fenced/);
 });

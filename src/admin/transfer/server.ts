@@ -34,12 +34,14 @@ export interface DatabaseAddress {
   readonly host: Host;
   readonly servers: readonly string[];
   readonly database: string;
+  /** Set if a supervised application is writing. See `ConnectOptions`. */
+  readonly epoch?: string | undefined;
 }
 
 /** Connects to the leader and opens a database, which is created if it does not exist. */
-export async function connectServer({ host, servers, database }: DatabaseAddress): Promise<Server> {
+export async function connectServer({ host, servers, database, epoch }: DatabaseAddress): Promise<Server> {
   // Old schemas can contain double-quoted strings.
-  return new Server(await new LeaderAccess(host, servers, true).openSession(database));
+  return new Server(await new LeaderAccess(host, servers, true).openSession(database, undefined, epoch));
 }
 
 /** All methods reject with DqliteError. */

@@ -3,7 +3,7 @@
  * dqlite-node servers support this.
  */
 
-import { acceptsFiles, LeaderAccess, sendPiece, type ServerConnection } from '../../client/internal.ts';
+import { acceptsFiles, LeaderAccess, sendPiece, stateEpoch, type ServerConnection } from '../../client/internal.ts';
 import { UPLOAD_PIECE_BYTES } from '../../engine/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { headerDefect, PAGE_SIZE } from '../../pages/index.ts';
@@ -35,11 +35,12 @@ export function isSendable(source: SourceDatabase): boolean {
 }
 
 /** Uploads a file. Resolves with false if the leader does not support uploads: it runs C dqlite or an older version. */
-export async function upload({ host, servers, database }: DatabaseAddress, options: UploadOptions): Promise<boolean> {
+export async function upload({ host, servers, database, epoch }: DatabaseAddress, options: UploadOptions): Promise<boolean> {
   const access = new LeaderAccess(host, servers);
   for (let attempt = 1; ; attempt++) {
     const connection = await access.connect();
     try {
+      if (epoch !== undefined) await stateEpoch(connection, epoch);
       if (!(await acceptsFiles(connection))) return false;
       await send(connection, database, options);
       return true;

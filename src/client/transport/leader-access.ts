@@ -46,9 +46,9 @@ export class LeaderAccess {
    * aborts. A canceled call on the session waits indefinitely for the server. Rejects with DqliteError. A NO_LEADER
    * error lists each server's response.
    */
-  openSession(database: string, signal?: AbortSignal): Promise<LeaderSession> {
+  openSession(database: string, signal?: AbortSignal, epoch?: string): Promise<LeaderSession> {
     const isCancelled = (): boolean => signal?.aborted === true;
-    return this.#finder.retry(WAIT, () => this.#open(database), isCancelled);
+    return this.#finder.retry(WAIT, () => this.#open(database, epoch), isCancelled);
   }
 
   /** Resolves with a new connection to the leader, for requests without a session. Waits and rejects like `openSession`. */
@@ -56,12 +56,12 @@ export class LeaderAccess {
     return this.#finder.retry(WAIT, () => this.#finder.connect());
   }
 
-  async #open(database: string): Promise<LeaderSession> {
+  async #open(database: string, epoch: string | undefined): Promise<LeaderSession> {
     const connection = await this.#finder.connect();
     const doubleQuotedStrings = this.#doubleQuotedStrings;
     const options = { host: this.#host, connectTimeoutMs: CONNECT_MS, cancelGraceMs: Infinity, doubleQuotedStrings };
     try {
-      return await LeaderSession.open(connection, database, options);
+      return await LeaderSession.open(connection, database, { ...options, epoch });
     } catch (error) {
       this.#finder.forget(connection);
       throw error;

@@ -2,6 +2,7 @@
 
 import type { MessagePort } from 'node:worker_threads';
 import { connect } from '../../client/index.ts';
+import { fencingOptions } from '../../client/internal.ts';
 import type { ThreadPort } from '../../host/index.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { importFiles } from '../first-start.ts';
@@ -41,9 +42,10 @@ async function open(options: PublishOptions, isSupervised: boolean): Promise<Fil
 
 function serve({ patterns, node, maxAgeMs, isSupervised, port, signs }: Start, parent: ThreadPort): void {
   const { address, join = [], secret, secretFile, tls } = node;
+  const fencing = fencingOptions(process.env);
   const options: PublishOptions = {
-    ...{ files: new ReplicatedFiles(patterns), node, maxAgeMs, report: print },
-    connect: database => connect({ servers: [address, ...join], database, secret, secretFile, tls }),
+    ...{ files: new ReplicatedFiles(patterns), node, maxAgeMs, report: print, epoch: fencing.epoch },
+    connect: database => connect({ servers: [address, ...join], database, secret, secretFile, tls, ...fencing }),
     onChanged: error => parent.post(error.message),
   };
   let publisher: FilePublisher | undefined;

@@ -1,5 +1,5 @@
 /**
- * An application that is correct only as a single instance: it reads a counter at its start, and then counts in memory.
+ * An application for better-sqlite3 that is correct only as a single instance: it reads a counter at its start, and then counts in memory.
  * Two instances that write at the same time store a number twice. It ignores database errors, as many applications do.
  */
 
@@ -9,7 +9,7 @@ import { WebSocketServer } from 'ws';
 import type Driver from '../../../src/sync/index.ts';
 
 const require = createRequire(import.meta.url);
-const Database = require('../../../src/sync/index.js') as typeof Driver;
+const Database = require('better-sqlite3') as typeof Driver;
 const { PORT, MACHINE, WRITE_MS, DQLITE_EPOCH = ':0' } = process.env;
 const epoch = Number(DQLITE_EPOCH.split(':')[1]);
 console.log(`started ${process.pid} ${epoch}`);

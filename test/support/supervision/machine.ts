@@ -79,7 +79,7 @@ export class SupervisedMachine {
     const [program, ...words] = [
       ...[...prefix, process.execPath, MAIN, 'run', '--address', this.address],
       ...['--join', all.map(({ address }) => address).join(), '--listen', this.listen, '--to', `127.0.0.1:${port + 2}`],
-      ...['--health', this.health, '--http', this.http, ...args, '--', ...COUNTER],
+      ...['--replicate', 'app.db', '--health', this.health, '--http', this.http, ...args, '--', ...COUNTER],
     ];
     const variables = { ...process.env, ...env, MACHINE: name, PORT: String(port + 2) };
     this.children.push(new Child(this.#scope, program!, words, { cwd: directory, env: variables }));
