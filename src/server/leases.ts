@@ -41,7 +41,7 @@ interface Application {
 
 export class Leases {
   readonly #node: LeaseNode;
-  /** At most one for each member, because a node has one supervisor. */
+  /** By name. Those without recent reports are dropped whenever one is added. */
   readonly #applications = new Map<string, Application>();
   /** The term in which `#applications` was filled. */
   #term = 0;

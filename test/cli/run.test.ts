@@ -6,6 +6,7 @@ import { renameSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { importDatabase, SourceDatabase } from '../../src/admin/index.ts';
 import { openSource } from '../../src/admin/source/index.ts';
 import { upload } from '../../src/admin/transfer/upload.ts';
@@ -20,6 +21,10 @@ import { freePort, freePorts } from '../support/ports.ts';
 import { checkCounts, isAlive, SupervisedMachine, type CounterAnswer } from '../support/supervision/machine.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until, within } from '../support/wait.ts';
+
+const STATUS_MS = 250;
+/** Three nodes and the application start at the same time. */
+const START_MS = 180_000;
 
 /** Opens a WebSocket by hand, sends "hi", and resolves with the socket and the reply. */
 async function webSocket(address: string): Promise<{ socket: net.Socket; reply: string }> {
@@ -58,14 +63,17 @@ test('three machines run one instance of an application through moves, kills, a 
   /** Waits until all machines are voters and have reported. Returns the active one first. */
   const settled = async (): Promise<[SupervisedMachine, SupervisedMachine, SupervisedMachine]> => {
     let active: string | undefined;
-    await until(async () => {
+    const isSettled = async (): Promise<boolean> => {
+      // Each request makes the node query all members.
+      await sleep(STATUS_MS);
       const response = await fetch(`http://${machines[0]!.http}/status`).catch(() => undefined);
       const status = (await response?.json()) as ClusterStatus | undefined;
       const [application] = status?.applications ?? [];
       active = application?.active;
       const states = application?.machines.map(({ state }) => state).toSorted();
       return status?.mayFail === 1 && states?.join() === 'running,standby,standby';
-    }, 'one machine runs the application and two stand by');
+    };
+    await until(isSettled, 'one machine runs the application and two stand by', START_MS);
     return machines.toSorted((x, y) => Number(y.address === active) - Number(x.address === active)) as never;
   };
   const existing = new Database(':memory:').exec('CREATE TABLE counts (n, epoch); INSERT INTO counts VALUES (100, 0)');
@@ -97,8 +105,10 @@ test('three machines run one instance of an application through moves, kills, a 
       });
     await settled();
     assert.match(await (await post('nowhere:1')).text(), /nowhere:1 does not supervise/);
+    const before = third.starts.length;
     assert.equal((await post(third.address)).status, 202);
-    await until(async () => (await healthOf(third, '/active')) === 200, 'the second move');
+    await until(() => third.starts.length > before, 'the second move');
+    assert.equal((await settled())[0], third);
     const listed = (await (await fetch(`http://${first.http}/applications`)).json()) as { active: string }[];
     assert.equal(listed[0]!.active, third.address);
   });

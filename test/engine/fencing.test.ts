@@ -129,6 +129,18 @@ for (const [path, begin] of Object.entries(PATHS)) {
   });
 }
 
+test('a new epoch fences a fork that waits for the lock', async () => {
+  const world = await prepared(EngineWorld.create());
+  const [client, owner] = [clientOf(world, 'app:1'), world.connect('copy')];
+  await run(world, owner, 'BEGIN IMMEDIATE');
+  client.send({ kind: 'fork', name: encodeUtf8('copy'), source: encodeUtf8('model') });
+  await advanced(world, 2);
+  await run(world, owner, 'ROLLBACK');
+  await settled(world, () => client.answers.length > 0);
+  assert.equal(codeOf(client.take()), SQLITE_PERM_FENCED);
+  world.close();
+});
+
 test('a new epoch cancels a long write', async () => {
   const world = await prepared(EngineWorld.withWriters());
   const { client } = open(world, 'app:1');

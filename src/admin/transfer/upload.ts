@@ -35,7 +35,10 @@ export function isSendable(source: SourceDatabase): boolean {
 }
 
 /** Uploads a file. Resolves with false if the leader does not support uploads: it runs C dqlite or an older version. */
-export async function upload({ host, servers, database, epoch }: DatabaseAddress, options: UploadOptions): Promise<boolean> {
+export async function upload(
+  { host, servers, database, epoch }: DatabaseAddress,
+  options: UploadOptions,
+): Promise<boolean> {
   const access = new LeaderAccess(host, servers);
   for (let attempt = 1; ; attempt++) {
     const connection = await access.connect();
