@@ -181,11 +181,11 @@ export class SupervisedChaos {
       const alive = this.#machines.flatMap(({ starts }) => starts).filter(({ pid }) => isAlive(pid));
       const isOne = alive.length === 1 && alive[0]!.epoch === status?.epoch;
       if (isOne && mayFail === 1 && problems.length === 0 && states!.join() === 'running,standby,standby') {
-        const machine = this.#machines.find(({ address }) => address === status!.active)!;
+        const machine = this.#machines.find(({ address }) => address === status.active)!;
         const { supervisor, guard } = machine;
         // The supervisor replaces a killed guard within a second.
         if (guard > 0)
-          return { machine, epoch: status!.epoch, supervisor: supervisor.pid, guard, application: alive[0]!.pid };
+          return { machine, epoch: status.epoch, supervisor: supervisor.pid, guard, application: alive[0]!.pid };
       }
       assert.ok(
         performance.now() < endMs,
