@@ -1,14 +1,15 @@
 /** The history of a database: the archive's reader, `dqlite-node history`, and its HTTP routes. */
 
 import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { entryRows, openArchive, spoolOf } from '../../src/admin/index.ts';
+import { entryRows, openArchive, restore, spoolOf } from '../../src/admin/index.ts';
 import { formatMerged } from '../../src/archive/format/names.ts';
 import type { Archive } from '../../src/archive/index.ts';
 import { mergeSlices } from '../../src/archive/read/merge-slices.ts';
 import type { Client } from '../../src/client/index.ts';
 import { nodeHost } from '../../src/host/index.ts';
-import { listHistory, type HistoryEntry } from '../../src/point-in-time/index.ts';
+import { listHistory, openPast, type HistoryEntry } from '../../src/point-in-time/index.ts';
 import { streamOf } from '../../src/simulation/index.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
@@ -160,4 +161,30 @@ test('history lists commits and their rows, on the command line and over HTTP', 
     rows: [{ ...row, key: { code: 'b' }, after: { code: 'b', status: 'open', size: { base64: 'AP8=' } } }],
   });
   assert.equal((await past({ do: 'history', limit: 501 }))['message'], '"limit" must be at most 500');
+});
+
+test('a restore point is opened without reading large chunks, unless their indexes are damaged', async t => {
+  const to = temporaryDirectory(t);
+  const cluster = await TestCluster.start(t, 1, { archive: to, engine: { divideBytes: 2 * 1024 * 1024 } });
+  const db = await cluster.client('app');
+  await db.exec(`CREATE TABLE file (data); CREATE TABLE small (a); INSERT INTO small VALUES (7);
+    INSERT INTO file WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3000) SELECT randomblob(4000) FROM n;
+    DELETE FROM file WHERE rowid <= 100; VACUUM`);
+  const sum = 'SELECT sum(unicode(hex(substr(data, 3000)))) AS sum, (SELECT a FROM small) AS a FROM file';
+  const [expected, at] = [await db.query(sum), await lastEntry(db)];
+  const check = async (): Promise<void> => {
+    const past = await openPast({ servers: cluster.servers, at });
+    const then = past.connect('app');
+    assert.deepEqual(await then.query(sum).finally(() => then.close().then(() => past.close())), expected);
+  };
+  await check();
+  const archive = await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] });
+  const fetches = t.mock.method(archive.reader, 'fetch');
+  (await restore(nodeHost(), archive, at, { directory: to })).pages.close();
+  const sizes = await Promise.all(fetches.mock.calls.map(async ({ result }) => (await result!).bytes.length));
+  const total = sizes.reduce((all, size) => all + size, 0);
+  assert.ok(total < 5 * 1024 * 1024, `${total} of 24 million bytes were read`);
+  const indexes = await (await archive.logAt(at)).timeline.chunkIndexes.from(0);
+  for (const { path, size } of indexes) writeFileSync(`${to}/${path}`, new Uint8Array(size));
+  await check();
 });

@@ -1,7 +1,7 @@
 /**
  * Records where the pages of all databases are at a restore point (docs/internals/archive-format.md, "Reading"). Only
- * the indexes of merged objects and of a format 2 snapshot are read. Chunks and format 1 snapshots have no index, so
- * they are read whole and their pages go to a spool.
+ * the indexes of merged objects, large chunks and a format 2 snapshot are read. Other chunks and format 1 snapshots have
+ * no index, so they are read whole and their pages go to a spool.
  *
  * Each page has a list of records, newest first: one for each merged object that contains it, and one for each spooled
  * version. A record takes 8 bytes.
@@ -16,22 +16,25 @@ import { BoundaryFinder } from '../format/boundaries.ts';
 import { termInChunk, type Chunk } from '../format/chunk.ts';
 import { checkedIndex } from '../format/merged-content.ts';
 import { termIn, type Boundary, type MergedIndex } from '../format/merged-index.ts';
+import type { ChunkName } from '../format/names.ts';
 import { decodeSnapshotIndex, slotCount } from '../format/snapshot.ts';
 import { checkedChunk, decoding } from '../jobs.ts';
 import type { ArchivedLog, Progress } from './archived-log.ts';
 import { readSnapshot } from './base-snapshot.ts';
 import type { BlockRange } from './blocks.ts';
-import type { Slice } from './chain.ts';
+import type { LogObject, Slice } from './chain.ts';
 import { IndexedDatabase } from './indexed-database.ts';
 import { PageSpool, type SpoolOptions } from './page-spool.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import { DatabaseSlots, SnapshotPages } from './snapshot-pages.ts';
+import type { Stored } from './sorted-folder.ts';
 import type { BaseSnapshot } from './timeline.ts';
 
-/** The part of a merged object that lies between the snapshot and the restore point. */
+/** The part of an object with an index that lies between the snapshot and the restore point. */
 interface MergedSlice {
   readonly reader: ArchiveReader;
+  readonly object: LogObject;
   readonly first: Index;
   readonly last: Index;
   /** By their position in the object's index. */
@@ -71,13 +74,16 @@ export class PageIndex {
     const index = new PageIndex(spool);
     const { reader, snapshot } = logs[0]!;
     const snapshotBytes = snapshot !== undefined && snapshot.indexPath === undefined ? snapshot.size : 0;
+    const chunkIndexes = await chunkIndexesOf(logs);
+    const bytesToRead = ({ object }: Slice): number => indexPlace(object, chunkIndexes)?.size ?? object.size;
     const total = logs.flatMap(({ chain }) => chain).reduce((sum, slice) => sum + bytesToRead(slice), snapshotBytes);
     const report = (entry: Index, bytes: number): void =>
       onProgress({ entry, share: bytes >= total ? 1 : bytes / total });
     try {
       if (snapshot !== undefined) await index.#addSnapshot(reader, snapshot, bytes => report(snapshot.index, bytes));
       let done = snapshotBytes;
-      for (const log of logs) await index.#addLog(log, slice => report(slice.last, (done += bytesToRead(slice))));
+      for (const log of logs)
+        await index.#addLog(log, chunkIndexes, slice => report(slice.last, (done += bytesToRead(slice))));
       return index;
     } catch (error) {
       index.close();
@@ -141,13 +147,24 @@ export class PageIndex {
     };
   }
 
-  async #addLog({ reader, snapshot, chain }: ArchivedLog, onRead: (slice: Slice) => void): Promise<void> {
+  async #addLog(
+    { reader, snapshot, chain }: ArchivedLog,
+    chunkIndexes: ChunkIndexes,
+    onRead: (slice: Slice) => void,
+  ): Promise<void> {
     let term: Term | undefined = snapshot?.term;
-    const fetch = ({ object }: Slice): ReturnType<ArchiveReader['fetch']> =>
-      reader.fetch(object.path, object.kind === 'merged' ? { offset: 0, size: object.indexSize } : undefined);
-    for (const [slice, fetched] of prefetched(chain, reader.parallel, bytesToRead, fetch)) {
+    const placeOf = ({ object }: Slice): BlockRange | undefined => indexPlace(object, chunkIndexes);
+    const fetch = (slice: Slice): ReturnType<ArchiveReader['fetch']> =>
+      reader.fetch((placeOf(slice) ?? slice.object).path, placeOf(slice));
+    for (const [slice, fetched] of prefetched(
+      chain,
+      reader.parallel,
+      one => (placeOf(one) ?? one.object).size,
+      fetch,
+    )) {
       const { object, first, last } = slice;
-      await reader.using(object.path, async () => {
+      const place = placeOf(slice);
+      await reader.using((place ?? object).path, async () => {
         const packed = await fetched;
         const content = await reader.run('unpack', packed);
         const checkTerms = (termAt: (index: Index) => Term | undefined): void => {
@@ -157,10 +174,10 @@ export class PageIndex {
           term = termAt(last);
         };
         decoding(packed.source, () => {
-          if (object.kind === 'merged') {
+          if (object.kind === 'merged' || place !== undefined) {
             const index = checkedIndex(object, content);
             checkTerms(entry => termIn(index.terms, entry));
-            this.#addMerged(reader, slice, index, object.indexSize);
+            this.#addMerged(reader, slice, index, object.kind === 'merged' ? object.indexSize : 0);
           } else {
             const chunk = checkedChunk(object, content);
             checkTerms(entry => termInChunk(chunk, entry));
@@ -174,11 +191,13 @@ export class PageIndex {
 
   #addMerged(reader: ArchiveReader, { object, first, last }: Slice, index: MergedIndex, indexSize: number): void {
     this.#finders.clear();
-    const slice = { reader, first, last, databases: index.databases.map(({ name }) => this.#database(name)) };
+    const slice = { reader, object, first, last, databases: index.databases.map(({ name }) => this.#database(name)) };
     const firstBlock = this.#blocks.length;
     let offset = indexSize + index.commitsSize;
     for (const size of index.blockSizes) {
-      this.#blocks.push({ number: this.#blocks.length, slice, path: object.path, offset, size });
+      // A chunk that was written again may have been compressed differently.
+      const stored = object.kind === 'chunk' ? object.size : size;
+      this.#blocks.push({ number: this.#blocks.length, slice, path: object.path, offset, size: stored });
       offset += size;
     }
     const all = index.databases.flatMap(({ boundaries }, position) => boundaries.map(one => [one, position] as const));
@@ -243,7 +262,25 @@ export class PageIndex {
   }
 }
 
-const bytesToRead = ({ object }: Slice): number => (object.kind === 'merged' ? object.indexSize : object.size);
+/** By the path of the chunk. */
+type ChunkIndexes = ReadonlyMap<string, Stored<ChunkName>>;
+
+/** A chunk whose index is missing or damaged is read whole. */
+async function chunkIndexesOf(logs: readonly ArchivedLog[]): Promise<ChunkIndexes> {
+  const found = new Map<string, Stored<ChunkName>>();
+  for (const { reader, timeline, chain } of logs) {
+    for (const [path, index] of await timeline.indexesOf(chain.map(({ object }) => object))) {
+      if (!reader.unreadable.has(index.path)) found.set(path, index);
+    }
+  }
+  return found;
+}
+
+function indexPlace(object: LogObject, chunkIndexes: ChunkIndexes): BlockRange | undefined {
+  if (object.kind === 'merged') return { path: object.path, offset: 0, size: object.indexSize };
+  const index = chunkIndexes.get(object.path);
+  return index && { path: index.path, offset: 0, size: index.size };
+}
 
 function framesIn(entry: Index, data: Uint8Array): FramesCommand | undefined {
   try {

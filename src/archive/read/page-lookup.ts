@@ -2,7 +2,10 @@
 
 import { DecodeError } from '../../lib/bytes.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE } from '../../pages/index.ts';
-import { decodeBlock, PageCursor, type PageVersions } from '../format/page-block.ts';
+import type { Index } from '../../raft/index.ts';
+import { databasesIn } from '../format/chunk-index.ts';
+import { decodeBlock, PageCursor } from '../format/page-block.ts';
+import { checkedChunk } from '../jobs.ts';
 import { readBlocks } from './blocks.ts';
 import type { IndexedDatabase } from './indexed-database.ts';
 import type { MergedBlock, PageIndex } from './page-index.ts';
@@ -19,6 +22,14 @@ export interface PageSink {
   wants(key: string, page: number): boolean;
   /** `bytes` is valid only during the call. Undefined stands for a page of zeros. */
   put(key: string, page: number, bytes: Uint8Array | undefined): void;
+}
+
+/** The versions of one page in a block. `database` is its position in the object's index. */
+interface Versions {
+  readonly database: number;
+  readonly page: number;
+  readonly entries: readonly Index[];
+  image(position: number): Uint8Array;
 }
 
 interface Wanted {
@@ -85,10 +96,10 @@ async function fromMerged(
 ): Promise<Wanted[]> {
   const older: Wanted[] = [];
   const use = (block: MergedBlock, content: Uint8Array): void => {
-    const stored = new Map<IndexedDatabase | undefined, Map<number, PageVersions>>();
-    for (const versions of decodeBlock(content)) {
+    const stored = new Map<IndexedDatabase | undefined, Map<number, Versions>>();
+    for (const versions of versionsIn(block, content)) {
       const database = block.slice.databases[versions.database];
-      stored.set(database, (stored.get(database) ?? new Map<number, PageVersions>()).set(versions.page, versions));
+      stored.set(database, (stored.get(database) ?? new Map<number, Versions>()).set(versions.page, versions));
     }
     for (const wanted of inBlocks.get(block)!) {
       const { target, database, page } = wanted;
@@ -120,21 +131,46 @@ async function fromMerged(
   return older;
 }
 
+/** Throws DecodeError, as `image` does. */
+function versionsIn({ slice: { object } }: MergedBlock, content: Uint8Array): Versions[] {
+  if (object.kind === 'merged') {
+    return decodeBlock(content).map(versions => ({
+      ...versions,
+      image(position) {
+        const cursor = new PageCursor(versions);
+        for (let i = 0; i <= position; i++) cursor.advance(versions.entries[i]!);
+        return cursor.image;
+      },
+    }));
+  }
+  return databasesIn(checkedChunk(object, content)).flatMap(({ commands }, database) => {
+    const pages = new Map<number, { entries: Index[]; images: Uint8Array[] }>();
+    for (const [entry, command] of commands) {
+      for (let i = 0; i < command.count; i++) {
+        const versions = pages.get(command.pageNumber(i)) ?? { entries: [], images: [] };
+        pages.set(command.pageNumber(i), versions);
+        versions.entries.push(entry);
+        versions.images.push(command.pageData(i));
+      }
+    }
+    return [...pages].map(([page, { entries, images }]) => ({
+      database,
+      page,
+      entries,
+      image: (at: number) => images[at]!,
+    }));
+  });
+}
+
 /** Returns the newest version in a block that was in effect at the restore point, if any. Throws DecodeError. */
-function newestImage(
-  { slice }: MergedBlock,
-  database: IndexedDatabase,
-  versions: PageVersions,
-): Uint8Array | undefined {
+function newestImage({ slice }: MergedBlock, database: IndexedDatabase, versions: Versions): Uint8Array | undefined {
   const first = Math.max(slice.first, database.droppedAt(versions.page) + 1);
   const { entries } = versions;
   const newest = entries.findLastIndex(
     entry => entry >= first && entry <= slice.last && database.hasTakenEffect(entry),
   );
   if (newest === -1) return undefined;
-  const cursor = new PageCursor(versions);
-  for (let i = 0; i <= newest; i++) cursor.advance(entries[i]!);
-  return cursor.image;
+  return versions.image(newest);
 }
 
 function fromSnapshot(

@@ -9,6 +9,7 @@ import type { Objects } from '../../host/types.ts';
 import { decodeUtf8, encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { Index } from '../../raft/index.ts';
+import { MIN_INDEXED_BYTES } from '../format/chunk-index.ts';
 import { MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
 import {
   formatPart,
@@ -50,6 +51,8 @@ export class Timeline {
   readonly number: number;
   readonly start: TimelineStart;
   readonly chunks: SortedFolder<ChunkName>;
+  /** Each has the name of its chunk. */
+  readonly chunkIndexes: SortedFolder<ChunkName>;
   readonly merged: SortedFolder<MergedName>;
   readonly snapshots: SortedFolder<SnapshotName>;
 
@@ -60,6 +63,7 @@ export class Timeline {
     this.start = start;
     const folder = number === 0 ? `${cluster}/` : `${cluster}/timelines/${numbered(number)}/`;
     this.chunks = new SortedFolder(objects, `${folder}log/`, parseChunk);
+    this.chunkIndexes = new SortedFolder(objects, `${folder}log-index/`, parseChunk);
     this.merged = new SortedFolder(objects, `${folder}merged/`, parseMerged);
     this.snapshots = new SortedFolder(objects, `${folder}state/`, parseSnapshot);
   }
@@ -89,6 +93,15 @@ export class Timeline {
     // Chunks first: a merge writes its object before it removes chunks, so one of the two listings has each entry.
     const chunks = await this.chunks.from(first - MAX_CHUNK_ENTRIES, chunk => chunk.first <= last);
     return [...chunks, ...(await this.merged.from(first, object => object.first <= last))];
+  }
+
+  /** Returns the indexes that some objects have, by the path of their chunk. */
+  async indexesOf(objects: readonly LogObject[]): Promise<Map<string, Stored<ChunkName>>> {
+    const large = objects.filter(({ kind, size }) => kind === 'chunk' && size >= MIN_INDEXED_BYTES);
+    if (large.length === 0) return new Map();
+    const firsts = large.map(({ first }) => first).sort((a, b) => a - b);
+    const listed = await this.chunkIndexes.from(firsts[0]!, ({ first }) => first <= firsts.at(-1)!);
+    return new Map(listed.map(index => [this.chunks.path + index.path.slice(this.chunkIndexes.path.length), index]));
   }
 
   /** Returns the last slices of the log. `hint` is an index that is probably just before the newest entry. */

@@ -139,7 +139,7 @@ export class Merger {
   ): Promise<void> {
     const { reader } = pass;
     const verified = new Map<string, Terms | undefined>();
-    const removable: string[] = [];
+    const removable: LogObject[] = [];
     for (const { object, by } of replacedBy(objects, merged)) {
       if (this.#foreign.has(object.path)) continue;
       for (const replacement of by) {
@@ -147,10 +147,12 @@ export class Merger {
       }
       if (by.some(({ path }) => verified.get(path) === undefined)) continue;
       // An object from an abandoned history has the same indexes but different entries.
-      if (termIn(verified.get(by.at(-1)!.path)!, object.last) === object.term) removable.push(object.path);
+      if (termIn(verified.get(by.at(-1)!.path)!, object.last) === object.term) removable.push(object);
       else if (this.#foreign.size < WINDOW_CHUNKS) this.#foreign.add(object.path);
     }
-    if (removable.length > 0) await this.#options.objects.remove(removable);
+    if (removable.length === 0) return;
+    const indexes = await this.timeline.indexesOf(removable);
+    await this.#options.objects.remove(removable.flatMap(({ path }) => [indexes.get(path)?.path ?? [], path].flat()));
   }
 
   async #verify(reader: ArchiveReader, object: Stored<MergedName>): Promise<Terms | undefined> {

@@ -73,7 +73,7 @@ export class Retention {
   }
 
   /** Removes earlier snapshots, and log objects that end at or before `index`. Returns the number removed. */
-  async #removeBefore({ objects, snapshots, chunks, merged }: Timeline, index: Index): Promise<number> {
+  async #removeBefore({ objects, snapshots, chunks, chunkIndexes, merged }: Timeline, index: Index): Promise<number> {
     let removed = 0;
     const remove = async (paths: readonly string[]): Promise<void> => {
       if (paths.length > 0) await objects.remove(paths);
@@ -82,7 +82,7 @@ export class Retention {
     for (const { path, index: taken } of await snapshots.from(0, name => name.index < index)) {
       if (taken < index) await remove((await objects.list(path)).map(({ name }) => path + name));
     }
-    for (const folder of [merged, chunks]) {
+    for (const folder of [merged, chunkIndexes, chunks]) {
       for await (const page of folder.pages()) {
         await remove(page.filter(({ last }) => last <= index).map(({ path }) => path));
         if ((page.at(-1)?.first ?? 0) > index) break;

@@ -11,8 +11,10 @@ import { secretName } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { Index, Term } from '../../raft/index.ts';
 import { BACKGROUND_REQUESTS, type ArchiverOptions } from '../archived-node.ts';
+import { indexOfChunk } from '../format/chunk-index.ts';
 import { encodeChunk, MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
 import { writeFormatMarker } from '../format/format-marker.ts';
+import { encodeIndex } from '../format/merged-index.ts';
 import { formatChunk, type ChunkName } from '../format/names.ts';
 import type { RunJob } from '../jobs.ts';
 import { ensureKeys, type Keys } from '../keys.ts';
@@ -205,12 +207,13 @@ export class ChunkWriter {
       ...{ fromMs: moments[0]!.ms, toMs: moments.at(-1)!.ms, node: node.id },
     };
     const quality = node.log.bytesAfter(last) > BEHIND_BYTES ? QUICK_QUALITY : QUALITY;
-    const packed = await this.#run(
-      'pack',
-      encodeChunk({ first, previousTerm, moments, entries }),
-      quality,
-      this.#keys!.current,
-    );
+    const chunk = { first, previousTerm, moments, entries };
+    const packed = await this.#run('pack', encodeChunk(chunk), quality, this.#keys!.current);
+    const index = indexOfChunk(chunk, packed.length);
+    if (index !== undefined) {
+      const bytes = await this.#run('pack', encodeIndex(index), QUALITY, this.#keys!.current);
+      await objects.write(this.timeline.chunkIndexes.path + formatChunk(name), bytes);
+    }
     await objects.write(this.timeline.chunks.path + formatChunk(name), packed);
     [this.end, this.#endTerm, this.#hint] = [last, name.term, first];
     stamps.forget(last);
