@@ -1,7 +1,7 @@
 /** Validates the client's options. The error for an invalid name or value lists what is allowed. */
 
 import { parseAddress, serverAddresses, type Protection } from '../host/index.ts';
-import { parseEpoch } from '../lease/index.ts';
+import { parseEpoch } from '../lib/epoch.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { ConnectOptions, QueryOptions } from './types.ts';
 

@@ -1,7 +1,6 @@
 export { Arbiter, type Assignment } from './arbiter.ts';
-export { epochText, parseEpoch, type Epoch } from './epoch.ts';
+export { epochText, isApplicationName, parseEpoch, type Epoch } from '../lib/epoch.ts';
 export {
-  isApplicationName,
   readLeaseRequest,
   type ApplicationStatus,
   type LeaseAnswer,

@@ -1,5 +1,7 @@
 /** The JSON in a LEASE request and in its response (wire spec section 3.41). */
 
+import { isApplicationName } from '../lib/epoch.ts';
+
 /**
  * What a supervisor is doing. Only a machine in `standby` can get the lease. `running`: the application accepts
  * connections. `backoff`: it has failed on this machine recently. `leaving`: the supervisor is shutting down.
@@ -62,9 +64,6 @@ export interface LeaseAnswer extends ApplicationStatus {
 }
 
 const MAX_TEXT_LENGTH = 500;
-
-export const isApplicationName = (name: unknown): name is string =>
-  typeof name === 'string' && /^[\w.-]{1,64}$/.test(name);
 
 const isText = (value: unknown): boolean =>
   typeof value === 'string' && value !== '' && value.length <= MAX_TEXT_LENGTH && !/\p{Cc}/u.test(value);

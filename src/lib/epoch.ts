@@ -1,6 +1,7 @@
 /** An epoch identifies one start of a supervised application (design rules, "Fencing"). */
 
-import { isApplicationName } from './messages.ts';
+export const isApplicationName = (name: unknown): name is string =>
+  typeof name === 'string' && /^[\w.-]{1,64}$/.test(name);
 
 export interface Epoch {
   readonly application: string;
