@@ -21,6 +21,7 @@ import {
   type Protection,
 } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
+import { ARCHIVED_MS, whenArchived } from './archive-wait.ts';
 
 /** An archive location and its credentials. */
 export interface PastPlace extends Omit<PlaceOptions, 'to'> {
@@ -51,10 +52,6 @@ export interface Access {
   /** The id under which the running cluster archives, if it has reported one. */
   readonly cluster?: string | undefined;
 }
-
-/** Entries are normally archived within a second. After this long, the archive is reported as lagging. */
-const ARCHIVED_MS = 5000;
-const POLL_MS = 200;
 
 export async function archiveOf(options: PastOptions): Promise<{ access: Access | undefined; archive: Archive }> {
   const { servers, archive, secret, secretFile, tls } = options;
@@ -105,21 +102,8 @@ export async function checkArchived(options: PastOptions): Promise<void> {
   );
 }
 
-/** Returns the cluster status once the restore point has been archived, or after a timeout. */
-async function statusWith(moment: Moment, { host, servers }: Access): Promise<ClusterStatus> {
-  const { clock } = host;
-  const endMs = clock.monotonicMs() + ARCHIVED_MS;
-  for (;;) {
-    const status = await clusterStatus(host, servers);
-    const { archive } = status;
-    const isReached = (entry: number, lagMs: number): boolean =>
-      moment === undefined ||
-      (typeof moment === 'number' ? entry >= moment : clock.wallMs() - lagMs >= moment.getTime());
-    // A new archive has no entry yet.
-    const isThere = archive === undefined || (archive.entry !== undefined && isReached(archive.entry, archive.lagMs));
-    if (isThere || clock.monotonicMs() >= endMs) return status;
-    await new Promise<void>(resolve => clock.setTimer(POLL_MS, resolve, true));
-  }
+function statusWith(moment: Moment, { host, servers }: Access): Promise<ClusterStatus> {
+  return whenArchived(host.clock, moment, () => clusterStatus(host, servers));
 }
 
 /** Like `archiveOf`. Without a restore point, it waits until the latest change has been archived. */
