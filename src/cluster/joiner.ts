@@ -83,6 +83,8 @@ export class Joiner {
   #removing: bigint | undefined = undefined;
   #startMs = 0;
   #obstacle: string | undefined = undefined;
+  /** Whether this node may still have to bootstrap, because it has not found a leader. */
+  #isLeaderless = true;
   #reportMs = -Infinity;
   /** A fatal error, which ends the retries. */
   #refusal: DqliteError | undefined = undefined;
@@ -117,7 +119,7 @@ export class Joiner {
     for (;;) {
       try {
         const role = await this.#step(signal);
-        this.#obstacle = undefined;
+        [this.#obstacle, this.#isLeaderless] = [undefined, false];
         if (role !== undefined) {
           logger.info({ id: String(node.id), role }, 'this node belongs to the cluster');
           void this.#findStrangers(signal);
@@ -129,9 +131,9 @@ export class Joiner {
           await this.#bootstrap.stop();
           throw error;
         }
-        const isLeaderless = error.code === 'NO_LEADER' && node.isNew;
-        if (isLeaderless) void this.#bootstrap.restoreIfDue();
-        this.#report((isLeaderless ? this.#bootstrap.obstacle : undefined) ?? error);
+        this.#isLeaderless = error.code === 'NO_LEADER' && node.isNew;
+        if (this.#isLeaderless) void this.#bootstrap.restoreIfDue();
+        this.#report(this.#bootstrapObstacle ?? error);
         await sleep(host.clock, PAUSE_MS + (host.random.uint32() % (MAX_PAUSE_MS - PAUSE_MS)));
       }
     }
@@ -139,7 +141,12 @@ export class Joiner {
 
   /** Why the last attempt failed; undefined if it succeeded. */
   get obstacle(): string | undefined {
-    return this.#obstacle;
+    // A search for the leader takes 10 s, and a bootstrap can be refused meanwhile.
+    return this.#bootstrapObstacle?.message ?? this.#obstacle;
+  }
+
+  get #bootstrapObstacle(): DqliteError | undefined {
+    return this.#isLeaderless ? this.#bootstrap.obstacle : undefined;
   }
 
   /** Must be called when a client has sent CLIENT with this number. */

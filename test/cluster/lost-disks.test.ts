@@ -197,6 +197,7 @@ test('every waiting node reports that the archive forbids the bootstrap', async 
     await assert.rejects(administer({ servers: join.slice(0, 1) }).found(), /contains data from/);
     await until(async () => {
       const { others } = await nodes[0]!.status();
+      for (const { reason } of others) assert.doesNotMatch(reason, /asking to become a member/);
       return others.length === 3 && others.every(({ reason }) => reason.includes('contains data from'));
     }, 'all nodes report the reason');
   } finally {
