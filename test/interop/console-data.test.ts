@@ -23,6 +23,8 @@ test('the table browser sorts, filters and pages, and follows changes at a limit
   const page = await Page.open(t);
   const db = await cluster.client('shop');
   await db.exec(SHOP);
+  // The helper table dqlite_message sorts before item, but must not be the one that opens.
+  await db.notify('opened', true);
   await page.visit(`http://${cluster.members[0]!.node.httpAddress}/#tables`);
   await page.shows(/Live[^]*Rows 1–50[^]*Sencha No\. 1\s[^]*BLOB of 2,048 bytes/);
   await choose(page, 'Next');

@@ -7,11 +7,12 @@ import { ask } from './node.js';
 const OBJECTS = `SELECT m.name, l.type, l.wr, m.sql, c.name, c.type, c.pk, c."notnull"
   FROM pragma_table_list AS l CROSS JOIN sqlite_schema AS m CROSS JOIN pragma_table_xinfo(m.name) AS c
   WHERE l.schema = 'main' AND l.type <> 'shadow' AND l.ncol > 0 AND m.name = l.name AND m.type IN ('table', 'view')
-  AND m.name NOT LIKE 'sqlite!_%' ESCAPE '!' AND c.hidden <> 1 ORDER BY m.name, c.cid`;
+  AND m.name NOT LIKE 'sqlite!_%' ESCAPE '!' AND c.hidden <> 1
+  ORDER BY m.name LIKE 'dqlite!_%' ESCAPE '!', m.name, c.cid`;
 const INDEXES = `SELECT m.tbl_name, m.name, group_concat(coalesce(i.name, 'an expression'), ', ') FROM sqlite_schema AS m, pragma_index_info(m.name) AS i
   WHERE m.type = 'index' GROUP BY m.name ORDER BY m.name`;
 
-/** Resolves with tables and views by name. Rejects as `ask`. */
+/** Resolves with tables and views by name, with helper tables last. Rejects as `ask`. */
 export async function readSchema(path) {
   const [objects, indexes] = await Promise.all([ask(path, { sql: OBJECTS }), ask(path, { sql: INDEXES })]);
   const schema = new Map();
