@@ -131,22 +131,33 @@ export class TempFile {
       const chunk = this.#chunks[index];
       if (chunk === ON_DISK) this.#disk!.write(piece, offset + done);
       else if (chunk !== undefined) chunk.set(piece, within);
-      else if (this.#spills(piece, offset + done)) this.#chunks[index] = ON_DISK;
-      else if (this.#budget.take(CHUNK_SIZE)) (this.#chunks[index] = newChunk()).set(piece, within);
-      else return false;
+      else if (!this.#addChunk(index, piece, offset + done)) return false;
       done += piece.length;
     }
     this.size = Math.max(this.size, offset + size);
     return true;
   }
 
-  /** Writes the first bytes of a new chunk to the disk. Returns false if the chunk must be in memory instead. */
-  #spills(piece: Uint8Array, offset: number): boolean {
-    if (this.#spill === undefined || offset < this.#spill.afterBytes || this.spillFailure !== undefined) return false;
+  /** Writes the first bytes of a new chunk. Returns false if there is no room for it. */
+  #addChunk(index: number, piece: Uint8Array, offset: number): boolean {
+    const afterBytes = this.#spill?.afterBytes ?? Infinity;
+    if (offset >= afterBytes && this.#spills(index, piece, offset)) return true;
+    if (this.#budget.take(CHUNK_SIZE)) {
+      (this.#chunks[index] = newChunk()).set(piece, offset % CHUNK_SIZE);
+      return true;
+    }
+    // Temporary tables can use up the budget, and must not block all writes.
+    return this.isJournal && afterBytes < this.#budget.limit && this.#spills(index, piece, offset);
+  }
+
+  /** Puts a new chunk on the disk. Returns false if that fails. */
+  #spills(index: number, piece: Uint8Array, offset: number): boolean {
+    if (this.#spill === undefined || this.spillFailure !== undefined) return false;
     try {
       this.#disk ??= this.#spill.open();
       this.#disk.reserve(CHUNK_SIZE);
       this.#disk.write(piece, offset);
+      this.#chunks[index] = ON_DISK;
       return true;
     } catch (error) {
       if (!isFileError(error)) throw error;

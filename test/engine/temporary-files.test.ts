@@ -111,3 +111,15 @@ test('a temporary file leaves a tenth of the disk, at least 1 GiB and at most 4 
   }
   assert.deepEqual(fs.readdirSync(directory), []);
 });
+
+test('a transaction commits although temporary tables have used up the memory for temporary files', async t => {
+  const { db } = await start(t, { sqlite: { tempBytes: 4 * MIB }, maxStepMs: 120_000, maxFastWriteMs: 120_000 });
+  await db.exec(`CREATE TABLE t AS ${KEYS} LIMIT 900`);
+  // This leaves too little for the journal's first MiB.
+  await db.transaction(tx => tx.exec('CREATE TEMP TABLE hog AS SELECT zeroblob(3600000)'));
+  await db.transaction(async tx => {
+    await tx.exec("UPDATE t SET key = 'y' || substr(key, 2)");
+    await tx.exec('DELETE FROM t WHERE rowid > 10');
+  });
+  assert.deepEqual(await db.query("SELECT count(*) AS n FROM t WHERE key LIKE 'y%'"), [{ n: 10 }]);
+});
