@@ -11,7 +11,7 @@ import type { PagePool, VersionPages } from '../../pages/index.ts';
 import { encodeFork, type FramesCommand } from '../../protocol/disk/index.ts';
 import { databasesFull, pageFileError, SqliteError } from '../../sqlite/index.ts';
 import { databaseLocked, notLeader } from '../failure.ts';
-import type { Callback, Obstacle } from '../interfaces.ts';
+import type { Callback, Command, Obstacle } from '../interfaces.ts';
 import type { Rights } from '../rights.ts';
 import { bytesKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
@@ -88,7 +88,7 @@ export class Forks {
 
   #propose(fork: Fork): void {
     const replicator = this.#engine.proposer.replicator!;
-    let outcome: Uint8Array | SqliteError | undefined;
+    let outcome: Command | SqliteError | undefined;
     try {
       this.#checkAllowed(fork);
       outcome = replicator.canPropose ? this.#commandFor(fork) : notLeader();
@@ -96,13 +96,13 @@ export class Forks {
       if (!(error instanceof SqliteError)) throw error;
       outcome = error;
     }
-    if (outcome instanceof Uint8Array)
-      this.#proposed.set(replicator.propose([{ data: outcome, shrinks: false }]), fork);
-    else this.#engine.whenSendable(error => this.#finish(fork, error ?? outcome ?? 0));
+    if (outcome === undefined || outcome instanceof SqliteError) {
+      this.#engine.whenSendable(error => this.#finish(fork, error ?? outcome ?? 0));
+    } else this.#proposed.set(replicator.propose([outcome]), fork);
   }
 
   /** Returns undefined if the pages must be copied instead. Throws SqliteError. */
-  #commandFor({ source: key, database: target }: Fork): Uint8Array | undefined {
+  #commandFor({ source: key, database: target }: Fork): Command | undefined {
     const { catalog, proposer } = this.#engine;
     if (!this.areAccepted) return undefined;
     const source = catalog.find(key);
@@ -114,14 +114,15 @@ export class Forks {
     const firstPage = source.store.firstPage(version).slice();
     const { store } = target;
     // A source without a schema may be the target of an uncommitted fork.
-    if (isSchemaEmpty(firstPage) || !isSchemaEmpty(store.firstPage(store.newest)) || size < store.size)
-      return undefined;
+    if (isSchemaEmpty(firstPage) || !isSchemaEmpty(store.firstPage(store.newest))) return undefined;
+    const shrinks = size < store.size;
+    if (shrinks && !store.mayShrink) return undefined;
     const promised = [...this.#proposed.values()].reduce((sum, other) => sum + catalog.growingSizeOf(other.source), 0);
     if (!store.mayHave(size + promised)) throw new SqliteError(SQLITE_FULL, databasesFull(store));
     restate(firstPage, size);
     // Without a new cookie, SQLite would keep using its cached schema of the target.
     setSchemaCookie(firstPage, store.schemaCookieAt(store.newest) + 1);
-    return encodeFork(target.name, source.name, firstPage);
+    return { data: encodeFork(target.name, source.name, firstPage), shrinks };
   }
 
   #finish(fork: Fork, outcome: number | SqliteError): void {
