@@ -225,10 +225,6 @@ export class Log {
     await this.#files.syncDirectory(this.#options.directory);
   }
 
-  clearPagesSuspect(): Promise<void> {
-    return this.#files.remove(this.#path(PAGES_SUSPECT));
-  }
-
   /**
    * Replaces the root files by a snapshot in C dqlite's format, and removes the page file. Returns whether there were
    * any. `onProgress` is called with 0 before anything is written, and may reject to cancel the conversion.

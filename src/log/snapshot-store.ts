@@ -18,7 +18,7 @@ import { readSmallFile } from '../host/index.ts';
 import type { Clock, Files, Logger } from '../host/types.ts';
 import { DecodeError } from '../lib/bytes.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
-import { DamagedSlot, type StoredDatabase } from '../pages/index.ts';
+import { DamagedSlot, PAGE_SIZE, type StoredDatabase } from '../pages/index.ts';
 import { damaged } from './damage.ts';
 import { FrozenFiles } from './frozen-files.ts';
 import { PAGES, PAGES_SUSPECT } from './own-files.ts';
@@ -323,6 +323,7 @@ export class SnapshotStore {
   /** Starts to receive a snapshot of `size` bytes. */
   async receive(meta: Omit<Snapshot, 'timestampMs'>, size: number): Promise<ReceivedSnapshot> {
     const snapshot = this.#named(meta);
+    if (this.pages?.isDamaged === true) checkRepairSpace(this.pages, size);
     if (this.#isLarge(size)) return this.#receivePages(snapshot, this.pages!);
     const file = await this.#createTemporary(snapshot, size);
     const reader = new SnapshotContentReader(checkOnly());
@@ -492,4 +493,11 @@ export class SnapshotStore {
   #path(name: string): string {
     return this.#files.join(this.#directory, name);
   }
+}
+
+/** A damaged member can still store entries, so a repair that would fill its disk must not begin. */
+function checkRepairSpace({ file: { file, slots } }: PageStorage, size: number): void {
+  const [needed, room] = [Math.ceil(size * CONVERSION_RATIO), file.freeBytes() + slots.freeCount * PAGE_SIZE];
+  if (room >= needed) return;
+  throw new Error(`the repair needs ${needed} bytes of free disk space, but ${room} are free: enlarge the disk`);
 }

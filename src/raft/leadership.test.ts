@@ -259,3 +259,33 @@ test('a damaged member gets a snapshot instead of the next entry, unless the lea
   single.acknowledge(3, 3, damaged);
   assert.equal(single.raft.commitIndex, 3);
 });
+
+test('a damaged member gets entries again if the quorum is lost while its snapshot is being sent', () => {
+  const single = new Single();
+  const damaged = OURS | 16n;
+  single.lead();
+  single.step({ kind: 'stored', index: 2 });
+  single.acknowledge(3, 2, damaged);
+  single.acknowledge(2, 2, OURS);
+  single.tick();
+  single.step({ kind: 'stored', index: 3 });
+  single.acknowledge(2, 3, OURS);
+  const { committedConfiguration: configuration, committedConfigurationIndex: configurationIndex, term } = single.raft;
+  single.step({
+    kind: 'snapshotTaken',
+    snapshot: { index: 3, term, configuration, configurationIndex },
+    firstIndex: 1,
+  });
+  single.tick();
+  const member = single.raft.progress!.get(3n)!;
+  assert.equal(member.state, 'snapshot');
+  single.step({ kind: 'unreachable', peer: 2n });
+  single.tick();
+  assert.equal(member.state, 'snapshot', 'member 2 may only be reconnecting');
+  for (let ticks = 0; ticks < 30 && member.state === 'snapshot'; ticks++) {
+    single.acknowledge(3, 2, damaged);
+    single.tick();
+  }
+  assert.equal(single.raft.role, 'leader');
+  assert.deepEqual([member.state, member.repairIndex], ['probe', 0]);
+});

@@ -109,6 +109,8 @@ export class Progress {
   repairIndex: Index = 0;
   /** When a running repair is given up unless its snapshot is on the way, or when the next one may begin. */
   repairMs: number = -Infinity;
+  /** The number of snapshots that have failed to repair the current damage. */
+  failedRepairs = 0;
   /** The number of rejections in a row of an entry that the member had acknowledged. */
   refusedMatches = 0;
   readonly #inflight = new Queue<Sent>();
@@ -166,6 +168,7 @@ export class Progress {
     this.acceptsParts = acceptsParts(features);
     this.acceptsForks = acceptsForks(features);
     this.isDamaged = isDamaged(features);
+    if (!this.isDamaged) this.failedRepairs = 0;
     this.hasPageFile = hasPageFile(features);
     this.fences = fences(features);
     this.wantsCommits = wantsCommits(features);

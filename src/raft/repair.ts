@@ -10,13 +10,19 @@ import type { ServerId } from './types.ts';
 
 type Members = ReadonlyMap<ServerId, Progress>;
 
+/** Each attempt sends all databases, so the pause doubles after each failure, from 30 s to about an hour. */
+const MAX_DOUBLINGS = 7;
+
 const isInRepair = ({ repairIndex, match }: Progress): boolean => repairIndex > match;
 
-/** Whether the other voters can commit entries while this member receives none. */
+/**
+ * Whether the other voters can commit entries while this member receives none. A voter that is being probed counts only
+ * during the transfer of the snapshot, which is too expensive to cancel for a reconnection.
+ */
 function canDoWithout(core: Core, members: Members, member: Progress): boolean {
   const { voters } = core.configurations;
   const isAvailable = (other: Progress | undefined): boolean =>
-    other?.state === 'pipeline' &&
+    (other?.state === 'pipeline' || (other?.state === 'probe' && member.state === 'snapshot')) &&
     other !== member &&
     other.isTrusted &&
     !isInRepair(other) &&
@@ -24,13 +30,23 @@ function canDoWithout(core: Core, members: Members, member: Progress): boolean {
   return voters.filter(({ id }) => id === core.id || isAvailable(members.get(id))).length >= majorityOf(voters.length);
 }
 
-/** Lets members receive entries again if their repair blocks commits, or gets no snapshot. */
+/** Lets members receive entries again if their repair blocks commits, gets no snapshot, or has failed. */
 export function abandonStalledRepairs(core: Core, members: Members): void {
   for (const member of members.values()) {
-    if (!isInRepair(member) || member.state === 'snapshot') continue;
-    if (core.nowMs < member.repairMs && !core.isDamaged && canDoWithout(core, members, member)) continue;
+    if (!isInRepair(member)) continue;
+    if (member.state === 'snapshot') {
+      // Without the next entry, the member would need the snapshot anyway.
+      const canResume = member.match + 1 >= core.log.firstIndex && core.log.termAt(member.match) !== undefined;
+      if (!canResume || canDoWithout(core, members, member)) continue;
+      member.probe(member.match + 1);
+    } else if (member.snapshotIndex >= member.repairIndex) {
+      member.failedRepairs++;
+    } else if (core.nowMs < member.repairMs && !core.isDamaged && canDoWithout(core, members, member)) {
+      continue;
+    }
     member.repairIndex = 0;
-    member.repairMs = core.nowMs + core.settings.installSnapshotTimeoutMs;
+    const pauseMs = core.settings.installSnapshotTimeoutMs * 2 ** Math.min(member.failedRepairs, MAX_DOUBLINGS);
+    member.repairMs = core.nowMs + pauseMs;
   }
 }
 

@@ -6,7 +6,7 @@
 import { FileError } from '../host/index.ts';
 import { messageOf } from '../lib/errors.ts';
 import type { PageStorage } from '../log/index.ts';
-import { DamagedSlot, PAGE_SIZE, type StoredVersion } from '../pages/index.ts';
+import { DamagedSlot, PAGE_SIZE, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 
 /** A sweep is due when this share of the data has been written since the last one. */
@@ -30,11 +30,14 @@ const HANDOVER_PAUSE_MS = 60_000;
 const REPAIR =
   'the leader replaces the data of this node as soon as the other voters have a quorum. If the leader runs C dqlite or ' +
   'an earlier version, create an empty file "pages-suspect" in the data directory, and restart this node with --join';
-const REPLACE =
-  'restart this node with --join and the addresses of all nodes. It then fetches its data from the others';
+const DEMOTE =
+  'the cluster needs this node for its quorum. Use "dqlite-node cluster assign" to make another member a voter, and ' +
+  'then this node a standby. The leader then replaces its data';
 const RESTORE =
   'restore the database from the archive with "dqlite-node restore", or from a backup. Statements that do not need ' +
   'this page still work';
+
+type Table = readonly [version: StoredVersion, number: number];
 
 export interface PageUpkeepEvents {
   /** Both root files on disk should be replaced, so that their slots become free. */
@@ -53,7 +56,6 @@ export class PageUpkeep {
   damage: string | undefined = undefined;
   /** How often a snapshot from another node has replaced the databases. */
   #replacements = 0;
-  #isSuspectOnDisk = false;
   #pausedUntilMs = 0;
   #nextSweepMs = 0;
   #nextHandoverMs = 0;
@@ -65,6 +67,9 @@ export class PageUpkeep {
   #requestedFor = '';
   /** The table that the scrub verifies next, counted over all databases. */
   #scrubbed: number | undefined = undefined;
+  #listed: { readonly databases?: readonly StoredDatabase[] | undefined; readonly tables: readonly Table[] } = {
+    tables: [],
+  };
 
   constructor(loop: CoreLoop, pages: PageStorage, events: PageUpkeepEvents) {
     this.#loop = loop;
@@ -98,7 +103,7 @@ export class PageUpkeep {
     await this.#running;
     try {
       await this.#verifySuspect();
-      if (hasFailed && this.damage !== undefined && !this.#isAlone) await this.#markSuspect();
+      if (hasFailed && this.damage !== undefined && !this.#isIndispensable) await this.#loop.log.markPagesSuspect();
     } catch (error) {
       this.#failed(error);
     }
@@ -106,7 +111,7 @@ export class PageUpkeep {
 
   /** Must be called when the databases have the content of a snapshot from another node. */
   dataReplaced(): void {
-    const { log, logger, raft } = this.#loop;
+    const { logger, raft } = this.#loop;
     this.#replacements++;
     if (this.damage === undefined) return;
     this.damage = undefined;
@@ -114,9 +119,6 @@ export class PageUpkeep {
     logger.info({}, 'the damaged data was replaced by a snapshot from another node');
     // The older root file still has the damaged pages.
     this.#events.snapshotsWanted();
-    // If the file stays, it only makes the next start slower.
-    if (this.#isSuspectOnDisk) log.clearPagesSuspect().catch(() => {});
-    this.#isSuspectOnDisk = false;
   }
 
   /** See `PageStorage.giveUpTable`. */
@@ -168,7 +170,9 @@ export class PageUpkeep {
       this.#requestedFor = sizes;
       this.#events.snapshotsWanted();
     }
-    const isDue = slots.takenCount > SWEEP_SHARE * Math.max(needed, flushPages) || (isSparse && slots.hasGarbage);
+    // Forks share slots, so the databases can be much larger than the file.
+    const stored = Math.min(needed, slots.count);
+    const isDue = slots.takenCount > SWEEP_SHARE * Math.max(stored, flushPages) || (isSparse && slots.hasGarbage);
     const startMs = clock.monotonicMs();
     if (!isDue || startMs < this.#nextSweepMs) return;
     await this.#pages.sweep(() => this.#loop.isStopped);
@@ -188,23 +192,28 @@ export class PageUpkeep {
   /** Verifies the tables of the newest snapshot in turn. The time of day gives the position, so restarts lose nothing. */
   async #scrub(): Promise<void> {
     const { clock, log } = this.#loop;
-    const databases = log.storedDatabases ?? [];
-    const total = databases.reduce((sum, { stored }) => sum + stored.root.length / 2, 0);
-    const due = Math.floor(((clock.wallMs() % SCRUB_MS) / SCRUB_MS) * total) + 1;
+    const tables = this.#tablesOf(log.storedDatabases);
+    const due = Math.floor(((clock.wallMs() % SCRUB_MS) / SCRUB_MS) * tables.length) + 1;
     const first = Math.max(
       due - SCRUB_TABLES,
       this.#scrubbed === undefined || due < this.#scrubbed ? due - 1 : this.#scrubbed,
     );
     this.#scrubbed = due;
     const replacements = this.#replacements;
-    let position = 0;
-    for (const { stored } of first < due ? databases : []) {
-      const tables = stored.root.length / 2;
-      for (let table = Math.max(0, first - position); table < Math.min(tables, due - position); table++) {
-        await this.#verify(() => this.#pages.verifyTable(stored, table), replacements);
-      }
-      position += tables;
+    for (const [stored, table] of tables.slice(Math.max(0, first), due)) {
+      await this.#verify(() => this.#pages.verifyTable(stored, table), replacements);
     }
+  }
+
+  /** Lists each table of a snapshot once, although forks share tables. */
+  #tablesOf(databases: readonly StoredDatabase[] | undefined): readonly Table[] {
+    if (databases === this.#listed.databases) return this.#listed.tables;
+    const bySlot = new Map<number, Table>();
+    for (const { stored } of databases ?? []) {
+      for (let table = 0; 2 * table < stored.root.length; table++) bySlot.set(stored.root[2 * table]!, [stored, table]);
+    }
+    this.#listed = { databases, tables: [...bySlot.values()] };
+    return this.#listed.tables;
   }
 
   /** A read error counts as damage only if it repeats, and if the data has not been replaced since `replacements`. */
@@ -213,32 +222,25 @@ export class PageUpkeep {
       await check().catch(check);
     } catch (error) {
       if (!(error instanceof DamagedSlot || error instanceof FileError)) throw error;
-      if (replacements === this.#replacements) await this.#damaged(error.message);
+      if (replacements === this.#replacements) this.#damaged(error.message);
     }
   }
 
-  async #damaged(reason: string): Promise<void> {
+  #damaged(reason: string): void {
     const { logger, raft } = this.#loop;
     if (this.damage !== undefined) return;
-    const voters = raft.configuration.servers.filter(({ role }) => role === 'voter');
-    const isIndispensable = voters.length <= 2 && voters.some(({ id }) => id === raft.id);
-    const hint = this.#isAlone ? RESTORE : isIndispensable ? REPLACE : REPAIR;
+    const isAlone = raft.configuration.servers.every(({ id, role }) => id === raft.id || role === 'spare');
+    const hint = isAlone ? RESTORE : this.#isIndispensable ? DEMOTE : REPAIR;
     this.damage = `${reason}: ${hint}`;
     raft.isDamaged = this.#pages.isDamaged = true;
     logger.error({ error: reason, hint }, 'the page file is damaged');
-    // In the other cases the node must still start: to serve its readable pages, or to be repaired.
-    if (hint === REPLACE) await this.#markSuspect();
   }
 
-  get #isAlone(): boolean {
+  /** Whether the other voters have no majority. They could not remove this node, so it must be able to start. */
+  get #isIndispensable(): boolean {
     const { raft } = this.#loop;
-    return raft.configuration.servers.every(({ id, role }) => id === raft.id || role === 'spare');
-  }
-
-  async #markSuspect(): Promise<void> {
-    if (this.#isSuspectOnDisk) return;
-    await this.#loop.log.markPagesSuspect();
-    this.#isSuspectOnDisk = true;
+    const voters = raft.configuration.servers.filter(({ role }) => role === 'voter');
+    return voters.length <= 2 && voters.some(({ id }) => id === raft.id);
   }
 
   #failed(error: unknown): void {

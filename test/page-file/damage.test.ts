@@ -140,6 +140,53 @@ test('a repair waits while the cluster needs the damaged member for its quorum',
     await repaired(world, damaged);
   }));
 
+test('a damaged member without disk space for a repair keeps following, and is repaired when it has space', () =>
+  PagedWorld.run(3, async world => {
+    await prepare(world);
+    const damaged = world.follower;
+    const { disk } = damaged.host.files;
+    disk.capacity = disk.usedBytes + (ROWS - 5) * PAGE_SIZE;
+    const { size } = damaged.file();
+    damaged.damageRow(BAD_ROW);
+    await world.dump(damaged, 'a');
+    await damaged.logged(/a snapshot could not be received/);
+    assert.equal(damaged.file().size, size);
+    await world.exec('b', 'CREATE TABLE t (a)');
+    await world.sleep(2000);
+    assert.deepEqual(await world.dump(damaged, 'b'), await world.dump(world.leader!, 'b'));
+    await world.sleep(120_000);
+    const attempts = damaged.records.filter(record => /not be received.*bytes of free disk space/.test(record));
+    assert.equal(attempts.length, 2);
+    disk.capacity = Infinity;
+    await repaired(world, damaged);
+  }));
+
+test('the only voter of two members restarts with a damaged page, and is repaired as a standby', () =>
+  PagedWorld.run(3, async world => {
+    await prepare(world);
+    const damaged = world.leader!;
+    const [other, removed] = world.nodes.filter(node => node !== damaged) as [PagedNode, PagedNode];
+    const { id } = removed.node!;
+    await removed.stop();
+    await world.answered(world.cluster.remove(id), 'the removal');
+    await world.answered(world.cluster.assign(other.node!.id, 'standby'), 'the demotion');
+    damaged.damageRow(BAD_ROW);
+    await world.dump(damaged, 'a');
+    await damaged.logged(/the page file is damaged/);
+    await damaged.stop();
+    damaged.records.length = 0;
+    await damaged.start();
+    assert.equal(await world.query('a', lengthOf(1)), 3006n);
+
+    await world.dump(damaged, 'a');
+    await damaged.logged(/the page file is damaged.*cluster assign/);
+    await world.answered(world.cluster.assign(other.node!.id, 'voter'), 'the promotion');
+    await world.until(() => world.leader === other, 'the other member leads');
+    await world.answered(world.cluster.assign(damaged.node!.id, 'standby'), 'the demotion');
+    await damaged.logged(REPAIRED);
+    await world.converged('a', [damaged, other]);
+  }));
+
 test('two damaged members of three are repaired one after the other', () =>
   PagedWorld.run(3, async world => {
     await prepare(world);

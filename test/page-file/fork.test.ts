@@ -1,10 +1,11 @@
 /** Forks that share the pages of their source. */
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { mock, test } from 'node:test';
 import { forkInstantly } from '../../src/admin/index.ts';
 import { RIGHTS_DATABASE } from '../../src/engine/index.ts';
 import { SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_PERM } from '../../src/lib/sqlite-codes.ts';
+import { PageStorage } from '../../src/log/page-storage.ts';
 import { PAGE_SIZE } from '../../src/pages/index.ts';
 import { IDLE_MS, insertRows, PagedWorld } from './paged-world.ts';
 
@@ -88,3 +89,41 @@ test('a fork of a missing database, without permission, or beyond the size limit
     },
     { engine: { maxDatabaseBytes: 100 * PAGE_SIZE } },
   ));
+
+test('a fork replaces a larger database whose tables were dropped', () =>
+  PagedWorld.run(3, async world => {
+    await world.fill('a', 20);
+    await fork(world, 'a', 'b');
+    await world.exec('b', insertRows(21, 40), 'DROP TABLE t');
+    assert.ok((await fork(world, 'a', 'b'))! > 0);
+    await world.exec('b', insertRows(21, 22));
+    assert.equal(await world.query('b', COUNT), 22n);
+    assert.equal(await world.query('b', 'PRAGMA integrity_check'), 'ok');
+    await world.converged('b');
+  }));
+
+test('forks neither delay the reuse of free slots, nor multiply the reads of the scrub', () =>
+  PagedWorld.run(1, async (world, node) => {
+    const FORKS = 30;
+    await world.fill('a', 2100);
+    await world.fill('busy', 40);
+    await world.replaceSnapshots();
+    for (let i = 0; i < FORKS; i++) await fork(world, 'a', `copy-${i}`);
+    await world.replaceSnapshots();
+    const { size } = node.file();
+    for (let round = 0; round < 40; round++) {
+      await world.exec('busy', 'UPDATE t SET body = randomblob(3000)');
+      await world.sleep(500);
+    }
+    assert.ok(node.file().size < 1.25 * size, `the file grew from ${size} to ${node.file().size} bytes`);
+
+    const verified = mock.method(PageStorage.prototype, 'verifyTable', async () => {});
+    for (let hours = 0; hours < 24; hours++) {
+      node.host.clock.moveWall(3_600_000);
+      await world.sleep(1000);
+    }
+    verified.mock.restore();
+    // Each fork has its own first table, and shares the other four.
+    const tables = verified.mock.callCount();
+    assert.ok(tables >= FORKS + 5 && tables < 2 * FORKS, `${tables} tables were verified`);
+  }));
