@@ -114,6 +114,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
       'lib/sql',
       'host:types',
       'protocol/client',
+      'pages',
       'sqlite',
       'engine',
       'engine/text',

@@ -12,19 +12,22 @@ import { withTable } from './helper-table.ts';
 
 export const MESSAGE_TABLE = 'dqlite_message';
 
-const KEEP_SECONDS = 300;
+const KEEP_MS = 300_000;
 const KEEP_MESSAGES = 100_000;
 /** A message from further in the future was written under a wrong clock, and must not hold up pruning. */
-const FUTURE_SECONDS = 24 * 60 * 60;
+const FUTURE_MS = 24 * 60 * 60 * 1000;
 const MAX_CHANNEL_LENGTH = 255;
 const MAX_MESSAGE_BYTES = 4 * 1024 * 1024;
 
+/** Milliseconds, because the time distinguishes messages with the same id. A C leader's SQLite may predate `subsec`. */
+const NOW_MS = "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)";
+
 const DEFINITION = [
-  `CREATE TABLE IF NOT EXISTS ${MESSAGE_TABLE} (id INTEGER PRIMARY KEY, at INTEGER NOT NULL DEFAULT (unixepoch()),
+  `CREATE TABLE IF NOT EXISTS ${MESSAGE_TABLE} (id INTEGER PRIMARY KEY, at INTEGER NOT NULL DEFAULT (${NOW_MS}),
   channel TEXT NOT NULL, message TEXT NOT NULL CHECK (json_valid(message))) STRICT, WITHOUT ROWID`,
   `CREATE TRIGGER IF NOT EXISTS ${MESSAGE_TABLE}_prune AFTER INSERT ON ${MESSAGE_TABLE} BEGIN
   DELETE FROM ${MESSAGE_TABLE} WHERE id <= (SELECT min(id) + 1 FROM ${MESSAGE_TABLE})
-  AND (id <= NEW.id - ${KEEP_MESSAGES} OR at NOT BETWEEN NEW.at - ${KEEP_SECONDS} AND NEW.at + ${FUTURE_SECONDS}); END`,
+  AND (id <= NEW.id - ${KEEP_MESSAGES} OR at NOT BETWEEN NEW.at - ${KEEP_MS} AND NEW.at + ${FUTURE_MS}); END`,
 ];
 const INSERT = `INSERT INTO ${MESSAGE_TABLE} (id, channel, message)
   VALUES ((SELECT coalesce(max(id), 0) + 1 FROM ${MESSAGE_TABLE}), ?, ?)`;

@@ -56,6 +56,10 @@ export class UnreadAnswers {
     return this.#bytes;
   }
 
+  get isOverLimit(): boolean {
+    return this.#bytes > this.#limit;
+  }
+
   /**
    * Makes room for an answer of `size` bytes, of which `counted` are counted already. Disconnects clients that do not
    * read, if necessary. Throws SqliteError if there is no room.

@@ -3,6 +3,7 @@
 import { Queue } from '../lib/queue.ts';
 import { sizeField } from '../pages/index.ts';
 import { EMPTY, readSchema, type PageHints, type PageView, type Version } from '../row-diff/index.ts';
+import { ChangedPages } from './changed-pages.ts';
 import type { FeedEvent } from './events.ts';
 import type { RetainedVersion, SchemaSlot } from './history.ts';
 import { partsOf, type Part, type Step } from './parts.ts';
@@ -11,6 +12,7 @@ import type { TimeSlice } from './time-slice.ts';
 
 /** The parts of large steps that all comparisons together keep. A listener that is further behind compares again. */
 const KEPT_PARTS = 64;
+const KEPT_BYTES = 16 * 1024 * 1024;
 /** The number of comparisons that later listeners can join. */
 const MAX_SHARED = 32;
 
@@ -26,19 +28,24 @@ export interface ComparisonKey {
   readonly filter: TableFilter;
 }
 
+/** The parts that all comparisons keep, from the oldest on. */
+interface Kept {
+  readonly parts: Queue<{ readonly comparison: Comparison; readonly bytes: number }>;
+  bytes: number;
+}
+
 export class Comparison {
   readonly key: ComparisonKey;
   readonly #source: Generator<Part | undefined, void>;
   readonly #parts: SharedPart[] = [];
   /** The number of the first kept part. */
   #first = 0;
-  readonly #kept: Queue<Comparison>;
+  readonly #kept: Kept;
   #isComplete = false;
   #failure: { readonly error: unknown } | undefined = undefined;
   #users = 1;
 
-  /** `kept` is shared by all comparisons, and has one item for each part that they keep. */
-  constructor(key: ComparisonKey, source: Generator<Part | undefined, void>, kept: Queue<Comparison>) {
+  constructor(key: ComparisonKey, source: Generator<Part | undefined, void>, kept: Kept) {
     this.#kept = kept;
     this.key = key;
     this.#source = source;
@@ -59,8 +66,7 @@ export class Comparison {
       parts.push({ ...part, events: new Map() });
       this.#isComplete = part.isLast;
       if (part.isLast) this.#source.return();
-      else this.#kept.push(this);
-      if (this.#kept.length > KEPT_PARTS) this.#kept.shift()!.#dropOldest();
+      else this.#keep(part);
     }
     return parts[number - this.#first];
   }
@@ -71,9 +77,17 @@ export class Comparison {
     return this.#first === 0 && part?.isLast === true ? part.events.get(filter) : undefined;
   }
 
-  #dropOldest(): void {
-    this.#parts.shift();
-    this.#first++;
+  /** Drops older parts, of any comparison, to make room for a new one. */
+  #keep({ bytes }: Part): void {
+    const kept = this.#kept;
+    kept.bytes += bytes;
+    while (kept.parts.length >= KEPT_PARTS || (kept.parts.length > 0 && kept.bytes > KEPT_BYTES)) {
+      const oldest = kept.parts.shift()!;
+      kept.bytes -= oldest.bytes;
+      oldest.comparison.#parts.shift();
+      oldest.comparison.#first++;
+    }
+    kept.parts.push({ comparison: this, bytes });
   }
 
   #next(): Part | undefined {
@@ -101,7 +115,7 @@ export class Comparisons {
   readonly #slice: TimeSlice;
   /** From the newest on. */
   readonly #shared: Comparison[] = [];
-  readonly #kept = new Queue<Comparison>();
+  readonly #kept: Kept = { parts: new Queue(), bytes: 0 };
 
   constructor(slice: TimeSlice) {
     this.#slice = slice;
@@ -170,8 +184,8 @@ function* withSchema(view: PageView | undefined, slot: SchemaSlot): Generator<un
 
 function changedBetween(from: RetainedVersion | undefined, to: RetainedVersion): Step['changed'] {
   if (from?.next === to) return from.changed;
-  const changed = new Set<number>();
+  const changed = new ChangedPages();
   for (let version = from; version !== undefined && version !== to; version = version.next)
-    for (const page of version.changed) changed.add(page);
+    changed.addAll(version.changed);
   return changed;
 }

@@ -9,6 +9,8 @@ import { PAGE_SIZE } from '../pages/index.ts';
 import { Comparisons } from './comparison.ts';
 import { RecentVersions, type HistoryOwner } from './history.ts';
 import type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
+import { KnownTerms } from './known-terms.ts';
+import { LargeSteps } from './large-steps.ts';
 import { MAX_REPLAYS } from './replay.ts';
 import { Subscription, type SubscriptionOwner } from './subscription.ts';
 import { TimeSlice } from './time-slice.ts';
@@ -19,6 +21,8 @@ const TICK_MS = 1000;
 const STUCK_TICKS = 3;
 /** A listener that has not read for this long may lose its old version. */
 const STALL_MS = 1000;
+/** A position that the leader has not committed after this many election timeouts is not from this cluster's log. */
+const FUTURE_TIMEOUTS = 3;
 const MAX_LISTENERS = 10_000;
 /** Requests to retain further databases are ignored. */
 const MAX_DATABASES = 30_000;
@@ -35,6 +39,8 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   readonly node: FeedNode;
   readonly recent: RecentVersions;
   readonly comparisons: Comparisons;
+  readonly largeSteps: LargeSteps;
+  readonly terms: KnownTerms;
   indexBeforeSnapshot = 0;
   readonly #slice: TimeSlice;
   readonly #databases = new Map<string, WatchedDatabase>();
@@ -62,6 +68,8 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.recent = new RecentVersions(node.clock, Math.min(changeHistoryBytes, maxOldVersionBytes / 4), changeHistoryMs);
     this.#slice = new TimeSlice(node.clock);
     this.comparisons = new Comparisons(this.#slice);
+    this.largeSteps = new LargeSteps(node.engine);
+    this.terms = new KnownTerms(node);
   }
 
   get isInstalling(): boolean {
@@ -80,6 +88,13 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   refusal(): SqliteError | undefined {
     const isFull = this.#subscriptions.size + this.#attended.size >= MAX_LISTENERS;
     return isFull ? elsewhere(`this node already has ${MAX_LISTENERS} listeners`) : this.unavailable();
+  }
+
+  /** Whether an entry that a client has awaited since `sinceMs` will not arrive, because a recovery has lost it. */
+  isOverdue(sinceMs: number): boolean {
+    const { node } = this;
+    const isLate = node.clock.monotonicMs() - sinceMs > FUTURE_TIMEOUTS * node.electionTimeoutMs;
+    return isLate && node.appliedIndex() >= (node.leaderCommit() ?? Infinity);
   }
 
   /** Throws SqliteError if the request is invalid or not permitted, or if this node cannot serve it now. */
@@ -138,6 +153,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
 
   #applied(): void {
     this.indexBeforeSnapshot = this.node.appliedIndex();
+    this.terms.applied(this.indexBeforeSnapshot);
     for (const subscription of this.#early) subscription.wake();
     this.#early.clear();
   }
@@ -196,6 +212,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.comparisons.clear();
     this.recent.expire();
     this.#limitHeld();
+    this.largeSteps.tick();
     this.#renew();
     if (this.#databases.size + this.#attended.size === 0) this.#rest();
     else this.#timer = this.node.clock.setTimer(TICK_MS, () => this.#tick());
@@ -209,7 +226,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.#progress = { applied, leaderCommit: leaderCommit ?? 0, stuckTicks: isStuck ? last.stuckTicks + 1 : 0 };
   }
 
-  /** Takes the oldest versions from listeners that keep too much memory in use. */
+  /** Takes the oldest versions from listeners that keep too much memory or disk space in use. */
   #limitHeld(): void {
     const { held, maxBytes } = this.recent;
     let heldBytes = 0;
@@ -218,11 +235,12 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     // That sum is an upper bound: pages that are new or in the page file cost no memory.
     let usedBytes = 0;
     for (const { history } of this.#databases.values()) usedBytes += history.database.store.retainedImages * PAGE_SIZE;
-    if (usedBytes <= maxBytes) return;
     const { clock, engine } = this.node;
     // Close to this limit, the engine would cancel other clients' reads, so listeners that do read are not spared.
     const isUrgent = usedBytes > 0.75 * engine.options.maxOldVersionBytes;
-    const stalledMs = isUrgent ? Infinity : clock.monotonicMs() - STALL_MS;
+    // Disk space is less scarce, but each old version can keep a whole copy of its database in the page file.
+    const patienceMs = usedBytes > maxBytes ? STALL_MS : Math.max(STALL_MS, engine.options.changeHistoryMs);
+    const stalledMs = isUrgent ? Infinity : clock.monotonicMs() - patienceMs;
     const candidates = [...this.#subscriptions].filter(({ stalledSinceMs }) => stalledSinceMs <= stalledMs);
     if (candidates.length === 0) return;
     for (const version of held) {

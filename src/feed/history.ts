@@ -9,6 +9,7 @@ import type { Clock } from '../host/types.ts';
 import { Queue } from '../lib/queue.ts';
 import { PAGE_SIZE, type Pin } from '../pages/index.ts';
 import type { Schema } from '../row-diff/index.ts';
+import { ChangedPages } from './changed-pages.ts';
 
 /** Shared by consecutive versions with the same schema, and filled at first use. */
 export interface SchemaSlot {
@@ -25,7 +26,7 @@ export class RetainedVersion {
   previous: RetainedVersion | undefined = undefined;
   next: RetainedVersion | undefined = undefined;
   /** The pages that may differ in `next`. */
-  readonly changed: Set<number> = new Set();
+  readonly changed: ChangedPages = new ChangedPages();
   /** The number of listeners that need this version. */
   users = 0;
   /** When a newer version was committed. */
@@ -134,8 +135,7 @@ export class History implements ChangeListener {
   }
 
   committed({ batch }: CommittedChange): void {
-    const changed = this.newest?.changed;
-    if (changed !== undefined) for (const page of batch.pages) changed.add(page);
+    this.newest?.changed.addAll(batch.pages);
     // A file that replaces the database may have the same schema cookie.
     if (batch.hasSpilled) this.#hasNewSchema = true;
     const index = this.database.changedIndex;
@@ -176,7 +176,7 @@ export class History implements ChangeListener {
     next!.previous = previous;
     if (previous !== undefined) {
       previous.next = next;
-      for (const page of version.changed) previous.changed.add(page);
+      previous.changed.addAll(version.changed);
     }
     // Stale references must not keep the rest of the chain in memory.
     version.previous = version.next = undefined;

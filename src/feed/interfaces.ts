@@ -14,6 +14,8 @@ export interface FeedNode {
   appliedIndex(): number;
   /** Returns undefined if the entry is not in this node's log. */
   termAt(index: number): number | undefined;
+  /** Returns the term of the oldest entry that `termAt` knows. */
+  oldestTerm(): number | undefined;
   /** Undefined without an archive. */
   readonly readArchive: ReadArchive | undefined;
   /** Calls `listener` whenever entries were applied, until the returned function is called. */

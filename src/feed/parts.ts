@@ -9,7 +9,7 @@ import type { TableChanges } from './events.ts';
 import type { TableFilter } from './table-filter.ts';
 
 /** A step up to this size is a single part. */
-const WHOLE_BYTES = 512 * 1024;
+export const WHOLE_BYTES: number = 512 * 1024;
 /** The size of each part of a larger step. */
 const PART_BYTES = 64 * 1024;
 /** Added to the size of each change, so that tiny rows do not make a part expensive. */

@@ -4,6 +4,7 @@ import type { Comparison, ComparisonKey, Comparisons, SharedPart } from './compa
 import type { FeedEvent } from './events.ts';
 import type { RetainedVersion } from './history.ts';
 import { positionAt, type FeedNode } from './interfaces.ts';
+import { WHOLE_BYTES } from './parts.ts';
 import type { WatchedDatabase } from './watched-database.ts';
 
 export class StepReader {
@@ -26,6 +27,11 @@ export class StepReader {
     // Most steps have one part, so a single comparison of everybody's tables serves all listeners.
     const isCommon = parts === 0 && key.from !== undefined;
     this.#comparison = comparisons.shared(isCommon ? { ...key, filter: database.union } : key, database.hints);
+  }
+
+  /** Whether the step has the initial rows, many pages or several parts. */
+  get isLarge(): boolean {
+    return this.#number > 0 || (this.#key.from?.bytes ?? Infinity) > WHOLE_BYTES;
   }
 
   /** Returns the next event, or undefined if the time slice ended first. Throws like `Comparison.part`. */

@@ -11,6 +11,8 @@ import type { Comparisons } from './comparison.ts';
 import { emptyEvent, type FeedEvent } from './events.ts';
 import type { RetainedVersion } from './history.ts';
 import { positionAt, type FeedNode, type FeedRequest, type FeedSink } from './interfaces.ts';
+import type { KnownTerms } from './known-terms.ts';
+import type { LargeSteps } from './large-steps.ts';
 import { Replay } from './replay.ts';
 import { StepReader } from './step-reader.ts';
 import type { TableFilter } from './table-filter.ts';
@@ -19,6 +21,9 @@ import type { Listener, WatchedDatabase } from './watched-database.ts';
 export interface SubscriptionOwner {
   readonly node: FeedNode;
   readonly comparisons: Comparisons;
+  readonly largeSteps: LargeSteps;
+  readonly terms: KnownTerms;
+  isOverdue(sinceMs: number): boolean;
   /** Calls `advance` in a later turn of the event loop. */
   schedule(subscription: Subscription): void;
   /** Calls `advance` when this node has applied more entries. */
@@ -29,8 +34,6 @@ export interface SubscriptionOwner {
   closed(subscription: Subscription): void;
 }
 
-/** A position that the leader has not committed after this many election timeouts is not from this cluster's log. */
-const FUTURE_TIMEOUTS = 3;
 /** A replay is given up, and begun again later, when its listener has not read for this long. */
 const REPLAY_STALL_MS = 10_000;
 
@@ -81,6 +84,7 @@ export class Subscription implements Listener {
   drained(): void {
     if (this.stalledSinceMs === Infinity) return;
     this.stalledSinceMs = Infinity;
+    this.#owner.largeSteps.retry();
     this.wake();
   }
 
@@ -90,7 +94,7 @@ export class Subscription implements Listener {
     if (this.#isClosed || !this.#isPermitted()) return;
     if (this.#sink.isFull) {
       this.stalledSinceMs = this.#owner.node.clock.monotonicMs();
-      return;
+      return this.#owner.largeSteps.leave(this);
     }
     try {
       if (this.#replay !== undefined) this.#continueReplay(this.#replay);
@@ -113,11 +117,12 @@ export class Subscription implements Listener {
     const { newest } = this.#database.history;
     const given = this.#position === undefined ? undefined : parsePosition(this.#position);
     if (newest === undefined || !this.#isCaughtUp(given)) return this.#owner.awaitEntries(this);
-    const after = given !== undefined && this.#isUsable(given) ? given : undefined;
-    if (after !== undefined && this.#resume(after)) {
+    const isUsable = given !== undefined && this.#isUsable(given);
+    const after = isUsable === false ? undefined : given;
+    if (after !== undefined && isUsable === true && this.#resume(after)) {
       if (after.inside === undefined) this.#send(emptyEvent(this.#position!, false));
     } else if (after !== undefined && this.#mayReplay(after)) {
-      if (!this.#beginReplay(after, newest.index)) return;
+      if (!this.#beginReplay(after, isUsable === true ? newest.index : node.appliedIndex())) return;
     } else if (this.#request.initial === true) {
       this.#step = this.#stepOf(undefined, newest);
     } else {
@@ -134,19 +139,17 @@ export class Subscription implements Listener {
     const applied = node.appliedIndex();
     if (node.engine.isInstalling || this.#database.notice !== 'done' || applied < this.#leaderCommit) return false;
     const seen = given === undefined || isForeign(given, node.clusterId()) ? 0 : lastIndexOf(given);
-    if (applied >= Math.max(seen, this.#request.notBefore ?? 0)) return true;
-    const isOverdue = node.clock.monotonicMs() - this.#sinceMs > FUTURE_TIMEOUTS * node.electionTimeoutMs;
-    return isOverdue && applied >= (node.leaderCommit() ?? Infinity);
+    return applied >= Math.max(seen, this.#request.notBefore ?? 0) || this.#owner.isOverdue(this.#sinceMs);
   }
 
-  /** Whether a position belongs to this cluster's log, and to the listener's tables. */
-  #isUsable(position: FeedPosition): boolean {
+  /** Whether a position belongs to this cluster's log, and to the listener's tables. Undefined if only the archive knows. */
+  #isUsable(position: FeedPosition): boolean | undefined {
     const { node } = this.#owner;
     const { inside, term } = position;
     const index = lastIndexOf(position);
     if (isForeign(position, node.clusterId()) || index > node.appliedIndex()) return false;
     if (inside !== undefined && inside.filter !== this.#filter.hash) return false;
-    return term === undefined || term === (node.termAt(index) ?? term);
+    return term === undefined || this.#owner.terms.matches(index, term);
   }
 
   #mayReplay({ inside }: FeedPosition): boolean {
@@ -220,8 +223,11 @@ export class Subscription implements Listener {
       }
     }
     const step = this.#step!;
-    const event = step.read(this.#owner.node);
+    const { largeSteps, node } = this.#owner;
+    if (step.isLarge && !largeSteps.enter(this)) return;
+    const event = step.read(node);
     if (event === undefined) return this.wake();
+    largeSteps.leave(this);
     if (!event.partial) {
       this.#version = step.to.use();
       this.#step = undefined;
@@ -252,6 +258,7 @@ export class Subscription implements Listener {
   release(): void {
     this.#version?.unuse();
     this.#step?.close();
+    this.#owner.largeSteps.leave(this);
     if (this.#replay !== undefined) this.#owner.endReplay();
     this.#version = this.#step = this.#replay = undefined;
     this.wake();

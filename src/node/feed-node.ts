@@ -23,6 +23,7 @@ export function feedNode(parts: Parts, replica: Replica): FeedNode {
     clusterId: () => replica.identity.id,
     appliedIndex: () => replica.appliedIndex,
     termAt: index => raft.log.termAt(index),
+    oldestTerm: () => raft.log.termAt(raft.log.firstIndex - 1) ?? raft.log.termAt(raft.log.firstIndex),
     readArchive:
       past &&
       (task =>

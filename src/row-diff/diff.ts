@@ -78,8 +78,15 @@ function* merge(old: Side, now: Side, affected: Affected): Changes {
 
 const orderOf = ({ withoutRowid, orders }: Table): string => JSON.stringify([withoutRowid, orders]);
 
-function hasSameOrder(old: Table, now: Table): boolean {
-  return (old === now || orderOf(old) === orderOf(now)) && now.orders.every(isKnownOrder);
+/** A rebuilt table can have the same records and another primary key. Renaming or dropping a column keeps the key. */
+function hasSameKey(old: Table, now: Table): boolean {
+  const keyOf = ({ key, columns }: Table, by: 'field' | 'name'): string => key.map(i => columns[i]![by]).join('\0');
+  return keyOf(old, 'field') === keyOf(now, 'field') || keyOf(old, 'name') === keyOf(now, 'name');
+}
+
+/** Whether the rows of both versions can be paired. */
+function isComparable(old: Table, now: Table): boolean {
+  return (old === now || (orderOf(old) === orderOf(now) && hasSameKey(old, now))) && now.orders.every(isKnownOrder);
 }
 
 /**
@@ -98,7 +105,7 @@ export function* diffRows(before: Version, after: Version, changed: PageNumbers,
   let affected: Affected | undefined;
   for (const now of tables) {
     const old = before.schema.tables.get(now.name);
-    if (old !== undefined && hasSameOrder(old, now)) {
+    if (old !== undefined && isComparable(old, now)) {
       affected ??= yield* findAffected([oldFile!, newFile!], changed, tables, hints);
       if (old.root !== now.root || affected.subtree(now.root))
         yield* merge(new Side(oldFile!, old), new Side(newFile!, now), affected);

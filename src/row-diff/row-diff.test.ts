@@ -141,3 +141,10 @@ test('rejects a tree that contains itself', () => {
     /^MalformedPageError: page \d+ .* larger than the database/,
   );
 });
+
+test('rejects a UTF-16 database instead of finding no tables in it', () => {
+  const { view } = subjectWith('CREATE TABLE t (a)').hold();
+  const header = Buffer.from(view.page(1)!);
+  header.writeUint32BE(2, 56);
+  assert.throws(() => versionOf({ size: view.size, page: page => (page === 1 ? header : view.page(page)) }), /UTF-16/);
+});

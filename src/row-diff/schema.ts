@@ -1,6 +1,7 @@
 /** Reads the tables of a database from its `sqlite_schema`. */
 
-import { readUint32 } from '../pages/index.ts';
+import { DqliteError } from '../lib/errors.ts';
+import { isUtf16, readUint32 } from '../pages/index.ts';
 import { TreeCursor } from './cursor.ts';
 import { DatabaseFile } from './file.ts';
 import { layoutOf, type Layout } from './layout.ts';
@@ -43,10 +44,13 @@ function shadowNames(name: string, sql: string): string[] {
   return suffixes.map(suffix => `${fold(name)}_${suffix}`);
 }
 
-/** Reuses the layouts of an `earlier` schema for the tables that have not changed. */
+/** Reuses the layouts of an `earlier` schema for the tables that have not changed. Throws DqliteError for UTF-16. */
 export function* readSchema(view: PageView, earlier?: Schema): Paused<Schema> {
   if (view.size === 0) return EMPTY.schema;
   const file = yield* DatabaseFile.open(view);
+  // Only C dqlite creates such databases.
+  if (isUtf16(file.header))
+    throw new DqliteError('UNSUPPORTED', 'the database is encoded in UTF-16, but only UTF-8 is supported');
   const rows: { name: string; root: number; sql: string }[] = [];
   for (const cursor = new TreeCursor(file, 1, true); cursor.item !== undefined;) {
     if (typeof cursor.item === 'number') {

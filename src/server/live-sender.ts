@@ -22,7 +22,8 @@ type LiveRequest = Extract<Request, { kind: 'live' }>;
 interface Query extends LiveSubscriber {
   digest: string;
   /** The log index that this node must apply before the first result. */
-  readonly after: number;
+  after: number;
+  readonly sinceMs: number;
   subscription: LiveSubscription | undefined;
 }
 
@@ -111,6 +112,7 @@ export class LiveSender implements Successor {
     const query: Query = {
       digest,
       after: token === undefined || isForeign(token, this.#node.clusterId()) ? 0 : token.index,
+      sinceMs: this.#node.engine.clock.monotonicMs(),
       subscription: undefined,
       changed: (rows, changed) => this.#changed(id, query, rows, changed),
       failed: error => this.#failed(id, error),
@@ -186,6 +188,8 @@ export class LiveSender implements Successor {
     const writer = new Writer(16);
     writeEmpty(writer);
     this.#connection.send(writer.written());
+    for (const query of this.#held) if (this.#node.feeds!.isOverdue(query.sinceMs)) query.after = 0;
+    this.#release();
   }
 
   drained(): void {

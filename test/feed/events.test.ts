@@ -245,3 +245,28 @@ test('resumes on a database that has become dormant', async t => {
   await woken.exec('UPDATE t SET x = 2');
   assert.deepEqual(brief(await next(feed)), ['update t 1']);
 });
+
+test('sends all rows again when a rebuilt table has the same records and another primary key', async t => {
+  const { db } = await start(t);
+  await db.exec("CREATE TABLE t (k TEXT, v); INSERT INTO t VALUES ('a', 1), ('b', 2)");
+  const feed = await started(db);
+  await db.exec(`BEGIN; CREATE TABLE copy (k TEXT PRIMARY KEY, v); INSERT INTO copy SELECT * FROM t;
+    DROP TABLE t; ALTER TABLE copy RENAME TO t; COMMIT`);
+  assert.deepEqual(brief(await next(feed)), ['delete t 1', 'delete t 2', 'insert t a', 'insert t b']);
+  await db.exec('ALTER TABLE t RENAME k TO name');
+  assert.deepEqual(brief(await next(feed)), []);
+});
+
+test('resets for a position from lost entries that the log has dropped, and resumes a valid one', async t => {
+  const { node, db } = await start(t, { snapshotThreshold: 4, snapshotTrailing: 4 });
+  await db.exec('CREATE TABLE t (x)');
+  const { position } = await next(db.changes());
+  await using other = await connect({ servers: [node.address], database: 'other' });
+  await other.exec('CREATE TABLE t (x)');
+  await until(async () => {
+    await other.exec('INSERT INTO t VALUES (1)');
+    return !(await next(db.changes({ initial: true }))).position.includes('_');
+  }, 'the log has dropped the entry');
+  assert.equal((await next(db.changes({ after: position }))).reset, false);
+  assert.equal((await next(db.changes({ after: position.replace(/_\d+$/, '_77') }))).reset, true);
+});

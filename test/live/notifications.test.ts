@@ -7,7 +7,7 @@ import { run } from '../support/child.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { MAIN } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { within } from '../support/wait.ts';
+import { until, within } from '../support/wait.ts';
 
 const GAP = Symbol('gap');
 
@@ -28,7 +28,7 @@ async function listening(db: Client, channel: string): Promise<Subscription> {
 
 const start = async (t: TestContext): Promise<Client> => (await TestCluster.start(t, 1)).client('app');
 
-const ageMessages = (db: Client): Promise<unknown> => db.exec('UPDATE dqlite_message SET at = at - 301');
+const ageMessages = (db: Client): Promise<unknown> => db.exec('UPDATE dqlite_message SET at = at - 301000');
 
 test('a message arrives if and only if its transaction commits', async t => {
   const db = await start(t);
@@ -82,7 +82,7 @@ test('replays from a position, and reports pruned messages as a gap', async t =>
   assert.deepEqual(await take(db.listen('news', { after: before }), 4), [1, 2, 3, 4]);
   assert.deepEqual(await take(db.listen('news', { after: first.position }), 3), [2, 3, 4]);
 
-  await db.exec('UPDATE dqlite_message SET at = at - 301 WHERE id < 4');
+  await db.exec('UPDATE dqlite_message SET at = at - 301000 WHERE id < 4');
   await db.notify('news', 5);
   assert.deepEqual(await take(db.listen('news', { after: first.position }), 4), [GAP, 3, 4, 5]);
   assert.deepEqual(await take(db.listen('quiet', { after: before }), 1), [GAP]);
@@ -125,6 +125,22 @@ test('reports a gap when the table is emptied or dropped, and continues', async 
   await db.notify('news', 'restored');
   assert.deepEqual(await take(news, 1), ['restored']);
   assert.deepEqual(await take(db.listen('news', { after: '1.1' }), 1), [GAP], 'the id 1 is another message now');
+});
+
+test('reports a gap when the table is emptied and its ids are used again within a second', async t => {
+  const db = await start(t);
+  const news = await listening(db, 'news');
+  await db.notify('news', 'old');
+  await take(news, 1);
+  for (let round = 1; round <= 5; round++) {
+    const sentMs = Date.now();
+    await until(() => Date.now() > sentMs + 1, 'the clock has advanced');
+    await db.transaction(async tx => {
+      await tx.exec('DELETE FROM dqlite_message');
+      for (let i = 0; i <= round; i++) await tx.notify('news', i);
+    });
+    assert.deepEqual(await take(news, 1), [GAP]);
+  }
 });
 
 test('an exported database keeps its messages, and replacing a database with an older copy is a gap', async t => {

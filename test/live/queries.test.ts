@@ -1,9 +1,14 @@
 /** `live()` through the client, on real nodes. */
 
 import assert from 'node:assert/strict';
+import { cpSync } from 'node:fs';
 import { test } from 'node:test';
+import { connect } from '../../src/client/index.ts';
 import { createSecret, ownClientFile, readSecret } from '../../src/host/index.ts';
+import { Node } from '../../src/node/index.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
+import { freePort } from '../support/ports.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
 import { within } from '../support/wait.ts';
 
 async function next<T>(results: AsyncIterator<T, void>): Promise<T> {
@@ -121,4 +126,27 @@ test('live queries and notifications need permissions, and end when those are re
   await owner.notify('news', 4);
   await within(Promise.all(ended), 'both loops end');
   await assert.rejects(reader.sql`SELECT a FROM t`.live().next(), { sqliteName: 'SQLITE_PERM' });
+});
+
+test('continues when the cluster has lost entries that the client has seen', async t => {
+  const [directory, copy] = [temporaryDirectory(t), temporaryDirectory(t)];
+  const address = `127.0.0.1:${await freePort()}`;
+  let node = await Node.start({ address, directory, thread: false });
+  t.after(() => node.close());
+  const restart = async (from: string): Promise<void> => {
+    await node.close();
+    if (from === directory) cpSync(directory, copy, { recursive: true });
+    node = await Node.start({ address, directory: from, thread: false });
+  };
+  await using db = await connect({ servers: [address], database: 'app', acquireTimeoutMs: 60_000 });
+  await db.exec('CREATE TABLE t (a)');
+  await restart(directory);
+  await db.sql`SELECT 1`;
+  for (let i = 0; i < 10; i++) await db.exec('INSERT INTO t VALUES (1)');
+  const running = db.sql`SELECT count(*) AS n FROM t`.live();
+  assert.deepEqual(await next(running), [{ n: 10 }]);
+  await restart(copy);
+  assert.deepEqual(await next(running), [{ n: 0 }]);
+  assert.deepEqual(await next(db.sql`SELECT a FROM t`.live()), []);
+  await node.close();
 });

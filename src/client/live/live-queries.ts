@@ -115,8 +115,12 @@ export class LiveQueries {
 
   /** Makes the first result include every write that was acknowledged before. */
   async #seeOwnWrites(ended: AbortSignal): Promise<void> {
+    const known = this.#position;
     try {
-      this.#advance(await this.#source.token(ended));
+      const token = await this.#source.token(ended);
+      // The leader's token is older than an earlier result only if a recovery has lost entries.
+      if (this.#position === known) this.#position = token;
+      else this.#advance(token);
     } catch (error) {
       // A C leader does not report its commit index.
       if (!ended.aborted && !(error instanceof DqliteError && error.code === 'UNSUPPORTED')) throw error;

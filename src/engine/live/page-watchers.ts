@@ -1,5 +1,7 @@
 /** Finds the queries that have read a changed page. */
 
+import { PageSet } from '../../pages/index.ts';
+
 /** A query with more pages is searched instead of indexed, because an index entry takes about 40 times the memory. */
 const MAX_INDEXED_PAGES = 64;
 const INDEX_ENTRY_BYTES = 160;
@@ -51,7 +53,14 @@ export class PageWatchers<Watcher> {
   of(changed: readonly number[]): Set<Watcher> {
     const found = new Set<Watcher>();
     for (const page of changed) for (const watcher of this.#byPage.get(page) ?? []) found.add(watcher);
-    for (const [watcher, pages] of this.#searched) if (changed.some(page => hasPage(pages, page))) found.add(watcher);
+    // After a large commit, each query looks up its own pages. Searching for all changed ones would block the node.
+    const set = new PageSet();
+    if (changed.length > MAX_INDEXED_PAGES && this.#searched.size > 0) for (const page of changed) set.add(page);
+    for (const [watcher, pages] of this.#searched) {
+      const isShorter = pages !== undefined && pages.length < set.size;
+      if (isShorter ? pages.some(page => set.has(page)) : changed.some(page => hasPage(pages, page)))
+        found.add(watcher);
+    }
     return found;
   }
 }

@@ -1,0 +1,12 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ChangedPages } from './changed-pages.ts';
+
+test('keeps its pages when it becomes a bitmap, and holds more than a Set can', () => {
+  const changed = new ChangedPages();
+  const some = Array.from({ length: 20_000 }, (_, i) => 3 * i + 1);
+  changed.addAll(some.toReversed());
+  assert.deepEqual([[...changed], changed.has(4), changed.has(5)], [some, true, false]);
+  changed.addAll(new Int32Array(2 ** 24 + 1).map((_, i) => i + 1));
+  assert.equal(changed.size, 2 ** 24 + 1);
+});

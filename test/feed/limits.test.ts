@@ -1,0 +1,102 @@
+/** The memory and the disk space that listeners can keep in use. */
+
+import assert from 'node:assert/strict';
+import { rm } from 'node:fs/promises';
+import { test, type TestContext } from 'node:test';
+import { connect, type Client } from '../../src/client/index.ts';
+import { UnreadAnswer } from '../../src/engine/index.ts';
+import { Comparison } from '../../src/feed/comparison.ts';
+import { Feeds, type FeedEvent, type FeedRequest } from '../../src/feed/index.ts';
+import { TestNode, type StartOptions } from '../support/cluster/node.ts';
+import { freePort } from '../support/ports.ts';
+import { until, within } from '../support/wait.ts';
+
+const MIB = 2 ** 20;
+
+async function start(t: TestContext, options: StartOptions): Promise<{ node: TestNode; db: Client; feeds: Feeds }> {
+  const address = `127.0.0.1:${await freePort()}`;
+  const node = await TestNode.start({ ...options, address, bind: address });
+  const db = await connect({ servers: [address], database: 'app' });
+  t.after(async () => {
+    await db.close();
+    await within(node.node.close(), 'the end of the node');
+    await rm(node.directory, { recursive: true });
+  });
+  const subscribe = t.mock.method(Feeds.prototype, 'subscribe');
+  const feed = db.changes();
+  await feed.next();
+  await feed.return();
+  const feeds = subscribe.mock.calls[0]!.this as Feeds;
+  subscribe.mock.restore();
+  return { node, db, feeds };
+}
+
+/** A listener whose connection is full after each event, until `read` is called. */
+function listener({ node, feeds }: { node: TestNode; feeds: Feeds }, options: Partial<FeedRequest>, eventBytes = 0) {
+  const events: FeedEvent[] = [];
+  const unread = new UnreadAnswer(node.engine.unread, () => subscription.close());
+  const sink = {
+    isFull: false,
+    send(event: FeedEvent): void {
+      events.push(event);
+      sink.isFull = true;
+      unread.set(eventBytes);
+    },
+    beat() {},
+    end() {},
+  };
+  const subscription = feeds.subscribe({ key: 'app', user: '', ...options }, sink);
+  const read = (): void => {
+    sink.isFull = false;
+    unread.set(0);
+    subscription.drained();
+  };
+  return { events, read };
+}
+
+test('keeps only a few parts that have large rows', async t => {
+  const { db } = await start(t, {});
+  await db.exec('CREATE TABLE t (body)');
+  for (let i = 0; i < 7; i++) await db.exec('INSERT INTO t VALUES (zeroblob(?))', [4 * MIB]);
+  const part = t.mock.method(Comparison.prototype, 'part');
+  for await (const { partial } of db.changes({ initial: true, after: `${'f'.repeat(32)}-1` })) if (!partial) break;
+  assert.ok((part.mock.calls.at(-1)!.this as Comparison).hasDropped(1));
+});
+
+test('large steps wait while unread responses are at their limit, and small ones do not', async t => {
+  const setup = await start(t, { engine: { maxUnreadBytes: 3 * MIB } });
+  const { db, node } = setup;
+  // On a slow machine, the node would disconnect the listeners that do not read.
+  t.mock.method(node.engine.unread, 'admit', () => {});
+  await db.exec('CREATE TABLE small (x); CREATE TABLE t (body); INSERT INTO t VALUES (zeroblob(1000000)), (0)');
+  const feed = db.changes({ tables: ['small'] });
+  await feed.next();
+  const listeners = Array.from({ length: 10 }, (_, i) =>
+    listener(setup, { initial: true, tables: ['t', `${i}`] }, MIB),
+  );
+  const served = (): typeof listeners => listeners.filter(({ events }) => events.length > 0);
+  await until(() => served().length >= 4, 'the limit is reached');
+  for (let i = 0; i < 20; i++) {
+    await db.exec('INSERT INTO small VALUES (1)');
+    await within(feed.next(), 'a small event');
+  }
+  assert.equal(served().length, 4);
+  await until(() => {
+    for (const { read } of listeners) read();
+    return listeners.every(({ events }) => events.length === 2);
+  }, 'all listeners have their rows');
+});
+
+test('a listener that does not read loses an old version that is in the page file', async t => {
+  const setup = await start(t, { engine: { changeHistoryBytes: MIB / 4, changeHistoryMs: 2000, flushBytes: 4096 } });
+  const { db, feeds, node } = setup;
+  await db.exec('CREATE TABLE t (body); INSERT INTO t VALUES (randomblob(1000000))');
+  const { store } = node.database('app');
+  await until(() => store.storedAt(store.committed) !== undefined, 'the pages are in the page file');
+  const { events, read } = listener(setup, {});
+  await until(() => events.length === 1, 'the feed has started');
+  await db.exec('UPDATE t SET body = randomblob(1000000)');
+  await until(() => feeds.recent.held.size === 0, 'the version is released');
+  read();
+  await until(() => events.at(-1)!.reset, 'the reset');
+});
