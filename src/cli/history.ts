@@ -69,11 +69,15 @@ export async function run(args: string[]): Promise<number> {
   const [since, until] = (['since', 'until'] as const).map(name => momentOption(values[name], Date.now(), name));
   const output = { limit: (count('limit', 0) ?? (isJson ? 0 : SHOWN)) || Infinity, isJson };
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');
-  const options = pastOptionsOf(values, until);
+  const options = { ...pastOptionsOf(values, until), onLag: warnOfLag };
   if (entry === undefined) await showCommits(options, database, { tables, minRows, since }, output);
   else if ((since ?? until ?? minRows) === undefined) await showRows(options, database, { entry, tables }, output);
   else throw new UsageError('--entry cannot be combined with --since, --until or --min-rows');
   return 0;
+}
+
+function warnOfLag(entry = 0): void {
+  console.error(`the archive is behind, so commits after entry ${entry} are missing: "dqlite-node status" shows why`);
 }
 
 async function showCommits(

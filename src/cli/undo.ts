@@ -38,8 +38,9 @@ requires an archive (serve --archive). See docs/operations/undo.md for runbooks.
                            @1798104600, or a log entry number
   --table NAME             table, view, index or trigger to restore; can be repeated
   --missing                restore only missing rows, and leave existing rows unchanged
-  --trust-keys             assume that a parent row with the same key is the same row, even if its values have changed
-  --force                  commit even if this breaks foreign keys, views or triggers of other tables
+  --trust-keys             assume that a row with the same key is the same row, even if its values have changed
+  --force                  commit even if this breaks foreign keys, views or triggers of other tables; with --entry:
+                           leave out the tables that cannot be reverted
   --find                   list the most recent changes to the database, or to --table, and change nothing
   --yes                    do not ask for confirmation
 ${CONNECTION_USAGE}

@@ -15,7 +15,12 @@ interface Status {
 }
 
 /** Returns the status once the restore point has been archived, or after a timeout. */
-export async function whenArchived<S extends Status>(clock: Clock, moment: Moment, poll: () => Promise<S>): Promise<S> {
+export async function whenArchived<S extends Status>(
+  clock: Clock,
+  moment: Moment,
+  poll: () => Promise<S>,
+  onTimeout?: (entry: number | undefined) => void,
+): Promise<S> {
   const isReached = (entry: number, lagMs: number): boolean =>
     moment === undefined || (typeof moment === 'number' ? entry >= moment : clock.wallMs() - lagMs >= moment.getTime());
   const startMs = clock.monotonicMs();
@@ -31,7 +36,10 @@ export async function whenArchived<S extends Status>(clock: Clock, moment: Momen
     previous = entry ?? previous;
     // An archive that keeps up also advances, but need not ever reach an entry that does not exist.
     const isCatchingUp = lagMs >= nowMs - startMs && nowMs - progressMs < ARCHIVED_MS;
-    if (nowMs - startMs >= (isCatchingUp ? CATCH_UP_MS : ARCHIVED_MS)) return status;
+    if (nowMs - startMs >= (isCatchingUp ? CATCH_UP_MS : ARCHIVED_MS)) {
+      onTimeout?.(entry);
+      return status;
+    }
     await sleep(clock, POLL_MS, true);
   }
 }

@@ -42,6 +42,8 @@ export interface PastOptions extends Protection {
   readonly cluster?: string | undefined;
   /** Called while the restore point is opened, with the last entry read, the target entry, and the fraction done (0 to 1). */
   readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
+  /** Called with the last archived entry if the archive has not reached the restore point in time. @internal */
+  readonly onLag?: ((entry: number | undefined) => void) | undefined;
   /** Where a node keeps temporary files, and how much memory may replace them. @internal */
   readonly scratch?: { readonly directory: string; readonly maxSpoolBytes: number } | undefined;
 }
@@ -56,7 +58,7 @@ export interface Access {
 export async function archiveOf(options: PastOptions): Promise<{ access: Access | undefined; archive: Archive }> {
   const { servers, archive, secret, secretFile, tls } = options;
   const access = servers && { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers };
-  const status = access && (await statusWith(momentOf(options), access));
+  const status = access && (await statusWith(momentOf(options), access, options.onLag));
   const given = typeof archive === 'string' ? { to: archive } : archive;
   const to = given?.to ?? status?.archive?.place;
   if (to === undefined) {
@@ -102,8 +104,8 @@ export async function checkArchived(options: PastOptions): Promise<void> {
   );
 }
 
-function statusWith(moment: Moment, { host, servers }: Access): Promise<ClusterStatus> {
-  return whenArchived(host.clock, moment, () => clusterStatus(host, servers));
+function statusWith(moment: Moment, { host, servers }: Access, onLag?: PastOptions['onLag']): Promise<ClusterStatus> {
+  return whenArchived(host.clock, moment, () => clusterStatus(host, servers), onLag);
 }
 
 /** Like `archiveOf`. Without a restore point, it waits until the latest change has been archived. */

@@ -65,8 +65,15 @@ test('a time that a lagging archive has not reached is not taken for its last en
   await until(isArchived, 'the table is archived', 60_000);
   s3.intercept = ({ method }) => (method === 'PUT' ? s3Error(403, 'AccessDenied') : undefined);
   await db.exec('INSERT INTO t VALUES (1)');
+  const history = new CommandLine(t).run(['history', '-s', cluster.servers[0]!, 'shop', '--s3-endpoint', s3.endpoint], {
+    env: { AWS_ACCESS_KEY_ID: 'id', AWS_SECRET_ACCESS_KEY: 'secret' },
+  });
   await assert.rejects(
     openPast({ servers: cluster.servers, archive, at: new Date(Date.now() + 1000) }),
     /is not in the archive yet/,
+  );
+  assert.match(
+    (await history).stderr,
+    new RegExp(`the archive is behind, so commits after entry ${entry} are missing`),
   );
 });

@@ -202,3 +202,84 @@ test('warns once if several tables have newer rows under reverted parents', asyn
     '1 row of invoice and 1 row of visit would refer to changed rows of customer, whose keys may have been reused: invoice (id 8), visit (customer 1)',
   ]);
 });
+
+test('does not mistake a row for another after VACUUM has renumbered a table without a key', async () => {
+  const setup = `CREATE TABLE t (name, status); INSERT INTO t VALUES ('x', 0), ('a', 1), ('b', 2), ('c', 3);
+    DELETE FROM t WHERE name = 'x'`;
+  const updated = await play(setup, 'UPDATE t SET status = 9', 'VACUUM');
+  assert.match((await updated.revert({ merge: true })).join(), /^t: .* VACUUM .*: name 'a', .*; name 'c', status 3$/);
+  assert.deepEqual(await updated.rows('SELECT * FROM t'), ['a|9', 'b|9', 'c|9']);
+
+  const inserted = await play(setup, "INSERT INTO t VALUES ('d', 4)", 'VACUUM');
+  assert.match((await inserted.revert()).join(), /VACUUM .*: name 'd', status 4$/);
+
+  const deleted = await play(setup, "DELETE FROM t WHERE name = 'a'", 'VACUUM');
+  assert.deepEqual(await deleted.revert(), []);
+  assert.deepEqual(await deleted.rows('SELECT * FROM t ORDER BY name'), ['a|1', 'b|2', 'c|3']);
+
+  const twin = await play(
+    'CREATE TABLE t (a); INSERT INTO t VALUES (1), (1)',
+    'DELETE FROM t WHERE rowid = 1',
+    'VACUUM',
+  );
+  assert.match((await twin.revert()).join(), /identical rows .*: a 1$/);
+
+  const edited = await play(
+    setup,
+    'UPDATE t SET status = 9',
+    'UPDATE t SET name = upper(name); CREATE TABLE other (a)',
+  );
+  assert.deepEqual(await edited.revert({ merge: true, trustKeys: true }), []);
+  assert.deepEqual(await edited.rows('SELECT * FROM t'), ['A|1', 'B|2', 'C|3']);
+});
+
+test('keeps a row under its new key if its old key is taken', async () => {
+  for (const suffix of ['', 'WITHOUT ROWID']) {
+    const scene = await play(
+      `CREATE TABLE t (login TEXT PRIMARY KEY, name) ${suffix}; INSERT INTO t VALUES ('a', 'Ada'), ('g', 'Grace')`,
+      "UPDATE t SET login = login || '2'",
+      "INSERT INTO t VALUES ('a', 'Alan')",
+    );
+    assert.match((await scene.revert()).join('\n'), /already in use: login 'a'\n.*earlier keys.*: login 'a2'$/);
+    assert.deepEqual(await scene.rows('SELECT * FROM t ORDER BY login'), ['a|Alan', 'a2|Ada', 'g|Grace']);
+  }
+});
+
+test('skips a row whose unique value a merged row keeps', async () => {
+  const scene = await play(
+    "CREATE TABLE t (id INTEGER PRIMARY KEY, code UNIQUE, status); INSERT INTO t VALUES (1, 'a', 0), (2, 'b', 0)",
+    'DELETE FROM t WHERE id = 1; UPDATE t SET status = 1',
+    "UPDATE t SET code = 'a'",
+  );
+  assert.match((await scene.revert({ merge: true })).join(), /already in use: id 1$/);
+  assert.deepEqual(await scene.rows('SELECT * FROM t'), ['2|a|0']);
+});
+
+test('reverts the rows of a table that the entry rebuilt with the same definition', async () => {
+  const scene = await play(
+    'CREATE TABLE t (id INTEGER PRIMARY KEY, a); INSERT INTO t VALUES (1, 1), (2, NULL)',
+    'CREATE TABLE new (id INTEGER PRIMARY KEY, a); INSERT INTO new SELECT * FROM t WHERE a; DROP TABLE t; ALTER TABLE new RENAME TO t',
+  );
+  assert.deepEqual(await scene.revert(), []);
+  assert.deepEqual(await scene.rows('SELECT * FROM t'), ['1|1', '2|null']);
+});
+
+test('keeps foreign keys intact when it is forced to leave out a table', async () => {
+  const entry = "CREATE TABLE new (a); INSERT INTO customer VALUES (3, 'Alan', 'Rome')";
+  const scene = await play(SHOP, entry, 'INSERT INTO invoice VALUES (8, 3)');
+  assert.match((await scene.revert({ force: true })).join(), /rows of invoice refer to them: id 3/);
+  await scene.assertSound();
+});
+
+test('does not release a lock that was acquired in the same entry', async () => {
+  const setup = 'CREATE TABLE t (a); CREATE TABLE dqlite_lock (name TEXT PRIMARY KEY, owner, renewals) WITHOUT ROWID';
+  const scene = await play(setup, "INSERT INTO t VALUES (1); INSERT INTO dqlite_lock VALUES ('job', 'x', 0)");
+  assert.deepEqual(await scene.revert(), []);
+  assert.deepEqual(await scene.rows('SELECT a FROM t UNION ALL SELECT name FROM dqlite_lock'), ['job']);
+});
+
+test('fails with advice that fits if a partial index rejects a row', async () => {
+  const setup = 'CREATE TABLE t (id INTEGER PRIMARY KEY, a); CREATE UNIQUE INDEX one ON t (a) WHERE a > 0';
+  const scene = await play(`${setup}; INSERT INTO t VALUES (1, 1)`, 'DELETE FROM t', 'INSERT INTO t VALUES (2, 1)');
+  await assert.rejects(scene.revert(), { committed: false, hint: /^change or delete the newer rows/ });
+});

@@ -39,4 +39,11 @@ test('undo works while a C node leads', async t => {
     await scene.assertSound();
     await scene.close();
   }
+
+  // Only C dqlite has FTS4. Its shadow tables are restored like ordinary tables.
+  const setup = "CREATE VIRTUAL TABLE old USING fts4(body); INSERT INTO old VALUES ('tea')";
+  const scene = await UndoScene.play(cluster, setup, 'DELETE FROM old');
+  await scene.undo();
+  assert.deepEqual(await scene.rows("SELECT body FROM old WHERE old MATCH 'tea'"), ['tea']);
+  await scene.close();
 });

@@ -30,8 +30,8 @@ const [NODE_COUNT_OFFSET, NODE_HEADER_BYTES, ID_BYTES, COORDINATE_BYTES] = [2, 4
 export function* affectedIds({ before, after }: RowChange, table: Table): Generator<RowId> {
   for (const row of [before, after]) {
     if (row === undefined) continue;
-    const { kind, name } = row.table;
-    if (kind !== 'shadow' || /_(?:content|rowid)$/i.test(name)) yield rowIdOf(row, table);
+    const { name } = row.table;
+    if (table.kind === 'ordinary' || /_(?:content|rowid)$/i.test(name)) yield rowIdOf(row, table);
     else if (/_node$/i.test(name)) yield* cellIds(valuesOf(row)[1] as Uint8Array, table);
   }
 }

@@ -1,7 +1,7 @@
 /** The two states that undo compares: the restore point and the live database. */
 
 import type { VersionPair } from '../../archive/index.ts';
-import { hasSameValues, valuesOf } from '../../row-diff/index.ts';
+import { hasSameValues, valuesOf, type Table as StoredTable } from '../../row-diff/index.ts';
 import { StepDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
 import { affectedIds, ownerOf, rowIdOf } from './changed-rows.ts';
 import type { LivePages } from './live-pages.ts';
@@ -97,11 +97,11 @@ export class Comparison {
     if (diff.before.schema !== diff.after.schema) return undefined;
     const isWatched = (name: string): boolean => tables?.has(name) ?? true;
     const names = new Set<string>();
-    for await (const batch of diff.rows(table => table.name === 'sqlite_sequence' || isWatched(ownerOf(table)))) {
+    for await (const batch of diff.rows(table => table.name === 'sqlite_sequence' || isWatched(this.#ownerOf(table)))) {
       const stored = tableOf(batch[0]!);
       // The settings of an FTS5 table are part of its definition.
       if (stored.kind === 'shadow' && /_config$/i.test(stored.name)) return undefined;
-      const owner = ownerOf(stored);
+      const owner = this.#ownerOf(stored);
       const table = this.#changes.has(owner) ? keyedTable(this.present.schema, owner) : undefined;
       for (const change of batch) {
         const name = owner === 'sqlite_sequence' ? fold(String(valuesOf((change.after ?? change.before)!)[0])) : owner;
@@ -110,6 +110,12 @@ export class Comparison {
       }
     }
     return names;
+  }
+
+  /** Undo treats the shadow tables of a module that it does not know, such as FTS4, as ordinary tables. */
+  #ownerOf(stored: StoredTable): string {
+    const isOrdinary = [this.past, this.present].some(({ schema }) => schema.table(stored.name) !== undefined);
+    return isOrdinary ? fold(stored.name) : ownerOf(stored);
   }
 
   async #compare(name: string): Promise<RowChanges> {
@@ -127,7 +133,7 @@ export class Comparison {
     const isDirect = table.kind === 'ordinary' && (!isInBoth || past!.sql === present!.sql);
     const unclear = new RowIds();
     this.#diff ??= await new StepDiffer().of(this.#live.versions);
-    for await (const batch of this.#diff.rows(stored => ownerOf(stored) === name)) {
+    for await (const batch of this.#diff.rows(stored => this.#ownerOf(stored) === name)) {
       for (const change of batch) {
         const { before, after } = change;
         if (!isDirect) for (const id of affectedIds(change, table)) unclear.add(id);

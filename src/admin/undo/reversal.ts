@@ -19,7 +19,18 @@ export interface Move {
 const CHANGED = 'later writes changed them';
 const CHANGED_ELSEWHERE = 'later writes changed other columns of them (to revert them too, use the "merge" option)';
 const DELETED = 'later writes deleted them';
-const DUPLICATE = 'identical rows were added later';
+const DUPLICATE = 'identical rows may have been added later';
+const RENUMBERED =
+  'the table has no primary key, and later writes or a VACUUM changed them or their rowids (if no VACUUM has run, use the "trustKeys" option)';
+
+interface ReversalOptions {
+  readonly comparison: Comparison;
+  /** The state after the entry. */
+  readonly after: Reader;
+  readonly merge: boolean;
+  /** Whether a VACUUM may have run since the entry. */
+  readonly mayBeVacuumed: boolean;
+}
 
 export class Reversal {
   /** Its `key` is the declared primary key if there is one, because REPLACE and VACUUM change hidden rowids. */
@@ -41,6 +52,8 @@ export class Reversal {
   /** The rows that differ from their state before the entry: they keep later values, or need another hidden rowid. */
   readonly #overrides = new Map<RowId, Row>();
   readonly #updatedColumns = new Set<string>();
+  /** The deleted rows that are conflicts, and that `takeRekeyed` has not examined yet. */
+  #unrestored = new RowIds();
 
   private constructor(table: Table, isKeyed: boolean, comparison: Comparison, after: Reader) {
     this.table = isKeyed ? { ...table, key: table.primaryKey } : table;
@@ -53,14 +66,15 @@ export class Reversal {
   /** `ids` must include the rows that the entry changed. They are primary keys if `isKeyed`. */
   static async of(
     { table, ids, isKeyed }: { readonly table: Table; readonly ids: RowIds; readonly isKeyed: boolean },
-    { comparison, after, merge }: { readonly comparison: Comparison; readonly after: Reader; readonly merge: boolean },
+    options: ReversalOptions,
   ): Promise<Reversal> {
+    const { comparison, after } = options;
     const reversal = new Reversal(table, isKeyed, comparison, after);
     for (const batch of batches(ids)) {
       const read = (reader: Reader): Promise<Map<RowId, Row>> =>
         rowsById(reader, reversal.table, reversal.columns, batch);
       const states = [await read(comparison.past.reader), await read(after), await read(comparison.present.reader)];
-      for (const id of batch) reversal.#classify(id, merge, ...states.map(rows => rows.get(id)));
+      for (const id of batch) reversal.#classify(id, options, ...states.map(rows => rows.get(id)));
     }
     if (table.hasHiddenKey && !isKeyed) await reversal.#skipDuplicates();
     if (table.hasHiddenKey) await reversal.#assignRowids();
@@ -116,9 +130,33 @@ export class Reversal {
 
   /** Leaves a row as it is. Returns false if it was not going to be reverted. */
   skip(id: RowId, reason: string): boolean {
+    if (this.deleted.has(id)) this.#unrestored.add(id);
     const isReverted = [this.inserted, this.deleted, this.updated].some(ids => ids.delete(id));
     if (isReverted) addTo(this.conflicts, reason, id);
     return isReverted;
+  }
+
+  /**
+   * An UPDATE of a primary key looks like a delete and an insert. If the old key cannot return, reverting the insert would
+   * lose the row. Returns the inserted rows that differ only in their keys from a row skipped since the last call.
+   */
+  async takeRekeyed(): Promise<RowId[]> {
+    const { table } = this;
+    const { past, present } = this.#comparison;
+    const columns = table.columns.filter(column => !table.primaryKey.some(({ name }) => name === column));
+    const ids = this.#unrestored;
+    this.#unrestored = new RowIds();
+    if (ids.length === 0 || this.inserted.length === 0 || table.primaryKey.length === 0 || columns.length === 0)
+      return [];
+    const contents = new Set<string>();
+    for await (const rows of readRows(past.reader, table, columns, ids)) {
+      for (const { values } of rows) contents.add(idOf(values));
+    }
+    const found: RowId[] = [];
+    for await (const rows of readRows(present.reader, table, columns, this.inserted)) {
+      for (const { id, values } of rows) if (contents.has(idOf(values))) found.push(id);
+    }
+    return found;
   }
 
   async notes(): Promise<string[]> {
@@ -131,15 +169,21 @@ export class Reversal {
     return notes;
   }
 
-  #classify(id: RowId, merge: boolean, ...rows: (Row | undefined)[]): void {
+  #classify(id: RowId, { merge, mayBeVacuumed }: ReversalOptions, ...rows: (Row | undefined)[]): void {
     // A hidden rowid is not a value of the row.
     const hidden = Number(this.table.hasHiddenKey);
     const [before, after, live] = rows.map(row => row?.slice(hidden));
     const isKeyless = hidden === 1 && this.table === this.#stored;
-    if (isSame(before, after) || isSame(before, live)) return;
+    if (isSame(before, after)) return;
+    // After a VACUUM, the rowid may belong to another row, so only equal values identify a row.
+    if (mayBeVacuumed && this.table.primaryKey.length === 0 && !isSame(after, live)) {
+      if (after !== undefined) return addTo(this.conflicts, RENUMBERED, id);
+      if (isSame(before, live)) return addTo(this.conflicts, DUPLICATE, id);
+    }
+    if (isSame(before, live)) return;
     if (after === undefined) {
-      if (live === undefined || isKeyless) this.deleted.add(id);
-      else addTo(this.conflicts, TAKEN, id);
+      this.deleted.add(id);
+      if (live !== undefined && !isKeyless) this.skip(id, TAKEN);
     } else if (live === undefined) addTo(this.conflicts, DELETED, id);
     else if (before === undefined) {
       if (isSameRow(after, live)) this.inserted.add(id);

@@ -17,6 +17,8 @@ import type { UndoOptions } from './scope.ts';
 
 type Skip = readonly [reversal: Reversal, id: RowId, reason: string];
 
+const REKEYED = 'they may be rows whose earlier keys cannot be restored';
+
 export class RevertConstraints {
   readonly #notes: string[] = [];
   readonly #comparison: Comparison;
@@ -34,24 +36,34 @@ export class RevertConstraints {
   static async enforce(
     comparison: Comparison,
     reversals: readonly Reversal[],
-    { force = false, trustKeys = false }: UndoOptions,
+    { trustKeys = false }: UndoOptions,
   ): Promise<string[]> {
     const constraints = new RevertConstraints(comparison, reversals);
     for (const reversal of reversals) {
       for (const key of reversal.table.uniqueKeys) await constraints.#checkUnique(reversal, key);
     }
-    for (const child of force ? [] : comparison.present.schema.tables) {
+    for (const child of comparison.present.schema.tables) {
       for (const foreignKey of child.foreignKeys) {
         await constraints.#checkParents(child, foreignKey, trustKeys);
         await constraints.#checkChildren(child, foreignKey);
         if (!trustKeys) await constraints.#checkRewritten(child, foreignKey);
       }
     }
-    for (const [reversal, id, reason] of constraints.#skips) {
-      if (!reversal.skip(id, reason)) continue;
-      for (const skip of constraints.#dependents.get(reversal)?.get(id) ?? []) constraints.#skips.push(skip);
-    }
+    await constraints.#applySkips();
     return constraints.#notes;
+  }
+
+  async #applySkips(): Promise<void> {
+    do {
+      for (const [reversal, id, reason] of this.#skips) {
+        if (!reversal.skip(id, reason)) continue;
+        for (const skip of this.#dependents.get(reversal)?.get(id) ?? []) this.#skips.push(skip);
+      }
+      this.#skips.length = 0;
+      for (const reversal of this.#reversals.values()) {
+        for (const id of await reversal.takeRekeyed()) this.#skips.push([reversal, id, REKEYED]);
+      }
+    } while (this.#skips.length > 0);
   }
 
   #require(skip: Skip, reversal: Reversal, id: RowId): void {
@@ -62,15 +74,20 @@ export class RevertConstraints {
 
   async #checkUnique(reversal: Reversal, key: readonly KeyColumn[]): Promise<void> {
     const { reader } = this.#comparison.present;
+    // A merged row can keep a value that it got after the entry.
+    const moving = new RowIds();
+    const claims: [Skip, RowId][] = [];
     for await (const batch of reversal.moves(namesOf(key))) {
+      for (const { id, from } of batch) if (from !== undefined) moving.add(id);
       const moves = batch.filter(({ to }) => to !== undefined);
       for (const [position, holders] of (await lookUp(reader, reversal.table, key, targetsOf(moves), [])).entries()) {
         const skip: Skip = [reversal, moves[position]!.id, TAKEN];
-        for (const { id } of holders) {
-          if (reversal.inserted.has(id) || reversal.updated.has(id)) this.#require(skip, reversal, id);
-          else this.#skips.push(skip);
-        }
+        for (const { id } of holders) claims.push([skip, id]);
       }
+    }
+    for (const [skip, holder] of claims) {
+      if (moving.has(holder)) this.#require(skip, reversal, holder);
+      else this.#skips.push(skip);
     }
   }
 

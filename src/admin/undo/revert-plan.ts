@@ -10,22 +10,23 @@ import type { Comparison, Side } from './comparison.ts';
 import type { Findings } from './foreign-keys.ts';
 import { MissingRows } from './missing-rows.ts';
 import { triggerNotes, type Plan } from './plan.ts';
+import { selectTexts } from './reader.ts';
 import { Reversal } from './reversal.ts';
 import { RevertConstraints } from './revert-constraints.ts';
 import { RowIds } from './row-ids.ts';
 import { idOf } from './rows.ts';
 import { hasRows, isSameDefinition, type Schema, type SchemaObject } from './schema.ts';
-import { fold } from './sql-text.ts';
+import { fold, isSameSql } from './sql-text.ts';
 import { planIndexes } from './virtual-tables.ts';
 
 export interface RevertOptions {
-  /** Revert only the rows of these tables. Default: all tables that the entry changed, except `dqlite_message`. */
+  /** Revert only the rows of these tables. Default: all tables that the entry changed, except `dqlite_message` and `dqlite_lock`. */
   readonly tables?: readonly string[] | undefined;
   /** Also revert an updated row if later writes changed only other columns of it. Those columns keep their values. */
   readonly merge?: boolean | undefined;
-  /** Assume that a parent row with the same key is the same row, even if its other values have changed. */
+  /** Assume that a row with the same key or rowid is the same row, even if its other values have changed. */
   readonly trustKeys?: boolean | undefined;
-  /** Do not check foreign keys, and leave out the tables and search indexes that cannot be reverted. */
+  /** Leave out the tables and search indexes that cannot be reverted. */
   readonly force?: boolean | undefined;
 }
 
@@ -45,14 +46,19 @@ export interface Entry {
   readonly tables: ReadonlyMap<string, EntryKeys>;
 }
 
-/** A message that was delivered cannot be taken back. */
-const MESSAGE_TABLE = 'dqlite_message';
+/** A message that was delivered cannot be taken back, and the holder of a lock would not know that it has lost it. */
+const KEPT_TABLES = new Set(['dqlite_message', 'dqlite_lock']);
 
 export async function readEntry(index: number, versions: VersionPair, after: Side): Promise<Entry> {
   const diff = await new StepDiffer().of(versions);
   const mayBeVacuum = diff.before.schema.cookie !== diff.after.schema.cookie;
   const tables = new Map<string, EntryKeys>();
-  for await (const batch of diff.rows(stored => stored.kind !== 'internal' && !diff.schema.includes(stored.name))) {
+  // Rebuilding a table can change its SQL in ways that are no new definition, such as the quotes around its name.
+  const hasOneDefinition = (name: string): boolean => {
+    const [a, b] = [diff.before, diff.after].map(({ schema }) => schema.tables.get(name)?.sql);
+    return a !== undefined && b !== undefined && isSameSql(a, b);
+  };
+  for await (const batch of diff.rows(({ kind, name }) => kind !== 'internal' && hasOneDefinition(name))) {
     const table = after.schema.table(ownerOf(tableOf(batch[0]!)));
     if (table === undefined) continue;
     const primary = table.hasHiddenKey && table.primaryKey.length > 0 ? new RowIds() : undefined;
@@ -86,10 +92,14 @@ export async function planRevert(comparison: Comparison, entry: Entry, options: 
   const findings: Findings = { notes: [], objections: [] };
   const subjects = selectTables(comparison, entry, options, findings);
   const all: Reversal[] = [];
+  // VACUUM changes the schema version.
+  const mayBeVacuumed =
+    options.trustKeys !== true && (await schemaVersion(entry.after)) !== (await schemaVersion(present));
+  const shared = { comparison, after: entry.after.reader, merge: options.merge === true, mayBeVacuumed };
   for (const name of subjects) {
     const { rowids, primary } = entry.tables.get(name)!;
     const rows = { table: present.schema.table(name)!, ids: primary ?? rowids, isKeyed: primary !== undefined };
-    all.push(await Reversal.of(rows, { comparison, after: entry.after.reader, merge: options.merge === true }));
+    all.push(await Reversal.of(rows, shared));
   }
   findings.notes.push(...(await RevertConstraints.enforce(comparison, all, options)));
   for (const reversal of all.toReversed()) findings.notes.unshift(...(await reversal.notes()));
@@ -117,6 +127,10 @@ export async function planRevert(comparison: Comparison, entry: Entry, options: 
   };
 }
 
+async function schemaVersion({ reader }: Side): Promise<string> {
+  return (await selectTexts(reader, ['schema_version'], 'FROM pragma_schema_version'))[0]![0]!;
+}
+
 /** Returns the tables whose rows are reverted, and reports what else the entry changed. */
 function selectTables(
   { past, present }: Comparison,
@@ -125,7 +139,7 @@ function selectTables(
   findings: Findings,
 ): string[] {
   const { schema: after } = entry.after;
-  const isWanted = tables === undefined ? (name: string): boolean => name !== MESSAGE_TABLE : tableFilter(tables);
+  const isWanted = tables === undefined ? (name: string): boolean => !KEPT_TABLES.has(name) : tableFilter(tables);
   const redefined = redefinedObjects(past.schema, after);
   const unknown = tables?.find(
     name => !entry.tables.has(fold(name)) && !redefined.some(({ owner }) => owner === fold(name)),
@@ -151,7 +165,7 @@ function selectTables(
     const isDerived = table.kind !== 'ordinary' && after.sources(table).some(source => entry.tables.has(source));
     if (isDerived || redefined.some(other => other.type === 'table' && other.owner === name)) continue;
     if (!isWanted(name)) {
-      if (name !== MESSAGE_TABLE) findings.notes.push(`the entry also changed ${table.name}, which is not reverted`);
+      if (!KEPT_TABLES.has(name)) findings.notes.push(`the entry also changed ${table.name}, which is not reverted`);
     } else if (!hasRows(table) || table.key.length === 0)
       object(`the rows of ${table.name} cannot be read by key`, restoreWay);
     else if (now === undefined || !isSameDefinition(table, now)) {

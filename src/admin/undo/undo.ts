@@ -186,8 +186,9 @@ async function transaction(
 }
 
 /** The restored rows satisfied the unique indexes at the restore point, so a newer index is the likely cause. */
-function constraintHint(error: unknown, { scope, comparison }: Plan): string | undefined {
+function constraintHint(error: unknown, { scope, comparison, reverted }: Plan): string | undefined {
   if (!(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE') return undefined;
+  if (reverted.length > 0) return 'change or delete the newer rows that have the same values, and run the undo again';
   const { schema: past } = comparison.past;
   const newer = scope.result.objects.filter(
     object => object.type === 'index' && scope.named.has(past.named(object.owner)!) && !past.counterpart(object),
