@@ -30,6 +30,13 @@ interface Backend {
   close(): Promise<void>;
 }
 
+/** The first connection waits for the thread to start, which is slow on a busy machine. A failed start rejects it. */
+class UntimedNet extends ChannelNet {
+  override connect(address: string): ReturnType<ChannelNet['connect']> {
+    return super.connect(address, FOREVER_MS);
+  }
+}
+
 export class PastServer {
   /** Clients connect to this server by using `host` and `servers`. */
   readonly host: Host;
@@ -45,7 +52,7 @@ export class PastServer {
     this.#setup = { ...point, keys: pages.keys };
     this.#directory = directory;
     this.#cache = new PageCache(pages);
-    this.host = withNet(host, new ChannelNet(() => this.#dial(), host.clock));
+    this.host = withNet(host, new UntimedNet(() => this.#dial(), host.clock));
   }
 
   async close(): Promise<void> {

@@ -188,3 +188,13 @@ test('a restore point is opened without reading large chunks, unless their index
   for (const { path, size } of indexes) writeFileSync(`${to}/${path}`, new Uint8Array(size));
   await check();
 });
+
+test('a historical query waits for its thread to start, even beyond the connect timeout', async t => {
+  const cluster = await TestCluster.start(t, 1, { archive: temporaryDirectory(t) });
+  const db = await cluster.client('app');
+  await db.exec('CREATE TABLE t (a)');
+  const past = await openPast({ servers: cluster.servers, at: await lastEntry(db) });
+  t.after(() => past.close());
+  const { host, servers } = past.access('app');
+  await assert.doesNotReject(host.net.connect(servers[0]!, 1));
+});
