@@ -46,6 +46,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   engine: {
     may: [
       'lib',
+      'lib/sql',
       'lease',
       'host:types',
       'protocol/client:types',
@@ -124,7 +125,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     ],
   },
   'engine/upkeep': { may: ['host:types', 'pages:types', 'sqlite', 'engine:types'] },
-  feed: { may: ['lib', 'host:types', 'pages', 'row-diff', 'engine'] },
+  feed: { may: ['lib', 'lib/sql', 'host:types', 'pages', 'row-diff', 'engine'] },
   server: {
     may: ['lib', 'lease', 'host:types', 'protocol/client', 'protocol/disk', 'pages', 'engine', 'feed', 'raft:types'],
   },

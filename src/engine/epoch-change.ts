@@ -2,12 +2,13 @@
 
 import type { Assignment } from '../lease/index.ts';
 import { assert } from '../lib/assert.ts';
+import { quoteText } from '../lib/sql/quote.ts';
 import type { SqliteError } from '../sqlite/index.ts';
 import type { Engine } from './engine.ts';
 import { notLeader } from './failure.ts';
 import type { Callback } from './interfaces.ts';
 import { EPOCHS_DATABASE } from './system-database.ts';
-import { quoted, writeAsNode } from './system-write.ts';
+import { writeAsNode } from './system-write.ts';
 
 const TABLE = `CREATE TABLE IF NOT EXISTS applications (
   name TEXT PRIMARY KEY, epoch INTEGER NOT NULL, address TEXT NOT NULL, supervisor TEXT NOT NULL
@@ -25,7 +26,7 @@ export function advanceEpoch(engine: Engine, application: string, next: Assignme
     const isOutdated = epochs.of(application)?.epoch !== next.epoch - 1;
     const refusal = engine.writeRefusal() ?? (isOutdated ? notLeader() : undefined);
     if (refusal !== undefined) return done(refusal);
-    const values = [quoted(application), next.epoch, quoted(next.address), quoted(next.supervisor)].join(', ');
+    const values = [quoteText(application), next.epoch, quoteText(next.address), quoteText(next.supervisor)].join(', ');
     writeAsNode(engine, EPOCHS_DATABASE, `${TABLE}; REPLACE INTO applications VALUES (${values})`, done);
   };
   epochs.advancing.add(application);

@@ -1,9 +1,10 @@
 /** Changes the grants, in one transaction of their database (`rights.ts`). */
 
+import { quoteText } from '../lib/sql/quote.ts';
 import type { Engine } from './engine.ts';
 import type { Callback } from './interfaces.ts';
 import { RIGHTS_DATABASE, type Grant } from './rights.ts';
-import { quoted, writeAsNode } from './system-write.ts';
+import { writeAsNode } from './system-write.ts';
 
 export type RightsChange =
   | ({ readonly kind: 'grant' } & Grant)
@@ -26,12 +27,12 @@ function statementOf(change: RightsChange): string {
   switch (change.kind) {
     case 'grant': {
       const { client, database, right, name } = change;
-      return `REPLACE INTO grants VALUES (${[client, database, right, name].map(quoted).join(', ')})`;
+      return `REPLACE INTO grants VALUES (${[client, database, right, name].map(quoteText).join(', ')})`;
     }
     case 'revoke': {
       const { client, database } = change;
-      const only = database === undefined ? '' : ` AND database = ${quoted(database)}`;
-      return `DELETE FROM grants WHERE client = ${quoted(client)}${only}`;
+      const only = database === undefined ? '' : ` AND database = ${quoteText(database)}`;
+      return `DELETE FROM grants WHERE client = ${quoteText(client)}${only}`;
     }
     case 'enforce':
       return change.isOn ? 'REPLACE INTO enforced VALUES (1)' : 'DELETE FROM enforced';

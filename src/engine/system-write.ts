@@ -22,5 +22,3 @@ export function writeAsNode(engine: Engine, key: string, sql: string, finished: 
     failed: done,
   });
 }
-
-export const quoted = (text: string): string => `'${text.replaceAll("'", "''")}'`;

@@ -1,9 +1,7 @@
 /** The tables that a listener receives. */
 
+import { fold } from '../lib/sql/quote.ts';
 import type { Table } from '../row-diff/index.ts';
-
-/** SQLite ignores the case of ASCII letters only. */
-const folded = (name: string): string => name.replaceAll(/[A-Z]/g, letter => letter.toLowerCase());
 
 export class TableFilter {
   /** Equal for equal filters. */
@@ -16,7 +14,7 @@ export class TableFilter {
 
   /** Without `names`, selects all ordinary tables except those that this package creates for itself. */
   static of(names: readonly string[] | undefined): TableFilter {
-    return new TableFilter(names === undefined, (names ?? []).map(folded));
+    return new TableFilter(names === undefined, (names ?? []).map(fold));
   }
 
   static union(filters: readonly TableFilter[]): TableFilter {
@@ -37,5 +35,5 @@ export class TableFilter {
 
   readonly has = ({ name, kind }: Table): boolean =>
     (this.#isWide && kind === 'ordinary' && !name.startsWith('dqlite_')) ||
-    (this.#names.size > 0 && this.#names.has(folded(name)));
+    (this.#names.size > 0 && this.#names.has(fold(name)));
 }

@@ -1,8 +1,9 @@
 /** Derives from a CREATE TABLE statement how SQLite stores the table's rows. */
 
+import { fold } from '../lib/sql/quote.ts';
 import { affinityOf, defaultOf, type Affinity } from './defaults.ts';
 import type { Field, KeyOrder } from './record.ts';
-import { fold, isKeyword, nameOf, splitAtCommas, termsOf, type Term } from './terms.ts';
+import { isKeyword, nameOf, splitAtCommas, termsOf, type Term } from './terms.ts';
 
 export interface Column {
   readonly name: string;

@@ -1,12 +1,13 @@
 /** Reads the tables of a database from its `sqlite_schema`. */
 
 import { DqliteError } from '../lib/errors.ts';
+import { fold } from '../lib/sql/quote.ts';
 import { isUtf16, readUint32 } from '../pages/index.ts';
 import { TreeCursor } from './cursor.ts';
 import { DatabaseFile } from './file.ts';
 import { layoutOf, type Layout } from './layout.ts';
 import { decodeRecord, valueOf } from './record.ts';
-import { fold, isKeyword, nameOf, termsOf } from './terms.ts';
+import { isKeyword, nameOf, termsOf } from './terms.ts';
 import type { PageView, Paused } from './view.ts';
 
 export interface Table extends Layout {

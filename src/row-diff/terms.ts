@@ -1,6 +1,6 @@
 /** The tokens of a CREATE statement, nested by parentheses. */
 
-import { unquoted } from '../lib/sql/quote.ts';
+import { fold, unquoted } from '../lib/sql/quote.ts';
 import { tokensOf, type TokenKind } from '../lib/sql/tokens.ts';
 
 export type Term = { readonly kind: TokenKind; readonly text: string } | Term[];
@@ -18,9 +18,6 @@ export function termsOf(sql: string): Term[] {
   }
   return open[0]!;
 }
-
-/** SQLite ignores the case of ASCII letters only. */
-export const fold = (name: string): string => name.replaceAll(/[A-Z]/g, letter => letter.toLowerCase());
 
 export const nameOf = (term: Term | undefined): string =>
   Array.isArray(term) ? nameOf(term[0]) : unquoted(term?.text ?? '');

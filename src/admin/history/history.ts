@@ -2,8 +2,8 @@
 
 import type { Archive, Change, Moment, RestorePoint, SpoolOptions, VersionStep } from '../../archive/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
+import { fold } from '../../lib/sql/quote.ts';
 import { byPrimaryKey } from '../../row-diff/index.ts';
-import { fold } from '../undo/sql-text.ts';
 import { shadowOwner, StepDiffer, tableOf } from './step-differ.ts';
 
 export interface TableCounts {

@@ -1,12 +1,12 @@
 /** Turns the output of the row diff into the keys with which SQL finds those rows. */
 
+import { fold } from '../../lib/sql/quote.ts';
 import { fieldsOf, valuesOf, type Row, type RowChange, type Table as StoredTable } from '../../row-diff/index.ts';
 import { shadowOwner } from '../history/step-differ.ts';
 import { SourceText, type SourceValue } from '../transfer/source-database.ts';
 import type { RowId } from './row-ids.ts';
 import { idOf } from './rows.ts';
 import type { KeyColumn, Table } from './schema.ts';
-import { fold } from './sql-text.ts';
 
 /** Returns the case-folded name of a table, or of the virtual table that it belongs to. */
 export const ownerOf = (table: StoredTable): string => fold(table.kind === 'shadow' ? shadowOwner(table) : table.name);

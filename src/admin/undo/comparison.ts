@@ -1,6 +1,7 @@
 /** The two states that undo compares: the restore point and the live database. */
 
 import type { VersionPair } from '../../archive/index.ts';
+import { fold } from '../../lib/sql/quote.ts';
 import { hasSameValues, valuesOf, type Table as StoredTable } from '../../row-diff/index.ts';
 import { StepDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
 import { affectedIds, ownerOf, rowIdOf } from './changed-rows.ts';
@@ -9,7 +10,6 @@ import type { Reader } from './reader.ts';
 import { addTo, RowIds, type RowId } from './row-ids.ts';
 import { allIds, batches, isSameRow, rowsById } from './rows.ts';
 import { hasColumn, hasRows, readSchema, type Schema, type Table } from './schema.ts';
-import { fold } from './sql-text.ts';
 
 export interface Side {
   readonly reader: Reader;

@@ -1,9 +1,8 @@
 /** Values that a database stores outside its tables: AUTOINCREMENT counters, `user_version` and `application_id`. */
 
-import { quoteText } from '../../lib/sql/quote.ts';
+import { fold, quoteText } from '../../lib/sql/quote.ts';
 import { textOf } from '../transfer/source-database.ts';
 import { countOf, type Reader } from './reader.ts';
-import { fold } from './sql-text.ts';
 
 export const PRAGMAS = ['user_version', 'application_id'] as const;
 

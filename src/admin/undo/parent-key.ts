@@ -1,6 +1,6 @@
 /** The columns that a foreign key refers to. Compares the two rows that have a given key in the two states. */
 
-import { quoteName } from '../../lib/sql/quote.ts';
+import { fold, quoteName } from '../../lib/sql/quote.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
 import type { Comparison, Side } from './comparison.ts';
 import { readCounters } from './counters.ts';
@@ -8,7 +8,6 @@ import { countOf, type Row } from './reader.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { idOf, isSameValue, lookUp, type StoredRow } from './rows.ts';
 import { hasColumn, type ForeignKey, type KeyColumn, type Table } from './schema.ts';
-import { fold } from './sql-text.ts';
 
 /**
  * - `same`: a UUID or another unique value identifies the row, or neither state has one with this key.

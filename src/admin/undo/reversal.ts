@@ -1,13 +1,12 @@
 /** The rows that one log entry changed in one table, and which of them can be reverted. */
 
-import { quoteName } from '../../lib/sql/quote.ts';
+import { fold, quoteName } from '../../lib/sql/quote.ts';
 import type { Comparison } from './comparison.ts';
 import { TAKEN } from './missing-rows.ts';
 import type { Reader, Row } from './reader.ts';
 import { addTo, RowIds, type RowId } from './row-ids.ts';
 import { batches, idOf, isSameRow, isSameValue, nameRows, readRows, rowsById } from './rows.ts';
 import { columnsOf, type Table } from './schema.ts';
-import { fold } from './sql-text.ts';
 
 /** A reverted row whose values change in some columns. Undefined stands for no row, or for a NULL among the values. */
 export interface Move {

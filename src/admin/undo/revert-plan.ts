@@ -3,6 +3,7 @@
 import type { VersionPair } from '../../archive/index.ts';
 import { crc32 } from '../../lib/crc32.ts';
 import { DqliteError } from '../../lib/errors.ts';
+import { fold } from '../../lib/sql/quote.ts';
 import { tableFilter } from '../history/history.ts';
 import { StepDiffer, tableOf } from '../history/step-differ.ts';
 import { affectedIds, keyValues, ownerOf } from './changed-rows.ts';
@@ -16,7 +17,7 @@ import { RevertConstraints } from './revert-constraints.ts';
 import { RowIds } from './row-ids.ts';
 import { idOf } from './rows.ts';
 import { hasRows, isSameDefinition, type Schema, type SchemaObject } from './schema.ts';
-import { fold, isSameSql } from './sql-text.ts';
+import { isSameSql } from './sql-text.ts';
 import { planIndexes } from './virtual-tables.ts';
 
 export interface RevertOptions {

@@ -1,20 +1,11 @@
 /** The schema information that undo needs: objects, keys, and the source tables of each virtual table. */
 
 import { COPYABLE_MODULES, moduleOf } from '../../lib/virtual-table.ts';
-import { quoteName, quoteText } from '../../lib/sql/quote.ts';
+import { fold, quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal } from '../transfer/insert.ts';
 import { textOf } from '../transfer/source-database.ts';
 import { countOf, selectTexts, type Reader } from './reader.ts';
-import {
-  fold,
-  isSameSql,
-  namesRead,
-  optionOf,
-  parseTrigger,
-  wordsOf,
-  type TriggerBody,
-  type Word,
-} from './sql-text.ts';
+import { isSameSql, namesRead, optionOf, parseTrigger, wordsOf, type TriggerBody, type Word } from './sql-text.ts';
 
 interface Definition {
   readonly name: string;

@@ -1,7 +1,7 @@
 /** Parses CREATE statements for information that SQLite's pragmas do not report. */
 
 import { tokensOf } from '../../lib/sql/tokens.ts';
-import { unquoted } from '../../lib/sql/quote.ts';
+import { fold, unquoted } from '../../lib/sql/quote.ts';
 
 export interface Word {
   readonly text: string;
@@ -10,9 +10,6 @@ export interface Word {
   /** `name` if the token is not quoted. */
   readonly keyword: string | undefined;
 }
-
-/** SQLite ignores the case of ASCII letters only. */
-export const fold = (name: string): string => name.replaceAll(/[A-Z]/g, letter => letter.toLowerCase());
 
 export function wordsOf(sql: string): Word[] {
   return Array.from(tokensOf(sql), ({ kind, start, end }) => {

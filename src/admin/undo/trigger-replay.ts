@@ -3,7 +3,7 @@
  * triggers are the only description of what such an index contains, and their other statements must not run twice.
  */
 
-import { quoteName } from '../../lib/sql/quote.ts';
+import { fold, quoteName } from '../../lib/sql/quote.ts';
 import { inserts } from '../transfer/insert.ts';
 import type { Server } from '../transfer/server.ts';
 import type { SourceValue } from '../transfer/source-database.ts';
@@ -11,7 +11,7 @@ import type { Reader } from './reader.ts';
 import type { RowId, RowIds } from './row-ids.ts';
 import { batches, isSameValue, readRows, scanRows } from './rows.ts';
 import { hasColumn, type Schema, type Table, type Trigger } from './schema.ts';
-import { fold, namesRead, type TriggerBody, type Word } from './sql-text.ts';
+import { namesRead, type TriggerBody, type Word } from './sql-text.ts';
 
 /** The values of a row, keyed by case-folded column name. */
 type Values = ReadonlyMap<string, SourceValue>;

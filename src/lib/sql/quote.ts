@@ -1,4 +1,4 @@
-/** Quoting of SQL identifiers and strings. */
+/** Quoting of SQL identifiers and strings, and case folding of identifiers. */
 
 export function quoteName(name: string): string {
   return `"${name.replaceAll('"', '""')}"`;
@@ -14,3 +14,6 @@ export function unquoted(token: string): string {
   if (mark === '[') return token.slice(1, -1);
   return /["'`]/.test(mark) ? token.slice(1, -1).replaceAll(mark + mark, mark) : token;
 }
+
+/** SQLite ignores the case of ASCII letters only. */
+export const fold = (name: string): string => name.replaceAll(/[A-Z]/g, letter => letter.toLowerCase());
