@@ -12,7 +12,7 @@ export { openPlace, type ArchiveOptions, type PlaceOptions } from './place.ts';
 export { Archive, type AbandonedHistory, type Moment, type RestorePoint } from './read/archive.ts';
 export { commitsBetween, type Change, type Commit } from './read/changes.ts';
 export { clustersIn, listClusters, type ArchivedCluster } from './read/clusters.ts';
-export { PageCache, type PagePiece } from './read/page-cache.ts';
+export { ArchivePageCache, type PagePiece } from './read/page-cache.ts';
 export { PageOverlay, type VersionPages, type VersionPair } from './read/page-overlay.ts';
 export { PageReader } from './read/page-reader.ts';
 export type { SpoolOptions } from './read/page-spool.ts';

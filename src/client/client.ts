@@ -29,7 +29,7 @@ import type { Fragment } from './values/fragment.ts';
 import type { ClientHost } from './host.ts';
 import { LeaderFinder } from './transport/leader.ts';
 import { LocalReplica, type EmbeddedNode } from './local/local-replica.ts';
-import { LiveQueries } from './live/live-queries.ts';
+import { ClientLiveQueries } from './live/live-queries.ts';
 import { MessageFeed } from './live/message-feed.ts';
 import { Subscription, type ListenOptions } from './live/subscription.ts';
 import { checkCallOptions, settingsOf, type Settings } from './options.ts';
@@ -81,7 +81,7 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #owner: TransactionOwner;
   readonly #streams: StreamContext;
   readonly #closed: (() => void) | undefined;
-  #live: LiveQueries | undefined = undefined;
+  #live: ClientLiveQueries | undefined = undefined;
   #messages: MessageFeed | undefined = undefined;
   #locks: Locks | undefined = undefined;
   /**
@@ -236,7 +236,7 @@ export class Client extends Executor implements AsyncDisposable {
   override live(bound: Bound, options: QueryOptions): AsyncGenerator<unknown[], void> {
     checkCallOptions(options);
     const { database, dateParameters, doubleQuotedStrings } = this.#settings;
-    this.#live ??= new LiveQueries({
+    this.#live ??= new ClientLiveQueries({
       ...{ context: this.#streams, database, dateParameters, doubleQuotedStrings },
       token: signal => this.token({ signal }),
       isClosed: () => this.#isClosing,

@@ -30,11 +30,11 @@ export interface ComparisonKey {
 
 /** The parts that all comparisons keep, from the oldest on. */
 interface Kept {
-  readonly parts: Queue<{ readonly comparison: Comparison; readonly bytes: number }>;
+  readonly parts: Queue<{ readonly comparison: StepComparison; readonly bytes: number }>;
   bytes: number;
 }
 
-export class Comparison {
+export class StepComparison {
   readonly key: ComparisonKey;
   readonly #source: Generator<Part | undefined, void>;
   readonly #parts: SharedPart[] = [];
@@ -114,7 +114,7 @@ export class Comparison {
 export class Comparisons {
   readonly #slice: TimeSlice;
   /** From the newest on. */
-  readonly #shared: Comparison[] = [];
+  readonly #shared: StepComparison[] = [];
   readonly #kept: Kept = { parts: new Queue(), bytes: 0 };
 
   constructor(slice: TimeSlice) {
@@ -122,7 +122,7 @@ export class Comparisons {
   }
 
   /** Returns a comparison that other listeners may use too. The caller must keep both versions, and call `unuse`. */
-  shared(key: ComparisonKey, hints: PageHints): Comparison {
+  shared(key: ComparisonKey, hints: PageHints): StepComparison {
     const { from, to, filter } = key;
     const found = this.#shared.find(
       ({ key: other }) => other.to === to && other.from === from && other.filter === filter,
@@ -140,8 +140,8 @@ export class Comparisons {
   }
 
   /** Like `shared`, for a single listener. */
-  separate(key: ComparisonKey, hints: PageHints): Comparison {
-    return new Comparison(key, compare(key, hints, this.#slice), this.#kept);
+  separate(key: ComparisonKey, hints: PageHints): StepComparison {
+    return new StepComparison(key, compare(key, hints, this.#slice), this.#kept);
   }
 
   /** Stops sharing the current comparisons, which frees those without listeners. */

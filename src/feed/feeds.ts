@@ -12,7 +12,7 @@ import type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
 import { KnownTerms } from './known-terms.ts';
 import { LargeSteps } from './large-steps.ts';
 import { MAX_REPLAYS } from './replay.ts';
-import { Subscription, type SubscriptionOwner } from './subscription.ts';
+import { FeedSubscription, type SubscriptionOwner } from './subscription.ts';
 import { TimeSlice } from './time-slice.ts';
 import { WatchedDatabase } from './watched-database.ts';
 
@@ -44,14 +44,14 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   indexBeforeSnapshot = 0;
   readonly #slice: TimeSlice;
   readonly #databases = new Map<string, WatchedDatabase>();
-  readonly #subscriptions = new Set<Subscription>();
+  readonly #subscriptions = new Set<FeedSubscription>();
   /** The connections of live queries. */
   readonly #attended = new Set<Attended>();
   /** The subscriptions that can advance. They take turns. */
-  readonly #ready = new Queue<Subscription>();
+  readonly #ready = new Queue<FeedSubscription>();
   /** The subscriptions that wait for this node to catch up. */
-  readonly #early = new Set<Subscription>();
-  readonly #replayQueue = new Set<Subscription>();
+  readonly #early = new Set<FeedSubscription>();
+  readonly #replayQueue = new Set<FeedSubscription>();
   #replays = 0;
   #lastReplayId = 0;
   #isScheduled = false;
@@ -98,13 +98,13 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   }
 
   /** Throws SqliteError if the request is invalid or not permitted, or if this node cannot serve it now. */
-  subscribe(request: FeedRequest, sink: FeedSink): Subscription {
+  subscribe(request: FeedRequest, sink: FeedSink): FeedSubscription {
     const defect = feedOptionsDefect(request);
     if (defect !== undefined) throw new SqliteError(SQLITE_MISUSE, defect);
     const refusal = this.refusal();
     if (refusal !== undefined) throw refusal;
     const database = this.#watch(request.key, request.user);
-    const subscription = new Subscription(this, database, request, sink);
+    const subscription = new FeedSubscription(this, database, request, sink);
     this.#subscriptions.add(subscription);
     this.#readerGone ??= this.node.readerCame();
     if (database.notice === 'none') {
@@ -160,16 +160,16 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
 
   // --- Running the subscriptions --------------------------------------------------------------------------------
 
-  schedule(subscription: Subscription): void {
+  schedule(subscription: FeedSubscription): void {
     this.#ready.push(subscription);
     this.#runLater();
   }
 
-  awaitEntries(subscription: Subscription): void {
+  awaitEntries(subscription: FeedSubscription): void {
     this.#early.add(subscription);
   }
 
-  beginReplay(subscription: Subscription): number | undefined {
+  beginReplay(subscription: FeedSubscription): number | undefined {
     if (this.#replays >= MAX_REPLAYS) return void this.#replayQueue.add(subscription);
     this.#replayQueue.delete(subscription);
     this.#replays++;
@@ -181,7 +181,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     for (const subscription of this.#replayQueue) subscription.wake();
   }
 
-  closed(subscription: Subscription): void {
+  closed(subscription: FeedSubscription): void {
     for (const set of [this.#subscriptions, this.#early, this.#replayQueue]) set.delete(subscription);
     if (this.#subscriptions.size > 0) return;
     this.#readerGone?.();

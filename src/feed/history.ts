@@ -17,7 +17,7 @@ export interface SchemaSlot {
 }
 
 export class RetainedVersion {
-  readonly history: History;
+  readonly history: VersionHistory;
   readonly pin: Pin;
   readonly schemaSlot: SchemaSlot;
   /** The database has this content at the log indexes from `index` up to, but not including, `until`. */
@@ -33,7 +33,7 @@ export class RetainedVersion {
   replacedMs: number = Infinity;
   isRecent = true;
 
-  constructor(history: History, index: number, schemaSlot: SchemaSlot) {
+  constructor(history: VersionHistory, index: number, schemaSlot: SchemaSlot) {
     const { store } = history.database;
     this.history = history;
     this.pin = store.pin(store.committed);
@@ -85,7 +85,7 @@ export class RecentVersions {
   }
 
   /** Forgets the versions of a history that has closed. */
-  forget(history: History): void {
+  forget(history: VersionHistory): void {
     for (const version of this.#versions.drain()) {
       if (version.history === history) this.#bytes -= version.bytes;
       else this.#versions.push(version);
@@ -109,7 +109,7 @@ export interface HistoryOwner {
   readonly indexBeforeSnapshot: number;
 }
 
-export class History implements ChangeListener {
+export class VersionHistory implements ChangeListener {
   readonly database: ReplicatedDatabase;
   readonly #owner: HistoryOwner;
   readonly #grown: () => void;

@@ -3,7 +3,7 @@
 export { oncePer, type FeedChange, type FeedEvent, type TableChanges } from './events.ts';
 export { Feeds } from './feeds.ts';
 export type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
-export type { Subscription } from './subscription.ts';
+export type { FeedSubscription } from './subscription.ts';
 export type { Table, Value } from '../row-diff/index.ts';
 export { partsOf } from './parts.ts';
 export { MAX_REPLAYS, type ArchivedPart, type ReplayBatch } from './replay.ts';

@@ -47,7 +47,7 @@ export interface FeedRequest extends FeedOptions {
 
 /** The connection of a listener. No method is called before `subscribe` has returned. */
 export interface FeedSink {
-  /** Whether the listener has not read earlier events. The owner calls `Subscription.drained` when it has. */
+  /** Whether the listener has not read earlier events. The owner calls `FeedSubscription.drained` when it has. */
   readonly isFull: boolean;
   /** Listeners of the same tables receive the same object, so an encoding can be cached (`oncePer`). */
   send(event: FeedEvent): void;

@@ -1,6 +1,6 @@
 /** One listener's way through one step: from a version to a later one, or from nothing to the initial rows. */
 
-import type { Comparison, ComparisonKey, Comparisons, SharedPart } from './comparison.ts';
+import type { StepComparison, ComparisonKey, Comparisons, SharedPart } from './comparison.ts';
 import type { FeedEvent } from './events.ts';
 import type { RetainedVersion } from './history.ts';
 import { positionAt, type FeedNode } from './interfaces.ts';
@@ -12,7 +12,7 @@ export class StepReader {
   readonly #key: ComparisonKey;
   readonly #comparisons: Comparisons;
   readonly #database: WatchedDatabase;
-  #comparison: Comparison;
+  #comparison: StepComparison;
   /** The number of the next part. */
   #number: number;
 
@@ -34,7 +34,7 @@ export class StepReader {
     return this.#number > 0 || (this.#key.from?.bytes ?? Infinity) > WHOLE_BYTES;
   }
 
-  /** Returns the next event, or undefined if the time slice ended first. Throws like `Comparison.part`. */
+  /** Returns the next event, or undefined if the time slice ended first. Throws like `StepComparison.part`. */
   read(node: FeedNode): FeedEvent | undefined {
     const key = this.#key;
     const { hints } = this.#database;
@@ -51,7 +51,7 @@ export class StepReader {
     return event;
   }
 
-  #use(comparison: Comparison): void {
+  #use(comparison: StepComparison): void {
     this.#comparison.unuse();
     this.#comparison = comparison;
   }

@@ -25,13 +25,13 @@ export interface SubscriptionOwner {
   readonly terms: KnownTerms;
   isOverdue(sinceMs: number): boolean;
   /** Calls `advance` in a later turn of the event loop. */
-  schedule(subscription: Subscription): void;
+  schedule(subscription: FeedSubscription): void;
   /** Calls `advance` when this node has applied more entries. */
-  awaitEntries(subscription: Subscription): void;
+  awaitEntries(subscription: FeedSubscription): void;
   /** Returns the id of a new replay. If too many are running, returns undefined and calls `advance` when one has ended. */
-  beginReplay(subscription: Subscription): number | undefined;
+  beginReplay(subscription: FeedSubscription): number | undefined;
   endReplay(): void;
-  closed(subscription: Subscription): void;
+  closed(subscription: FeedSubscription): void;
 }
 
 /** A replay is given up, and begun again later, when its listener has not read for this long. */
@@ -39,7 +39,7 @@ const REPLAY_STALL_MS = 10_000;
 
 const lastIndexOf = ({ index, inside }: FeedPosition): number => inside?.to ?? index;
 
-export class Subscription implements Listener {
+export class FeedSubscription implements Listener {
   readonly #owner: SubscriptionOwner;
   readonly #database: WatchedDatabase;
   readonly #request: FeedRequest;

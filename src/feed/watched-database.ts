@@ -2,7 +2,7 @@
 
 import type { ReplicatedDatabase } from '../engine/index.ts';
 import { PageHints } from '../row-diff/index.ts';
-import { History, type HistoryOwner } from './history.ts';
+import { VersionHistory, type HistoryOwner } from './history.ts';
 import { TableFilter } from './table-filter.ts';
 
 export interface Listener {
@@ -11,7 +11,7 @@ export interface Listener {
 }
 
 export class WatchedDatabase {
-  readonly history: History;
+  readonly history: VersionHistory;
   readonly hints: PageHints = new PageHints();
   /** When the database last had a listener on any node. */
   wantedMs = 0;
@@ -22,7 +22,7 @@ export class WatchedDatabase {
   #union: TableFilter | undefined = undefined;
 
   constructor(database: ReplicatedDatabase, owner: HistoryOwner) {
-    this.history = new History(database, owner, () => this.wake());
+    this.history = new VersionHistory(database, owner, () => this.wake());
   }
 
   get hasListeners(): boolean {

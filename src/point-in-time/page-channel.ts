@@ -4,7 +4,7 @@
  * therefore runs once, however many pages it needs.
  */
 
-import type { PageCache } from '../archive/index.ts';
+import type { ArchivePageCache } from '../archive/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../lib/bytes.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { SQLITE_IOERR_READ } from '../lib/sqlite-codes.ts';
@@ -30,7 +30,7 @@ const CACHE_LINES = 4096;
 const MAX_CACHE_BYTES = 1024 * 1024 * 1024;
 
 /** Answers a request for pages of the database `key`. Never rejects. */
-export async function answerPages(cache: PageCache, key: string, request: PageRequest): Promise<void> {
+export async function answerPages(cache: ArchivePageCache, key: string, request: PageRequest): Promise<void> {
   const { page, maxPages, memory } = request;
   const [status, reply] = [new Int32Array(memory, 0, 1), new Uint8Array(memory, STATUS_BYTES)];
   try {

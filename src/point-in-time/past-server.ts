@@ -3,7 +3,7 @@
  * (`query-program.ts`), which starts with the first connection. This thread fetches the pages that they need.
  */
 
-import { PageCache, type PageReader } from '../archive/index.ts';
+import { ArchivePageCache, type PageReader } from '../archive/index.ts';
 import {
   ChannelNet,
   LentStream,
@@ -43,7 +43,7 @@ export class PastServer {
   readonly servers: readonly string[] = [ADDRESS];
   readonly #setup: QuerySetup;
   readonly #directory: string;
-  readonly #cache: PageCache;
+  readonly #cache: ArchivePageCache;
   #backend: Promise<Backend> | undefined = undefined;
   #isClosed = false;
 
@@ -51,7 +51,7 @@ export class PastServer {
   constructor(host: Host, pages: PageReader, point: Omit<QuerySetup, 'keys'>, directory: string) {
     this.#setup = { ...point, keys: pages.keys };
     this.#directory = directory;
-    this.#cache = new PageCache(pages);
+    this.#cache = new ArchivePageCache(pages);
     this.host = withNet(host, new UntimedNet(() => this.#dial(), host.clock));
   }
 
@@ -111,7 +111,7 @@ class QueryThread implements Backend {
   #state: 'starting' | 'running' | 'stopping' | 'ended' = 'starting';
 
   /** Throws DqliteError if the thread cannot be started. */
-  constructor(host: Host, cache: PageCache, setup: QuerySetup, directory: string, onEnded: () => void) {
+  constructor(host: Host, cache: ArchivePageCache, setup: QuerySetup, directory: string, onEnded: () => void) {
     let started: (backend: Backend) => void, failed: (error: Error) => void, ended: () => void;
     this.#host = host;
     this.ready = new Promise((resolve, reject) => ([started, failed] = [resolve, reject]));

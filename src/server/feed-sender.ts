@@ -1,7 +1,7 @@
 /** Sends a change feed to a client (wire spec section 3.30), and answers RETAIN (section 3.31). */
 
 import { bytesKey, SqliteError, UnreadAnswer } from '../engine/index.ts';
-import { oncePer, type FeedEvent, type Feeds, type FeedSink, type Subscription } from '../feed/index.ts';
+import { oncePer, type FeedEvent, type Feeds, type FeedSink, type FeedSubscription } from '../feed/index.ts';
 import type { Table, TableChanges, Value } from '../feed/index.ts';
 import type { Connection } from '../host/types.ts';
 import { encodeUtf8, Writer } from '../lib/bytes.ts';
@@ -17,7 +17,7 @@ const MAX_PENDING_BYTES = 64 * 1024;
 
 export class FeedSender implements Successor, FeedSink {
   #connection!: Connection;
-  readonly #subscription: Subscription;
+  readonly #subscription: FeedSubscription;
   readonly #unread: UnreadAnswer;
 
   /** Returns a function that must be called immediately with the connection. Throws SqliteError. */

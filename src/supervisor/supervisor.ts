@@ -9,7 +9,7 @@ import { epochText, type LeaseAnswer, type LeaseTimes, type MachineState, type R
 import { delayOf } from '../lib/backoff.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { SQLITE_AUTH, SQLITE_MISUSE, SQLITE_PERM } from '../lib/sqlite-codes.ts';
-import { LeaderLink } from './leader-link.ts';
+import { LeaseLink } from './lease-link.ts';
 
 /** How a process has ended. */
 export interface Exit {
@@ -81,7 +81,7 @@ export class Supervisor {
   readonly finished: Promise<Exit | undefined>;
   readonly #options: SupervisorOptions;
   readonly #clock: ClientHost['clock'];
-  readonly #link: LeaderLink;
+  readonly #link: LeaseLink;
   readonly #id: string;
   #running: Running | undefined = undefined;
   #released = 0;
@@ -104,7 +104,7 @@ export class Supervisor {
     const { host, leader, times } = options;
     this.#options = options;
     this.#clock = host.clock;
-    this.#link = new LeaderLink(host, leader, times.expireMs);
+    this.#link = new LeaseLink(host, leader, times.expireMs);
     this.#id = [host.random.uint32(), host.random.uint32()].map(half => half.toString(16).padStart(8, '0')).join('');
     this.#settledMs = host.clock.monotonicMs();
     this.finished = new Promise((resolve, reject) => {

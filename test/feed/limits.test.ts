@@ -5,7 +5,7 @@ import { rm } from 'node:fs/promises';
 import { test, type TestContext } from 'node:test';
 import { connect, type Client } from '../../src/client/index.ts';
 import { UnreadAnswer } from '../../src/engine/index.ts';
-import { Comparison } from '../../src/feed/comparison.ts';
+import { StepComparison } from '../../src/feed/comparison.ts';
 import { Feeds, type FeedEvent, type FeedRequest } from '../../src/feed/index.ts';
 import { TestNode, type StartOptions } from '../support/cluster/node.ts';
 import { freePort } from '../support/ports.ts';
@@ -58,9 +58,9 @@ test('keeps only a few parts that have large rows', async t => {
   const { db } = await start(t, {});
   await db.exec('CREATE TABLE t (body)');
   for (let i = 0; i < 7; i++) await db.exec('INSERT INTO t VALUES (zeroblob(?))', [4 * MIB]);
-  const part = t.mock.method(Comparison.prototype, 'part');
+  const part = t.mock.method(StepComparison.prototype, 'part');
   for await (const { partial } of db.changes({ initial: true, after: `${'f'.repeat(32)}-1` })) if (!partial) break;
-  assert.ok((part.mock.calls.at(-1)!.this as Comparison).hasDropped(1));
+  assert.ok((part.mock.calls.at(-1)!.this as StepComparison).hasDropped(1));
 });
 
 test('large steps wait while unread responses are at their limit, and small ones do not', async t => {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
-import { Archive, PageCache, PageReader, type SpoolOptions } from '../../src/archive/index.ts';
+import { Archive, ArchivePageCache, PageReader, type SpoolOptions } from '../../src/archive/index.ts';
 import { encodeChunk } from '../../src/archive/format/chunk.ts';
 import { MergedBuilder } from '../../src/archive/format/merged-builder.ts';
 import { DatabaseSlots } from '../../src/archive/read/snapshot-pages.ts';
@@ -100,7 +100,7 @@ test('a damaged block fails only the reads that need it', async () => {
     world.nodes[0]!.kill();
     for (const path of [...world.paths('merged'), ...world.paths('log')]) world.objects.stored.delete(path);
     world.damage(world.paths('state').find(path => path.endsWith('.pages'))!);
-    const cache = new PageCache(await PageReader.open(await (await world.open()).logsAt(undefined), SPOOL));
+    const cache = new ArchivePageCache(await PageReader.open(await (await world.open()).logsAt(undefined), SPOOL));
     await cache.open(['large']);
     await assert.rejects(cache.fetchAround('large', 200), {
       code: 'DAMAGED',
@@ -124,7 +124,7 @@ test('the neighbors of a page are cached from its block only if they have not ch
       write(world, 'large', 60, pages);
     }
     await world.sleep(2000);
-    const cache = new PageCache(await PageReader.open(await (await world.open()).logsAt(undefined), SPOOL));
+    const cache = new ArchivePageCache(await PageReader.open(await (await world.open()).logsAt(undefined), SPOOL));
     await cache.open(['large']);
     for (const page of [10, 30]) await cache.fetchAround('large', page);
     assert.deepEqual(
@@ -162,7 +162,7 @@ test('a fork keeps the pages that its source had, and the objects with it have a
         [0, 60],
         [60, 2],
       ]);
-      const cache = new PageCache(await PageReader.open(await (await world.open()).logsAt(undefined), SPOOL));
+      const cache = new ArchivePageCache(await PageReader.open(await (await world.open()).logsAt(undefined), SPOOL));
       await cache.open(['large', 'copy']);
       const image = new Uint8Array(PAGE_SIZE);
       for (const name of ['copy', 'large']) {
@@ -221,7 +221,7 @@ test('reading a large database with scattered changes', async t => {
     open: () => simulatedTemporaryFile('tmp', () => 'ENOSPC'),
   });
   const stream = async (pages: PageReader): Promise<void> => {
-    for await (const _piece of PageCache.stream(pages, [DATABASE]));
+    for await (const _piece of ArchivePageCache.stream(pages, [DATABASE]));
   };
 
   await t.test('a stream fetches each block once, and holds two windows and the later pages of the log', async () => {
@@ -240,7 +240,7 @@ test('reading a large database with scattered changes', async t => {
     await t.test(`read-ahead doubles in a scan with step ${step}`, async () => {
       let fetches = 0;
       await measured(inMemory(Infinity), async pages => {
-        const cache = new PageCache(pages);
+        const cache = new ArchivePageCache(pages);
         const [size] = (await cache.open([DATABASE])) as [number];
         for (let page = step > 0 ? 1 : size; page >= 1 && page <= size; page += step) {
           if (!cache.has(DATABASE, page)) await cache.fetchAround(DATABASE, page).then(() => fetches++);

@@ -9,7 +9,7 @@ import {
   Archive,
   ARCHIVE_FORMAT,
   Archiver,
-  PageCache,
+  ArchivePageCache,
   PageReader,
   type ArchivedNode,
   type MemberAnswer,
@@ -312,7 +312,7 @@ export class ArchiveWorld {
     // With pauses, each database gets its own stream, so that objects can disappear between the reads.
     for (const keys of pauseMs === 0 ? [pages.keys] : pages.keys.map(key => [key])) {
       if (pauseMs > 0) await this.sleep(pauseMs);
-      for await (const { key, first, bytes } of PageCache.stream(pages, keys)) {
+      for await (const { key, first, bytes } of ArchivePageCache.stream(pages, keys)) {
         if (first === 1) model.beginDatabase(Buffer.from(key, 'latin1'));
         for (let i = 0; i * PAGE_SIZE < bytes.length; i++)
           model.page(first + i, bytes.subarray(i * PAGE_SIZE, (i + 1) * PAGE_SIZE));

@@ -1,6 +1,6 @@
 /** One database of a restore point as the source of an undo or a fork. Its pages are fetched when they are needed. */
 
-import { PageCache, type PageReader, type VersionPages } from '../../archive/index.ts';
+import { ArchivePageCache, type PageReader, type VersionPages } from '../../archive/index.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import { SourceDatabase } from '../transfer/source-database.ts';
 
@@ -13,11 +13,11 @@ const READ_AHEAD_SHARE = 0.25;
 /** Fetched pages stay available, mostly in a temporary file, until `close`. Methods reject with DqliteError. */
 export class RestoredSource {
   readonly key: string;
-  readonly #cache: PageCache;
+  readonly #cache: ArchivePageCache;
 
   constructor(pages: PageReader, key: string) {
     this.key = key;
-    this.#cache = new PageCache(pages);
+    this.#cache = new ArchivePageCache(pages);
   }
 
   /** Fetches all pages. Without this, a `SourceDatabase` can be read only within its method `fetching`. */

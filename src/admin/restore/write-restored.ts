@@ -1,6 +1,6 @@
 /** Writes restored databases to SQLite files or to a data directory. */
 
-import { PageCache, type PagePiece, type PageReader } from '../../archive/index.ts';
+import { ArchivePageCache, type PagePiece, type PageReader } from '../../archive/index.ts';
 import { keyBytes } from '../../engine/index.ts';
 import { silentLogger, type Host } from '../../host/index.ts';
 import { decodeUtf8 } from '../../lib/bytes.ts';
@@ -93,7 +93,7 @@ async function* piecesOf(
 ): AsyncGenerator<PagePiece> {
   const total = (await pages.sizesOf(keys)).reduce((sum, size) => sum + size * PAGE_SIZE, 0);
   let done = 0;
-  for await (const piece of PageCache.stream(pages, keys)) {
+  for await (const piece of ArchivePageCache.stream(pages, keys)) {
     onProgress((done += piece.bytes.length) / total);
     yield piece;
   }

@@ -30,7 +30,7 @@ interface CachedDatabase {
 }
 
 /** Methods throw or reject with DqliteError or `FileError`. */
-export class PageCache {
+export class ArchivePageCache {
   readonly #reader: PageReader;
   readonly #spool: PageSpool;
   readonly #databases = new Map<string, CachedDatabase>();
@@ -53,7 +53,7 @@ export class PageCache {
    * arrive in the same blocks wait in the spool, so that no block of the log is fetched twice.
    */
   static async *stream(reader: PageReader, keys: readonly string[]): AsyncGenerator<PagePiece> {
-    const cache = new PageCache(reader);
+    const cache = new ArchivePageCache(reader);
     try {
       const windows = windowsOf(keys, await cache.open(keys));
       let fetched = reader.read(windows[0] ?? [], cache.#sink);

@@ -11,7 +11,7 @@ import { checkedChunk, decoding, type Packed } from '../jobs.ts';
 import { ArchivedLog } from './archived-log.ts';
 import type { Slice } from './chain.ts';
 import { isSameName, startOfTransaction } from './changes.ts';
-import { PageCache } from './page-cache.ts';
+import { ArchivePageCache } from './page-cache.ts';
 import { PageOverlay, wholePair, type VersionPair } from './page-overlay.ts';
 import { PageReader } from './page-reader.ts';
 import type { SpoolOptions } from './page-spool.ts';
@@ -88,9 +88,9 @@ async function openWalk(
   logs: readonly ArchivedLog[],
   key: string,
   spool: SpoolOptions,
-): Promise<{ readonly cache: PageCache; readonly overlay: PageOverlay; close(): void }> {
+): Promise<{ readonly cache: ArchivePageCache; readonly overlay: PageOverlay; close(): void }> {
   const pages = await PageReader.open(logs, spool);
-  const cache = new PageCache(pages);
+  const cache = new ArchivePageCache(pages);
   let overlay: PageOverlay | undefined;
   const close = (): void => [overlay, cache, pages].forEach(part => part?.close());
   try {

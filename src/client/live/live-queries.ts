@@ -43,7 +43,7 @@ interface Query {
   deliver: ((rows: Uint8Array | undefined) => void) | undefined;
 }
 
-export class LiveQueries {
+export class ClientLiveQueries {
   readonly #source: LiveSource;
   readonly #queries = new Map<number, Query>();
   #lastId = 0;

@@ -8,7 +8,7 @@ import { Client } from '../../../src/client/client.ts';
 import { DqliteError } from '../../../src/lib/errors.ts';
 import type { SeededRandom } from '../../../src/lib/random.ts';
 import { streamOf } from '../../../src/simulation/index.ts';
-import { LeaderLink } from '../../../src/supervisor/leader-link.ts';
+import { LeaseLink } from '../../../src/supervisor/lease-link.ts';
 import type { Member } from '../cluster-world.ts';
 import { Violation } from '../history.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';
@@ -166,7 +166,7 @@ class SupervisionSimulation implements Stage {
     'leadership transferred': () => this.#ask(this.world.cluster.transfer(0n, { timeoutMs: 2000 })),
     'application moved': () => {
       const { world } = this;
-      const link = new LeaderLink(world.clientHost, () => world.leader()?.address, 1000);
+      const link = new LeaseLink(world.clientHost, () => world.leader()?.address, 1000);
       this.#ask(link.ask({ kind: 'move', address: this.random.pick(world.addresses) }).finally(() => link.close()));
     },
   };

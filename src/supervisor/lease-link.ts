@@ -14,7 +14,7 @@ export async function askLease(connection: ServerConnection, request: LeaseReque
   return JSON.parse(answer.json) as LeaseAnswer;
 }
 
-export class LeaderLink {
+export class LeaseLink {
   readonly #host: ClientHost;
   readonly #leader: () => string | undefined;
   readonly #timeoutMs: number;
