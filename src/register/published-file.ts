@@ -104,7 +104,8 @@ export class PublishedFile {
     return new FileChanged(
       `${file} was written or replaced outside the cluster, so it differs from the database ${this.#database}. ` +
         `To replace the database with this file, run: ${importCommandOf(this.#options.node, this.#database, file)} --replace\n` +
-        'After the import, or to keep the database as it is, move the file and its -wal or -journal file elsewhere, and restart',
+        'After the import, or to keep the database as it is, move the file and its -wal or -journal file elsewhere, and restart. ' +
+        'If several machines share this directory, the file is an older copy from one of them: do not import it, and give each machine its own directory for the database',
     );
   }
 

@@ -4,6 +4,7 @@
  */
 
 import { writeFile } from 'node:fs/promises';
+import { quoteName } from '../lib/sql/quote.ts';
 import { sqliteCodeName } from '../lib/errors.ts';
 import type { LockSignal } from './lock-signal.ts';
 import type { ChangeWatcher, WatchOptions } from './watch-types.ts';
@@ -148,6 +149,11 @@ export async function writeBackup(connection: SyncConnection, schema: string, fi
   if (bytes.length < 18) return 0;
   const pageSize = new DataView(bytes.buffer, bytes.byteOffset).getUint16(16);
   return bytes.length / (pageSize === 1 ? 65_536 : pageSize);
+}
+
+export function pageCountOf(connection: SyncConnection, schema: string): number {
+  const statement = connection.compile(`PRAGMA ${quoteName(schema)}.page_count`);
+  return connection.rows(statement, [], false, 1).rows[0]![0] as number;
 }
 
 /** An error from SQLite or from the cluster. */

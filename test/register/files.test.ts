@@ -75,7 +75,9 @@ test('imports a template, is current inside the application, and stops after a c
   await running.line(/^rows template,one/, 60_000);
   fs.copyFileSync(machine.at('one.db'), machine.file);
   const refusal = /was written or replaced outside the cluster.* run: npx dqlite-node (import .* --replace)$/m;
-  assert.match(await outputOf(running, 1), refusal);
+  const output = await outputOf(running, 1);
+  assert.match(output, refusal);
+  assert.match(output, /If several machines share this directory.* do not import it/);
   const [, command] = refusal.exec(await outputOf(machine.start(SHOW), 1))!;
   assert.deepEqual(valuesIn(machine.file), ['template', 'one']);
   await outputOf(machine.command(command!.split(' ')));

@@ -29,6 +29,7 @@ test('opens replicated paths in the cluster and all others with the real driver'
     assert.ok(db instanceof Store && db instanceof Database && local instanceof Database);
     assert.deepEqual([local.prepare(), new Database(':memory:').prepare()], ['real', 'real']);
     new DatabaseSync(new URL('data/app.db', import.meta.url)).exec("INSERT INTO t VALUES ('node:sqlite')");
+    assert.equal(new DatabaseSync('data/app.db').location(), require('path').resolve('data/app.db'));
     for (const user of ['ada', 'bob']) new Database('data/users/' + user + '/own.db').exec("CREATE TABLE t AS SELECT '" + user + "' AS a");
     await require('events').once(new (require('worker_threads').Worker)('./worker.cjs'), 'exit');
     require('child_process').execFileSync(process.execPath, ['../child.cjs'], { cwd: 'data' });`);

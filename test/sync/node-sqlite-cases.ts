@@ -1,5 +1,8 @@
 /** Uses of each documented method of node:sqlite. They run on it and on `dqlite-node/sync`. */
 
+import { existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
 import type { backup, DatabaseSync, StatementSync } from '../../src/sync/index.ts';
 
 type Note = (step: () => unknown) => void;
@@ -203,6 +206,39 @@ export const CASES: readonly Case[] = [
       note(() => [store.size, store.capacity]);
       store.clear();
       note(() => store.size);
+    },
+  },
+  {
+    name: 'a function returns the bytes of any view',
+    run: (db, note) => {
+      const { buffer } = new Uint8Array([1, 2, 3, 4]);
+      db.function('data_view', () => new DataView(buffer, 1, 2));
+      db.function('words', () => new Uint16Array(buffer, 2));
+      note(() => db.prepare('SELECT hex(data_view()) AS a, hex(words()) AS b').get());
+    },
+  },
+  {
+    name: 'the sqlite-type symbol',
+    run: (db, note) => note(() => Reflect.get(db, Symbol.for('sqlite-type'))),
+  },
+  {
+    name: 'backup: progress',
+    run: async (db, note, { backup }) => {
+      db.exec('CREATE TABLE a (x); CREATE TABLE b (x); CREATE TABLE c (x); CREATE TABLE d (x)');
+      const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-backup-'));
+      const file = path.join(directory, 'copy.db');
+      try {
+        const seen: unknown[] = [];
+        const pages = await backup(db, file, { rate: 2, progress: state => seen.push({ ...state }) });
+        note(() => [pages, seen, existsSync(file)]);
+        const progress = (): never => {
+          throw new Error('canceled');
+        };
+        const result = await backup(db, file, { rate: 1, progress }).catch((error: Error) => error.message);
+        note(() => result);
+      } finally {
+        rmSync(directory, { recursive: true });
+      }
     },
   },
   {

@@ -3,9 +3,8 @@
 import { access, open } from 'node:fs/promises';
 import path from 'node:path';
 import { setImmediate } from 'node:timers/promises';
-import { quoteName } from '../../lib/sql/quote.ts';
 import { SQLITE_NOTADB } from '../../lib/sqlite-codes.ts';
-import { sqliteFailure, writeBackup } from '../connection.ts';
+import { pageCountOf, sqliteFailure, writeBackup } from '../connection.ts';
 import { translatedError } from './error.ts';
 import { attachedName, optionsOf } from './options.ts';
 import { checkOpen, type State } from './state.ts';
@@ -63,16 +62,11 @@ async function report(state: State, schema: string, progress: Progress): Promise
   for (let copied = 0; ; copied += pages) {
     await setImmediate();
     checkOpen(state);
-    const totalPages = pagesOf(state, schema);
+    const totalPages = pageCountOf(state.connection, schema);
     if (copied >= totalPages) return;
     const next = progress({ totalPages, remainingPages: totalPages - copied });
     if (next === undefined) continue;
     if (typeof next !== 'number' || Number.isNaN(next)) throw new TypeError('progress() must return a number of pages');
     pages = Math.max(0, Math.round(next));
   }
-}
-
-function pagesOf({ connection }: State, schema: string): number {
-  const statement = connection.compile(`PRAGMA ${quoteName(schema)}.page_count`);
-  return connection.rows(statement, [], false, 1).rows[0]![0] as number;
 }

@@ -1,11 +1,12 @@
 /** A database with the interface of node:sqlite. */
 
 import path from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import type { Row } from '../../client/index.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import { statementsOf } from '../cluster/script.ts';
-import { NO_STATEMENT, writeBackup, type SqlValue, type SyncConnection } from '../connection.ts';
+import { NO_STATEMENT, pageCountOf, writeBackup, type SqlValue, type SyncConnection } from '../connection.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction } from '../definition-types.ts';
 import { locationOf } from '../location.ts';
 import { narrowed } from '../change-watcher.ts';
@@ -55,6 +56,8 @@ export class DatabaseSync {
   readonly #location: string;
   readonly #options: DatabaseSyncOptions;
   #connection: SyncConnection | undefined = undefined;
+  /** The absolute path of the copy that the register hook keeps. */
+  #file: string | null = null;
 
   /** `location` is `:memory:`, or a path whose base name is the database name in the cluster. */
   constructor(location: string | Uint8Array | URL, options: DatabaseSyncOptions = {}) {
@@ -63,6 +66,8 @@ export class DatabaseSync {
     if (typeof options !== 'object' || options === null) throw wrongType('options must be an object');
     if ('allowExtension' in options && options.allowExtension === true) throw noExtensions();
     this.#options = options;
+    // Libraries recognize node:sqlite by this property.
+    Object.defineProperty(this, Symbol.for('sqlite-type'), { value: 'node:sqlite' });
     connections.set(this, () => this.#opened());
     if (options.open !== false) this.open();
   }
@@ -96,6 +101,7 @@ export class DatabaseSync {
         { ...this.#options, isReadOnly: readOnly, mustExist: false, timeoutMs: Math.max(timeout, 0) },
       ),
     );
+    if (this.#options.isPublished === true) this.#file = path.resolve(locationOf(this.#location).file!);
     if (!foreignKeys) this.exec('PRAGMA foreign_keys = OFF');
     if (!defensive) this.#connection.setDefensive(false);
   }
@@ -156,10 +162,10 @@ export class DatabaseSync {
     translated(() => this.#opened().define(aggregateOf(name, options)));
   }
 
-  /** Always returns null, because databases have no file. */
-  location(_schema?: string): null {
+  /** Returns null, because databases have no file. With `dqlite-node/register`, returns the replicated path. */
+  location(schema: string = 'main'): string | null {
     this.#opened();
-    return null;
+    return schema === 'main' ? this.#file : null;
   }
 
   serialize(schema: string = 'main'): Uint8Array {
@@ -201,16 +207,33 @@ const missing = (name: string, reason: string): Error =>
 
 const noExtensions = (): Error => missing('loading extensions', 'SQLite runs as WebAssembly');
 
+interface BackupOptions {
+  readonly source?: string;
+  /** The number of pages between calls of `progress`. Default 100. */
+  readonly rate?: number;
+  /** Cancels the backup if it throws. The file is written after the last call. */
+  readonly progress?: (state: { readonly totalPages: number; readonly remainingPages: number }) => void;
+}
+
 /** Writes a database to a file without blocking writers. Resolves with the number of pages. */
 export async function backup(
   source: DatabaseSync,
   file: string | Uint8Array | URL,
-  { source: schema = 'main' }: { readonly source?: string } = {},
+  options: BackupOptions = {},
 ): Promise<number> {
   const connection = connections.get(source);
   if (connection === undefined) throw wrongType('the first argument must be a DatabaseSync');
+  const { source: schema = 'main', rate = 100, progress } = options;
+  const target = path.resolve(nameOf(file));
   try {
-    return await writeBackup(connection(), schema, path.resolve(nameOf(file)));
+    if (typeof progress === 'function' && rate >= 1) {
+      const totalPages = pageCountOf(connection(), schema);
+      for (let remainingPages = totalPages - rate; remainingPages > 0; remainingPages -= rate) {
+        await setImmediate();
+        progress({ totalPages, remainingPages });
+      }
+    }
+    return await writeBackup(connection(), schema, target);
   } catch (error) {
     throw translatedError(error);
   }

@@ -42,11 +42,8 @@ function checkArguments(values: readonly unknown[], { bigints, name }: FunctionO
 }
 
 function checkResult(value: unknown, { returned }: FunctionOptions): unknown {
-  const isKnown =
-    value === null ||
-    ['undefined', 'number', 'string', 'bigint'].includes(typeof value) ||
-    (typeof value === 'object' && ArrayBuffer.isView(value));
-  if (isKnown) return value;
+  if (value === null || ['undefined', 'number', 'string', 'bigint'].includes(typeof value)) return value;
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
   const what = value instanceof Promise ? 'a promise' : `a ${typeof value}`;
   throw sqliteFailure(SQLITE_ERROR, `${returned} ${what}, which SQLite cannot store`);
 }
