@@ -71,6 +71,15 @@ test('redirects sqlite3 and its forks, with auto_vacuum, writable_schema and VAC
   assert.deepEqual([valuesIn(machine.at('copy.db')), valuesIn(machine.file)], [[5], [5, 6]]);
 });
 
+test('names the variable that allows writable_schema, once', async t => {
+  const application = new Machine(t, await freeAddress()).start(`
+    const db = new Database('data/app.db').exec('CREATE TABLE t (a)');
+    db.pragma('writable_schema = ON');
+    db.pragma('writable_schema = TRUE');
+    assert.throws(() => db.exec('UPDATE sqlite_master SET sql = sql'), /may not be modified/);`);
+  assert.equal((await outputOf(application)).match(/set DQLITE_WRITABLE_SCHEMA=1/g)?.length, 1);
+});
+
 test('rejects a replicated path in a bundled native driver, without starting a node', async t => {
   const machine = new Machine(t, await freeAddress());
   const addon = 'process.dlopen = addon => { addon.exports = { Database: class {}, Statement: class {} }; };';

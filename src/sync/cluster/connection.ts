@@ -7,7 +7,6 @@ import path from 'node:path';
 import { MessageChannel } from 'node:worker_threads';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
-import { withSchemaEdits } from '../../lib/sql/writable-schema.ts';
 import {
   isPromise,
   SqlFailure,
@@ -43,6 +42,7 @@ import { afterCommit, afterEnd, behind, busy, explained, onlyLocal, readOnly, to
 import { route, type ReplicaRead, type Route, type Step } from './route.ts';
 import { joined, statementsOf, type Piece } from './script.ts';
 import { isOn, Settings } from './settings.ts';
+import { withSchemaEdits } from './writable-schema.ts';
 
 export interface ClusterOpening extends ClusterOptions {
   readonly isReadOnly: boolean;

@@ -207,19 +207,17 @@ const missing = (name: string, reason: string): Error =>
 
 const noExtensions = (): Error => missing('loading extensions', 'SQLite runs as WebAssembly');
 
-interface BackupOptions {
-  readonly source?: string;
-  /** The number of pages between calls of `progress`. Default 100. */
-  readonly rate?: number;
-  /** Cancels the backup if it throws. The file is written after the last call. */
-  readonly progress?: (state: { readonly totalPages: number; readonly remainingPages: number }) => void;
-}
-
 /** Writes a database to a file without blocking writers. Resolves with the number of pages. */
 export async function backup(
   source: DatabaseSync,
   file: string | Uint8Array | URL,
-  options: BackupOptions = {},
+  options: {
+    readonly source?: string;
+    /** The number of pages between calls of `progress`. Default 100. */
+    readonly rate?: number;
+    /** Cancels the backup if it throws. The file is written after the last call. */
+    readonly progress?: (state: { readonly totalPages: number; readonly remainingPages: number }) => void;
+  } = {},
 ): Promise<number> {
   const connection = connections.get(source);
   if (connection === undefined) throw wrongType('the first argument must be a DatabaseSync');

@@ -6,7 +6,6 @@
 
 import { SQLITE_ABORT_ROLLBACK } from '../../lib/sqlite-codes.ts';
 import { isTransactionControl } from '../../lib/sql/statements.ts';
-import { withSchemaEdits } from '../../lib/sql/writable-schema.ts';
 import type { Arguments, Method } from '../cluster/handle.ts';
 import type { Calls, Opening } from '../cluster/messages.ts';
 import { valueOf, type NodeThread } from '../cluster/node-thread.ts';
@@ -15,6 +14,7 @@ import { afterCommit } from '../cluster/refusals.ts';
 import { joined, statementsOf, type Piece } from '../cluster/script.ts';
 import { answeredColumns, Settings } from '../cluster/settings.ts';
 import { pragmaOf } from '../cluster/words.ts';
+import { withSchemaEdits } from '../cluster/writable-schema.ts';
 import { SqlFailure, type Changes, type Rows, type SqlValue } from '../connection.ts';
 import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { closed, type AsyncConnection, type AsyncCursor } from './connection.ts';
