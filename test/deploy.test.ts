@@ -48,7 +48,7 @@ test('all files name the same minimum of memory, which has room for the page cac
   for (const file of ['Dockerfile', 'dqlite-node.service']) assert.equal(minimumIn(`deploy/${file}`), mib, file);
   assert.ok(1024 * Number(/limits: \{ memory: (\d+)Gi \}/.exec(read('deploy/kubernetes.yaml'))?.[1]) >= mib);
   const { cacheBytes, maxMemoryBytes } = engineOptionsOf({}, mib * MIB);
-  assert.deepEqual([Math.round(cacheBytes / MIB), Math.round(maxMemoryBytes / MIB)], [154, 819]);
+  assert.deepEqual([Math.round(cacheBytes / MIB), Math.round(maxMemoryBytes / MIB)], [16, 410]);
 });
 
 test('deploy/compose-run.yaml has only options that `run` has', async t => {
