@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
-import { describe, test } from 'node:test';
+import { describe, test, type TestContext } from 'node:test';
 import SyncDatabase from '../../src/sync/index.ts';
 import sqlite3, { Database, type RunResult } from '../../src/sync/sqlite3/index.ts';
 import { run as runProgram } from '../support/child.ts';
@@ -36,6 +36,16 @@ function call<T = unknown>(target: object, method: string, ...values: unknown[])
 const result = async (target: object, method: string, ...values: unknown[]): Promise<unknown> =>
   (await call(target, method, ...values))[0];
 const NUMBERS = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ?) SELECT i FROM n';
+
+/** Runs a program with its own node, in which `sqlite3` is defined. */
+async function outputOf(t: TestContext, program: string): Promise<string> {
+  const source = `const sqlite3 = require(${JSON.stringify(path.join(ROOT, 'dist/src/sync/sqlite3/index.js'))}).verbose();`;
+  const cwd = temporaryDirectory(t);
+  const env = { ...process.env, DQLITE_ADDRESS: `127.0.0.1:${await freePort()}`, DQLITE_DIRECTORY: 'node' };
+  const { code, stdout, stderr } = await runProgram(t, process.execPath, ['--eval', source + program], { cwd, env });
+  assert.equal(code, 0, stderr);
+  return stdout;
+}
 
 for (const place of ['in memory', 'replicated']) {
   const open = (): Database =>
@@ -124,6 +134,23 @@ for (const place of ['in memory', 'replicated']) {
       await assert.rejects(call(db, 'run', 'SELECT 1'), { message: 'SQLITE_MISUSE: Database is closed' });
     });
 
+    test('runs the statements of a callback before a waiting close, after exec, wait and serialize', async () => {
+      const starts: ((db: Database, then: () => void) => unknown)[] = [
+        (db, then) => db.exec('SELECT 1', then),
+        (db, then) => db.exec('SELEC', then),
+        (db, then) => db.run('SELECT 1').wait(then),
+        (db, then) => db.serialize(() => db.run('SELECT 1', then)),
+      ];
+      for (const start of starts) {
+        const db = open();
+        await call(db, 'wait');
+        const errors: unknown[] = [];
+        start(db, () => db.run('INSERT INTO t (v) VALUES (1)', error => errors.push(error)));
+        await call(db, 'close');
+        assert.deepEqual(errors, [null], String(start));
+      }
+    });
+
     test("calls back in the caller's asynchronous context", async () => {
       const [db, storage] = [open(), new AsyncLocalStorage<number>()];
       const inContext = (id: number): Promise<unknown> =>
@@ -156,6 +183,18 @@ test('a connection waits for the transaction of another without blocking it', as
   await call(second.configure('busyTimeout', 30_000), 'run', 'DELETE FROM t');
 });
 
+test('a statement that is prepared in a lost transaction reports the loss, and works afterwards', async t => {
+  const program = `const open = () => new sqlite3.Database('app.db', { engine: { transactionIdleTimeoutMs: 1000 } });
+    const [db, other] = [open(), open().configure('busyTimeout', 60000)];
+    const log = (error, row) => console.log(error?.code ?? row?.v ?? 'ok');
+    // Like a failover, the idle timeout ends the transaction on the leader.
+    db.exec('CREATE TABLE t (v); BEGIN IMMEDIATE', () => other.run('INSERT INTO t VALUES (1)', () => db.serialize(() => {
+      const insert = db.prepare('INSERT INTO t VALUES (?)').run(2, log);
+      db.run('ROLLBACK', () => insert.run(4, log)).get('SELECT sum(v) AS v FROM t', log);
+    })));`;
+  assert.equal(await outputOf(t, program), 'SQLITE_ABORT\nok\n5\n');
+});
+
 test('honors the open mode and query_only, and emulates the PRAGMAs of files', async () => {
   const file = newFile();
   const [error] = (await once(new Database(file, sqlite3.OPEN_READWRITE), 'error')) as [{ code: string }];
@@ -171,16 +210,12 @@ test('honors the open mode and query_only, and emulates the PRAGMAs of files', a
 });
 
 test('a program runs until its last callback, and ends without close', async t => {
-  const program = `const sqlite3 = require(${JSON.stringify(path.join(ROOT, 'dist/src/sync/sqlite3/index.js'))}).verbose();
-    const db = new sqlite3.Database('app.db');
+  const program = `const db = new sqlite3.Database('app.db');
     process.on('uncaughtException', error => console.log(error.message));
     db.serialize(() => db.run('CREATE TABLE t (v)', () => { throw new Error('thrown'); })
       .get('SELECT count(*) AS n FROM t', (_, row) => console.log(row.n))
       .run('SELEC', error => console.log(/--> in Database#run.'SELEC'/.test(error.stack))));`;
-  const cwd = temporaryDirectory(t);
-  const env = { ...process.env, DQLITE_ADDRESS: `127.0.0.1:${await freePort()}`, DQLITE_DIRECTORY: 'node' };
-  const { code, stdout, stderr } = await runProgram(t, process.execPath, ['--eval', program], { cwd, env });
-  assert.deepEqual([code, stdout], [0, 'thrown\n0\ntrue\n'], stderr);
+  assert.equal(await outputOf(t, program), 'thrown\n0\ntrue\n');
 });
 
 test('states the version of its SQLite', async () => {

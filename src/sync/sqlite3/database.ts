@@ -73,16 +73,24 @@ export class Database extends EventEmitter {
     return this.#internals.scheduler.isOpen;
   }
 
+  /** The call has ended when its callback runs, so the callback's statements start before a waiting `close`. */
   #exclusive(
     call: string,
     callback: unknown,
-    work: (connection: AsyncConnection, reply: Reply) => Promise<void>,
+    work: (connection: AsyncConnection) => Promise<void>,
+    succeed = (reply: Reply): void => reply.call(null),
   ): this {
     const reply = new Reply(this, callback, () => `Database#${call}`);
     const { scheduler } = this.#internals;
     scheduler.submit({
       isExclusive: true,
-      start: connection => scheduler.track(work(connection, reply).catch((error: unknown) => reply.fail(error))),
+      start: connection =>
+        scheduler.track(
+          work(connection).then(
+            () => () => succeed(reply),
+            (error: unknown) => () => reply.fail(error),
+          ),
+        ),
       refuse: error => reply.fail(error),
     });
     return this;
@@ -137,7 +145,7 @@ export class Database extends EventEmitter {
 
   exec(sql: string, callback?: Done): this {
     if (typeof sql !== 'string') throw new TypeError('Argument 0 must be a string');
-    return this.#exclusive('exec', callback, async (connection, reply) => {
+    return this.#exclusive('exec', callback, async connection => {
       const isObserved = this.listenerCount('trace') + this.listenerCount('profile') > 0;
       for (const { text } of isObserved ? statementsOf(sql) : [{ text: sql }]) {
         isolated(() => this.emit('trace', text));
@@ -145,24 +153,22 @@ export class Database extends EventEmitter {
         await connection.exec(text);
         isolated(() => this.emit('profile', text, Math.round(performance.now() - startMs)));
       }
-      reply.call(null);
     });
   }
 
   /** Statements that were not finalized do not keep the database open. */
   close(callback?: Done): this {
-    return this.#exclusive('close', callback, async (connection, reply) => {
-      await connection.close();
+    const succeed = (reply: Reply): void =>
       this.#internals.scheduler.setConnection('closed', () => {
         reply.call(null);
         isolated(() => this.emit('close'));
       });
-    });
+    return this.#exclusive('close', callback, connection => connection.close(), succeed);
   }
 
   /** Calls back when all earlier calls have finished. */
   wait(callback?: (error: null) => void): this {
-    return this.#exclusive('wait', callback, (_, reply) => Promise.resolve().then(() => reply.call(null)));
+    return this.#exclusive('wait', callback, () => Promise.resolve());
   }
 
   serialize(work?: (this: this) => void): this {

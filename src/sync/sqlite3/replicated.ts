@@ -4,7 +4,7 @@
  * transaction of another.
  */
 
-import { SQLITE_ABORT_ROLLBACK } from '../../lib/sqlite-codes.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_BUSY } from '../../lib/sqlite-codes.ts';
 import { isTransactionControl } from '../../lib/sql/statements.ts';
 import type { Arguments, Method } from '../cluster/handle.ts';
 import type { Calls, Opening } from '../cluster/messages.ts';
@@ -18,6 +18,9 @@ import { withSchemaEdits } from '../cluster/writable-schema.ts';
 import { SqlFailure, type Changes, type Rows, type SqlValue } from '../connection.ts';
 import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { closed, type AsyncConnection, type AsyncCursor } from './connection.ts';
+
+/** The codes of a lost transaction and of a missing leader. */
+const TRANSIENT: readonly unknown[] = [SQLITE_ABORT_ROLLBACK, SQLITE_BUSY];
 
 export class ReplicatedConnection implements AsyncConnection {
   readonly #thread: NodeThread;
@@ -115,7 +118,12 @@ export class ReplicatedConnection implements AsyncConnection {
     const isCompiled = kind !== 'pragma' && verb !== 'EXPLAIN' && !isTransactionControl(statement!);
     const values = Array.from({ length: parameterCount }, () => null);
     return this.#inTurn(async () => {
-      if (isCompiled) await this.#call('rows', `EXPLAIN QUERY PLAN ${targetQueryOf(text) ?? text}`, values, 0);
+      try {
+        if (isCompiled) await this.#call('rows', `EXPLAIN QUERY PLAN ${targetQueryOf(text) ?? text}`, values, 0);
+      } catch (error) {
+        // A statement that fails here never calls back again, so a failover is reported when the statement runs.
+        if (!(error instanceof SqlFailure) || !TRANSIENT.includes(error.sqliteCode)) throw error;
+      }
     });
   }
 

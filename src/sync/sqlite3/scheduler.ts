@@ -20,6 +20,8 @@ export class CallScheduler {
   readonly #waiting = new Queue<Call>();
   #running = 0;
   #isRunningExclusive = false;
+  /** Whether the running call did not wait, and is exclusive only because of `serialize`. */
+  #isRunningFirstSerial = false;
 
   get isOpen(): boolean {
     return typeof this.#connection !== 'string';
@@ -35,16 +37,19 @@ export class CallScheduler {
   submit(call: Call): void {
     const connection = this.#connection;
     const isExclusive = call.isExclusive || this.isSerial;
+    // As in the `sqlite3` package, the statements of the running call's callback must not end up behind a `close`.
+    if (call.isExclusive && this.#isRunningFirstSerial) this.#isRunningExclusive = false;
     if (connection === 'closed') process.nextTick(() => call.refuse(closed()));
     else if (connection === 'opening' || this.#mustWait(isExclusive)) this.#waiting.push({ ...call, isExclusive });
-    else this.#start({ ...call, isExclusive }, connection);
+    else this.#start({ ...call, isExclusive }, connection, isExclusive && !call.isExclusive);
   }
 
-  /** Counts `work` as running. It must not reject. */
-  track(work: Promise<void>): void {
+  /** Counts `work` as running. It must not reject. If it returns a function, that runs before the waiting calls. */
+  track(work: Promise<(() => void) | void>): void {
     this.#running++;
-    void work.then(() => {
+    void work.then(finished => {
       this.#running--;
+      finished?.();
       this.#advance();
     });
   }
@@ -53,8 +58,9 @@ export class CallScheduler {
     return this.#running > 0 && (isExclusive || this.#isRunningExclusive);
   }
 
-  #start(call: Call, connection: AsyncConnection): void {
+  #start(call: Call, connection: AsyncConnection, isFirstSerial = false): void {
     this.#isRunningExclusive = call.isExclusive;
+    this.#isRunningFirstSerial = isFirstSerial;
     call.start(connection);
   }
 
