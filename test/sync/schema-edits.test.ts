@@ -17,6 +17,8 @@ const SCHEMA = `CREATE TABLE t (kind CHECK (kind IN ('a', 'b')), name UNIQUE); I
 const edit = (from: string, to: string): string =>
   `UPDATE sqlite_master SET sql = replace(sql, '${from}', '${to}') WHERE name = 't'`;
 const WIDEN = edit("''b''", "''b'', ''c''");
+/** The index does not exist, so the integrity check itself fails. */
+const ADD_UNIQUE = edit('name UNIQUE', 'name UNIQUE, other UNIQUE');
 const INSERT = `INSERT INTO t (kind) VALUES ('c')`;
 const REJECTED: readonly (readonly [string, RegExp])[] = [
   [edit('CHECK (', 'CHECK '), /was undone.*malformed database schema/],
@@ -45,6 +47,8 @@ for (const [where, maxFastWriteMs] of [
       await assert.rejects(db.exec(WIDEN), /may not be modified/);
       await using editor = await client.reserve();
       await editor.exec('PRAGMA dqlite_writable_schema = ON');
+      await assert.rejects(editor.exec(ADD_UNIQUE), /was undone/);
+      await client.exec('UPDATE t SET name = NULL');
       if (inTransaction) await editor.exec('BEGIN');
       for (const [sql, message] of REJECTED) await assert.rejects(editor.exec(sql), message, sql);
       await assert.rejects(editor.exec(INSERT), /CHECK/);
@@ -66,7 +70,10 @@ test('the synchronous driver allows checked schema edits only with DQLITE_WRITAB
     assert.throws(() => db.exec(`PRAGMA writable_schema = ON; ${WIDEN}`), /may not be modified/);
     process.env['DQLITE_WRITABLE_SCHEMA'] = '1';
     assert.throws(() => other.transaction(() => other.exec(INSERT))(), /CHECK/);
-    if (inTransaction) db.exec('BEGIN');
+    if (inTransaction) {
+      assert.throws(() => db.exec(`BEGIN; PRAGMA writable_schema = 1; ${ADD_UNIQUE}`), /was undone/);
+      db.exec('ROLLBACK; BEGIN');
+    }
     db.pragma('writable_schema = 1');
     for (const [sql, message] of REJECTED) assert.throws(() => db.exec(sql), message, sql);
     db.exec(`${WIDEN}; ${edit('name UNIQUE', 'title UNIQUE')}`);

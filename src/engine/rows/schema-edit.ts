@@ -8,8 +8,11 @@ function valueOf(connection: Connection, sql: string): string {
   const statement = connection.prepareOwn(sql);
   try {
     const code = statement.step();
-    if (code !== SQLITE_ROW && code !== SQLITE_DONE) throw connection.error(code);
-    return statement.text(0);
+    if (code === SQLITE_ROW || code === SQLITE_DONE) return statement.text(0);
+    const error = connection.error(code);
+    // After this error, SQLite rejects all writes of the transaction, and even the RELEASE that would end it.
+    if (code === SQLITE_CORRUPT) connection.rollBack();
+    throw error;
   } finally {
     statement.finalize();
   }
