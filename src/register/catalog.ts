@@ -12,11 +12,13 @@ import type { ReplicatedFile } from './patterns.ts';
 
 const NAME = 'dqlite-node-register';
 const SCHEMA = [
-  'CREATE TABLE IF NOT EXISTS report (address TEXT PRIMARY KEY, files TEXT NOT NULL, has_refused INTEGER)',
+  'CREATE TABLE IF NOT EXISTS report (entries TEXT, address TEXT, files TEXT, has_refused INTEGER, PRIMARY KEY (entries, address))',
   'CREATE TABLE IF NOT EXISTS import (database TEXT PRIMARY KEY, fingerprint TEXT, source TEXT, is_done INTEGER)',
-  'CREATE TABLE IF NOT EXISTS started (at INTEGER)',
+  'CREATE TABLE IF NOT EXISTS started (entry TEXT PRIMARY KEY)',
 ];
-const STATE = `SELECT schema_version > 0 AS isWritten, (SELECT count(*) FROM sqlite_schema) AS objects,
+/** SQLite's internal tables do not count, because a failed import cannot drop them. */
+const STATE = `SELECT schema_version > 0 AS isWritten,
+  (SELECT count(*) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*') AS objects,
   EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?) AS isPartial FROM pragma_schema_version`;
 /** How long a refusing machine waits for the others, and for each statement meanwhile. */
 const REFUSAL_MS = 30_000;
@@ -56,18 +58,28 @@ export class Catalog {
     this.#client = client;
   }
 
-  /** Whether the first start of the cluster is over. */
-  async hasStarted(): Promise<boolean> {
-    return (await this.#client.query('SELECT 1 FROM started')).length > 0;
+  /** Returns the entries of the list whose first start is not over. */
+  async newEntries(): Promise<string[]> {
+    const started = await this.#client.query<{ entry: string }>('SELECT entry FROM started');
+    return this.#options.files.entries.filter(entry => !started.some(row => row.entry === entry));
   }
 
   async markStarted(): Promise<void> {
-    await this.#client.exec('INSERT OR IGNORE INTO started (rowid, at) VALUES (1, unixepoch())');
+    await this.#client.exec('INSERT OR IGNORE INTO started SELECT value FROM json_each(?)', [this.#entries]);
+  }
+
+  /** A report counts only for machines with the same list, because it omits all other files. */
+  get #entries(): string {
+    return JSON.stringify(this.#options.files.entries);
   }
 
   async report(files: readonly ReportedFile[]): Promise<void> {
     const { address } = this.#options.node;
-    await this.#client.exec('INSERT OR REPLACE INTO report VALUES (?, ?, 0)', [address, JSON.stringify(files)]);
+    await this.#client.exec('INSERT OR REPLACE INTO report VALUES (?, ?, ?, 0)', [
+      this.#entries,
+      address,
+      JSON.stringify(files),
+    ]);
   }
 
   /**
@@ -80,8 +92,8 @@ export class Catalog {
     const endMs = performance.now() + REFUSAL_MS;
     try {
       await client.exec('UPDATE report SET has_refused = 1 WHERE address = ?', [this.#options.node.address], options);
-      const isOpen = async (): Promise<boolean> =>
-        (await client.query('SELECT 1 FROM report WHERE NOT has_refused', [], options)).length > 0;
+      const sql = 'SELECT 1 FROM report WHERE entries = ? AND NOT has_refused';
+      const isOpen = async (): Promise<boolean> => (await client.query(sql, [this.#entries], options)).length > 0;
       while (performance.now() < endMs && (await isOpen())) await sleep(PAUSE_MS);
       await client.exec('DELETE FROM report', [], options);
     } catch (error) {
@@ -92,7 +104,8 @@ export class Catalog {
 
   /** Returns the files of each machine that has reported, by its address. */
   async reports(): Promise<Map<string, ReportedFile[]>> {
-    const rows = await this.#client.query<{ address: string; files: string }>('SELECT * FROM report ORDER BY address');
+    const sql = 'SELECT address, files FROM report WHERE entries = ? ORDER BY address';
+    const rows = await this.#client.query<{ address: string; files: string }>(sql, [this.#entries]);
     return new Map(rows.map(({ address, files }) => [address, JSON.parse(files) as ReportedFile[]]));
   }
 
@@ -103,6 +116,14 @@ export class Catalog {
   importOf(database: string): Promise<Import | undefined> {
     const sql = 'SELECT fingerprint, source, is_done AS isDone FROM import WHERE database = ?';
     return this.#client.query<Import>(sql, [database]).first();
+  }
+
+  /** Whether a file with this content has been imported completely. */
+  async hasImported(database: string, fingerprint: string): Promise<boolean> {
+    let found = await this.importOf(database);
+    // Another machine may be about to record the end of its import.
+    if (found?.isDone === 0) found = await this.#client.lock(database, () => this.importOf(database));
+    return found?.isDone === 1 && found.fingerprint === fingerprint;
   }
 
   /** Returns the cluster's databases that belong to a replicated path. */
@@ -155,7 +176,7 @@ export class Catalog {
         report(`dqlite-node is importing ${file} as the database ${database}`);
         const { notes } = await importDatabase({
           ...{ source, target: targetOf(this.#options, database), sourceName: path.basename(file) },
-          ...{ add: false, restart: true, replace: false },
+          ...{ add: false, restart: true, replace: false, keepsAutoVacuum: true },
           isStopped: () => lost.aborted || signal?.aborted === true,
           checkSource: () => files.check(),
         });

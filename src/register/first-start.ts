@@ -1,6 +1,6 @@
 /**
  * Imports an application's existing files once for the whole cluster. The data may be on only one machine, so on the
- * first start no machine continues until all have reported their files.
+ * first start with an entry of the list, no machine continues until all have reported their files.
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -34,7 +34,8 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
     let catalog: Catalog | undefined;
     try {
       catalog = await Catalog.open(options);
-      if (!(await catalog.hasStarted())) await startTogether(options, catalog, waitsFor);
+      const entries = await catalog.newEntries();
+      if (entries.length > 0) await startTogether(options, catalog, entries, waitsFor);
       for (const one of options.files.existing()) await adopt(options, catalog, one);
       return;
     } catch (error) {
@@ -58,22 +59,27 @@ export async function adopt(options: ImportFilesOptions, catalog: Catalog, one: 
 async function startTogether(
   options: ImportFilesOptions,
   catalog: Catalog,
+  entries: readonly string[],
   waitsFor: (what: string) => void,
 ): Promise<void> {
   const { address, join = [address] } = options.node;
+  const isNew = ({ file }: ReplicatedFile): boolean => entries.includes(options.files.entryOf(file)!);
   const own: ReportedFile[] = [];
-  for (const one of options.files.existing()) own.push({ ...one, fingerprint: await fingerprintOf(one.file) });
+  for (const one of options.files.existing().filter(isNew)) {
+    // The copies of an existing database can differ in age.
+    if (!(await catalog.exists(one.database))) own.push({ ...one, fingerprint: await fingerprintOf(one.file) });
+  }
   await catalog.report(own);
   /** Returns what is still missing, or undefined. */
   const step = async (): Promise<string | undefined> => {
-    if ((await catalog.hasStarted()) || (await hasOtherOrigin(catalog))) return undefined;
+    if ((await catalog.newEntries()).length === 0 || (await hasOtherOrigin(catalog, isNew))) return undefined;
     const reports = await catalog.reports();
     if (!reports.has(address)) await catalog.report(own);
     const machines = await machinesIn(join);
     // Counting also works if the join list spells the addresses differently.
     if (reports.size < machines.length) {
       const silent = machines.filter(other => !reports.has(other));
-      return `${silent.join(', ')} to report their database files. Start the application there`;
+      return `${silent.join(', ')} to report their database files. Start the application there, with the same list of files`;
     }
     const difference = differenceIn(reports);
     if (difference !== undefined) {
@@ -105,8 +111,8 @@ async function machinesIn(join: readonly string[]): Promise<string[]> {
 }
 
 /** Whether a database was imported manually or created without the hook. The operator has then chosen the data. */
-async function hasOtherOrigin(catalog: Catalog): Promise<boolean> {
-  for (const { database } of await catalog.replicated())
+async function hasOtherOrigin(catalog: Catalog, isNew: (one: ReplicatedFile) => boolean): Promise<boolean> {
+  for (const { database } of (await catalog.replicated()).filter(isNew))
     if ((await catalog.importOf(database)) === undefined) return true;
   return false;
 }

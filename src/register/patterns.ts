@@ -1,6 +1,6 @@
 /** Parses DQLITE_REPLICATE, and maps files to databases and back. */
 
-import { readdirSync, realpathSync, statSync } from 'node:fs';
+import { readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
 
 /** SQLite's side files, and originals that were set aside after their import. */
@@ -8,6 +8,8 @@ const NEVER = /-(?:wal|shm|journal)$|\.imported-[0-9a-f]{8}$/;
 const LABEL = /^([\w.-]+)=(.+)$/s;
 /** The prefix of the helper databases. */
 const RESERVED = 'dqlite-node-';
+/** Ends the search in a loop of symbolic links. */
+const MAX_LINKS = 8;
 
 export interface ReplicatedFile {
   readonly database: string;
@@ -18,6 +20,8 @@ export interface ReplicatedFile {
 interface Pattern {
   /** The pattern with an absolute path. */
   readonly text: string;
+  /** Identifies the entry on every machine, wherever its files are: the database name, or the pattern of the names. */
+  readonly entry: string;
   /** The file, or the directory before the first wildcard. */
   readonly root: string;
   /** The database name of a plain path, or the prefix of the names of a glob. */
@@ -28,13 +32,25 @@ interface Pattern {
   readonly baseName: RegExp;
 }
 
-/** Resolves symbolic links in the part of a path that exists. */
-function canonical(file: string): string {
+/** Resolves symbolic links, even if their target is missing, as it is between the import and the first copy. */
+function canonical(file: string, links = 0): string {
   try {
     return realpathSync.native(file);
   } catch {
-    const parent = path.dirname(file);
-    return parent === file ? file : path.join(canonical(parent), path.basename(file));
+    if (path.dirname(file) === file) return file;
+    const parent = canonical(path.dirname(file), links);
+    const target = links < MAX_LINKS ? linkTarget(file) : undefined;
+    return target === undefined
+      ? path.join(parent, path.basename(file))
+      : canonical(path.resolve(parent, target), links + 1);
+  }
+}
+
+function linkTarget(file: string): string | undefined {
+  try {
+    return readlinkSync(file);
+  } catch {
+    return undefined;
   }
 }
 
@@ -60,14 +76,17 @@ function patternOf(given: string, cwd: string): Pattern {
   if (wild === -1) {
     if (statSync(absolute, { throwIfNoEntry: false })?.isDirectory() === true) throw invalid('it is a directory');
     const baseName = new RegExp(`^(?:${escaped(last)}|${escaped(path.basename(canonical(absolute)))})$`);
-    return { text, root: absolute, name: label ?? last, glob: undefined, depth: 0, baseName };
+    const name = label ?? last;
+    return { text, entry: name, root: absolute, name, glob: undefined, depth: 0, baseName };
   }
   const rest = segments.slice(wild);
   const directories = rest.slice(0, -1).map(one => (one === '**' ? '(?:(?!\\.)[^/]+/)*' : `${segmentOf(one)}/`));
+  const name = label === undefined ? '' : `${label}-`;
   return {
     text,
+    entry: name + rest.join('/'),
     root: path.resolve(segments.slice(0, wild).join(path.sep) + path.sep),
-    name: label === undefined ? '' : `${label}-`,
+    name,
     glob: new RegExp(`^${directories.join('')}${segmentOf(last)}$`),
     depth: rest.includes('**') ? Infinity : rest.length,
     baseName: new RegExp(`^${segmentOf(last)}$`),
@@ -106,6 +125,16 @@ export class ReplicatedFiles {
     const rank = ({ glob, name }: Pattern): number => (glob === undefined ? Number.MAX_SAFE_INTEGER : name.length);
     this.#patterns = patterns.map(pattern => patternOf(pattern, cwd)).toSorted((a, b) => rank(b) - rank(a));
     for (const { root, glob } of this.#patterns) if (glob === undefined) this.find(root);
+  }
+
+  /** The entries of the list, in a form that is the same on every machine. */
+  get entries(): string[] {
+    return this.#patterns.map(({ entry }) => entry).toSorted();
+  }
+
+  /** Returns the entry that matches the file of a `ReplicatedFile`. */
+  entryOf(file: string): string | undefined {
+    return this.#patterns.find(pattern => databaseIn(pattern, file) !== undefined)?.entry;
   }
 
   /** A cheap test that ignores directories, for paths that are rarely databases. */
@@ -148,6 +177,12 @@ export class ReplicatedFiles {
       const inner = path.join(canonical(root), path.sep);
       return inner.startsWith(directory) || (glob !== undefined && directory.startsWith(inner));
     });
+  }
+
+  /** Returns the existing replicated files inside a directory. */
+  below(given: string): ReplicatedFile[] {
+    const directory = path.join(canonical(path.resolve(given)), path.sep);
+    return this.isAbove(given) ? this.existing().filter(({ file }) => file.startsWith(directory)) : [];
   }
 
   /** Returns the replicated files that exist and are not empty. */

@@ -73,12 +73,13 @@ export class PublishedFile {
     const isTouched =
       published?.copies.some(copy => copy.fingerprint === fingerprint) === true && !hasContent(`${this.#file}-wal`);
     // After the first copy, the original file can only have come back through a restore, which must not be ignored.
-    const isImported = async (): Promise<boolean> =>
-      (published === undefined && (await catalog.importOf(this.#database))?.fingerprint === fingerprint) ||
-      (await this.#withExport(async (_temporary, copy) => copy.fingerprint === fingerprint));
+    const isImported = async (content: string): Promise<boolean> =>
+      (published === undefined && (await catalog.hasImported(this.#database, content))) ||
+      (await this.#withExport(async (_temporary, copy) => copy.fingerprint === content));
     // Our copies are in rollback mode. A program that switches one to WAL mode is about to write to it.
     const isKnown =
-      fingerprint !== undefined && (isTouched ? headerOf(this.#file)[WRITE_VERSION] === 1 : await isImported());
+      fingerprint !== undefined &&
+      (isTouched ? headerOf(this.#file)[WRITE_VERSION] === 1 : await isImported(fingerprint));
     await record.locked(() => {
       // Another process has dealt with the file meanwhile.
       if (record.state !== 'unknown') return;
@@ -101,11 +102,15 @@ export class PublishedFile {
 
   #changed(): FileChanged {
     const file = this.#file;
+    const cause =
+      this.record.read() === undefined
+        ? 'It may be an old copy, for example if the data directory is new'
+        : 'It was written or replaced outside the cluster';
     return new FileChanged(
-      `${file} was written or replaced outside the cluster, so it differs from the database ${this.#database}. ` +
-        `To replace the database with this file, run: ${importCommandOf(this.#options.node, this.#database, file)} --replace\n` +
-        'After the import, or to keep the database as it is, move the file and its -wal or -journal file elsewhere, and restart. ' +
-        'If several machines share this directory, the file is an older copy from one of them: do not import it, and give each machine its own directory for the database',
+      `${file} differs from the database ${this.#database}. ${cause}.\n` +
+        'To keep the database, move the file and its -wal or -journal file elsewhere, and restart.\n' +
+        'If several machines share this directory, the file is an older copy from one of them: do not import it, and give each machine its own directory for the database.\n' +
+        `To discard the database and load this file instead, first run: ${importCommandOf(this.#options.node, this.#database, file)} --replace`,
     );
   }
 

@@ -16,7 +16,9 @@ const CHANGE_COUNTER = 24;
 const EXIT_MS = 2000;
 /** Rounds start at least this many times their duration apart, so large databases do not keep the disk busy. */
 const REST_FACTOR = 10;
-/** How often to look for new files if publishing is off. */
+/** How often to look for files that have appeared since the last round. */
+const SEARCH_MS = 5000;
+/** How often to look for copies to remove if publishing is off. */
 const OFF_ROUND_MS = 30_000;
 /** Each watch keeps a connection. Further databases are copied after a commit to any database. */
 const MAX_WATCHES = 256;
@@ -55,7 +57,7 @@ export class FilePublisher {
   readonly #options: PublishOptions;
   readonly #catalog: Catalog;
   readonly #entries = new Map<string, Entry>();
-  /** The change counters of files that have no database, as of the previous round. */
+  /** The change counters of files that have no database, as of the previous search. */
   #strays = new Map<string, number>();
   readonly #timers = new Map<unknown, NodeJS.Timeout>();
   #isFailing = false;
@@ -75,6 +77,7 @@ export class FilePublisher {
     const { maxAgeMs } = this.#options;
     const roundMs = maxAgeMs === undefined ? OFF_ROUND_MS : maxAgeMs / 2;
     this.#repeat(roundMs, roundMs, () => this.#round());
+    this.#repeat(SEARCH_MS, SEARCH_MS, () => this.#search());
     this.#repeat(CHECK_MS, CHECK_MS, () => this.#check());
   }
 
@@ -108,7 +111,6 @@ export class FilePublisher {
   async #round(): Promise<void> {
     // Another process of this machine may have just published a file.
     await this.#refreshAll((this.#options.maxAgeMs ?? 0) / 4);
-    await this.#checkStrays();
     if (this.#isFailing) this.#options.report('dqlite-node has updated the database files');
     this.#isFailing = false;
   }
@@ -122,11 +124,14 @@ export class FilePublisher {
     }
   }
 
-  /** Looks at files for which the application has never opened a database. A driver without the hook may own them. */
-  async #checkStrays(): Promise<void> {
+  /** Adds new files to the check. If a file has no database, a driver without the hook may own it. */
+  async #search(): Promise<void> {
     const strays = new Map<string, number>();
-    for (const { database, file } of this.#options.files.existing()) {
-      if (await this.#catalog.exists(database)) continue;
+    for (const one of this.#options.files.existing()) {
+      const { database, file } = one;
+      if (await this.#catalog.exists(database)) this.#entryOf(one);
+      // A file that is being imported may have a write-ahead log.
+      if (this.#entries.has(database) || (await this.#catalog.importOf(database)) !== undefined) continue;
       const counter = headerOf(file).readUint32BE(CHANGE_COUNTER);
       const before = this.#strays.get(file);
       strays.set(file, counter);

@@ -61,6 +61,10 @@ test('imports a template, is current inside the application, and stops after a c
     await fs.promises.cp('data', 'three', { recursive: true });
     assert.equal(fs.statSync('data/app.db').ino, fs.statSync('data/app.db').ino);
     assert.throws(() => fs.unlinkSync('data/app.db'), { code: 'EROFS' });
+    assert.throws(() => fs.renameSync('data', 'old'), { code: 'EROFS' });
+    assert.throws(() => fs.rmSync('data', { recursive: true }), { code: 'EROFS' });
+    fs.mkdirSync('data/uploads');
+    fs.rmSync('data/uploads', { recursive: true });
     await assert.rejects(fs.promises.copyFile('template.db', 'data/app.db'), { code: 'EROFS' });
     assert.equal((await new Promise(resolve => fs.writeFile('data/app.db', '', resolve))).code, 'EROFS');
     add('last');`;
@@ -74,7 +78,7 @@ test('imports a template, is current inside the application, and stops after a c
   const running = machine.start(SHOW + STAY);
   await running.line(/^rows template,one/, 60_000);
   fs.copyFileSync(machine.at('one.db'), machine.file);
-  const refusal = /was written or replaced outside the cluster.* run: npx dqlite-node (import .* --replace)$/m;
+  const refusal = /was written or replaced outside the cluster[^]* run: npx dqlite-node (import .* --replace)$/m;
   const output = await outputOf(running, 1);
   assert.match(output, refusal);
   assert.match(output, /If several machines share this directory.* do not import it/);

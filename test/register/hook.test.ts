@@ -108,7 +108,10 @@ test('stops when a process without the hook opens the published file for writing
   const descriptor = fs.openSync(machine.file, 'r+');
   fs.writeSync(descriptor, Uint8Array.of(2, 2), 0, 2, 18);
   fs.closeSync(descriptor);
-  assert.match(await outputOf(application, 1), /app\.db was written or replaced outside the cluster/);
+  assert.match(
+    await outputOf(application, 1),
+    /app\.db differs from the database app\.db\. It was written or replaced outside the cluster/,
+  );
 });
 
 test('refuses to start without a file to replicate', async t => {

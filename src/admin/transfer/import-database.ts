@@ -28,6 +28,8 @@ export interface ImportOptions {
   readonly restart: boolean;
   /** Whether the file replaces the contents of the database. */
   readonly replace: boolean;
+  /** Whether to upload a file with `auto_vacuum`, although members that run old versions cannot shrink a database. */
+  readonly keepsAutoVacuum?: boolean;
   /** Returns true to cancel the import. Called frequently. */
   readonly isStopped?: () => boolean;
   /** `table` and `rows` are undefined during an upload. */
@@ -102,9 +104,9 @@ class ImportRun {
   async load(): Promise<Imported> {
     await this.server.exec('PRAGMA foreign_keys = OFF');
     if (this.#options.restart) await this.#removeUnfinished();
-    const { add, replace } = this.#options;
+    const { add, replace, keepsAutoVacuum } = this.#options;
     const tables = this.#plan.tables.length;
-    if (!add && isSendable(this.#options.source)) {
+    if (!add && isSendable(this.#options.source, keepsAutoVacuum)) {
       if (!replace) await this.#checkTarget();
       const rows = this.#countRows();
       if (await this.#send()) return { tables, rows, notes: [] };

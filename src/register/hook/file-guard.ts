@@ -8,8 +8,8 @@ import { syncBuiltinESMExports } from 'node:module';
 import { fileURLToPath } from 'node:url';
 import type { Keeper } from './keeper.ts';
 
-/** What a function does with a path. `tree` reads a file or a whole directory. */
-type Use = 'test' | 'read' | 'tree' | 'open' | 'change';
+/** What a function does with a path. `tree` reads a file or a whole directory, and `remove` takes one away. */
+type Use = 'test' | 'read' | 'tree' | 'open' | 'change' | 'remove';
 
 /** The uses of each function's first arguments. Streams call `open`. */
 const USES: Readonly<Record<string, readonly Use[]>> = {
@@ -23,9 +23,10 @@ const USES: Readonly<Record<string, readonly Use[]>> = {
   copyFile: ['read', 'change'],
   cp: ['tree', 'change'],
   link: ['read', 'change'],
-  rename: ['change', 'change'],
+  rename: ['remove', 'change'],
   unlink: ['change'],
-  rm: ['change'],
+  rm: ['remove'],
+  rmdir: ['remove'],
   truncate: ['change'],
   writeFile: ['change'],
   appendFile: ['change'],
@@ -43,18 +44,28 @@ export function pathOf(value: unknown): string | undefined {
 const truncates = (flags: unknown): boolean =>
   typeof flags === 'number' ? (flags & fs.constants.O_TRUNC) !== 0 : typeof flags === 'string' && flags.includes('w');
 
-function intercept(keeper: Keeper, name: string, use: Use, file: string): void {
-  const one = keeper.files.mayMatch(file) ? keeper.files.find(file) : undefined;
+function isDirectory(file: string): boolean {
+  try {
+    return fs.lstatSync(file).isDirectory();
+  } catch {
+    // The application's call reports this error.
+    return false;
+  }
+}
+
+function intercept(keeper: Keeper, name: string, use: Use, given: string): void {
+  const { files } = keeper;
+  const one = files.mayMatch(given) ? files.find(given) : undefined;
+  if (use === 'change' || use === 'remove') {
+    const affected = use === 'remove' && isDirectory(given) ? files.below(given) : [one ?? []].flat();
+    const copy = affected.find(other => keeper.isPublished(other));
+    if (copy === undefined) return;
+    const message = `EROFS: ${copy.file} is a copy of the replicated database ${copy.database}, so ${name} cannot change it. To replace the database, use "dqlite-node import --replace"`;
+    throw Object.assign(new Error(message), { code: 'EROFS', syscall: name, path: given });
+  }
   if (one === undefined) {
-    if (use === 'tree' && keeper.files.isAbove(file)) keeper.refresh(undefined);
-    return;
-  }
-  const isPublished = keeper.isPublished(one);
-  if (use === 'change' && isPublished) {
-    const message = `EROFS: ${file} is a copy of the replicated database ${one.database}, so ${name} cannot change it. To replace the database, use "dqlite-node import --replace"`;
-    throw Object.assign(new Error(message), { code: 'EROFS', syscall: name, path: file });
-  }
-  if (use !== 'change' && (use !== 'test' || !isPublished)) keeper.refresh(one);
+    if (use === 'tree' && files.isAbove(given)) keeper.refresh(undefined);
+  } else if (use !== 'test' || !keeper.isPublished(one)) keeper.refresh(one);
 }
 
 /** Returns a function that reports errors like the original: by throwing, by rejecting, or to its callback. */
@@ -71,7 +82,7 @@ function guarded(
       try {
         for (const [i, use] of USES[name]!.entries()) {
           const file = pathOf(values[i]);
-          if (file === undefined || (use !== 'tree' && !keeper.files.mayMatch(file))) continue;
+          if (file === undefined || (use !== 'tree' && use !== 'remove' && !keeper.files.mayMatch(file))) continue;
           isReplicated = true;
           keeper.inside(() => intercept(keeper, name, use === 'open' && truncates(values[1]) ? 'change' : use, file));
         }
