@@ -88,6 +88,29 @@ test('replays from a position, and reports pruned messages as a gap', async t =>
   assert.deepEqual(await take(db.listen('quiet', { after: before }), 1), [GAP]);
 });
 
+test('the position of a quiet channel advances past the messages of other channels', async t => {
+  const db = await start(t);
+  await db.notify('busy', 'creates the table');
+  const [busy, waiting, idle] = [
+    await listening(db, 'busy'),
+    await listening(db, 'quiet'),
+    await listening(db, 'quiet'),
+  ];
+  const next = take(waiting, 1);
+  for (const message of [1, 2]) await db.notify('busy', message);
+  await take(busy, 2);
+  const { position } = busy;
+  assert.deepEqual([waiting.position, idle.position], [position, position]);
+  await ageMessages(db);
+  await db.notify('quiet', 'news');
+  await db.notify('busy', 3);
+  await take(busy, 1);
+  assert.deepEqual(await next, ['news']);
+  await idle.return();
+  assert.equal(idle.position, position, 'it stops before a message that was not delivered');
+  assert.deepEqual(await take(db.listen('quiet', { after: position }), 1), ['news']);
+});
+
 test('keeps at most 100,000 messages', async t => {
   const db = await start(t);
   await db.notify('news', 1);

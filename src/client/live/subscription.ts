@@ -50,6 +50,8 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   /** Serializes calls of `next`. */
   #turn: Promise<unknown>;
   #stopWaiting: (() => void) | undefined = undefined;
+  /** Whether the feed will report the next message on the channel. */
+  #isWaiting = false;
   #isClosed = false;
   /** What the next call of `next` throws. */
   #error: unknown = undefined;
@@ -74,8 +76,22 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
 
   /** Where a new subscription can resume (`after`), even if no message has arrived. Undefined until `ready`. */
   get position(): string | undefined {
+    this.#skipOtherChannels();
     const mark = this.#delivered;
     return mark && positionOf(mark);
+  }
+
+  /** Resuming before a pruned message reports a gap, even if that message was on another channel. */
+  #skipOtherChannels(): void {
+    const feed = this.#feed;
+    if (this.#isClosed || this.#pending.length > 0 || this.#generation !== feed.generation) return;
+    if (this.#isWaiting && feed.newest.id > this.#read!.id) this.#read = feed.newest;
+    for (;;) {
+      const next = feed.buffered(this.#read!.id + 1);
+      if (next === undefined || next.channel === this.#channel) break;
+      this.#take(next);
+    }
+    this.#delivered = this.#read;
   }
 
   async #begin(): Promise<void> {
@@ -138,9 +154,11 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
       const woken = (upTo: MessageMark): void => {
         if (upTo.id > this.#read!.id) this.#delivered = this.#read = upTo;
         this.#stopWaiting = undefined;
+        this.#isWaiting = false;
         resolve();
       };
       const cancel = this.#feed.wait(this.#channel, woken);
+      this.#isWaiting = true;
       this.#stopWaiting = () => {
         cancel();
         woken(this.#feed.newest);
@@ -186,6 +204,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
 
   #close(error: unknown): void {
     if (this.#isClosed) return;
+    this.#skipOtherChannels();
     this.#isClosed = true;
     this.#error = error;
     this.#pending.drain();
