@@ -384,6 +384,37 @@ test('an archive stays in format 1 while a member is old or silent, but not for 
   });
 });
 
+for (const isDowngraded of [false, true]) {
+  const name = isDowngraded
+    ? 'waits for a silent member that was downgraded'
+    : 'does not wait for a silent member that has reported format 2';
+  test(`the first merge ${name}`, async () => {
+    const world = new ArchiveWorld({ seed: 1, days: 1, oddities: 0 });
+    const [leader, other, third] = [world.nodes[0]!, world.nodes[1]!, world.nodes[2]!];
+    await world.run(async () => {
+      const write = async (count: number): Promise<void> => {
+        for (let i = 0; i < count; i++) {
+          world.commit();
+          await world.sleep(MINUTE_MS);
+        }
+      };
+      const format = third.format;
+      if (isDowngraded) third.format = 1;
+      await write(1);
+      if (isDowngraded) {
+        [other.format, third.format] = [1, format];
+        await write(15);
+      }
+      assert.deepEqual(world.paths('merged'), []);
+      other.format = 'unknown';
+      await write(15);
+      assert.equal(leader.archiver!.report.mergeWaitsFor, isDowngraded ? 'n2 is not responding' : undefined);
+      assert.equal(world.paths('merged').length > 0, !isDowngraded);
+      await world.assertRestores(world.checkpoint(), undefined);
+    });
+  });
+}
+
 test('any position in a folder of 200,000 names takes a few dozen requests', async () => {
   const names = Array.from({ length: 200_000 }, (_, i) => `${String(1 + 3 * i).padStart(16, '0')}.x`);
   let [requests, listed] = [0, 0];

@@ -133,8 +133,8 @@ const MUTANTS: readonly Mutant[] = [
   [
     'an archive is merged while a member is old',
     'upkeep/upkeep',
-    'format < ARCHIVE_FORMAT',
-    'false',
+    'format >= ARCHIVE_FORMAT',
+    'true',
     'stays in format 1',
   ],
 ];

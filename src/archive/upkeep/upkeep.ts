@@ -6,8 +6,15 @@
 
 import type { ArchiveReport } from '../../cluster/index.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
-import type { Index } from '../../raft/index.ts';
-import { BACKGROUND_REQUESTS, DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import type { Index, ServerId } from '../../raft/index.ts';
+import {
+  BACKGROUND_REQUESTS,
+  DAY_MS,
+  HOUR_MS,
+  MINUTE_MS,
+  type ArchiverOptions,
+  type MemberAnswer,
+} from '../archived-node.ts';
 import { updateRecord, type Origin } from '../cluster-record.ts';
 import { hasFormatMarker, writeFormatMarker } from '../format/format-marker.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
@@ -71,6 +78,9 @@ export class Upkeep {
   #failure: { readonly message: string; readonly sinceMs: number; readonly pauseMs: number } | undefined = undefined;
   /** Why the archive cannot use format 2 yet. */
   #waitsFor: string | undefined = undefined;
+  /** The members whose latest answer allowed format 2. It is not stored, because it must not outlive a downgrade. */
+  #upgraded = new Set<ServerId>();
+  #isMarked = false;
 
   constructor(options: ArchiverOptions, writer: ChunkWriter, links: UpkeepLinks) {
     this.#options = options;
@@ -98,6 +108,8 @@ export class Upkeep {
     if (this.#running !== undefined || this.#isStopped || !this.#writer.isOnTimeline) return Infinity;
     const isOnDuty = this.#links.isOnDuty();
     if (!isOnDuty && this.#wanted === undefined) this.#failure = undefined;
+    // Only the node on duty keeps these answers up to date.
+    if (!isOnDuty) this.#upgraded.clear();
     const isAwaited = this.#wanted !== undefined && !this.#hasWantedSnapshot;
     if (isAwaited) node.wantSnapshot(this.#wanted!);
     const isUrgent = this.#hasWantedSnapshot || (isOnDuty && this.#addresses.join() !== this.#recordedAddresses);
@@ -185,7 +197,8 @@ export class Upkeep {
     const step = async <Result>(isDue: boolean, work: () => Promise<Result>): Promise<Result | undefined> =>
       isDue && !this.#isStopped ? work().catch((error: unknown) => void errors.push(error)) : undefined;
     const { isOnDuty } = this.#links;
-    await step(isOnDuty() && (isHourly || this.#addresses.join() !== this.#recordedAddresses), () => this.#record());
+    const isRecordDue = isHourly || this.#addresses.join() !== this.#recordedAddresses;
+    await step(isOnDuty() && isRecordDue, () => this.#record());
     await step(isOnDuty(), () => this.#inspect(cycle));
     // The writer may have begun a new timeline during this cycle.
     const isCurrent = timeline === this.#writer.timeline && this.#writer.isOnTimeline;
@@ -195,6 +208,8 @@ export class Upkeep {
       this.#hourlyMs = clock.monotonicMs() + HOUR_MS;
     });
     const outcome = await step(isOnDuty(), () => this.#merge(cycle));
+    // A member may be down when the first merge or base snapshot is due.
+    await step(isOnDuty() && isRecordDue && !this.#isMarked, () => this.#askFormats());
     if (errors.length > 0) throw errors[0];
     const nowMs = clock.monotonicMs();
     if (outcome === 'interrupted') return nowMs;
@@ -266,13 +281,10 @@ export class Upkeep {
 
   /** Permanently switches the archive to format 2 once every member reports that it can read that format. */
   async #mayUseNewFormat(): Promise<boolean> {
-    const { objects, node, logger } = this.#options;
+    const { objects, logger } = this.#options;
     const { cluster } = this.#writer;
-    const isMarked = await hasFormatMarker(objects, cluster);
-    const members = isMarked ? [] : await node.askMembers();
-    const behind = members.find(
-      ({ format }) => format === 'unknown' || (format !== 'other' && format < ARCHIVE_FORMAT),
-    );
+    const isMarked = (this.#isMarked = await hasFormatMarker(objects, cluster));
+    const behind = isMarked ? undefined : await this.#askFormats();
     const reason =
       behind && `${behind.address} ${behind.format === 'unknown' ? 'is not responding' : 'runs an earlier version'}`;
     if (reason !== undefined && reason !== this.#waitsFor) {
@@ -281,5 +293,16 @@ export class Upkeep {
     this.#waitsFor = reason;
     if (!isMarked && reason === undefined) await writeFormatMarker(objects, cluster);
     return reason === undefined;
+  }
+
+  /** Returns a member that prevents format 2. For a member that does not respond, its previous answer counts. */
+  async #askFormats(): Promise<MemberAnswer | undefined> {
+    const members = await this.#options.node.askMembers();
+    const upgraded = members.filter(({ id, format }) =>
+      format === 'unknown' ? this.#upgraded.has(id) : format === 'other' || format >= ARCHIVE_FORMAT,
+    );
+    // A C member may come back as any version of dqlite-node, including 0.3.0.
+    this.#upgraded = new Set(upgraded.filter(({ format }) => format !== 'other').map(({ id }) => id));
+    return members.find(member => !upgraded.includes(member));
   }
 }
