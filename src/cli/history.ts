@@ -10,6 +10,7 @@ import {
   type HistoryOptions,
   type PastOptions,
 } from '../point-in-time/internal.ts';
+import type { HistoryEntry } from '../point-in-time/index.ts';
 import { pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { countsText, timeOf } from './changes.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
@@ -22,6 +23,7 @@ dqlite-node history -s <host:port,...> <database> --entry <n> [--table <name>]
 
 Lists the commits of a database, newest first, with the numbers of inserted, updated and deleted rows in each table. With
 --entry, it shows the rows of one commit. It requires an archive (serve --archive). To revert a commit, use "undo --entry".
+The helper tables dqlite_lock, dqlite_message and dqlite_once are shown only with --table or --json.
 
   --table NAME             show only this table, and only the commits that changed it; can be repeated
   --min-rows N             show only the commits that changed at least N rows
@@ -49,6 +51,8 @@ const OPTIONS = {
 /** Enough to fill one screen. */
 const SHOWN = 20;
 const VALUE_CHARACTERS = 60;
+/** `dqlite_migration` stays visible, because its row may be the only one that a migration changes. */
+const HELPER_TABLES: ReadonlySet<string> = new Set(['dqlite_lock', 'dqlite_message', 'dqlite_once']);
 
 interface Output {
   readonly limit: number;
@@ -92,7 +96,8 @@ async function showCommits(
       console.error(`${database} has no table "${name}" at this point: searching for a dropped table of that name`);
     }
     isFirst = false;
-    for (const entry of entries) {
+    const showsAll = isJson || filter.tables !== undefined;
+    for (const entry of showsAll ? entries : entries.flatMap(entry => withoutHelpers(entry, filter))) {
       if (count++ === limit) {
         const next = entry.isAbandoned ? timeOf(entry.timeMs) : entry.entry;
         return (isJson ? console.error : console.log)(`For earlier commits, add --until ${next}.`);
@@ -106,6 +111,16 @@ async function showCommits(
   if (count === 0 && !isJson) console.log(`the archive has no ${isFirst ? '' : 'matching '}commits to ${database}`);
 }
 
+/** Returns nothing if the commit changed only helper tables, or too few other rows. */
+function withoutHelpers(entry: HistoryEntry, { minRows = 0 }: HistoryOptions): HistoryEntry | [] {
+  const tables = entry.tables.filter(({ table }) => !HELPER_TABLES.has(table));
+  const schema = entry.schema.filter(table => !HELPER_TABLES.has(table));
+  const shown = tables.length + schema.length;
+  if (shown + entry.virtualTables.length === 0 && shown < entry.tables.length + entry.schema.length) return [];
+  const rows = tables.reduce((sum, { inserted, updated, deleted }) => sum + inserted + updated + deleted, 0);
+  return rows < minRows ? [] : { ...entry, tables, schema };
+}
+
 async function showRows(
   options: PastOptions,
   database: string,
@@ -115,11 +130,18 @@ async function showRows(
   const opened = await openEntry(options, database, entry);
   try {
     let count = 0;
+    let hidden: string | undefined;
     for await (const row of opened.rows({ tables })) {
+      if (!isJson && tables === undefined && HELPER_TABLES.has(row.table)) {
+        hidden = row.table;
+        continue;
+      }
       if (count++ === limit) return (isJson ? console.error : console.log)('For all rows, add --limit 0.');
       if (!(await printed(isJson ? JSON.stringify(rowJson(row)) : rowText(row)))) return;
     }
-    if (count === 0 && !isJson) console.log(`entry ${entry} changed no rows of ${tables?.join(', ') ?? database}`);
+    if (count > 0 || isJson) return;
+    if (hidden === undefined) console.log(`entry ${entry} changed no rows of ${tables?.join(', ') ?? database}`);
+    else console.log(`entry ${entry} changed only helper tables: add --table ${hidden}`);
   } finally {
     await opened.close();
   }

@@ -68,7 +68,7 @@ export async function run(args: string[]): Promise<number> {
     const { databases, entry } = past;
     if (dir !== undefined) {
       await restoring(past, () => past.saveDirectory(dir, address!));
-      console.log(`entry ${entry}: ${counted(databases.length, 'database')} written to ${dir}`);
+      console.log(`entry ${entry}: ${databasesText(databases)} written to ${dir}`);
       console.log(startText(dir, address!, options.secretFile));
       return 0;
     }
@@ -82,6 +82,15 @@ export async function run(args: string[]): Promise<number> {
   } finally {
     await past.close();
   }
+}
+
+/** The databases that dqlite-node creates for itself. */
+const INTERNAL = /^dqlite-node-(files|register|rights|run|sync)$/;
+
+function databasesText(names: readonly string[]): string {
+  const internal = names.filter(name => INTERNAL.test(name)).length;
+  const others = counted(names.length - internal, 'database');
+  return internal === 0 ? others : `${others} and ${counted(internal, 'internal database')}`;
 }
 
 /** With --join, the node does not bootstrap a second cluster if it loses its disk. */

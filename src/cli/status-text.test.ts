@@ -54,10 +54,17 @@ test('roles: by whom they are given, and what two members are', () => {
     fact('roles', { ...status(members), roles });
   assert.equal(of([{}], undefined), 'managed manually');
   assert.equal(of([{ version: undefined }], undefined), undefined, 'C dqlite does not say');
-  assert.equal(of([{}], {}), 'a member is replaced after 60s of downtime');
+  const noSpare = 'automatic, but no spare is available to replace a member';
+  assert.equal(of([{}, {}, {}], {}), noSpare);
+  assert.equal(of([{}, {}, {}, { role: 'spare', state: 'gone' }], {}), noSpare);
+  assert.equal(of([{}, {}, {}, { role: 'spare' }], {}), 'a member is replaced after 60s of downtime');
+  assert.equal(
+    of([{}, {}, {}, { role: 'standby' }], { replaceAfterMs: 5000 }),
+    'a member is replaced after 5s of downtime',
+  );
   assert.equal(
     of([{}, { role: 'standby' }], { replaceAfterMs: 5000, removeAfterMs: 3 * 86_400_000 }),
-    'a member is replaced after 5s of downtime and removed after 3d; a two-member cluster has one voter and one standby',
+    `${noSpare}; a member is removed after 3d of downtime; a two-member cluster has one voter and one standby`,
   );
 });
 

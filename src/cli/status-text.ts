@@ -131,10 +131,19 @@ function archiveText({ place, entry, lagMs, problem, mergeWaitsFor, gap, proof }
 function rolesText({ roles, members }: ClusterStatus): string {
   if (roles === undefined) return 'managed manually';
   const { replaceAfterMs = REPLACE_AFTER_MS, removeAfterMs } = roles;
-  const replaced = `a member is replaced after ${durationText(replaceAfterMs)} of downtime`;
-  const removed = removeAfterMs === undefined ? '' : ` and removed after ${durationText(removeAfterMs)}`;
-  const isPair = members.length === 2 && members.filter(({ role }) => role === 'voter').length === 1;
-  return `${replaced}${removed}${isPair ? '; a two-member cluster has one voter and one standby' : ''}`;
+  const voters = members.filter(({ role }) => role === 'voter').length;
+  // Promoting a standby requires a leader, so it cannot replace the only voter.
+  const canReplace = members.some(
+    ({ role, state }) => state !== 'gone' && (role === 'spare' || (role === 'standby' && voters > 1)),
+  );
+  const parts = [
+    canReplace
+      ? `a member is replaced after ${durationText(replaceAfterMs)} of downtime`
+      : 'automatic, but no spare is available to replace a member',
+  ];
+  if (removeAfterMs !== undefined) parts.push(`a member is removed after ${durationText(removeAfterMs)} of downtime`);
+  if (members.length === 2 && voters === 1) parts.push('a two-member cluster has one voter and one standby');
+  return parts.join('; ');
 }
 
 function encryptionText(members: readonly MemberStatus[]): string {

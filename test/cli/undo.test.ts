@@ -77,3 +77,33 @@ test('a time that a lagging archive has not reached is not taken for its last en
     new RegExp(`the archive is behind, so commits after entry ${entry} are missing`),
   );
 });
+
+test('history shows helper tables only on request, and restore counts internal databases separately', async t => {
+  const { dqliteNode } = new CommandLine(t);
+  const archive = temporaryDirectory(t);
+  const cluster = await TestCluster.start(t, 1, { archive });
+  const [address] = cluster.servers as [string];
+  await (await cluster.client('dqlite-node-files')).exec('CREATE TABLE t (v)');
+  const db = await cluster.client('shop');
+  const lastEntry = async (): Promise<string> => (await db.token()).split('-')[1]!;
+  await db.transaction(async tx => {
+    await tx.exec('CREATE TABLE t (id INTEGER PRIMARY KEY); INSERT INTO t VALUES (1)');
+    await tx.notify('news', 1);
+  });
+  const mixed = await lastEntry();
+  await db.notify('news', 2);
+  const onlyMessage = await lastEntry();
+  const history = async (...words: string[]): Promise<string> =>
+    (await dqliteNode('history', '-s', address, 'shop', ...words)).stdout.replaceAll(/, \S+Z/g, '');
+
+  assert.equal(await history(), `entry ${mixed}: t: 1 inserted; created, altered or dropped: t\n`);
+  assert.equal(await history('--min-rows', '2'), 'the archive has no matching commits to shop\n');
+  assert.equal(await history('--entry', mixed), 'insert t: id 1\n');
+  assert.match(await history('--entry', onlyMessage), /only helper tables: add --table dqlite_message\n$/);
+  assert.match(await history('--table', 'dqlite_message'), /^entry \d+: dqlite_message: 1 inserted\n/);
+  assert.match(await history('--json'), /dqlite_message/);
+
+  const target = ['--dir', temporaryDirectory(t), '--address', address];
+  const { stdout, stderr } = await dqliteNode('restore', '--from', archive, ...target);
+  assert.match(stdout, /^entry \d+: 1 database and 1 internal database written to /, stderr);
+});

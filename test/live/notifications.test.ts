@@ -101,7 +101,7 @@ test('the position of a quiet channel advances past the messages of other channe
   await take(busy, 2);
   const { position } = busy;
   assert.deepEqual([waiting.position, idle.position], [position, position]);
-  await ageMessages(db);
+  await db.exec('UPDATE dqlite_message SET at = at - 301000 WHERE id < 3');
   await db.notify('quiet', 'news');
   await db.notify('busy', 3);
   await take(busy, 1);
