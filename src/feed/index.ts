@@ -6,5 +6,5 @@ export type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
 export type { FeedSubscription } from './subscription.ts';
 export type { Table, Value } from '../row-diff/index.ts';
 export { partsOf } from './parts.ts';
-export { MAX_REPLAYS, type ArchivedPart, type ReplayBatch } from './replay.ts';
+export { MAX_REPLAYS, type ArchivedPart, type ReplayBatch, type ReplayEnd } from './replay.ts';
 export { TableFilter } from './table-filter.ts';

@@ -12,14 +12,20 @@ export const MAX_REPLAYS = 4;
 
 export interface ArchivedPart extends Part {
   readonly entry: number;
+  readonly term: number;
   /** Its number within the entry. */
   readonly number: number;
+}
+
+export interface ReplayEnd {
+  readonly entry: number;
+  readonly term: number | undefined;
 }
 
 export interface ReplayBatch {
   readonly parts: readonly ArchivedPart[];
   /** Set in the last batch: the entry up to which the replay is complete. */
-  readonly end?: number;
+  readonly end?: ReplayEnd;
 }
 
 /** Returns the next parts of a replay. Rejects if the archive does not have them. */
@@ -67,14 +73,15 @@ export class Replay {
   }
 
   #take({ parts, end }: ReplayBatch): void {
-    for (const { entry, number, tables, schema, isLast } of parts) {
+    for (const { entry, term, number, tables, schema, isLast } of parts) {
       const inside = isLast ? undefined : { isInitial: false, to: entry, parts: number + 1, filter: this.#filter.hash };
       const after = isLast ? entry : entry - 1;
       this.#task = { ...this.#task, after, inside, term: undefined };
-      const event = emptyEvent(formatPosition(this.#clusterId, after, inside), false);
+      const event = emptyEvent(formatPosition(this.#clusterId, after, inside, term), false);
       this.#events.push({ ...event, partial: !isLast, schema: schema.map(({ name }) => name), tables });
     }
-    if (end !== undefined) this.#events.push(emptyEvent(formatPosition(this.#clusterId, end), false));
+    if (end !== undefined)
+      this.#events.push(emptyEvent(formatPosition(this.#clusterId, end.entry, undefined, end.term), false));
     this.#state = end === undefined ? 'idle' : 'done';
   }
 }

@@ -55,6 +55,8 @@ export class FeedSubscription implements Listener {
   #step: StepReader | undefined = undefined;
   #replay: Replay | undefined = undefined;
   #hasReplayFailed = false;
+  /** The last position from a replay. The archive has confirmed its term, which this node may not know. */
+  #replayedPosition: string | undefined = undefined;
   #hasSent = false;
   #isInsideStep = false;
   /** Since when the listener has not been reading. */
@@ -149,7 +151,8 @@ export class FeedSubscription implements Listener {
     const index = lastIndexOf(position);
     if (isForeign(position, node.clusterId()) || index > node.appliedIndex()) return false;
     if (inside !== undefined && inside.filter !== this.#filter.hash) return false;
-    return term === undefined || this.#owner.terms.matches(index, term);
+    if (term === undefined) return true;
+    return this.#owner.terms.matches(index, term) ?? (this.#position === this.#replayedPosition ? true : undefined);
   }
 
   #mayReplay({ inside }: FeedPosition): boolean {
@@ -174,6 +177,7 @@ export class FeedSubscription implements Listener {
     if (event === 'reading') return;
     if (event === 'failed') this.#hasReplayFailed = true;
     if (typeof event === 'string') return this.release();
+    this.#replayedPosition = event.position;
     this.wake();
     this.#send(event);
   }

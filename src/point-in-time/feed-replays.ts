@@ -2,7 +2,14 @@
 
 import { StepDiffer } from '../admin/index.ts';
 import type { Archive } from '../archive/index.ts';
-import { MAX_REPLAYS, partsOf, TableFilter, type ArchivedPart, type ReplayBatch } from '../feed/index.ts';
+import {
+  MAX_REPLAYS,
+  partsOf,
+  TableFilter,
+  type ArchivedPart,
+  type ReplayBatch,
+  type ReplayEnd,
+} from '../feed/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 import type { FeedTask } from '../lib/past-question.ts';
 import { PageHints } from '../row-diff/index.ts';
@@ -14,7 +21,7 @@ const BATCH_PARTS = 200;
 
 export class FeedReplays {
   /** By the id of the task, from the least recently used on. A replay that is missing starts again at its position. */
-  readonly #open = new Map<number, AsyncGenerator<ArchivedPart, number>>();
+  readonly #open = new Map<number, AsyncGenerator<ArchivedPart, ReplayEnd>>();
 
   /** Rejects with DqliteError. */
   async next(options: PastOptions, task: FeedTask): Promise<ReplayBatch> {
@@ -30,7 +37,7 @@ export class FeedReplays {
     for (const [id, oldest] of this.#open) {
       if (this.#open.size <= MAX_REPLAYS) break;
       this.#open.delete(id);
-      await oldest.return(0);
+      await oldest.return({ entry: 0, term: undefined });
     }
     return { parts };
   }
@@ -39,7 +46,7 @@ export class FeedReplays {
 const unusable = (reason: string): DqliteError => new DqliteError('CONFIGURATION', reason);
 
 /** Returns the entry up to which the replay is complete. */
-async function* replayOf(options: PastOptions, task: FeedTask): AsyncGenerator<ArchivedPart, number> {
+async function* replayOf(options: PastOptions, task: FeedTask): AsyncGenerator<ArchivedPart, ReplayEnd> {
   const { database, after, term } = task;
   let { inside } = task;
   const { archive } = await archiveOf({ ...options, at: task.last });
@@ -55,12 +62,12 @@ async function* replayOf(options: PastOptions, task: FeedTask): AsyncGenerator<A
     let number = 0;
     for (const part of partsOf({ before, after: now, changed, filter, hints })) {
       if (part === undefined) await step.fetch();
-      else if (number++ >= (inside?.parts ?? 0)) yield { ...part, entry, number: number - 1 };
+      else if (number++ >= (inside?.parts ?? 0)) yield { ...part, entry, term: step.term, number: number - 1 };
     }
     if (number > (inside?.parts ?? 0)) inside = undefined;
   }
   if (inside !== undefined) throw unusable('the position is inside a step that the archive cannot reproduce');
-  return end;
+  return { entry: end, term: await termAt(archive, end) };
 }
 
 async function termAt(archive: Archive, index: number): Promise<number | undefined> {

@@ -31,12 +31,12 @@ test('resumes from the archive with the same events, also inside a large commit'
     }
     // Waits until the archive has every entry.
     await db.cluster.proveArchive(address);
-    const withoutTerm = (event: (typeof events)[0]): object => ({ ...event, position: event.position.split('_')[0] });
+    for (const { position } of events) assert.match(position, /_\d+$/, 'a position ends with its term');
     assert.equal(events[3]!.partial, true);
     for (const start of [0, 3]) {
       const feed = db.changes({ after: events[start]!.position });
       for (const event of events.slice(start + 1))
-        assert.deepEqual(withoutTerm((await within(feed.next(), 'an archived event')).value!), withoutTerm(event));
+        assert.deepEqual((await within(feed.next(), 'an archived event')).value, event);
       if (start === 0) continue;
       await db.exec('DELETE FROM audit');
       assert.equal((await within(feed.next(), 'a new event')).value!.changes[0]?.kind, 'delete');

@@ -3,7 +3,7 @@
 import { unpack } from '../../host/index.ts';
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import type { FramesCommand } from '../../protocol/disk/index.ts';
-import type { Entry, Index } from '../../raft/index.ts';
+import type { Entry, Index, Term } from '../../raft/index.ts';
 import { commitTimes, type Moment } from '../format/chunk.ts';
 import { framesOf } from '../format/merged-builder.ts';
 import { MergedContent } from '../format/merged-content.ts';
@@ -22,6 +22,7 @@ import type { Timeline } from './timeline.ts';
 /** One commit. Its versions are valid until the next step is requested. */
 export interface VersionStep extends VersionPair {
   readonly entry: Index;
+  readonly term: Term;
   /** The commit time, in milliseconds since the Unix epoch. */
   readonly timeMs: number;
 }
@@ -37,6 +38,7 @@ export interface DatabaseLog {
 
 interface Written {
   readonly entry: Index;
+  readonly term: Term;
   readonly timeMs: number;
   readonly command: FramesCommand;
 }
@@ -59,7 +61,7 @@ export async function* stepsOf(
       walk.cache.trim(MAX_CACHE_BYTES);
       const written = batch.flatMap(({ command }) => pageNumbersOf(command));
       await walk.cache.fetchPages(key, new Set(written.filter(page => !walk.overlay.covers(page))));
-      for (const { entry, timeMs, command } of batch) {
+      for (const { entry, term, timeMs, command } of batch) {
         if (command.source !== undefined) {
           // A fork does not contain its pages, so continue from the restore point after it.
           const earlier = walk;
@@ -69,12 +71,12 @@ export async function* stepsOf(
             spool,
           );
           try {
-            yield { ...wholePair(earlier.overlay.total.after, walk.overlay.total.after), entry, timeMs };
+            yield { ...wholePair(earlier.overlay.total.after, walk.overlay.total.after), entry, term, timeMs };
           } finally {
             earlier.close();
           }
         } else if (walk.overlay.add(command)) {
-          yield { ...walk.overlay.step, entry, timeMs };
+          yield { ...walk.overlay.step, entry, term, timeMs };
           walk.overlay.commit();
         }
       }
@@ -155,7 +157,7 @@ async function* readBatches(log: DatabaseLog, isCombined: boolean): AsyncGenerat
   }
 }
 
-/** Combined commands have no meaningful `entry` and `timeMs`. Throws DecodeError or DqliteError. */
+/** Combined commands have no meaningful `entry`, `term` and `timeMs`. Throws DecodeError or DqliteError. */
 function* batchesIn(packed: Packed, slice: Slice, name: Uint8Array, isCombined: boolean): Generator<Written[]> {
   const { moments, entries } = entriesIn(packed, slice, isCombined);
   const timeOf = commitTimes(moments);
@@ -164,7 +166,7 @@ function* batchesIn(packed: Packed, slice: Slice, name: Uint8Array, isCombined: 
     const command = framesOf(next);
     entry++;
     if (command === undefined || !isSameName(command.name, name)) continue;
-    batch.push({ entry, timeMs: timeOf(entry), command });
+    batch.push({ entry, term: next.term, timeMs: timeOf(entry), command });
     if ((pages += command.count) < BATCH_PAGES) continue;
     yield batch;
     [batch, pages] = [[], 0];

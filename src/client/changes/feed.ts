@@ -83,6 +83,8 @@ async function* eventsOf(
       // A node that has restarted retains fewer versions than the others.
       if (event.reset && after !== undefined && stream.tryAnother()) continue;
       stream.accept();
+      // A damaged node can also confirm the position, and send the first parts of a step.
+      if (!event.partial && event.position !== after) stream.advanced();
       // A position with a dot is inside a step, whose last event may be empty.
       const isNews = event.changes.length + event.schema.length > 0 || event.reset || after?.includes('.') === true;
       after = event.position;

@@ -52,7 +52,7 @@ export class NodeStream {
   /** The addresses that remain to be tried in this round, and the errors of the others. */
   #untried: string[] = [];
   readonly #errors = new Map<string, DqliteError>();
-  /** The nodes that could not read their pages. They would accept the request, and then fail again. */
+  /** The nodes that could not read their pages since `advanced`. They would accept the request, and then fail again. */
   readonly #damaged = new Map<string, DqliteError>();
   #rounds = 0;
   /** Since when no node has responded. */
@@ -124,6 +124,11 @@ export class NodeStream {
 
   accept(): void {
     this.#alternatives = 'unused';
+  }
+
+  /** Reports that the stream has passed the point at which nodes reported damage, so they may be tried again. */
+  advanced(): void {
+    this.#damaged.clear();
   }
 
   readonly close = (): void => {

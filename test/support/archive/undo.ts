@@ -60,6 +60,7 @@ export class UndoScene {
     const changed = new Set(Array.from({ length: after.size / PAGE_SIZE }, (_, i) => i + 1));
     this.#step = {
       entry: 9,
+      term: 1,
       timeMs: 0,
       before: pagesOf(this.#source!),
       after: pagesOf(after),
