@@ -167,7 +167,14 @@ test('a rolling upgrade continues the archive, merges it afterwards, and 0.3.0 t
   await cluster.lead(1);
   cluster.host.advance(DAY_MS);
   await cluster.writeUntil('a base snapshot of format 1', files => files.some(file => file.endsWith('.last')));
-  assert.match((await cluster.status()).archive!.mergeWaitsFor!, /runs an earlier version/);
+  // A member that answers too late counts as not responding until the next cycle.
+  const isExplained = async (): Promise<boolean> => {
+    if ((await cluster.status()).archive!.mergeWaitsFor?.includes('runs an earlier version') === true) return true;
+    cluster.host.advance(5 * 60_000);
+    await cluster.write();
+    return false;
+  };
+  await until(isExplained, 'status names a member with an earlier version', DEADLINE_MS);
   assert.deepEqual(
     cluster.files.filter(file => /merged|\.pages$|9007199254740991/.test(file)),
     [],
