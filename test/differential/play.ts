@@ -64,6 +64,7 @@ class Player {
     this.#other.exec(SCHEMA);
     assert.ok(!hasFailed(await this.#stage.other.script!(SCHEMA, [])));
     for (let i = 0; i < UNITS; i++) await this.#unit(withFlushes(this.#workload.next()));
+    for (const unit of this.#workload.schemaEdits()) await this.#unit(withFlushes(unit));
     const [ours, theirs] = [new Reference(await this.#stage.download()), new Reference(this.#mine.file)];
     assert.deepEqual(ours.dump(), theirs.dump());
     ours.close(true);

@@ -1,7 +1,7 @@
 /** Plain SQLite, through the API of its own package. No code of this project takes part. */
 
 import init from '@sqlite.org/sqlite-wasm';
-import type { Step, Value } from './workload.ts';
+import { EDIT, type Step, type Value } from './workload.ts';
 
 // The package prints a warning for each statement that fails.
 Object.assign(globalThis, { sqlite3ApiConfig: { warn() {} } });
@@ -75,7 +75,24 @@ export class Reference {
     this.#db.exec(sql);
   }
 
-  run({ sql, parameters }: Step): Answer {
+  run(step: Step): Answer {
+    return step.sql.startsWith(EDIT) ? this.#editSchema(step) : this.#run(step);
+  }
+
+  /** Follows SQLite's procedure for schema edits (https://sqlite.org/lang_altertable.html#otheralter). */
+  #editSchema(step: Step): Answer {
+    this.exec('SAVEPOINT edit; PRAGMA writable_schema = ON');
+    const answer = this.#run(step);
+    const version = Number(this.#db.selectValue('PRAGMA main.schema_version'));
+    this.exec(`PRAGMA main.schema_version = ${version + 1}; PRAGMA writable_schema = RESET`);
+    const check = this.#run({ ...step, sql: 'PRAGMA main.integrity_check(1)', parameters: [] });
+    const damage = 'rows' in check ? (check.rows[0]![0] as string) : (check as { error: string }).error;
+    this.exec(damage === 'ok' ? 'RELEASE edit' : 'ROLLBACK TO edit; RELEASE edit; PRAGMA writable_schema = RESET');
+    const error = `the change to sqlite_schema was undone, because it would corrupt the database: ${damage}`;
+    return damage === 'ok' ? answer : { error, code: 'SQLITE_ERROR' };
+  }
+
+  #run({ sql, parameters }: Step): Answer {
     let statement: ReturnType<InstanceType<typeof oo1.DB>['prepare']> | undefined;
     // Otherwise FTS5 checks what it remembers from before another connection's write, and reports damage.
     if (sql === 'PRAGMA integrity_check') this.exec("SELECT 1 FROM note('x'); SELECT 1 FROM doc_index('x')");

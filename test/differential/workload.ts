@@ -63,6 +63,9 @@ export const SCHEMA = `
 /** Runs long enough for SQLite to look at the clock, so a statement with it misses a time limit of zero halfway. */
 const SLOW = '(WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 300) SELECT min(i) FROM n)';
 
+/** How the workload's schema edits begin. */
+export const EDIT = 'UPDATE sqlite_schema SET sql = ?';
+
 const WORDS = ['tea', 'milk', 'green', 'black', 'Ünï', "it's"];
 const ODD_VALUES: readonly Value[] = [
   null,
@@ -111,6 +114,30 @@ export class Workload {
       return { kind: 'statement', step: special(`PRAGMA foreign_keys = ${this.#random.below(2)}`) };
     }
     return { kind: 'statement', step: this.#step() };
+  }
+
+  /** Returns the units that end a run. They edit `sqlite_schema`, and then depend on the edits. */
+  schemaEdits(): Unit[] {
+    const n = this.#n;
+    const column = (): string =>
+      this.#pick(`CHECK (x <> ${n()})`, `CHECK (x < ${n() + 8n})`, `DEFAULT ${n()}`, 'NOT NULL', 'CHECK (');
+    const edit = (): Step => special(`${EDIT} WHERE name = 'edited'`, `CREATE TABLE edited (x ${column()}, y)`);
+    const use = (): Step =>
+      this.#pick(
+        () => plain('INSERT INTO edited (x) VALUES (?)', n()),
+        () => plain('INSERT INTO edited (y) VALUES (?) RETURNING x', n()),
+        () => plain('DELETE FROM edited WHERE x IS NULL OR x > ?', n()),
+      )();
+    const step = (): Step => this.#pick(edit, edit, use, use, this.#virtual, () => this.#savepoint())();
+    const rounds = Array.from({ length: 6 }, (): Unit[] => [
+      this.#random.chance(0.4)
+        ? { kind: 'statement', step: edit() }
+        : { ...this.#transaction(), steps: Array.from({ length: 5 }, step), rival: use() },
+      { kind: 'other', step: use() },
+      { kind: 'statement', step: use() },
+    ]);
+    const first = ['CREATE TABLE edited (x, y)', 'PRAGMA dqlite_writable_schema = ON'];
+    return [...first.map((sql): Unit => ({ kind: 'statement', step: special(sql) })), ...rounds.flat()];
   }
 
   #transaction(): TransactionUnit {
