@@ -34,6 +34,8 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read on a mirror': path('sync-mirror', 'sync/thread/mirror', '#take'),
   'read on a partial mirror': path('sync-partial-mirror', 'sync/thread/mirror-pages', '#fetch'),
   'read that is stopped and moves to a runner': path('handover', 'engine/runners/read-program', '#start'),
+  'live query': path('live', 'engine/live/run', 'runHere'),
+  'live query on a runner': path('live', 'engine/live/run', 'runRemotely'),
   'read over HTTP, on a runner': path('http-runners', 'engine/runners/read-program', '#start'),
 
   'write in a group': path('inline', 'engine/database/group-statements', 'run'),

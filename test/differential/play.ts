@@ -92,6 +92,16 @@ class Player {
     else if (stage.transactions === 'locked') await this.#locked(unit);
     else if (stage.transactions === 'one text') await this.#oneText(unit);
     else await this.#optimistic(unit);
+    for (const step of steps) if (/^(?:SELECT|WITH r)/.test(step.sql)) await this.#live(step);
+  }
+
+  /** A live query sees neither the settings nor the temporary tables of a connection, like the other client. */
+  async #live(step: Step): Promise<void> {
+    const ours = await this.#stage.subject.live?.(step);
+    if (ours === undefined) return;
+    this.history.push(`${step.sql}; -- live`);
+    const theirs = this.#other.run(step);
+    this.#compare(ours, 'rows' in theirs ? { ...theirs, columns: [] } : theirs);
   }
 
   async #upload(): Promise<void> {

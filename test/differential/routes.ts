@@ -13,7 +13,7 @@ import { freePort } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
 import type { Scope } from '../support/temporary.ts';
 import type { Stage } from './play.ts';
-import { clientSubject, httpSubject, sqlite3Subject, syncSubject, type Subject } from './subjects.ts';
+import { clientSubject, httpSubject, liveSubject, sqlite3Subject, syncSubject, type Subject } from './subjects.ts';
 
 type Engine = NonNullable<NodeOptions['engine']>;
 
@@ -77,7 +77,7 @@ async function upload(address: string, database: string, content: Uint8Array): P
 function serverRoute(
   engine: Engine,
   transactions: Stage['transactions'],
-  api: 'client' | 'local reads' | 'http' = 'client',
+  api: 'client' | 'local reads' | 'http' | 'live' = 'client',
 ): Route {
   const start: Route['start'] = async (scope, directory) => {
     const [address, http] = [await freeAddress(), await freeAddress()];
@@ -85,6 +85,7 @@ function serverRoute(
     scope.after(() => node.close());
     const open = async (database: string): Promise<Subject> => {
       if (api === 'http') return httpSubject(`http://${http}/${database}`);
+      if (api === 'live') return liveSubject(await node.connect(database, ONE_CONNECTION));
       const reads = api === 'client' ? 'leader' : 'local';
       return clientSubject(await node.connect(database, { ...ONE_CONNECTION, reads }));
     };
@@ -159,6 +160,7 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'sync-mirror': syncRoute('secondary', 'leader'),
   'sync-partial-mirror': syncRoute('secondary', 'leader', { ...RUNNERS, cacheBytes: 3 * PAGE_SIZE }),
   'sync-fallback': syncRoute('secondary without mirror', 'leader'),
+  live: serverRoute(INLINE, 'locked', 'live'),
   sqlite3: sqlite3Route,
   'paged-inline': serverRoute({ ...INLINE, ...PAGED }, 'locked'),
   'paged-runners': serverRoute({ ...RUNNERS, ...PAGED }, 'locked'),

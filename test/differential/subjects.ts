@@ -22,6 +22,8 @@ export interface Subject {
   script?(sql: string, parameters: readonly Value[]): Promise<Answer>;
   /** Runs `work` in an optimistic transaction, and commits it if `work` returns true. */
   optimistic?(work: (run: Subject['run']) => Promise<boolean>): Promise<Answer>;
+  /** Returns the first result of a live query, without columns. Returns undefined if the query cannot be live. */
+  live?(step: Step): Promise<Answer | undefined>;
   readonly inTransaction?: boolean;
   close(): Promise<unknown>;
 }
@@ -71,6 +73,21 @@ export function clientSubject(db: Client): Subject {
     },
     close: () => db.close(),
   };
+}
+
+export function liveSubject(db: Client): Subject {
+  const live = async ({ sql, parameters }: Step): Promise<Answer | undefined> => {
+    const results = db.query(sql, parameters, { rows: 'array', integers: 'bigint' }).live();
+    try {
+      const { value } = await results.next();
+      return { columns: [], rows: value!.map(row => row.map(storedValue)) };
+    } catch (error) {
+      return /a live query/.test((error as Error).message) ? undefined : failure(error);
+    } finally {
+      await results.return();
+    }
+  };
+  return { ...clientSubject(db), live };
 }
 
 export function syncSubject(db: Database): Subject {
