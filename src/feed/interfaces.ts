@@ -20,7 +20,7 @@ export interface FeedNode {
   readonly readArchive: ReadArchive | undefined;
   /** Calls `listener` whenever entries were applied, until the returned function is called. */
   whenApplied(listener: () => void): () => void;
-  /** The highest commit index that the leader has reported, or undefined if this node has no leader. */
+  /** The highest commit index that the leader has reported, or undefined if this node has no leader or waits for a snapshot. */
   leaderCommit(): number | undefined;
   /** Whether this node receives the log: it is a voter or a standby. */
   getsData(): boolean;

@@ -41,7 +41,8 @@ export function feedNode(parts: Parts, replica: Replica): FeedNode {
     whenApplied: listener => replica.whenApplied(listener),
     leaderCommit: () => {
       if (raft.role === 'leader') return engine.isLeading ? raft.commitIndex : undefined;
-      return raft.leader === undefined ? undefined : Math.max(raft.commitIndex, raft.reportedCommit);
+      const { leader, commitIndex, reportedCommit } = raft;
+      return leader === undefined || reportedCommit === undefined ? undefined : Math.max(commitIndex, reportedCommit);
     },
     getsData: () => getsData(raft, raft.id),
     readerCame: () => replica.readerCame(),

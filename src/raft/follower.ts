@@ -40,8 +40,11 @@ export class Follower {
   /** The log is the same as the leader's up to here. */
   #matchIndex: Index = 0;
   #leaderCommit: Index = 0;
-  /** The commit index in the leader's last message, even if this node's log does not match the leader's yet. */
-  reportedCommit: Index = 0;
+  /**
+   * The commit index in the leader's last message, even if this node's log does not match the leader's yet. Undefined
+   * after a liveness probe, which is the only heartbeat that a member gets while it waits for a snapshot.
+   */
+  reportedCommit: Index | undefined = 0;
   /** The last index of each message whose entries are not durable yet, and so not acknowledged. */
   #unacknowledged: Index[] = [];
   #receiving: Receiving | undefined = undefined;
@@ -151,6 +154,7 @@ export class Follower {
       return;
     }
     if (term >= core.term && !this.#follow(from, term)) return;
+    if (number === 0 && term === core.term) this.reportedCommit = undefined;
     const { features, storedIndex } = core;
     core.send(from, { kind: 'readProbeResult', term: core.term, number, lastIndex: storedIndex, features });
   }

@@ -104,7 +104,7 @@ export class Raft {
   }
 
   /** See `Follower.reportedCommit`. */
-  get reportedCommit(): Index {
+  get reportedCommit(): Index | undefined {
     return this.#follower.reportedCommit;
   }
 

@@ -1,9 +1,10 @@
 /** A page file with flipped bits, and one that is missing or cut short. */
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { mock, test } from 'node:test';
+import { Client } from '../../src/client/index.ts';
 import { SQLITE_IOERR_READ } from '../../src/lib/sqlite-codes.ts';
-import { PAGES } from '../../src/log/index.ts';
+import { Log, PAGES } from '../../src/log/index.ts';
 import { PAGE_SIZE } from '../../src/pages/index.ts';
 import { DIRECTORY } from '../simulation/node-world.ts';
 import { IDLE_MS, insertRows, PagedWorld, type PagedNode } from './paged-world.ts';
@@ -159,6 +160,27 @@ test('a damaged member without disk space for a repair keeps following, and is r
     assert.equal(attempts.length, 2);
     disk.capacity = Infinity;
     await repaired(world, damaged);
+  }));
+
+test('live queries and feeds leave a member whose repair takes long', () =>
+  PagedWorld.run(3, async world => {
+    await prepare(world);
+    await world.exec('b', 'CREATE TABLE t (a)');
+    const damaged = world.follower;
+    const connect = (): Client => Client.create({ servers: [damaged.address], database: 'b' }, world.clientHost);
+    const count = (): AsyncGenerator<unknown[], void> => connect().sql`SELECT count(*) AS n FROM t`.live();
+    const [running, feed] = [count(), connect().changes()];
+    await Promise.all([running.next(), feed.next()]);
+    mock.method(Log.prototype, 'receiveSnapshot', () => new Promise(() => {}), { times: 1 });
+    damaged.records.length = 0;
+    damaged.damageRow(BAD_ROW);
+    await world.dump(damaged, 'a');
+    await damaged.logged(/a snapshot is being received/);
+    await world.exec('b', 'INSERT INTO t VALUES (1)');
+    const all = Promise.all([count().next(), running.next(), feed.next()]);
+    const [first, changed, event] = await world.answered(all, 'the new row', 15_000);
+    assert.deepEqual([first.value, changed.value], [[{ n: 1 }], [{ n: 1 }]]);
+    assert.deepEqual([event.value!.reset, event.value!.changes.length], [false, 1]);
   }));
 
 test('the only voter of two members restarts with a damaged page, and is repaired as a standby', () =>
