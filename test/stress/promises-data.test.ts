@@ -11,7 +11,7 @@ import { test, type TestContext } from 'node:test';
 import { administer } from '../../src/client/index.ts';
 import { createSecret } from '../../src/host/index.ts';
 import { Connection } from '../support/client/connection.ts';
-import { DATABASES, fill, readContent, type Content } from '../support/cluster/content.ts';
+import { DATABASES, fill, fork, FORKS, readContent, type Content } from '../support/cluster/content.ts';
 import { PAGED_MAIN, rootFileWritten } from '../support/cluster/root-files.ts';
 import { Child } from '../support/child.ts';
 import { mainOf, releaseFolder, RELEASES, type Release } from '../support/builds/earlier-versions.ts';
@@ -186,6 +186,16 @@ const STATES: readonly State[] = [
     since: '0.3.0',
     args: folder => ['--archive', path.join(folder, 'archive')],
     write: address => stages(address, 2),
+    last: verifyArchive,
+    check: verifyArchive,
+  },
+  {
+    name: 'forks in the log and in an archive',
+    end: 'SIGKILL',
+    since: '0.5.0',
+    args: folder => ['--archive', path.join(folder, 'archive')],
+    databases: FORKS,
+    write: address => stages(address, 1).then(() => fork(address)),
     last: verifyArchive,
     check: verifyArchive,
   },

@@ -8,9 +8,10 @@ import { administer } from '../../src/client/index.ts';
 import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
 import { Child } from '../support/child.ts';
 import { Connection } from '../support/client/connection.ts';
-import { fill, readAll, type Content } from '../support/cluster/content.ts';
+import { fill, fork, FORKS, readAll, readContent, type Content } from '../support/cluster/content.ts';
 import { PAGED_MAIN, rootFiles, rootFileWritten, withPagedNode } from '../support/cluster/root-files.ts';
 import { dqliteNode } from '../support/cluster/serve.ts';
+import { MAIN } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
@@ -78,6 +79,24 @@ for (const release of RELEASES.slice(2, 4)) {
     });
   }
 }
+
+test('version 0.4.0 refuses a log with a fork, and starts after a clean stop', async t => {
+  const old = mainOf(releaseFolder(RELEASES[3]));
+  const where = await place(t);
+  const forks = (): Promise<Content[]> => Promise.all(FORKS.map(name => readContent(where.address, name)));
+  const current = await start(t, MAIN, where, '--id', '1');
+  await fill(where.address, 0);
+  await fork(where.address);
+  const written = await forks();
+  current.signal('SIGKILL');
+  await current.end(DEADLINE_MS);
+  assert.equal((await launch(t, old, where, '--id', '1').end(DEADLINE_MS)).code, 1);
+  assert.match((await dqliteNode(t, 'convert', where.directory)).stdout, /as a fork.*stop it cleanly/);
+  await stop(await start(t, MAIN, where, '--id', '1'));
+  const child = await start(t, old, where, '--id', '1');
+  assert.deepEqual(await forks(), written);
+  await stop(child);
+});
 
 test('a member with version 0.4.0 gets a snapshot from a root file, and keeps its limits until it is upgraded', async t => {
   const old = mainOf(releaseFolder(RELEASES[3]));

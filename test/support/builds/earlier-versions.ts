@@ -11,13 +11,14 @@ export const RELEASES = [
   { version: '0.2.0', commit: '8b4047f' },
   { version: '0.3.0', commit: 'df62f85' },
   { version: '0.4.0', commit: '4270cb84' },
-  { version: '0.5.0', commit: '8444c7a8' },
+  { version: '0.5.0', commit: '3388a125' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
 
 /** The last commit without rights of clients. */
 const WITHOUT_RIGHTS = 'cb29a02';
+const CONSOLE_SCRIPT = 'scripts/console.ts';
 const COMPILED = path.join(ROOT, 'dist/earlier-versions');
 
 export const version010 = (): string | undefined => versionAt(RELEASES[0].commit);
@@ -65,8 +66,11 @@ function compile(folder: string): void {
   const project = path.join(folder, 'tsconfig.src.json');
   writeFileSync(
     project,
-    JSON.stringify({ extends: './tsconfig.json', include: ['src'], exclude: ['src/**/*.test.*'] }),
+    JSON.stringify({ extends: './tsconfig.json', include: ['src', CONSOLE_SCRIPT], exclude: ['src/**/*.test.*'] }),
   );
   const compiler = path.join(ROOT, 'node_modules/typescript/bin/tsc');
   execFileSync(process.execPath, [compiler, '-p', project, '--noCheck'], { cwd: folder });
+  // Since 0.5.0, the build bundles the web console.
+  if (!existsSync(path.join(folder, CONSOLE_SCRIPT))) return;
+  execFileSync(process.execPath, ['dist/scripts/console.js'], { cwd: folder });
 }

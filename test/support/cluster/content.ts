@@ -1,6 +1,8 @@
 /** Databases as their users see them: filling them in stages, and reading all of it, from any dqlite node. */
 
 import assert from 'node:assert/strict';
+import { forkInstantly } from '../../../src/admin/index.ts';
+import { nodeHost } from '../../../src/host/index.ts';
 import { SeededRandom } from '../../../src/lib/random.ts';
 import type { WireValue } from '../../../src/protocol/client/index.ts';
 import { Connection, type Bound } from '../client/connection.ts';
@@ -152,4 +154,15 @@ async function fillSearch(client: Connection, stage: number): Promise<void> {
     stage * 1.5,
     stage * 2.5 + 1,
   );
+}
+
+export const FORKS = ['first-fork.db', 'second-fork.db'] as const;
+
+/** The first fork causes a snapshot, and the second stays in the log. Requires `fill`. */
+export async function fork(address: string): Promise<void> {
+  for (const database of FORKS) {
+    assert.ok(await forkInstantly(DATABASES[0], { host: nodeHost(), servers: [address], database }));
+    const client = await Connection.open(address, database);
+    await client.exec('CREATE TABLE after_fork (a)').finally(() => client.close());
+  }
 }
