@@ -2,7 +2,7 @@
 
 import { nodeHost, sleep, within, type Logger } from '../host/index.ts';
 import { optional } from '../lib/environment.ts';
-import { DqliteError } from '../lib/errors.ts';
+import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { Node } from '../node/index.ts';
 import { fileAgeOf, hookOption, importFiles, publishFiles, ReplicatedFiles } from '../register/index.ts';
 import type { FilePublisher, FilesOptions } from '../register/index.ts';
@@ -80,6 +80,13 @@ export class RunFiles {
   /** Updates the copies before a start. The publisher reports errors itself, at its next check. */
   async refresh(): Promise<void> {
     await within(this.#clock, REFRESH_MS, this.#publisher!.refresh()).catch(() => {});
+  }
+
+  /** Updates the copies after the application has stopped, because operators then back them up. Never rejects. */
+  async refreshAtExit(limitMs: number, logger: Logger): Promise<void> {
+    const done = this.#publisher?.refreshAtExit().then(() => '', messageOf) ?? Promise.resolve('');
+    const reason = (await within(this.#clock, limitMs, done)) ?? 'copying takes longer than --stop-timeout-seconds';
+    if (reason !== '') logger.warn({ reason }, 'the database files on this machine may be missing the latest commits');
   }
 
   async close(): Promise<void> {

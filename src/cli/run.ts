@@ -82,8 +82,9 @@ export async function run(args: string[]): Promise<number> {
     await joinCluster(node, options, host, logger, machine.stopping);
     await files?.open(node, { ...options, ...protection }, { logger, signal: machine.stopping, onChanged: fail });
     const code = await machine.run(leaderOf(node, host), async () => files?.refresh());
-    if (failure === undefined) return code;
-    throw failure.error;
+    if (failure !== undefined) throw failure.error;
+    await files?.refreshAtExit(application.stopTimeoutMs, logger);
+    return code;
   } catch (error) {
     // The message has the command that imports the file.
     throw error instanceof FileChanged ? new DqliteError('CONFIGURATION', error.message) : error;

@@ -14,6 +14,7 @@ import { connect } from '../../src/client/index.ts';
 import { createSecret, nodeHost } from '../../src/host/index.ts';
 import type { ClusterStatus } from '../../src/node/index.ts';
 import Database from '../../src/sync/index.ts';
+import { valuesIn } from '../register/machine.ts';
 import { Child, run } from '../support/child.ts';
 import { serve } from '../support/cluster/serve.ts';
 import { MAIN } from '../support/paths.ts';
@@ -193,6 +194,19 @@ test('passes on signals, output and the exit code', async t => {
   assert.equal((await child.end()).code, 7);
   assert.equal(child.stdout, 'app:1\nreloaded\n');
   assert.match(child.stderr, /^bye$/m);
+});
+
+test('updates the file at the path after the application has stopped', async t => {
+  const file = path.join(temporaryDirectory(t), 'app.db');
+  const program = `new (require('better-sqlite3'))(process.argv[1]).exec('CREATE TABLE t AS SELECT 1 AS a');
+    console.log('written');
+    setInterval(() => {}, 1000);`;
+  const options = ['--replicate', file, '--file-age-seconds', '3600', '--stop-timeout-seconds', '60'];
+  const child = await single(t, ...options, '--', process.execPath, '--eval', program, file);
+  await child.line(/^written$/, START_MS);
+  child.signal('SIGTERM');
+  assert.equal((await child.end()).code, 0, child.stderr);
+  assert.deepEqual(valuesIn(file), [1], child.stderr);
 });
 
 test('kills the children of the command if they ignore a stop', async t => {
