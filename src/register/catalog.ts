@@ -12,7 +12,7 @@ import type { ReplicatedFile } from './patterns.ts';
 
 const NAME = 'dqlite-node-register';
 const SCHEMA = [
-  'CREATE TABLE IF NOT EXISTS report (entries TEXT, address TEXT, files TEXT, has_refused INTEGER, PRIMARY KEY (entries, address))',
+  'CREATE TABLE IF NOT EXISTS report (entries TEXT, address TEXT, files TEXT, has_refused INTEGER, paths TEXT, PRIMARY KEY (entries, address))',
   'CREATE TABLE IF NOT EXISTS import (database TEXT PRIMARY KEY, fingerprint TEXT, source TEXT, is_done INTEGER)',
   'CREATE TABLE IF NOT EXISTS started (entry TEXT PRIMARY KEY)',
 ];
@@ -29,6 +29,7 @@ export interface ReportedFile extends ReplicatedFile {
   readonly fingerprint: string;
 }
 
+/** A database that was created empty has no fingerprint and no source. */
 interface Import {
   readonly fingerprint: string;
   /** The file and its machine, for messages. */
@@ -58,6 +59,18 @@ export class Catalog {
     this.#client = client;
   }
 
+  /** Repeats the first start if this machine's paths have changed and nothing is replicated yet: they were wrong. */
+  async resetIfMoved(): Promise<void> {
+    const { files, node } = this.#options;
+    const sql = 'SELECT 1 FROM report WHERE entries = ? AND address = ? AND paths <> ?';
+    const moved = await this.#client.query(sql, [this.#entries, node.address, String(files)]);
+    if (moved.length === 0 || (await this.replicated()).length > 0) return;
+    await this.#client.transaction(async transaction => {
+      await transaction.exec('DELETE FROM started WHERE entry IN (SELECT value FROM json_each(?))', [this.#entries]);
+      await transaction.exec('DELETE FROM report WHERE entries = ?', [this.#entries]);
+    });
+  }
+
   /** Returns the entries of the list whose first start is not over. */
   async newEntries(): Promise<string[]> {
     const started = await this.#client.query<{ entry: string }>('SELECT entry FROM started');
@@ -75,10 +88,11 @@ export class Catalog {
 
   async report(files: readonly ReportedFile[]): Promise<void> {
     const { address } = this.#options.node;
-    await this.#client.exec('INSERT OR REPLACE INTO report VALUES (?, ?, ?, 0)', [
+    await this.#client.exec('INSERT OR REPLACE INTO report VALUES (?, ?, ?, 0, ?)', [
       this.#entries,
       address,
       JSON.stringify(files),
+      String(this.#options.files),
     ]);
   }
 
@@ -159,6 +173,8 @@ export class Catalog {
           hint: 'start the application on that machine, or load the data with "dqlite-node import --restart"',
         });
       }
+      // A database without a record counts as the operator's choice, which ends the wait of a later first start.
+      await this.#client.exec("INSERT OR REPLACE INTO import VALUES (?, '', '', 1)", [database]);
       await this.#using(database, client => client.exec(CREATE));
     });
   }

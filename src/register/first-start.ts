@@ -34,6 +34,7 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
     let catalog: Catalog | undefined;
     try {
       catalog = await Catalog.open(options);
+      await catalog.resetIfMoved();
       const entries = await catalog.newEntries();
       if (entries.length > 0) await startTogether(options, catalog, entries, waitsFor);
       for (const one of options.files.existing()) await adopt(options, catalog, one);
@@ -79,7 +80,7 @@ async function startTogether(
     // Counting also works if the join list spells the addresses differently.
     if (reports.size < machines.length) {
       const silent = machines.filter(other => !reports.has(other));
-      return `${silent.join(', ')} to report their database files. Start the application there, with the same list of files`;
+      return `${silent.join(', ')} to report their database files. If the application is not starting there already, start it with the same list of files`;
     }
     const difference = differenceIn(reports);
     if (difference !== undefined) {

@@ -33,6 +33,8 @@ function isSameOrLater(token: string, other: string): boolean {
   return one !== undefined && two !== undefined && one.clusterId === two.clusterId && one.index >= two.index;
 }
 
+const asideOf = (file: string, fingerprint: string): string => `${file}.imported-${fingerprint.slice(0, 8)}`;
+
 function removeAbandoned(directory: string): void {
   for (const name of fs.readdirSync(directory).filter(one => one.startsWith(TEMPORARY))) {
     const file = path.join(directory, name);
@@ -63,6 +65,7 @@ export class PublishedFile {
    */
   async verify(catalog: Catalog): Promise<void> {
     const { record } = this;
+    if (hasContent(`${this.#file}-wal`) && !fs.existsSync(this.#file)) await this.#resumeSetAside(catalog);
     if (record.state !== 'unknown') return;
     const stat = statOf(this.#file);
     const fingerprint = await fingerprintOf(this.#file).catch((error: unknown) => {
@@ -91,13 +94,23 @@ export class PublishedFile {
 
   #setAside(fingerprint: string): void {
     const file = this.#file;
-    const target = `${file}.imported-${fingerprint.slice(0, 8)}`;
-    const mode = fs.statSync(file).mode;
+    const target = asideOf(file, fingerprint);
+    this.record.setMode(fs.statSync(file).mode);
+    // The journal is not hot, or the file would have no fingerprint.
+    for (const suffix of ['-shm', '-journal']) fs.rmSync(file + suffix, { force: true });
     fs.renameSync(file, target);
     if (fs.existsSync(`${file}-wal`)) fs.renameSync(`${file}-wal`, `${target}-wal`);
-    for (const suffix of ['-shm', '-journal']) fs.rmSync(file + suffix, { force: true });
-    this.record.setMode(mode);
     this.#options.report(`dqlite-node moved ${file} to ${target}. The cluster has its data, so you can delete it`);
+  }
+
+  /** A crash between the two renames leaves the write-ahead log of the imported file behind. */
+  async #resumeSetAside(catalog: Catalog): Promise<void> {
+    const file = this.#file;
+    const target = asideOf(file, (await catalog.importOf(this.#database))?.fingerprint ?? '');
+    await this.record.locked(() => {
+      const isHalfMoved = fs.existsSync(target) && !fs.existsSync(`${target}-wal`) && fs.existsSync(`${file}-wal`);
+      if (isHalfMoved && this.record.read() === undefined) fs.renameSync(`${file}-wal`, `${target}-wal`);
+    });
   }
 
   #changed(): FileChanged {

@@ -85,6 +85,51 @@ test('waits for all machines again when an entry is added to the list', async t 
   assert.deepEqual(await cluster.run('jobs.db', 'SELECT name FROM sqlite_schema'), []);
 });
 
+for (const [change, before, after] of [
+  ['the directory of an entry is corrected', 'wrong/jobs.db', 'jobs.db'],
+  ['a glob replaces the path of a database that the application has created', 'app.db', '*.db'],
+] as const) {
+  test(`compares the files of all machines when ${change}`, async t => {
+    await using cluster = await start(t);
+    const both = (pattern: string): FilesOptions[] => [0, 1].map(i => cluster.machine([pattern], i, 2));
+    await Promise.all(both(before).map(importFiles));
+    const catalog = await Catalog.open(cluster.machine());
+    await catalog.create('app.db').finally(() => catalog.close());
+    fs.writeFileSync(cluster.at('0/jobs.db'), fileWith('outdated'));
+    fs.writeFileSync(cluster.at('1/jobs.db'), fileWith('current'));
+    const [standby, active] = both(after) as [FilesOptions, FilesOptions];
+    cluster.reports.length = 0;
+    const first = importFiles(standby);
+    await until(() => cluster.reports.length > 0, 'the first machine has begun', 60_000);
+    assert.match(cluster.reports[0]!, /is waiting for .* If the application is not starting there already/);
+    await Promise.all([first, importFiles(active)].map(one => assert.rejects(one, /have different contents/)));
+  });
+}
+
+test('does not wait again when a replicated file moves to another directory', async t => {
+  await using cluster = await start(t);
+  fs.writeFileSync(cluster.at('0/app.db'), fileWith('kept'));
+  await Promise.all([0, 1].map(i => importFiles(cluster.machine(['app.db'], i, 2))));
+  await cluster.publish(cluster.machine(['next/app.db'], 0, 2));
+  assert.deepEqual(valuesIn(cluster.at('0/next/app.db')), ['kept']);
+  const catalog = await Catalog.open(cluster.machine());
+  assert.equal((await catalog.reports().finally(() => catalog.close())).size, 2);
+});
+
+test('starts after a crash between the renames of the original and its write-ahead log', async t => {
+  await using cluster = await start(t);
+  const file = cluster.at('0/app.db');
+  fs.writeFileSync(file, fileWith('kept'));
+  const original = `${file}.imported-${(await fingerprintOf(file)).slice(0, 8)}`;
+  await importFiles(cluster.machine());
+  fs.writeFileSync(`${file}-wal`, 'frames');
+  await cluster.publish(cluster.machine());
+  assert.deepEqual([valuesIn(file), fs.readFileSync(`${original}-wal`, 'utf8')], [['kept'], 'frames']);
+  fs.rmSync(file);
+  fs.renameSync(`${original}-wal`, `${file}-wal`);
+  await assert.rejects(importFiles(cluster.machine()), { name: 'FileChanged' });
+});
+
 test('keeps a symbolic link to the file, and publishes at its target', async t => {
   await using cluster = await start(t);
   fs.writeFileSync(cluster.at('1/real.db'), fileWith('kept'));
