@@ -143,6 +143,8 @@ test('a node tells what a table was like, what has changed since, and brings row
   assert.deepEqual(await past({ at, do: 'undo' }), { entry: at, notes: [] });
   const all = await post(address, '/app/read', { sql: 'SELECT group_concat(name) FROM tea' });
   assert.match(all.text, /"Assam,Sencha"/);
+  // A comparison counts the archived changes, and the two below must agree.
+  await until(async () => (await past<object[]>({ do: 'changes' })).length === 4, 'both undos are archived');
   const refused = linesOf(await post(address, '/app/past', { at, sql: 'DELETE FROM tea' }));
   const byTime = linesOf(await post(address, '/app/past', { at: changes[0]!.at, do: 'compare' }));
   const { entry } = (byTime.at(-1) as { result: { entry: number } }).result;

@@ -376,7 +376,7 @@ test('values as they are stored, for a client that asks for them', async () => {
   await usual.exec('CREATE TABLE s (b BOOLEAN, d DATETIME, n); INSERT INTO s VALUES (NULL, NULL, NULL), (7, 5, 1)');
   const asking = await server.raw();
   // Bits that the server does not know are not granted.
-  const welcome = await asking.call(requests.client(EXTENSION_ID, feature.storedValues + 2 ** 20));
+  const welcome = await asking.call(requests.client(EXTENSION_ID, feature.storedValues + 2 ** 30));
   const agreed = { features: feature.storedValues, cluster: undefined };
   assert.deepEqual(welcome, { kind: 'welcome', heartbeatTimeoutMs: 15_000, ...agreed });
   await asking.open(name);
