@@ -119,7 +119,7 @@ const MUTANTS: readonly Mutant[] = [
   [
     'a range reader keeps outdated neighbors from the snapshot',
     'read/page-lookup',
-    'index.find(database, page) === 0',
+    'found.record === 0 && found.database === database',
     'true',
     'neighbors of a page',
   ],
