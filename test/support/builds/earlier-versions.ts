@@ -11,7 +11,7 @@ export const RELEASES = [
   { version: '0.2.0', commit: '8b4047f' },
   { version: '0.3.0', commit: 'df62f85' },
   { version: '0.4.0', commit: '4270cb84' },
-  { version: '0.5.0', commit: '3388a125' },
+  { version: '0.5.0', commit: 'f79e0fcb' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
