@@ -10,10 +10,10 @@ import {
   chmodSync,
   closeSync,
   constants,
+  existsSync,
   mkdirSync,
   mkdtempSync,
   openSync,
-  readFileSync,
   rmSync,
   writeFileSync,
   writeSync,
@@ -23,13 +23,17 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { closestOf, numberOption, UsageError } from '../src/cli/usage.ts';
+import { ROOT } from './bench/cluster.ts';
+import { updateDocument } from './bench/document.ts';
 import { measureEmbedded, type Computing } from './bench/embedded.ts';
 import { measureFailover } from './bench/failover.ts';
+import { interferenceBetween, sampleMachine } from './bench/interference.ts';
 import type { LoadResult } from './bench/load.ts';
 import { measureBesideLong } from './bench/long-statements.ts';
 import { median, medianResult } from './bench/medians.ts';
-import { measurePeers } from './bench/peers.ts';
-import { chart, markdownReport, textReport, type CaseResult, type Report } from './bench/report.ts';
+import { measurePeers, PEER_SIDES, PEER_WORKLOADS } from './bench/peers.ts';
+import { MAX_CALLERS, type Plan } from './bench/plan.ts';
+import { chart, hasCases, textReport, warningsOf, type CaseResult, type Report } from './bench/report.ts';
 import {
   hasProgram,
   memoryMib,
@@ -42,11 +46,10 @@ import {
   stop,
   type Server,
 } from './bench/servers.ts';
-import { measureSync } from './bench/sync.ts';
+import { measureSync, SYNC_SIDES, SYNC_WORKLOADS } from './bench/sync.ts';
 import type { WorkloadName } from './bench/workloads.ts';
 import { orUsage, scriptArguments } from './options.ts';
 
-const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const LOAD = fileURLToPath(new URL('bench/load.js', import.meta.url));
 const CLIENT_LOAD = fileURLToPath(new URL('bench/client-load.js', import.meta.url));
 const CALLERS = 16;
@@ -115,8 +118,8 @@ const USAGE = `npm run bench -- [options]
 Measures this node and, where they are installed, Debian's C node and PostgreSQL, in alternating rounds on this machine.
 Prints a table and writes bench-results/bench.json and bench.svg.
 
-  --rounds N         rounds, of which the median counts (default 5)
-  --seconds N        how long each workload runs in each round, such as 2 or 0.5 (default 2)
+  --rounds N         rounds, of which the median counts (default 5; ${PEERS} and ${SYNC}: 9)
+  --seconds N        how long each workload runs in each round, such as 2 or 0.5 (default 2; ${PEERS}: 0.25; ${SYNC}: 0.1)
   --only NAME,...    workloads: ${WORKLOADS.join(', ')}; read measures the client of this package
                      too, and reads beside 16 writers; ${TLS} runs write and
                      read over TLS and in plain text; ${CLUSTER} run write and read on clusters
@@ -129,31 +132,83 @@ Prints a table and writes bench-results/bench.json and bench.svg.
                      and node:sqlite where these can be loaded (see NODE_PATH)
   --no-peer          without C nodes
   --dqbench FILE.c   a load generator to compile with gcc and to use for ${DQBENCH_KNOWS.join(', ')}
-  --update           write the table into docs/reference/performance.md too`;
+  --update           also write the tables into docs/reference/performance.md, unless the machine was busy
+
+For ${PEERS} and ${SYNC}:
+
+  --baseline DIR     also measure the build in DIR, a checkout of this package after npm run build
+  --sides NAME,...   what to compare with this build (default all); twin is the same build again, and shows the noise
+                     ${PEERS}: ${PEER_SIDES.join(', ')}
+                     ${SYNC}: ${SYNC_SIDES.join(', ')}
+  --workloads NAME,...  (default all)
+                     ${PEERS}: ${PEER_WORKLOADS.join(', ')}
+                     ${SYNC}: ${Object.keys(SYNC_WORKLOADS).join(', ')}
+  --callers N,...    concurrent callers in ${PEERS}, up to ${MAX_CALLERS} (default 1,16,64)
+  --warm-up N        calls before the first round (default 10000)
+
+A quick comparison with another build:
+
+  npm run bench -- --only ${PEERS} --baseline DIR --sides baseline --workloads insert --callers 16 --warm-up 3000`;
 
 const TEXT = { type: 'string' } as const;
 const FLAG = { type: 'boolean', default: false } as const;
 const { values } = scriptArguments(
-  { rounds: TEXT, seconds: TEXT, only: TEXT, 'no-peer': FLAG, dqbench: TEXT, update: FLAG },
+  {
+    ...{ rounds: TEXT, seconds: TEXT, only: TEXT, 'no-peer': FLAG, dqbench: TEXT, update: FLAG },
+    ...{ baseline: TEXT, sides: TEXT, workloads: TEXT, callers: TEXT, 'warm-up': TEXT },
+  },
   USAGE,
 );
-const rounds = orUsage(USAGE, () => numberOption('rounds', values.rounds, [1, 1000])) ?? 5;
-const seconds = orUsage(USAGE, secondsOption);
-const only = orUsage(USAGE, onlyOption);
+const givenRounds = orUsage(USAGE, () => numberOption('rounds', values.rounds, [1, 1000]));
+const rounds = givenRounds ?? 5;
+const seconds = orUsage(USAGE, () => secondsOption(2));
+const only = orUsage(USAGE, () => namesOption('only', WORKLOADS)) ?? WORKLOADS;
+const plans = orUsage(USAGE, planOptions);
 
-function secondsOption(): number {
-  const value = Number(values.seconds ?? '2');
+function secondsOption(byDefault: number): number {
+  const value = Number(values.seconds ?? byDefault);
   if (value > 0 && value <= 3600) return value;
   throw new UsageError(`--seconds must be a number above 0, up to 3600, not "${values.seconds}"`);
 }
 
 const run = promisify(execFile);
 
-function onlyOption(): readonly string[] {
-  const names = values.only?.split(',') ?? WORKLOADS;
-  const unknown = names.find(name => !WORKLOADS.includes(name));
+function namesOption(option: 'only' | 'sides' | 'workloads', known: readonly string[]): string[] | undefined {
+  const names = values[option]?.split(',');
+  const unknown = names?.find(name => !known.includes(name));
   if (unknown === undefined) return names;
-  throw new UsageError(`--only: there is no workload "${unknown}"${closestOf(unknown, WORKLOADS)}`);
+  const kind = option === 'sides' ? 'side' : 'workload';
+  throw new UsageError(`--${option}: unknown ${kind} "${unknown}"${closestOf(unknown, known)}`);
+}
+
+function planOptions(): { readonly peers: Plan | undefined; readonly sync: Plan | undefined } {
+  const given = (['sides', 'workloads', 'callers', 'warm-up', 'baseline'] as const).find(name => name in values);
+  if (given !== undefined && !only.includes(PEERS) && !only.includes(SYNC)) {
+    throw new UsageError(`--${given} applies only to ${PEERS} and ${SYNC}: add one of them to --only`);
+  }
+  if (given !== undefined && given !== 'baseline' && values.update) {
+    throw new UsageError(`--update publishes only complete runs: remove --${given}`);
+  }
+  const baseline = values.baseline === undefined ? undefined : path.resolve(values.baseline);
+  if (baseline !== undefined && !existsSync(path.join(baseline, 'dist/src/cli/main.js'))) {
+    throw new UsageError(`--baseline: ${baseline} has no dist/src/cli/main.js: run npm run build there`);
+  }
+  if (baseline === undefined && values.sides?.split(',').includes('baseline') === true) {
+    throw new UsageError('--sides baseline requires --baseline DIR');
+  }
+  const plan = (sides: readonly string[], workloads: readonly string[], turnSeconds: number): Plan => ({
+    rounds: givenRounds ?? 9,
+    seconds: secondsOption(turnSeconds),
+    warmUpCalls: numberOption('warm-up', values['warm-up'], [0, 1_000_000]) ?? 10_000,
+    callers: (values.callers ?? '1,16,64').split(',').map(text => numberOption('callers', text, [1, MAX_CALLERS])!),
+    sides: namesOption('sides', sides),
+    workloads: namesOption('workloads', workloads),
+    baseline,
+  });
+  return {
+    peers: only.includes(PEERS) ? plan(PEER_SIDES, PEER_WORKLOADS, 0.25) : undefined,
+    sync: only.includes(SYNC) ? plan(SYNC_SIDES, Object.keys(SYNC_WORKLOADS), 0.1) : undefined,
+  };
 }
 
 /** What gcc has to say about the file it says itself. */
@@ -212,15 +267,6 @@ function fsyncUs(folder: string): number {
   return Math.round(median(times));
 }
 
-function updateDocument(report: Report): void {
-  const [begin, end] = ['<!-- npm run bench -->', '<!-- end -->'];
-  const text = readFileSync(DOCUMENT, 'utf8');
-  const from = text.indexOf(begin);
-  const to = text.indexOf(end);
-  if (from === -1 || to === -1) throw new Error(`${DOCUMENT} has no place for the table: ${begin} ... ${end}`);
-  writeFileSync(DOCUMENT, `${text.slice(0, from + begin.length)}\n\n${markdownReport(report)}\n\n${text.slice(to)}`);
-}
-
 /** The last case of each workload. */
 function lastOfEach(cases: typeof CASES): typeof CASES {
   return [...new Map(cases.map(entry => [entry[0], entry])).values()];
@@ -268,6 +314,7 @@ const base = mkdtempSync(path.join(os.tmpdir(), 'dqlite-bench-'));
 chmodSync(base, 0o711);
 const servers: Server[] = [];
 const dqbench = values.dqbench === undefined ? undefined : compiled(values.dqbench, base);
+const machineBefore = sampleMachine();
 try {
   const hasPeer = !values['no-peer'] && hasProgram('dqlite-demo');
   if (values['no-peer']) console.error('without a C node, as asked');
@@ -316,7 +363,10 @@ try {
     undefined,
     async () => {},
   );
-  const peers = only.includes(PEERS) ? await measurePeers(newFolder(base, PEERS), rounds, seconds, hasPeer) : [];
+  const peers = plans.peers && {
+    plan: plans.peers,
+    cases: await measurePeers(newFolder(base, PEERS), plans.peers, hasPeer),
+  };
   let failover: Report['failover'];
   if (only.includes(FAILOVER)) {
     console.error(`failover, ${FAILOVER_TRIALS} trials`);
@@ -338,18 +388,19 @@ try {
       load({ address, children: [] }, workload, 1, undefined),
     );
   }
-  const sync = only.includes(SYNC) ? await measureSync(newFolder(base, SYNC), rounds, seconds) : [];
+  const sync = plans.sync && { plan: plans.sync, cases: await measureSync(newFolder(base, SYNC), plans.sync) };
   const report: Report = {
     date: new Date().toISOString().slice(0, 10),
     command: `npm run bench -- ${process.argv
       .slice(2)
       .filter(argument => argument !== '--update')
-      .map(argument => (argument === values.dqbench ? path.basename(argument) : argument))
+      .map(argument => ([values.dqbench, values.baseline].includes(argument) ? path.basename(argument) : argument))
       .join(' ')}`.replace(/ -- $/, ''),
     machine: `${os.cpus().length} x ${os.cpus()[0]?.model.trim() ?? 'CPU'}, ${os.platform()}, Node ${process.versions.node}`,
     rounds,
     seconds,
     fsyncUs: fsyncUs(base),
+    interference: machineBefore && interferenceBetween(machineBefore, sampleMachine()!),
     client: measuresReads ? { ours: medianResult(client.ours), raw: medianResult(client.raw) } : undefined,
     reads: measuresReads ? { alone: medianResult(beside.alone), beside: medianResult(beside.beside) } : undefined,
     cases,
@@ -366,20 +417,13 @@ try {
   mkdirSync(folder, { recursive: true });
   writeFileSync(path.join(folder, 'bench.json'), `${JSON.stringify(report, undefined, 2)}\n`);
   writeFileSync(path.join(folder, 'bench.svg'), chart(report));
+  for (const warning of warningsOf(report)) console.error(`warning: ${warning}`);
+  if ([...cases, ...encrypted, ...clusterCases, ...leases].some(({ ours }) => ours.errorRate > 0)) process.exitCode = 1;
   if (values.update) {
-    updateDocument(report);
-    writeFileSync(path.join(ROOT, 'docs/performance.svg'), chart(report));
-  }
-  const failed = [...cases, ...encrypted, ...clusterCases, ...leases].filter(
-    ({ ours: { errorRate } }) => errorRate > 0,
-  );
-  for (const {
-    workload,
-    connections,
-    ours: { firstError },
-  } of failed) {
-    console.error(`errors in ${workload}, ${connections}: ${firstError}`);
-    process.exitCode = 1;
+    if (!updateDocument(DOCUMENT, report)) {
+      console.error('docs/reference/performance.md was not updated: resolve the warnings and run again');
+      process.exitCode = 1;
+    } else if (hasCases(report)) writeFileSync(path.join(ROOT, 'docs/performance.svg'), chart(report));
   }
 } finally {
   for (const server of servers) await stop(server);

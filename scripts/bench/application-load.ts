@@ -1,52 +1,61 @@
 /**
- * An application of up to 64 callers that each do one thing after the other: `application-load.js dqlite|postgres
- * ADDRESS`, with the password of PostgreSQL in PGPASSWORD. For each line of standard input, `WORKLOAD CALLERS SECONDS`, it
- * prints one line of JSON: `LoadResult`.
+ * An application whose callers each make one call after another: `application-load.js ADDRESS ROOT` uses the client of
+ * the build in ROOT, and `application-load.js ADDRESS` uses PostgreSQL, with the password in PGPASSWORD. It creates its
+ * tables, then answers each `ApplicationRequest`. A failed call ends the process.
  */
 
-import { createInterface } from 'node:readline';
-import { messageOf } from '../../src/lib/errors.ts';
-import { openApplication, type ApplicationKind, type ApplicationWorkload } from './applications.ts';
-import type { LoadResult } from './load.ts';
+import { onDqlite, onPostgres, verify, type ApplicationWorkload } from './applications.ts';
+import { answerRequests } from './load-process.ts';
 import { percentile } from './percentile.ts';
+import type { Limit } from './plan.ts';
 import { ROWS } from './workloads.ts';
 
-const MAX_CALLERS = 64;
+export interface ApplicationRequest extends Limit {
+  readonly workload: ApplicationWorkload;
+  readonly callers: number;
+  /** Afterwards, checks that the database holds what all calls so far have written. */
+  readonly verify?: boolean;
+}
 
-const [kind = 'dqlite', address = ''] = process.argv.slice(2);
-const application = await openApplication(kind as ApplicationKind, address, MAX_CALLERS, process.env['PGPASSWORD']);
+export interface Turn {
+  readonly calls: number;
+  /** Calls per second, until the last one has returned. */
+  readonly rate: number;
+  /** Latencies in microseconds. */
+  readonly p50: number;
+  readonly p99: number;
+}
 
-async function load(workload: ApplicationWorkload, callers: number, seconds: number): Promise<LoadResult> {
+const [address = '', root] = process.argv.slice(2);
+const application = root === undefined ? onPostgres(address, process.env['PGPASSWORD']) : await onDqlite(address, root);
+const acknowledged = { insert: 0, read: 0, transaction: 0, default: 0, parent: 0 };
+
+async function load({ workload, callers, seconds = Infinity, calls = Infinity }: ApplicationRequest): Promise<Turn> {
   const work = application.run[workload];
-  const endMs = performance.now() + seconds * 1000;
+  const startMs = performance.now();
+  const endMs = startMs + seconds * 1000;
   const latencies: number[] = [];
-  let errors = 0;
-  let firstError = '';
+  let begun = 0;
   const call = async (caller: number): Promise<void> => {
-    for (let sequence = caller * 101; ; sequence++) {
-      const begunMs = performance.now();
-      if (begunMs >= endMs) return;
-      try {
-        await work(1 + ((sequence * 7919) % ROWS));
-      } catch (error) {
-        errors++;
-        if (firstError === '') firstError = messageOf(error);
-        continue;
-      }
+    for (let begunMs = performance.now(); begunMs < endMs && begun++ < calls;) {
+      // No two callers share a row, because READ COMMITTED would lose one of their updates.
+      await work(1 + caller + callers * Math.floor(Math.random() * Math.floor(ROWS / callers)));
       const doneMs = performance.now();
-      if (doneMs < endMs) latencies.push(doneMs - begunMs);
+      latencies.push(doneMs - begunMs);
+      begunMs = doneMs;
     }
   };
   await Promise.all(Array.from({ length: callers }, (_, caller) => call(caller)));
+  const rate = (latencies.length * 1000) / (performance.now() - startMs);
+  acknowledged[workload] += latencies.length;
   const sorted = latencies.sort((a, b) => a - b);
-  return {
-    ...{ rate: sorted.length / seconds, errorRate: errors / seconds, firstError },
-    ...{ p50: percentile(sorted, 0.5), p99: percentile(sorted, 0.99), p999: percentile(sorted, 0.999) },
-  };
+  return { calls: sorted.length, rate, p50: percentile(sorted, 0.5), p99: percentile(sorted, 0.99) };
 }
 
-for await (const line of createInterface(process.stdin)) {
-  const [workload, callers, seconds] = line.split(' ');
-  console.log(JSON.stringify(await load(workload as ApplicationWorkload, Number(callers), Number(seconds))));
-}
+await application.setUp();
+await answerRequests(async (request: ApplicationRequest) => {
+  const turn = await load(request);
+  if (request.verify === true) await verify(application, acknowledged);
+  return turn;
+});
 await application.close();

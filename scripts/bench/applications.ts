@@ -3,52 +3,80 @@
  * `pg` for PostgreSQL. The applications differ in SQL only where the dialects do.
  */
 
+import path from 'node:path';
+import { pathToFileURL } from 'node:url';
 import pg from 'pg';
-import { connect } from '../../src/client/index.ts';
+import type * as client from '../../src/client/index.ts';
+import { MAX_CALLERS } from './plan.ts';
 import { ROWS } from './workloads.ts';
 
-export type ApplicationKind = 'dqlite' | 'postgres';
-export type ApplicationWorkload = 'insert' | 'read' | 'transaction';
+export type ApplicationWorkload = 'insert' | 'read' | 'transaction' | 'default' | 'parent';
 
-export const APPLICATION_WORKLOADS: Readonly<Record<ApplicationWorkload, string>> = {
-  insert: 'INSERT of a 16-byte row, autocommit',
-  read: 'SELECT of one row by primary key',
-  transaction: 'BEGIN, SELECT of one row, UPDATE of this row, COMMIT',
+/** `statements` includes BEGIN and COMMIT. */
+export const APPLICATION_WORKLOADS: Readonly<Record<ApplicationWorkload, { label: string; statements: number }>> = {
+  insert: { label: 'INSERT', statements: 1 },
+  read: { label: 'point read', statements: 1 },
+  transaction: { label: 'transaction with `retries`', statements: 4 },
+  default: { label: 'default transaction', statements: 4 },
+  parent: { label: 'parent and children', statements: 4 },
 };
 
 export interface Application {
   setUp(): Promise<void>;
   /** `id`: the row to read or to change. */
   readonly run: Readonly<Record<ApplicationWorkload, (id: number) => Promise<void>>>;
+  /** Runs a query that returns one number, named `n`. */
+  count(sql: string): Promise<number>;
   close(): Promise<void>;
 }
 
 const VALUE = 'sixteen-byte-row';
 const TEXT = 'abcdefghijklmnopqrstuvwxyz';
+const CHILDREN = 3;
 
 function check(id: number, found: number | undefined): void {
   if (found !== id) throw new Error(`asked for row ${id}, and got ${found}`);
 }
 
-/** `address`: of the leader or the primary. */
-export async function openApplication(
-  kind: ApplicationKind,
-  address: string,
-  callers: number,
-  password: string | undefined,
-): Promise<Application> {
-  return kind === 'postgres' ? onPostgres(address, callers, password) : onDqlite(address, callers);
+/** Throws unless the database holds exactly what the acknowledged calls wrote. */
+export async function verify(
+  application: Pick<Application, 'count'>,
+  calls: Readonly<Record<ApplicationWorkload, number>>,
+): Promise<void> {
+  const families = `SELECT parent FROM child JOIN parent ON parent.id = child.parent
+    GROUP BY parent HAVING count(*) = ${CHILDREN}`;
+  const expectations = [
+    ['SELECT count(*) AS n FROM s', calls.insert],
+    ['SELECT count(*) AS n FROM r', ROWS],
+    ['SELECT sum(n) AS n FROM r', calls.transaction + calls.default],
+    ['SELECT count(*) AS n FROM parent', calls.parent],
+    ['SELECT count(*) AS n FROM child', calls.parent * CHILDREN],
+    [`SELECT count(*) AS n FROM (${families}) AS family`, calls.parent],
+  ] as const;
+  for (const [sql, expected] of expectations) {
+    const found = await application.count(sql);
+    if (found !== expected) throw new Error(`${sql} returned ${found}, but the acknowledged calls make ${expected}`);
+  }
 }
 
-/** On our nodes or C nodes. */
-async function onDqlite(address: string, callers: number): Promise<Application> {
-  const db = await connect({ servers: [address], database: 'application.db', maxConnections: callers });
+/** On our nodes or C nodes, with the client of the build in `root`. */
+export async function onDqlite(address: string, root: string): Promise<Application> {
+  const { connect } = (await import(pathToFileURL(path.join(root, 'dist/src/client/index.js')).href)) as typeof client;
+  const pool = { maxConnections: MAX_CALLERS, idleTimeoutMs: 3_600_000 };
+  const db = await connect({ servers: [address], database: 'application.db', ...pool });
   const insert = db.prepare('INSERT INTO s (v) VALUES (?)');
   const read = db.prepare<{ id: number; n: number }>('SELECT id, k, v, n FROM r WHERE id = ?');
+  const increment = (id: number, options: client.TransactionOptions): Promise<void> =>
+    db.transaction(async tx => {
+      const [row] = await tx.query<{ n: number }>('SELECT n FROM r WHERE id = ?', [id]);
+      await tx.exec('UPDATE r SET n = ? WHERE id = ?', [row!.n + 1, id]);
+    }, options);
   return {
     async setUp() {
       await db.exec('CREATE TABLE r (id INTEGER PRIMARY KEY, k TEXT, v TEXT, n INTEGER)');
       await db.exec('CREATE TABLE s (id INTEGER PRIMARY KEY, v TEXT)');
+      await db.exec('CREATE TABLE parent (id INTEGER PRIMARY KEY, v TEXT)');
+      await db.exec('CREATE TABLE child (id INTEGER PRIMARY KEY, parent INTEGER, v TEXT)');
       await db.exec(`WITH RECURSIVE c (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < ${ROWS})
         INSERT INTO r SELECT x, 'key-' || x, 'value-' || x || '-${TEXT}', 0 FROM c`);
     },
@@ -59,29 +87,49 @@ async function onDqlite(address: string, callers: number): Promise<Application> 
       async read(id) {
         check(id, (await read.query([id]))[0]?.id);
       },
-      async transaction(id) {
-        await db.transaction(
-          async tx => {
-            const [row] = await tx.query<{ n: number }>('SELECT n FROM r WHERE id = ?', [id]);
-            await tx.exec('UPDATE r SET n = ? WHERE id = ?', [row!.n + 1, id]);
-          },
-          { retries: 10 },
-        );
-      },
+      transaction: id => increment(id, { retries: 10 }),
+      // What the Prisma, Kysely and Drizzle drivers call.
+      default: id => increment(id, { mode: 'immediate' }),
+      parent: () =>
+        db.transaction(async tx => {
+          const { lastInsertId } = await tx.exec('INSERT INTO parent (v) VALUES (?)', [VALUE]);
+          await tx.exec('INSERT INTO child (parent, v) VALUES (?1, ?2), (?1, ?2), (?1, ?2)', [lastInsertId, VALUE]);
+        }),
     },
+    count: async sql => (await db.query<{ n: number }>(sql))[0]!.n,
     close: () => db.close(),
   };
 }
 
-/** On PostgreSQL, with prepared statements too. */
-function onPostgres(address: string, callers: number, password: string | undefined): Application {
+/** On PostgreSQL, with prepared statements too, and a connection for each caller. */
+export function onPostgres(address: string, password: string | undefined): Application {
   const [host, port] = address.split(':') as [string, string];
   const login = { user: 'postgres', database: 'postgres', password };
-  const pool = new pg.Pool({ host, port: Number(port), ...login, max: callers });
+  // By default, the pool would close its connections while the other sides take their turns.
+  const pool = new pg.Pool({ host, port: Number(port), ...login, max: MAX_CALLERS, idleTimeoutMillis: 0 });
+  const transaction = async (work: (connection: pg.PoolClient) => Promise<unknown>): Promise<void> => {
+    const connection = await pool.connect();
+    try {
+      await connection.query('BEGIN');
+      await work(connection);
+      await connection.query('COMMIT');
+    } finally {
+      connection.release();
+    }
+  };
+  const increment = (id: number): Promise<void> =>
+    transaction(async connection => {
+      const select = { name: 'select', text: 'SELECT n FROM r WHERE id = $1', values: [id] };
+      const { n } = (await connection.query<{ n: number }>(select)).rows[0]!;
+      await connection.query({ name: 'update', text: 'UPDATE r SET n = $1 WHERE id = $2', values: [n + 1, id] });
+    });
   return {
     async setUp() {
+      const id = 'id integer GENERATED ALWAYS AS IDENTITY PRIMARY KEY';
       await pool.query('CREATE TABLE r (id integer PRIMARY KEY, k text, v text, n integer)');
-      await pool.query('CREATE TABLE s (id integer GENERATED ALWAYS AS IDENTITY PRIMARY KEY, v text)');
+      await pool.query(`CREATE TABLE s (${id}, v text)`);
+      await pool.query(`CREATE TABLE parent (${id}, v text)`);
+      await pool.query(`CREATE TABLE child (${id}, parent integer, v text)`);
       await pool.query(
         `INSERT INTO r SELECT x, 'key-' || x, 'value-' || x || '-${TEXT}', 0 FROM generate_series(1, ${ROWS}) x`,
       );
@@ -95,19 +143,17 @@ function onPostgres(address: string, callers: number, password: string | undefin
         const text = 'SELECT id, k, v, n FROM r WHERE id = $1';
         check(id, (await pool.query<{ id: number }>({ name: 'read', text, values: [id] })).rows[0]?.id);
       },
-      async transaction(id) {
-        const client = await pool.connect();
-        try {
-          await client.query('BEGIN');
-          const select = { name: 'select', text: 'SELECT n FROM r WHERE id = $1', values: [id] };
-          const { n } = (await client.query<{ n: number }>(select)).rows[0]!;
-          await client.query({ name: 'update', text: 'UPDATE r SET n = $1 WHERE id = $2', values: [n + 1, id] });
-          await client.query('COMMIT');
-        } finally {
-          client.release();
-        }
-      },
+      transaction: increment,
+      default: increment,
+      parent: () =>
+        transaction(async connection => {
+          const parent = { name: 'parent', text: 'INSERT INTO parent (v) VALUES ($1) RETURNING id', values: [VALUE] };
+          const { id } = (await connection.query<{ id: number }>(parent)).rows[0]!;
+          const text = 'INSERT INTO child (parent, v) VALUES ($1, $2), ($1, $2), ($1, $2)';
+          await connection.query({ name: 'children', text, values: [id, VALUE] });
+        }),
     },
+    count: async sql => Number((await pool.query<{ n: string }>(sql)).rows[0]!.n),
     close: () => pool.end(),
   };
 }

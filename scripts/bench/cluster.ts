@@ -8,7 +8,8 @@ import { fileURLToPath } from 'node:url';
 import { administer } from '../../src/client/index.ts';
 
 const POLL_MS = 50;
-const MAIN = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));
+/** The root directory of this build. */
+export const ROOT: string = fileURLToPath(new URL('../../..', import.meta.url));
 /** An option of V8 with which docs/operations/running-a-cluster.md starts nodes. */
 const HEAP_GROWTH = '--heap-growing-percent=300';
 
@@ -29,11 +30,19 @@ export class NodeProcess {
   /** Where it answers HTTP, if an option asks for that. */
   httpAddress = '';
 
-  constructor(id: bigint, address: string, folder: string, args: readonly string[]) {
+  constructor(id: bigint, address: string, folder: string, args: readonly string[], root: string = ROOT) {
     this.id = id;
     this.address = address;
     const identity = ['--id', String(id), '--address', address, '--dir', folder];
-    this.#args = [HEAP_GROWTH, MAIN, 'serve', ...identity, '--log-level', 'error', ...args];
+    this.#args = [
+      HEAP_GROWTH,
+      path.join(root, 'dist/src/cli/main.js'),
+      'serve',
+      ...identity,
+      '--log-level',
+      'error',
+      ...args,
+    ];
   }
 
   /** Resolves when it accepts connections. */
@@ -65,13 +74,18 @@ export class NodeProcess {
   }
 }
 
-/** Starts up to three nodes, which become voters. */
-export async function startCluster(folder: string, count: number, args: readonly string[]): Promise<NodeProcess[]> {
+/** Starts up to three nodes, which become voters. `root` selects the build. */
+export async function startCluster(
+  folder: string,
+  count: number,
+  args: readonly string[],
+  root: string = ROOT,
+): Promise<NodeProcess[]> {
   const nodes: NodeProcess[] = [];
   for (let number = 1; number <= count; number++) {
     const address = `127.0.0.1:${await freePort()}`;
     const join = number === 1 ? [] : ['--join', nodes[0]!.address];
-    const node = new NodeProcess(BigInt(number), address, path.join(folder, String(number)), [...args, ...join]);
+    const node = new NodeProcess(BigInt(number), address, path.join(folder, String(number)), [...args, ...join], root);
     await node.start();
     nodes.push(node);
   }

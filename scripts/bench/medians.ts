@@ -12,3 +12,16 @@ export function medianResult(results: readonly LoadResult[]): LoadResult {
     firstError: results.find(({ firstError }) => firstError !== '')?.firstError ?? '',
   };
 }
+
+/** The median and the quartiles of the ratios of all rounds. */
+export interface Ratio {
+  readonly median: number;
+  readonly low: number;
+  readonly high: number;
+}
+
+export function ratioByRound(dividends: readonly number[], divisors: readonly number[]): Ratio {
+  const sorted = dividends.map((value, round) => value / divisors[round]!).sort((a, b) => a - b);
+  const quarter = sorted.length >> 2;
+  return { median: median(sorted), low: sorted[quarter]!, high: sorted.at(-1 - quarter)! };
+}

@@ -1,12 +1,15 @@
 /** What the benchmark found, as text, Markdown and a chart. */
 
+import { peerTables, syncTables, type CaptionedTable, type Format } from './comparison-tables.ts';
 import type { Computing } from './embedded.ts';
-import { APPLICATION_WORKLOADS } from './applications.ts';
 import { middle, type FailoverTimes } from './failover.ts';
+import { busyWarning, describeInterference, type Interference } from './interference.ts';
 import type { LoadResult } from './load.ts';
 import type { BesideLong, Pairs } from './long-statements.ts';
 import type { PeerCase } from './peers.ts';
+import type { Plan } from './plan.ts';
 import type { SyncCase } from './sync.ts';
+import { markdownTable, number, textTable, type Table } from './tables.ts';
 import { WORKLOADS, type WorkloadName } from './workloads.ts';
 
 export interface CaseResult {
@@ -18,6 +21,11 @@ export interface CaseResult {
   readonly peer: LoadResult | undefined;
 }
 
+export interface Comparison<Case> {
+  readonly plan: Plan;
+  readonly cases: readonly Case[];
+}
+
 export interface Report {
   readonly date: string;
   readonly command: string;
@@ -26,6 +34,8 @@ export interface Report {
   readonly seconds: number;
   /** Median time of a durable write of 4 KiB, in microseconds. */
   readonly fsyncUs: number;
+  /** Undefined if the system does not report it. */
+  readonly interference: Interference | undefined;
   readonly cases: readonly CaseResult[];
   /** One node over TLS; the peer is one in plain text. */
   readonly encrypted: readonly CaseResult[];
@@ -43,18 +53,15 @@ export interface Report {
       }
     | undefined;
   /** Three nodes each, with PostgreSQL among the peers. */
-  readonly peers: readonly PeerCase[];
+  readonly peers: Comparison<PeerCase> | undefined;
   readonly failover: FailoverTimes | undefined;
   /** `mix` on three nodes, by who computes meanwhile. The application embeds the leader. */
   readonly embedded:
     | { readonly lines: readonly (readonly [who: Computing, result: LoadResult])[]; readonly elections: number }
     | undefined;
   readonly long: readonly BesideLong[] | undefined;
-  readonly sync: readonly SyncCase[];
+  readonly sync: Comparison<SyncCase> | undefined;
 }
-
-const number = (value: number): string =>
-  Number.isNaN(value) ? '' : value.toLocaleString('en-US', { maximumFractionDigits: value < 100 ? 1 : 0 });
 
 const ratio = ({ ours, peer }: CaseResult): string =>
   peer === undefined || peer.rate === 0 ? '' : `${(ours.rate / peer.rate).toFixed(2)}x`;
@@ -87,8 +94,20 @@ function cells(result: CaseResult): string[] {
   ];
 }
 
-function heading({ date, machine, rounds, seconds, fsyncUs }: Report): string {
-  return `${date}, ${machine}; medians of ${rounds} rounds of ${seconds} s; a durable write of 4 KiB takes ${fsyncUs} µs`;
+function heading(report: Report, plan?: Plan): string {
+  const { date, machine, fsyncUs } = report;
+  const { rounds, seconds } = plan ?? report;
+  const warmUp = plan === undefined ? '' : ` after ${number(plan.warmUpCalls)} warm-up calls`;
+  return `${date}, ${machine}; medians of ${rounds} rounds of ${seconds} s${warmUp}; a durable write of 4 KiB takes ${fsyncUs} µs`;
+}
+
+/** Reasons not to trust the results. */
+export function warningsOf({ interference, cases, encrypted, cluster }: Report): string[] {
+  const busy = busyWarning(interference);
+  const errors = [...cases, ...encrypted, ...(cluster?.cases ?? []), ...(cluster?.leases ?? [])]
+    .filter(({ ours }) => ours.errorRate > 0)
+    .map(({ workload, connections, ours }) => `errors in ${workload}, ${connections}: ${ours.firstError}`);
+  return busy === undefined ? errors : [...errors, busy];
 }
 
 function clientLine({ client }: Report): string {
@@ -169,92 +188,48 @@ function notes(report: Report): string[] {
   ].filter(line => line !== '');
 }
 
-/** The first line has the headings. */
-type Table = readonly (readonly string[])[];
-
 const caseTable = (cases: readonly CaseResult[]): Table => [HEADINGS, ...cases.map(cells)];
 
-function peerTable(cases: readonly PeerCase[]): Table {
-  const names = cases[0]!.peers.map(({ name }) => name);
-  const ofPeer = (name: string): string[] => [`${name}/s`, 'p50 µs', 'p99', `ours : ${name}`];
+/** The sections of `peers` and `sync`. */
+function comparisons(report: Report, format: Format): (readonly [name: string, text: string])[] {
+  const { peers, sync, interference, command } = report;
+  const section = (name: string, plan: Plan, tables: readonly CaptionedTable[]): readonly [string, string] => {
+    const load = interference === undefined ? '' : `; ${describeInterference(interference)}`;
+    const title = `${format === 'text' ? name : `\`${command}\``}: ${heading(report, plan)}${load}.`;
+    const render = format === 'text' ? textTable : markdownTable;
+    return [name, [title, ...tables.flatMap(([caption, table]) => ['', caption, '', ...render(table)])].join('\n')];
+  };
   return [
-    ['workload', 'callers', 'ours/s', 'p50 µs', 'p99', 'errors/s', ...names.flatMap(ofPeer)],
-    ...cases.map(({ workload, leases, callers, ours, peers }) => [
-      ...[
-        leases ? `${workload}, leases` : workload,
-        String(callers),
-        number(ours.rate),
-        number(ours.p50),
-        number(ours.p99),
-        number(ours.errorRate),
-      ],
-      ...peers.flatMap(({ result, ratio: part }) => [
-        ...[
-          number(result.rate),
-          number(result.p50),
-          number(result.p99),
-          Number.isFinite(part) ? `${part.toFixed(2)}x` : '',
-        ],
-      ]),
-    ]),
+    ...(peers === undefined ? [] : [section('peers', peers.plan, peerTables(peers.cases, format))]),
+    ...(sync === undefined ? [] : [section('sync', sync.plan, syncTables(sync.cases, format))]),
   ];
-}
-
-/** What the comparison with each peer leaves out. */
-const UNFAIR: readonly string[] = [
-  'Unfair to PostgreSQL: the load and all nodes share the processors, and each of its connections is a process, while our leader is one thread; and its client `pg` sends one statement after the other on a connection.',
-  'Unfair to us: its primary answers a read without asking anybody, also when a standby has taken over; ours asks another voter first. Its transactions are READ COMMITTED, where two of them can both change what they have read; ours are serializable.',
-  'All have had load of each kind before. With `leases` ours answers reads without asking, too.',
-  'C nodes refuse concurrent writers, so they have one caller for `insert` and `transaction`. They too answer reads without asking.',
-];
-
-/** Processor time of each call of the synchronous driver, and the time until it returns. */
-function syncTable(cases: readonly SyncCase[]): Table {
-  return [
-    ['synchronous calls: µs of the processor / until they return', ...cases.map(({ name }) => name)],
-    ...Object.keys(cases[0]!.times).map(call => [
-      call,
-      ...cases.map(({ times }) => `${number(times[call]!.processorUs)} / ${number(times[call]!.us)}`),
-    ]),
-  ];
-}
-
-function textTable(table: Table): string[] {
-  const widths = table[0]!.map((_, column) => Math.max(...table.map(line => line[column]!.length)));
-  return table.map(line =>
-    line.map((cell, column) => (column === 0 ? cell.padEnd(widths[0]!) : cell.padStart(widths[column]!))).join('  '),
-  );
-}
-
-function markdownTable([headings, ...lines]: Table): string[] {
-  const row = (values: readonly string[]): string => `| ${values.join(' | ')} |`;
-  return [row(headings!), row(headings!.map((_, column) => (column === 0 ? '---' : '--:'))), ...lines.map(row)];
 }
 
 export function textReport(report: Report): string {
-  const { cases, cluster, peers, sync } = report;
-  return [
-    heading(report),
+  const { cases, cluster } = report;
+  const lines = [
     ...(cases.length === 0 ? [] : ['', ...textTable(caseTable(cases))]),
     ...(cluster === undefined ? [] : ['', 'three nodes', ...textTable(caseTable(cluster.cases))]),
-    ...(peers.length === 0 ? [] : ['', 'three nodes, applications', ...textTable(peerTable(peers)), '', ...UNFAIR]),
-    ...(sync.length === 0 ? [] : ['', ...textTable(syncTable(sync))]),
-    '',
-    ...notes(report),
-  ]
-    .join('\n')
-    .trimEnd();
+    ...(notes(report).length === 0 ? [] : ['', ...notes(report)]),
+  ];
+  const main = lines.length === 0 ? [] : [[heading(report), ...lines].join('\n')];
+  return [...main, ...comparisons(report, 'text').map(([, text]) => text)].join('\n\n');
 }
 
-function peerLines(peers: readonly PeerCase[]): string[] {
-  if (peers.length === 0) return [];
-  const workloads = Object.entries(APPLICATION_WORKLOADS).map(([name, what]) => `- \`${name}\`: ${what}.`);
-  const title = 'Three nodes each, through clients from npm; one of two standbys of PostgreSQL confirms each commit:';
-  return ['', title, '', ...markdownTable(peerTable(peers)), '', ...workloads, ...UNFAIR.flatMap(line => ['', line])];
+export function hasCases({ cases, cluster }: Report): boolean {
+  return cases.length > 0 || cluster !== undefined;
 }
 
-export function markdownReport(report: Report): string {
-  const { cases, cluster, peers, sync } = report;
+/** The parts of the performance page that the run measured, with their markers. */
+export function markdownSections(report: Report): (readonly [marker: string, markdown: string])[] {
+  return [
+    ...(hasCases(report) ? [['npm run bench', markdownCases(report)] as const] : []),
+    ...comparisons(report, 'markdown').map(([name, text]) => [`npm run bench: ${name}`, text] as const),
+  ];
+}
+
+function markdownCases(report: Report): string {
+  const { cases, cluster } = report;
   const workloads = new Set([...cases, ...(cluster?.cases ?? [])].map(({ workload }) => workload));
   return [
     `\`${report.command}\`: ${heading(report)}.`,
@@ -262,8 +237,6 @@ export function markdownReport(report: Report): string {
     ...(cluster === undefined
       ? []
       : ['', 'Three nodes, one of them the leader:', '', ...markdownTable(caseTable(cluster.cases))]),
-    ...peerLines(peers),
-    ...(sync.length === 0 ? [] : ['', ...markdownTable(syncTable(sync))]),
     '',
     ...Object.entries(WORKLOADS)
       .filter(([name]) => workloads.has(name as WorkloadName))

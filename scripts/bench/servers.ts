@@ -58,8 +58,8 @@ export async function startEncrypted(folder: string): Promise<Server> {
 }
 
 /** Three voters; the first one leads. */
-export async function startOurCluster(folder: string, args: readonly string[]): Promise<Server> {
-  const nodes = await startCluster(folder, CLUSTER_SIZE, args);
+export async function startOurCluster(folder: string, args: readonly string[], root?: string): Promise<Server> {
+  const nodes = await startCluster(folder, CLUSTER_SIZE, args, root);
   return { address: nodes[0]!.address, children: nodes.map(({ child }) => child!) };
 }
 

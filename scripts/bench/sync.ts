@@ -1,33 +1,49 @@
 /**
- * The synchronous driver on one node and on three, beside better-sqlite3 and node:sqlite, where these can be loaded. Each
- * runs in a process of its own.
+ * The synchronous driver on one node and on three, compared with better-sqlite3 and node:sqlite where these can be
+ * loaded. Each side is a separate process, and the sides take short turns.
  */
 
-import { spawn, type ChildProcess } from 'node:child_process';
 import { createRequire } from 'node:module';
-import { fileURLToPath } from 'node:url';
-import { freePort } from './cluster.ts';
-import { median } from './medians.ts';
+import path from 'node:path';
+import { fileURLToPath, pathToFileURL } from 'node:url';
+import { freePort, ROOT } from './cluster.ts';
+import { LoadProcess } from './load-process.ts';
+import { inTurnOrder, selected, type Plan } from './plan.ts';
 import { newFolder } from './servers.ts';
+import type { SyncRequest } from './sync-load.ts';
 
-/** Of one call. */
-export interface SyncTime {
-  /** Of all threads of the program, its node included. */
-  readonly processorUs: number;
-  /** Until the call returns. */
+export type SyncSide = 'ours' | 'twin' | 'three' | 'baseline' | 'better-sqlite3' | 'node:sqlite';
+export type SyncWorkload = 'read' | 'range' | 'scan' | 'insert' | 'transaction' | 'bulk' | 'json';
+
+export const SYNC_SIDES: readonly SyncSide[] = ['ours', 'twin', 'three', 'baseline', 'better-sqlite3', 'node:sqlite'];
+
+/** `rows`: how many a call inserts. `weight`: how many warm-up calls it counts as, because its code runs in a loop. */
+export const SYNC_WORKLOADS: Readonly<Record<SyncWorkload, { label: string; rows: number; weight: number }>> = {
+  read: { label: 'one row by primary key', rows: 0, weight: 1 },
+  range: { label: '100 rows', rows: 0, weight: 1 },
+  scan: { label: 'scan of 10,000 rows', rows: 0, weight: 500 },
+  insert: { label: 'autocommit `INSERT`', rows: 1, weight: 1 },
+  transaction: { label: 'BEGIN, SELECT, INSERT, COMMIT', rows: 1, weight: 4 },
+  bulk: { label: 'each of 500 `INSERT`s in a transaction', rows: 500, weight: 500 },
+  json: { label: 'per row of a 500-row `INSERT` with `json_each`', rows: 500, weight: 500 },
+};
+
+/** Microseconds per call, or per row if a call inserts several. */
+export interface SyncTurn {
+  /** CPU time of all threads of the application, including its node. */
+  readonly cpuUs: number;
   readonly us: number;
 }
 
-/** By kind of call. */
-export type SyncTimes = Readonly<Record<string, SyncTime>>;
-
 export interface SyncCase {
-  readonly name: string;
-  readonly times: SyncTimes;
+  readonly workload: SyncWorkload;
+  /** By side and round. */
+  readonly turns: Partial<Record<SyncSide, SyncTurn[]>>;
 }
 
+type Application = LoadProcess<SyncRequest, SyncTurn>;
+
 const LOAD = fileURLToPath(new URL('sync-load.js', import.meta.url));
-const OTHERS = ['better-sqlite3', 'node:sqlite'];
 
 function canLoad(library: string): boolean {
   try {
@@ -39,68 +55,56 @@ function canLoad(library: string): boolean {
   }
 }
 
-function start(folder: string, env: NodeJS.ProcessEnv, ...options: string[]): ChildProcess {
-  return spawn(process.execPath, [LOAD, ...options], {
-    cwd: folder,
-    env: { ...process.env, ...env },
-    stdio: ['ignore', 'pipe', 'inherit'],
-  });
+/** Returns what `sync-load.js` loads, or undefined if the side cannot run. */
+function libraryOf(side: SyncSide, baseline: string | undefined): string | undefined {
+  if (side === 'better-sqlite3' || side === 'node:sqlite') return canLoad(side) ? side : undefined;
+  const root = side === 'baseline' ? baseline : ROOT;
+  return root && pathToFileURL(path.join(root, 'dist/src/sync/index.js')).href;
 }
 
-/** Resolves with the first line that a program prints. */
-function lineOf(child: ChildProcess): Promise<string> {
-  return new Promise((resolve, reject) => {
-    let printed = '';
-    child.stdout!.on('data', (text: Buffer) => {
-      printed += text.toString();
-      if (printed.includes('\n')) resolve(printed);
-    });
-    child.once('exit', code => reject(new Error(`a synchronous program ended with ${code}`)));
-  });
-}
-
-/** Measures the program of the first node, beside others that only have theirs. */
-async function measureNodes(folder: string, count: number, seconds: number): Promise<SyncTimes> {
+/** The first application is measured. The others only contribute their nodes. */
+async function start(directory: string, side: SyncSide, library: string): Promise<Application[]> {
   const addresses: string[] = [];
-  for (let i = 0; i < count; i++) addresses.push(`127.0.0.1:${await freePort()}`);
-  const env = (address: string): NodeJS.ProcessEnv => ({
-    DQLITE_ADDRESS: address,
-    ...(count === 1 ? {} : { DQLITE_JOIN: addresses.join(',') }),
+  for (let i = 0; i < (side === 'three' ? 3 : 1); i++) addresses.push(`127.0.0.1:${await freePort()}`);
+  const join = addresses.length === 1 ? {} : { DQLITE_JOIN: addresses.join(',') };
+  return addresses.map((address, index) => {
+    const cwd = newFolder(directory, `${SYNC_SIDES.indexOf(side)}-${index}`);
+    return new LoadProcess(side, [LOAD, library], { cwd, env: { ...process.env, DQLITE_ADDRESS: address, ...join } });
   });
-  const [first, ...rest] = addresses;
-  const others = rest.map((address, i) => start(newFolder(folder, `other-${i}`), env(address), 'dqlite-node'));
-  try {
-    const waiting = others.map(lineOf);
-    const measured = lineOf(start(folder, env(first!), 'dqlite-node', String(seconds)));
-    await Promise.all(waiting);
-    return JSON.parse(await measured) as SyncTimes;
-  } finally {
-    for (const other of others) other.kill('SIGKILL');
-  }
 }
 
-/** All take turns. Returns the medians of the rounds. */
-export async function measureSync(folder: string, rounds: number, seconds: number): Promise<SyncCase[]> {
-  const cases = new Map<string, (own: string) => Promise<SyncTimes>>([
-    ['one node', own => measureNodes(own, 1, seconds)],
-    ['three nodes', own => measureNodes(own, 3, seconds)],
-  ]);
-  for (const library of OTHERS.filter(canLoad)) {
-    cases.set(library, async own => JSON.parse(await lineOf(start(own, {}, library, String(seconds)))) as SyncTimes);
-  }
-  const results = [...cases.keys()].map(name => ({ name, times: [] as SyncTimes[] }));
-  for (let round = 0; round < rounds; round++) {
-    for (const [index, { name, times }] of results.entries()) {
-      console.error(`round ${round + 1}/${rounds}: sync, ${name}`);
-      times.push(await cases.get(name)!(newFolder(folder, `${round}-${index}`)));
+/** Throws if a call fails, or if a database does not end up with what was acknowledged. */
+export async function measureSync(directory: string, plan: Plan): Promise<SyncCase[]> {
+  const workloads = selected(Object.keys(SYNC_WORKLOADS) as SyncWorkload[], plan.workloads);
+  const cases = workloads.map((workload): SyncCase => ({ workload, turns: {} }));
+  const sides: (readonly [SyncSide, Application])[] = [];
+  const started: Application[] = [];
+  try {
+    for (const side of selected(SYNC_SIDES, plan.sides && ['ours', ...plan.sides])) {
+      const library = libraryOf(side, plan.baseline);
+      if (library === undefined) continue;
+      console.error(`sync: starting and warming up ${side}`);
+      const applications = await start(directory, side, library);
+      started.push(...applications);
+      await Promise.all(applications.map(application => application.ask({ workload: 'read', calls: 0 })));
+      sides.push([side, applications[0]!]);
+      for (const workload of workloads) {
+        await applications[0]!.ask({ workload, calls: plan.warmUpCalls / SYNC_WORKLOADS[workload].weight });
+      }
     }
+    for (let round = 0; round < plan.rounds; round++) {
+      console.error(`round ${round + 1}/${plan.rounds}: sync`);
+      for (const { workload, turns } of cases) {
+        for (const [side, application] of inTurnOrder(sides, round)) {
+          // The side has been idle, and its first calls would find cold CPU caches.
+          await application.ask({ workload, seconds: plan.seconds / 10 });
+          (turns[side] ??= []).push(await application.ask({ workload, seconds: plan.seconds }));
+        }
+      }
+    }
+    for (const [, application] of sides) await application.ask({ workload: 'read', calls: 0, verify: true });
+  } finally {
+    await Promise.all(started.map(application => application.end()));
   }
-  const middle = (times: readonly SyncTimes[], call: string): SyncTime => ({
-    processorUs: median(times.map(each => each[call]!.processorUs)),
-    us: median(times.map(each => each[call]!.us)),
-  });
-  return results.map(({ name, times }) => ({
-    name,
-    times: Object.fromEntries(Object.keys(times[0]!).map(call => [call, middle(times, call)])),
-  }));
+  return cases;
 }
