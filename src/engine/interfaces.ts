@@ -169,6 +169,7 @@ export interface Connections {
 }
 
 export interface SessionEngine extends StreamEngine {
+  whenSendable(callback: Callback): void;
   /** If undefined, every statement runs on this thread. */
   readonly readRunners: LongReads | undefined;
   /** If undefined, every write runs on this thread. */

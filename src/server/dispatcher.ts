@@ -158,7 +158,7 @@ export class Dispatcher implements Answer {
 
   /**
    * Answers READINDEX for a transaction that holds the write lock while the database has no uncommitted changes. No
-   * leadership check is needed, because the transaction's reads and its COMMIT each perform one. Returns false for any
+   * leadership check is needed, because the transaction's first read and its COMMIT perform one. Returns false for any
    * other READINDEX.
    */
   #answerIndexUnderLock(member: bigint): boolean {

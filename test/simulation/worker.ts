@@ -200,7 +200,10 @@ export class Worker {
 
   /** Statement by statement, ended in one of three ways, and now and then too late. */
   async #transact(client: SimulatedClient): Promise<void> {
+    // Under the lock, all reads see the state as of BEGIN or later.
+    const floor = this.#history.newest;
     await this.#answer(client.exec('BEGIN IMMEDIATE'), 'BEGIN');
+    for (let reads = this.#random.below(3); reads > 0; reads--) await this.#read(client, floor);
     await this.#complete(client);
   }
 
@@ -279,8 +282,7 @@ export class Worker {
     if (failed.length > 0) throw failed[0]!.reason;
   }
 
-  async #read(client: SimulatedClient): Promise<number> {
-    const floor = this.#history.newest;
+  async #read(client: SimulatedClient, floor = this.#history.newest): Promise<number> {
     const place = this.#history.sawSummary(await this.#answer(client.query(SUMMARY), 'read'), floor);
     this.#surroundings.trace(`${this.name} read ${place}`);
     return place;

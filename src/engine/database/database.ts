@@ -86,7 +86,9 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   #readersSqlite: Sqlite | undefined = undefined;
   #group: WriteGroup | undefined = undefined;
   /** The newest version that was handed to raft. */
-  #proposedVersion = 0;
+  proposedVersion = 0;
+  /** The newest version that this node has proposed and then committed as the leader. */
+  acknowledgedVersion = 0;
   unusedSinceMs: number | undefined;
   /** No committed log entry after this one has changed the database. Set by the engine. */
   changedIndex = 0;
@@ -238,9 +240,13 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
 
   /** Calls back, possibly synchronously, when everything executed so far is committed or has failed. */
   whenAllCommitted(callback: Callback): void {
-    const { newest, committed } = this.store;
-    if (newest === committed) callback(undefined);
-    else this.whenSendable(newest, true, callback);
+    this.whenCommitted(this.store.newest, callback);
+  }
+
+  /** Calls back, possibly synchronously, when `version` is committed or has failed. */
+  whenCommitted(version: number, callback: Callback): void {
+    if (version <= this.store.committed) callback(undefined);
+    else this.whenSendable(version, true, callback);
   }
 
   /** Takes what is to be proposed next: a batch or, if `hasPart`, up to `partPages` pages of it. */
@@ -252,7 +258,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     const from = divided?.from ?? 0;
     const to = isPart ? Math.min(from + partPages, batch.pages.length) : batch.pages.length;
     this.#divided = to < batch.pages.length ? { batch, from: to } : undefined;
-    this.#proposedVersion = batch.version;
+    this.proposedVersion = batch.version;
     const receipts = this.#divided === undefined ? this.receipts.takeUpTo(batch.version) : [];
     return { batch, from, to, receipts, size: framesSize(this.name, to - from) + receiptsSize(receipts) };
   }
@@ -294,6 +300,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.#committedPart = undefined;
     this.dropParts();
     const { committed } = this.store;
+    this.acknowledgedVersion = committed;
     const answers = this.#waitingAnswers;
     for (let answer = answers.peek(); answer !== undefined && answer.version <= committed; answer = answers.peek()) {
       answers.shift();
@@ -436,7 +443,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.#undoVersions(keepsParts ? this.#committedPart : undefined);
     for (const member of members) member.groupLost(executed());
     for (const { version, callback } of this.#waitingAnswers.drain()) {
-      callback(version <= this.#proposedVersion ? proposed() : executed());
+      callback(version <= this.proposedVersion ? proposed() : executed());
     }
     for (const waiter of waiters) waiter.expired();
   }

@@ -23,6 +23,7 @@ import {
 } from '../../sqlite/index.ts';
 import { compile, type CompiledSql } from '../text/compile.ts';
 import { ConcurrentTransaction } from './concurrent-transaction.ts';
+import { LockConfirmation } from './lock-confirmation.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import type { Tag } from '../database/receipts.ts';
 import type { LockOwner } from '../database/write-lock.ts';
@@ -63,6 +64,10 @@ export class ClientState implements ClientCounters {
   /** Rows changed by all statements of the client. */
   totalChanges = 0;
   #transactionSinceMs: number | undefined = undefined;
+  /** The database's `proposedVersion` when the latest request started. */
+  #proposedBeforeRequest = 0;
+  /** Set from a transaction's first response under the write lock until the client gives up the lock. */
+  #lockConfirmation: LockConfirmation | undefined = undefined;
   /** `PRAGMA delete_database` was run in the open transaction. */
   deleteOnCommit = false;
   /** The open optimistic transaction, until it takes the lock. */
@@ -122,7 +127,25 @@ export class ClientState implements ClientCounters {
   whenSendable(version: number, isOwn: boolean, callback: Callback): void {
     const isPrivate = this.concurrent !== undefined && version === 0;
     if (this.isLocal || isPrivate) callback(undefined);
+    else if (this.#isLocked) this.#confirmation().whenSendable(version, callback);
     else this.database.whenSendable(version, isOwn, callback);
+  }
+
+  requestStarts(): void {
+    this.#proposedBeforeRequest = this.database.proposedVersion;
+  }
+
+  /** After BEGIN IMMEDIATE, confirms leadership while the response and the next request are in transit. */
+  requestEnded(): void {
+    if (this.#isLocked && this.#lockConfirmation === undefined) this.#confirmation().start();
+  }
+
+  get #isLocked(): boolean {
+    return this.inTransaction && this.ownsWriteLock;
+  }
+
+  #confirmation(): LockConfirmation {
+    return (this.#lockConfirmation ??= new LockConfirmation(this.engine, this.database, this.#proposedBeforeRequest));
   }
 
   /** Starts recording the transaction that was just opened. */
@@ -270,13 +293,18 @@ export class ClientState implements ClientCounters {
   }
 
   releaseLock(): void {
-    if (this.#connection !== undefined) this.#connection.file.ticket = false;
+    this.#leaveLock();
     this.database.lock.release(this.holder);
   }
 
   passLock(owner: LockOwner): void {
-    if (this.#connection !== undefined) this.#connection.file.ticket = false;
+    this.#leaveLock();
     this.database.lock.pass(this.holder, owner);
+  }
+
+  #leaveLock(): void {
+    if (this.#connection !== undefined) this.#connection.file.ticket = false;
+    this.#lockConfirmation = undefined;
   }
 
   /**
@@ -297,7 +325,7 @@ export class ClientState implements ClientCounters {
   dropConnection(cause: string): void {
     if (this.inTransaction) this.#transactionEnded(cause);
     this.closeConnection();
-    this.database.lock.release(this.holder);
+    this.releaseLock();
   }
 
   /** Closes the client's dedicated connection. The next request that needs one opens a new one. */

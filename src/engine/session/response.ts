@@ -4,7 +4,8 @@
  * A response is sent once the newest version that it could have seen is committed, and this node is known to have been
  * the leader after the execution (design rules, "When a response may leave"). This also applies to errors: a UNIQUE
  * violation can be caused by a row that is never committed. Only the time limit error is sent at once, because it
- * reveals nothing about the data.
+ * reveals nothing about the data. A transaction that holds the write lock confirms leadership only once
+ * (`lock-confirmation.ts`).
  */
 
 import type { Writer } from '../../lib/bytes.ts';
@@ -240,7 +241,7 @@ export class Response implements StreamResponse {
       return;
     }
     stream.isHeldBack = true;
-    database.whenSendable(this.#version, false, error => {
+    this.#client.whenSendable(this.#version, false, error => {
       stream.letGo();
       callback(error);
     });

@@ -163,6 +163,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
       const startMs = this.#engine.clock.monotonicMs();
       this.#observed = { sql: request.sql, startMs, changes: this.client.totalChanges };
     }
+    this.client.requestStarts();
     this.#execution = new Execution(this.client, request, answer);
     // `keep` may end idle sessions. This one counts as busy now, because its execution is set.
     this.#engine.heapRoom.keep();
@@ -192,6 +193,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
       const ms = this.#engine.clock.monotonicMs() - startMs;
       this.#engine.observer?.statementEnded(sql, ms, hasWaited || client.totalChanges !== changes);
     }
+    client.requestEnded();
     if (client.ownsWriteLock) this.#idleSinceMs = this.#engine.clock.monotonicMs();
     const connection = client.openConnection;
     if (connection === undefined) return;

@@ -1,0 +1,54 @@
+/**
+ * Confirms leadership once for a transaction that holds the write lock (design rules, "One confirmation per lock"). No
+ * other version can appear under the lock, so one proof covers all responses until the lock is released. The proof
+ * must be later than the start of the request that took the lock.
+ */
+
+import type { ReplicatedDatabase } from '../database/database.ts';
+import type { Callback, SessionEngine } from '../interfaces.ts';
+
+export class LockConfirmation {
+  readonly #engine: SessionEngine;
+  readonly #database: ReplicatedDatabase;
+  /** The database's `proposedVersion` when the request that took the lock started. */
+  readonly #proposedBefore: number;
+  #hasPassedBarrier = false;
+  /** The responses that wait for the running read barrier. Undefined if none is running. */
+  #waiting: Callback[] | undefined = undefined;
+
+  constructor(engine: SessionEngine, database: ReplicatedDatabase, proposedBefore: number) {
+    this.#engine = engine;
+    this.#database = database;
+    this.#proposedBefore = proposedBefore;
+  }
+
+  get #isConfirmed(): boolean {
+    return this.#hasPassedBarrier || this.#database.acknowledgedVersion > this.#proposedBefore;
+  }
+
+  /** Starts a read barrier ahead of the first statement, unless a pending commit will confirm leadership. */
+  start(): void {
+    const { newest, committed } = this.#database.store;
+    if (newest === committed || newest <= this.#proposedBefore) this.#whenConfirmed(() => {});
+  }
+
+  /** Calls back, possibly synchronously, when `version` is committed and leadership is confirmed. */
+  whenSendable(version: number, callback: Callback): void {
+    this.#database.whenCommitted(version, error => {
+      if (error === undefined) this.#whenConfirmed(callback);
+      else callback(error);
+    });
+  }
+
+  #whenConfirmed(callback: Callback): void {
+    if (this.#isConfirmed) return callback(undefined);
+    if (this.#waiting !== undefined) return void this.#waiting.push(callback);
+    const waiting = [callback];
+    this.#waiting = waiting;
+    this.#engine.whenSendable(error => {
+      this.#waiting = undefined;
+      this.#hasPassedBarrier = error === undefined;
+      for (const confirmed of waiting) confirmed(error);
+    });
+  }
+}
