@@ -4,6 +4,7 @@
  */
 
 import type { Outbox, OutboxMember } from './outbox.ts';
+import type { DirectWrite } from './socket-writer.ts';
 import type { ByteStream, Connection, ConnectionHandlers, PeerKind } from './types.ts';
 
 /** While a socket holds at most this many unsent bytes, they are copied, so that the sender may continue at once. */
@@ -31,6 +32,8 @@ export class NodeConnection implements Connection, OutboxMember {
   readonly #copies: boolean;
   readonly #keeps: boolean;
   #handlers: ConnectionHandlers | undefined = undefined;
+  /** Set for a plain socket once it is connected. */
+  directWrite: DirectWrite | undefined = undefined;
   /**
    * Runs after each write, because Node emits `drain` only after a write that exceeds the high-water mark. Node also
    * calls this function for failed writes, before it destroys the socket. In that case `drained` must not be called: a
@@ -95,6 +98,12 @@ export class NodeConnection implements Connection, OutboxMember {
 
   writeNow(bytes: Uint8Array): boolean {
     this.#waitingBytes = 0;
+    const written = this.directWrite?.(bytes) ?? 0;
+    if (written === bytes.length) return true;
+    return this.#writeToStream(written === 0 ? bytes : bytes.subarray(written));
+  }
+
+  #writeToStream(bytes: Uint8Array): boolean {
     if (this.#socket.destroyed) return true;
     // TLS copies data, except while an earlier write is unfinished. Then copy it here if it is little: that is cheaper
     // than new memory for the caller.

@@ -7,6 +7,7 @@ import { NodeConnection } from './node-connection.ts';
 import { Outbox } from './outbox.ts';
 import { boundAddress, connectHint, listenError, peerOf, socketTarget } from './socket-address.ts';
 import { oneBufferReader, type SocketReader } from './socket-reader.ts';
+import { directWriteTo } from './socket-writer.ts';
 import { systemText } from './system-text.ts';
 import type { Connection, ConnectionHandlers, Listener, Net } from './types.ts';
 
@@ -52,6 +53,7 @@ export class NodeNet implements Net {
       const peer = peerOf(accepted);
       const socket = this.#reader.accept(accepted, ACCEPT_OPTIONS, bytes => connection.received(bytes));
       const connection: NodeConnection = new NodeConnection(socket, { peer, outbox: this.#outbox });
+      connection.directWrite = directWriteTo(socket);
       connection.attach(accept(connection));
     });
     return listenOn(server, target, address);
@@ -76,6 +78,7 @@ export class NodeNet implements Net {
       socket.once('connect', () => {
         socket.setTimeout(0);
         socket.removeListener('error', fail);
+        connection.directWrite = directWriteTo(socket);
         resolve(handlers => connection.start(handlers));
       });
     });

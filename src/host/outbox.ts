@@ -28,7 +28,7 @@ const MAX_CONTINUATION_BYTES = 256 * 1024;
 const CAPACITY = 512 * 1024;
 
 export class Outbox {
-  #memory: Buffer | undefined = undefined;
+  #memory: Uint8Array | undefined = undefined;
   #used = 0;
   #ranges: Range[] = [];
   /** The connections whose bytes were written in this turn. */
@@ -55,7 +55,7 @@ export class Outbox {
       this.#isScheduled = true;
       setImmediate(this.#endTurn);
     }
-    this.#memory ??= Buffer.allocUnsafeSlow(CAPACITY);
+    this.#memory ??= new Uint8Array(Buffer.allocUnsafeSlow(CAPACITY).buffer);
     const start = this.#used;
     this.#memory.set(bytes, start);
     this.#used += bytes.length;

@@ -1,0 +1,30 @@
+/**
+ * Writes to a socket's file descriptor without Node's stream layer. That layer creates a request object and schedules a
+ * callback for each write, which takes a third as long as the system call.
+ */
+
+import fs from 'node:fs';
+import type net from 'node:net';
+
+/** Returns how many bytes the operating system has accepted. The caller passes the rest to the stream. */
+export type DirectWrite = (bytes: Uint8Array) => number;
+
+/** Other runtimes imitate the private fields of a socket, and their descriptors may block. */
+const isNode = process.versions['bun'] === undefined && process.versions['deno'] === undefined;
+
+/** Returns undefined if the socket has no descriptor, as on Windows. The socket must be connected, and must not use TLS. */
+export function directWriteTo(socket: net.Socket): DirectWrite | undefined {
+  const descriptor = (socket as { _handle?: { fd?: unknown } | null })._handle?.fd;
+  if (!isNode || typeof descriptor !== 'number' || descriptor < 0) return undefined;
+  return bytes => {
+    // Bytes in the stream must go first. After the socket is closed, its descriptor may belong to another file.
+    if (!socket.writable || socket.writableLength > 0) return 0;
+    try {
+      return fs.writeSync(descriptor, bytes, 0, bytes.length);
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === 'EAGAIN') return 0;
+      socket.destroy(error as Error);
+      return bytes.length;
+    }
+  };
+}
