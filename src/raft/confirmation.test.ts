@@ -96,3 +96,15 @@ test('a voter that does not answer in time is replaced by one that does', () => 
   assert.deepEqual(leader.answer(all[1]!, 1), [2]);
   assert.deepEqual(asked(leader.read()), [3]);
 });
+
+test('keeps asking a voter until another one is twice as fast', () => {
+  const leader = new Leader(3);
+  const [two, three] = leader.read() as [Probe, Probe];
+  leader.answer(two, 2);
+  leader.answer(three, 1);
+  leader.answer(leader.read()[0]!, 5);
+  const kept = leader.read();
+  assert.deepEqual(asked(kept), [2]);
+  leader.answer(kept[0]!, 6);
+  assert.deepEqual(asked(leader.read()), [3]);
+});

@@ -20,6 +20,27 @@ import type { Index, RequestId, ServerId } from './types.ts';
  */
 export const READ_PATIENCE_MS = 10;
 
+/**
+ * A voter is replaced only by one that answers this many times faster. Alternating between equally fast voters makes
+ * both slower, because their caches go cold.
+ */
+const SWITCH_FACTOR = 2;
+
+function isStillQuickest(chosen: readonly Progress[], voters: readonly Progress[], needed: number): boolean {
+  let count = 0;
+  let slowestChosenMs = 0;
+  let quickestOtherMs = Infinity;
+  for (const voter of voters) {
+    if (chosen.includes(voter)) {
+      count++;
+      slowestChosenMs = Math.max(slowestChosenMs, voter.answerMs);
+    } else {
+      quickestOtherMs = Math.min(quickestOtherMs, voter.answerMs);
+    }
+  }
+  return count === needed && chosen.length === needed && slowestChosenMs < SWITCH_FACTOR * quickestOtherMs;
+}
+
 export class Confirmation {
   readonly #core: Core;
   readonly #progress: ReadonlyMap<ServerId, Progress>;
@@ -29,6 +50,8 @@ export class Confirmation {
   #askedAll = 0;
   /** The next round asks all voters. */
   #mustAskAll = true;
+  /** The voters that the other rounds ask. */
+  #quickest: readonly Progress[] = [];
 
   constructor(core: Core, progress: ReadonlyMap<ServerId, Progress>, leader: { readonly firstIndex: Index }) {
     this.#core = core;
@@ -54,7 +77,7 @@ export class Confirmation {
     if (core.commitIndex < this.#leader.firstIndex) return false;
     const { isOnlyVoter, isVoter } = core.configurations;
     if (isOnlyVoter) return true;
-    if (!this.#canUseLeases) return false;
+    if (!this.#reads.isLeasing || !this.#canUseLeases) return false;
     return this.#reads.hasLease(this.#otherVoters(), isVoter, nowMs, core.settings.electionTimeoutMs);
   }
 
@@ -105,7 +128,7 @@ export class Confirmation {
   complete(): void {
     const core = this.#core;
     // Before the barrier is committed, this node does not know which entries earlier leaders have committed.
-    if (core.commitIndex < this.#leader.firstIndex) return;
+    if (this.#reads.oldest === undefined || core.commitIndex < this.#leader.firstIndex) return;
     const confirmed = this.#reads.complete(this.#otherVoters(), core.configurations.isVoter);
     for (const request of confirmed) core.emit({ kind: 'readFinished', request, confirmed: true });
     if (confirmed.length > 0) this.#startRounds();
@@ -137,9 +160,12 @@ export class Confirmation {
     const others = this.#otherVoters();
     const own = this.#core.configurations.isVoter ? 1 : 0;
     const needed = majorityOf(others.length + own) - own;
-    const answering = others.filter(({ answerMs }) => answerMs < Infinity);
-    if (!this.#mustAskAll && answering.length >= needed) {
-      return answering.sort((a, b) => a.answerMs - b.answerMs).slice(0, needed);
+    if (!this.#mustAskAll) {
+      if (!isStillQuickest(this.#quickest, others, needed)) {
+        const answering = others.filter(({ answerMs }) => answerMs < Infinity);
+        this.#quickest = answering.sort((a, b) => a.answerMs - b.answerMs).slice(0, needed);
+      }
+      if (this.#quickest.length === needed) return this.#quickest;
     }
     this.#mustAskAll = false;
     this.#askedAll = number;

@@ -10,6 +10,7 @@
  * 4. Once a transfer has been requested, the leader appends nothing until the transfer has failed.
  */
 
+import { capabilitiesOf, NO_CAPABILITIES, type Capabilities } from './capabilities.ts';
 import { encodeConfiguration, findServer, type Server } from './configuration.ts';
 import { Confirmation } from './confirmation.ts';
 import type { Core } from './core.ts';
@@ -48,6 +49,8 @@ export class Leader {
   firstIndex: Index;
   readonly confirmation: Confirmation;
   readonly #progress = new Map<ServerId, Progress>();
+  /** Replaced whenever the members or their feature words change. */
+  capabilities: Capabilities = NO_CAPABILITIES;
   #quorumCheckMs: number;
   /** Whether `forgiveLateTick` has postponed the next quorum check. It does so only once for each. */
   #hasForgivenLateTick = false;
@@ -88,33 +91,6 @@ export class Leader {
 
   get canPropose(): boolean {
     return !this.#core.storeFailed && this.#transfer === undefined;
-  }
-
-  /** Whether a member that receives the log runs C dqlite 1.11.1, or may run it because it has not replied yet. */
-  get hasOldMembers(): boolean {
-    for (const progress of this.#progress.values()) if (progress.isOld !== false) return true;
-    return false;
-  }
-
-  /**
-   * Whether all members that receive the log can apply parts of transactions. A member that has not replied yet does not
-   * count: it gets a snapshot if it cannot.
-   */
-  get acceptsParts(): boolean {
-    for (const progress of this.#progress.values()) if (progress.acceptsParts === false) return false;
-    return true;
-  }
-
-  /** The same for forks. */
-  get acceptsForks(): boolean {
-    for (const progress of this.#progress.values()) if (progress.acceptsForks === false) return false;
-    return true;
-  }
-
-  /** Whether all members that have replied can keep their databases on disk. */
-  get hasPagedMembers(): boolean {
-    for (const progress of this.#progress.values()) if (progress.hasPageFile === false) return false;
-    return true;
   }
 
   /** Whether a member that wants to know of each commit does not know of the last one. */
@@ -348,6 +324,11 @@ export class Leader {
       this.#progress.set(id, progress);
       if (core.log.lastIndex >= this.firstIndex) this.#replicator.replicate(progress);
     }
+    this.#updateCapabilities();
+  }
+
+  #updateCapabilities(): void {
+    this.capabilities = capabilitiesOf([...this.#progress.values()]);
   }
 
   #noteReply(from: Peer, features: bigint | undefined): Progress | undefined {
@@ -355,7 +336,7 @@ export class Leader {
     if (progress === undefined) return undefined;
     progress.isActive = true;
     progress.heardMs = this.#core.nowMs;
-    progress.noteFeatures(features);
+    if (progress.noteFeatures(features)) this.#updateCapabilities();
     return progress;
   }
 

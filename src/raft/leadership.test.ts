@@ -191,10 +191,10 @@ test('a member that cannot apply parts of transactions gets the entries before t
   const old = OURS & ~1n;
   const single = new Single({ settings: { isPart } });
   single.lead();
-  assert.ok(single.raft.acceptsParts, 'members that have not replied do not count');
+  assert.ok(single.raft.capabilities.acceptsParts, 'members that have not replied do not count');
   single.step({ kind: 'stored', index: 2 });
   single.acknowledge(2, 2, OURS);
-  assert.ok(single.raft.acceptsParts);
+  assert.ok(single.raft.capabilities.acceptsParts);
   const entries = [1, 9, 1].map(value => ({ type: 'command', data: command(0, value).data }) as const);
   const sentTo = (outputs: readonly Output[], to: number): number[] =>
     sent(outputs).flatMap(({ to: receiver, message }) =>
@@ -203,7 +203,7 @@ test('a member that cannot apply parts of transactions gets the entries before t
   assert.deepEqual(sentTo(single.step({ kind: 'propose', entries }), 2), [3]);
   // Member 3 has answered nothing yet. It does so now, with the version before this one.
   assert.deepEqual(sentTo(single.acknowledge(3, 2, old), 3), [1], 'the entry before the part');
-  assert.ok(!single.raft.acceptsParts);
+  assert.ok(!single.raft.capabilities.acceptsParts);
   single.step({ kind: 'stored', index: 5 });
   single.acknowledge(2, 5, OURS);
   const outputs = single.acknowledge(3, 3, old);
@@ -223,14 +223,14 @@ test('a member that cannot apply forks gets the entries before one, and then a s
   single.lead();
   single.step({ kind: 'stored', index: 2 });
   single.acknowledge(2, 2, OURS | 8n);
-  assert.ok(single.raft.acceptsForks);
+  assert.ok(single.raft.capabilities.acceptsForks);
   single.step({
     kind: 'propose',
     entries: [9, 8, 1].map(value => ({ type: 'command', data: command(0, value).data })),
   });
   const [first] = sent(single.acknowledge(3, 2, earlier));
   assert.equal(first!.message.kind === 'appendEntries' && first!.message.entries.length, 1);
-  assert.ok(!single.raft.acceptsForks);
+  assert.ok(!single.raft.capabilities.acceptsForks);
   const wanted = single.acknowledge(3, 3, earlier).find(({ kind }) => kind === 'takeSnapshot');
   assert.deepEqual(wanted, { kind: 'takeSnapshot', index: 4 });
 });

@@ -113,6 +113,8 @@ export class Progress {
   failedRepairs = 0;
   /** The number of rejections in a row of an entry that the member had acknowledged. */
   refusedMatches = 0;
+  /** The feature word of the last reply. Decoding it for each reply would allocate a dozen big integers. */
+  #features: bigint | undefined = undefined;
   readonly #inflight = new Queue<Sent>();
   #inflightBytes = 0;
   #unanswered: Unanswered[] = [];
@@ -161,7 +163,10 @@ export class Progress {
     return this.electionTimeoutMs === undefined && this.match < barrierIndex;
   }
 
-  noteFeatures(features: bigint | undefined): void {
+  /** Returns whether they may have changed. */
+  noteFeatures(features: bigint | undefined): boolean {
+    if (this.isVersionKnown && features === this.#features) return false;
+    this.#features = features;
     this.isVersionKnown = true;
     this.isOld = features === undefined;
     this.electionTimeoutMs = electionTimeoutOf(features);
@@ -172,6 +177,7 @@ export class Progress {
     this.hasPageFile = hasPageFile(features);
     this.fences = fences(features);
     this.wantsCommits = wantsCommits(features);
+    return true;
   }
 
   probe(next: Index): void {
@@ -220,7 +226,7 @@ export class Progress {
    */
   provenMatch(lastIndex: Index, barrierIndex: Index): Index {
     if (!this.mayOverstateMatch(barrierIndex)) {
-      this.#unanswered = [];
+      if (this.#unanswered.length > 0) this.#unanswered = [];
       return lastIndex;
     }
     const message = this.#unanswered.shift();

@@ -7,6 +7,14 @@ export function majorityOf(count: number): number {
 
 /** Returns the highest value that a majority of the voters has reached; 0 without voters. */
 export function reachedByMajority(values: readonly number[]): number {
-  if (values.length === 0) return 0;
-  return [...values].sort((a, b) => b - a)[majorityOf(values.length) - 1]!;
+  const majority = majorityOf(values.length);
+  let highest = 0;
+  // For the few voters of a cluster, counting is faster than sorting.
+  for (const value of values) {
+    if (value <= highest) continue;
+    let count = 0;
+    for (const other of values) if (other >= value) count++;
+    if (count >= majority) highest = value;
+  }
+  return highest;
 }

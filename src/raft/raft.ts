@@ -5,6 +5,7 @@
  */
 
 import { assert } from '../lib/assert.ts';
+import { NO_CAPABILITIES, type Capabilities } from './capabilities.ts';
 import { encodeConfiguration, type Configuration } from './configuration.ts';
 import { Core } from './core.ts';
 import { Election } from './election.ts';
@@ -142,27 +143,9 @@ export class Raft {
     return this.#core.role !== 'leader' || this.#leader?.hasPeers === true;
   }
 
-  /**
-   * Leader: whether a member that receives the log runs C dqlite 1.11.1, or may run it because it has not replied yet
-   * (design rules, "Shrinking databases").
-   */
-  get hasOldMembers(): boolean {
-    return this.#leader?.hasOldMembers === true;
-  }
-
-  /** Leader: whether all members that receive the log can apply parts of transactions, as far as they have replied. */
-  get acceptsParts(): boolean {
-    return this.#leader?.acceptsParts === true;
-  }
-
-  /** Leader: the same for forks. */
-  get acceptsForks(): boolean {
-    return this.#leader?.acceptsForks === true;
-  }
-
-  /** Leader: whether all members can keep their databases on disk, as far as they have replied. */
-  get hasPagedMembers(): boolean {
-    return this.#leader?.hasPagedMembers === true;
+  /** The same object is returned until they may have changed. */
+  get capabilities(): Capabilities {
+    return this.#leader?.capabilities ?? NO_CAPABILITIES;
   }
 
   /** Set while this node's databases are damaged, so that the leader replaces them (design rules, "Repair"). */

@@ -13,7 +13,7 @@
  */
 
 import { Queue } from '../lib/queue.ts';
-import { majorityOf, reachedByMajority } from './quorum.ts';
+import { majorityOf } from './quorum.ts';
 import type { RequestId, Term } from './types.ts';
 
 /** What `Reads` needs to know of a voter other than the leader. */
@@ -44,16 +44,17 @@ const PROBES_PER_TERM = 2 ** 32;
 export class Reads {
   readonly #rounds = new Queue<Round>();
   #waiting: RequestId[] = [];
-  /** The newest probes: their numbers, and when they were sent. */
-  readonly #sent = new Queue<{ readonly number: number; readonly sentMs: number }>();
+  /** When the newest probes were sent. Their numbers are consecutive, up to `#lastNumber`. */
+  readonly #sent = new Queue<number>();
   #lastNumber: number;
   #lastReadMs = -Infinity;
-  #isLeasing: boolean;
+  /** Whether answers to probes extend a lease. */
+  isLeasing: boolean;
 
   constructor(term: Term, isLeasing: boolean) {
     // A voter may answer a probe of an earlier term late, even one from before a restart. So numbers never repeat.
     this.#lastNumber = (term % TERMS) * PROBES_PER_TERM;
-    this.#isLeasing = isLeasing;
+    this.isLeasing = isLeasing;
   }
 
   /**
@@ -61,7 +62,7 @@ export class Reads {
    * at once.
    */
   endLeases(): void {
-    this.#isLeasing = false;
+    this.isLeasing = false;
   }
 
   add(request: RequestId, nowMs: number): void {
@@ -89,7 +90,7 @@ export class Reads {
   repeat(nowMs: number, heartbeatMs: number, electionTimeoutMs: number): number | undefined {
     const oldest = this.#rounds.peek();
     const isOverdue = oldest !== undefined && nowMs - oldest.sentMs >= heartbeatMs;
-    const isLeaseWanted = this.#isLeasing && nowMs - this.#lastReadMs < electionTimeoutMs;
+    const isLeaseWanted = this.isLeasing && nowMs - this.#lastReadMs < electionTimeoutMs;
     if (!isOverdue && !isLeaseWanted) return undefined;
     return this.startRound(nowMs);
   }
@@ -105,32 +106,33 @@ export class Reads {
     }
     this.#rounds.push({ number, sentMs: nowMs, requests: this.#waiting });
     this.#waiting = [];
-    this.#sent.push({ number, sentMs: nowMs });
+    this.#sent.push(nowMs);
     if (this.#sent.length > 2 * MAX_REPEATED_ROUNDS) this.#sent.shift();
     return number;
   }
 
   /** Returns when a probe was sent; undefined if it is not among the newest ones. */
   sentAt(number: number): number | undefined {
-    for (const sent of this.#sent) if (sent.number === number) return sent.sentMs;
-    return undefined;
+    const age = this.#lastNumber - number;
+    return age >= 0 && age < this.#sent.length ? this.#sent.at(this.#sent.length - 1 - age) : undefined;
   }
 
   /** Removes the confirmed reads and returns them. `others`: the voters without the leader. */
   complete(others: readonly ReadVoter[], leaderIsVoter: boolean): RequestId[] {
-    const answered = others.map(voter => voter.answeredProbe);
-    if (leaderIsVoter) answered.push(Infinity);
-    const reached = reachedByMajority(answered);
+    const own = leaderIsVoter ? 1 : 0;
+    const majority = majorityOf(others.length + own);
     const confirmed: RequestId[] = [];
-    for (let round = this.#rounds.peek(); round !== undefined && round.number <= reached; round = this.#rounds.peek()) {
-      confirmed.push(...round.requests);
+    for (let round = this.#rounds.peek(); round !== undefined; round = this.#rounds.peek()) {
+      let count = own;
+      for (const voter of others) if (voter.answeredProbe >= round.number) count++;
+      if (count < majority) break;
+      for (const request of round.requests) confirmed.push(request);
       this.#rounds.shift();
     }
     return confirmed;
   }
 
   hasLease(others: readonly ReadVoter[], leaderIsVoter: boolean, nowMs: number, electionTimeoutMs: number): boolean {
-    if (!this.#isLeasing) return false;
     const limitMs = nowMs - electionTimeoutMs * LEASE_PART;
     let count = leaderIsVoter ? 1 : 0;
     for (const voter of others) if (voter.leaseFromMs > limitMs) count++;

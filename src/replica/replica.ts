@@ -103,6 +103,8 @@ export class Replica implements Replicator, CoreLoop {
   /** Outputs of the core that are not carried out yet. Each one is carried out completely before the next. */
   readonly #outputs = new Queue<Output>();
   #isCarrying = false;
+  /** What the engine was last configured with. */
+  #capabilities: Raft['capabilities'] | undefined = undefined;
   readonly #requests: CoreRequests;
   readonly #announcements: Announcements = new Announcements(this);
   #ticker: Timer | undefined = undefined;
@@ -412,10 +414,7 @@ export class Replica implements Replicator, CoreLoop {
     // While the node stops, clients still get the answers of proposals that are being written.
     if (this.#isStopped && input.kind !== 'stored') return;
     for (const output of this.raft.step(input, this.clock.monotonicMs())) this.#outputs.push(output);
-    this.engine.mayShrink = !this.raft.hasOldMembers;
-    this.engine.acceptsParts = this.raft.acceptsParts;
-    this.engine.forks.areAccepted = this.raft.acceptsForks;
-    this.engine.hasPagedMembers = this.raft.hasPagedMembers;
+    if (this.raft.capabilities !== this.#capabilities) this.#useCapabilities();
     if (this.#isCarrying) return;
     this.#isCarrying = true;
     try {
@@ -428,6 +427,16 @@ export class Replica implements Replicator, CoreLoop {
     this.#options.flush();
     this.#announcements.stepped();
     this.#recycle();
+  }
+
+  #useCapabilities(): void {
+    const { engine } = this;
+    const { capabilities } = this.raft;
+    this.#capabilities = capabilities;
+    engine.mayShrink = !capabilities.hasOldMembers;
+    engine.acceptsParts = capabilities.acceptsParts;
+    engine.forks.areAccepted = capabilities.acceptsForks;
+    engine.hasPagedMembers = capabilities.hasPagedMembers;
   }
 
   /** Returns entry buffers to the pool, unless a message that refers to them still waits for the socket. */

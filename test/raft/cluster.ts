@@ -330,7 +330,8 @@ export class Cluster {
     if (process === undefined || !process.raft.canPropose) return undefined;
     const data = new Uint8Array(8 * (1 + this.random.below(3)));
     new DataView(data.buffer).setUint32(0, ++this.#lastValue);
-    const shrinks = !this.exchanges && !node.isLikeC && !process.raft.hasOldMembers && this.random.chance(0.1);
+    const shrinks =
+      !this.exchanges && !node.isLikeC && !process.raft.capabilities.hasOldMembers && this.random.chance(0.1);
     if (shrinks) data[SHRINKS] = 1;
     this.input(node, { kind: 'propose', entries: [{ type: 'command', data, shrinks }] });
     const index = process.raft.log.lastIndex;

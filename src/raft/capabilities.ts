@@ -1,0 +1,37 @@
+/** What a leader may put into the log, given the versions of the members that receive it. */
+
+import type { Progress } from './progress.ts';
+
+export interface Capabilities {
+  /**
+   * Whether a member runs C dqlite 1.11.1, or may run it because it has not replied yet (design rules, "Shrinking
+   * databases").
+   */
+  readonly hasOldMembers: boolean;
+  /**
+   * Whether all members can apply parts of transactions. A member that has not replied yet does not count: it gets a
+   * snapshot if it cannot.
+   */
+  readonly acceptsParts: boolean;
+  /** The same for forks. */
+  readonly acceptsForks: boolean;
+  /** Whether all members that have replied can keep their databases on disk. */
+  readonly hasPagedMembers: boolean;
+}
+
+/** The capabilities of a node that does not lead. */
+export const NO_CAPABILITIES: Capabilities = {
+  hasOldMembers: false,
+  acceptsParts: false,
+  acceptsForks: false,
+  hasPagedMembers: false,
+};
+
+export function capabilitiesOf(members: readonly Progress[]): Capabilities {
+  return {
+    hasOldMembers: members.some(({ isOld }) => isOld !== false),
+    acceptsParts: members.every(({ acceptsParts }) => acceptsParts !== false),
+    acceptsForks: members.every(({ acceptsForks }) => acceptsForks !== false),
+    hasPagedMembers: members.every(({ hasPageFile }) => hasPageFile !== false),
+  };
+}
