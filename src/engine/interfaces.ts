@@ -195,7 +195,7 @@ export interface SessionEngine extends StreamEngine {
   readonly heapRoom: { keep(): void };
   /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
   guard(work: () => void): void;
-  readonly proposer: { answerSent(): void };
+  readonly proposer: { answerSent(session: object): void };
   /** Runs a read of the committed version. Leadership may be confirmed in parallel. */
   readCommitted(read: () => void): void;
   /** Logs a violated invariant that was handled. */

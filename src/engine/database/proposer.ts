@@ -44,6 +44,9 @@ export class Proposer {
   #isProposing = false;
   /** Answers since the last proposal that did not wait for a commit: to reads, and inside transactions. */
   #otherAnswers = 0;
+  #lastAnswered: object | undefined = undefined;
+  /** Whether answers have gone to different sessions since the last proposal. Otherwise its writer is the only client. */
+  #hasSeveralClients = false;
   /** Whether every client served before the last proposal is waiting for its commit. */
   allWait = false;
   readonly #pace: Pace;
@@ -126,8 +129,11 @@ export class Proposer {
     return version;
   }
 
-  answerSent(): void {
+  answerSent(session: object): void {
     this.#otherAnswers++;
+    if (session === this.#lastAnswered) return;
+    this.#lastAnswered = session;
+    this.#hasSeveralClients = true;
   }
 
   /**
@@ -204,8 +210,9 @@ export class Proposer {
     this.#isAppending = true;
     this.#wasPart = pieces.some(({ piece }) => isPartial(piece));
     this.#lastAppendBytes = bytes;
-    this.allWait = this.#otherAnswers === 0 && !this.#hasRowsToSend;
+    this.allWait = (this.#otherAnswers === 0 || !this.#hasSeveralClients) && !this.#hasRowsToSend;
     this.#otherAnswers = 0;
+    this.#hasSeveralClients = false;
     const startMs = this.#engine.clock.monotonicMs();
     const isQuick = bytes < SMALL_APPEND_BYTES && !this.#isPartOnWay && !this.#wasPart;
     if (this.#wasPart) this.#isPartOnWay = true;

@@ -186,7 +186,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     const hasWaited = this.#execution?.response.hasWaitedForLock === true;
     this.#execution = undefined;
     const { client } = this;
-    this.#engine.proposer.answerSent();
+    this.#engine.proposer.answerSent(this);
     if (this.#observed !== undefined) {
       const { sql, startMs, changes } = this.#observed;
       this.#observed = undefined;
