@@ -45,11 +45,10 @@ const PAUSE_FACTOR = 20;
 class BlockingWrites {
   #notBeforeMs = 0;
 
-  /** Returns the number of bytes written; undefined if the write must not block now. Throws the errors of node:fs. */
-  write(descriptor: number, pieces: readonly Uint8Array[], offset: number): number | undefined {
+  /** Returns the number of bytes written, which is 0 if the write must not block now. Throws the errors of node:fs. */
+  write(descriptor: number, pieces: readonly Uint8Array[], size: number, offset: number): number {
     const startMs = performance.now();
-    if (startMs < this.#notBeforeMs || pieces.length > MAX_PIECES) return undefined;
-    if (pieces.reduce((sum, { length }) => sum + length, 0) > MAX_BLOCKING_BYTES) return undefined;
+    if (startMs < this.#notBeforeMs || pieces.length > MAX_PIECES || size > MAX_BLOCKING_BYTES) return 0;
     const written = fs.writevSync(descriptor, pieces, offset);
     const endMs = performance.now();
     const tookMs = endMs - startMs;
@@ -77,16 +76,21 @@ class NodeFile implements File {
     return call(this.path, done => fs.read(this.#descriptor, target, 0, target.length, offset, done));
   }
 
-  async write(all: readonly Uint8Array[], offset: number, blocking = false): Promise<void> {
-    let pieces = all;
-    let position = offset;
-    if (blocking && !this.#syncWrites) {
-      const written = this.#writeBlocking(pieces, offset);
-      if (written !== undefined) {
-        pieces = after(pieces, written);
-        position += written;
-      }
+  write(pieces: readonly Uint8Array[], offset: number, blocking = false): Promise<void> {
+    if (!blocking || this.#syncWrites) return this.#writeInPool(pieces, offset);
+    let size = 0;
+    for (const { length } of pieces) size += length;
+    let written: number;
+    try {
+      written = this.#blockingWrites.write(this.#descriptor, pieces, size, offset);
+    } catch (error) {
+      return Promise.reject(fileError(error as NodeJS.ErrnoException, this.path));
     }
+    return written === size ? Promise.resolve() : this.#writeInPool(after(pieces, written), offset + written);
+  }
+
+  async #writeInPool(pieces: readonly Uint8Array[], offset: number): Promise<void> {
+    let position = offset;
     for (let start = 0; start < pieces.length; start += MAX_PIECES) {
       let rest = pieces.slice(start, start + MAX_PIECES);
       while (rest.length > 0) {
@@ -97,14 +101,6 @@ class NodeFile implements File {
       }
     }
     if (this.#syncWrites) await this.sync();
-  }
-
-  #writeBlocking(pieces: readonly Uint8Array[], offset: number): number | undefined {
-    try {
-      return this.#blockingWrites.write(this.#descriptor, pieces, offset);
-    } catch (error) {
-      throw fileError(error as NodeJS.ErrnoException, this.path);
-    }
   }
 
   sync(): Promise<void> {

@@ -100,7 +100,7 @@ export class Log {
   #lastIndex: Index;
   #state: State = 'idle';
   #isRepaired = false;
-  /** Resolves when no append is in progress. Never rejects. */
+  /** Settles when no append is in progress. */
   #appended: Promise<void> = Promise.resolve();
   /** Whether the active segment must be closed when the current append has ended. */
   #retireWanted = false;
@@ -335,19 +335,7 @@ export class Log {
   append(entries: readonly Entry[], mayBlock = (): boolean => false): Promise<void> {
     assert(this.#state === 'idle', this.#state === 'failed' ? 'an append has failed' : 'one append at a time');
     this.#state = 'appending';
-    const done = this.#append(entries, mayBlock).then(
-      () => {
-        this.#state = 'idle';
-        if (this.#retireWanted) this.#retire();
-      },
-      async (error: unknown) => {
-        this.#isRepaired = isOutOfResources(error) && (await this.#repair());
-        this.#state = 'failed';
-        throw error;
-      },
-    );
-    this.#appended = done.catch(() => {});
-    return done;
+    return (this.#appended = this.#append(entries, mayBlock));
   }
 
   /** Whether the batch of the last failed `append` was removed from the disk completely. */
@@ -416,7 +404,7 @@ export class Log {
         throw error;
       },
     );
-    this.#appended = done.catch(() => {});
+    this.#appended = done;
     await done;
   }
 
@@ -512,7 +500,7 @@ export class Log {
 
   /** Closes the directory. All open segments are closed first, unless writing has failed. */
   async close(): Promise<void> {
-    await this.#appended;
+    await this.#appended.catch(() => {});
     try {
       if (this.#state === 'idle') this.#retire();
       await this.#closer.idle;
@@ -527,35 +515,44 @@ export class Log {
     }
   }
 
+  /** This is one function because each further promise adds to the latency of every commit. */
   async #append(entries: readonly Entry[], mayBlock: () => boolean): Promise<void> {
     // Let the caller finish its turn first: it sends the entries to followers, which then write them at the same time.
     await Promise.resolve();
-    const data = entries.map(entry => entry.data);
-    const dataSize = data.reduce((sum, piece) => sum + piece.length, 0);
-    const checksum = dataSize > SLICE_SIZE ? await dataChecksum(data, this.#options.clock) : undefined;
-    const header = encodeBatchHeader(entries, checksum);
-    const size = header.length + dataSize;
-    if (this.#active?.writer.isFullFor(size) === true) {
-      // At most one older segment may still be closing. Otherwise open files would pile up on a slow disk.
-      const previous = this.#closer.idle;
-      this.#retire();
-      await previous;
+    try {
+      const data = entries.map(entry => entry.data);
+      const dataSize = data.reduce((sum, piece) => sum + piece.length, 0);
+      const checksum = dataSize > SLICE_SIZE ? await dataChecksum(data, this.#options.clock) : undefined;
+      const header = encodeBatchHeader(entries, checksum);
+      const size = header.length + dataSize;
+      if (this.#active?.writer.isFullFor(size) === true) {
+        // At most one older segment may still be closing. Otherwise open files would pile up on a slow disk.
+        const previous = this.#closer.idle;
+        this.#retire();
+        await previous;
+      }
+      this.#active ??= await this.#activate();
+      const { writer, index } = this.#active;
+      const { batchOffset } = writer;
+      await writer.write(header, data, mayBlock());
+      if (this.#files.isCheckDue) await this.#files.check();
+      index.beginBatch(batchOffset);
+      let offset = batchOffset + header.length;
+      for (const entry of entries) {
+        index.add(entry.term, entry.type, offset, entry.data.length);
+        offset += entry.data.length;
+      }
+      index.end = writer.used;
+      this.#lastIndex += entries.length;
+      this.#bytesWritten += size;
+      if (writer.used > this.#segmentSize * PREPARE_AT) this.#next.prepare(true);
+    } catch (error) {
+      this.#isRepaired = isOutOfResources(error) && (await this.#repair());
+      this.#state = 'failed';
+      throw error;
     }
-    this.#active ??= await this.#activate();
-    const { writer, index } = this.#active;
-    const { batchOffset } = writer;
-    await writer.write(header, data, mayBlock());
-    if (this.#files.isCheckDue) await this.#files.check();
-    index.beginBatch(batchOffset);
-    let offset = batchOffset + header.length;
-    for (const entry of entries) {
-      index.add(entry.term, entry.type, offset, entry.data.length);
-      offset += entry.data.length;
-    }
-    index.end = writer.used;
-    this.#lastIndex += entries.length;
-    this.#bytesWritten += size;
-    if (writer.used > this.#segmentSize * PREPARE_AT) this.#next.prepare(true);
+    this.#state = 'idle';
+    if (this.#retireWanted) this.#retire();
   }
 
   /**
@@ -616,7 +613,7 @@ export class Log {
       // Prepare the next segment now, so that the next append need not wait for it.
       this.#next.prepare();
     }
-    while (this.#retireWanted && this.#state === 'appending') await this.#appended;
+    while (this.#retireWanted && this.#state === 'appending') await this.#appended.catch(() => {});
     if (this.#retireWanted && this.#state === 'idle') this.#retire();
     this.#retireWanted = false;
     await this.#closer.idle;

@@ -107,9 +107,12 @@ export class LogWriter {
       return;
     }
     this.#busy = work.kind;
-    this.#do(work).then(
+    const startMs = this.#observed?.clock.monotonicMs() ?? 0;
+    const written = work.kind === 'append' ? this.#append(work) : this.#replace(work);
+    written.then(
       () => {
         this.#busy = undefined;
+        if (work.kind === 'append') this.#observed?.observer?.logWritten(this.#observed.clock.monotonicMs() - startMs);
         // Begin the next write before answering clients, so that the disk does not wait for that.
         this.#next();
         this.#done(work);
@@ -118,14 +121,15 @@ export class LogWriter {
     );
   }
 
-  async #do(work: Work): Promise<void> {
-    if (work.kind === 'append') {
-      const { observer, clock } = this.#observed ?? {};
-      if (observer === undefined || clock === undefined) return this.#log.append(work.entries, this.#mayBlock);
-      const startMs = clock.monotonicMs();
-      await this.#log.append(work.entries, this.#mayBlock);
-      return observer.logWritten(clock.monotonicMs() - startMs);
+  #append({ entries }: Append): Promise<void> {
+    try {
+      return this.#log.append(entries, this.#mayBlock);
+    } catch (error) {
+      return Promise.reject(error as Error);
     }
+  }
+
+  async #replace(work: Exclude<Work, Append>): Promise<void> {
     await this.snapshotTaken;
     return work.kind === 'truncate' ? this.#truncate(work.firstIndex) : this.#log.installSnapshot(work.received);
   }
