@@ -134,6 +134,10 @@ export interface NodeMetrics extends StorageMetrics {
   readonly sqliteConnections: number;
   /** Bytes of temporary files. */
   readonly tempBytes: number;
+  /** Bytes that leaders did not have to send to this node, because they sent page deltas. */
+  readonly deltaSavedBytes: number;
+  /** Page deltas that failed verification on this node, and were sent again as full pages. */
+  readonly deltaMismatches: number;
 }
 
 /** Parses a report and preserves fields added by later versions. Throws DqliteError PROTOCOL. */

@@ -25,7 +25,9 @@ export interface PeerHandler {
   snapshot(from: Sender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined;
   /** Bytes have arrived from the peer. */
   heard(): void;
-  /** The memory that incomplete messages take has changed by `difference` bytes. */
+  /** Page deltas have made a message smaller by this many bytes. */
+  saved(bytes: number): void;
+  /** The memory that incomplete messages and the bases of page deltas take has changed by `difference` bytes. */
   buffered(difference: number): void;
   /** The connection has ended. `error` is set if invalid bytes were the reason. */
   gone(inbound: PeerInbound, error: DecodeError | undefined): void;
@@ -45,7 +47,7 @@ export class PeerInbound {
   /** Whether the peer sends nothing more. */
   #ended = false;
   #over = false;
-  /** The memory that the incomplete message takes. */
+  /** The memory that the incomplete message and the bases of page deltas take. */
   bufferedBytes: number = 0;
 
   constructor(
@@ -59,7 +61,7 @@ export class PeerInbound {
     this.from = from;
     this.cluster = cluster;
     this.#handler = handler;
-    this.#parser = new PeerParser({ allocate });
+    this.#parser = new PeerParser({ allocate, saved: bytes => handler.saved(bytes) });
   }
 
   received(bytes: Uint8Array): void {

@@ -7,7 +7,7 @@ import { SimulatedClock, Scheduler } from '../simulation/index.ts';
 import { PeerLink } from './peer-link.ts';
 
 const SILENCE_MS = 1000;
-const MESSAGE = [new Uint8Array(8)];
+const MESSAGE = { kind: 'timeoutNow', term: 1, lastIndex: 1, lastTerm: 1 } as const;
 
 class World {
   readonly scheduler = new Scheduler();
@@ -69,7 +69,8 @@ test('a connection is not replaced if the peer answers, or if there was nothing 
 test('a peer has time to receive a large message', async () => {
   const world = new World();
   await world.sendFor(100);
-  world.link.send([new Uint8Array(5_000_000)]);
+  const entries = [{ term: 1, type: 'command', data: new Uint8Array(5_000_000) }] as const;
+  world.link.send({ kind: 'appendEntries', term: 1, previousIndex: 0, previousTerm: 0, commitIndex: 0, entries });
   await world.sendFor(5 * SILENCE_MS);
   assert.equal(world.connections, 1);
   await world.sendFor(2 * SILENCE_MS);

@@ -12,8 +12,11 @@
 import type { Clock, Connection, Net } from '../host/types.ts';
 import { delayOf } from '../lib/backoff.ts';
 import { Writer } from '../lib/bytes.ts';
-import type { Peer } from '../raft/index.ts';
+import type { InstallSnapshot, Message, Peer } from '../raft/index.ts';
 import { encodeRequest, protocolVersion } from '../protocol/client/index.ts';
+import { Bases, encodeDeltas, encodeMessage, suitsDeltas } from '../protocol/peer/index.ts';
+
+type LinkMessage = Exclude<Message, InstallSnapshot>;
 
 export interface PeerLinkOptions {
   readonly net: Net;
@@ -50,6 +53,10 @@ export class PeerLink {
   /** Called when the connection was lost or could not be opened. Messages that were sent may not have arrived. */
   readonly #unreachable: () => void;
   #connection: Connection | undefined = undefined;
+  /** The bases of the page deltas that were sent on this connection. */
+  #bases = new Bases();
+  /** Whether the peer's last result since this connection was opened has allowed page deltas. */
+  acceptsDeltas: boolean = false;
   #connectedMs = 0;
   #connecting = false;
   #dialledMs = 0;
@@ -57,7 +64,7 @@ export class PeerLink {
   #unansweredMs: number | undefined = undefined;
   #unansweredBytes = 0;
   #silenceFactor = 1;
-  #queue: (readonly Uint8Array[])[] = [];
+  #queue: LinkMessage[] = [];
   /** When the newest message was queued. */
   #queuedMs = 0;
   #failures = 0;
@@ -75,8 +82,8 @@ export class PeerLink {
     return this.#queue.length === 0 && (this.#connection?.pendingBytes ?? 0) === 0;
   }
 
-  /** Sends a message. Its pieces must not change before `isIdle` is true. */
-  send(pieces: readonly Uint8Array[]): void {
+  /** Sends a message. The data of its entries must not change before `isIdle` is true. */
+  send(message: LinkMessage): void {
     if (this.#closed) return;
     if (this.#isSilent) {
       this.#silenceFactor = Math.min(this.#silenceFactor * 2, MAX_SILENCE_FACTOR);
@@ -86,7 +93,8 @@ export class PeerLink {
     if (connection !== undefined) {
       if (connection.pendingBytes > MAX_PENDING_BYTES) return;
       this.#unansweredMs ??= this.#options.clock.monotonicMs();
-      for (const piece of pieces) {
+      // Encode only what is certain to be sent, because deltas change the bases.
+      for (const piece of this.#encode(message)) {
         connection.send(piece);
         this.#unansweredBytes += piece.length;
       }
@@ -94,7 +102,7 @@ export class PeerLink {
     }
     // Drop the oldest: the newest messages matter most.
     if (this.#queue.length >= MAX_QUEUED) this.#queue.shift();
-    this.#queue.push(pieces);
+    this.#queue.push(message);
     this.#queuedMs = this.#options.clock.monotonicMs();
     if (!this.#connecting) this.#connect();
   }
@@ -122,6 +130,11 @@ export class PeerLink {
     this.#queue = [];
     this.#connection?.destroy();
     this.#connection = undefined;
+  }
+
+  #encode(message: LinkMessage): readonly Uint8Array[] {
+    const hasDeltas = this.acceptsDeltas && message.kind === 'appendEntries' && suitsDeltas(message.entries);
+    return hasDeltas ? [encodeDeltas(message, this.#bases)] : encodeMessage(message);
   }
 
   get #isSilent(): boolean {
@@ -153,6 +166,9 @@ export class PeerLink {
         const connection = attach({ received() {}, drained() {}, ended: lost, closed: lost });
         if (this.#closed) return connection.destroy();
         this.#connection = connection;
+        this.#bases = new Bases();
+        // The peer may have restarted with another version.
+        this.acceptsDeltas = false;
         this.#connectedMs = clock.monotonicMs();
         this.#unansweredMs = undefined;
         this.#unansweredBytes = 0;
@@ -160,7 +176,7 @@ export class PeerLink {
         connection.send(encodeConnect(self, cluster()));
         const queue = this.#queue;
         this.#queue = [];
-        for (const pieces of queue) this.send(pieces);
+        for (const message of queue) this.send(message);
       },
       () => {
         this.#connecting = false;

@@ -2,8 +2,17 @@
 
 import type { Connection, Logger } from '../host/types.ts';
 import { DecodeError } from '../lib/bytes.ts';
-import type { InstallSnapshot, Message, Peer, ServerId } from '../raft/index.ts';
-import { encodeInstallSnapshot, encodeMessage } from '../protocol/peer/index.ts';
+import {
+  acceptsDeltas,
+  withDeltas,
+  type AppendEntriesResult,
+  type InstallSnapshot,
+  type Message,
+  type Peer,
+  type ReadProbeResult,
+  type ServerId,
+} from '../raft/index.ts';
+import { DeltaMismatch, encodeInstallSnapshot } from '../protocol/peer/index.ts';
 import { PeerInbound, type PeerHandler } from './peer-inbound.ts';
 import { encodeConnect, PeerLink, type PeerLinkOptions } from './peer-link.ts';
 import { sendSnapshot } from './snapshot-sender.ts';
@@ -32,6 +41,8 @@ export interface PeersOptions extends PeerLinkOptions {
 /** The maximum number of inbound connections. Beyond it, the oldest is closed, preferably a non-member's. */
 const MAX_INBOUND = 256;
 const DEFAULT_MAX_BUFFERED_BYTES = 1024 * 1024 * 1024;
+/** After a mismatch, this node asks for full pages for this long. Each mismatch delays replication by a reconnection. */
+const DELTA_PAUSE_MS = 600_000;
 
 export class Peers {
   readonly #options: PeersOptions;
@@ -41,6 +52,9 @@ export class Peers {
   readonly #inbound = new Set<PeerInbound>();
   #bufferedBytes = 0;
   #isClosed = false;
+  #deltasFromMs = -Infinity;
+  #deltaSavedBytes = 0;
+  #deltaMismatches = 0;
 
   constructor(options: PeersOptions, events: PeerEvents) {
     this.#options = options;
@@ -50,7 +64,19 @@ export class Peers {
   send(to: Peer, message: Exclude<Message, InstallSnapshot>): void {
     // Raft may still send messages when a disk write completes during shutdown.
     if (this.#isClosed) return;
-    this.#link(to).send(encodeMessage(message));
+    this.#link(to).send(this.#announcing(message));
+  }
+
+  /** Allows the receiver of a result to send page deltas (design rules, "Page deltas"). */
+  #announcing(message: Exclude<Message, InstallSnapshot>): Exclude<Message, InstallSnapshot> {
+    if (!isResult(message) || message.features === undefined) return message;
+    if (this.#options.clock.monotonicMs() < this.#deltasFromMs) return message;
+    return { ...message, features: withDeltas(message.features) };
+  }
+
+  /** Counts the page deltas that this node has received. */
+  get deltaMetrics(): { readonly deltaSavedBytes: number; readonly deltaMismatches: number } {
+    return { deltaSavedBytes: this.#deltaSavedBytes, deltaMismatches: this.#deltaMismatches };
   }
 
   /** Sends a snapshot. Rejects if the network does not accept all of it. */
@@ -64,13 +90,16 @@ export class Peers {
     let isNew = true;
     const inbound = new PeerInbound(connection, from, cluster, this.#options.allocate, {
       message: (peer, message) => {
+        const link = this.#links.get(peer.address);
         // A message on a new connection shows that the peer has replaced its link. Snapshots use separate connections.
-        if (isNew) this.#links.get(peer.address)?.peerConnected();
+        if (isNew) link?.peerConnected();
         isNew = false;
+        if (link?.peer.id === peer.id && isResult(message)) link.acceptsDeltas = acceptsDeltas(message.features);
         this.#events.message(peer, message);
       },
       heard: () => this.#links.get(from.address)?.heard(),
       snapshot: (peer, message, size) => this.#events.snapshot(peer, message, size),
+      saved: bytes => (this.#deltaSavedBytes += bytes),
       buffered: difference => this.#buffered(difference),
       gone: (gone, error) => this.#gone(gone, error),
     });
@@ -144,6 +173,17 @@ export class Peers {
     if (error === undefined) return;
     const { id, address } = inbound.from;
     const fields = { peer: `${id} ${address}`, error: error.message };
-    this.#options.logger.warn(fields, 'a peer sent an invalid message: its connection was closed');
+    const { clock, logger } = this.#options;
+    if (!(error instanceof DeltaMismatch)) {
+      return logger.warn(fields, 'a peer sent an invalid message: its connection was closed');
+    }
+    // The leader reconnects with empty bases, and resends the entries that were not acknowledged.
+    this.#deltaMismatches++;
+    this.#deltasFromMs = clock.monotonicMs() + DELTA_PAUSE_MS;
+    logger.warn(fields, 'a page delta failed verification: this node requests full pages for 10 minutes');
   }
+}
+
+function isResult(message: Message): message is AppendEntriesResult | ReadProbeResult {
+  return message.kind === 'appendEntriesResult' || message.kind === 'readProbeResult';
 }

@@ -8,6 +8,7 @@
  * one promises that transactions of any size need no more memory on the member (design rules, "The page file"). The
  * fourth one promises that it can apply forks (design rules, "Forks"). The fifth one asks the leader for a
  * snapshot, because the member's databases are damaged (design rules, "Repair").
+ * Bit 5 allows the leader to send page deltas. The core never sets it: `peers` does (design rules, "Page deltas").
  * Bit 12 promises that the member, as a leader, rejects clients of old epochs (design rules, "Fencing").
  */
 
@@ -21,6 +22,7 @@ const WANTS_COMMITS = 2n;
 const HAS_PAGE_FILE = 4n;
 const ACCEPTS_FORKS = 8n;
 const IS_DAMAGED = 16n;
+const ACCEPTS_DELTAS = 32n;
 const FENCES = 1n << 12n;
 
 export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false, isDamaged = false): bigint {
@@ -50,6 +52,14 @@ export function hasPageFile(features: bigint | undefined): boolean {
 
 export function acceptsForks(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & ACCEPTS_FORKS) !== 0n;
+}
+
+export function withDeltas(features: bigint): bigint {
+  return features | ACCEPTS_DELTAS;
+}
+
+export function acceptsDeltas(features: bigint | undefined): boolean {
+  return isDqliteNode(features) && (features & ACCEPTS_DELTAS) !== 0n;
 }
 
 export function fences(features: bigint | undefined): boolean {

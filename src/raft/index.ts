@@ -1,5 +1,6 @@
 export * from './configuration.ts';
 export { READ_PATIENCE_MS } from './confirmation.ts';
+export { acceptsDeltas, withDeltas } from './features.ts';
 export type * from './messages.ts';
 export { RaftLog } from './raft-log.ts';
 export type { LoadedState, RaftOptions } from './options.ts';

@@ -206,6 +206,10 @@ export class Replica implements Replicator, CoreLoop {
     return this.#pageUpkeep?.damage;
   }
 
+  get deltaMetrics(): Peers['deltaMetrics'] {
+    return this.#peers.deltaMetrics;
+  }
+
   /** Whether this node belongs to no cluster yet. */
   get isNew(): boolean {
     return this.#isNew;

@@ -6,6 +6,7 @@ import { ReplicatedDatabase, type Obstacle } from '../../src/engine/index.ts';
 import type { OpenOptions } from '../../src/host/types.ts';
 import type { FramesCommand } from '../../src/protocol/disk/index.ts';
 import { simulateCluster } from './cluster-simulation.ts';
+import { DELTA_MISMATCH } from './page-deltas.ts';
 
 const SEEDS = [3];
 const MAX_RUNS = 15;
@@ -18,7 +19,17 @@ test('whatever happens to nodes, network and disks, what was acknowledged is the
       counts['acknowledged']! > 50 && counts['moves']! > 0 && counts['lost disks']! > 0,
       JSON.stringify(counts),
     );
+    assert.ok(counts['bases of page deltas']! > 100, JSON.stringify(counts));
   }
+});
+
+test('detects damaged bases of page deltas, and loses no entry', async () => {
+  for (let seed = 1; seed <= MAX_RUNS; seed++) {
+    const { failure, counts } = await simulateCluster({ seed, steps: 6, damagesBases: true });
+    assert.equal(failure, undefined, `seed ${seed}: ${failure?.stack}`);
+    if (DELTA_MISMATCH in counts) return;
+  }
+  assert.fail('no delta failed verification');
 });
 
 test('reads on runners, some of which hang and are ended, see what they must', async () => {

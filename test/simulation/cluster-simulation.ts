@@ -14,9 +14,10 @@ import { Applications } from './applications.ts';
 import { intactSlots } from './bit-rot.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { Forker } from './forker.ts';
-import { History, type Violation } from './history.ts';
+import { History, Violation } from './history.ts';
 import { LeaderFaults } from './leader-faults.ts';
 import { LocalReader } from './local-reader.ts';
+import { DELTA_MISMATCH, watchPageDeltas } from './page-deltas.ts';
 import { countPageEvents } from './page-events.ts';
 import { Paging } from './paging.ts';
 import { OnceCounter } from '../support/client/once-counter.ts';
@@ -49,6 +50,7 @@ const REPAIR_MS = 200_000;
 const HOUR_MS = 3_600_000;
 /** Log messages that show what the cluster does by itself. */
 const COUNTED = [
+  DELTA_MISMATCH,
   'a member has another role',
   'the damaged data was replaced by a snapshot from another node',
   'a member was removed from the cluster',
@@ -133,6 +135,7 @@ class ClusterSimulation {
       line => {
         const counted = COUNTED.find(message => line.endsWith(message));
         if (counted !== undefined) this.#count(counted);
+        if (counted === DELTA_MISMATCH && !('damaged bases' in this.counts)) this.#world.violated(new Violation(line));
         this.#note(line);
       },
     );
@@ -179,10 +182,13 @@ class ClusterSimulation {
   async run(): Promise<void> {
     const { scheduler, violation } = this.#world;
     const stopCounting = countPageEvents(what => this.#count(what));
+    const { seed, damagesBases = seed % 7 === 2 } = this.#options;
+    const stopWatching = watchPageDeltas(what => this.#count(what), damagesBases ? streamOf(seed, 'bases') : undefined);
     try {
       await scheduler.run(Promise.race([this.#live(), violation]));
     } finally {
       stopCounting();
+      stopWatching();
       this.#applications?.close();
       for (const { acknowledged, refused, found, reads } of this.#histories) {
         for (const [what, count] of Object.entries({ acknowledged, refused, found, reads })) this.#count(what, count);

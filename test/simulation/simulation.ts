@@ -32,6 +32,8 @@ export interface SimulationOptions {
   readonly paged?: boolean;
   /** In a paged cluster, a page file is damaged for good before each step. */
   readonly rots?: boolean;
+  /** In clusters: bits flip in the bases of page deltas (default: in every seventh seed). */
+  readonly damagesBases?: boolean;
   /** Gets every line of the trace. */
   readonly onTrace?: (line: string) => void;
 }

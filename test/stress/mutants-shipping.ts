@@ -1,6 +1,6 @@
 /**
- * Bugs in the paths of the synchronous driver and of moved writes, which the cluster simulation must find without their
- * regression tests. `file` is relative to `dist/src`.
+ * Bugs in the paths of the synchronous driver, of moved writes and of page deltas, which the cluster simulation must
+ * find without their regression tests. `file` is relative to `dist/src`.
  */
 
 import type { Patch } from '../support/builds/patched-build.ts';
@@ -96,5 +96,18 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     edits: [{ file: 'client/transport/receipts', find: 'tail === 0 ?', replace: 'true ?' }],
     seed: 12,
     failure: VIOLATION,
+  },
+  {
+    what: 'a follower uses a wrong base of a page delta without verifying the result',
+    edits: [{ file: 'protocol/peer/deltas', find: 'crc32(data) !== checksum', replace: 'false' }],
+    seed: 2,
+    isDefault: true,
+    failure: VIOLATION,
+  },
+  {
+    what: 'a leader keeps the bases of page deltas when it reconnects',
+    edits: [{ file: 'peers/peer-link', find: 'this.#bases = new Bases();', replace: '' }],
+    seed: 3,
+    failure: /Violation: .*a page delta failed verification/,
   },
 ];

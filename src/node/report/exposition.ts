@@ -78,6 +78,7 @@ export function exposition(report: NodeReport, observed: Observations, process: 
   to.gauge('dqlite_sqlite_connections', 'Open SQLite connections.', metrics.sqliteConnections);
   to.gauge('dqlite_temporary_bytes', "Memory used by SQLite's temporary files.", metrics.tempBytes);
   writeStorage(to, report);
+  writeDeltas(to, report);
   writeArchive(to, report.archive);
   const { statements, lockWaits, commits, logWrites } = observed;
   to.histogram(
@@ -113,6 +114,15 @@ function writeStorage(to: Exposition, { metrics, pageDamage }: NodeReport): void
   to.gauge('dqlite_page_file_damaged', 'Whether this node has found a damaged page.', pageDamage === undefined ? 0 : 1);
   to.gauge('dqlite_disk_used_bytes', 'Size of the files in the data directory.', metrics.diskBytes);
   to.gauge('dqlite_disk_free_bytes', 'Free space on the file system of the data directory.', metrics.diskFreeBytes);
+}
+
+function writeDeltas(to: Exposition, { metrics }: NodeReport): void {
+  to.metric('dqlite_delta_saved_bytes_total', 'counter', 'Replication traffic to this node that page deltas saved.', [
+    [metrics.deltaSavedBytes],
+  ]);
+  to.metric('dqlite_delta_mismatches_total', 'counter', 'Page deltas that failed verification on this node.', [
+    [metrics.deltaMismatches],
+  ]);
 }
 
 /** `dqlite_archive_proved` is missing until this node has compared the archive with its databases. */

@@ -81,6 +81,7 @@ export class Reporter {
       sqliteHeapBytes: sqlite.heap.size,
       sqliteConnections: sqlite.connections.size,
       tempBytes: sqlite.tempBudget.used,
+      ...replica.deltaMetrics,
       ...storage.read(),
     };
   }

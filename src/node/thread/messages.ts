@@ -93,6 +93,8 @@ const NAMES: Readonly<Record<keyof NodeMetrics, true>> = {
   sqliteHeapBytes: true,
   sqliteConnections: true,
   tempBytes: true,
+  deltaSavedBytes: true,
+  deltaMismatches: true,
   cacheHits: true,
   cacheMisses: true,
   pageFileBytes: true,

@@ -78,10 +78,11 @@ export class FramesCommand implements PageImages {
   readonly receipts: readonly Receipt[];
   /** Set for a fork. It has only page 1, and all other pages are copied from the database with this name. */
   readonly source: Uint8Array | undefined;
+  /** The offset of the first page in the entry's data. The others follow without gaps. */
+  readonly pagesOffset: number;
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   readonly #numbersOffset: number;
-  readonly #pagesOffset: number;
 
   /** `reader` must be at the end of the command header. */
   constructor(reader: Reader, type: number) {
@@ -103,7 +104,7 @@ export class FramesCommand implements PageImages {
     this.#bytes = reader.bytes;
     this.#view = new DataView(reader.bytes.buffer, reader.bytes.byteOffset, reader.bytes.byteLength);
     this.#numbersOffset = reader.skip(this.count * PAGE_NUMBER_SIZE, 'page numbers');
-    this.#pagesOffset = reader.skip(this.count * PAGE_SIZE, 'pages');
+    this.pagesOffset = reader.skip(this.count * PAGE_SIZE, 'pages');
     this.source = type === commandType.fork ? reader.textBytes('source name') : undefined;
     this.receipts = decodeReceipts(reader);
     for (let index = 0; index < this.count; index++) {
@@ -126,7 +127,7 @@ export class FramesCommand implements PageImages {
 
   pageData(index: number): Uint8Array {
     assert(index < this.count, 'page index out of range');
-    const offset = this.#pagesOffset + index * PAGE_SIZE;
+    const offset = this.pagesOffset + index * PAGE_SIZE;
     return this.#bytes.subarray(offset, offset + PAGE_SIZE);
   }
 }

@@ -9,6 +9,8 @@ export const messageType = {
   requestVoteResult: 4,
   installSnapshot: 5,
   timeoutNow: 6,
+  /** AppendEntries with page deltas. Only dqlite-node members that announce it know this type. */
+  appendDeltas: 0xd701,
 } as const;
 
 /** The size of type and header size, which come before each header. */
@@ -28,5 +30,7 @@ export const PROBE_HIGH = 0x40000000;
 
 /** Limit for headers. It allows about 262,000 entries. Newer C nodes have the same limit. */
 export const HEADER_SIZE_MAX: number = 4 * 1024 * 1024;
+/** Limit for the rebuilt entries of a message with page deltas. Its encoded form therefore fits in a header. */
+export const DELTA_DATA_MAX: number = 2 * 1024 * 1024;
 /** Limit for the data of an entry. Newer C nodes have the same limit. */
 export const ENTRY_SIZE_MAX: number = 500 * 1024 * 1024;

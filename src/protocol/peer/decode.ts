@@ -7,12 +7,14 @@
 import { DecodeError, Reader } from '../../lib/bytes.ts';
 import {
   decodeConfiguration,
+  type AppendEntries,
   type EntryType,
   type InstallSnapshot,
   type Message,
   type Term,
 } from '../../raft/index.ts';
 import {
+  DELTA_DATA_MAX,
   ENTRY_HEADER_SIZE,
   ENTRY_SIZE_MAX,
   ENTRY_TYPES,
@@ -22,6 +24,7 @@ import {
   messageType,
   PROBE_HIGH,
 } from './codes.ts';
+import { readDelta, type Bases } from './deltas.ts';
 
 export interface EntryHeader {
   readonly term: Term;
@@ -79,6 +82,23 @@ export function decodeHeader(type: number, bytes: Uint8Array): Header {
     default:
       throw new DecodeError(`unknown message type ${type}`, 0);
   }
+}
+
+/** Decodes a message with page deltas, whose header contains the entries. Updates the `bases` of its connection. */
+export function decodeDeltas(bytes: Uint8Array, bases: Bases, allocate: (size: number) => Uint8Array): AppendEntries {
+  const reader = new Reader(bytes);
+  const header = decodeAppendEntries(reader);
+  if (header.kind !== 'appendEntriesHeader') throw new DecodeError('a read probe cannot have deltas', 8);
+  let total = 0;
+  for (const { size } of header.entries) total += size;
+  if (total > DELTA_DATA_MAX) throw new DecodeError(`oversized deltas (${total} bytes; limit ${DELTA_DATA_MAX})`, 32);
+  const entries = header.entries.map(({ term, type, size }) => {
+    const data = allocate(size);
+    readDelta(reader, data, bases);
+    return { term, type, data };
+  });
+  const { term, previousIndex, previousTerm, commitIndex } = header;
+  return { kind: 'appendEntries', term, previousIndex, previousTerm, commitIndex, entries };
 }
 
 function decodeAppendEntries(reader: Reader): Header {

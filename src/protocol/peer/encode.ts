@@ -2,6 +2,7 @@
 
 import { assert } from '../../lib/assert.ts';
 import { Writer } from '../../lib/bytes.ts';
+import { copyOf } from '../../lib/small-bytes.ts';
 import { encodeConfiguration, type AppendEntries, type InstallSnapshot, type Message } from '../../raft/index.ts';
 import {
   APPEND_ENTRIES_SIZE,
@@ -14,12 +15,16 @@ import {
   PREAMBLE_SIZE,
   PROBE_HIGH,
 } from './codes.ts';
+import { writeDelta, type Bases } from './deltas.ts';
 
 /**
  * Up to this size, the data of several entries is copied behind the header, because sending one piece costs less than
  * sending many.
  */
 const COPIED_SIZE_MAX = 64 * 1024;
+
+/** The size of a message with deltas is not known in advance, so it is encoded here and then copied. */
+const scratch = new Writer();
 
 /**
  * Returns the pieces of a message, which must be sent one after the other. Large entry data is not copied: the pieces
@@ -93,6 +98,20 @@ export function encodeInstallSnapshot(message: InstallSnapshot, size: number): U
   return writer.written();
 }
 
+/**
+ * Encodes a message for which `suitsDeltas` is true, and updates the `bases` of its connection. The result must be sent
+ * on that connection, before the result of the next call.
+ */
+export function encodeDeltas(message: AppendEntries, bases: Bases): Uint8Array {
+  scratch.offset = 0;
+  scratch.safeUint64(messageType.appendDeltas);
+  scratch.safeUint64(0);
+  writeAppendHeader(scratch, message);
+  for (const entry of message.entries) writeDelta(scratch, entry, bases);
+  scratch.view.setUint32(8, scratch.offset - PREAMBLE_SIZE, true);
+  return copyOf(scratch.written());
+}
+
 function encodeAppendEntries(message: AppendEntries): Uint8Array[] {
   const { entries } = message;
   const headerSize = APPEND_ENTRIES_SIZE + ENTRY_HEADER_SIZE * entries.length;
@@ -104,19 +123,23 @@ function encodeAppendEntries(message: AppendEntries): Uint8Array[] {
   }
   const copies = entries.length > 1 && dataSize <= COPIED_SIZE_MAX;
   const writer = begin(messageType.appendEntries, headerSize, copies ? dataSize : 0);
+  writeAppendHeader(writer, message);
+  if (!copies) return [writer.written(), ...entries.map(entry => entry.data).filter(data => data.length > 0)];
+  for (const { data } of entries) writer.raw(data);
+  return [writer.written()];
+}
+
+function writeAppendHeader(writer: Writer, message: AppendEntries): void {
   writer.safeUint64(message.term);
   writer.safeUint64(message.previousIndex);
   writer.safeUint64(message.previousTerm);
   writer.safeUint64(message.commitIndex);
-  writer.safeUint64(entries.length);
-  for (const { term, type, data } of entries) {
+  writer.safeUint64(message.entries.length);
+  for (const { term, type, data } of message.entries) {
     writer.safeUint64(term);
     writer.uint32(ENTRY_TYPES.indexOf(type));
     writer.uint32(data.length);
   }
-  if (!copies) return [writer.written(), ...entries.map(entry => entry.data).filter(data => data.length > 0)];
-  for (const { data } of entries) writer.raw(data);
-  return [writer.written()];
 }
 
 function begin(type: number, headerSize: number, dataSize = 0): Writer {

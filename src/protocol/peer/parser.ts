@@ -9,8 +9,9 @@
 import { ByteQueue } from '../../lib/byte-queue.ts';
 import { DecodeError, Reader } from '../../lib/bytes.ts';
 import type { AppendEntries, Entry, InstallSnapshot, Message } from '../../raft/index.ts';
-import { HEADER_SIZE_MAX, PREAMBLE_SIZE } from './codes.ts';
-import { decodeHeader, type AppendEntriesHeader } from './decode.ts';
+import { APPEND_ENTRIES_SIZE, ENTRY_HEADER_SIZE, HEADER_SIZE_MAX, messageType, PREAMBLE_SIZE } from './codes.ts';
+import { decodeDeltas, decodeHeader, type AppendEntriesHeader } from './decode.ts';
+import { Bases } from './deltas.ts';
 
 export type PeerEvent =
   | { readonly kind: 'message'; readonly message: Exclude<Message, InstallSnapshot> }
@@ -25,6 +26,8 @@ export interface PeerParserOptions {
   readonly maxBatchBytes?: number;
   /** Returns memory for the data of a large entry. */
   readonly allocate?: (size: number) => Uint8Array;
+  /** Called for each message with page deltas, with the number of bytes that they have saved. */
+  readonly saved?: (bytes: number) => void;
 }
 
 const DEFAULT_MAX_BATCH_BYTES = 4 * 1024 * 1024;
@@ -42,7 +45,9 @@ interface Partial {
 export class PeerParser {
   readonly #maxBatchBytes: number;
   readonly #allocate: (size: number) => Uint8Array;
+  readonly #saved: (bytes: number) => void;
   readonly #bytes = new ByteQueue();
+  readonly #bases = new Bases();
   #append: AppendEntriesHeader | undefined = undefined;
   /** The number of entries of `#append` in earlier messages. `#entries` are for the next one. */
   #emitted = 0;
@@ -55,11 +60,12 @@ export class PeerParser {
   constructor(options: PeerParserOptions = {}) {
     this.#maxBatchBytes = options.maxBatchBytes ?? DEFAULT_MAX_BATCH_BYTES;
     this.#allocate = options.allocate ?? (size => new Uint8Array(size));
+    this.#saved = options.saved ?? (() => {});
   }
 
-  /** Bytes that have arrived but were not returned yet. */
+  /** Bytes that have arrived but were not returned yet, and the bases of page deltas. */
   get bufferedBytes(): number {
-    return this.#bytes.size + this.#entriesBytes + (this.#partial?.filled ?? 0);
+    return this.#bytes.size + this.#entriesBytes + (this.#partial?.filled ?? 0) + this.#bases.bytes;
   }
 
   /** Adds a chunk of bytes. It must not change afterwards, because messages refer to it. */
@@ -87,6 +93,7 @@ export class PeerParser {
     if (size > HEADER_SIZE_MAX) throw new DecodeError(`oversized header (${size} bytes; limit ${HEADER_SIZE_MAX})`, 8);
     if (this.#bytes.size < PREAMBLE_SIZE + size) return undefined;
     this.#bytes.skip(PREAMBLE_SIZE);
+    if (type === messageType.appendDeltas) return { kind: 'message', message: this.#rebuild(this.#bytes.take(size)) };
     const header = decodeHeader(type, this.#bytes.take(size));
     switch (header.kind) {
       case 'appendEntriesHeader':
@@ -99,6 +106,16 @@ export class PeerParser {
       default:
         return { kind: 'message', message: header };
     }
+  }
+
+  #rebuild(bytes: Uint8Array): AppendEntries {
+    const allocate = (size: number): Uint8Array =>
+      size > LARGE_ENTRY_SIZE ? this.#allocate(size) : new Uint8Array(size);
+    const message = decodeDeltas(bytes, this.#bases, allocate);
+    let fullSize = APPEND_ENTRIES_SIZE;
+    for (const { data } of message.entries) fullSize += ENTRY_HEADER_SIZE + data.length;
+    this.#saved(Math.max(0, fullSize - bytes.length));
+    return message;
   }
 
   #nextSnapshotData(left: number): PeerEvent | undefined {
