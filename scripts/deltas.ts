@@ -1,6 +1,7 @@
 /**
- * Measures what page deltas gain: `deltas.js [loopback|tls|distant ...]`. It takes less than a minute. Each cluster
- * switches deltas on and off in alternating rounds, so that both results come from the same warm processes.
+ * Measures what page deltas gain: `deltas.js [loopback|tls|distant|large ...]`. The default is the first three, which
+ * take less than a minute. Each cluster switches deltas on and off in alternating rounds, so that both results come
+ * from the same warm processes. `large` is the worst case: its table is much larger than the bases.
  */
 
 import { fork, type ChildProcess } from 'node:child_process';
@@ -18,6 +19,7 @@ import type { Usage } from './deltas/member.ts';
 import { SlowLink } from './deltas/slow-link.ts';
 
 const ROWS = 10_000;
+const LARGE_ROWS = 400_000;
 const ROUNDS = 7;
 const ROUND_MS = 200;
 const WARM_UP_MS = 2500;
@@ -28,7 +30,7 @@ const LIMITED_BYTES_PER_MS = 2500;
 interface Workload {
   readonly name: string;
   readonly callers: number;
-  run(db: Client): Promise<unknown>;
+  run(db: Client, rows: number): Promise<unknown>;
 }
 
 const WORKLOADS: readonly Workload[] = [
@@ -36,8 +38,8 @@ const WORKLOADS: readonly Workload[] = [
   {
     name: 'transaction, 16 callers',
     callers: 16,
-    run(db) {
-      const id = 1 + Math.floor(Math.random() * ROWS);
+    run(db, rows) {
+      const id = 1 + Math.floor(Math.random() * rows);
       return db.transaction(
         async transaction => {
           const [row] = await transaction.query<{ n: number }>('SELECT n FROM r WHERE id = ?', [id]);
@@ -49,6 +51,13 @@ const WORKLOADS: readonly Workload[] = [
   },
 ];
 
+interface Subject {
+  /** The leader comes first. */
+  readonly members: readonly ChildProcess[];
+  readonly db: Client;
+  readonly rows: number;
+}
+
 /** Sends a message to a member's process, and resolves with its reply. */
 async function ask(member: ChildProcess, message: NodeOptions | boolean): Promise<Usage> {
   member.send(message);
@@ -56,12 +65,12 @@ async function ask(member: ChildProcess, message: NodeOptions | boolean): Promis
 }
 
 /** Returns the rate, and per operation the CPU time of the leader and a follower, and the bytes to that follower. */
-async function round(members: ChildProcess[], db: Client, load: Workload, hasDeltas: boolean, ms: number) {
+async function round({ members, db, rows }: Subject, load: Workload, hasDeltas: boolean, ms: number) {
   await Promise.all(members.map(member => ask(member, hasDeltas)));
   const startMs = performance.now();
   let count = 0;
   const call = async (): Promise<void> => {
-    for (; performance.now() < startMs + ms; count++) await load.run(db);
+    for (; performance.now() < startMs + ms; count++) await load.run(db, rows);
   };
   await Promise.all(Array.from({ length: load.callers }, call));
   const rate = (count * 1000) / (performance.now() - startMs);
@@ -69,12 +78,12 @@ async function round(members: ChildProcess[], db: Client, load: Workload, hasDel
   return [rate, leader!.cpuUs / count, follower!.cpuUs / count, follower!.receivedBytes / count];
 }
 
-async function compare(title: string, members: ChildProcess[], db: Client): Promise<void> {
+async function compare(title: string, subject: Subject): Promise<void> {
   for (const load of WORKLOADS) {
     const [off, on]: [number[][], number[][]] = [[], []];
     for (let number = 0; number < ROUNDS; number++) {
       for (const hasDeltas of number % 2 === 0 ? [false, true] : [true, false]) {
-        (hasDeltas ? on : off).push(await round(members, db, load, hasDeltas, ROUND_MS));
+        (hasDeltas ? on : off).push(await round(subject, load, hasDeltas, ROUND_MS));
       }
     }
     const columns = ['per second', 'leader µs', 'follower µs', 'bytes'].map((name, column) => {
@@ -100,21 +109,28 @@ async function measure(kind: string, folder: string): Promise<void> {
       const member = fork(new URL('deltas/member.js', import.meta.url));
       members.push(member);
       const directory = path.join(folder, `${kind}-${number}`);
-      await ask(member, { address: link?.address ?? bind, bind, directory, join: servers, ...protection });
+      await ask(member, {
+        address: link?.address ?? bind,
+        bind,
+        directory,
+        ...protection,
+        ...(number > 0 && { join: servers }),
+      });
     }
     const admin = administer({ servers, ...protection });
     while ((await admin.servers()).filter(({ role }) => role === 'voter').length < 3) await setTimeout(50);
     const db = await connect({ servers, database: 'deltas', maxConnections: 16, ...protection });
+    const subject = { members, db, rows: kind === 'large' ? LARGE_ROWS : ROWS };
     await db.exec(`CREATE TABLE s (id INTEGER PRIMARY KEY, v); CREATE TABLE r (id INTEGER PRIMARY KEY, v, n);
-      WITH c (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT ${ROWS})
+      WITH c (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT ${subject.rows})
       INSERT INTO r SELECT x, hex(randomblob(50)), 0 FROM c`);
     for (const load of WORKLOADS) {
-      for (const hasDeltas of [false, true]) await round(members, db, load, hasDeltas, WARM_UP_MS / 2);
+      for (const hasDeltas of [false, true]) await round(subject, load, hasDeltas, WARM_UP_MS / 2);
     }
     for (const link of links) link.delayMs = DELAY_MS;
-    await compare(kind === 'distant' ? `${DELAY_MS} ms` : kind, members, db);
+    await compare(kind === 'distant' ? `${DELAY_MS} ms` : kind, subject);
     for (const link of links) link.bytesPerMs = LIMITED_BYTES_PER_MS;
-    if (kind === 'distant') await compare(`${DELAY_MS} ms, 20 Mbit/s`, members, db);
+    if (kind === 'distant') await compare(`${DELAY_MS} ms, 20 Mbit/s`, subject);
     await db.close();
   } finally {
     const running = members.filter(member => member.kill('SIGKILL'));
@@ -123,8 +139,8 @@ async function measure(kind: string, folder: string): Promise<void> {
   }
 }
 
-const KINDS = ['loopback', 'tls', 'distant'];
-const kinds = process.argv.length > 2 ? process.argv.slice(2) : KINDS;
+const KINDS = ['loopback', 'tls', 'distant', 'large'];
+const kinds = process.argv.length > 2 ? process.argv.slice(2) : KINDS.slice(0, 3);
 if (!kinds.every(kind => KINDS.includes(kind))) throw new Error(`usage: deltas.js [${KINDS.join('|')} ...]`);
 const folder = mkdtempSync(path.join(tmpdir(), 'dqlite-deltas-'));
 try {

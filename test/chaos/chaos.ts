@@ -9,14 +9,17 @@
  * has its databases in the page file.
  */
 
-import { appendFileSync } from 'node:fs';
+import { appendFileSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { clusterStatus, type ClusterStatus } from '../../src/cluster/index.ts';
+import { survey } from '../../src/cluster/survey.ts';
 import { DqliteError, type Client } from '../../src/client/index.ts';
 import { nodeHost } from '../../src/host/node.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
 import { checkReplica, History, SCHEMA, Violation } from '../simulation/history.ts';
+import { DELTA_MISMATCH } from '../simulation/page-deltas.ts';
 import { SimulatedClient } from '../simulation/simulated-client.ts';
+import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
 import { AnyCluster } from '../support/cluster/cluster.ts';
 import { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import { MAIN } from '../support/paths.ts';
@@ -40,6 +43,8 @@ export interface ChaosOptions {
   readonly report: (line: string) => void;
   /** All nodes get older copies of their directories, instead of faults that can be survived. This must be found. */
   readonly losesWrites: boolean;
+  /** The second machine runs the last release in `RELEASES`. */
+  readonly isMixed: boolean;
 }
 
 /** How long a cluster may take until all is well again. */
@@ -53,6 +58,7 @@ const WRITTEN_MS = 5000;
 const VERIFIED_MS = 30_000;
 const POLL_MS = 100;
 const SNAPSHOT_THRESHOLD = 1000;
+const WITH_DELTAS = 'members seen with page deltas';
 /** Short times, so that roles change within a round. A short log, so that new members need snapshots. */
 const ARGUMENTS = [
   ...['--insecure', '--replace-after-seconds', '4', '--remove-after-seconds', '12'],
@@ -99,18 +105,24 @@ export class Chaos extends AnyCluster {
   }
 
   async #live(): Promise<void> {
-    const { nodes, seconds, seed, losesWrites } = this.#options;
+    const { nodes, seconds, seed, losesWrites, isMixed } = this.#options;
     const names = Array.from({ length: nodes }, (_, number) => `n${number + 1}`);
     const lan = await Lan.create(names);
     const paged = pagedMain();
-    for (const [i, name] of names.entries())
-      this.#machines.push(this.#machine(lan, name, i >= nodes - APPLICATION_MACHINES, i % 2 === 0 ? paged : MAIN));
+    for (const [i, name] of names.entries()) {
+      const unpaged = isMixed && i === 1 ? mainOf(releaseFolder(RELEASES.at(-1)!)) : MAIN;
+      const isPaged = i % 2 === 0;
+      const runsApplication = i >= nodes - APPLICATION_MACHINES;
+      this.#machines.push(this.#machine(lan, name, runsApplication, isPaged ? paged : unpaged, isPaged));
+    }
     await this.#each(machine => machine.start());
     await this.admin.found();
     await this.#whole();
     // The client has the first addresses only, as long as it lives.
     const db = await this.client('client.db');
     const writer = await SteadyWriter.start(db);
+    await writer.more(10);
+    await this.#countDeltas();
     const faults = new Faults({
       ...{ lan, machines: this.#machines, random: this.#random },
       note: line => this.#note(line),
@@ -145,13 +157,28 @@ export class Chaos extends AnyCluster {
     this.#count('rows of the client', writer.acknowledged.length);
     await this.#loseAll();
     await this.#each(machine => machine.stop());
+    this.#checkLogs();
+  }
+
+  /** Counts the members that have received page deltas since they started. */
+  async #countDeltas(): Promise<void> {
+    for (const { report } of await survey(nodeHost(), this.servers, undefined)) {
+      if ((report?.metrics.deltaSavedBytes ?? 0) > 0) this.#count(WITH_DELTAS);
+    }
+  }
+
+  /** Page deltas and page files were used, and had no errors. */
+  #checkLogs(): void {
+    if (!(WITH_DELTAS in this.counts)) throw new Violation('no node has received page deltas');
+    for (const { logFile } of this.#machines) {
+      if (readFileSync(logFile, 'utf8').includes(DELTA_MISMATCH)) throw new Violation(`${logFile}: ${DELTA_MISMATCH}`);
+    }
     const conversions = this.#machines.reduce((sum, { logFile }) => sum + checkPagedLog(logFile), 0);
     if (conversions === 0) throw new Violation('no node has used its page file');
     this.#count('conversions to the page file', conversions);
   }
 
-  #machine(lan: Lan, name: string, runsApplication: boolean, main: string): Machine {
-    const isPaged = main !== MAIN;
+  #machine(lan: Lan, name: string, runsApplication: boolean, main: string, isPaged: boolean): Machine {
     const snapshotThreshold = isPaged ? PAGED_SNAPSHOT_THRESHOLD : SNAPSHOT_THRESHOLD;
     const args = [...ARGUMENTS, '--snapshot-threshold', String(snapshotThreshold), '--archive', this.#archive];
     const options: MachineOptions = {
@@ -188,6 +215,7 @@ export class Chaos extends AnyCluster {
     this.wholeMs.push(performance.now() - startMs);
     this.#note(`all is well: ${writes}`);
     await writer.more(10);
+    await this.#countDeltas();
   }
 
   /** Waits until all members are well, three of them vote, and no node belongs to another cluster. */

@@ -5,10 +5,12 @@ import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { before, test } from 'node:test';
 import type { Client } from '../../src/client/index.ts';
+import { survey } from '../../src/cluster/survey.ts';
+import { nodeHost } from '../../src/host/index.ts';
 import type { Request } from '../../src/protocol/client/index.ts';
 import { Child, run } from '../support/child.ts';
 import { Connection } from '../support/client/connection.ts';
-import { freeAddress, MixedCluster } from '../support/cluster/mixed-cluster.ts';
+import { freeAddress, MixedCluster, type Member } from '../support/cluster/mixed-cluster.ts';
 import { OnceCounter } from '../support/client/once-counter.ts';
 import { MAIN } from '../support/paths.ts';
 import { dqliteShell, needPrograms } from '../support/cluster/peers.ts';
@@ -53,6 +55,31 @@ test('two C nodes and one of ours: leadership there and back, by transfer and by
   await write(db, 'ours is dead');
   assert.equal((await cluster.leader()).kind, 'c');
   assert.deepEqual(await noted(db), ['C leads', 'ours leads', 'the other C leads', 'ours leads again', 'ours is dead']);
+  await cluster.sameEverywhere('x.db');
+});
+
+test('one C node and two of ours: only ours get page deltas, and all hold the same rows', async t => {
+  const cluster = await MixedCluster.start(t, ['ours', 'c', 'ours']);
+  const [first, c, second] = cluster.members;
+  assert.ok(first !== undefined && c !== undefined && second !== undefined);
+  const db = await cluster.client('x.db');
+  await db.exec(NOTE);
+  const writeTo = async (follower: Member): Promise<void> => {
+    for (let i = 0; i < 50; i++) await write(db, `row ${i}`);
+    await cluster.sameEverywhere('x.db');
+    const answers = await survey(nodeHost(), [follower.address], undefined);
+    const { metrics } = answers.find(({ address }) => address === follower.address)!.report!;
+    assert.ok(metrics.deltaSavedBytes > 0 && metrics.deltaMismatches === 0, JSON.stringify(metrics));
+  };
+  await writeTo(second);
+  await cluster.restart(second);
+  await cluster.sameEverywhere('x.db');
+  await writeTo(second);
+  await cluster.transfer(second);
+  await writeTo(first);
+  // A C node takes the place of a member that has received deltas.
+  await cluster.exchange(first);
+  await write(db, 'two C nodes follow');
   await cluster.sameEverywhere('x.db');
 });
 

@@ -97,8 +97,11 @@ test('detects a wrong base', () => {
 });
 
 test('rejects damaged deltas, or rebuilds the original data', () => {
+  // Zeros are also the base of a new parser. The delta is then small, so most damage hits its structure.
+  const bases = new Bases();
+  encodeDeltas(append(frames('demo', [[2, filled(0)]])), bases);
   const { data } = frames('demo', [[2, filled(0).fill(7, 30, 70)]]);
-  const bytes = encodeDeltas(append({ term: 2, type: 'command', data }), new Bases()).slice();
+  const bytes = encodeDeltas(append({ term: 2, type: 'command', data }), bases).slice();
   fc.assert(
     fc.property(damaged(fc.constant(bytes.subarray(16))), header => {
       const message = new Uint8Array([...bytes.subarray(0, 16), ...header]);
@@ -110,7 +113,7 @@ test('rejects damaged deltas, or rebuilds the original data', () => {
         if (!(error instanceof DecodeError)) throw error;
       }
     }),
-    { numRuns: 1000, seed: 1 },
+    { numRuns: 1000 },
   );
 });
 

@@ -3,8 +3,8 @@
  * section 2.10; design rules, "Page deltas").
  *
  * Both ends of a connection keep the same table of base pages, which starts with zeros. Each page is compared with the
- * base in one slot, and then replaces it. Any content is a valid base, so the table needs no keys and no invalidation:
- * two pages that share a slot only produce a larger delta.
+ * base in one slot, and then replaces it. Any content is a valid base, so the table needs no invalidation: two pages
+ * that share a slot only produce larger messages.
  */
 
 import { DecodeError, uint32At, type Reader, type Writer } from '../../lib/bytes.ts';
@@ -15,9 +15,12 @@ import { DELTA_DATA_MAX, ENTRY_HEADER_SIZE } from './codes.ts';
 
 const PAGE_SIZE = 4096;
 const SLOTS = 1024;
+/** Keeps keys within the small integers of V8. */
+const KEY_MASK = 2 ** 30 - 1;
 const BLOCK_SIZE = 32;
 /** The bitmap has one bit for each block of a page. It is processed in words of 32 bits. */
 const BITMAP_SIZE = PAGE_SIZE / BLOCK_SIZE / 8;
+const ALL_BLOCKS = new Uint8Array(BITMAP_SIZE).fill(0xff);
 const BYTES_PER_BITMAP_WORD = 32 * BLOCK_SIZE;
 /** Larger entries come from bulk writes. Their pages are mostly new, and would displace the useful bases. */
 const ENTRY_SIZE_MAX = 1024 * 1024;
@@ -30,6 +33,8 @@ export class DeltaMismatch extends DecodeError {}
 interface Base {
   readonly bytes: Uint8Array;
   readonly view: DataView;
+  /** On the sender, a hash of the database and page that the slot holds. A collision only costs a comparison. */
+  key: number | undefined;
 }
 
 /** The base pages at one end of a connection. A slot takes memory from its first use. */
@@ -47,7 +52,7 @@ export class Bases {
     while (this.#slots.length < slot) this.#slots.push(undefined);
     const buffer = new ArrayBuffer(PAGE_SIZE);
     this.bytes += PAGE_SIZE;
-    return (this.#slots[slot] = { bytes: new Uint8Array(buffer), view: new DataView(buffer) });
+    return (this.#slots[slot] = { bytes: new Uint8Array(buffer), view: new DataView(buffer), key: undefined });
   }
 }
 
@@ -73,12 +78,21 @@ export function writeDelta(writer: Writer, { type, data }: Entry, bases: Bases):
   writer.raw(data.subarray(0, pagesOffset));
   if (frames === undefined) return;
   const view = new DataView(data.buffer, data.byteOffset, data.length);
-  const firstSlot = slotOf(frames.name);
+  const nameHash = hashOf(frames.name);
   for (let index = 0; index < count; index++) {
-    const slot = (firstSlot + frames.pageNumber(index)) % SLOTS;
-    writer.uint32(slot);
-    writer.reserve(BITMAP_SIZE + PAGE_SIZE);
-    writer.offset = writePage(writer.view, writer.offset, view, pagesOffset + index * PAGE_SIZE, bases.at(slot).view);
+    const key = (nameHash + frames.pageNumber(index)) & KEY_MASK;
+    const base = bases.at(key % SLOTS);
+    writer.uint32(key % SLOTS);
+    if (base.key === key) {
+      writer.reserve(BITMAP_SIZE + PAGE_SIZE);
+      writer.offset = writePage(writer.view, writer.offset, view, pagesOffset + index * PAGE_SIZE, base.view);
+    } else {
+      // Comparing with another page would save few bytes, and copying is several times faster.
+      base.key = key;
+      base.bytes.set(frames.pageData(index));
+      writer.raw(ALL_BLOCKS);
+      writer.raw(base.bytes);
+    }
   }
   if (pagesEnd < data.length) writer.raw(data.subarray(pagesEnd));
 }
@@ -114,11 +128,11 @@ function framesOf(data: Uint8Array): FramesCommand | undefined {
   }
 }
 
-/** Returns the slot of page 0 of a database. Similar names get distant slots. */
-function slotOf(name: Uint8Array): number {
+/** Similar names get distant hashes, so that small databases rarely share slots. */
+function hashOf(name: Uint8Array): number {
   let hash = 0;
   for (const byte of name) hash = Math.imul(hash ^ byte, 0x9e3779b1);
-  return hash >>> 22;
+  return hash >>> 12;
 }
 
 /** Writes the bitmap and the changed blocks of the page at `pageOffset`. Returns the offset after them. */
