@@ -1,6 +1,7 @@
 /** `dqlite-node history`: lists the commits of a database with their row counts, or the rows of one commit. */
 
 import { counted } from '../lib/counted.ts';
+import { HELPER_TABLES } from '../lib/helper-tables.ts';
 import {
   entryJson,
   historyWindows,
@@ -51,8 +52,6 @@ const OPTIONS = {
 /** Enough to fill one screen. */
 const SHOWN = 20;
 const VALUE_CHARACTERS = 60;
-/** `dqlite_migration` stays visible, because its row may be the only one that a migration changes. */
-const HELPER_TABLES: ReadonlySet<string> = new Set(['dqlite_lock', 'dqlite_message', 'dqlite_once']);
 
 interface Output {
   readonly limit: number;

@@ -5,7 +5,7 @@ export { migrate, migrationStatus, type MigrateOptions, type MigrationStatusOpti
 export type { MigrationState, MigrationStatus } from './migrations/plan.ts';
 export { sleep } from './database.ts';
 export { isTransient, missingRight } from './helper-table.ts';
-export { checkChannel, MESSAGE_TABLE, notify } from './message-table.ts';
+export { checkChannel, notify } from './message-table.ts';
 export { once, type OnceOptions } from './once.ts';
 export type { KeyFor, OnceResult } from './once-result.ts';
 export { KEEP_SECONDS, ONCE } from './once-table.ts';

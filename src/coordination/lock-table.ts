@@ -6,10 +6,10 @@
  * stored in a second row, whose name is a BLOB and so cannot collide with a lock name.
  */
 
+import { LOCK_TABLE as TABLE } from '../lib/helper-tables.ts';
 import type { CallOptions, Statements } from './database.ts';
 import { withTable } from './helper-table.ts';
 
-const TABLE = 'dqlite_lock';
 const DEFINITION = `CREATE TABLE IF NOT EXISTS ${TABLE} (name TEXT PRIMARY KEY, owner TEXT NOT NULL, renewals INTEGER NOT NULL) WITHOUT ROWID`;
 const READ = `SELECT held.owner, held.renewals, coalesce(silence.renewals, 0) FROM ${TABLE} AS held LEFT JOIN ${TABLE} AS silence
   ON silence.name = CAST(held.name AS BLOB) AND silence.owner = held.owner || ' ' || held.renewals WHERE held.name = ?`;

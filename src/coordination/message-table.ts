@@ -7,10 +7,9 @@
  */
 
 import { DqliteError } from '../lib/errors.ts';
+import { MESSAGE_TABLE } from '../lib/helper-tables.ts';
 import type { CallOptions, Statements } from './database.ts';
 import { withTable } from './helper-table.ts';
-
-export const MESSAGE_TABLE = 'dqlite_message';
 
 const KEEP_MS = 300_000;
 const KEEP_MESSAGES = 100_000;

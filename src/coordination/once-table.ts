@@ -6,7 +6,8 @@
  * keys, and every version deletes them when they expire.
  */
 
-const TABLE = 'dqlite_once';
+import { ONCE_TABLE as TABLE } from '../lib/helper-tables.ts';
+
 const REQUEST = "CAST('request ' || ?1 AS BLOB)";
 const FENCE = "CAST('fence ' || ?1 AS BLOB)";
 

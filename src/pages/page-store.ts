@@ -362,7 +362,7 @@ export class PageStore implements SqlitePages {
     assert(this.#newest === this.committed, 'a copy cannot follow uncommitted versions');
     const { pool } = this;
     const shrinks = size < this.size;
-    // The base lacks the images, so it must not count as a complete copy of the new version.
+    // The base is missing the images, so it must not count as a complete copy of the new version.
     this.#bases.add(++this.#lastIssued, stored);
     const version = this.#issueVersion(size);
     this.#images.endAll(version, page => page !== 1);

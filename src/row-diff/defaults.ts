@@ -87,7 +87,7 @@ function evaluate([first, ...rest]: readonly Term[], affinity: Affinity): Value 
   return withAffinity(unquoted(first.text), affinity);
 }
 
-/** The result is meaningless for other expressions, but no stored row lacks a column that has one. */
+/** The result is meaningless for other expressions, but a column that has one is stored in every row. */
 export function defaultOf(expression: readonly Term[], affinity: Affinity): Field {
   const value = evaluate(expression, affinity);
   return typeof value === 'string' ? { text: encodeUtf8(value) } : value;

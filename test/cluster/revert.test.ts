@@ -245,6 +245,73 @@ test('keeps a row under its new key if its old key is taken', async () => {
   }
 });
 
+const PEOPLE =
+  "CREATE TABLE t (id INTEGER PRIMARY KEY, name, v); INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3)";
+
+test('keeps a row that got a new key and new values, until its old key is free', async () => {
+  const scene = await play(PEOPLE, 'UPDATE t SET id = id + 100, v = v + 1', "INSERT INTO t VALUES (1, 'x', 0)");
+  assert.match((await scene.revert()).join('\n'), /in use: id 1\n.*earlier keys.*: id 101; id 102; id 103$/);
+  await scene.db.exec('UPDATE t SET id = 9 WHERE id = 1');
+  assert.deepEqual(await scene.revert(), []);
+  assert.deepEqual(await scene.rows('SELECT * FROM t'), ['1|a|1', '2|b|2', '3|c|3', '9|x|0']);
+});
+
+test('keeps shifted and swapped rows if one of them cannot return', async () => {
+  const swap = 'UPDATE t SET id = -id WHERE id < 3; UPDATE t SET id = 3 + id, v = v + 1 WHERE id < 0';
+  const long = `${PEOPLE}; INSERT INTO t SELECT i + 3, i, i FROM ${series(50)}`;
+  for (const [setup, entry, later] of [
+    [PEOPLE, 'UPDATE t SET id = id - 1', "INSERT INTO t VALUES (3, 'x', 0)"],
+    [long, 'UPDATE t SET id = id - 1', "INSERT INTO t VALUES (53, 'x', 0)"],
+    [PEOPLE, 'UPDATE t SET id = id - 1, name = upper(name), v = v - 1', "INSERT INTO t VALUES (3, 'x', 0)"],
+    [
+      PEOPLE,
+      "UPDATE OR REPLACE t SET id = 2, v = 2 WHERE id = 1; INSERT INTO t VALUES (1, 'x', 1)",
+      'DELETE FROM t WHERE id = 1',
+    ],
+    [PEOPLE, swap, 'UPDATE t SET v = 0 WHERE id = 1'],
+  ] as const) {
+    const scene = await play(setup, entry, later);
+    const rows = await scene.rows('SELECT * FROM t');
+    assert.match((await scene.revert()).join(), /earlier keys/, entry);
+    assert.deepEqual(await scene.rows('SELECT * FROM t'), rows, entry);
+  }
+});
+
+test('does not mistake an increment for a shift, and trusts keys on request', async () => {
+  const increment = await play(PEOPLE, 'UPDATE t SET v = v + 1', 'UPDATE t SET v = 0 WHERE id = 3');
+  assert.match((await increment.revert()).join(), /^t: [^,]* changed them: id 3$/);
+  assert.deepEqual(await increment.rows('SELECT v FROM t'), ['1', '2', '0']);
+
+  const entry = "UPDATE t SET v = 7; INSERT INTO t VALUES (4, 'd', 4); DELETE FROM t WHERE id = 1";
+  const mixed = await play(PEOPLE, entry, 'UPDATE t SET v = 0 WHERE id = 3');
+  assert.match((await mixed.previewRevert()).notes.join(), /earlier keys.*: id 2; id 4$/);
+  await mixed.revert({ trustKeys: true });
+  assert.deepEqual(await mixed.rows('SELECT * FROM t'), ['1|a|1', '2|b|2', '3|c|0']);
+});
+
+test('keeps rows that moved to another table until their first table has them back', async () => {
+  const setup = `${PEOPLE}; CREATE TABLE old (json)`;
+  const copy = 'INSERT INTO old SELECT json_array(name, v) FROM t WHERE id = 3';
+  const move = `${copy}; DELETE FROM t WHERE id = 3`;
+  const note = /^old: .* moved from t, .*: json '\["c",3\]'$/m;
+  const taken = await play(setup, move, "INSERT INTO t VALUES (3, 'x', 0)");
+  assert.match((await taken.revert()).join('\n'), note);
+  await taken.revert({ trustKeys: true });
+  assert.deepEqual(await taken.rows('SELECT * FROM old'), []);
+
+  const reused = await play(setup, `${move}; INSERT INTO t VALUES (3, 'x', 3)`, 'UPDATE t SET v = 0');
+  assert.match((await reused.revert()).join('\n'), note);
+
+  const dropped = await play(setup, `${copy}; DROP TABLE t`);
+  assert.match((await dropped.revert({ force: true })).join('\n'), note);
+
+  const partial = await play(setup, move);
+  assert.match((await partial.revert({ tables: ['old'] })).join('\n'), note);
+  await partial.revert({ tables: ['t'] });
+  await partial.revert({ tables: ['old'] });
+  assert.deepEqual(await partial.rows('SELECT name FROM t UNION ALL SELECT * FROM old'), ['a', 'b', 'c']);
+});
+
 test('skips a row whose unique value a merged row keeps', async () => {
   const scene = await play(
     "CREATE TABLE t (id INTEGER PRIMARY KEY, code UNIQUE, status); INSERT INTO t VALUES (1, 'a', 0), (2, 'b', 0)",

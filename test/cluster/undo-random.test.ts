@@ -11,6 +11,7 @@ import type { UndoOptions } from '../../src/admin/index.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { RandomSchema } from '../support/archive/random-accidents.ts';
+import { RandomMoves } from '../support/archive/random-moves.ts';
 import { RandomOwners } from '../support/archive/random-owners.ts';
 import { UndoScene } from '../support/archive/undo.ts';
 
@@ -266,6 +267,56 @@ test('reverting an entry keeps later writes, constraints and search indexes, and
   for (let seed = first; seed < first + RUNS / 3; seed++) counts[await runRevert(cluster, seed)]++;
   t.diagnostic(JSON.stringify(counts));
   assert.ok(counts.reverted > counts.refused, `too little is reverted: ${JSON.stringify(counts)}`);
+});
+
+/** Returns whether rows were kept because they may have moved. */
+async function runMoves(cluster: TestCluster, seed: number): Promise<boolean> {
+  const random = new SeededRandom(seed);
+  const moves = new RandomMoves(random);
+  const scene = await UndoScene.play(cluster, `BEGIN; ${moves.setup}; COMMIT`);
+  const entry = Array.from({ length: 1 + random.below(2) }, () => moves.move());
+  const later = Array.from({ length: random.below(4) }, () => moves.write());
+  const options = { merge: random.chance(0.3) };
+  const tags = (): Promise<string[]> =>
+    scene.rows('SELECT tag FROM t UNION SELECT tag FROM child UNION SELECT tag FROM old');
+  const rows = async (): Promise<string[]> => (await scene.rows('SELECT * FROM t')).sort();
+  let notes: string[] = [];
+  try {
+    const [before, rowsBefore] = [await tags(), await rows()];
+    for (const sql of entry) await scene.db.exec(sql).catch(() => {});
+    await scene.endEntry();
+    for (const sql of later) await scene.db.exec(sql).catch(() => {});
+    const survivors = (await tags()).filter(tag => before.includes(tag));
+    notes = await scene.revert(options);
+    assert.deepEqual(without(survivors, await tags()), [], 'no row is lost');
+    if (later.length === 0) assert.deepEqual([await rows(), notes], [rowsBefore, []]);
+    await scene.assertSound();
+    return notes.some(note => /earlier keys|moved from/.test(note));
+  } catch (error) {
+    const story = [
+      `seed ${seed}`,
+      moves.setup,
+      '-- entry',
+      ...entry,
+      '-- later',
+      ...later,
+      JSON.stringify(options),
+      ...notes,
+    ];
+    throw new Error(`${messageOf(error)}\n${story.join('\n')}`, { cause: error });
+  } finally {
+    await scene.close();
+  }
+}
+
+test('reverting an entry loses no row that existed before it and still exists, under any key or in any table', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  let kept = 0;
+  const first = freshSeed();
+  for (let seed = first; seed < first + (kept > 0 ? 1 : 20) * RUNS; seed++)
+    kept += Number(await runMoves(cluster, seed));
+  t.diagnostic(JSON.stringify({ kept }));
+  assert.ok(kept > 0, 'no run has kept a moved row');
 });
 
 /** For each row, keyed like `t0 5`: when it was inserted, its name, and its parents. */

@@ -22,7 +22,16 @@ const DUPLICATE = 'identical rows may have been added later';
 const RENUMBERED =
   'the table has no primary key, and later writes or a VACUUM changed them or their rowids (if no VACUUM has run, use the "trustKeys" option)';
 
-interface ReversalOptions {
+/** What an entry did to a table, whatever has happened since. */
+interface OriginalChanges {
+  readonly inserted: RowIds;
+  readonly deleted: RowIds;
+  readonly updated: RowIds;
+  /** The case-folded names of the columns that differ in an updated row. */
+  readonly columns: Set<string>;
+}
+
+export interface ReversalOptions {
   readonly comparison: Comparison;
   /** The state after the entry. */
   readonly after: Reader;
@@ -44,6 +53,12 @@ export class Reversal {
   readonly rewritten: RowIds = new RowIds();
   /** Grouped by reason. */
   readonly conflicts: Map<string, RowIds> = new Map();
+  readonly original: OriginalChanges = {
+    inserted: new RowIds(),
+    deleted: new RowIds(),
+    updated: new RowIds(),
+    columns: new Set(),
+  };
   readonly #stored: Table;
   /** Its `past` is the state before the entry. */
   readonly #comparison: Comparison;
@@ -51,7 +66,7 @@ export class Reversal {
   /** The rows that differ from their state before the entry: they keep later values, or need another hidden rowid. */
   readonly #overrides = new Map<RowId, Row>();
   readonly #updatedColumns = new Set<string>();
-  /** The deleted rows that are conflicts, and that `takeRekeyed` has not examined yet. */
+  /** The deleted and updated rows that are conflicts, and that `takeUnrestored` has not returned yet. */
   #unrestored = new RowIds();
 
   private constructor(table: Table, isKeyed: boolean, comparison: Comparison, after: Reader) {
@@ -129,33 +144,21 @@ export class Reversal {
 
   /** Leaves a row as it is. Returns false if it was not going to be reverted. */
   skip(id: RowId, reason: string): boolean {
-    if (this.deleted.has(id)) this.#unrestored.add(id);
     const isReverted = [this.inserted, this.deleted, this.updated].some(ids => ids.delete(id));
-    if (isReverted) addTo(this.conflicts, reason, id);
+    if (isReverted) this.#conflict(id, reason);
     return isReverted;
   }
 
-  /**
-   * An UPDATE of a primary key looks like a delete and an insert. If the old key cannot return, reverting the insert would
-   * lose the row. Returns the inserted rows that differ only in their keys from a row skipped since the last call.
-   */
-  async takeRekeyed(): Promise<RowId[]> {
-    const { table } = this;
-    const { past, present } = this.#comparison;
-    const columns = table.columns.filter(column => !table.primaryKey.some(({ name }) => name === column));
+  /** Returns the rows that became conflicts since the last call, and whose earlier values therefore do not return. */
+  takeUnrestored(): RowIds {
     const ids = this.#unrestored;
     this.#unrestored = new RowIds();
-    if (ids.length === 0 || this.inserted.length === 0 || table.primaryKey.length === 0 || columns.length === 0)
-      return [];
-    const contents = new Set<string>();
-    for await (const rows of readRows(past.reader, table, columns, ids)) {
-      for (const { values } of rows) contents.add(idOf(values));
-    }
-    const found: RowId[] = [];
-    for await (const rows of readRows(present.reader, table, columns, this.inserted)) {
-      for (const { id, values } of rows) if (contents.has(idOf(values))) found.push(id);
-    }
-    return found;
+    return ids;
+  }
+
+  #conflict(id: RowId, reason: string): void {
+    addTo(this.conflicts, reason, id);
+    if (reason !== DUPLICATE && !this.original.inserted.has(id)) this.#unrestored.add(id);
   }
 
   async notes(): Promise<string[]> {
@@ -174,26 +177,26 @@ export class Reversal {
     const [before, after, live] = rows.map(row => row?.slice(hidden));
     const isKeyless = hidden === 1 && this.table === this.#stored;
     if (isSame(before, after)) return;
+    this.#noteOriginal(id, before, after);
     // After a VACUUM, the rowid may belong to another row, so only equal values identify a row.
     if (mayBeVacuumed && this.table.primaryKey.length === 0 && !isSame(after, live)) {
-      if (after !== undefined) return addTo(this.conflicts, RENUMBERED, id);
-      if (isSame(before, live)) return addTo(this.conflicts, DUPLICATE, id);
+      if (after !== undefined) return this.#conflict(id, RENUMBERED);
+      if (isSame(before, live)) return this.#conflict(id, DUPLICATE);
     }
     if (isSame(before, live)) return;
     if (after === undefined) {
       this.deleted.add(id);
       if (live !== undefined && !isKeyless) this.skip(id, TAKEN);
-    } else if (live === undefined) addTo(this.conflicts, DELETED, id);
+    } else if (live === undefined) this.#conflict(id, DELETED);
     else if (before === undefined) {
       if (isSameRow(after, live)) this.inserted.add(id);
-      else addTo(this.conflicts, CHANGED, id);
+      else this.#conflict(id, CHANGED);
     } else {
       const wrote = before.map((value, i) => !isSameValue(value, after[i]!));
       const result = live.map((value, i) => (wrote[i] ? before[i]! : value));
       if (isSameRow(result, live)) return;
-      if (!live.every((value, i) => !wrote[i] || isSameValue(value, after[i]!)))
-        return addTo(this.conflicts, CHANGED, id);
-      if (!merge && !isSameRow(after, live)) return addTo(this.conflicts, CHANGED_ELSEWHERE, id);
+      if (!live.every((value, i) => !wrote[i] || isSameValue(value, after[i]!))) return this.#conflict(id, CHANGED);
+      if (!merge && !isSameRow(after, live)) return this.#conflict(id, CHANGED_ELSEWHERE);
       this.updated.add(id);
       const count = wrote.filter(Boolean).length;
       if (count > 1 && 2 * count >= wrote.length - this.table.primaryKey.length) this.rewritten.add(id);
@@ -201,6 +204,17 @@ export class Reversal {
         if (isWritten) this.#updatedColumns.add(fold(this.columns[i + hidden]!));
       const row = [...rows[2]!.slice(0, hidden), ...result];
       if (!isSameRow(row, rows[0]!)) this.#overrides.set(id, row);
+    }
+  }
+
+  #noteOriginal(id: RowId, before: Row | undefined, after: Row | undefined): void {
+    const { inserted, deleted, updated, columns } = this.original;
+    if (before === undefined) inserted.add(id);
+    else if (after === undefined) deleted.add(id);
+    else {
+      updated.add(id);
+      const names = this.columns.slice(Number(this.table.hasHiddenKey));
+      for (const [i, value] of before.entries()) if (!isSameValue(value, after[i]!)) columns.add(fold(names[i]!));
     }
   }
 

@@ -6,18 +6,28 @@
 import { quoteName } from '../../lib/sql/quote.ts';
 import type { Comparison, Side } from './comparison.ts';
 import { TAKEN, withOtherParent, withoutParent } from './missing-rows.ts';
+import { MovedRows } from './moved-rows.ts';
 import { ParentRows } from './parent-rows.ts';
-import type { Row } from './reader.ts';
+import type { Reader, Row } from './reader.ts';
 import { unprovenParents } from './references.ts';
 import type { Move, Reversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { idOf, isSameRow, lookUp, nameRows, readRows, rowsById, rowsWith } from './rows.ts';
 import { hasColumn, type ForeignKey, type KeyColumn, type Table } from './schema.ts';
-import type { UndoOptions } from './scope.ts';
 
 type Skip = readonly [reversal: Reversal, id: RowId, reason: string];
 
 const REKEYED = 'they may be rows whose earlier keys cannot be restored';
+const movedFrom = (table: string): string =>
+  `they may have been moved from ${table}, whose rows are not all restored (if not, use the "trustKeys" option)`;
+
+interface ConstraintOptions {
+  /** The state after the entry. */
+  readonly after: Reader;
+  readonly trustKeys: boolean;
+  /** A table that is not reverted, and that is missing rows which the entry deleted or overwrote. */
+  readonly leftOut: string | undefined;
+}
 
 export class RevertConstraints {
   readonly #notes: string[] = [];
@@ -36,8 +46,9 @@ export class RevertConstraints {
   static async enforce(
     comparison: Comparison,
     reversals: readonly Reversal[],
-    { trustKeys = false }: UndoOptions,
+    options: ConstraintOptions,
   ): Promise<string[]> {
+    const { trustKeys } = options;
     const constraints = new RevertConstraints(comparison, reversals);
     for (const reversal of reversals) {
       for (const key of reversal.table.uniqueKeys) await constraints.#checkUnique(reversal, key);
@@ -49,19 +60,28 @@ export class RevertConstraints {
         if (!trustKeys) await constraints.#checkRewritten(child, foreignKey);
       }
     }
-    await constraints.#applySkips();
+    await constraints.#applySkips(options);
     return constraints.#notes;
   }
 
-  async #applySkips(): Promise<void> {
+  async #applySkips({ after, trustKeys, leftOut }: ConstraintOptions): Promise<void> {
+    const reversals = [...this.#reversals.values()];
+    const moved = reversals.map(reversal => new MovedRows(reversal, this.#comparison, after, trustKeys));
     do {
       for (const [reversal, id, reason] of this.#skips) {
         if (!reversal.skip(id, reason)) continue;
         for (const skip of this.#dependents.get(reversal)?.get(id) ?? []) this.#skips.push(skip);
       }
       this.#skips.length = 0;
-      for (const reversal of this.#reversals.values()) {
-        for (const id of await reversal.takeRekeyed()) this.#skips.push([reversal, id, REKEYED]);
+      for (const [i, reversal] of reversals.entries()) {
+        for (const id of await moved[i]!.takeHolders()) this.#skips.push([reversal, id, REKEYED]);
+      }
+      for (const reversal of trustKeys ? [] : reversals) {
+        const source =
+          leftOut ?? reversals.find((other, i) => other !== reversal && moved[i]!.hasMissingRow)?.table.name;
+        if (source === undefined) continue;
+        const reason = movedFrom(source);
+        for (const id of reversal.inserted) this.#skips.push([reversal, id, reason]);
       }
     } while (this.#skips.length > 0);
   }

@@ -3,6 +3,7 @@
 import type { VersionPair } from '../../archive/index.ts';
 import { crc32 } from '../../lib/crc32.ts';
 import { DqliteError } from '../../lib/errors.ts';
+import { HELPER_TABLES, LOCK_TABLE, MESSAGE_TABLE } from '../../lib/helper-tables.ts';
 import { fold } from '../../lib/sql/quote.ts';
 import { tableFilter } from '../history/history.ts';
 import { StepDiffer, tableOf } from '../history/step-differ.ts';
@@ -12,7 +13,7 @@ import type { Findings } from './foreign-keys.ts';
 import { MissingRows } from './missing-rows.ts';
 import { triggerNotes, type Plan } from './plan.ts';
 import { selectTexts } from './reader.ts';
-import { Reversal } from './reversal.ts';
+import { Reversal, type ReversalOptions } from './reversal.ts';
 import { RevertConstraints } from './revert-constraints.ts';
 import { RowIds } from './row-ids.ts';
 import { idOf } from './rows.ts';
@@ -48,7 +49,7 @@ export interface Entry {
 }
 
 /** A message that was delivered cannot be taken back, and the holder of a lock would not know that it has lost it. */
-const KEPT_TABLES = new Set(['dqlite_message', 'dqlite_lock']);
+const KEPT_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
 
 export async function readEntry(index: number, versions: VersionPair, after: Side): Promise<Entry> {
   const diff = await new StepDiffer().of(versions);
@@ -97,12 +98,13 @@ export async function planRevert(comparison: Comparison, entry: Entry, options: 
   const mayBeVacuumed =
     options.trustKeys !== true && (await schemaVersion(entry.after)) !== (await schemaVersion(present));
   const shared = { comparison, after: entry.after.reader, merge: options.merge === true, mayBeVacuumed };
-  for (const name of subjects) {
-    const { rowids, primary } = entry.tables.get(name)!;
-    const rows = { table: present.schema.table(name)!, ids: primary ?? rowids, isKeyed: primary !== undefined };
-    all.push(await Reversal.of(rows, shared));
-  }
-  findings.notes.push(...(await RevertConstraints.enforce(comparison, all, options)));
+  for (const name of subjects) all.push(await reversalOf(name, entry, shared));
+  const trustKeys = options.trustKeys === true;
+  const mayRemoveMoved = !trustKeys && all.some(({ inserted }) => inserted.length > 0);
+  const leftOut = mayRemoveMoved ? await findLeftOut(entry, subjects, shared) : undefined;
+  findings.notes.push(
+    ...(await RevertConstraints.enforce(comparison, all, { after: shared.after, trustKeys, leftOut })),
+  );
   for (const reversal of all.toReversed()) findings.notes.unshift(...(await reversal.notes()));
 
   const reverted = all.filter(
@@ -126,6 +128,36 @@ export async function planRevert(comparison: Comparison, entry: Entry, options: 
     ...{ missingRows: await MissingRows.find(comparison, [], {}), sequences: new Map(), pragmas: new Map() },
     reversals: all,
   };
+}
+
+function reversalOf(name: string, entry: Entry, options: ReversalOptions): Promise<Reversal> {
+  const { rowids, primary } = entry.tables.get(name)!;
+  const table = options.comparison.present.schema.table(name)!;
+  return Reversal.of({ table, ids: primary ?? rowids, isKeyed: primary !== undefined }, options);
+}
+
+/** Returns the name of a table that is not reverted, and that may still be missing rows which the entry deleted or overwrote. */
+async function findLeftOut(
+  entry: Entry,
+  subjects: readonly string[],
+  options: ReversalOptions,
+): Promise<string | undefined> {
+  const { past, present } = options.comparison;
+  for (const table of past.schema.tables.filter(hasRows)) {
+    const { name, owner } = table;
+    const isDerived = table.kind !== 'ordinary' && past.schema.sources(table).some(source => entry.tables.has(source));
+    if (subjects.includes(owner) || HELPER_TABLES.has(owner) || isDerived) continue;
+    const isIn = ({ schema }: Side): boolean => {
+      const other = schema.table(owner);
+      return other !== undefined && isSameDefinition(table, other);
+    };
+    if (!isIn(entry.after)) return name;
+    if (!entry.tables.has(owner)) continue;
+    if (!isIn(present) || table.key.length === 0) return name;
+    const reversal = await reversalOf(owner, entry, options);
+    if (reversal.deleted.length + reversal.updated.length + reversal.takeUnrestored().length > 0) return name;
+  }
+  return undefined;
 }
 
 async function schemaVersion({ reader }: Side): Promise<string> {

@@ -3,7 +3,8 @@
  * shortcut. Whenever it cannot prove that it is complete, subscriptions read the table (design rules, "Notifications").
  */
 
-import { isTransient, MESSAGE_TABLE } from '../../coordination/index.ts';
+import { isTransient } from '../../coordination/index.ts';
+import { MESSAGE_TABLE } from '../../lib/helper-tables.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { ChangeEvent } from '../changes/types.ts';
 import type { Parameter } from '../types.ts';
