@@ -6,11 +6,14 @@
 import type { FeedNode } from './interfaces.ts';
 
 const MAX_TERMS = 100;
+/** Limits the work after a snapshot, or after a time without listeners. */
+const MAX_BATCH = 10_000;
 
 export class KnownTerms {
   readonly #node: FeedNode;
   /** The last index that was seen in each term. It outlives the entries, which a busy log drops within seconds. */
   readonly #lastIndexes = new Map<number, number>();
+  #last: { readonly index: number; readonly term: number | undefined } | undefined = undefined;
 
   constructor(node: FeedNode) {
     this.#node = node;
@@ -19,6 +22,16 @@ export class KnownTerms {
   /** Must be called when entries were applied. */
   applied(index: number): void {
     const term = this.#node.termAt(index);
+    // The last entries of a leader are often applied together with the first entry of its successor.
+    if (this.#last !== undefined && this.#last.term !== term) {
+      for (let earlier = Math.max(this.#last.index + 1, index - MAX_BATCH); earlier < index; earlier++)
+        this.#note(earlier, this.#node.termAt(earlier));
+    }
+    this.#note(index, term);
+    this.#last = { index, term };
+  }
+
+  #note(index: number, term: number | undefined): void {
     if (term !== undefined) this.#lastIndexes.set(term, index);
     if (this.#lastIndexes.size > MAX_TERMS) this.#lastIndexes.delete(this.#lastIndexes.keys().next().value!);
   }

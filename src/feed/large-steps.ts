@@ -1,45 +1,53 @@
 /**
  * Limits the memory of large steps. A part has at least one row, so it can have any size. The node therefore computes
- * one such part at a time, and none while unread responses are at their limit.
+ * one part of initial rows and one part of changes at a time, and none while unread responses are at their limit. The
+ * two kinds do not wait for each other, because the diff of a VACUUM can read a whole database for a single part.
  */
 
 import type { Engine } from '../engine/index.ts';
 import type { Listener } from './watched-database.ts';
 
+const KINDS = ['initial', 'changes'] as const;
+type Kind = (typeof KINDS)[number];
+
 export class LargeSteps {
   readonly #engine: Engine;
-  readonly #waiting = new Set<Listener>();
-  #computing: Listener | undefined = undefined;
+  readonly #waiting = { initial: new Set<Listener>(), changes: new Set<Listener>() };
+  readonly #computing = new Map<Kind, Listener>();
 
   constructor(engine: Engine) {
     this.#engine = engine;
   }
 
   /** Returns whether the listener may work on its next part. If not, it is woken later. */
-  enter(listener: Listener): boolean {
-    if (this.#computing === undefined && !this.#engine.unread.isOverLimit) this.#computing = listener;
-    if (this.#computing !== listener) this.#waiting.add(listener);
-    return this.#computing === listener;
+  enter(listener: Listener, kind: Kind): boolean {
+    if (!this.#computing.has(kind) && !this.#engine.unread.isOverLimit) this.#computing.set(kind, listener);
+    if (this.#computing.get(kind) !== listener) this.#waiting[kind].add(listener);
+    return this.#computing.get(kind) === listener;
   }
 
   /** Must be called when the listener has its part, or does not want it now. */
   leave(listener: Listener): void {
-    this.#waiting.delete(listener);
-    if (this.#computing !== listener) return;
-    this.#computing = undefined;
-    this.retry();
+    for (const kind of KINDS) {
+      this.#waiting[kind].delete(listener);
+      if (this.#computing.get(kind) !== listener) continue;
+      this.#computing.delete(kind);
+      this.retry();
+    }
   }
 
   /** Must be called every second. Disconnects clients that do not read if listeners wait for their memory. */
   tick(): void {
-    if (this.#waiting.size > 0) this.#engine.unread.admit(0);
+    if (KINDS.some(kind => this.#waiting[kind].size > 0)) this.#engine.unread.admit(0);
     this.retry();
   }
 
   /** Must be called when responses may have been read. */
   retry(): void {
-    if (this.#computing !== undefined) return;
-    for (const listener of this.#waiting) listener.wake();
-    this.#waiting.clear();
+    for (const kind of KINDS) {
+      if (this.#computing.has(kind)) continue;
+      for (const listener of this.#waiting[kind]) listener.wake();
+      this.#waiting[kind].clear();
+    }
   }
 }

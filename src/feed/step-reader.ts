@@ -29,6 +29,10 @@ export class StepReader {
     this.#comparison = comparisons.shared(isCommon ? { ...key, filter: database.union } : key, database.hints);
   }
 
+  get isInitial(): boolean {
+    return this.#key.from === undefined;
+  }
+
   /** Whether the step has the initial rows, many pages or several parts. */
   get isLarge(): boolean {
     return this.#number > 0 || (this.#key.from?.bytes ?? Infinity) > WHOLE_BYTES;

@@ -228,7 +228,7 @@ export class FeedSubscription implements Listener {
     }
     const step = this.#step!;
     const { largeSteps, node } = this.#owner;
-    if (step.isLarge && !largeSteps.enter(this)) return;
+    if (step.isLarge && !largeSteps.enter(this, step.isInitial ? 'initial' : 'changes')) return;
     const event = step.read(node);
     if (event === undefined) return this.wake();
     largeSteps.leave(this);

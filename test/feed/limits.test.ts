@@ -87,6 +87,26 @@ test('large steps wait while unread responses are at their limit, and small ones
   }, 'all listeners have their rows');
 });
 
+test('initial rows do not wait for the diff of a large commit', async t => {
+  const setup = await start(t, {});
+  const { db } = setup;
+  await db.exec('CREATE TABLE t (body)');
+  const slow = listener(setup, {});
+  await until(() => slow.events.length === 1, 'the feed has started');
+  slow.read();
+  const { part } = StepComparison.prototype;
+  let isComparing = false;
+  t.mock.method(StepComparison.prototype, 'part', function (this: StepComparison, number: number) {
+    if (this.key.from === undefined) return part.call(this, number);
+    isComparing = true;
+    return undefined;
+  });
+  await db.exec('INSERT INTO t VALUES (zeroblob(1000000))');
+  await until(() => isComparing, 'the endless diff has begun');
+  const { events } = listener(setup, { initial: true });
+  await until(() => events.length === 1, 'the initial rows arrive');
+});
+
 test('a listener that does not read loses an old version that is in the page file', async t => {
   const setup = await start(t, { engine: { changeHistoryBytes: MIB / 4, changeHistoryMs: 2000, flushBytes: 4096 } });
   const { db, feeds, node } = setup;

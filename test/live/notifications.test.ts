@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import type { Client, Subscription } from '../../src/client/index.ts';
+import { UndoScene } from '../support/archive/undo.ts';
 import { run } from '../support/child.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { MAIN } from '../support/paths.ts';
@@ -184,6 +185,22 @@ test('an exported database keeps its messages, and replacing a database with an 
   assert.deepEqual(await take(news, 1), [GAP]);
   await db.notify('news', 3);
   assert.deepEqual([await take(news, 1), await take(db.listen('news', { after }), 2)], [[3], [1, 3]]);
+});
+
+test('an undo of the whole database is a gap', async t => {
+  const cluster = await TestCluster.start(t, 1, { engine: { sqlite: { maxTransactionBytes: 2 ** 20 } } });
+  // With the ballast, the database is too large to be replaced as a file, and is restored by SQL.
+  for (const ballast of ['', 'INSERT INTO t VALUES (zeroblob(600000));'.repeat(2)]) {
+    const scene = await UndoScene.play(cluster, `CREATE TABLE t (a); ${ballast}`);
+    const news = await listening(scene.db, 'news');
+    await scene.db.notify('news', 1);
+    assert.deepEqual(await take(news, 1), [1]);
+    await scene.undo();
+    assert.deepEqual(await take(news, 1), [GAP]);
+    await scene.db.notify('news', 2);
+    assert.deepEqual(await take(news, 1), [2]);
+    await scene.close();
+  }
 });
 
 test('rejects invalid arguments, and ends with its signal, loop or client', async t => {

@@ -1,0 +1,13 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { FeedNode } from './interfaces.ts';
+import { KnownTerms } from './known-terms.ts';
+
+test('remembers the end of a term that was applied together with later terms', () => {
+  const log = new Map([1, 1, 1, 2, 3].map((term, i) => [i + 1, term]));
+  const terms = new KnownTerms({ termAt: index => log.get(index), oldestTerm: () => 3 } as FeedNode);
+  terms.applied(1);
+  terms.applied(5);
+  log.clear();
+  assert.deepEqual([terms.matches(3, 1), terms.matches(4, 2), terms.matches(4, 1)], [true, true, undefined]);
+});
