@@ -1,15 +1,11 @@
 /** Splits a statement into tokens, normalized the way SQLite compares them. */
 
+import { unquoted } from '../../lib/sql/quote.ts';
 import { tokensOf } from '../../lib/sql/tokens.ts';
 
 /** Returns the tokens of `sql` in lower case and without quotes. SQLite accepts a string where it expects a name. */
 export function wordsOf(sql: string): string[] {
-  return Array.from(tokensOf(sql), ({ kind, start, end }) => {
-    const text = sql.slice(start, end).toLowerCase();
-    if (kind !== 'name' && !(kind === 'string' && text.startsWith("'"))) return text;
-    const mark = text[0]!;
-    return mark === '[' ? text.slice(1, -1) : text.slice(1, -1).replaceAll(mark + mark, mark);
-  });
+  return Array.from(tokensOf(sql), ({ start, end }) => unquoted(sql.slice(start, end).toLowerCase()));
 }
 
 export interface Pragma {
