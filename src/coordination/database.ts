@@ -40,3 +40,16 @@ export interface World {
 export function sleep(clock: Pick<World['clock'], 'setTimer'>, delayMs: number): Promise<void> {
   return new Promise(resolve => clock.setTimer(delayMs, resolve, true));
 }
+
+/** Settles like `work`, or resolves with `late` after `limitMs`. The work itself continues. */
+export function within<T>(
+  clock: Pick<World['clock'], 'setTimer'>,
+  limitMs: number,
+  work: Promise<T>,
+  keepsProcess = false,
+): Promise<T | 'late'> {
+  return new Promise((resolve, reject) => {
+    const timer = clock.setTimer(limitMs, () => resolve('late'), keepsProcess);
+    work.finally(() => timer.cancel()).then(resolve, reject);
+  });
+}

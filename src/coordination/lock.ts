@@ -3,7 +3,7 @@
 import { delayOf } from '../lib/backoff.ts';
 import { encodeHex } from '../lib/bytes.ts';
 import { abortError, DqliteError } from '../lib/errors.ts';
-import type { Timer, World } from './database.ts';
+import { within, type World } from './database.ts';
 import { isTransient } from './helper-table.ts';
 import { Lease } from './lock-lease.ts';
 import { LockRow, ownerId, TIMING, type LockConnections, type LockState } from './lock-table.ts';
@@ -96,7 +96,7 @@ export class Locks {
   /** Aborts all calls, and waits up to `timeoutMs` for them to release their locks. */
   async close(timeoutMs: number): Promise<void> {
     for (const call of this.#calls.keys()) call.abort(new DqliteError('CLOSED', 'the client was closed'));
-    await within(this.#world, timeoutMs, Promise.all(this.#calls.values()));
+    await within(this.#world.clock, timeoutMs, Promise.all(this.#calls.values()), true);
     for (const watch of this.#watches.values()) watch.stop();
   }
 }
@@ -128,7 +128,7 @@ class Acquisition {
       }
     } catch (error) {
       const released = this.#owner === undefined ? undefined : watch.row.release(this.#owner);
-      await within(this.#world, LEAVE_MS, Promise.all([released, watch.leave()]));
+      await within(this.#world.clock, LEAVE_MS, Promise.all([released, watch.leave()]), true);
       throw signal.aborted ? signal.reason : error;
     }
   }
@@ -170,20 +170,13 @@ function uniqueId({ random }: World): string {
   return encodeHex(bytes);
 }
 
-/** Waits up to `limitMs` for `work`. */
-async function within({ clock }: World, limitMs: number, work: Promise<unknown>): Promise<void> {
-  let timer: Timer | undefined;
-  await Promise.race([work, new Promise<void>(resolve => (timer = clock.setTimer(limitMs, resolve, true)))]);
-  timer?.cancel();
-}
-
 /** Waits for `delayMs`. Throws `signal.reason` as soon as the signal is aborted. */
 async function pause(world: World, delayMs: number, signal: AbortSignal): Promise<void> {
   signal.throwIfAborted();
   let wake!: () => void;
   const aborted = new Promise<void>(resolve => (wake = resolve));
   signal.addEventListener('abort', wake);
-  await within(world, delayMs, aborted);
+  await within(world.clock, delayMs, aborted, true);
   signal.removeEventListener('abort', wake);
   signal.throwIfAborted();
 }
