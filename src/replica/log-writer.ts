@@ -125,7 +125,7 @@ export class LogWriter {
     try {
       return this.#log.append(entries, this.#mayBlock);
     } catch (error) {
-      return Promise.reject(error as Error);
+      return Promise.reject(error);
     }
   }
 

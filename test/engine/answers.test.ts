@@ -118,7 +118,11 @@ test('a proposal says whether everybody who was served waits for it', async () =
     false,
     'somebody began a transaction',
   );
-  world.exec(two, 'INSERT INTO t VALUES (1); COMMIT');
+  proposing(
+    insert(two),
+    () => world.settle(),
+    () => two.exec('COMMIT'),
+  );
   const exec = (sql: string) => (): void => two.exec(sql);
   const settle = (): void => world.settle();
   const transaction = [exec('BEGIN'), settle, insert(two), settle, exec('COMMIT')];
