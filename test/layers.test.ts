@@ -149,7 +149,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   peers: { may: ['lib', 'host:types', 'protocol/client', 'protocol/peer', 'raft'] },
   coordination: { may: ['lib', 'lib/sql'], node: true },
   client: { may: ['coordination', 'lib', 'lib/sql', 'host', 'protocol/client'] },
-  drivers: { may: ['client:types'] },
+  drivers: { may: ['client'] },
   'drivers/drizzle': {
     may: ['client'],
     packages: ['drizzle-orm', 'drizzle-orm/batch', 'drizzle-orm/sqlite-core', 'drizzle-orm/sqlite-proxy'],

@@ -178,3 +178,30 @@ test('statements that the client may repeat survive the end of their connection'
   await db.transaction().execute(tx => tx.insertInto('pet').values({ name: 'Gus' }).execute());
   assert.deepEqual(await names(), ['Rex', 'Ada', 'Eve', 'Fay', 'Gus']);
 });
+
+test('rejects an unknown transaction mode', () => {
+  const create = (): unknown => new DqliteDialect(client, { transactionMode: 'optimistic' as 'concurrent' });
+  assert.throws(create, { code: 'USAGE', message: /must be "immediate" or "concurrent", not optimistic/ });
+});
+
+test("replaces the application's error only if the leader does not confirm an optimistic ROLLBACK", async t => {
+  const other = await Node.start({ address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) });
+  t.after(() => other.close());
+  const otherClient = await connect({ servers: [other.address], database: 'kysely.db' });
+  const optimistic = new Kysely<Schema>({ dialect: new DqliteDialect(otherClient, { transactionMode: 'concurrent' }) });
+  t.after(() => optimistic.destroy());
+  const failAfter = (event: () => unknown): Promise<void> =>
+    optimistic.transaction().execute(async tx => {
+      await sql`SELECT 1`.execute(tx);
+      await event();
+      throw new Error('sold out');
+    });
+  await assert.rejects(
+    failAfter(() => {}),
+    /sold out/,
+  );
+  await assert.rejects(
+    failAfter(() => other.close()),
+    { code: 'CONNECTION', committed: false },
+  );
+});

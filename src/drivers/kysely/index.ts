@@ -21,14 +21,26 @@ import { DqliteError, type Client, type Parameter, type Reserved, type Transacti
 import { Plans, type HeldLock, type Plan } from '../../client/internal.ts';
 import { isTransactionControl } from '../../lib/sql/statements.ts';
 import { Scopes } from '../scopes.ts';
+import { transactionModeOf } from '../transaction-mode.ts';
 import { DqliteAdapter, type MigratingConnection } from './adapter.ts';
+
+export interface DqliteDialectOptions {
+  /**
+   * - `immediate` (default): a transaction takes the write lock at the start.
+   * - `concurrent`: transactions are optimistic. After a conflict, a transaction fails with SQLITE_BUSY_SNAPSHOT and
+   *   has no effect, and the application must retry it.
+   */
+  readonly transactionMode?: 'immediate' | 'concurrent' | undefined;
+}
 
 /** A Kysely dialect that uses a client from `connect` or `node.connect`. Kysely's `destroy()` closes the client. */
 export class DqliteDialect implements Dialect {
   readonly #client: Client;
+  readonly #isOptimistic: boolean;
 
-  constructor(client: Client) {
+  constructor(client: Client, options: DqliteDialectOptions = {}) {
     this.#client = client;
+    this.#isOptimistic = transactionModeOf(options.transactionMode) === 'concurrent';
   }
 
   createAdapter(): DialectAdapter {
@@ -36,7 +48,7 @@ export class DqliteDialect implements Dialect {
   }
 
   createDriver(): Driver {
-    return new DqliteDriver(this.#client);
+    return new DqliteDriver(this.#client, this.#isOptimistic);
   }
 
   // Kysely declares it like this.
@@ -52,10 +64,12 @@ export class DqliteDialect implements Dialect {
 
 class DqliteDriver implements Driver {
   readonly #client: Client;
+  readonly #isOptimistic: boolean;
   readonly #plans = new Plans();
 
-  constructor(client: Client) {
+  constructor(client: Client, isOptimistic: boolean) {
     this.#client = client;
+    this.#isOptimistic = isOptimistic;
   }
 
   async init(): Promise<void> {}
@@ -65,7 +79,7 @@ class DqliteDriver implements Driver {
   }
 
   async beginTransaction(connection: DatabaseConnection, { accessMode }: TransactionSettings): Promise<void> {
-    await (connection as KyselyConnection).begin(accessMode === 'read only');
+    await (connection as KyselyConnection).begin(accessMode === 'read only', this.#isOptimistic);
   }
 
   async commitTransaction(connection: DatabaseConnection): Promise<void> {
@@ -75,7 +89,7 @@ class DqliteDriver implements Driver {
   }
 
   async rollbackTransaction(connection: DatabaseConnection): Promise<void> {
-    await (connection as KyselyConnection).scopes.rollBack();
+    await (connection as KyselyConnection).rollBack();
   }
 
   async savepoint(connection: DatabaseConnection, name: string): Promise<void> {
@@ -112,6 +126,8 @@ class KyselyConnection implements MigratingConnection {
   #reserved: Reserved | undefined = undefined;
   /** Whether the transaction may only read. */
   #isReadOnly = false;
+  /** Whether the latest transaction is optimistic. */
+  #isOptimistic = false;
 
   constructor(client: Client, plans: Plans) {
     this.#client = client;
@@ -124,8 +140,18 @@ class KyselyConnection implements MigratingConnection {
     const signal = this.lock?.signal;
     try {
       const query = executor.query<R>(sql, parameters as Parameter[], { signal });
-      const { rows, rowsAffected, lastInsertId } = await query.result();
-      return { rows, numAffectedRows: BigInt(rowsAffected), insertId: lastInsertId };
+      const result = await query.result();
+      const { rows } = result;
+      const numAffectedRows = BigInt(result.rowsAffected);
+      if (!this.#isOptimistic) return { rows, numAffectedRows, insertId: result.lastInsertId };
+      // Reading a rowid makes the transaction conflict with other inserts into that table, so leave it to Kysely.
+      return {
+        rows,
+        numAffectedRows,
+        get insertId(): bigint {
+          return result.lastInsertId;
+        },
+      };
     } catch (error) {
       const isStopped = error instanceof DqliteError && error.code === 'ABORTED' && error.committed !== 'unknown';
       throw isStopped ? (signal?.reason ?? error) : error;
@@ -156,10 +182,12 @@ class KyselyConnection implements MigratingConnection {
     return this.#reserved ?? this.#client;
   }
 
-  async begin(isReadOnly: boolean): Promise<void> {
-    this.#isReadOnly = isReadOnly;
-    const mode = isReadOnly ? 'deferred' : 'immediate';
+  async begin(isReadOnly: boolean, mayBeOptimistic: boolean): Promise<void> {
     const own = this.#reserved;
+    this.#isReadOnly = isReadOnly;
+    // Kysely's migrator does not retry a transaction.
+    this.#isOptimistic = mayBeOptimistic && !isReadOnly && own === undefined && this.lock === undefined;
+    const mode = isReadOnly ? 'deferred' : this.#isOptimistic ? 'concurrent' : 'immediate';
     if (own !== undefined) {
       // Transactions need this connection's settings: migrations turn foreign keys off before BEGIN.
       await own.exec(`BEGIN ${mode}`);
@@ -178,6 +206,18 @@ class KyselyConnection implements MigratingConnection {
       return;
     }
     await this.scopes.begin(work => this.#client.transaction(work, { mode }));
+  }
+
+  /**
+   * Only a leader responds to the ROLLBACK of an optimistic transaction. Without that response, the application's error
+   * may stem from a deposed leader's stale data, so a retryable error replaces it.
+   */
+  async rollBack(): Promise<void> {
+    const session = this.#isOptimistic ? this.scopes.current?.session : undefined;
+    await this.scopes.rollBack();
+    if (session?.isBroken !== true) return;
+    const message = `the transaction was rolled back, and may have read stale data: ${session.address} did not confirm it`;
+    throw new DqliteError('CONNECTION', message, { hint: 'retry the transaction', committed: false });
   }
 
   async release(): Promise<void> {

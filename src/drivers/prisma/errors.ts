@@ -23,6 +23,21 @@ export function prismaError(error: unknown, inTransaction: boolean): unknown {
   return new DriverAdapterError(payload);
 }
 
+const COMMIT_CODES: Partial<Record<MappedError['kind'], string>> = {
+  ConnectionClosed: 'P1017',
+  ForeignKeyConstraintViolation: 'P2003',
+  SocketTimeout: 'P1008',
+  TransactionWriteConflict: 'P2034',
+};
+
+/** Prisma passes the error of a COMMIT on without converting it, so the adapter sets the code itself. */
+export function commitError(error: unknown): unknown {
+  const converted = prismaError(error, true);
+  if (!(converted instanceof DriverAdapterError)) return converted;
+  const code = COMMIT_CODES[converted.cause.kind];
+  return code === undefined ? converted : Object.assign(converted, { code });
+}
+
 function kindOf(error: DqliteError, inTransaction: boolean): MappedError | undefined {
   switch (error.code) {
     case 'SQLITE':

@@ -12,9 +12,10 @@ import type {
   SqlResultSet,
   Transaction as PrismaTransaction,
 } from '@prisma/driver-adapter-utils';
-import type { Client, QueryResult, Value } from '../../client/index.ts';
+import type { Client, QueryResult, TransactionOptions, Value } from '../../client/index.ts';
 import { Scopes } from '../scopes.ts';
-import { invalidIsolationLevel, prismaError } from './errors.ts';
+import { transactionModeOf } from '../transaction-mode.ts';
+import { commitError, invalidIsolationLevel, prismaError } from './errors.ts';
 import { columnTypesOf, parameterOf, valueFor, type TimestampFormat } from './values.ts';
 
 const NAME = 'dqlite-node';
@@ -25,6 +26,12 @@ export interface PrismaDqliteOptions {
    * (`unixepoch-ms`). Both formats can be read.
    */
   readonly timestampFormat?: TimestampFormat | undefined;
+  /**
+   * - `immediate` (default): a transaction takes the write lock at the start.
+   * - `concurrent`: transactions are optimistic, including those that Prisma starts for nested writes. After a
+   *   conflict, a transaction fails with code P2034 and has no effect, and the application must retry it.
+   */
+  readonly transactionMode?: 'immediate' | 'concurrent' | undefined;
 }
 
 /**
@@ -38,15 +45,17 @@ export class PrismaDqlite implements SqlDriverAdapterFactory {
   readonly adapterName: string = NAME;
   readonly #open: () => Promise<Client>;
   readonly #timestampFormat: TimestampFormat;
+  readonly #mode: TransactionOptions['mode'];
 
-  constructor(open: () => Promise<Client>, { timestampFormat = 'iso8601' }: PrismaDqliteOptions = {}) {
+  constructor(open: () => Promise<Client>, { timestampFormat = 'iso8601', transactionMode }: PrismaDqliteOptions = {}) {
     this.#open = open;
     this.#timestampFormat = timestampFormat;
+    this.#mode = transactionModeOf(transactionMode);
   }
 
   async connect(): Promise<SqlDriverAdapter> {
     const client = await guarded(false, this.#open);
-    return new Adapter(client, this.#timestampFormat);
+    return new Adapter(client, this.#timestampFormat, this.#mode);
   }
 }
 
@@ -97,9 +106,11 @@ abstract class Queryable implements SqlQueryable {
 class Adapter extends Queryable implements SqlDriverAdapter {
   protected readonly executor: Client;
   protected readonly inTransaction = false;
+  readonly #mode: TransactionOptions['mode'];
 
-  constructor(client: Client, timestampFormat: TimestampFormat) {
+  constructor(client: Client, timestampFormat: TimestampFormat, mode: TransactionOptions['mode']) {
     super(timestampFormat);
+    this.#mode = mode;
     this.executor = client;
   }
 
@@ -107,14 +118,11 @@ class Adapter extends Queryable implements SqlDriverAdapter {
     await guarded(false, () => this.executor.exec(script));
   }
 
-  /**
-   * Takes the write lock at BEGIN. Prisma cannot retry the application's callback, so a transaction must not fail
-   * because another one wrote after its first read.
-   */
+  /** Takes the write lock at BEGIN by default, because Prisma does not retry the application's callback. */
   async startTransaction(isolationLevel?: IsolationLevel): Promise<PrismaTransaction> {
     if (isolationLevel !== undefined && isolationLevel !== 'SERIALIZABLE') throw invalidIsolationLevel(isolationLevel);
     const scopes = new Scopes();
-    await guarded(false, () => scopes.begin(work => this.executor.transaction(work, { mode: 'immediate' })));
+    await guarded(false, () => scopes.begin(work => this.executor.transaction(work, { mode: this.#mode })));
     return new AdapterTransaction(scopes, this.timestampFormat);
   }
 
@@ -139,7 +147,9 @@ class AdapterTransaction extends Queryable implements PrismaTransaction {
   }
 
   commit(): Promise<void> {
-    return guarded(true, () => this.#scopes.commit());
+    return this.#scopes.commit().catch((error: unknown) => {
+      throw commitError(error);
+    });
   }
 
   rollback(): Promise<void> {
