@@ -14,6 +14,7 @@ const QUICK = [
   'test/client/types',
   'test/cluster/membership',
   'test/docs.',
+  'test/headline-figures.',
   'test/http/tls',
   'test/layers.',
   'test/migrations/records',
