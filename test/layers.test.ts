@@ -286,6 +286,7 @@ function withoutComments(text: string): string {
 /** What may be imported of a room beside its index.ts, and by whom: undefined, by all who may import the room. */
 const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'host/types.ts': undefined,
+  'host/compile-cache.ts': ['cli'],
   'host/mailbox.ts': ['local', 'node', 'sync'],
   'engine/options.ts': ['node'],
   'engine/local.ts': ['node', 'sync'],

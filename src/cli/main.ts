@@ -9,5 +9,8 @@ if (major < 20 || (major === 20 && minor < 19)) {
   );
   process.exitCode = 1;
 } else {
-  void import('./commands.ts').then(({ runCommandLine }) => runCommandLine(process.argv.slice(2)));
+  void import('../host/compile-cache.ts')
+    .then(({ enableCompileCache }) => enableCompileCache())
+    .then(() => import('./commands.ts'))
+    .then(({ runCommandLine }) => runCommandLine(process.argv.slice(2)));
 }

@@ -1,6 +1,7 @@
 /** `dqlite-node serve`: runs one node until it receives SIGTERM or SIGINT. */
 
 import {
+  flushCompileCache,
   isLoopback,
   isServiceName,
   isWildcard,
@@ -179,6 +180,7 @@ export async function startNode(values: ServeValues, options: NodeOptions, logge
   let failure: ((error: unknown) => void) | undefined;
   const failed = new Promise<unknown>(resolve => (failure = resolve));
   const node = await Node.start({ ...options, ...protection, onFailure: error => failure?.(error) });
+  flushCompileCache();
   warnOfAddress(options.address, node.boundAddress, protection, logger);
   const renewals = keepAllRenewed(values, node, protection, logger);
   const close = (): Promise<void> => {

@@ -25,6 +25,7 @@ export { temporaryDirectory } from './temporary-file.ts';
 export { runThread } from './run-thread.ts';
 export { NodeThreads } from './threads.ts';
 export { freeLock } from './node-lock.ts';
+export { flushCompileCache } from './compile-cache.ts';
 export { checkRuntime } from './runtime.ts';
 export { CLIENT_CERTIFICATES } from './tls/client-certificates.ts';
 export { credentialsOf, hostOfClient, secretFileOf, withNet } from './tls/protection.ts';

@@ -3,6 +3,7 @@
 import os from 'node:os';
 import { parentPort, workerData } from 'node:worker_threads';
 import { DqliteError } from '../lib/errors.ts';
+import { flushCompileCache } from './compile-cache.ts';
 import { nodeHost } from './node.ts';
 import { NO_THREAD, ownNumber } from './processor-time.ts';
 import type { ThreadStart } from './threads.ts';
@@ -29,6 +30,7 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
   Atomics.store(number, 0, thread);
   const name = module.slice(module.lastIndexOf('/') + 1);
   const main = bundled[name] ?? ((await import(module)) as { readonly main: ThreadMain }).main;
+  flushCompileCache();
   // Messages that came while the module was loaded wait until there is a listener.
   port.on('message', main({ post: (message, transferred) => port.postMessage(message, transferred) }, nodeHost()));
 }

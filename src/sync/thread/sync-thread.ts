@@ -4,7 +4,6 @@
  */
 
 import type { MessagePort } from 'node:worker_threads';
-import { exportDatabase } from '../../admin/index.ts';
 import { connect, type Client } from '../../client/index.ts';
 import { CopyStream, fencingOptions } from '../../client/internal.ts';
 import { hostOfClient, nodeHost, type ThreadHost, type ThreadPort } from '../../host/index.ts';
@@ -175,7 +174,8 @@ class SyncThread implements NodeAccess {
     return connect({ ...options, ...fencingOptions(process.env), database, servers, secret, secretFile, tls });
   }
 
-  export(database: string, path: string): Promise<number> {
+  async export(database: string, path: string): Promise<number> {
+    const { exportDatabase } = await import('../../admin/index.ts');
     const { address, join = [], ...protection } = this.#options;
     const host = hostOfClient(nodeHost(), protection);
     return exportDatabase({

@@ -1,0 +1,95 @@
+/** What a start loads, and where it keeps compiled code. */
+
+import assert from 'node:assert/strict';
+import { chownSync, cpSync, existsSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import nodeModule from 'node:module';
+import path from 'node:path';
+import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { Child, run } from '../support/child.ts';
+import { MAIN, ROOT } from '../support/paths.ts';
+import { freePort } from '../support/ports.ts';
+import { temporaryDirectory, type Scope } from '../support/temporary.ts';
+
+const withCache = { skip: !('flushCompileCache' in nodeModule) && 'this Node.js has no compile cache' };
+const ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/COMPILE_CACHE|V8_COVERAGE/.test(name)));
+/** A node has more modules than this. */
+const MANY = 300;
+
+/** Copies the package, because other tests fill the cache of this one. */
+function install(scope: Scope): { readonly root: string; readonly main: string; readonly cache: string } {
+  const root = temporaryDirectory(scope);
+  const filter = (file: string): boolean => !/\.test\.|\.d\.ts$/.test(path.basename(file));
+  for (const part of ['dist/src', 'package.json']) {
+    cpSync(path.join(ROOT, part), path.join(root, part), { recursive: true, filter });
+  }
+  symlinkSync(path.join(ROOT, 'node_modules'), path.join(root, 'node_modules'));
+  return { root, main: path.join(root, 'dist/src/cli/main.js'), cache: path.join(root, 'dist/.compile-cache') };
+}
+
+const entries = (cache: string): number => (existsSync(cache) ? readdirSync(cache, { recursive: true }).length : 0);
+
+async function killWhenReady(child: Child): Promise<string> {
+  const line = await child.line(/^ready /);
+  child.signal('SIGKILL');
+  await child.end();
+  return line;
+}
+
+test('the shell does not load the server', async t => {
+  const hook = `import { writeSync } from 'node:fs';
+    export function load(url, context, next) { writeSync(2, url + '\\n'); return next(url, context); }`;
+  const asUrl = (source: string): string => `data:text/javascript,${encodeURIComponent(source)}`;
+  const register = asUrl(`import { register } from 'node:module'; register(${JSON.stringify(asUrl(hook))});`);
+  const { code, stderr } = await run(t, process.execPath, ['--import', register, MAIN, 'sql', '--help']);
+  assert.equal(code, 0, stderr);
+  assert.match(stderr, /dist\/src\/cli\/shell\//);
+  assert.doesNotMatch(stderr, /dist\/src\/(?:engine|raft|sqlite|archive)\//);
+});
+
+test('serve writes the compile cache even if it is killed, and starts from it', withCache, async t => {
+  const { root, main, cache } = install(t);
+  const args = [main, 'serve', '--address', `127.0.0.1:${await freePort()}`, '--dir', path.join(root, 'data')];
+  await killWhenReady(new Child(t, process.execPath, args, { env: ENV }));
+  assert.ok(entries(cache) > MANY, `${entries(cache)} entries`);
+  await killWhenReady(new Child(t, process.execPath, args, { env: ENV }));
+});
+
+test("an embedded node uses the compile cache without changing the application's settings", withCache, async t => {
+  const { root, cache } = install(t);
+  const options = { address: `127.0.0.1:${await freePort()}`, directory: path.join(root, 'data') };
+  const application = path.join(root, 'application.mjs');
+  writeFileSync(
+    application,
+    `import { getCompileCacheDir } from 'node:module';
+    import { Node } from '${pathToFileURL(path.join(root, 'dist/src/node/index.js')).href}';
+    await Node.start(${JSON.stringify(options)});
+    console.log('ready', String(getCompileCacheDir()), String(process.env.NODE_COMPILE_CACHE));
+    process.stdin.resume();`,
+  );
+  const line = await killWhenReady(new Child(t, process.execPath, [application], { env: ENV }));
+  assert.equal(line, 'ready undefined undefined');
+  assert.ok(entries(cache) > MANY, `${entries(cache)} entries`);
+});
+
+test("commands follow Node's variables, and work where the cache cannot be written", withCache, async t => {
+  const { root, main, cache } = install(t);
+  const start = async (env: NodeJS.ProcessEnv): Promise<void> => {
+    const { code, stderr } = await run(t, process.execPath, [main, '--version'], { env: { ...ENV, ...env } });
+    assert.deepEqual({ code, stderr }, { code: 0, stderr: '' });
+  };
+  const chosen = path.join(root, 'chosen');
+  await start({ NODE_DISABLE_COMPILE_CACHE: '1' });
+  await start({ NODE_COMPILE_CACHE: chosen });
+  assert.equal(existsSync(cache), false);
+  assert.ok(entries(chosen) > 1);
+
+  writeFileSync(cache, 'not a directory');
+  await start({});
+  rmSync(cache);
+
+  if (process.geteuid?.() !== 0) return;
+  chownSync(path.dirname(cache), 1, 1);
+  await start({});
+  assert.equal(existsSync(cache), false, "root wrote into another user's package");
+});
