@@ -126,8 +126,20 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   },
   'engine/upkeep': { may: ['host:types', 'pages:types', 'sqlite', 'engine:types'] },
   feed: { may: ['lib', 'lib/sql', 'host:types', 'pages', 'row-diff', 'engine'] },
+  multiplex: { may: ['lib', 'host:types'] },
   server: {
-    may: ['lib', 'lease', 'host:types', 'protocol/client', 'protocol/disk', 'pages', 'engine', 'feed', 'raft:types'],
+    may: [
+      'lib',
+      'lease',
+      'host:types',
+      'multiplex',
+      'protocol/client',
+      'protocol/disk',
+      'pages',
+      'engine',
+      'feed',
+      'raft:types',
+    ],
   },
   'http/console': { may: [], node: true },
   http: {
@@ -148,7 +160,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   },
   peers: { may: ['lib', 'host:types', 'protocol/client', 'protocol/peer', 'raft'] },
   coordination: { may: ['lib', 'lib/sql'], node: true },
-  client: { may: ['coordination', 'lib', 'lib/sql', 'host', 'protocol/client'] },
+  client: { may: ['coordination', 'lib', 'lib/sql', 'host', 'multiplex', 'protocol/client'] },
   drivers: { may: ['client'] },
   'drivers/drizzle': {
     may: ['client'],

@@ -17,6 +17,7 @@ export type Settings = {
 const DEFAULTS: Omit<Settings, 'servers' | 'database'> = {
   minConnections: 0,
   maxConnections: 16,
+  multiplex: true,
   idleTimeoutMs: 60_000,
   acquireTimeoutMs: 10_000,
   checkIntervalMs: 5000,
@@ -49,6 +50,7 @@ const RANGES: Readonly<Partial<Record<keyof ConnectOptions, readonly [number, nu
 };
 
 const CHOICES: Readonly<Partial<Record<keyof ConnectOptions, readonly unknown[]>>> = {
+  multiplex: [true, false],
   doubleQuotedStrings: [true, false],
   integers: ['number', 'bigint', 'string'],
   dates: ['stored', 'date'],

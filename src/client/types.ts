@@ -117,6 +117,8 @@ export interface PoolOptions {
   readonly minConnections?: number | undefined;
   /** The maximum number of connections. Calls wait if all are busy. Default 16. */
   readonly maxConnections?: number | undefined;
+  /** Whether the connections share one socket, if the leader supports that. Default true. */
+  readonly multiplex?: boolean | undefined;
   /** Idle time after which a connection is closed. Default 60 s. */
   readonly idleTimeoutMs?: number | undefined;
   /** How long a call waits for a connection across all attempts, including finding the leader. Default 10 s. */

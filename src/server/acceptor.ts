@@ -2,9 +2,11 @@
 
 import type { Clock, Connection, ConnectionHandlers, Listener, Net } from '../host/types.ts';
 import { SQLITE_AUTH, SQLITE_BUSY } from '../lib/sqlite-codes.ts';
+import { Multiplexer } from '../multiplex/index.ts';
 import type { Failure } from './gateway-node.ts';
 import { RequestMemory } from './request-memory.ts';
 import { Inbound, type ClientHandler } from './inbound.ts';
+import type { Successor } from './stream.ts';
 
 export interface AcceptorOptions {
   readonly net: Net;
@@ -39,6 +41,11 @@ const POLL_MS = 2;
 /** At most this many rejected connections get a response. Any others are closed at once. */
 const MAX_REFUSALS = 100;
 
+/** The number of accepted channels on a multiplexed socket. */
+interface ChannelCount {
+  accepted: number;
+}
+
 export class Acceptor {
   readonly #options: AcceptorOptions;
   readonly #connections = new Set<Inbound>();
@@ -46,6 +53,9 @@ export class Acceptor {
   #refusals = 0;
   /** The number of connections that have switched to raft or HTTP. */
   #peers = 0;
+  /** The number of sockets that have accepted channels. The channels count as connections instead of the socket. */
+  #carriers = 0;
+  #isLeaving = false;
   readonly #memory: RequestMemory;
   readonly #listeners: Listener[] = [];
 
@@ -55,7 +65,7 @@ export class Acceptor {
   }
 
   get connectionCount(): number {
-    return this.#connections.size;
+    return this.#connections.size - this.#carriers;
   }
 
   /** Returns the address that it listens on. Rejects with DqliteError. */
@@ -76,6 +86,7 @@ export class Acceptor {
    */
   async leave(): Promise<void> {
     const { clock } = this.#options;
+    this.#isLeaving = true;
     await this.#stopListening();
     for (const inbound of this.#connections) inbound.leave();
     const startMs = clock.monotonicMs();
@@ -94,9 +105,12 @@ export class Acceptor {
     for (const inbound of this.#connections) inbound.drop();
   }
 
-  #accept(connection: Connection): ConnectionHandlers {
+  /** `siblings` is set if the connection is a channel. */
+  #accept(connection: Connection, siblings?: ChannelCount): ConnectionHandlers {
     const { clock, maxRequestBytes, handler, refuse, complain } = this.#options;
-    const refusal = this.#refusal(connection);
+    const refusal = this.#refusal(connection, siblings?.accepted === 0);
+    const counted = refusal === undefined ? siblings : undefined;
+    if (counted !== undefined && counted.accepted++ === 0) this.#carriers++;
     let isRefused = refusal !== undefined;
     let isPeer = false;
     const inbound = new Inbound(connection, {
@@ -112,8 +126,10 @@ export class Acceptor {
         if (isRefused) this.#refusals--;
         isRefused = false;
       },
+      multiplex: socket => this.#multiplex(socket),
       closed: gone => {
         this.#connections.delete(gone);
+        if (counted !== undefined && --counted.accepted === 0) this.#carriers--;
         if (isRefused) this.#refusals--;
         if (isPeer) this.#peers--;
       },
@@ -123,11 +139,24 @@ export class Acceptor {
     return inbound;
   }
 
-  #refusal(connection: Connection): Failure | undefined {
+  #multiplex(socket: Connection): Successor {
+    const { clock, complain } = this.#options;
+    const count = { accepted: 0 };
+    return new Multiplexer(socket, clock, {
+      mayAccept: () =>
+        !this.#isLeaving &&
+        (this.#refusals < MAX_REFUSALS || this.#refusal(socket, count.accepted === 0) === undefined),
+      accept: channel => this.#accept(channel, count),
+      complain: reason => complain(socket.peer, reason),
+    });
+  }
+
+  /** `replacesSocket`: the connection is its socket's only channel, so the number of connections stays the same. */
+  #refusal(connection: Connection, replacesSocket: boolean): Failure | undefined {
     const message = this.#options.refusal(connection);
     if (message !== undefined) return { code: SQLITE_AUTH, message };
     const { maxConnections } = this.#options;
-    if (this.#connections.size - this.#refusals - this.#peers < maxConnections) return undefined;
+    if (replacesSocket || this.connectionCount - this.#refusals - this.#peers < maxConnections) return undefined;
     return {
       code: SQLITE_BUSY,
       message: `too many connections: this node's limit is ${maxConnections} (maxConnections)`,

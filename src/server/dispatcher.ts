@@ -41,6 +41,9 @@ const HEARTBEAT_TIMEOUT_MS = 15_000;
 /** The maximum delay that a timer supports. */
 const MAX_TIME_MS = 2 ** 31 - 1;
 
+/** The requests that switch a connection to another protocol. */
+const TAKEOVERS = new Set<Request['kind']>(['connect', 'http', 'follow', 'watch', 'live', 'multiplex']);
+
 /** Sends the response to the running request. Each method ends the request. */
 export interface Responder {
   readonly isGone: boolean;
@@ -93,6 +96,12 @@ export class Dispatcher implements Answer {
   dispatch(request: Request): void {
     this.request = request;
     const node = this.#node;
+    if (this.#inbound.isChannel && TAKEOVERS.has(request.kind)) {
+      return this.fail(
+        SQLITE_MISUSE,
+        `${request.kind.toUpperCase()} is not allowed on a channel: use a separate socket`,
+      );
+    }
     switch (request.kind) {
       case 'client': {
         node.greeted(request.id);
@@ -122,6 +131,8 @@ export class Dispatcher implements Answer {
         );
       case 'http':
         return this.#inbound.takeOver(connection => node.httpConnected(connection));
+      case 'multiplex':
+        return this.#multiplex();
       case 'dump':
         return this.#dump(request.name);
       case 'upload':
@@ -225,6 +236,15 @@ export class Dispatcher implements Answer {
     this.#epoch = parseEpoch(text);
     if (this.#epoch === undefined) return this.fail(SQLITE_MISUSE, 'invalid epoch: expected NAME:NUMBER');
     return this.#answerEmpty();
+  }
+
+  #multiplex(): void {
+    if (this.#key !== undefined || this.#receiver.isReceiving) {
+      return this.fail(SQLITE_MISUSE, 'MULTIPLEX must be sent before OPEN and UPLOAD');
+    }
+    writeEmpty(this.#node.writer);
+    this.#inbound.send(this.#node.writer);
+    this.#inbound.multiplex();
   }
 
   #open({ name, flags }: Extract<Request, { kind: 'open' }>): void {

@@ -6,6 +6,7 @@
 import { ABANDONED, SMALL_REQUEST_BYTES, type RequestMemory, type Sender } from './request-memory.ts';
 import type { Clock, Connection, ConnectionHandlers, Timer } from '../host/types.ts';
 import { encodeUtf8, type Writer } from '../lib/bytes.ts';
+import { Channel } from '../multiplex/index.ts';
 import {
   FrameParser,
   MessageTooLargeError,
@@ -51,6 +52,8 @@ export interface InboundOptions {
   readonly unknown: (reason: string) => void;
   /** Called when the connection switches to raft or HTTP. */
   readonly takenOver: () => void;
+  /** Called when the connection switches to multiplexing. Returns the handler of its frames. */
+  readonly multiplex: (socket: Connection) => Successor;
   readonly closed: (inbound: Inbound) => void;
 }
 
@@ -126,6 +129,10 @@ export class Inbound implements ConnectionHandlers, Sender {
     return this.connection.pendingBytes;
   }
 
+  get isChannel(): boolean {
+    return this.connection instanceof Channel;
+  }
+
   /** Sends the bytes in the writer, and empties it. */
   send(writer: Writer): void {
     if (writer.offset > 0 && !this.connection.send(writer.written())) writer.renew();
@@ -134,10 +141,18 @@ export class Inbound implements ConnectionHandlers, Sender {
 
   /** Passes the connection to the successor that `begin` returns: for raft after CONNECT, or for HTTP. */
   takeOver(begin: (connection: Connection) => Successor): void {
+    this.#options.takenOver();
+    this.#switchTo(begin);
+  }
+
+  multiplex(): void {
+    this.#switchTo(this.#options.multiplex);
+  }
+
+  #switchTo(begin: (connection: Connection) => Successor): void {
     const rest = this.#parser.rest();
     this.#deadline.cancel();
     this.#stopReading();
-    this.#options.takenOver();
     this.#successor = begin(this.connection);
     if (rest.length > 0) this.#successor.received(rest);
     if (this.#ended) this.#successor.close();
@@ -189,10 +204,13 @@ export class Inbound implements ConnectionHandlers, Sender {
     }
     const isMuch = this.#parser.bufferedBytes > READ_AHEAD_BYTES;
     const pause = isMuch && (this.busy || this.#parser.peek() !== undefined);
-    if (pause === this.#paused || this.#finished) return;
-    this.#paused = pause;
-    if (pause) this.connection.pause();
-    else this.connection.resume();
+    const { connection } = this;
+    if (pause !== this.#paused && !this.#finished) {
+      this.#paused = pause;
+      if (pause) connection.pause();
+      else connection.resume();
+    }
+    if (isMuch && !pause && connection instanceof Channel) connection.expect(this.#parser.missingBytes);
   }
 
   drained(): void {

@@ -22,7 +22,8 @@ export class RefusingHandler {
   readable(): void {
     const frame = this.#inbound.next();
     if (frame === undefined) return;
-    if (frame.type === requestType.connect || frame.type === requestType.http) this.#connect(frame);
+    const isPeer = frame.type === requestType.connect || frame.type === requestType.http;
+    if (isPeer && !this.#inbound.isChannel) this.#connect(frame);
     else this.#refuse(this.#reason);
   }
 

@@ -18,6 +18,8 @@ export interface ClientStream {
   busy: boolean;
   /** Bytes that were sent but that the operating system has not accepted yet. */
   readonly pendingBytes: number;
+  /** Whether this is a channel of a multiplexed socket. A channel cannot be taken over. */
+  readonly isChannel: boolean;
   /** Takes the next message. Returns undefined if it has not arrived completely. */
   next(): Frame | undefined;
   /** Returns the header of the next message, but only if the whole message has arrived. */
@@ -30,6 +32,8 @@ export interface ClientStream {
   waitsForReader(): void;
   /** Passes the connection to the successor that `begin` returns, because another protocol follows. */
   takeOver(begin: (connection: Connection) => Successor): void;
+  /** Treats all further bytes as the frames of channels. */
+  multiplex(): void;
   /** Closes the connection after all bytes were sent. */
   finish(): void;
   /** Closes the connection at once. */

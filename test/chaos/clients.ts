@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { nodeHost } from '../../src/host/node.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
 import { SUMMARY, type History } from '../simulation/history.ts';
+import { SharedSockets } from '../simulation/shared-sockets.ts';
 import { SyncWorker, type SyncApplication } from '../simulation/sync-worker.ts';
 import { Worker } from '../simulation/worker.ts';
 import { CuttableNet } from '../support/cluster/cluster.ts';
@@ -35,11 +36,15 @@ export class Clients {
   readonly #ended: Promise<unknown>;
 
   constructor(options: ClientsOptions) {
-    const { count, seed, history, addresses, applications, trace } = options;
+    const { count, seed, history, addresses, applications, trace, counted } = options;
+    const sharedNet = new CuttableNet(nodeHost().net);
+    const sockets = new SharedSockets(sharedNet, nodeHost().clock, () => counted('channels'));
     this.#workers = Array.from({ length: count }, (_, number) => {
-      const net = new CuttableNet(nodeHost().net);
+      const usesChannels = number % 2 === 0;
+      const net = usesChannels ? sharedNet : new CuttableNet(nodeHost().net);
       const surroundings = {
         net,
+        sockets: usesChannels ? sockets : undefined,
         trace,
         get addresses() {
           return addresses();

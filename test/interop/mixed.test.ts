@@ -2,9 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
+import net from 'node:net';
 import path from 'node:path';
 import { before, test } from 'node:test';
-import type { Client } from '../../src/client/index.ts';
+import { connect, type Client } from '../../src/client/index.ts';
 import { survey } from '../../src/cluster/survey.ts';
 import { nodeHost } from '../../src/host/index.ts';
 import type { Request } from '../../src/protocol/client/index.ts';
@@ -17,7 +18,7 @@ import { dqliteShell, needPrograms } from '../support/cluster/peers.ts';
 import type { ServedNode } from '../support/cluster/serve.ts';
 import { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { within } from '../support/wait.ts';
+import { until, within } from '../support/wait.ts';
 
 before(() => needPrograms('dqlite', 'dqlite-demo', 'sqlite3'));
 
@@ -81,6 +82,27 @@ test('one C node and two of ours: only ours get page deltas, and all hold the sa
   await cluster.exchange(first);
   await write(db, 'two C nodes follow');
   await cluster.sameEverywhere('x.db');
+});
+
+test('a client multiplexes its connections only while one of our nodes leads', async t => {
+  const cluster = await MixedCluster.start(t, ['ours', 'c']);
+  const [ours, c] = cluster.members;
+  const sockets: net.Socket[] = [];
+  const dial = async (address: string): Promise<net.Socket> => {
+    sockets.push(net.connect(Number(address.split(':')[1]), '127.0.0.1'));
+    return sockets.at(-1)!;
+  };
+  await using db = await connect({ servers: cluster.addresses, database: 'x.db', dial, maxConnections: 8 });
+  await db.exec(NOTE);
+  for (const leader of [ours!, c!, ours!]) {
+    if ((await cluster.leader()) !== leader) await cluster.transfer(leader);
+    await write(db, leader.kind);
+    const reserved = await Promise.all(Array.from({ length: 8 }, () => db.reserve()));
+    for (const connection of reserved) assert.ok((await connection.query('SELECT * FROM note')).length > 0);
+    const open = (): number => sockets.filter(socket => !socket.destroyed).length;
+    await until(() => (leader === c ? open() === 8 : open() < 8), `the sockets to ${leader.kind}`);
+    for (const connection of reserved) await connection.release();
+  }
 });
 
 test('one C node and two of ours: leadership there and back, by transfer and by kill -9', async t => {

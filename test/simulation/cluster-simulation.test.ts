@@ -16,7 +16,7 @@ test('whatever happens to nodes, network and disks, what was acknowledged is the
     const { failure, counts } = await simulateCluster({ seed });
     assert.equal(failure, undefined, `npm run sim -- --kind cluster --seed ${seed}: ${failure?.stack}`);
     assert.ok(
-      counts['acknowledged']! > 50 && counts['moves']! > 0 && counts['lost disks']! > 0,
+      counts['acknowledged']! > 50 && counts['moves']! > 0 && counts['lost disks']! > 0 && counts['channels']! > 0,
       JSON.stringify(counts),
     );
     assert.ok(counts['bases of page deltas']! > 100, JSON.stringify(counts));

@@ -22,6 +22,7 @@ import { countPageEvents } from './page-events.ts';
 import { Paging } from './paging.ts';
 import { OnceCounter } from '../support/client/once-counter.ts';
 import type { SimulationOptions, SimulationReport } from './simulation.ts';
+import { SharedSockets } from './shared-sockets.ts';
 import { SimulatedClient } from './simulated-client.ts';
 import { Worker, type Surroundings } from './worker.ts';
 import { verifyHistory } from './world.ts';
@@ -77,6 +78,8 @@ export async function simulateCluster(options: SimulationOptions): Promise<Simul
 
 class ClusterSimulation {
   readonly counts: Record<string, number> = {};
+  readonly #sockets: SharedSockets;
+  #workerCount = 0;
   readonly #options: SimulationOptions;
   readonly #random: SeededRandom;
   readonly #world: ClusterWorld;
@@ -140,6 +143,7 @@ class ClusterSimulation {
       },
     );
     const world = this.#world;
+    this.#sockets = new SharedSockets(world.clientHost.net, world.clientHost.clock, () => this.#count('channels'));
     this.#forker = new Forker(world, DATABASES[0]!);
     this.#workers = Array.from({ length: 2 + random.below(5) }, (_, number) =>
       this.#worker(`client ${number}`, this.#histories[random.chance(0.7) ? 0 : 1]!, () => world.addresses),
@@ -153,6 +157,8 @@ class ClusterSimulation {
         return addresses();
       },
       net: world.clientHost.net,
+      // One worker in three has sockets to itself.
+      sockets: this.#workerCount++ % 3 === 1 ? undefined : this.#sockets,
       sleep: ms => world.sleep(ms),
       answered: (work, what) => world.answered(work, what),
       explains: what =>

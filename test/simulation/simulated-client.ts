@@ -27,7 +27,10 @@ export class SimulatedClient {
 
   /** Rejects with DqliteError, as all calls do. */
   static async open(net: Net, address: string, database: string, features?: number): Promise<SimulatedClient> {
-    const connection = await ServerConnection.open(net, address, CONNECT_MS);
+    return SimulatedClient.over(await ServerConnection.open(net, address, CONNECT_MS), database, features);
+  }
+
+  static async over(connection: ServerConnection, database: string, features?: number): Promise<SimulatedClient> {
     try {
       if (features !== undefined) await connection.call({ kind: 'client', id: EXTENSION_ID, features });
       await connection.call({ kind: 'open', name: encodeUtf8(database), flags: 0n, vfs: encodeUtf8('volatile') });

@@ -16,6 +16,7 @@ import {
   SQLITE_NOTFOUND,
 } from '../../src/lib/sqlite-codes.ts';
 import { INSERT, INSERT_NEXT, SUMMARY, Violation, type History, type Transaction } from './history.ts';
+import type { SharedSockets } from './shared-sockets.ts';
 import { SimulatedClient } from './simulated-client.ts';
 
 /** Codes of FAILUREs that any client may get: somebody else writes, or wrote; its transaction took too long. */
@@ -35,6 +36,8 @@ export interface Surroundings {
   /** All servers; one of them leads. */
   readonly addresses: readonly string[];
   readonly net: Net;
+  /** If set, the worker's connections are channels. */
+  readonly sockets?: SharedSockets | undefined;
   sleep(ms: number): Promise<void>;
   /** Fails if the work takes longer than any answer may. */
   answered<Result>(work: Promise<Result>, what: string): Promise<Result>;
@@ -100,9 +103,11 @@ export class Worker {
   }
 
   #connect(): Promise<SimulatedClient> {
-    const { net, addresses } = this.#surroundings;
+    const { net, sockets, addresses } = this.#surroundings;
     const address = addresses.length === 1 ? addresses[0]! : this.#random.pick(addresses);
-    return this.#answer(SimulatedClient.open(net, address, this.#history.name), 'OPEN');
+    const { name } = this.#history;
+    const opened = sockets?.connect(address).then(channel => SimulatedClient.over(channel, name));
+    return this.#answer(opened ?? SimulatedClient.open(net, address, name), 'OPEN');
   }
 
   #answer<Result>(work: Promise<Result>, what: string): Promise<Result> {

@@ -21,6 +21,7 @@ test('a cluster mends itself, and keeps what it has acknowledged', { skip }, asy
   const { code, stdout, stderr } = await chaos(t, '--seconds', '25');
   t.diagnostic(stdout);
   assert.equal(code, 0, `${stdout}${stderr}`);
+  assert.match(stdout, /^ *\d+ channels$/m);
 });
 
 test('a supervised application fails over, and its old instances are fenced', { skip }, async t => {

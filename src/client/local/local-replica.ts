@@ -16,11 +16,11 @@ import type { Cancellation } from '../transport/cancellation.ts';
 import { ServerConnection } from '../transport/connection.ts';
 import type { Channels } from '../tracing/events.ts';
 import { within, type ClientHost } from '../host.ts';
-import type { LeaderFinder } from '../transport/leader.ts';
+import type { Finder, LeaderFinder } from '../transport/leader.ts';
 import type { Settings } from '../options.ts';
 import type { Plan } from '../query/plan.ts';
 import { LocalCalls, type LocalReader } from './local-calls.ts';
-import { Pool, type Finder } from '../pool/pool.ts';
+import { Pool } from '../pool/pool.ts';
 import type { LeaderSession } from '../transport/session.ts';
 
 /** The node that runs in the application's process. */

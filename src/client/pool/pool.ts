@@ -12,32 +12,15 @@ import type { Cancellation } from '../transport/cancellation.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 import type { Channels } from '../tracing/events.ts';
 import { withEffect } from '../transport/failure.ts';
+import type { Finder } from '../transport/leader.ts';
 import { sleep, within } from '../host.ts';
 import type { Settings } from '../options.ts';
 import type { Plan } from '../query/plan.ts';
 import { LeaderSession, type SessionOptions } from '../transport/session.ts';
+import { SharedSocket } from './shared-socket.ts';
 import { Sharing } from './sharing.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import { Traces } from '../tracing/traces.ts';
-
-/** Finds the server that a pool connects to. */
-export interface Finder {
-  /** The server's address, if known. */
-  readonly leader: string | undefined;
-  /** Rejects with DqliteError. */
-  connect(): Promise<ServerConnection>;
-  /** Like `connect`, but asks all servers for the leader even if it is already known. */
-  search(): Promise<ServerConnection>;
-  isLeader(connection: ServerConnection): boolean;
-  /** Whether the server is still usable, given the leader that it reports. */
-  leadsStill(connection: ServerConnection, leader: string): boolean;
-  /** Returns the time of the last failed attempt to connect to a server, or -Infinity. */
-  unreachableMs(address: string): number;
-  /** Must be called when a server has lost leadership or is down. */
-  forget(connection: ServerConnection): void;
-  /** Asks the leader for the cluster's members, unless the last such request was less than `maxAgeMs` ago. */
-  learn(connection: ServerConnection, maxAgeMs: number): void;
-}
 
 type PoolSettings = Settings & SessionOptions;
 
@@ -70,6 +53,7 @@ const FRESH_MS = 100;
 export class Pool {
   readonly #settings: PoolSettings;
   readonly #finder: Finder;
+  readonly #connector: Pick<Finder, 'connect'>;
   readonly #channels: Channels;
   /** Traces all calls on these connections. */
   readonly traces: Traces;
@@ -96,6 +80,8 @@ export class Pool {
     this.#settings = settings;
     this.#sharing = new Sharing(settings.host.clock);
     this.#finder = finder;
+    const multiplexes = settings.multiplex && settings.maxConnections > 1;
+    this.#connector = multiplexes ? new SharedSocket(finder, settings.host.clock) : finder;
     this.#channels = channels;
     this.traces = new Traces(settings.database, () => finder.leader);
   }
@@ -342,7 +328,7 @@ export class Pool {
     const startMs = host.clock.monotonicMs();
     let connection: ServerConnection | undefined;
     try {
-      connection = await this.#finder.connect();
+      connection = await this.#connector.connect();
       trace?.sentTo(connection.address);
       const session = await LeaderSession.open(connection, database, this.#settings);
       this.#publish(connection.address, startMs, undefined);
@@ -412,6 +398,7 @@ export class Pool {
       const { connection } = session;
       const isSilent = connection.awaitsAnswer && connection.receivedBytes === session.heardBytes;
       session.heardBytes = connection.awaitsAnswer ? connection.receivedBytes : -1;
+      session.heardSocketBytes = connection.socket.receivedBytes;
       session.silentMs = isSilent ? Math.min(session.silentMs, nowMs) : Infinity;
       if (isSilent && !this.#suspected.has(connection.memberAddress)) void this.#lookForAnother(connection);
     }
@@ -427,12 +414,17 @@ export class Pool {
       const reason = leadsStill
         ? 'was temporarily unreachable'
         : `is not responding, and ${found.address} is now the leader`;
+      const error = new DqliteError('CONNECTION', `${address} ${reason}`);
+      const silentSockets = new Set<ServerConnection>();
       for (const session of this.#all) {
         const { connection } = session;
         if (connection.memberAddress !== memberAddress || !connection.awaitsAnswer) continue;
         if (leadsStill && !this.#wasCutOff(session)) continue;
-        connection.close(new DqliteError('CONNECTION', `${address} ${reason}`));
+        connection.close(error);
+        if (connection.socket.receivedBytes === session.heardSocketBytes) silentSockets.add(connection.socket);
       }
+      // The other channels of these sockets would wait for the same retransmission.
+      for (const socket of silentSockets) socket.close(error);
       if (!leadsStill) this.#leaderLost(silent);
     } catch {
       // No other leader was found, so keep waiting for the silent server.

@@ -5,6 +5,7 @@ import { assert } from '../../lib/assert.ts';
 import { DecodeError, Writer } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { Queue } from '../../lib/queue.ts';
+import { Multiplexer } from '../../multiplex/index.ts';
 import {
   decodeResponse,
   encodeRequest,
@@ -12,6 +13,7 @@ import {
   feature,
   FrameParser,
   protocolVersion,
+  responseType,
   type Frame,
   type Request,
   type Response,
@@ -52,6 +54,11 @@ export class ServerConnection implements ConnectionHandlers {
   memberAddress: string;
   /** The server's cluster id, if it reports one. */
   clusterId: string | undefined = undefined;
+  /** Whether the server has granted the feature `multiplex`. */
+  canMultiplex = false;
+  /** The connection that owns the socket: this one, unless it is a channel. */
+  readonly socket: ServerConnection;
+  #multiplexer: Multiplexer | undefined = undefined;
   /** The buffer for the next request, which `submit` sends. */
   readonly writer: Writer = new Writer();
   #connection: Connection | undefined = undefined;
@@ -65,18 +72,56 @@ export class ServerConnection implements ConnectionHandlers {
   /** Called once, when the connection breaks or is closed. */
   onBroken: (() => void) | undefined = undefined;
 
-  private constructor(address: string) {
+  private constructor(address: string, socket?: ServerConnection) {
     this.address = this.memberAddress = address;
+    this.socket = socket ?? this;
   }
 
   /** Connects and sends the protocol version. Rejects with DqliteError CONNECTION. */
   static async open(net: Net, address: string, timeoutMs: number): Promise<ServerConnection> {
     const attach = await net.connect(address, timeoutMs);
-    const opened = new ServerConnection(address);
-    opened.#connection = attach(opened);
-    opened.writer.uint64(protocolVersion.current);
-    opened.#flush();
-    return opened;
+    return new ServerConnection(address).#start(attach);
+  }
+
+  #start(attach: (handlers: ConnectionHandlers) => Connection): this {
+    this.#connection = attach(this);
+    this.writer.uint64(protocolVersion.current);
+    this.#flush();
+    return this;
+  }
+
+  /**
+   * Turns this connection into a socket for channels, and returns the first channel without waiting for the server. The
+   * connection must not be broken, and must send no further requests. It closes with its last channel.
+   */
+  multiplex(clock: Clock): ServerConnection {
+    const multiplexer = new Multiplexer(this.#connection!, clock);
+    const frames: RawReceiver = {
+      received: bytes => multiplexer.received(bytes),
+      broken: error =>
+        multiplexer.close(error.code === 'CONNECTION' && error.cause instanceof Error ? error.cause : error),
+    };
+    this.#multiplexer = multiplexer;
+    encodeRequest(this.writer, { kind: 'multiplex' });
+    this.submit({
+      message: frame => {
+        if (frame.type === responseType.empty) this.#rawReceiver = frames;
+        else this.#refused(frame);
+        return true;
+      },
+      broken: frames.broken,
+    });
+    return this.openChannel()!;
+  }
+
+  /** Returns a new channel, or undefined if this is not an open multiplexed socket. */
+  openChannel(): ServerConnection | undefined {
+    const multiplexer = this.#multiplexer;
+    if (multiplexer?.canOpen !== true) return undefined;
+    const channel = new ServerConnection(this.address, this);
+    channel.memberAddress = this.memberAddress;
+    channel.clusterId = this.clusterId;
+    return channel.#start(handlers => multiplexer.open(handlers));
   }
 
   /** Whether a response is pending and the connection is not paused. */
@@ -182,11 +227,20 @@ export class ServerConnection implements ConnectionHandlers {
     if (this.#error !== undefined) return;
     if (this.#rawReceiver !== undefined) return this.#rawReceiver.received(bytes);
     this.#parser.push(bytes);
+    this.#takeMessages(bytes);
+    // The response to MULTIPLEX may be followed by frames.
+    if (this.#multiplexer !== undefined && this.#receivers.length === 0)
+      this.#multiplexer.received(this.#parser.rest());
+  }
+
+  /** `bytes` are the ones that have just arrived. */
+  #takeMessages(bytes: Uint8Array): void {
     try {
       for (let frame = this.#parser.next(); frame !== undefined; frame = this.#parser.next()) {
         const receiver = this.#receivers.peek();
         if (receiver === undefined) return this.#refused(frame);
         if (receiver.message(frame)) this.#receivers.shift();
+        if (this.#multiplexer !== undefined && this.#receivers.length === 0) return;
       }
     } catch (error) {
       const isHttp = this.receivedBytes === bytes.length && String.fromCharCode(...bytes.subarray(0, 5)) === 'HTTP/';
@@ -203,7 +257,9 @@ export class ServerConnection implements ConnectionHandlers {
     this.close(failureError(response, undefined));
   }
 
-  drained(): void {}
+  drained(): void {
+    this.#multiplexer?.drained();
+  }
 
   ended(): void {
     this.#connection!.destroy();

@@ -16,7 +16,7 @@ import type { Server, ServerRole } from '../types.ts';
 import { searchLeader, type LeaderAnswer } from './leader-search.ts';
 
 /** How long to wait for the last known leader before also asking the other servers. */
-const HEAD_START_MS = 250;
+export const HEAD_START_MS = 250;
 
 /** The maximum number of member addresses that the client remembers. */
 const MAX_LEARNED = 100;
@@ -29,6 +29,25 @@ export interface LeaderWait {
   readonly acquireTimeoutMs: number;
   /** Whether to give up immediately if no server responds. */
   readonly endsInSilence?: boolean;
+}
+
+/** Finds the server that a pool connects to. */
+export interface Finder {
+  /** The server's address, if known. */
+  readonly leader: string | undefined;
+  /** Rejects with DqliteError. */
+  connect(): Promise<ServerConnection>;
+  /** Like `connect`, but asks all servers for the leader even if it is already known. */
+  search(): Promise<ServerConnection>;
+  isLeader(connection: ServerConnection): boolean;
+  /** Whether the server is still usable, given the leader that it reports. */
+  leadsStill(connection: ServerConnection, leader: string): boolean;
+  /** Returns the time of the last failed attempt to connect to a server, or -Infinity. */
+  unreachableMs(address: string): number;
+  /** Must be called when a server has lost leadership or is down. */
+  forget(connection: ServerConnection): void;
+  /** Asks the leader for the cluster's members, unless the last such request was less than `maxAgeMs` ago. */
+  learn(connection: ServerConnection, maxAgeMs: number): void;
 }
 
 interface Leader {
@@ -268,10 +287,16 @@ export class LeaderFinder {
   }
 }
 
-/** Returns the server's cluster id, if it reports one. */
+/** Returns the server's cluster id, if it reports one, and records whether the server can multiplex. */
 export async function clusterOf(connection: ServerConnection): Promise<string | undefined> {
-  const answer = await connection.call({ kind: 'client', id: EXTENSION_ID, features: feature.clusterId });
-  return answer.kind === 'welcome' ? answer.cluster : undefined;
+  const answer = await connection.call({
+    kind: 'client',
+    id: EXTENSION_ID,
+    features: feature.clusterId | feature.multiplex,
+  });
+  if (answer.kind !== 'welcome') return undefined;
+  connection.canMultiplex = ((answer.features ?? 0) & feature.multiplex) !== 0;
+  return answer.cluster;
 }
 
 /** Returns the leader's address in the cluster, or an empty string if the server knows of no leader. */

@@ -101,6 +101,8 @@ export class LeaderSession {
   usedMs = 0;
   /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
   heardBytes = -1;
+  /** The bytes received as of that check on the whole socket, which may have other channels. */
+  heardSocketBytes = 0;
   /** When the pool first noticed that the server was silent, or Infinity if it is not. */
   silentMs: number = Infinity;
 

@@ -86,6 +86,7 @@ export const request: fc.Arbitrary<Request> = fc.oneof(
   message('weight', { weight: uint64 }),
   message('epoch', { epoch: text }),
   message('lease', { json: text }),
+  message('multiplex', {}),
   message('log', { cluster: text, index: word, term: word, name: textBytes }),
   message('found', { isQuestion: word }),
   message('report', {}),

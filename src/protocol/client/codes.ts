@@ -37,6 +37,8 @@ export const requestType = {
   /** These two only in dqlite-node, for servers that have granted the feature `fencing`. */
   epoch: 230,
   lease: 231,
+  /** Only in dqlite-node, for servers that have granted the feature `multiplex`. */
+  multiplex: 232,
   /** Only in dqlite-node. */
   log: 235,
   /** Only in dqlite-node. C dqlite answers that it does not know this type. */
@@ -114,6 +116,8 @@ export const feature = {
   forks: 16_384,
   /** The server answers LIVE. */
   live: 32_768,
+  /** The server answers MULTIPLEX. */
+  multiplex: 65_536,
   /** The server answers EPOCH and LEASE. */
   fencing: 1_048_576,
 } as const;

@@ -81,6 +81,12 @@ export class FrameParser {
     return this.#bytes.size;
   }
 
+  /** The number of bytes that the next message is still missing, or 0 if its header has not arrived. */
+  get missingBytes(): number {
+    const header = this.#header();
+    return header === undefined ? 0 : Math.max(0, HEADER_SIZE + header.bodySize - this.#bytes.size);
+  }
+
   /** Adds a chunk of bytes. It must not change afterwards, because messages refer to it. */
   push(chunk: Uint8Array): void {
     this.#bytes.push(chunk);

@@ -39,6 +39,8 @@ const requestFields = {
   epoch: { epoch: 'text' },
   /** Renews the lease of an application, or moves it. `json`: `LeaseRequest`. */
   lease: { json: 'text' },
+  /** Turns the connection into a socket for channels. Their frames follow. */
+  multiplex: { unused: 'unused64' },
   /** Asks for the committed commands of a database after the entry with this index and term. */
   log: { cluster: 'text', index: 'word', term: 'word', name: 'textBytes' },
   /** Founds a cluster. With `isQuestion` 1, only asks whether the node waits for a cluster to be founded. */

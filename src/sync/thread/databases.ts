@@ -218,6 +218,7 @@ export class Databases {
       lockTimeoutMs: timeoutMs,
       integers: 'bigint',
       maxConnections: 2,
+      multiplex: false,
       doubleQuotedStrings: isAsync,
     });
   }

@@ -3,9 +3,11 @@
  * gets into once in a year.
  */
 
+import assert from 'node:assert/strict';
 import { nodeHost } from '../../../src/host/node.ts';
 import type { Clock, Connection, ConnectionHandlers, Listener, Net } from '../../../src/host/types.ts';
 import { encodeUtf8, Writer } from '../../../src/lib/bytes.ts';
+import { Multiplexer } from '../../../src/multiplex/index.ts';
 import {
   decodeRequest,
   encodeResponse,
@@ -78,6 +80,8 @@ export class FakeServer {
   members: readonly string[] = [];
   /** What was asked, connection by connection together. */
   readonly requests: { readonly kind: string; readonly sql: string }[] = [];
+  /** The sockets that were switched to multiplexing. */
+  readonly sockets: Connection[] = [];
   /** Bytes of endless rows. */
   streamedBytes = 0;
   readonly #host: Place;
@@ -107,6 +111,7 @@ export class FakeServer {
   }
 
   hangUp(): void {
+    for (const socket of this.sockets) socket.destroy();
     for (const { connection } of this.#clients) connection.destroy();
   }
 
@@ -128,23 +133,43 @@ export class FakeServer {
     this.#clients.add(client);
     const parser = new FrameParser(2 ** 24);
     let greeted = false;
+    let multiplexer: Multiplexer | undefined;
     return {
       received: bytes => {
+        if (multiplexer !== undefined) return multiplexer.received(bytes);
         parser.push(bytes);
         greeted ||= parser.handshake() !== undefined;
         if (!greeted) return;
         for (let frame = parser.next(); frame !== undefined && this.#clients.has(client); frame = parser.next()) {
-          this.#serve(client, decodeRequest(frame.type, frame.schema, frame.body));
+          const request = decodeRequest(frame.type, frame.schema, frame.body);
+          this.#serve(client, request);
+          if (request.kind !== 'multiplex') continue;
+          multiplexer = this.#multiplex(client);
+          multiplexer.received(parser.rest());
         }
       },
       drained: () => {
         const { drained } = client;
         client.drained = () => {};
         drained();
+        multiplexer?.drained();
       },
       ended: () => connection.destroy(),
-      closed: () => void this.#clients.delete(client),
+      closed: () => {
+        this.#clients.delete(client);
+        multiplexer?.close();
+      },
     };
+  }
+
+  #multiplex(client: Client): Multiplexer {
+    this.#clients.delete(client);
+    this.sockets.push(client.connection);
+    return new Multiplexer(client.connection, this.#host.clock, {
+      mayAccept: () => true,
+      accept: channel => this.#accept(channel),
+      complain: reason => assert.fail(reason),
+    });
   }
 
   #serve(client: Client, request: Request): void {

@@ -99,6 +99,7 @@ export class EngineClient {
   readonly answers: Outcome[] = [];
   #rows: WireValue[][] = [];
   busy = false;
+  readonly isChannel = false;
   /** Bytes that the client has not read. */
   pendingBytes = 0;
 
@@ -197,6 +198,7 @@ export class EngineClient {
 
   waitsForReader(): void {}
   takeOver(): void {}
+  multiplex(): void {}
   finish(): void {}
   drop(): void {}
 }

@@ -1,0 +1,66 @@
+/** Opens a pool's connections as channels of one socket, if the leader supports that (design rules, "Multiplexing"). */
+
+import type { Clock } from '../../host/types.ts';
+import { within } from '../host.ts';
+import type { ServerConnection } from '../transport/connection.ts';
+import { HEAD_START_MS, leaderNamedBy, type Finder } from '../transport/leader.ts';
+
+export class SharedSocket {
+  readonly #finder: Finder;
+  readonly #clock: Clock;
+  /** The socket for new channels. An earlier one stays open until its last channel closes. */
+  #socket: ServerConnection | undefined = undefined;
+  #dialing: Promise<ServerConnection> | undefined = undefined;
+  /** Whether the last server did not support multiplexing. If so, connections are dialed in parallel. */
+  #isUnsupported = false;
+
+  constructor(finder: Finder, clock: Clock) {
+    this.#finder = finder;
+    this.#clock = clock;
+  }
+
+  /** Returns a connection to the leader. Rejects like `Finder.connect`. */
+  async connect(): Promise<ServerConnection> {
+    const channel = this.#openChannel();
+    if (channel !== undefined && (await this.#reachesLeader(channel))) return channel;
+    if (this.#isUnsupported) return this.#dial();
+    if (this.#dialing !== undefined) {
+      await this.#dialing;
+      const next = this.#openChannel();
+      return next !== undefined && (await this.#reachesLeader(next)) ? next : this.#dial();
+    }
+    this.#dialing = this.#dial();
+    try {
+      return await this.#dialing;
+    } finally {
+      this.#dialing = undefined;
+    }
+  }
+
+  #openChannel(): ServerConnection | undefined {
+    const socket = this.#socket;
+    return socket !== undefined && this.#finder.isLeader(socket) ? socket.openChannel() : undefined;
+  }
+
+  /** Closes the channel unless the leader responds on it promptly. A socket can die without any error. */
+  async #reachesLeader(channel: ServerConnection): Promise<boolean> {
+    const leads = leaderNamedBy(channel).then(leader => this.#finder.leadsStill(channel, leader));
+    // After an error, a new socket either works or reports the cause.
+    const outcome = await within(this.#clock, HEAD_START_MS, leads).catch(() => 'failed' as const);
+    if (outcome === true) return true;
+    channel.close();
+    if (outcome !== 'failed' && this.#socket === channel.socket) {
+      this.#socket = undefined;
+      this.#finder.forget(channel);
+    }
+    return false;
+  }
+
+  async #dial(): Promise<ServerConnection> {
+    const connection = await this.#finder.connect();
+    this.#isUnsupported = !connection.canMultiplex;
+    if (this.#isUnsupported || connection.error !== undefined) return connection;
+    this.#socket = connection;
+    return connection.multiplex(this.#clock);
+  }
+}
