@@ -13,6 +13,7 @@ import type { Timer } from '../host/types.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { Index, Term } from '../raft/index.ts';
 import { MINUTE_MS, type ArchiverOptions } from './archived-node.ts';
+import { MemberFormats } from './member-formats.ts';
 import { Packer } from './packer.ts';
 import { Proofs } from './upkeep/proofs.ts';
 import { Upkeep } from './upkeep/upkeep.ts';
@@ -44,6 +45,7 @@ export class Archiver {
   readonly #options: ArchiverOptions;
   readonly #packer: Packer;
   readonly #stamps: Stamps;
+  readonly #formats: MemberFormats;
   readonly #duty: Duty;
   readonly #proofs: Proofs;
   /** Undefined until the cluster has an identity. */
@@ -67,7 +69,8 @@ export class Archiver {
     this.#options = options;
     this.#packer = new Packer(options.threads);
     this.#stamps = new Stamps(options.node.log.lastIndex);
-    this.#duty = new Duty(options, () => this.#wake());
+    this.#formats = new MemberFormats(options.node);
+    this.#duty = new Duty(options, this.#formats, () => this.#wake());
     this.#proofs = new Proofs(options, {
       isOnTimeline: () => this.#cluster?.writer.isOnTimeline === true,
       onMissing: () => {
@@ -275,6 +278,7 @@ export class Archiver {
         upkeep.wantSnapshot(index),
       );
       const upkeep = new Upkeep(this.#options, writer, {
+        formats: this.#formats,
         isOnDuty: () => this.#isOnDuty || this.#alone?.isLasting === true,
         wake: () => this.#wake(),
       });

@@ -415,6 +415,25 @@ for (const isDowngraded of [false, true]) {
   });
 }
 
+test('a new leader merges although its predecessor went down before the first merge', async () => {
+  const world = new ArchiveWorld({ seed: 1, days: 1, oddities: 0 });
+  const [leader, successor] = [world.nodes[0]!, world.nodes[1]!];
+  await world.run(async () => {
+    world.commit();
+    await world.sleep(MINUTE_MS / 6);
+    assert.deepEqual(world.paths('merged'), []);
+    leader.kill();
+    world.elect(successor);
+    for (let i = 0; i < 15; i++) {
+      world.commit();
+      await world.sleep(MINUTE_MS);
+    }
+    assert.equal(successor.archiver!.report.mergeWaitsFor, undefined);
+    assert.notDeepEqual(world.paths('merged'), []);
+    await world.assertRestores(world.checkpoint(), undefined);
+  });
+});
+
 test('any position in a folder of 200,000 names takes a few dozen requests', async () => {
   const names = Array.from({ length: 200_000 }, (_, i) => `${String(1 + 3 * i).padStart(16, '0')}.x`);
   let [requests, listed] = [0, 0];

@@ -132,7 +132,7 @@ const MUTANTS: readonly Mutant[] = [
   ],
   [
     'an archive is merged while a member is old',
-    'upkeep/upkeep',
+    'member-formats',
     'format >= ARCHIVE_FORMAT',
     'true',
     'stays in format 1',

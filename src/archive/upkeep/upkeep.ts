@@ -6,18 +6,12 @@
 
 import type { ArchiveReport } from '../../cluster/index.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
-import type { Index, ServerId } from '../../raft/index.ts';
-import {
-  BACKGROUND_REQUESTS,
-  DAY_MS,
-  HOUR_MS,
-  MINUTE_MS,
-  type ArchiverOptions,
-  type MemberAnswer,
-} from '../archived-node.ts';
+import type { Index } from '../../raft/index.ts';
+import { BACKGROUND_REQUESTS, DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { updateRecord, type Origin } from '../cluster-record.ts';
 import { hasFormatMarker, writeFormatMarker } from '../format/format-marker.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
+import type { MemberFormats } from '../member-formats.ts';
 import { Packer } from '../packer.ts';
 import { basisOf } from '../read/archived-log.ts';
 import { gapsIn } from '../read/chain.ts';
@@ -44,6 +38,7 @@ const PATIENCE_MS = 15 * MINUTE_MS;
 
 export interface UpkeepLinks {
   readonly isOnDuty: () => boolean;
+  readonly formats: MemberFormats;
   /** Requests that `tick` be called soon. */
   readonly wake: () => void;
 }
@@ -78,8 +73,6 @@ export class Upkeep {
   #failure: { readonly message: string; readonly sinceMs: number; readonly pauseMs: number } | undefined = undefined;
   /** Why the archive cannot use format 2 yet. */
   #waitsFor: string | undefined = undefined;
-  /** The members whose latest answer allowed format 2. It is not stored, because it must not outlive a downgrade. */
-  #upgraded = new Set<ServerId>();
   #isMarked = false;
 
   constructor(options: ArchiverOptions, writer: ChunkWriter, links: UpkeepLinks) {
@@ -108,8 +101,6 @@ export class Upkeep {
     if (this.#running !== undefined || this.#isStopped || !this.#writer.isOnTimeline) return Infinity;
     const isOnDuty = this.#links.isOnDuty();
     if (!isOnDuty && this.#wanted === undefined) this.#failure = undefined;
-    // Only the node on duty keeps these answers up to date.
-    if (!isOnDuty) this.#upgraded.clear();
     const isAwaited = this.#wanted !== undefined && !this.#hasWantedSnapshot;
     if (isAwaited) node.wantSnapshot(this.#wanted!);
     const isUrgent = this.#hasWantedSnapshot || (isOnDuty && this.#addresses.join() !== this.#recordedAddresses);
@@ -209,7 +200,7 @@ export class Upkeep {
     });
     const outcome = await step(isOnDuty(), () => this.#merge(cycle));
     // A member may be down when the first merge or base snapshot is due.
-    await step(isOnDuty() && isRecordDue && !this.#isMarked, () => this.#askFormats());
+    await step(isOnDuty() && isRecordDue && !this.#isMarked, () => this.#links.formats.ask());
     if (errors.length > 0) throw errors[0];
     const nowMs = clock.monotonicMs();
     if (outcome === 'interrupted') return nowMs;
@@ -284,7 +275,7 @@ export class Upkeep {
     const { objects, logger } = this.#options;
     const { cluster } = this.#writer;
     const isMarked = (this.#isMarked = await hasFormatMarker(objects, cluster));
-    const behind = isMarked ? undefined : await this.#askFormats();
+    const behind = isMarked ? undefined : (await this.#links.formats.ask()).behind;
     const reason =
       behind && `${behind.address} ${behind.format === 'unknown' ? 'is not responding' : 'runs an earlier version'}`;
     if (reason !== undefined && reason !== this.#waitsFor) {
@@ -293,16 +284,5 @@ export class Upkeep {
     this.#waitsFor = reason;
     if (!isMarked && reason === undefined) await writeFormatMarker(objects, cluster);
     return reason === undefined;
-  }
-
-  /** Returns a member that prevents format 2. For a member that does not respond, its previous answer counts. */
-  async #askFormats(): Promise<MemberAnswer | undefined> {
-    const members = await this.#options.node.askMembers();
-    const upgraded = members.filter(({ id, format }) =>
-      format === 'unknown' ? this.#upgraded.has(id) : format === 'other' || format >= ARCHIVE_FORMAT,
-    );
-    // A C member may come back as any version of dqlite-node, including 0.3.0.
-    this.#upgraded = new Set(upgraded.filter(({ format }) => format !== 'other').map(({ id }) => id));
-    return members.find(member => !upgraded.includes(member));
   }
 }

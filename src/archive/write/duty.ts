@@ -12,6 +12,7 @@ import { messageOf } from '../../lib/errors.ts';
 import type { ServerId } from '../../raft/index.ts';
 import { MINUTE_MS, type ArchiverOptions, type MemberAnswer } from '../archived-node.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
+import type { MemberFormats } from '../member-formats.ts';
 
 const INTERVAL_MS = 5 * MINUTE_MS;
 /** Under a dqlite-node leader, a follower learns the real identity well within this time. */
@@ -20,6 +21,7 @@ const ID_BYTES = 16;
 
 export class Duty {
   readonly #options: ArchiverOptions;
+  readonly #formats: MemberFormats;
   readonly #changed: () => void;
   /** The leader under which `#isDeputy` was determined. */
   #leaderId: ServerId | undefined = undefined;
@@ -31,8 +33,9 @@ export class Duty {
   #isAsking = false;
 
   /** `changed` is called after the members have answered. */
-  constructor(options: ArchiverOptions, changed: () => void) {
+  constructor(options: ArchiverOptions, formats: MemberFormats, changed: () => void) {
     this.#options = options;
+    this.#formats = formats;
     this.#changed = changed;
   }
 
@@ -69,7 +72,7 @@ export class Duty {
     const leaderId = this.#leaderId;
     this.#isAsking = true;
     try {
-      const members = await node.askMembers();
+      const { members } = await this.#formats.ask();
       const capable = members.filter(({ format, canArchive }) => canArchive && format === ARCHIVE_FORMAT);
       const isFirst = capable.every(({ id }) => id >= node.id) && capable.some(({ id }) => id === node.id);
       const leader = members.find(({ id }) => id === leaderId);
