@@ -8,6 +8,12 @@ import { readVarint, writeVarint } from './varint.ts';
 
 /** For fewer unchanged bytes than this, extending a run is cheaper than starting a new one. */
 const MIN_GAP = 4;
+/**
+ * A run of this length continues across longer gaps. Where SQLite has rearranged cells, some bytes stay equal by chance,
+ * and runs that cut the cells apart would keep Brotli from finding their earlier copies.
+ */
+const LONG_RUN = 16;
+const LONG_RUN_GAP = 32;
 /** SQLite shifts a page's array of 2-byte cell pointers whenever it inserts or removes a cell. */
 const SHIFTS = [2, -2];
 const MIN_MOVE = 12;
@@ -39,7 +45,9 @@ function changedRuns(image: Uint8Array, next: Uint8Array): Run[] {
     while (start < length && image[start] === next[start]) start++;
     if (start === length) return runs;
     let end = start + 1;
-    for (let i = end; i < length && i - end < MIN_GAP; i++) if (image[i] !== next[i]) end = i + 1;
+    for (let i = end; i < length && i - end < (end - start < LONG_RUN ? MIN_GAP : LONG_RUN_GAP); i++) {
+      if (image[i] !== next[i]) end = i + 1;
+    }
     runs.push([start, end]);
   }
 }

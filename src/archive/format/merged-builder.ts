@@ -26,6 +26,9 @@ const MAX_PAGES = 8192;
 const MAX_VERSIONS = 500_000;
 /** The target uncompressed size of a block. All versions of a page are always in the same block. */
 const BLOCK_BYTES = 256 * 1024;
+/** A block with few pages may be larger: often-written pages exchange cells, which compress only within a block. */
+const FEW_PAGES = 48;
+const FEW_PAGES_BLOCK_BYTES = 1024 * 1024;
 /** The Brotli quality level. Higher levels save a few percent but take several times as long. */
 const QUALITY = 5;
 
@@ -160,15 +163,18 @@ export class MergedBuilder {
   #packPages(key: Uint8Array | undefined): { databases: DatabaseIndex[]; blocks: Uint8Array[] } {
     const blocks: Uint8Array[] = [];
     const block = new Writer();
+    let pageCount = 0;
     const endBlock = (): void => {
       if (block.offset > 0) blocks.push(pack(block.written(), QUALITY, key));
       block.clear();
+      pageCount = 0;
     };
     const databases = [...this.#databases.values()].map(({ number, name, boundaries, pages: histories }) => {
       const pages = [...histories.keys()].toSorted((a, b) => a - b);
       const blockOfPage = pages.map(page => {
         const { entries, deltas } = histories.get(page)!;
-        if (block.offset + deltas.offset > BLOCK_BYTES) endBlock();
+        if (block.offset + deltas.offset > (pageCount < FEW_PAGES ? FEW_PAGES_BLOCK_BYTES : BLOCK_BYTES)) endBlock();
+        pageCount++;
         writeVersions(block, { database: number, page, entries, deltas: deltas.written() });
         return blocks.length;
       });
