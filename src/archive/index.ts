@@ -13,8 +13,9 @@ export { Archive, type AbandonedHistory, type Moment, type RestorePoint } from '
 export { commitsBetween, type Change, type Commit } from './read/changes.ts';
 export { clustersIn, listClusters, type ArchivedCluster } from './read/clusters.ts';
 export { ArchivePageCache, type PagePiece } from './read/page-cache.ts';
-export { PageOverlay, type VersionPages, type VersionPair } from './read/page-overlay.ts';
+export { PageOverlay, wholePair, type VersionPages, type VersionPair } from './read/page-overlay.ts';
 export { PageReader } from './read/page-reader.ts';
 export type { SpoolOptions } from './read/page-spool.ts';
+export { openLastRewrite, type Rewrite } from './read/rewrites.ts';
 export type { Span } from './read/spans.ts';
 export { effectOf, type VersionStep } from './read/versions.ts';

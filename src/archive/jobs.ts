@@ -128,7 +128,7 @@ export class Jobs {
   }
 
   #merged(packed: Packed, name: MergedName): MergedContent {
-    return new MergedContent(name, packed.bytes, bytes => this.unpack({ ...packed, bytes }));
+    return MergedContent.whole(name, packed.bytes, bytes => this.unpack({ ...packed, bytes }));
   }
 }
 

@@ -11,12 +11,13 @@ import {
   type HistoryOptions,
   type PastOptions,
 } from '../point-in-time/internal.ts';
-import type { HistoryEntry } from '../point-in-time/index.ts';
+import type { Change, HistoryEntry } from '../point-in-time/index.ts';
 import { pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { countsText, timeOf } from './changes.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
 import { momentOption } from './moment.ts';
 import { printed } from './printed.ts';
+import { withProgress } from './progress.ts';
 import { namedWords, numberOption, readArguments, UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node history -s <host:port,...> <database> [--table <name>] [--since <time>] [--min-rows <n>]
@@ -90,24 +91,46 @@ async function showCommits(
   { limit, isJson }: Output,
 ): Promise<void> {
   let [count, isFirst] = [0, true];
-  for await (const { entries, absentTables, oldest } of historyWindows(options, database, filter)) {
+  const showNext = ({ isAbandoned, timeMs, entry }: Change): void =>
+    (isJson ? console.error : console.log)(`For earlier commits, add --until ${isAbandoned ? timeOf(timeMs) : entry}.`);
+  for await (const { entries, absentTables, oldest, nextLarge } of windowsWithProgress(options, database, filter)) {
     for (const name of isFirst ? absentTables : []) {
       console.error(`${database} has no table "${name}" at this point: searching for a dropped table of that name`);
     }
     isFirst = false;
     const showsAll = isJson || filter.tables !== undefined;
     for (const entry of showsAll ? entries : entries.flatMap(entry => withoutHelpers(entry, filter))) {
-      if (count++ === limit) {
-        const next = entry.isAbandoned ? timeOf(entry.timeMs) : entry.entry;
-        return (isJson ? console.error : console.log)(`For earlier commits, add --until ${next}.`);
-      }
+      if (count++ === limit) return showNext(entry);
       const earlier = entry.isAbandoned ? ' (earlier timeline)' : '';
       const text = `entry ${entry.entry}${earlier}, ${timeOf(entry.timeMs)}: ${countsText(entry)}`;
       if (!(await printed(isJson ? JSON.stringify(entryJson(entry)) : text))) return;
     }
+    if (count === limit && nextLarge !== undefined) return showNext(nextLarge);
     if (process.stderr.isTTY && entries.length === 0) console.error(`searched back to ${timeOf(oldest.timeMs)}`);
   }
   if (count === 0 && !isJson) console.log(`the archive has no ${isFirst ? '' : 'matching '}commits to ${database}`);
+}
+
+/** The bar is erased before each window is yielded. */
+async function* windowsWithProgress(
+  options: PastOptions,
+  database: string,
+  filter: HistoryOptions,
+): ReturnType<typeof historyWindows> {
+  let report: Parameters<typeof historyWindows>[3];
+  const windows = historyWindows(options, database, filter, (share, largest) => report?.(share, largest));
+  try {
+    for (;;) {
+      const { done, value } = await withProgress('comparing', update => {
+        report = (share, { entry, pages }) => update(share, 1, `entry ${entry}: ${counted(pages, 'page')}`);
+        return windows.next();
+      });
+      if (done === true) return;
+      yield value;
+    }
+  } finally {
+    await windows.return(undefined);
+  }
 }
 
 /** Returns nothing if the commit changed only helper tables, or too few other rows. */

@@ -33,7 +33,8 @@ export async function historyPage(options: PastOptions, task: HistoryTask): Prom
       if (found.length === limit) return page(entry.isAbandoned ? null : entry.entry + 1);
       found.push(entry);
     }
-    if ((examined += window.examined) >= MAX_EXAMINED)
+    const isDone = found.length === limit && window.nextLarge !== undefined;
+    if (isDone || (examined += window.examined) >= MAX_EXAMINED)
       return page(window.oldest.isAbandoned ? null : window.oldest.entry);
   }
   return page(null);

@@ -42,10 +42,11 @@ export async function* historyWindows(
   options: PastOptions,
   database: string,
   filter: HistoryOptions,
+  onProgress?: Parameters<typeof historyOf>[0]['onProgress'],
 ): ReturnType<typeof historyOf> {
   const range = { since: momentOf({ at: filter.since }, 'since'), until: momentOf(options) };
   const { archive } = await currentArchiveOf(options);
-  yield* historyOf({ archive, database, spool: spoolFor(options) }, range, filter);
+  yield* historyOf({ archive, database, spool: spoolFor(options), onProgress }, range, filter);
 }
 
 /** Opens one commit of a database. Rejects with DqliteError CONFIGURATION if that entry did not change the database. */

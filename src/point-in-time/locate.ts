@@ -3,6 +3,7 @@
 import { openArchive, type UndoTarget } from '../admin/index.ts';
 import {
   effectOf,
+  openLastRewrite,
   type Archive,
   type Moment,
   type PlaceOptions,
@@ -127,7 +128,10 @@ export function undoTarget(
   const { host, servers, cluster } = runningCluster(access);
   const laterLog: UndoTarget['laterLog'] = async () => {
     const log = cluster === archive.cluster ? await archive.laterLog(point, database) : undefined;
-    return log && { commands: effectOf(log), end: { cluster: archive.cluster, index: log.last, term: log.term } };
+    if (log === undefined) return undefined;
+    const rewrite = await openLastRewrite(archive, log, spool);
+    const commands = effectOf({ ...log, after: rewrite?.entry ?? log.after });
+    return { rewrite, commands, end: { cluster: archive.cluster, index: log.last, term: log.term } };
   };
   return { host, servers, database, spool, laterLog };
 }

@@ -14,6 +14,16 @@ export interface Affected {
   chain(head: number): boolean;
 }
 
+/** Below this number, locating the changed pages costs little. */
+const MIN_REWRITTEN_PAGES = 256;
+
+/** After a VACUUM or an import, comparing the wanted tables in full costs less than locating every page. */
+function isRewritten({ view }: DatabaseFile, changed: PageNumbers): boolean {
+  let count = 0;
+  for (const page of changed) if (page <= view.size) count++;
+  return count >= Math.max(MIN_REWRITTEN_PAGES, 0.9 * view.size);
+}
+
 /**
  * If a subtree or a chain differs between the versions, the first page that differs is in both of them, below the same
  * pages. It is therefore enough to locate the changed pages in the new version, whose tables are `tables`.
@@ -24,6 +34,7 @@ export function* findAffected(
   tables: readonly Table[],
   hints: PageHints,
 ): Paused<Affected> {
+  if (isRewritten(after, changed)) return { subtree: () => true, chain: head => head !== 0 };
   const ancestors = new Ancestors(after, tables, hints);
   const freelist = new Freelist(after);
   const overflows: number[] = [];

@@ -1,21 +1,29 @@
 /** The history of a database: the archive's reader, `dqlite-node history`, and its HTTP routes. */
 
 import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { entryRows, openArchive, restore, spoolOf } from '../../src/admin/index.ts';
-import { formatMerged } from '../../src/archive/format/names.ts';
+import { decodeIndex, encodeIndex } from '../../src/archive/format/merged-index.ts';
+import { formatMerged, parseChunk } from '../../src/archive/format/names.ts';
 import type { Archive } from '../../src/archive/index.ts';
 import { mergeSlices } from '../../src/archive/read/merge-slices.ts';
+import { ArchiveReader } from '../../src/archive/read/reader.ts';
+import { SETTLE_MS, SHORTEST_PERIOD_MS } from '../../src/archive/upkeep/merge-plan.ts';
 import type { Client } from '../../src/client/index.ts';
-import { nodeHost } from '../../src/host/index.ts';
-import { listHistory, openPast, type HistoryEntry } from '../../src/point-in-time/index.ts';
+import { nodeHost, pack, unpack } from '../../src/host/index.ts';
+import { Node } from '../../src/node/index.ts';
+import { listChanges, listHistory, openEntry, openPast, type HistoryEntry } from '../../src/point-in-time/index.ts';
+import { historyWindows } from '../../src/point-in-time/internal.ts';
 import { streamOf } from '../../src/simulation/index.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
+import { shiftedHost } from '../support/faults/shifted-clock.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { ask } from '../support/http/http.ts';
+import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
 
 const lastEntry = async (db: Client): Promise<number> => Number((await db.token()).split('-')[1]);
 
@@ -197,4 +205,117 @@ test('a historical query waits for its thread to start, even beyond the connect 
   t.after(() => past.close());
   const { host, servers } = past.access('app');
   await assert.doesNotReject(host.net.connect(servers[0]!, 1));
+});
+
+test('history and undo of the commits around a VACUUM do not read its pages', async t => {
+  const MIB = 1024 * 1024;
+  const to = temporaryDirectory(t);
+  // Begin just after a round of merging, so that the node does not replace chunks during the test.
+  const host = shiftedHost();
+  host.advance(SHORTEST_PERIOD_MS + SETTLE_MS - (Date.now() % SHORTEST_PERIOD_MS));
+  const address = `127.0.0.1:${await freePort()}`;
+  await using node = await Node.start({
+    address,
+    directory: temporaryDirectory(t),
+    archive: to,
+    host,
+    engine: { divideBytes: 2 * MIB },
+  });
+  await using db = await node.connect('app');
+  const options = { servers: [address] };
+  /** Waits for the archive, so that the next commit begins a new chunk. */
+  const commit = async (sql: string): Promise<number> => {
+    await db.exec(sql);
+    const at = await lastEntry(db);
+    const isArchived = (): boolean =>
+      readdirSync(to, { recursive: true, encoding: 'utf8' }).some(
+        path => (parseChunk(path.split('/log/')[1] ?? '')?.last ?? 0) >= at,
+      );
+    await until(isArchived, `entry ${at} in the archive`, 180_000);
+    return at;
+  };
+  const update = (id: number): Promise<number> =>
+    commit(`BEGIN; UPDATE small SET a = 1 WHERE id = ${id}; PRAGMA user_version = ${id}; COMMIT`);
+  await commit(`CREATE TABLE small (id INTEGER PRIMARY KEY, a); INSERT INTO small VALUES (1, 0), (2, 0), (3, 0), (4, 0);
+    CREATE TABLE file (id INTEGER PRIMARY KEY, data);
+    INSERT INTO file WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 5000) SELECT i, randomblob(4000) FROM n;
+    DELETE FROM file WHERE id <= 10`);
+  const [, before, vacuum] = [await update(1), await update(2), await commit('VACUUM')];
+  const [, after] = [await update(3), await update(4)];
+  await commit('UPDATE file SET data = 0 WHERE id = 5000');
+
+  const fetches = t.mock.method(ArchiveReader.prototype, 'fetch');
+  const check = async (maxBytes: number, read: () => Promise<unknown>, expected: unknown): Promise<void> => {
+    fetches.mock.resetCalls();
+    assert.deepEqual(await read(), expected);
+    // Timing decides how many pages end up in small chunks, which have no index.
+    const counted = fetches.mock.calls.filter(({ arguments: [path] }) =>
+      existsSync(`${to}/${path.replace('/log/', '/log-index/')}`),
+    );
+    // It also decides how large the chunk is that several lookups share, so each range counts once.
+    const distinct = new Map(counted.map(call => [JSON.stringify(call.arguments), call.result!]));
+    const total = (await Promise.all(distinct.values())).reduce((sum, { bytes }) => sum + bytes.length, 0);
+    assert.ok(total < maxBytes, `${total} bytes were read by ${String(read)}`);
+  };
+  const changes = async (): Promise<unknown[]> => {
+    const all = [];
+    for await (const change of listChanges(options, 'app')) all.push(change);
+    return all;
+  };
+  const history = async (since: number, at: number, tables?: string[]): Promise<number[]> => {
+    const entries = [];
+    for await (const { entry } of listHistory({ ...options, at }, 'app', { since, tables })) entries.push(entry);
+    return entries;
+  };
+  const revert = async (entry: number): Promise<unknown> => {
+    const opened = await openEntry(options, 'app', entry);
+    const { differences } = await opened.preview().finally(() => opened.close());
+    return differences.map(({ table, changed }) => [table, changed]);
+  };
+  const undo = async (table: string): Promise<unknown> => {
+    const past = await openPast({ ...options, at: before });
+    const { differences } = await past.preview('app', { tables: [table] }).finally(() => past.close());
+    return differences.map(({ added, removed, changed }) => [added, removed, changed]);
+  };
+  const listed = await changes();
+  // The VACUUM has 20 MiB, and so has the state before it.
+  const checkAll = async (nearBytes: number, acrossBytes: number): Promise<void> => {
+    await check(nearBytes, changes, listed);
+    await check(nearBytes, () => history(after, after), [after]);
+    await check(nearBytes, () => history(before, before), [before]);
+    await check(nearBytes, () => revert(after), [['small', 1]]);
+    await check(acrossBytes, () => revert(before), [['small', 1]]);
+    await check(acrossBytes, () => undo('small'), [[0, 0, 2]]);
+    await check(30 * MIB, () => history(vacuum, vacuum, ['small']), []);
+  };
+  await checkAll(MIB / 4, 11 * MIB);
+  assert.deepEqual(await undo('file'), [[0, 0, 1]]);
+
+  const shares: number[] = [];
+  const windows = [];
+  for await (const window of historyWindows(options, 'app', { since: vacuum }, share => void shares.push(share))) {
+    windows.push([window.nextLarge?.entry, window.entries.map(({ tables }) => tables.length)]);
+  }
+  assert.deepEqual(windows, [
+    [vacuum, [1, 1, 1]],
+    [undefined, [0]],
+  ]);
+  assert.ok(shares.length > 100 && shares.at(-1)! > 0.9, 'the comparison reports its progress');
+
+  const archive = await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] });
+  const indexes = await (await archive.logAt(undefined)).timeline.chunkIndexes.from(0);
+  const chunk = `${to}/${indexes.at(-2)!.path.replace('log-index', 'log')}`;
+  const intact = readFileSync(chunk);
+  writeFileSync(chunk, new Uint8Array(intact.length));
+  assert.deepEqual(await undo('file'), [[0, 0, 1]], 'a dump replaces the damaged pages of the VACUUM');
+  writeFileSync(chunk, intact);
+
+  for (const { path } of indexes) {
+    const index = decodeIndex(unpack(readFileSync(`${to}/${path}`), path, []));
+    writeFileSync(`${to}/${path}`, pack(encodeIndex(index), 1));
+  }
+  assert.deepEqual(await changes(), listed, 'the indexes of version 0.5.0 have no commit table');
+
+  await mergeAll(archive);
+  await checkAll(2 * MIB, 3 * MIB);
 });

@@ -36,6 +36,8 @@ export interface HistoryWindow {
   readonly examined: number;
   /** The tables of the filter that do not exist after the newest of these commits. */
   readonly absentTables: readonly string[];
+  /** The commit before `oldest`, if it is large. A caller that has enough entries should stop here. */
+  readonly nextLarge?: Change | undefined;
 }
 
 /**
@@ -47,11 +49,17 @@ const MAX_COMMITS = 32_768;
 const GROWTH = 8;
 /** A window ends before a commit that would take it above this average, because nobody may ask for that commit. */
 const PAGES_PER_COMMIT = 16;
+/** A window also ends before a commit of more than this many pages (16 MiB) that would triple its work. */
+const LARGE_PAGES = FIRST_COMMITS * PAGES_PER_COMMIT;
+/** Each written page is read from the log, fetched in its earlier version, and compared. */
+const STEPS_PER_PAGE = 3;
 
 export interface HistorySource {
   readonly archive: Archive;
   readonly database: string;
   readonly spool: SpoolOptions;
+  /** Reports an estimate from 0 to 1 of how much of the current window is done. `largest` is its largest commit. */
+  readonly onProgress?: ((share: number, largest: Change) => void) | undefined;
 }
 
 /** Covers the commits from `since` up to `until`, both inclusive. Rejects with DqliteError. */
@@ -70,9 +78,10 @@ export async function* historyOf(
   for await (const [timeline, change] of source.archive.locatedChangesUpTo(until, source.database)) {
     if (since instanceof Date ? change.timeMs < since.getTime() : change.entry < (since ?? 0)) break;
     const isFull = changes.length === limit || pages + change.pages > limit * PAGES_PER_COMMIT;
-    if (current !== undefined && (isFull || timeline !== current)) {
+    const isLarge = change.pages > LARGE_PAGES;
+    if (current !== undefined && (isFull || (isLarge && change.pages > 2 * pages) || timeline !== current)) {
       const window = await windowOf(source, current, changes, filter);
-      yield window;
+      yield isLarge && window.examined === changes.length ? { ...window, nextLarge: change } : window;
       // Retention has removed the state before these commits.
       if (window.examined < changes.length) return;
       [changes, pages, limit] = [[], 0, Math.min(MAX_COMMITS, limit * GROWTH)];
@@ -96,7 +105,7 @@ export function tableFilter(tables: readonly string[] | undefined): (name: strin
 
 /** `changes` are newest first. */
 async function windowOf(
-  { archive, database, spool }: HistorySource,
+  { archive, database, spool, onProgress }: HistorySource,
   timeline: RestorePoint['timeline'],
   changes: readonly Change[],
   { tables, minRows = 0 }: HistoryFilter,
@@ -105,9 +114,14 @@ async function windowOf(
   const [differ, isWanted] = [new StepDiffer(), tableFilter(tables)];
   const entries: HistoryEntry[] = [];
   let [examined, absentTables] = [0, [] as string[]];
-  const steps = archive.stepsIn({ timeline, lastIndex: oldest.entry - 1 }, changes[0]!.entry, database, spool);
-  for await (const step of steps) {
-    const { names, ...summary } = await summaryOf(differ, step, isWanted);
+  const largest = changes.reduce((a, b) => (b.pages > a.pages ? b : a));
+  const total = STEPS_PER_PAGE * changes.reduce((sum, { pages }) => sum + pages, 0);
+  let done = 0;
+  const onPages = (count: number): void => onProgress?.(Math.min(1, (done += count) / total), largest);
+  const point = { timeline, lastIndex: oldest.entry - 1 };
+  for await (const step of archive.stepsIn(point, changes[0]!.entry, database, spool, onPages)) {
+    const page: VersionStep['after']['page'] = number => (onPages(1), step.after.page(number));
+    const { names, ...summary } = await summaryOf(differ, { ...step, after: { ...step.after, page } }, isWanted);
     const rows = summary.tables.reduce((sum, { inserted, updated, deleted }) => sum + inserted + updated + deleted, 0);
     const isRelevant = tables === undefined || Object.values(summary).some(({ length }) => length > 0);
     if (isRelevant && rows >= minRows) entries.push({ ...byEntry.get(step.entry)!, ...summary });

@@ -1,6 +1,13 @@
 /** The pages of the live database, as the restore point plus the commits since then (design rules, "Undo"). */
 
-import { PageOverlay, type SpoolOptions, type VersionPages, type VersionPair } from '../../archive/index.ts';
+import {
+  PageOverlay,
+  wholePair,
+  type Rewrite,
+  type SpoolOptions,
+  type VersionPages,
+  type VersionPair,
+} from '../../archive/index.ts';
 import { Dump, LeaderAccess, sleep } from '../../client/internal.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { DQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
@@ -12,7 +19,9 @@ import type { SourceDatabase } from '../transfer/source-database.ts';
 
 /** The log from a restore point up to `end`, which the leader's log continues. */
 interface LaterLog {
-  /** Commands with the same effect on the database as that log. */
+  /** The newest commit that rewrote the database. The consumer must close it. */
+  readonly rewrite?: Rewrite | undefined;
+  /** Commands with the same effect on the database as that log, or as the part of it after `rewrite`. */
   readonly commands: AsyncIterable<FramesCommand> | Iterable<FramesCommand>;
   readonly end: LogPosition;
 }
@@ -30,7 +39,10 @@ const [STORE_PAUSE_MS, MAX_STORE_PAUSES] = [2, 1000];
 
 /** Methods reject with DqliteError. */
 export class LivePages {
-  readonly #overlay: PageOverlay;
+  readonly #source: VersionPages;
+  /** If set, the overlay is based on it instead of the restore point. */
+  #rewrite: Rewrite | undefined = undefined;
+  #overlay: PageOverlay;
   readonly #server: Server;
   readonly #target: UndoTarget;
   /** Undefined if the log is unavailable, so that only a dump shows the live pages. */
@@ -38,14 +50,16 @@ export class LivePages {
 
   /** The caller must call `start`, and finally `close`. */
   constructor(source: SourceDatabase, server: Server, target: UndoTarget) {
-    this.#overlay = new PageOverlay(pagesOf(source), target.spool ?? IN_MEMORY);
+    this.#source = pagesOf(source);
+    this.#overlay = new PageOverlay(this.#source, target.spool ?? IN_MEMORY);
     this.#server = server;
     this.#target = target;
   }
 
   /** The restore point, and the live database as of the last update. */
   get versions(): VersionPair {
-    return this.#overlay.total;
+    const { total } = this.#overlay;
+    return this.#rewrite === undefined ? total : wholePair(this.#source, total.after);
   }
 
   /** Whether `update` reports single commits. */
@@ -56,7 +70,7 @@ export class LivePages {
   async start(): Promise<void> {
     this.#position = await this.#replay().catch((error: unknown) => {
       // A gap or damage after the restore point does not prevent an undo.
-      if (!(error instanceof DqliteError) || error.code !== 'DAMAGED') throw error;
+      if (!isDamage(error)) throw error;
       return undefined;
     });
     await this.update(async () => {});
@@ -64,19 +78,42 @@ export class LivePages {
 
   /** Catches up with all earlier commits, and passes each to `onCommit`. Returns false if it had to skip that. */
   async update(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
-    if (this.#position !== undefined && (await this.#follow(onCommit))) return true;
+    try {
+      if (this.#position !== undefined && (await this.#follow(onCommit))) return true;
+    } catch (error) {
+      if (!this.recoversFrom(error)) throw error;
+    }
     this.#position = undefined;
+    if (this.#rewrite !== undefined) this.#rebase(undefined);
     await this.#readDump();
     return false;
   }
 
+  /**
+   * The pages of a rewrite are read on demand, so damage to them appears late. Returns true if `error` may be such
+   * damage. The next `update` then uses a dump.
+   */
+  recoversFrom(error: unknown): boolean {
+    if (this.#rewrite === undefined || !isDamage(error)) return false;
+    this.#position = undefined;
+    return true;
+  }
+
   close(): void {
     this.#overlay.close();
+    this.#rewrite?.close();
+  }
+
+  #rebase(rewrite: Rewrite | undefined): void {
+    this.close();
+    this.#rewrite = rewrite;
+    this.#overlay = new PageOverlay(rewrite?.version ?? this.#source, this.#target.spool ?? IN_MEMORY);
   }
 
   /** Applies the archived log. Returns the entry after which the leader's log continues it, if there is one. */
   async #replay(): Promise<LogPosition | undefined> {
     const later = this.#server.hasLog ? await this.#target.laterLog?.() : undefined;
+    if (later?.rewrite !== undefined) this.#rebase(later.rewrite);
     for await (const command of later?.commands ?? []) {
       if (!this.#overlay.accepts(command)) return undefined;
       if (this.#overlay.add(command)) this.#overlay.commit();
@@ -129,6 +166,8 @@ export class LivePages {
     }
   }
 }
+
+const isDamage = (error: unknown): boolean => error instanceof DqliteError && error.code === 'DAMAGED';
 
 function pagesOf(source: SourceDatabase): VersionPages {
   const read = (page: number): Uint8Array => {

@@ -45,6 +45,16 @@ export class Planner {
 
   /** Returns a plan that reflects all earlier commits. It is exact only if no one else can write meanwhile. */
   async plan(): Promise<Plan> {
+    try {
+      return await this.#update();
+    } catch (error) {
+      if (!this.#live.recoversFrom(error)) throw error;
+      this.forget();
+      return this.#update();
+    }
+  }
+
+  async #update(): Promise<Plan> {
     const last = this.#plan;
     const change = await last?.comparison.catchUp(relatedTables(last));
     if (change === 'nothing' && !this.#isStale) return last!;

@@ -1,4 +1,4 @@
-/** Decodes a whole merged object: into the original entries, or into fewer entries with the same effect. */
+/** Decodes a merged object: into the original entries, or into fewer entries with the same effect. */
 
 import { DecodeError, Reader } from '../../lib/bytes.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
@@ -42,14 +42,31 @@ type Step = { readonly index: Index; readonly term: Term } & (
 export class MergedContent {
   readonly index: MergedIndex;
   readonly commits: CommitTable;
-  readonly #blocks: readonly PageVersions[][];
+  readonly #blocks: readonly (PageVersions[] | undefined)[];
+  readonly #only: number | undefined;
 
-  constructor(name: MergedName, bytes: Uint8Array, unpack: (packed: Uint8Array) => Uint8Array) {
+  /**
+   * With `only`, the position of a database in the index, the commands of other databases are decoded as barriers.
+   * `blocks` then needs only the blocks of the pages that the requested entries write.
+   */
+  constructor(
+    index: MergedIndex,
+    commits: CommitTable,
+    blocks: readonly (PageVersions[] | undefined)[],
+    only?: number,
+  ) {
+    this.index = index;
+    this.commits = checkCommits(index, commits);
+    this.#blocks = blocks;
+    this.#only = only;
+  }
+
+  static whole(name: MergedName, bytes: Uint8Array, unpack: (packed: Uint8Array) => Uint8Array): MergedContent {
     const reader = new Reader(bytes);
-    this.index = checkedIndex(name, unpack(reader.slice(name.indexSize, 'index')));
-    this.commits = decodeCommits(unpack(reader.slice(this.index.commitsSize, 'commit table')));
-    this.#blocks = this.index.blockSizes.map(size => decodeBlock(unpack(reader.slice(size, 'page block'))));
-    if (this.commits.kinds.length !== name.last - name.first + 1) throw new DecodeError('entries are missing', 0);
+    const index = checkedIndex(name, unpack(reader.slice(name.indexSize, 'index')));
+    const commits = decodeCommits(unpack(reader.slice(index.commitsSize, 'commit table')));
+    const blocks = index.blockSizes.map(size => decodeBlock(unpack(reader.slice(size, 'page block'))));
+    return new MergedContent(index, commits, blocks);
   }
 
   /** Checks that decoding yields the entries from which the object was built. */
@@ -113,7 +130,12 @@ export class MergedContent {
         const size = readVarint(rest, 'command size');
         if (size !== database.envelope.length) database.envelope = new Uint8Array(size);
         applyDelta(rest, database.envelope);
-        step = { index, term, database, pages: pages.slice(pageOffset, (pageOffset += counts[command++] ?? 0)) };
+        const written = pages.slice(pageOffset, (pageOffset += counts[command++] ?? 0));
+        if (this.#only === undefined) step = { index, term, database, pages: written };
+        else if (this.#only !== kind - FIRST_DATABASE) {
+          step = { index, term, database: undefined, entry: { term, type: 'barrier', data: new Uint8Array() } };
+        } else
+          step = { index, term, database, pages: written.filter(page => index >= first || database.cursors.has(page)) };
       }
       if (index >= first) yield step;
       else advance(step);
@@ -135,12 +157,19 @@ export class MergedContent {
 }
 
 /** Decodes the index of a merged object. Throws DecodeError if it is invalid or does not match the object's name. */
-export function checkedIndex({ first, last }: LogRange, content: Uint8Array): MergedIndex {
-  const index = decodeIndex(content);
+export const checkedIndex = (name: LogRange, content: Uint8Array): MergedIndex =>
+  checkRange(name, decodeIndex(content));
+
+export function checkRange({ first, last }: LogRange, index: MergedIndex): MergedIndex {
   if (index.first !== first || index.last !== last) {
     throw new DecodeError(`it contains entries ${index.first} to ${index.last}, which does not match its name`, 0);
   }
   return index;
+}
+
+export function checkCommits({ first, last }: Pick<LogRange, 'first' | 'last'>, commits: CommitTable): CommitTable {
+  if (commits.kinds.length !== last - first + 1) throw new DecodeError('entries are missing', 0);
+  return commits;
 }
 
 function cursorOf({ cursors }: DatabaseState, page: number): PageCursor {

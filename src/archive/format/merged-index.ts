@@ -79,6 +79,22 @@ export interface CommitTable {
 
 export const FIRST_DATABASE: number = ENTRY_TYPES.length;
 
+/** Yields the entry and the page numbers of each command of one database. `database` is its position in the index. */
+export function* commandsOf(
+  { first }: MergedIndex,
+  { kinds, counts, pages }: CommitTable,
+  database: number,
+  range: { readonly first: Index; readonly last: Index },
+): Generator<[Index, number[]]> {
+  for (let entry = first, command = 0, offset = 0; entry <= range.last; entry++) {
+    const kind = kinds[entry - first]!;
+    if (kind < FIRST_DATABASE) continue;
+    const start = offset;
+    offset += counts[command++]!;
+    if (entry >= range.first && kind === FIRST_DATABASE + database) yield [entry, pages.slice(start, offset)];
+  }
+}
+
 export function entrySum({ term, type, data }: Entry, previous = 0): number {
   const header = new Writer(16);
   header.safeUint64(term);
@@ -115,8 +131,9 @@ export function encodeIndex(index: MergedIndex): Uint8Array {
   return writer.written();
 }
 
-export function decodeIndex(bytes: Uint8Array): MergedIndex {
-  const reader = new Reader(bytes);
+export const decodeIndex = (bytes: Uint8Array): MergedIndex => readIndex(new Reader(bytes));
+
+export function readIndex(reader: Reader): MergedIndex {
   const format = readVarint(reader, 'format');
   if (format !== FORMAT && format !== FORMAT_WITH_FORKS)
     throw new DecodeError(`merged object format ${format} requires a newer version of dqlite-node`, 0);

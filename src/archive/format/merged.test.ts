@@ -10,9 +10,10 @@ import { SnapshotContentReader } from '../../protocol/disk/index.ts';
 import type { Entry } from '../../raft/index.ts';
 import { replay } from '../../admin/index.ts';
 import { Jobs } from '../jobs.ts';
-import { MergedBuilder } from './merged-builder.ts';
+import { framesOf, MergedBuilder } from './merged-builder.ts';
 import { MergedContent } from './merged-content.ts';
 import type { MergedName } from './names.ts';
+import { decodeBlock } from './page-block.ts';
 
 const KEY = new Uint8Array(32).fill(7);
 
@@ -24,7 +25,7 @@ function merged(entries: readonly Entry[], first = 1, key?: Uint8Array): { name:
 }
 
 function contentOf({ name, bytes }: ReturnType<typeof merged>): MergedContent {
-  return new MergedContent(name, bytes, packed => unpack(packed, 'merged', [KEY]));
+  return MergedContent.whole(name, bytes, packed => unpack(packed, 'merged', [KEY]));
 }
 
 function randomLog(random: SeededRandom, length: number): Entry[] {
@@ -128,5 +129,41 @@ test('damage anywhere in a merged object is found, also behind correct checksums
     const isLastBlock = packed.byteOffset + packed.length === bytes.length;
     return isLastBlock ? content.with(content.length - 2, content.at(-2)! ^ 1) : content;
   };
-  assert.throws(() => new MergedContent(name, bytes, withWrongPage).verify(), DecodeError);
+  assert.throws(() => MergedContent.whole(name, bytes, withWrongPage).verify(), DecodeError);
+});
+
+test('the entries of one database are decoded without those of the others', t => {
+  const seed = freshSeed();
+  t.diagnostic(`seed ${seed}`);
+  const entries = randomLog(new SeededRandom(seed), 200);
+  const object = merged(entries);
+  const { index, commits } = contentOf(object);
+  let end = object.name.indexSize + index.commitsSize;
+  const all = index.blockSizes.map(size => decodeBlock(unpack(object.bytes.subarray(end, (end += size)), 'block', [])));
+  for (const [only, { name }] of index.databases.entries()) {
+    const own = (some: Iterable<Entry>): (Buffer | undefined)[] =>
+      [...some].map(entry => (String(framesOf(entry)?.name) === String(name) ? Buffer.from(entry.data) : undefined));
+    const wanted = entries.slice(150, 160);
+    const written = wanted
+      .flatMap(entry => framesOf(entry) ?? [])
+      .flatMap(one => Array.from({ length: one.count }, (_, i) => one.pageNumber(i)));
+    const blocks = all.map(block => block.filter(({ database, page }) => database === only && written.includes(page)));
+    assert.deepEqual(own(new MergedContent(index, commits, blocks, only).entries(151, 160)), own(wanted));
+  }
+});
+
+test('cells that move between often-written pages are stored about once', () => {
+  const random = new SeededRandom(1);
+  const bytesOf = (size: number): Uint8Array => Uint8Array.from({ length: size }, () => random.below(256));
+  // Like index entries, the cells have a common prefix.
+  const cells = Array.from({ length: 640 }, () => Buffer.concat([Buffer.from('/page/00'), bytesOf(56)]));
+  const pageOf = (): Uint8Array => {
+    const start = random.below(cells.length - 64);
+    return Buffer.concat(cells.slice(start, start + 64));
+  };
+  const entries = Array.from({ length: 240 }, (_, i) => framesEntry(1, 'app', [[2 + (i % 20), pageOf()]]));
+  const { length } = merged(entries).bytes;
+  assert.ok(length < 1.2 * 640 * 56, `${length} bytes`);
+  const bulk = Array.from({ length: 256 }, (_, i) => framesEntry(1, 'app', [[2 + i, bytesOf(4096)]]));
+  assert.ok(contentOf(merged(bulk)).index.blockSizes.length >= 4, 'pages with one version stay in small blocks');
 });

@@ -150,10 +150,11 @@ export class Archive {
     last: Index,
     database: string,
     spool: SpoolOptions,
+    onPages?: (count: number) => void,
   ): AsyncGenerator<VersionStep> {
     if (timeline.cluster !== this.cluster) {
       const earlier = await this.#archiveOf((await this.#from())!);
-      return yield* earlier.stepsIn({ timeline, lastIndex }, last, database, spool);
+      return yield* earlier.stepsIn({ timeline, lastIndex }, last, database, spool, onPages);
     }
     const base = await this.#logsIn(timeline, lastIndex).catch(async (error: unknown) => {
       const first = (await spansOf(timeline)).find(span => span.last >= last)?.first;
@@ -161,7 +162,12 @@ export class Archive {
       return first < last ? this.#logsIn(timeline, first) : undefined;
     });
     if (base === undefined) return;
-    yield* stepsOf(base, { reader: this.reader, timeline, database, after: base.at(-1)!.lastIndex, last }, spool);
+    yield* stepsOf(
+      base,
+      { reader: this.reader, timeline, database, after: base.at(-1)!.lastIndex, last },
+      spool,
+      onPages,
+    );
   }
 
   /**

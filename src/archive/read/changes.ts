@@ -1,15 +1,17 @@
-/** Walks the commits of one database, newest first. It reads only the index and commit table of merged objects. */
+/** Walks the commits of one database, newest first. It reads only the index and commit table of merged objects and large chunks. */
 
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { statedSize } from '../../pages/index.ts';
 import type { Index } from '../../raft/index.ts';
-import { commitTimes } from '../format/chunk.ts';
+import { commitTimes, type Chunk } from '../format/chunk.ts';
 import { framesOf } from '../format/merged-builder.ts';
-import { FIRST_DATABASE } from '../format/merged-index.ts';
+import { commandsOf, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
+import type { ChunkName } from '../format/names.ts';
 import { clipped, type Slice } from './chain.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
+import type { Stored } from './sorted-folder.ts';
 import type { Timeline } from './timeline.ts';
 
 export interface Change {
@@ -47,24 +49,20 @@ export async function* commitsBetween(
   last: Index,
   database: string,
 ): AsyncGenerator<Commit> {
-  let unfinished: Commit | undefined;
-  for await (const { isFirst, isLast, ...command } of commandsBetween(
-    reader,
-    timeline,
-    after,
-    last,
-    encodeUtf8(database),
-  )) {
+  let parts: Command[] = [];
+  const whole = (): Commit => {
+    const { entry, timeMs } = parts[0]!;
+    return { entry, timeMs, pageNumbers: parts.toReversed().flatMap(({ pageNumbers }) => pageNumbers) };
+  };
+  for await (const command of commandsBetween(reader, timeline, after, last, encodeUtf8(database))) {
     // If the last part is missing, the transaction never took effect.
-    if (isLast) unfinished = command;
-    else if (unfinished !== undefined) {
-      unfinished = { ...unfinished, pageNumbers: command.pageNumbers.concat(unfinished.pageNumbers) };
-    }
-    if (!isFirst || unfinished === undefined) continue;
-    yield unfinished;
-    unfinished = undefined;
+    if (command.isLast) parts = [command];
+    else if (parts.length > 0) parts.push(command);
+    if (!command.isFirst || parts.length === 0) continue;
+    yield whole();
+    parts = [];
   }
-  if (unfinished !== undefined) yield unfinished;
+  if (parts.length > 0) yield whole();
 }
 
 export async function* changesBetween(...range: Parameters<typeof commitsBetween>): AsyncGenerator<Change> {
@@ -105,7 +103,9 @@ async function* commandsBetween(
       const slices = gap === -1 ? listed : listed.slice(0, gap);
       if (slices.length === 0) return;
       reach = Math.floor((end + 1 - slices.at(-1)!.first) * Math.min(GROWTH, MAX_LISTED / slices.length));
-      const read = (slice: Slice): Promise<Command[]> => commandsIn(reader, slice, name);
+      const indexes = await reader.chunkIndexes(timeline, slices);
+      const read = (slice: Slice): Promise<Command[]> =>
+        commandsIn(reader, slice, indexes.get(slice.object.path), name);
       for (const [slice, commands] of prefetched(slices, reader.parallel, memoryOf, read)) {
         yield* (await commands).toReversed();
         [end, retry] = [slice.first - 1, reader.retries()];
@@ -120,41 +120,61 @@ async function* commandsBetween(
 const memoryOf = ({ object }: Slice): number =>
   object.kind === 'chunk' ? object.size : 200 * (object.last - object.first);
 
-async function commandsIn(reader: ArchiveReader, { object, first, last }: Slice, name: Uint8Array): Promise<Command[]> {
-  const commands: Command[] = [];
-  if (object.kind === 'chunk') {
-    const { entries, moments } = await reader.chunk(object);
-    const timeOf = commitTimes(moments);
-    for (let entry = first; entry <= last; entry++) {
-      const command = framesOf(entries[entry - object.first]!);
-      if (command === undefined || !isSameName(command.name, name)) continue;
-      const pageNumbers =
-        command.source === undefined
-          ? Array.from({ length: command.count }, (_, i) => command.pageNumber(i))
-          : allPages(statedSize(command.pageData(0)));
-      const { pagesBefore = 0, isLast = true } = command.part ?? {};
-      commands.push({ entry, timeMs: timeOf(entry), pageNumbers, isFirst: pagesBefore === 0, isLast });
-    }
-    return commands;
+async function commandsIn(
+  reader: ArchiveReader,
+  slice: Slice,
+  chunkIndex: Stored<ChunkName> | undefined,
+  name: Uint8Array,
+): Promise<Command[]> {
+  const { object } = slice;
+  if (object.kind === 'merged') {
+    const index = await reader.index(object);
+    const number = positionOf(index, name);
+    return number === -1 ? [] : commandsInTable(index, await reader.commits(object, index), number, slice);
   }
-  const index = await reader.index(object);
-  const number = index.databases.findIndex(database => isSameName(database.name, name));
-  if (number === -1) return [];
-  const boundaries = new Map(index.databases[number]!.boundaries.map(boundary => [boundary.entry, boundary]));
-  const { kinds, counts, pages, moments } = await reader.commits(object, index);
-  const timeOf = commitTimes(moments);
-  for (let entry = object.first, command = 0, offset = 0; entry <= last; entry++) {
-    const kind = kinds[entry - object.first]!;
-    if (kind < FIRST_DATABASE) continue;
-    const start = offset;
-    offset += counts[command++]!;
-    if (entry < first || kind !== FIRST_DATABASE + number) continue;
-    const { isFirst = true, isLast = true, source, size } = boundaries.get(entry) ?? {};
-    const pageNumbers = source === undefined ? pages.slice(start, offset) : allPages(size);
-    commands.push({ entry, timeMs: timeOf(entry), pageNumbers, isFirst, isLast });
+  if (chunkIndex !== undefined) {
+    const { index, commits } = await reader.chunkIndex(chunkIndex);
+    const number = positionOf(index, name);
+    if (number === -1) return [];
+    if (commits !== undefined) return commandsInTable(index, commits, number, slice);
+  }
+  return commandsInChunk(await reader.chunk(object), name, slice);
+}
+
+function commandsInChunk(chunk: Chunk, name: Uint8Array, { first, last }: Slice): Command[] {
+  const commands: Command[] = [];
+  const timeOf = commitTimes(chunk.moments);
+  for (let entry = first; entry <= last; entry++) {
+    const command = framesOf(chunk.entries[entry - chunk.first]!);
+    if (command === undefined || !isSameName(command.name, name)) continue;
+    const pageNumbers =
+      command.source === undefined
+        ? Array.from({ length: command.count }, (_, i) => command.pageNumber(i))
+        : allPages(statedSize(command.pageData(0)));
+    const { pagesBefore = 0, isLast = true } = command.part ?? {};
+    commands.push({ entry, timeMs: timeOf(entry), pageNumbers, isFirst: pagesBefore === 0, isLast });
   }
   return commands;
 }
+
+function commandsInTable(index: MergedIndex, commits: CommitTable, number: number, slice: Slice): Command[] {
+  const boundaries = new Map(index.databases[number]!.boundaries.map(boundary => [boundary.entry, boundary]));
+  const timeOf = commitTimes(commits.moments);
+  return Array.from(commandsOf(index, commits, number, slice), ([entry, pages]) => {
+    const { isFirst = true, isLast = true, source, size } = boundaries.get(entry) ?? {};
+    return {
+      entry,
+      timeMs: timeOf(entry),
+      pageNumbers: source === undefined ? pages : allPages(size),
+      isFirst,
+      isLast,
+    };
+  });
+}
+
+/** Returns the position of a database in an index, or -1. */
+export const positionOf = ({ databases }: MergedIndex, name: Uint8Array): number =>
+  databases.findIndex(database => isSameName(database.name, name));
 
 /** A fork counts as a write of all its pages. */
 const allPages = (size = 1): number[] => Array.from({ length: size }, (_, i) => i + 1);

@@ -269,9 +269,7 @@ type ChunkIndexes = ReadonlyMap<string, Stored<ChunkName>>;
 async function chunkIndexesOf(logs: readonly ArchivedLog[]): Promise<ChunkIndexes> {
   const found = new Map<string, Stored<ChunkName>>();
   for (const { reader, timeline, chain } of logs) {
-    for (const [path, index] of await timeline.indexesOf(chain.map(({ object }) => object))) {
-      if (!reader.unreadable.has(index.path)) found.set(path, index);
-    }
+    for (const [path, index] of await reader.chunkIndexes(timeline, chain)) found.set(path, index);
   }
   return found;
 }

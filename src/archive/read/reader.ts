@@ -3,6 +3,7 @@
 import type { ByteRange, Clock, Objects } from '../../host/types.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { Index, Term } from '../../raft/index.ts';
+import { decodeChunkIndex, type ChunkIndex } from '../format/chunk-index.ts';
 import { termInChunk, type Chunk, type Moment } from '../format/chunk.ts';
 import { checkedIndex } from '../format/merged-content.ts';
 import { decodeCommits, termIn, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
@@ -132,6 +133,16 @@ export class ArchiveReader {
 
   chunk(object: Stored<ChunkName>): Promise<Chunk> {
     return this.decoded(object.path, undefined, content => checkedChunk(object, content));
+  }
+
+  /** Returns the readable indexes that the chunks among `slices` have, by the path of their chunk. */
+  async chunkIndexes(timeline: Timeline, slices: readonly Slice[]): Promise<Map<string, Stored<ChunkName>>> {
+    const listed = await timeline.indexesOf(slices.map(({ object }) => object));
+    return new Map([...listed].filter(([, index]) => !this.unreadable.has(index.path)));
+  }
+
+  chunkIndex(index: Stored<ChunkName>): Promise<ChunkIndex> {
+    return this.decoded(index.path, undefined, content => decodeChunkIndex(index, content));
   }
 
   index(object: Stored<MergedName>): Promise<MergedIndex> {

@@ -7,16 +7,19 @@ import type { Entry, Index, Term } from '../../raft/index.ts';
 import { commitTimes, type Moment } from '../format/chunk.ts';
 import { framesOf } from '../format/merged-builder.ts';
 import { MergedContent } from '../format/merged-content.ts';
+import type { ChunkName } from '../format/names.ts';
 import { checkedChunk, decoding, type Packed } from '../jobs.ts';
 import { ArchivedLog } from './archived-log.ts';
 import type { Slice } from './chain.ts';
-import { isSameName, startOfTransaction } from './changes.ts';
+import { isSameName, positionOf, startOfTransaction } from './changes.ts';
+import { excerptOf } from './merged-excerpt.ts';
 import { ArchivePageCache } from './page-cache.ts';
-import { PageOverlay, wholePair, type VersionPair } from './page-overlay.ts';
+import { PageOverlay, wholePair, type VersionPages, type VersionPair } from './page-overlay.ts';
 import { PageReader } from './page-reader.ts';
 import type { SpoolOptions } from './page-spool.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
+import type { Stored } from './sorted-folder.ts';
 import type { Timeline } from './timeline.ts';
 
 /** One commit. Its versions are valid until the next step is requested. */
@@ -45,29 +48,42 @@ interface Written {
 
 /** The earlier versions of this many written pages are fetched together. */
 const BATCH_PAGES = 1024;
+/**
+ * A reader of one small table needs few of the pages that a large transaction overwrites. So their earlier versions are
+ * fetched together only after this many single fetches.
+ */
+const SINGLE_FETCHES = 8;
 /** The cache of the base version starts over at this size, so that a long walk does not fill the disk. */
 const MAX_CACHE_BYTES = 1024 * 1024 * 1024;
 
-/** `base` is the result of `Archive.logsAt` for `log.after`. Rejects with DqliteError or `FileError`. */
+/**
+ * `base` is the result of `Archive.logsAt` for `log.after`. `onPages` counts each written page up to twice: when it is
+ * read, and when its earlier version is. Rejects with DqliteError or `FileError`.
+ */
 export async function* stepsOf(
   base: readonly ArchivedLog[],
   log: DatabaseLog,
   spool: SpoolOptions,
+  onPages: (count: number) => void = () => {},
 ): AsyncGenerator<VersionStep> {
-  const key = String.fromCharCode(...encodeUtf8(log.database));
-  let walk = await openWalk(base, key, spool);
+  const key = keyOf(log.database);
+  let walk = await openWalk(base, log.database, spool);
+  const fetchEarlier = async (pages: readonly number[]): Promise<void> => {
+    await walk.cache.fetchPages(key, new Set(pages.filter(page => !walk.overlay.covers(page))));
+    onPages(pages.length);
+  };
   try {
     for await (const batch of batchesOf(log, false)) {
       walk.cache.trim(MAX_CACHE_BYTES);
-      const written = batch.flatMap(({ command }) => pageNumbersOf(command));
-      await walk.cache.fetchPages(key, new Set(written.filter(page => !walk.overlay.covers(page))));
+      await fetchEarlier(batch.flatMap(({ command }) => (isLarge(command) ? [] : pageNumbersOf(command))));
       for (const { entry, term, timeMs, command } of batch) {
+        onPages(command.count);
         if (command.source !== undefined) {
           // A fork does not contain its pages, so continue from the restore point after it.
           const earlier = walk;
           walk = await openWalk(
             [...base, await ArchivedLog.after(log.reader, log.timeline, log.after, entry)],
-            key,
+            log.database,
             spool,
           );
           try {
@@ -76,7 +92,8 @@ export async function* stepsOf(
             earlier.close();
           }
         } else if (walk.overlay.add(command)) {
-          yield { ...walk.overlay.step, entry, term, timeMs };
+          const { step } = walk.overlay;
+          yield { ...(isLarge(command) ? withBulkFetch(step, fetchEarlier) : step), entry, term, timeMs };
           walk.overlay.commit();
         }
       }
@@ -86,22 +103,53 @@ export async function* stepsOf(
   }
 }
 
-async function openWalk(
+const isLarge = ({ part, count }: FramesCommand): boolean => part !== undefined || count > BATCH_PAGES;
+
+function withBulkFetch(pair: VersionPair, fetchEarlier: (pages: readonly number[]) => Promise<void>): VersionPair {
+  let fetches = 0;
+  const fetch = async (): Promise<void> => {
+    await pair.fetch();
+    if (++fetches !== SINGLE_FETCHES) return;
+    const pages: number[] = [];
+    for (const page of pair.changed) if (pages.push(page) === BATCH_PAGES) await fetchEarlier(pages.splice(0));
+    await fetchEarlier(pages);
+  };
+  return { ...pair, fetch };
+}
+
+interface OpenVersion {
+  readonly cache: ArchivePageCache;
+  readonly version: VersionPages;
+  readonly close: () => void;
+}
+
+const keyOf = (database: string): string => String.fromCharCode(...encodeUtf8(database));
+
+/** `logs` is the result of `Archive.logsAt`. The caller must close the result. Rejects like `stepsOf`. */
+export async function openVersion(
   logs: readonly ArchivedLog[],
-  key: string,
+  database: string,
   spool: SpoolOptions,
-): Promise<{ readonly cache: ArchivePageCache; readonly overlay: PageOverlay; close(): void }> {
+): Promise<OpenVersion> {
   const pages = await PageReader.open(logs, spool);
   const cache = new ArchivePageCache(pages);
-  let overlay: PageOverlay | undefined;
-  const close = (): void => [overlay, cache, pages].forEach(part => part?.close());
+  const close = (): void => [cache, pages].forEach(part => part.close());
   try {
-    overlay = new PageOverlay(await cache.version(key), spool);
-    return { cache, overlay, close };
+    return { cache, version: await cache.version(keyOf(database)), close };
   } catch (error) {
     close();
     throw error;
   }
+}
+
+async function openWalk(
+  logs: readonly ArchivedLog[],
+  database: string,
+  spool: SpoolOptions,
+): Promise<{ readonly cache: ArchivePageCache; readonly overlay: PageOverlay; close(): void }> {
+  const base = await openVersion(logs, database, spool);
+  const overlay = new PageOverlay(base.version, spool);
+  return { cache: base.cache, overlay, close: () => [overlay, base].forEach(part => part.close()) };
 }
 
 /** Yields commands with the same effect as the log. They may skip page versions that were overwritten later. */
@@ -130,20 +178,18 @@ async function* batchesOf(log: DatabaseLog, isCombined: boolean): AsyncGenerator
 async function* readBatches(log: DatabaseLog, isCombined: boolean): AsyncGenerator<Written[]> {
   const { reader, timeline, last } = log;
   const name = encodeUtf8(log.database);
-  const fetch = async ({ object }: Slice): Promise<Packed | undefined> => {
-    const { databases } = object.kind === 'merged' ? await reader.index(object) : {};
-    if (databases?.some(database => isSameName(database.name, name)) === false) return undefined;
-    return reader.using(object.path, () => reader.fetch(object.path));
-  };
   for (let [done, retry] = [log.after, reader.retries()]; done < last;) {
     try {
       const { chain } = await ArchivedLog.after(reader, timeline, done, last);
-      for (const [slice, fetched] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
-        const packed = await fetched;
-        const batches = packed && batchesIn(packed, slice, name, isCombined);
+      const indexes = await reader.chunkIndexes(timeline, chain);
+      const fetch = (slice: Slice): Promise<Fetched | undefined> =>
+        fetchSlice(reader, slice, indexes.get(slice.object.path), name);
+      for (const [slice, pending] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
+        const fetched = await pending;
+        const batches = fetched && batchesIn(fetched, slice, name, isCombined);
         while (batches !== undefined) {
           const next = await reader.using(slice.object.path, async () =>
-            decoding(packed!.source, () => batches.next()),
+            decoding(`${reader.objects.name}/${slice.object.path}`, () => batches.next()),
           );
           if (next.done === true) break;
           yield next.value;
@@ -157,9 +203,29 @@ async function* readBatches(log: DatabaseLog, isCombined: boolean): AsyncGenerat
   }
 }
 
+type Fetched = Packed | MergedContent;
+
+/** Returns undefined if an index shows that the object has no commands of the database. */
+async function fetchSlice(
+  reader: ArchiveReader,
+  slice: Slice,
+  chunkIndex: Stored<ChunkName> | undefined,
+  name: Uint8Array,
+): Promise<Fetched | undefined> {
+  const { object } = slice;
+  if (object.kind === 'merged') {
+    const index = await reader.index(object);
+    const database = positionOf(index, name);
+    if (database === -1) return undefined;
+    const excerpt = await excerptOf(reader, object, index, database, slice);
+    if (excerpt !== undefined) return excerpt;
+  } else if (chunkIndex && positionOf((await reader.chunkIndex(chunkIndex)).index, name) === -1) return undefined;
+  return reader.using(object.path, () => reader.fetch(object.path));
+}
+
 /** Combined commands have no meaningful `entry`, `term` and `timeMs`. Throws DecodeError or DqliteError. */
-function* batchesIn(packed: Packed, slice: Slice, name: Uint8Array, isCombined: boolean): Generator<Written[]> {
-  const { moments, entries } = entriesIn(packed, slice, isCombined);
+function* batchesIn(fetched: Fetched, slice: Slice, name: Uint8Array, isCombined: boolean): Generator<Written[]> {
+  const { moments, entries } = entriesIn(fetched, slice, isCombined);
   const timeOf = commitTimes(moments);
   let [entry, batch, pages] = [slice.first - 1, [] as Written[], 0];
   for (const next of entries) {
@@ -175,14 +241,17 @@ function* batchesIn(packed: Packed, slice: Slice, name: Uint8Array, isCombined: 
 }
 
 function entriesIn(
-  { source, bytes, keys }: Packed,
+  fetched: Fetched,
   { object, first, last }: Slice,
   isCombined: boolean,
 ): { moments: readonly Moment[]; entries: Iterable<Entry> } {
-  if (object.kind === 'chunk') {
-    const { moments, entries } = checkedChunk(object, unpack(bytes, source, keys));
-    return { moments, entries: entries.slice(first - object.first, last + 1 - object.first) };
-  }
-  const content = new MergedContent(object, bytes, part => unpack(part, source, keys));
-  return { moments: content.commits.moments, entries: content[isCombined ? 'combined' : 'entries'](first, last) };
+  const decode = (content: MergedContent): ReturnType<typeof entriesIn> => ({
+    moments: content.commits.moments,
+    entries: content[isCombined ? 'combined' : 'entries'](first, last),
+  });
+  if (fetched instanceof MergedContent) return decode(fetched);
+  const { source, bytes, keys } = fetched;
+  if (object.kind === 'merged') return decode(MergedContent.whole(object, bytes, part => unpack(part, source, keys)));
+  const { moments, entries } = checkedChunk(object, unpack(bytes, source, keys));
+  return { moments, entries: entries.slice(first - object.first, last + 1 - object.first) };
 }

@@ -11,10 +11,9 @@ import { secretName } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { Index, Term } from '../../raft/index.ts';
 import { BACKGROUND_REQUESTS, type ArchiverOptions } from '../archived-node.ts';
-import { indexOfChunk } from '../format/chunk-index.ts';
+import { encodeChunkIndex } from '../format/chunk-index.ts';
 import { encodeChunk, MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
 import { writeFormatMarker } from '../format/format-marker.ts';
-import { encodeIndex } from '../format/merged-index.ts';
 import { formatChunk, type ChunkName } from '../format/names.ts';
 import type { RunJob } from '../jobs.ts';
 import { ensureKeys, type Keys } from '../keys.ts';
@@ -209,9 +208,9 @@ export class ChunkWriter {
     const quality = node.log.bytesAfter(last) > BEHIND_BYTES ? QUICK_QUALITY : QUALITY;
     const chunk = { first, previousTerm, moments, entries };
     const packed = await this.#run('pack', encodeChunk(chunk), quality, this.#keys!.current);
-    const index = indexOfChunk(chunk, packed.length);
+    const index = encodeChunkIndex(chunk, packed.length);
     if (index !== undefined) {
-      const bytes = await this.#run('pack', encodeIndex(index), QUALITY, this.#keys!.current);
+      const bytes = await this.#run('pack', index, QUALITY, this.#keys!.current);
       await objects.write(this.timeline.chunkIndexes.path + formatChunk(name), bytes);
     }
     await objects.write(this.timeline.chunks.path + formatChunk(name), packed);

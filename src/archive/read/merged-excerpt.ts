@@ -1,0 +1,45 @@
+/** Reads a few entries of a large merged object, without the page blocks that only its other entries need. */
+
+import { MergedContent } from '../format/merged-content.ts';
+import { commandsOf, type MergedIndex } from '../format/merged-index.ts';
+import type { MergedName } from '../format/names.ts';
+import { decodeBlock, type PageVersions } from '../format/page-block.ts';
+import { decoding } from '../jobs.ts';
+import { readBlocks } from './blocks.ts';
+import type { Slice } from './chain.ts';
+import type { ArchiveReader } from './reader.ts';
+import type { Stored } from './sorted-folder.ts';
+
+/** An object with fewer blocks is not worth the additional requests. */
+const MIN_BLOCKS = 4;
+
+/**
+ * `database` is a position in the index. Returns undefined if the object is better read whole. Rejects with DqliteError.
+ */
+export async function excerptOf(
+  reader: ArchiveReader,
+  object: Stored<MergedName>,
+  index: MergedIndex,
+  database: number,
+  slice: Slice,
+): Promise<MergedContent | undefined> {
+  const { path } = object;
+  if (index.blockSizes.length < MIN_BLOCKS || (slice.first === object.first && slice.last === object.last))
+    return undefined;
+  const commits = await reader.commits(object, index);
+  const written = new Set<number>();
+  for (const [, pages] of commandsOf(index, commits, database, slice)) for (const page of pages) written.add(page);
+  const { pages, blocks } = index.databases[database]!;
+  const needed = new Set(blocks.filter((_, position) => written.has(pages[position]!)));
+  if (2 * needed.size > index.blockSizes.length) return undefined;
+  let end = object.indexSize + index.commitsSize;
+  const ranges = index.blockSizes.map((size, number) => ({ number, path, size, offset: (end += size) - size }));
+  const decoded: PageVersions[][] = [];
+  await readBlocks(
+    reader,
+    ranges.filter(({ number }) => needed.has(number)),
+    ({ number }, content) => void (decoded[number] = decodeBlock(content)),
+  );
+  const source = `${reader.objects.name}/${path}`;
+  return reader.using(path, async () => decoding(source, () => new MergedContent(index, commits, decoded, database)));
+}
