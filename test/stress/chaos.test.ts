@@ -18,7 +18,7 @@ function chaos(scope: Scope, ...args: string[]): Promise<Finished> {
 }
 
 test('a cluster mends itself, and keeps what it has acknowledged', { skip }, async t => {
-  const { code, stdout, stderr } = await chaos(t, '--seconds', '25');
+  const { code, stdout, stderr } = await chaos(t, '--seconds', '25', '--mixed');
   t.diagnostic(stdout);
   assert.equal(code, 0, `${stdout}${stderr}`);
   assert.match(stdout, /^ *\d+ channels$/m);
