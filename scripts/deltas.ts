@@ -22,7 +22,7 @@ const ROWS = 10_000;
 const LARGE_ROWS = 400_000;
 const ROUNDS = 7;
 const ROUND_MS = 200;
-const WARM_UP_MS = 2500;
+const WARM_UP_MS = 3500;
 const DELAY_MS = 10;
 /** 20 Mbit/s. */
 const LIMITED_BYTES_PER_MS = 2500;

@@ -30,8 +30,8 @@ export interface PeerEvents extends Pick<PeerHandler, 'message' | 'snapshot'> {
 export interface PeersOptions extends PeerLinkOptions {
   readonly logger: Logger;
   /**
-   * The memory limit for incomplete messages from all peers. Beyond it, the connection with the largest buffer is
-   * closed. Default 1 GiB. An entry is at most 64 MiB, unless `maxEntryBytes` was raised.
+   * The memory limit for incomplete messages and the bases of page deltas, for all peers. Beyond it, the connection with
+   * the largest buffer is closed. Default 1 GiB. An entry is at most 64 MiB, unless `maxEntryBytes` was raised.
    */
   readonly maxBufferedBytes?: number;
   /** Returns memory for an entry that is being received. */

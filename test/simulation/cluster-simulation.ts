@@ -398,14 +398,15 @@ class ClusterSimulation {
   }
 
   async #same(database: string): Promise<void> {
-    for (;;) {
+    // Dumps are slow to simulate, and replicas that have diverged are polled until the deadline.
+    for (let pauseMs = 100; ; pauseMs = Math.min(2 * pauseMs, 2000)) {
       const dumps = await Promise.all(this.#world.members.map(member => this.#world.dump(member, database)));
       const [first] = dumps;
       if (dumps.every(dump => dump !== undefined && first !== undefined && Buffer.compare(dump, first) === 0)) {
         this.#note(`${database}: ${createHash('sha256').update(first!).digest('hex')}`);
         return;
       }
-      await this.#world.sleep(100);
+      await this.#world.sleep(pauseMs);
     }
   }
 

@@ -3,7 +3,7 @@
  *
  * A C leader may send everything that a follower lacks in one AppendEntries message of hundreds of megabytes. The
  * parser returns such a message as several smaller ones, each valid by itself. So it holds at most one batch or one
- * entry. It returns the data of snapshots as it arrives.
+ * entry. It returns the data of snapshots as it arrives, and rebuilds entries that arrive as page deltas.
  */
 
 import { ByteQueue } from '../../lib/byte-queue.ts';
