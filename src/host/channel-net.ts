@@ -6,6 +6,7 @@
 import net from 'node:net';
 import { duplexPair } from 'node:stream';
 import { DqliteError } from '../lib/errors.ts';
+import { PairedConnection } from './connection-pair.ts';
 import { NodeConnection } from './node-connection.ts';
 import { KEEP_ALIVE_MS } from './node-net.ts';
 import { Outbox } from './outbox.ts';
@@ -68,6 +69,14 @@ export class ChannelNet implements Net {
     // The stream starts flowing one tick after `start`, so `head` is delivered first.
     if (head.length > 0) process.nextTick(() => connection.received(head));
     connection.start(this.#accept(connection));
+  }
+
+  /** Connects a client in this thread to the listener, as a member. `peer` names the client in log messages. */
+  connectLocally(peer: string): (handlers: ConnectionHandlers) => Connection {
+    const [ours, theirs] = PairedConnection.pair(peer, 'member');
+    if (this.#accept === undefined) theirs.destroy();
+    else theirs.start(this.#accept(theirs));
+    return handlers => ours.start(handlers);
   }
 
   async connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection> {

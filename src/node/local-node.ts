@@ -163,6 +163,10 @@ export class LocalNode implements RunningNode {
     this.#parts.encryption.channels.accept(stream, head, from);
   }
 
+  connect(): ReturnType<RunningNode['connect']> {
+    return Promise.resolve(this.#parts.encryption.channels.connectLocally(this.self.address));
+  }
+
   metrics(): NodeMetrics {
     return this.#services.reporter.metrics();
   }

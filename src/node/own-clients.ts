@@ -1,21 +1,10 @@
 /**
- * The clients that `Node.connect` returns. They reach this node through in-process streams, and other members the same
+ * The clients that `Node.connect` returns. They reach this node through in-process connections, and other members the same
  * way this node does.
  */
 
 import type { Client, ConnectOptions } from '../client/index.ts';
-import {
-  ChannelNet,
-  hostOfClient,
-  nodeHost,
-  NodeThreads,
-  streamPair,
-  withNet,
-  type ByteStream,
-  type Host,
-  type Net,
-  type Protection,
-} from '../host/index.ts';
+import { hostOfClient, nodeHost, NodeThreads, withNet, type Host, type Net, type Protection } from '../host/index.ts';
 import type { LocalReader } from '../engine/local.ts';
 import { DqliteError } from '../lib/errors.ts';
 import type { LocalSqlite } from '../local/index.ts';
@@ -70,11 +59,11 @@ export class OwnClients {
     const host = options.host ?? nodeHost();
     const others = (): Net => (this.#net ??= this.#netTo(host));
     const { address } = node.self;
-    // The simulator must be able to cut the connections to a node, so it gets no streams within the process.
-    const own = options.host === undefined ? this.#channelsTo(node, host) : undefined;
+    // The simulator must be able to cut the connections to a node, so it gets no in-process connections.
+    const isDirect = (to: string): boolean => to === address && options.host === undefined;
     this.#host = withNet(host, {
       listen: (to, accept) => others().listen(to, accept),
-      connect: async (to, timeoutMs) => (to === address && own !== undefined ? own : others()).connect(to, timeoutMs),
+      connect: async (to, timeoutMs) => (isDirect(to) ? node.connect(timeoutMs) : others().connect(to, timeoutMs)),
       flush: () => {},
     });
   }
@@ -149,15 +138,5 @@ export class OwnClients {
     const { dial, plainTextUntil } = this.#options;
     const mayBePlain = (): boolean => host.clock.wallMs() < (plainTextUntil?.getTime() ?? 0);
     return hostOfClient(host, { secret, secretFile, tls, dial }, mayBePlain).net;
-  }
-
-  #channelsTo(node: RunningNode, { clock }: Host): Net {
-    const dial = async (): Promise<ByteStream> => {
-      const [ours, theirs] = streamPair(node.self.address);
-      // The program has the node's secret, so it has all rights.
-      node.accept(theirs, new Uint8Array(), 'member');
-      return ours;
-    };
-    return new ChannelNet(dial, clock);
   }
 }

@@ -2,7 +2,7 @@
 
 import type { ReplicaPosition } from '../lib/read-token.ts';
 import type { ClusterStatus, NodeMetrics } from '../cluster/index.ts';
-import type { ByteStream, PeerKind, Protection } from '../host/index.ts';
+import type { ByteStream, Net, PeerKind, Protection } from '../host/index.ts';
 import type { MessagePort } from '../host/mailbox.ts';
 import type { HttpOptions } from '../http/options.ts';
 import type { HeldVersion } from '../local/index.ts';
@@ -36,6 +36,8 @@ export interface RunningNode {
   renew(protection: Protection): void;
   renewHttp(http: HttpOptions): void;
   accept(stream: ByteStream, head: Uint8Array, from: PeerKind): void;
+  /** Opens a connection from this thread to the node, without a socket. It has all permissions. */
+  connect(timeoutMs: number): ReturnType<Net['connect']>;
   /** Lets another thread of this process read a database directly. `port` comes from `LocalSqlite.open`. */
   share(database: string, port: MessagePort): void;
   /** Resolves when this node has applied a log entry, or after `timeoutMs`. */

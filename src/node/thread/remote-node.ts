@@ -6,10 +6,13 @@
 
 import {
   answerKeys,
+  ChannelNet,
   freeLock,
   LentStream,
+  nodeHost,
   NodeThreads,
   prepareStream,
+  streamPair,
   withoutKeySource,
   type ByteStream,
   type PeerKind,
@@ -47,6 +50,7 @@ export class RemoteNode implements RunningNode {
   };
   readonly #events = new EventStream<ReplicaEvent>();
   readonly #streams = new Map<number, LentStream>();
+  readonly #net = new ChannelNet(address => this.#dialNode(address), nodeHost().clock);
   /** For each connection that is being opened, the controller that aborts at its time limit. */
   readonly #dialling = new Map<number, AbortController>();
   readonly #calls = new Map<number, Call>();
@@ -132,6 +136,16 @@ export class RemoteNode implements RunningNode {
     this.#post({ kind: 'accepted', stream: id, peer: prepareStream(stream), from });
     // The application may still use the memory of `head`, so send a copy.
     this.#lend(id, stream).forward(new Uint8Array(head));
+  }
+
+  connect(timeoutMs: number): ReturnType<RunningNode['connect']> {
+    return this.#net.connect(this.self.address, timeoutMs);
+  }
+
+  async #dialNode(address: string): Promise<ByteStream> {
+    const [ours, theirs] = streamPair(address);
+    this.accept(theirs, new Uint8Array(), 'member');
+    return ours;
   }
 
   share(database: string, port: MessagePort): void {
