@@ -10,7 +10,6 @@ import type { Arguments, Method } from '../cluster/handle.ts';
 import type { Calls, Opening } from '../cluster/messages.ts';
 import { valueOf, type NodeThread } from '../cluster/node-thread.ts';
 import { enablesAutoVacuum, ignoreRefusedShrink, IS_NEW } from '../cluster/pragmas.ts';
-import { afterCommit } from '../cluster/refusals.ts';
 import { joined, statementsOf, type Piece } from '../cluster/script.ts';
 import { answeredColumns, Settings } from '../cluster/settings.ts';
 import { pragmaOf } from '../cluster/words.ts';
@@ -163,7 +162,6 @@ export class ReplicatedConnection implements AsyncConnection {
   exec(sql: string): Promise<void> {
     return this.#inTurn(async () => {
       const pieces = joined(statementsOf(sql));
-      let hasCommitted = false;
       for (const [i, piece] of pieces.entries()) {
         try {
           await (piece.statements.length > 1 ? this.#call('script', piece.text) : this.#run(piece, []));
@@ -172,9 +170,8 @@ export class ReplicatedConnection implements AsyncConnection {
           const isLost = error instanceof SqlFailure && error.sqliteCode === SQLITE_ABORT_ROLLBACK;
           const wouldEnd = pieces.slice(i + 1).some(({ statements }) => statements[0]!.kind === 'commit');
           if (isLost && wouldEnd && this.#inTransaction) await this.#call('run', 'ROLLBACK', []);
-          throw hasCommitted ? afterCommit(error) : error;
+          throw error;
         }
-        hasCommitted ||= !this.#inTransaction && piece.statements.some(({ isRead }) => !isRead);
       }
     });
   }
