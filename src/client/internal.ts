@@ -16,6 +16,7 @@ export { openBatches } from './query/row-batches.ts';
 export { AS_STORED, STORED_ROWS } from './values/row-decoder.ts';
 export type { RowIterator } from './query/row-iterator.ts';
 export {
+  afterSending,
   askOutcome,
   hasReceipts,
   resumeSession,

@@ -68,6 +68,20 @@ test('run() of a write with RETURNING returns its counters, whenever the leader 
     }
   }));
 
+test('a write takes no more round trips than on a plain connection', () =>
+  play(async ({ world, other, open }) => {
+    const session = await open(INSERT);
+    const elapsedMs = async (work: () => Promise<unknown>): Promise<number> => {
+      const startMs = world.scheduler.nowMs;
+      await work();
+      return world.scheduler.nowMs - startMs;
+    };
+    const plainMs = await elapsedMs(() => other.exec(INSERT));
+    const taggedMs = await elapsedMs(() => session.run(INSERT, []));
+    // A round trip takes 2 ms.
+    assert.ok(taggedMs < plainMs + 1, `${taggedMs} ms instead of ${plainMs} ms`);
+  }));
+
 test('a committed write with RETURNING is never reported as one to repeat', () =>
   play(async ({ world, open, count }) => {
     for (let delayMs = 2.5; delayMs < 9; delayMs++) {

@@ -56,6 +56,24 @@ export async function setTag(connection: Reserved, tag: Tag): Promise<Progress> 
   return ofKind('tagged', await connection.session.connection.call({ kind: 'tag', ...tag }));
 }
 
+/** Runs `work`. Calls `sent` as soon as `work` has sent the statement `sql`, before its response arrives. */
+export async function afterSending<T>(
+  connection: Reserved,
+  sql: string,
+  work: (connection: Reserved) => Promise<T>,
+  sent: (connection: Reserved) => void,
+): Promise<T> {
+  const { session } = connection;
+  session.onSent = plan => {
+    if (plan.sql === sql) sent(connection);
+  };
+  try {
+    return await work(connection);
+  } finally {
+    session.onSent = undefined;
+  }
+}
+
 /**
  * Returns the outcome of a request that was sent after log index `since` was committed. `absent` means that it was not
  * committed and never will be. `forgotten` means that this leader does not know.

@@ -97,6 +97,8 @@ export class LeaderSession {
   sharers = 0;
   /** The last reported values of `last_insert_rowid()` and `changes()`. */
   counters: Call['counters'] = undefined;
+  /** Called after each statement is sent, so that another request can be pipelined behind it. */
+  onSent: ((plan: Plan) => void) | undefined = undefined;
   /** When this session was last returned to the pool. */
   usedMs = 0;
   /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
@@ -403,6 +405,7 @@ export class LeaderSession {
     this.#running.push(call);
     call.onOver = this.#over;
     connection.submit(call);
+    this.onSent?.(plan);
   }
 
   readonly #over = (call: Call): void => {

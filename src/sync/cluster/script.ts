@@ -8,15 +8,16 @@ export interface Piece {
   readonly statements: readonly StatementText[];
 }
 
+export const pieceOf = (text: string): Piece => ({ text, statements: scanSql(text).statements });
+
 /** Returns each statement with the comments before it. */
 export function statementsOf(sql: string): Piece[] {
   const pieces: Piece[] = [];
   let start = 0;
   let stage: Stage = 'none';
   const cut = (end: number): void => {
-    const text = sql.slice(start, end).trim();
-    const { statements } = scanSql(text);
-    if (statements.length > 0) pieces.push({ text, statements });
+    const piece = pieceOf(sql.slice(start, end).trim());
+    if (piece.statements.length > 0) pieces.push(piece);
     start = end;
   };
   for (const token of tokensOf(sql)) {

@@ -7,7 +7,7 @@ import type { Client, ConnectOptions } from '../../client/index.ts';
 import { sleep } from '../../client/internal.ts';
 import type { MessagePort } from '../../host/mailbox.ts';
 import type { Node } from '../../node/index.ts';
-import type { Answer, Begun, Opening, Request } from '../cluster/messages.ts';
+import type { Answer, Begun, Failed, Opening, Request } from '../cluster/messages.ts';
 import type { WatchOptions } from '../watch-types.ts';
 import { Copies, type CopiesAccess } from './copies.ts';
 import { failedOf } from './failures.ts';
@@ -118,25 +118,25 @@ export class Databases {
     const startMs = this.#clock.monotonicMs();
     const session = opened?.session;
     const stop = access.node() === undefined ? access.takeOverIfLost() : undefined;
-    let answer: Pick<Answer, 'value' | 'failed'>;
+    let value: unknown;
+    let failed: Failed | undefined;
     try {
-      answer = { value: await work(), failed: undefined };
+      value = await work();
     } catch (error) {
-      const failed = failedOf(error, session?.outcome);
+      failed = failedOf(error, session?.outcome);
       // The process that ran the node may have exited, and no other process may have taken over yet.
       const isRepeatable = failed.code === 'SQLITE_BUSY' && failed.isWithoutLeader && access.node() === undefined;
       if (isRepeatable && (await access.takeOver())) return this.answer(work, opened);
-      answer = { value: undefined, failed };
     } finally {
       stop?.();
     }
-    if (opened === undefined) return { ...answer, inTransaction: false, isBehind: true, isLeaderOld: false };
+    if (opened === undefined) return { value, failed, inTransaction: false, isBehind: true, isLeaderOld: false };
     const { inTransaction, isLeaderOld } = opened.session;
     if (!inTransaction) this.#unpin(opened);
     const copy = this.#copyOf(opened.database);
     if (copy !== undefined && !inTransaction) await this.#catchUp(opened.session, copy, startMs);
     opened.session.index = undefined;
-    return { ...answer, inTransaction, isBehind: copy?.isBehind ?? true, isLeaderOld };
+    return { value, failed, inTransaction, isBehind: copy?.isBehind ?? true, isLeaderOld };
   }
 
   /** Waits for the replica to apply the writes of the call that began at `startMs`. */

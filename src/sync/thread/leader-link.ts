@@ -6,6 +6,7 @@
 import type { Client } from '../../client/index.ts';
 import {
   abandon,
+  afterSending,
   askOutcome,
   hasReceipts,
   setTag,
@@ -41,6 +42,12 @@ interface CurrentTag extends Tag {
   /** The commit index and the monotonic time when the tag was set. */
   readonly since: number;
   readonly sinceMs: number;
+}
+
+/** The response to a TAG request. */
+interface Tagged {
+  readonly tag: CurrentTag;
+  readonly progress: Progress;
 }
 
 /** Whether the error leaves the connection unusable. */
@@ -95,12 +102,16 @@ export class LeaderLink {
     await connection?.release().catch(() => {});
   }
 
-  async #retag(connection: Reserved): Promise<Progress> {
+  async #sendTag(connection: Reserved): Promise<Tagged> {
     const { clock, random } = this.#host;
     const { writer = (BigInt(random.uint32()) << 32n) | BigInt(random.uint32()), sequence = 0 } = this.#tag ?? {};
-    const tag = { writer, sequence: sequence + 1 };
-    const progress = await setTag(connection, tag);
-    this.#tag = { ...tag, since: progress.index, sinceMs: clock.monotonicMs() };
+    const progress = await setTag(connection, { writer, sequence: sequence + 1 });
+    return { tag: { writer, sequence: sequence + 1, since: progress.index, sinceMs: clock.monotonicMs() }, progress };
+  }
+
+  async #retag(connection: Reserved, sent = this.#sendTag(connection)): Promise<Progress> {
+    const { tag, progress } = await sent;
+    this.#tag = tag;
     return progress;
   }
 
@@ -118,17 +129,23 @@ export class LeaderLink {
     const tag = await this.#freshTag();
     if (tag === undefined) return this.call(work);
     let result: T;
+    let next: Promise<Tagged> | undefined;
+    // The leader serves requests in order, so the next tag can be pipelined behind the write. That saves a round trip.
+    const sendNext = (connection: Reserved): void => {
+      next = this.#sendTag(connection);
+      next.catch(() => {});
+    };
     try {
-      result = await this.call(work);
+      result = await this.call(connection => afterSending(connection, sql, work, sendNext));
     } catch (error) {
       if (error instanceof DqliteError && error.committed === 'unknown') {
         if (isLoss(error)) return recover(await this.#receiptOf(tag, sql, error));
-        if (isLocked(error)) return recover(await this.#receiptOfScript(tag, sql, error));
+        if (isLocked(error)) return recover(await this.#receiptOfScript(tag, sql, error, next));
       }
-      if (!isLoss(error)) await this.#advance();
+      await (isLoss(error) ? this.disconnect() : this.#advance(next));
       throw error;
     }
-    await this.#advance();
+    await this.#advance(next);
     if (lacksCounters && this.#connection === undefined) {
       // The lost response to the next tag request carried the counters. Recover them from the write's receipt.
       const lost = new DqliteError('CONNECTION', 'the connection was lost');
@@ -138,9 +155,14 @@ export class LeaderLink {
   }
 
   /** Finds out how far a script got before it timed out on the write lock. Rejects if nothing was committed. */
-  async #receiptOfScript(tag: CurrentTag, sql: string, locked: DqliteError): Promise<Receipt> {
+  async #receiptOfScript(
+    tag: CurrentTag,
+    sql: string,
+    locked: DqliteError,
+    next: Promise<Tagged> | undefined,
+  ): Promise<Receipt> {
     const outcome = await this.call(connection => askOutcome(connection, tag, sql)).catch(() => 'forgotten' as const);
-    await this.#advance();
+    await this.#advance(next);
     if (typeof outcome !== 'string') return outcome;
     throw outcome === 'absent' ? withEffect(locked, { committed: false }) : locked;
   }
@@ -154,9 +176,9 @@ export class LeaderLink {
   }
 
   /** No two writes may share a tag, so the connection is closed if the next tag cannot be set. */
-  async #advance(): Promise<void> {
+  async #advance(sent: Promise<Tagged> | undefined): Promise<void> {
     try {
-      this.#owner.progressed(await this.call(connection => this.#retag(connection)));
+      this.#owner.progressed(await this.call(connection => this.#retag(connection, sent)));
     } catch {
       await this.disconnect();
     }

@@ -28,7 +28,7 @@ import {
 } from '../../client/internal.ts';
 import { delayOf } from '../../lib/backoff.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
-import { scanSql, type StatementText } from '../../lib/sql/statements.ts';
+import type { StatementText } from '../../lib/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import type { Changes, Rows, SqlValue } from '../connection.ts';
@@ -36,6 +36,7 @@ import { SCHEMA, type Batch, type FirstBatch, type SchemaObject } from '../clust
 import { setExpiry, type Expiry } from '../lock-signal.ts';
 import { changesConnection, withLatest } from '../cluster/settings.ts';
 import { createsTemporary } from '../cluster/placement.ts';
+import { pieceOf, type Piece } from '../cluster/script.ts';
 import { pragmaOf } from '../cluster/words.ts';
 import { isLoss, LeaderLink, type LinkHost } from './leader-link.ts';
 import { hasRun, isLocked, mayRepeat, withoutEffect } from './repeats.ts';
@@ -55,10 +56,10 @@ const BATCH_ROWS = 1000;
 const REPORT_MS = 3000;
 /** How many times a statement's timeout may restart because the leader was lost. */
 const MAX_RECOVERIES = 3;
-const BEGIN = 'BEGIN IMMEDIATE';
+const BEGIN = pieceOf('BEGIN IMMEDIATE');
 /** Sent after an error to test whether the transaction is still open. */
 const PROBE = 'BEGIN';
-const COUNTERS = 'SELECT last_insert_rowid(), changes()';
+const COUNTERS = pieceOf('SELECT last_insert_rowid(), changes()');
 
 export class DriverSession {
   readonly #link: LeaderLink;
@@ -142,18 +143,19 @@ export class DriverSession {
   }
 
   async run(sql: string, values: readonly SqlValue[]): Promise<Changes> {
-    const [statement] = scanSql(sql).statements;
+    const piece = pieceOf(sql);
+    const [statement] = piece.statements;
     if (statement!.givesRows) {
-      const { rows } = await this.#query(sql, values);
+      const { rows } = await this.#query(piece, values);
       if (this.#mayHaveCounted) await this.#askCounters(statement!, rows.length);
       return this.#changes(statement!.returning ? this.#latestChanges : 0);
     }
     if (UNDOES.has(statement!.kind)) {
-      await this.#undo(sql, statement!);
+      await this.#undo(piece);
       return this.#changes(0);
     }
     const text = this.#withLock(sql, statement!);
-    const { rowsAffected } = await this.#execute(sql, connection => this.#exec(connection, text, values));
+    const { rowsAffected } = await this.#execute(piece, connection => this.#exec(connection, text, values));
     return this.#changes(statement!.kind === 'change' ? rowsAffected : 0);
   }
 
@@ -169,7 +171,7 @@ export class DriverSession {
    */
   async #askCounters({ returning, verb }: StatementText, rowCount: number): Promise<void> {
     const link = this.#link;
-    const ask = (connection: Reserved): Promise<Result> => connection.query(COUNTERS, [], STORED_ROWS).result();
+    const ask = (connection: Reserved): Promise<Result> => connection.query(COUNTERS.text, [], STORED_ROWS).result();
     let result: Result | void = undefined;
     if (this.#transaction.isOpen) result = await this.#execute(COUNTERS, ask);
     // Fetch the counters now, because they are lost if the connection closes.
@@ -191,16 +193,16 @@ export class DriverSession {
   }
 
   async rows(sql: string, values: readonly SqlValue[], limit: number): Promise<Rows> {
-    const { columns, rows } = await this.#query(sql, values);
+    const { columns, rows } = await this.#query(pieceOf(sql), values);
     return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit) as SqlValue[][] };
   }
 
-  async #query(sql: string, values: readonly SqlValue[]): Promise<Result> {
-    const result = await this.#execute(sql, connection =>
-      connection.query(sql, values.map(parameterOf), STORED_ROWS).result(),
+  async #query(piece: Piece, values: readonly SqlValue[]): Promise<Result> {
+    const result = await this.#execute(piece, connection =>
+      connection.query(piece.text, values.map(parameterOf), STORED_ROWS).result(),
     );
     // `index` is set only if the counters have arrived, because the same response carries both.
-    this.#mayHaveCounted ||= this.index === undefined && scanSql(sql).statements[0]!.returning;
+    this.#mayHaveCounted ||= this.index === undefined && piece.statements[0]!.returning;
     return result;
   }
 
@@ -213,7 +215,7 @@ export class DriverSession {
       const batch = await this.#batch(cursor);
       return { ...batch, cursor, names: (rows as RowIterator).columns.map(({ name }) => name) };
     };
-    return this.#attempt(sql, () => this.#link.call(open));
+    return this.#attempt(pieceOf(sql), () => this.#link.call(open));
   }
 
   async more(cursor: number): Promise<Batch> {
@@ -258,11 +260,11 @@ export class DriverSession {
 
   /** Runs one statement that returns no rows, or a batch of such statements without transaction control. */
   async script(sql: string): Promise<void> {
-    const run = async (text: string): Promise<string> =>
-      (await this.#execute(text, connection => this.#exec(connection, text))).rest ?? '';
-    let rest = await run(sql);
+    const run = async (piece: Piece): Promise<Piece> =>
+      pieceOf((await this.#execute(piece, connection => this.#exec(connection, piece.text))).rest ?? '');
+    let rest = await run(pieceOf(sql));
     try {
-      while (rest !== '' && scanSql(rest).statements.length > 0) rest = await run(rest);
+      while (rest.statements.length > 0) rest = await run(rest);
     } catch (error) {
       // The earlier statements have already committed.
       this.hasWritten = true;
@@ -356,7 +358,7 @@ export class DriverSession {
 
   /** Blocks other writers. The application does not see this as a transaction. */
   async blockWriters(): Promise<void> {
-    await this.run(BEGIN, []);
+    await this.run(BEGIN.text, []);
     this.#isBlockingWriters = true;
   }
 
@@ -413,17 +415,18 @@ export class DriverSession {
    */
   #withLock(sql: string, { kind }: StatementText): string {
     if (kind !== 'begin' || this.#keepsBegin) return sql;
-    return /\b(?:IMMEDIATE|EXCLUSIVE|CONCURRENT)\b/i.test(sql) ? sql : BEGIN;
+    return /\b(?:IMMEDIATE|EXCLUSIVE|CONCURRENT)\b/i.test(sql) ? sql : BEGIN.text;
   }
 
   /** A lost transaction has nothing left to undo, but it stays open until the application sends ROLLBACK. */
-  async #undo(sql: string, statement: StatementText): Promise<void> {
+  async #undo(piece: Piece): Promise<void> {
+    const [sql, statement] = [piece.text, piece.statements[0]!];
     const transaction = this.#transaction;
     const { kind } = statement;
     const isDone = kind === 'rollback' ? transaction.isRolledBack : transaction.isLost;
     try {
       if (!isDone || transaction.isEnd(sql, statement)) {
-        await this.#execute(sql, connection => this.#exec(connection, sql));
+        await this.#execute(piece, connection => this.#exec(connection, sql));
         return;
       }
     } catch (error) {
@@ -433,12 +436,13 @@ export class DriverSession {
     transaction.ran(sql, statement);
   }
 
-  /** Runs `work`, which sends `sql`, so that it takes effect at most once. */
-  #execute(sql: string, work: (connection: Reserved) => Promise<Result>): Promise<Result> {
+  /** Runs `work`, which sends `piece`, so that it takes effect at most once. */
+  #execute(piece: Piece, work: (connection: Reserved) => Promise<Result>): Promise<Result> {
+    const { text: sql, statements } = piece;
     const transaction = this.#transaction;
     const commits = (statement: StatementText): boolean =>
       transaction.isOpen ? transaction.isEnd(sql, statement) : !statement.isRead && !WITHOUT_EFFECT.has(statement.kind);
-    return this.#attempt(sql, statements =>
+    return this.#attempt(piece, () =>
       statements.some(commits)
         ? this.#link.write(sql, work, resultOf, statements[0]!.returning)
         : this.#link.call(work),
@@ -446,8 +450,7 @@ export class DriverSession {
   }
 
   /** Runs `work`. Retries failed attempts that definitely had no effect, until the timeout expires. */
-  async #attempt<T>(sql: string, work: (statements: readonly StatementText[]) => Promise<T>): Promise<T> {
-    const { statements } = scanSql(sql);
+  async #attempt<T>({ text: sql, statements }: Piece, work: () => Promise<T>): Promise<T> {
     const link = this.#link;
     const lockMs = Math.max(this.timeoutMs, this.minWaitMs);
     const lastRecovery = link.recoveries + MAX_RECOVERIES;
@@ -461,8 +464,8 @@ export class DriverSession {
     for (let attempt = 0; ; attempt++) {
       const { recoveries } = link;
       try {
-        if (isWrite) await this.#bufferCursors();
-        const result = await work(statements);
+        if (isWrite && this.#isStreaming) await this.#bufferCursors();
+        const result = await work();
         this.hasWritten = isWrite;
         if (statements.length === 1) this.#transaction.ran(sql, statements[0]!);
         const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
@@ -500,8 +503,7 @@ export class DriverSession {
    * wait forever behind those rows.
    */
   async #bufferCursors(): Promise<void> {
-    if (this.#isStreaming && this.#cursors.size > 0)
-      await this.#link.call(connection => connection.query('SELECT 1').result());
+    if (this.#cursors.size > 0) await this.#link.call(connection => connection.query('SELECT 1').result());
     this.#isStreaming = false;
   }
 
