@@ -7,6 +7,8 @@ export { sleep, within } from '../coordination/index.ts';
 export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & {
   /** The address of the embedded node. Streams try it first. */
   readonly nearest?: string;
+  /** The address of a node in this thread. Connections to it need no system calls, so they are not multiplexed. */
+  readonly sameThread?: string | undefined;
 };
 
 /** Expands DNS names and returns the addresses of all servers. */

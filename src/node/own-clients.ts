@@ -89,7 +89,7 @@ export class OwnClients {
     const limit = { maxStalenessMs: maxStalenessMs ?? Infinity };
     const client: Client = Client.create(
       { ...options, servers, database },
-      { ...this.#host, nearest: self.address },
+      { ...this.#host, nearest: self.address, sameThread: this.#options.thread === false ? self.address : undefined },
       () => this.#clients.delete(client),
       reads === 'local'
         ? {

@@ -43,6 +43,14 @@ test('a server without the feature gets one socket per connection', async () => 
   assert.ok(second.sockets.length > 0, 'the next leader is asked again');
 });
 
+test('connections to a node in the same thread are not multiplexed', async () => {
+  const { servers, first } = await start();
+  const { net, clock, random } = servers.clientHost;
+  const host = { net, clock, random, serversAt: () => undefined, sameThread: first.address };
+  await servers.run(Client.connect({ servers: servers.addresses, database: 'x' }, host));
+  assert.deepEqual([first.sockets.length, first.connections], [0, 1]);
+});
+
 test('new connections avoid a silent socket', async () => {
   const { servers, db, timed, first } = await start();
   await servers.run(db.reserve());

@@ -81,7 +81,7 @@ export class Pool {
     this.#sharing = new Sharing(settings.host.clock);
     this.#finder = finder;
     const multiplexes = settings.multiplex && settings.maxConnections > 1;
-    this.#connector = multiplexes ? new SharedSocket(finder, settings.host.clock) : finder;
+    this.#connector = multiplexes ? new SharedSocket(finder, settings.host) : finder;
     this.#channels = channels;
     this.traces = new Traces(settings.database, () => finder.leader);
   }

@@ -1,22 +1,21 @@
 /** Opens a pool's connections as channels of one socket, if the leader supports that (design rules, "Multiplexing"). */
 
-import type { Clock } from '../../host/types.ts';
-import { within } from '../host.ts';
+import { within, type ClientHost } from '../host.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 import { HEAD_START_MS, leaderNamedBy, type Finder } from '../transport/leader.ts';
 
 export class SharedSocket {
   readonly #finder: Finder;
-  readonly #clock: Clock;
+  readonly #host: ClientHost;
   /** The socket for new channels. An earlier one stays open until its last channel closes. */
   #socket: ServerConnection | undefined = undefined;
   #dialing: Promise<ServerConnection> | undefined = undefined;
-  /** Whether the last server did not support multiplexing. If so, connections are dialed in parallel. */
+  /** Whether the last connection could not be multiplexed. If so, connections are dialed in parallel. */
   #isUnsupported = false;
 
-  constructor(finder: Finder, clock: Clock) {
+  constructor(finder: Finder, host: ClientHost) {
     this.#finder = finder;
-    this.#clock = clock;
+    this.#host = host;
   }
 
   /** Returns a connection to the leader. Rejects like `Finder.connect`. */
@@ -46,7 +45,7 @@ export class SharedSocket {
   async #reachesLeader(channel: ServerConnection): Promise<boolean> {
     const leads = leaderNamedBy(channel).then(leader => this.#finder.leadsStill(channel, leader));
     // After an error, a new socket either works or reports the cause.
-    const outcome = await within(this.#clock, HEAD_START_MS, leads).catch(() => 'failed' as const);
+    const outcome = await within(this.#host.clock, HEAD_START_MS, leads).catch(() => 'failed' as const);
     if (outcome === true) return true;
     channel.close();
     if (outcome !== 'failed' && this.#socket === channel.socket) {
@@ -58,9 +57,9 @@ export class SharedSocket {
 
   async #dial(): Promise<ServerConnection> {
     const connection = await this.#finder.connect();
-    this.#isUnsupported = !connection.canMultiplex;
+    this.#isUnsupported = !connection.canMultiplex || connection.address === this.#host.sameThread;
     if (this.#isUnsupported || connection.error !== undefined) return connection;
     this.#socket = connection;
-    return connection.multiplex(this.#clock);
+    return connection.multiplex(this.#host.clock);
   }
 }
