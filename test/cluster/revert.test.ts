@@ -250,7 +250,8 @@ const PEOPLE =
 
 test('keeps a row that got a new key and new values, until its old key is free', async () => {
   const scene = await play(PEOPLE, 'UPDATE t SET id = id + 100, v = v + 1', "INSERT INTO t VALUES (1, 'x', 0)");
-  assert.match((await scene.revert()).join('\n'), /in use: id 1\n.*earlier keys.*: id 101; id 102; id 103$/);
+  assert.match((await scene.revert()).join('\n'), /in use: id 1\n.*earlier keys.*run undo again.*: id 101$/);
+  assert.deepEqual(await scene.rows('SELECT * FROM t'), ['1|x|0', '2|b|2', '3|c|3', '101|a|2']);
   await scene.db.exec('UPDATE t SET id = 9 WHERE id = 1');
   assert.deepEqual(await scene.revert(), []);
   assert.deepEqual(await scene.rows('SELECT * FROM t'), ['1|a|1', '2|b|2', '3|c|3', '9|x|0']);
@@ -282,11 +283,11 @@ test('does not mistake an increment for a shift, and trusts keys on request', as
   assert.match((await increment.revert()).join(), /^t: [^,]* changed them: id 3$/);
   assert.deepEqual(await increment.rows('SELECT v FROM t'), ['1', '2', '0']);
 
-  const entry = "UPDATE t SET v = 7; INSERT INTO t VALUES (4, 'd', 4); DELETE FROM t WHERE id = 1";
+  const entry = "UPDATE t SET name = 'n', v = 7; INSERT INTO t VALUES (4, 'd', 4); DELETE FROM t WHERE id = 1";
   const mixed = await play(PEOPLE, entry, 'UPDATE t SET v = 0 WHERE id = 3');
   assert.match((await mixed.previewRevert()).notes.join(), /earlier keys.*: id 2; id 4$/);
   await mixed.revert({ trustKeys: true });
-  assert.deepEqual(await mixed.rows('SELECT * FROM t'), ['1|a|1', '2|b|2', '3|c|0']);
+  assert.deepEqual(await mixed.rows('SELECT * FROM t'), ['1|a|1', '2|b|2', '3|n|0']);
 });
 
 test('keeps rows that moved to another table until their first table has them back', async () => {
@@ -310,6 +311,63 @@ test('keeps rows that moved to another table until their first table has them ba
   await partial.revert({ tables: ['t'] });
   await partial.revert({ tables: ['old'] });
   assert.deepEqual(await partial.rows('SELECT name FROM t UNION ALL SELECT * FROM old'), ['a', 'b', 'c']);
+});
+
+test('keeps a row that moved over a row of another table', async () => {
+  const setup = `${PEOPLE}; CREATE TABLE old (id INTEGER PRIMARY KEY, name); INSERT INTO old VALUES (3, 'older')`;
+  const move = 'REPLACE INTO old SELECT id, name FROM t WHERE id = 3; DELETE FROM t WHERE id = 3';
+  for (const options of [{}, { tables: ['old'] }]) {
+    const scene = await play(setup, move, "INSERT INTO t VALUES (3, 'x', 0)");
+    assert.match((await scene.revert(options)).join('\n'), /^old: .* moved from t, .*: id 3$/m);
+    assert.deepEqual(await scene.rows('SELECT name FROM old'), ['c']);
+  }
+});
+
+test('keeps the archived copy of a row of numbers whose key the entry reused', async () => {
+  const scene = await play(
+    'CREATE TABLE t (x, y); CREATE TABLE old (x, y); INSERT INTO t VALUES (1, 2), (3, 4)',
+    'INSERT INTO old SELECT * FROM t; DELETE FROM t; INSERT INTO t VALUES (5, 6), (7, 8)',
+    'UPDATE t SET y = 0 WHERE x = 7',
+  );
+  await scene.revert();
+  assert.deepEqual(await scene.rows('SELECT * FROM t UNION ALL SELECT * FROM old'), ['1|2', '7|0', '3|4']);
+});
+
+const TICKETS = `CREATE TABLE t (id INTEGER PRIMARY KEY, title, status, day); CREATE TABLE other (a, b);
+  INSERT INTO t SELECT i, 'title ' || i, 'open', date('2020-01-01', i || ' days') FROM ${series(20)}`;
+
+test('reverts the other rows of an ordinary update that has one conflict', async () => {
+  const close = "UPDATE t SET status = 'closed'";
+  const audit =
+    'CREATE TRIGGER audit AFTER UPDATE ON t WHEN new.day BEGIN INSERT INTO other VALUES (old.id, old.status); END';
+  for (const [setup, entry] of [
+    [`${TICKETS}; ${audit}`, close],
+    [TICKETS, `${close}; INSERT INTO other VALUES ('unrelated', 1)`],
+    [TICKETS, `${close}; INSERT INTO t (title) VALUES ('new'); DELETE FROM t WHERE id = 1`],
+    [TICKETS, "UPDATE t SET day = date(day, '1 day')"],
+  ] as const) {
+    const scene = await play(setup, entry, "UPDATE t SET status = 'solved', day = NULL WHERE id = 15");
+    assert.deepEqual(
+      await scene.revert(),
+      ['t: some rows are not reverted because later writes changed them: id 15'],
+      entry,
+    );
+    const reverted = "SELECT count(*) FROM t WHERE status = 'open' AND day = date('2020-01-01', id || ' days')";
+    assert.deepEqual(await scene.rows(`${reverted} UNION ALL SELECT count(*) FROM other`), ['19', '0'], entry);
+  }
+});
+
+test('reverts a bulk insert although an updated row of another table is not reverted', async () => {
+  const bulk = `INSERT INTO t (title, status) SELECT i, 'open' FROM ${series(30)}`;
+  for (const [update, options] of [
+    ['UPDATE other SET b = b + 30', {}],
+    ["UPDATE other SET a = 'done'", { tables: ['t'] }],
+  ] as const) {
+    const setup = `${TICKETS}; INSERT INTO other VALUES ('open', 20)`;
+    const scene = await play(setup, `${bulk}; ${update}`, 'UPDATE other SET b = b + 1');
+    await scene.revert(options);
+    assert.deepEqual(await scene.rows('SELECT count(*) FROM t'), ['20'], update);
+  }
 });
 
 test('skips a row whose unique value a merged row keeps', async () => {

@@ -5,6 +5,7 @@
 
 import { quoteName } from '../../lib/sql/quote.ts';
 import type { Comparison, Side } from './comparison.ts';
+import { LostValues } from './lost-values.ts';
 import { TAKEN, withOtherParent, withoutParent } from './missing-rows.ts';
 import { MovedRows } from './moved-rows.ts';
 import { ParentRows } from './parent-rows.ts';
@@ -18,15 +19,24 @@ import { hasColumn, type ForeignKey, type KeyColumn, type Table } from './schema
 type Skip = readonly [reversal: Reversal, id: RowId, reason: string];
 
 const REKEYED = 'they may be rows whose earlier keys cannot be restored';
+const REKEYED_HINT = 'resolve the other conflicts and run undo again';
+const rekeyed = (trustKeys: boolean): string =>
+  `${REKEYED} (${REKEYED_HINT}${trustKeys ? '' : ', or use the "trustKeys" option if no key changed'})`;
 const movedFrom = (table: string): string =>
   `they may have been moved from ${table}, whose rows are not all restored (if not, use the "trustKeys" option)`;
+
+/** What is not restored in the tables that are not reverted. */
+export interface LeftOut {
+  /** A table that is missing rows which the entry deleted. */
+  readonly missing?: string | undefined;
+  readonly overwritten: readonly LostValues[];
+}
 
 interface ConstraintOptions {
   /** The state after the entry. */
   readonly after: Reader;
   readonly trustKeys: boolean;
-  /** A table that is not reverted, and that is missing rows which the entry deleted or overwrote. */
-  readonly leftOut: string | undefined;
+  readonly leftOut: LeftOut;
 }
 
 export class RevertConstraints {
@@ -67,6 +77,13 @@ export class RevertConstraints {
   async #applySkips({ after, trustKeys, leftOut }: ConstraintOptions): Promise<void> {
     const reversals = [...this.#reversals.values()];
     const moved = reversals.map(reversal => new MovedRows(reversal, this.#comparison, after, trustKeys));
+    const versions = { before: this.#comparison.past.reader, after };
+    const keepHolders = async (lost: LostValues, tables: readonly Reversal[]): Promise<void> => {
+      const reason = movedFrom(lost.source);
+      for (const table of tables) for (const id of await lost.holdersIn(table)) this.#skips.push([table, id, reason]);
+    };
+    for (const lost of leftOut.overwritten) await keepHolders(lost, reversals);
+    const rekeyedReason = rekeyed(trustKeys);
     do {
       for (const [reversal, id, reason] of this.#skips) {
         if (!reversal.skip(id, reason)) continue;
@@ -74,11 +91,17 @@ export class RevertConstraints {
       }
       this.#skips.length = 0;
       for (const [i, reversal] of reversals.entries()) {
-        for (const id of await moved[i]!.takeHolders()) this.#skips.push([reversal, id, REKEYED]);
+        for (const id of await moved[i]!.takeHolders()) this.#skips.push([reversal, id, rekeyedReason]);
+        const missing = moved[i]!.takeMissing();
+        const others = reversals.filter(
+          other => other !== reversal && other.inserted.length + other.updated.length > 0,
+        );
+        if (!trustKeys && others.length > 0)
+          await keepHolders(await LostValues.of(reversal, missing, versions), others);
       }
       for (const reversal of trustKeys ? [] : reversals) {
         const source =
-          leftOut ?? reversals.find((other, i) => other !== reversal && moved[i]!.hasMissingRow)?.table.name;
+          leftOut.missing ?? reversals.find((other, i) => other !== reversal && moved[i]!.hasMissingRow)?.table.name;
         if (source === undefined) continue;
         const reason = movedFrom(source);
         for (const id of reversal.inserted) this.#skips.push([reversal, id, reason]);

@@ -10,11 +10,12 @@ import { StepDiffer, tableOf } from '../history/step-differ.ts';
 import { affectedIds, keyValues, ownerOf } from './changed-rows.ts';
 import type { Comparison, Side } from './comparison.ts';
 import type { Findings } from './foreign-keys.ts';
+import { LostValues } from './lost-values.ts';
 import { MissingRows } from './missing-rows.ts';
 import { triggerNotes, type Plan } from './plan.ts';
 import { selectTexts } from './reader.ts';
 import { Reversal, type ReversalOptions } from './reversal.ts';
-import { RevertConstraints } from './revert-constraints.ts';
+import { RevertConstraints, type LeftOut } from './revert-constraints.ts';
 import { RowIds } from './row-ids.ts';
 import { idOf } from './rows.ts';
 import { hasRows, isSameDefinition, type Schema, type SchemaObject } from './schema.ts';
@@ -100,8 +101,8 @@ export async function planRevert(comparison: Comparison, entry: Entry, options: 
   const shared = { comparison, after: entry.after.reader, merge: options.merge === true, mayBeVacuumed };
   for (const name of subjects) all.push(await reversalOf(name, entry, shared));
   const trustKeys = options.trustKeys === true;
-  const mayRemoveMoved = !trustKeys && all.some(({ inserted }) => inserted.length > 0);
-  const leftOut = mayRemoveMoved ? await findLeftOut(entry, subjects, shared) : undefined;
+  const mayRemoveMoved = !trustKeys && all.some(({ inserted, updated }) => inserted.length + updated.length > 0);
+  const leftOut = mayRemoveMoved ? await findLeftOut(entry, subjects, shared) : { overwritten: [] };
   findings.notes.push(
     ...(await RevertConstraints.enforce(comparison, all, { after: shared.after, trustKeys, leftOut })),
   );
@@ -136,13 +137,11 @@ function reversalOf(name: string, entry: Entry, options: ReversalOptions): Promi
   return Reversal.of({ table, ids: primary ?? rowids, isKeyed: primary !== undefined }, options);
 }
 
-/** Returns the name of a table that is not reverted, and that may still be missing rows which the entry deleted or overwrote. */
-async function findLeftOut(
-  entry: Entry,
-  subjects: readonly string[],
-  options: ReversalOptions,
-): Promise<string | undefined> {
+/** Examines the tables that are not reverted for rows which the entry deleted or overwrote, and which are still missing. */
+async function findLeftOut(entry: Entry, subjects: readonly string[], options: ReversalOptions): Promise<LeftOut> {
   const { past, present } = options.comparison;
+  const overwritten: LostValues[] = [];
+  let missing: string | undefined;
   for (const table of past.schema.tables.filter(hasRows)) {
     const { name, owner } = table;
     const isDerived = table.kind !== 'ordinary' && past.schema.sources(table).some(source => entry.tables.has(source));
@@ -151,13 +150,17 @@ async function findLeftOut(
       const other = schema.table(owner);
       return other !== undefined && isSameDefinition(table, other);
     };
-    if (!isIn(entry.after)) return name;
-    if (!entry.tables.has(owner)) continue;
-    if (!isIn(present) || table.key.length === 0) return name;
+    if (isIn(entry.after) && !entry.tables.has(owner)) continue;
+    if (!isIn(entry.after) || !isIn(present) || table.key.length === 0) {
+      missing ??= name;
+      continue;
+    }
     const reversal = await reversalOf(owner, entry, options);
-    if (reversal.deleted.length + reversal.updated.length + reversal.takeUnrestored().length > 0) return name;
+    const ids = RowIds.of(reversal.deleted, reversal.updated, reversal.takeUnrestored());
+    for (const id of ids) if (reversal.original.deleted.has(id)) missing ??= name;
+    overwritten.push(await LostValues.of(reversal, ids, { before: past.reader, after: options.after }));
   }
-  return undefined;
+  return { missing, overwritten };
 }
 
 async function schemaVersion({ reader }: Side): Promise<string> {

@@ -1,0 +1,92 @@
+/** Finds the rows of other tables that an entry filled with the values of rows which are not restored. */
+
+import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
+import type { Reader, Row } from './reader.ts';
+import type { Reversal } from './reversal.ts';
+import { addTo, RowIds, type RowId } from './row-ids.ts';
+import { batches, idOf, isSameValue, rowsById } from './rows.ts';
+
+/** The states before and after the entry. */
+export interface Versions {
+  readonly before: Reader;
+  readonly after: Reader;
+}
+
+export class LostValues {
+  /** The name of the table that lost them. */
+  readonly source: string;
+  readonly #versions: Versions;
+  /** The number of rows that lost each string or BLOB. A single number is too likely to be a coincidence. */
+  readonly #counts = new Map<string, number>();
+  /** For each value, the next value that the same row lost. */
+  readonly #pairs = new Map<string, Set<string>>();
+
+  private constructor(source: string, versions: Versions) {
+    this.source = source;
+    this.#versions = versions;
+  }
+
+  static async of(reversal: Reversal, ids: Iterable<RowId>, versions: Versions): Promise<LostValues> {
+    const lost = new LostValues(reversal.table.name, versions);
+    for (const batch of batches(ids)) {
+      const [before, after] = await read(reversal, batch, versions);
+      for (const [id, row] of before) lost.#add(differing(row, after.get(id)));
+    }
+    return lost;
+  }
+
+  /** Returns the rows to which the entry gave two values of one row, or a string that it gave to few others. */
+  async holdersIn(reversal: Reversal): Promise<RowIds> {
+    const holders = new RowIds();
+    if (this.#counts.size + this.#pairs.size === 0) return holders;
+    const byValue = new Map<string, RowIds>();
+    for (const batch of batches(RowIds.of(reversal.original.inserted, reversal.original.updated))) {
+      const [before, after] = await read(reversal, batch, this.#versions);
+      for (const [id, row] of after) {
+        const values = differing(row, before.get(id)).flatMap(value => [comparable(value), ...jsonValues(value)]);
+        for (const value of values) {
+          if (this.#counts.has(value)) addTo(byValue, value, id);
+          const next = this.#pairs.get(value);
+          if (next !== undefined && values.some(other => next.has(other))) holders.add(id);
+        }
+      }
+    }
+    for (const [value, ids] of byValue)
+      if (ids.length <= this.#counts.get(value)!) for (const id of ids) holders.add(id);
+    return holders;
+  }
+
+  #add(row: Row): void {
+    const strings = new Set(row.filter(value => typeof value === 'object').map(comparable));
+    for (const value of strings) this.#counts.set(value, (this.#counts.get(value) ?? 0) + 1);
+    const values = [...new Set(row.map(comparable))];
+    for (const [i, next] of values.slice(1).entries())
+      this.#pairs.set(values[i]!, (this.#pairs.get(values[i]!) ?? new Set<string>()).add(next));
+  }
+}
+
+async function read(
+  { table }: Reversal,
+  ids: readonly RowId[],
+  { before, after }: Versions,
+): Promise<[Map<RowId, Row>, Map<RowId, Row>]> {
+  return [await rowsById(before, table, table.columns, ids), await rowsById(after, table, table.columns, ids)];
+}
+
+const differing = (row: Row, other: Row | undefined): Row =>
+  row.filter((value, i) => value !== null && (other === undefined || !isSameValue(value, other[i]!)));
+
+/** Ignores the type, because a column of another table can have another affinity. */
+const comparable = (value: SourceValue): string =>
+  value instanceof SourceText ? textOf(value) : value instanceof Uint8Array ? idOf([value]) : String(value);
+
+/** An archive table often stores a whole row as one JSON array or object. */
+function jsonValues(value: SourceValue): string[] {
+  const text = value instanceof SourceText ? textOf(value) : '';
+  if (!/^[[{]/.test(text)) return [];
+  try {
+    return Object.values(JSON.parse(text) as object).flatMap(item => (typeof item === 'object' ? [] : [String(item)]));
+  } catch {
+    return [];
+  }
+}
