@@ -110,8 +110,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'a removed leader counts itself',
     file: 'reads',
-    find: 'if (leaderIsVoter)\n            answered.push(Infinity);',
-    replace: 'answered.push(Infinity);',
+    find: 'const own = leaderIsVoter ? 1 : 0;',
+    replace: 'const own = 1;',
   },
   {
     what: 'a read is confirmed by answers to earlier probes',
@@ -129,7 +129,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'a lease beside C voters',
     file: 'confirmation',
-    find: 'if (!this.#canUseLeases)\n            return false;',
+    find: ' || !this.#canUseLeases',
     replace: '',
   },
   {
