@@ -99,6 +99,12 @@ export class Leader {
     return false;
   }
 
+  /** Whether a member that receives the log has not acknowledged this entry. */
+  isMissingOnMember(index: Index): boolean {
+    for (const { match } of this.#progress.values()) if (match < index) return true;
+    return false;
+  }
+
   get progress(): ReadonlyMap<ServerId, Progress> {
     return this.#progress;
   }

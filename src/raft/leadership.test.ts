@@ -289,3 +289,21 @@ test('a damaged member gets entries again if the quorum is lost while its snapsh
   assert.equal(single.raft.role, 'leader');
   assert.deepEqual([member.state, member.repairIndex], ['probe', 0]);
 });
+
+test('keeps applied entries in memory only while a member is missing them, apart from the newest', () => {
+  const single = new Single();
+  const { raft } = single;
+  single.lead();
+  const entries = Array.from({ length: 10 }, () => ({ type: 'command', data: new Uint8Array(100_000) }) as const);
+  single.step({ kind: 'propose', entries });
+  const { lastIndex } = raft.log;
+  const keptAfter = (member: number, match: number): number => {
+    single.acknowledge(member, match, OURS);
+    while (raft.releaseData(raft.commitIndex) !== undefined);
+    return lastIndex - raft.log.dataIndex + 1;
+  };
+  single.step({ kind: 'stored', index: lastIndex });
+  assert.ok(keptAfter(2, lastIndex) >= 10);
+  assert.equal(keptAfter(3, lastIndex - 6), 6);
+  assert.equal(keptAfter(3, lastIndex), 2);
+});

@@ -31,6 +31,12 @@ const unknownCluster = (peer: Peer, self: ServerId): string =>
  */
 const SENT_BY_LEADERS = { appendEntries: true, readProbe: true, installSnapshot: true };
 
+/**
+ * Every member keeps this much entry data, so that a new leader can usually update the others without reading its disk.
+ * More would cost a page fault or a cache miss for each new entry.
+ */
+const RECENT_BYTES = 256 * 1024;
+
 export class Raft {
   readonly #core: Core;
   readonly #election: Election;
@@ -175,14 +181,16 @@ export class Raft {
 
   /**
    * Drops the data of the oldest entry in memory and returns that entry; undefined if the data is still needed. It is
-   * needed until the entry is applied and durable, and afterwards for other members, as far as `maxCacheBytes` allows.
-   * Call this after applying entries until it returns undefined.
+   * needed until the entry is applied and durable, and afterwards for members that are behind, as far as `maxCacheBytes`
+   * allows. Call this after applying entries until it returns undefined.
    */
   releaseData(appliedIndex: Index): Entry | undefined {
     const { log, storedIndex, settings } = this.#core;
     const index = log.dataIndex;
     if (index > appliedIndex || index > storedIndex) return undefined;
-    if (this.hasPeers && log.dataBytes <= settings.maxCacheBytes) return undefined;
+    if (this.hasPeers && log.dataBytes <= settings.maxCacheBytes) {
+      if (log.dataBytes <= RECENT_BYTES || this.#leader?.isMissingOnMember(index) === true) return undefined;
+    }
     return log.forgetOldestData();
   }
 
