@@ -40,7 +40,7 @@ export class Proposer {
   /** An append is under way. */
   #isAppending = false;
   #lastAppendBytes = 0;
-  /** A proposal is due in two turns of the loop, or is being made. */
+  /** A proposal is due within two turns of the loop, or is being made. */
   #isProposing = false;
   /** Answers since the last proposal that did not wait for a commit: to reads, and inside transactions. */
   #otherAnswers = 0;
@@ -144,17 +144,19 @@ export class Proposer {
     this.#otherAnswers--;
   }
 
-  /** Waits two event loop turns, so that pending requests and those from just-answered clients share an append. */
+  /**
+   * Waits two event loop turns, so that pending requests and those from just-answered clients share an append. A single
+   * client has no such requests, so one turn is enough.
+   */
   #proposeSoon(): void {
     if (this.#isProposing) return;
     this.#isProposing = true;
     const { clock } = this.#engine;
-    clock.defer(() =>
-      clock.defer(() => {
-        this.#isProposing = false;
-        this.#propose();
-      }),
-    );
+    const propose = (): void => {
+      this.#isProposing = false;
+      this.#propose();
+    };
+    clock.defer(() => (this.#hasSeveralClients ? clock.defer(propose) : propose()));
   }
 
   /** Whether a client waits for rows that this thread produces or passes on. */
