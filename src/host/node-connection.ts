@@ -85,9 +85,11 @@ export class NodeConnection implements Connection, OutboxMember {
     return this.#socket.writableLength + this.#waitingBytes;
   }
 
-  send(bytes: Uint8Array): boolean {
+  send(bytes: Uint8Array, isAlone = false): boolean {
     if (this.#socket.destroyed) return true;
-    if (!this.#isHeld && this.#outbox.accepts(bytes.length, this.#waitingBytes > 0)) {
+    // A stream within this process could deliver the answer during the call.
+    const mayWait = !isAlone || this.#keeps;
+    if (mayWait && !this.#isHeld && this.#outbox.accepts(bytes.length, this.#waitingBytes > 0)) {
       this.#outbox.add(this, bytes); // before counting them, because `add` may flush the bytes that wait
       this.#waitingBytes += bytes.length;
       return true;

@@ -216,9 +216,10 @@ export interface Connection {
   readonly pendingBytes: number;
   /**
    * Sends bytes now or at the end of this turn of the event loop. Returns true if the caller may reuse the memory at
-   * once. Returns false if the connection needs it until `drained`.
+   * once. Returns false if the connection needs it until `drained`. With `isAlone`, no other bytes are expected in this
+   * turn, so the connection need not wait for them.
    */
-  send(bytes: Uint8Array): boolean;
+  send(bytes: Uint8Array, isAlone?: boolean): boolean;
   /** Stops the `received` calls until `resume`. Bytes that were read before may still arrive. */
   pause(): void;
   resume(): void;

@@ -56,12 +56,13 @@ export function textLength(bytes: Uint8Array, offset: number, end: number): numb
   return position === -1 || position >= end ? -1 : position - offset;
 }
 
+/** Receives each 64-bit value. Creating a view of a short message would cost more than reading it. */
+const word = new DataView(new ArrayBuffer(WORD_SIZE));
+
 export class Reader {
   readonly bytes: Uint8Array;
   readonly end: number;
   offset: number;
-  /** Created at first use: most messages are read without it, and creating it costs more than reading them. */
-  #view: DataView | undefined = undefined;
 
   constructor(bytes: Uint8Array, offset = 0, end: number = bytes.length) {
     this.bytes = bytes;
@@ -97,15 +98,15 @@ export class Reader {
   }
 
   uint64(what: string): bigint {
-    return this.#dataView().getBigUint64(this.skip(8, what), true);
+    return this.#word(what).getBigUint64(0, true);
   }
 
   int64(what: string): bigint {
-    return this.#dataView().getBigInt64(this.skip(8, what), true);
+    return this.#word(what).getBigInt64(0, true);
   }
 
   double(what: string): number {
-    return this.#dataView().getFloat64(this.skip(8, what), true);
+    return this.#word(what).getFloat64(0, true);
   }
 
   /** Reads a 64-bit count, index or size, which must be a safe integer. */
@@ -135,9 +136,11 @@ export class Reader {
     return decodeUtf8(this.textBytes(what));
   }
 
-  #dataView(): DataView {
-    this.#view ??= new DataView(this.bytes.buffer, this.bytes.byteOffset, this.bytes.byteLength);
-    return this.#view;
+  #word(what: string): DataView {
+    const start = this.skip(8, what);
+    word.setUint32(0, uint32At(this.bytes, start), true);
+    word.setUint32(4, uint32At(this.bytes, start + 4), true);
+    return word;
   }
 }
 

@@ -94,8 +94,9 @@ export class PeerLink {
       if (connection.pendingBytes > MAX_PENDING_BYTES) return;
       this.#unansweredMs ??= this.#options.clock.monotonicMs();
       // Encode only what is certain to be sent, because deltas change the bases.
-      for (const piece of this.#encode(message)) {
-        connection.send(piece);
+      const pieces = this.#encode(message);
+      for (const piece of pieces) {
+        connection.send(piece, pieces.length === 1);
         this.#unansweredBytes += piece.length;
       }
       return;

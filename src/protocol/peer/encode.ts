@@ -23,7 +23,7 @@ import { writeDelta, type Bases } from './deltas.ts';
  */
 const COPIED_SIZE_MAX = 64 * 1024;
 
-/** The size of a message with deltas is not known in advance, so it is encoded here and then copied. */
+/** Messages are encoded here and then copied, which is faster than allocating a buffer for each. */
 const scratch = new Writer();
 
 /**
@@ -40,7 +40,7 @@ export function encodeMessage(message: Exclude<Message, InstallSnapshot>): Uint8
       probeIndex(writer, message.number);
       writer.safeUint64(message.term);
       writer.zeros(16);
-      return [writer.written()];
+      return [copyOf(writer.written())];
     }
     case 'appendEntriesResult': {
       const writer = begin(messageType.appendEntriesResult, message.features === undefined ? 24 : 32);
@@ -48,7 +48,7 @@ export function encodeMessage(message: Exclude<Message, InstallSnapshot>): Uint8
       writer.safeUint64(message.rejected);
       writer.safeUint64(message.lastIndex);
       if (message.features !== undefined) writer.uint64(message.features);
-      return [writer.written()];
+      return [copyOf(writer.written())];
     }
     case 'readProbeResult': {
       const writer = begin(messageType.appendEntriesResult, message.features === undefined ? 24 : 32);
@@ -56,7 +56,7 @@ export function encodeMessage(message: Exclude<Message, InstallSnapshot>): Uint8
       probeIndex(writer, message.number);
       writer.safeUint64(message.lastIndex);
       if (message.features !== undefined) writer.uint64(message.features);
-      return [writer.written()];
+      return [copyOf(writer.written())];
     }
     case 'requestVote': {
       const writer = begin(messageType.requestVote, 40);
@@ -65,21 +65,21 @@ export function encodeMessage(message: Exclude<Message, InstallSnapshot>): Uint8
       writer.safeUint64(message.lastIndex);
       writer.safeUint64(message.lastTerm);
       writer.safeUint64((message.disruptLeader ? FLAG_DISRUPT_LEADER : 0) | (message.preVote ? FLAG_PRE_VOTE : 0));
-      return [writer.written()];
+      return [copyOf(writer.written())];
     }
     case 'requestVoteResult': {
       const writer = begin(messageType.requestVoteResult, message.preVote === undefined ? 16 : 24);
       writer.safeUint64(message.term);
       writer.safeUint64(message.granted ? 1 : 0);
       if (message.preVote !== undefined) writer.safeUint64(message.preVote ? FLAG_RESULT_OF_PRE_VOTE : 0);
-      return [writer.written()];
+      return [copyOf(writer.written())];
     }
     case 'timeoutNow': {
       const writer = begin(messageType.timeoutNow, 24);
       writer.safeUint64(message.term);
       writer.safeUint64(message.lastIndex);
       writer.safeUint64(message.lastTerm);
-      return [writer.written()];
+      return [copyOf(writer.written())];
     }
   }
 }
@@ -95,7 +95,7 @@ export function encodeInstallSnapshot(message: InstallSnapshot, size: number): U
   writer.safeUint64(configuration.length);
   writer.raw(configuration);
   writer.safeUint64(size);
-  return writer.written();
+  return copyOf(writer.written());
 }
 
 /**
@@ -103,13 +103,11 @@ export function encodeInstallSnapshot(message: InstallSnapshot, size: number): U
  * on that connection, before the result of the next call.
  */
 export function encodeDeltas(message: AppendEntries, bases: Bases): Uint8Array {
-  scratch.offset = 0;
-  scratch.safeUint64(messageType.appendDeltas);
-  scratch.safeUint64(0);
-  writeAppendHeader(scratch, message);
-  for (const entry of message.entries) writeDelta(scratch, entry, bases);
-  scratch.view.setUint32(8, scratch.offset - PREAMBLE_SIZE, true);
-  return copyOf(scratch.written());
+  const writer = begin(messageType.appendDeltas, 0);
+  writeAppendHeader(writer, message);
+  for (const entry of message.entries) writeDelta(writer, entry, bases);
+  writer.view.setUint32(8, writer.offset - PREAMBLE_SIZE, true);
+  return copyOf(writer.written());
 }
 
 function encodeAppendEntries(message: AppendEntries): Uint8Array[] {
@@ -122,11 +120,11 @@ function encodeAppendEntries(message: AppendEntries): Uint8Array[] {
     dataSize += data.length;
   }
   const copies = entries.length > 1 && dataSize <= COPIED_SIZE_MAX;
-  const writer = begin(messageType.appendEntries, headerSize, copies ? dataSize : 0);
+  const writer = begin(messageType.appendEntries, headerSize);
   writeAppendHeader(writer, message);
-  if (!copies) return [writer.written(), ...entries.map(entry => entry.data).filter(data => data.length > 0)];
+  if (!copies) return [copyOf(writer.written()), ...entries.map(entry => entry.data).filter(data => data.length > 0)];
   for (const { data } of entries) writer.raw(data);
-  return [writer.written()];
+  return [copyOf(writer.written())];
 }
 
 function writeAppendHeader(writer: Writer, message: AppendEntries): void {
@@ -142,11 +140,11 @@ function writeAppendHeader(writer: Writer, message: AppendEntries): void {
   }
 }
 
-function begin(type: number, headerSize: number, dataSize = 0): Writer {
-  const writer = new Writer(PREAMBLE_SIZE + headerSize + dataSize);
-  writer.safeUint64(type);
-  writer.safeUint64(headerSize);
-  return writer;
+function begin(type: number, headerSize: number): Writer {
+  scratch.clear();
+  scratch.safeUint64(type);
+  scratch.safeUint64(headerSize);
+  return scratch;
 }
 
 /** Writes 2^62 + `number`, which a JavaScript number cannot represent. */

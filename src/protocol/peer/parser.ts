@@ -7,7 +7,7 @@
  */
 
 import { ByteQueue } from '../../lib/byte-queue.ts';
-import { DecodeError, Reader } from '../../lib/bytes.ts';
+import { DecodeError } from '../../lib/bytes.ts';
 import type { AppendEntries, Entry, InstallSnapshot, Message } from '../../raft/index.ts';
 import { APPEND_ENTRIES_SIZE, ENTRY_HEADER_SIZE, HEADER_SIZE_MAX, messageType, PREAMBLE_SIZE } from './codes.ts';
 import { decodeDeltas, decodeHeader, type AppendEntriesHeader } from './decode.ts';
@@ -85,10 +85,9 @@ export class PeerParser {
 
   #nextHeader(): PeerEvent | undefined {
     if (this.#bytes.size < PREAMBLE_SIZE) return undefined;
-    const preamble = new Reader(this.#bytes.peek(PREAMBLE_SIZE));
-    const type = preamble.uint32('message type') & TYPE_MASK;
-    preamble.skip(4, 'message type');
-    const size = preamble.safeUint64('header size');
+    const type = this.#bytes.uint32(0) & TYPE_MASK;
+    const size = this.#bytes.uint32(8) + this.#bytes.uint32(12) * 2 ** 32;
+    if (!Number.isSafeInteger(size)) throw new DecodeError('header size: number too large', 8);
     if (size === 0) throw new DecodeError('empty header', 8);
     if (size > HEADER_SIZE_MAX) throw new DecodeError(`oversized header (${size} bytes; limit ${HEADER_SIZE_MAX})`, 8);
     if (this.#bytes.size < PREAMBLE_SIZE + size) return undefined;
