@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { test } from 'node:test';
+import { test, type TestContext } from 'node:test';
 import { entryRows, openArchive, restore, spoolOf } from '../../src/admin/index.ts';
 import { decodeIndex, encodeIndex } from '../../src/archive/format/merged-index.ts';
 import { formatMerged, parseChunk } from '../../src/archive/format/names.ts';
@@ -207,22 +207,29 @@ test('a historical query waits for its thread to start, even beyond the connect 
   await assert.doesNotReject(host.net.connect(servers[0]!, 1));
 });
 
-test('history and undo of the commits around a VACUUM do not read its pages', async t => {
-  const MIB = 1024 * 1024;
+const MIB = 1024 * 1024;
+
+interface UnmergedNode extends AsyncDisposable {
+  readonly to: string;
+  readonly db: Client;
+  readonly options: { servers: string[] };
+  readonly commit: (sql: string) => Promise<number>;
+}
+
+async function startUnmerged(t: TestContext): Promise<UnmergedNode> {
   const to = temporaryDirectory(t);
   // Begin just after a round of merging, so that the node does not replace chunks during the test.
   const host = shiftedHost();
   host.advance(SHORTEST_PERIOD_MS + SETTLE_MS - (Date.now() % SHORTEST_PERIOD_MS));
   const address = `127.0.0.1:${await freePort()}`;
-  await using node = await Node.start({
+  const node = await Node.start({
     address,
     directory: temporaryDirectory(t),
     archive: to,
     host,
     engine: { divideBytes: 2 * MIB },
   });
-  await using db = await node.connect('app');
-  const options = { servers: [address] };
+  const db = await node.connect('app');
   /** Waits for the archive, so that the next commit begins a new chunk. */
   const commit = async (sql: string): Promise<number> => {
     await db.exec(sql);
@@ -234,6 +241,13 @@ test('history and undo of the commits around a VACUUM do not read its pages', as
     await until(isArchived, `entry ${at} in the archive`, 180_000);
     return at;
   };
+  const close = (): Promise<void> => db.close().finally(() => node.close());
+  return { to, db, options: { servers: [address] }, commit, [Symbol.asyncDispose]: close };
+}
+
+test('history and undo of the commits around a VACUUM do not read its pages', async t => {
+  await using node = await startUnmerged(t);
+  const { to, options, commit } = node;
   const update = (id: number): Promise<number> =>
     commit(`BEGIN; UPDATE small SET a = 1 WHERE id = ${id}; PRAGMA user_version = ${id}; COMMIT`);
   await commit(`CREATE TABLE small (id INTEGER PRIMARY KEY, a); INSERT INTO small VALUES (1, 0), (2, 0), (3, 0), (4, 0);
@@ -318,4 +332,45 @@ test('history and undo of the commits around a VACUUM do not read its pages', as
 
   await mergeAll(archive);
   await checkAll(2 * MIB, 3 * MIB);
+});
+
+test('damage to the archived VACUUM does not prevent history or undo', async t => {
+  await using node = await startUnmerged(t);
+  const { to, db, options, commit } = node;
+  const before = await commit(`CREATE VIRTUAL TABLE note USING fts5 (title, data UNINDEXED);
+    INSERT INTO note WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3500) SELECT 'kept', randomblob(3900) FROM n`);
+  await commit('VACUUM');
+  await commit("UPDATE note SET title = 'lost' WHERE rowid = 7");
+  const archive = await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] });
+  const { timeline } = await archive.logAt(undefined);
+  const withDamage = async (path: string, check: () => Promise<void>): Promise<void> => {
+    const intact = readFileSync(`${to}/${path}`);
+    writeFileSync(`${to}/${path}`, new Uint8Array(intact.length));
+    await check();
+    writeFileSync(`${to}/${path}`, intact);
+  };
+
+  await t.test('a chunk replaces its damaged index, also one that was read ahead', async () => {
+    const changes = async (): Promise<unknown[]> => {
+      const all = [];
+      for await (const change of listChanges(options, 'app')) all.push(change);
+      return all;
+    };
+    const listed = await changes();
+    for (const { path } of await timeline.chunkIndexes.from(0)) {
+      await withDamage(path, async () => assert.deepEqual(await changes(), listed));
+    }
+  });
+
+  // An undo compares the rows of a virtual table only after it has taken the write lock.
+  await t.test('a dump replaces a damaged chunk that is first read after planning', async () => {
+    const [, second] = (await timeline.chunks.from(0)).filter(({ first }) => first > before);
+    await withDamage(second!.path, async () => {
+      for (const method of ['preview', 'undo'] as const) {
+        const past = await openPast({ ...options, at: before });
+        await past[method]('app', { tables: ['note'] }).finally(() => past.close());
+      }
+    });
+    assert.deepEqual(await db.query("SELECT count(*) AS n FROM note('kept')"), [{ n: 3500 }]);
+  });
 });

@@ -45,16 +45,6 @@ export class Planner {
 
   /** Returns a plan that reflects all earlier commits. It is exact only if no one else can write meanwhile. */
   async plan(): Promise<Plan> {
-    try {
-      return await this.#update();
-    } catch (error) {
-      if (!this.#live.recoversFrom(error)) throw error;
-      this.forget();
-      return this.#update();
-    }
-  }
-
-  async #update(): Promise<Plan> {
     const last = this.#plan;
     const change = await last?.comparison.catchUp(relatedTables(last));
     if (change === 'nothing' && !this.#isStale) return last!;
@@ -65,6 +55,20 @@ export class Planner {
         ? last.comparison
         : await Comparison.of(sourceReader(this.#source), serverReader(this.#server), this.#live);
     return (this.#plan = await this.#make(comparison));
+  }
+
+  /**
+   * Runs `work`, and runs it again with a dump if it failed on damage that a dump avoids. A plan also reads pages while
+   * it is previewed or applied. `work` must change nothing if it fails.
+   */
+  async recovering<Result>(work: () => Promise<Result>): Promise<Result> {
+    try {
+      return await work();
+    } catch (error) {
+      if (!this.#live.recoversFrom(error)) throw error;
+      this.forget();
+      return work();
+    }
   }
 
   /** Call it after a plan was applied, which changes it. */

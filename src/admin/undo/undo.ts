@@ -104,7 +104,7 @@ async function withPlanner<Result>(
   const server = await connectServer(target);
   const planner = new Planner(source, server, target, make);
   try {
-    return await work(server, planner, options);
+    return await planner.recovering(() => work(server, planner, options));
   } finally {
     planner.close();
     server.close();

@@ -156,7 +156,7 @@ export class ArchivedLog {
     let next = this.chain[0]?.first ?? this.lastIndex + 1;
     let term: Term | undefined = this.snapshot?.term;
     let chain: readonly Slice[] | undefined = this.chain;
-    let retry = reader.retries();
+    const retry = reader.retries(() => next);
     while (next <= this.lastIndex) {
       try {
         chain ??= await listedWithoutGaps(reader, this.timeline, next, this.lastIndex);
@@ -169,7 +169,7 @@ export class ArchivedLog {
             throw new DqliteError('DAMAGED', `${packed.source} belongs to a different history than entry ${next - 1}`);
           });
           yield [slice, replayed.entries];
-          [next, term, retry] = [slice.last + 1, replayed.term, reader.retries()];
+          [next, term] = [slice.last + 1, replayed.term];
         }
       } catch (error) {
         await retry(error);

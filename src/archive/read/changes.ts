@@ -91,7 +91,8 @@ async function* commandsBetween(
   last: Index,
   name: Uint8Array,
 ): AsyncGenerator<Command> {
-  let [end, reach, retry] = [last, 0, reader.retries()];
+  let [end, reach] = [last, 0];
+  const retry = reader.retries(() => end);
   while (end > after) {
     try {
       const listed = clipped(
@@ -108,7 +109,7 @@ async function* commandsBetween(
         commandsIn(reader, slice, indexes.get(slice.object.path), name);
       for (const [slice, commands] of prefetched(slices, reader.parallel, memoryOf, read)) {
         yield* (await commands).toReversed();
-        [end, retry] = [slice.first - 1, reader.retries()];
+        end = slice.first - 1;
       }
     } catch (error) {
       await retry(error);

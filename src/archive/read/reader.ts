@@ -92,11 +92,13 @@ export class ArchiveReader {
 
   /**
    * Returns a function to call after each failed attempt. It resolves when the caller should retry with a fresh
-   * listing, and otherwise rejects with the error.
+   * listing, and otherwise rejects with the error. The pauses start over whenever `position` has changed. A caller must
+   * not call `retries` again for that, because it would miss the objects that its read-ahead has found unreadable.
    */
-  retries(): (error: unknown) => Promise<void> {
-    let [failures, pauses] = [this.#failures, 0];
+  retries(position: () => Index = () => 0): (error: unknown) => Promise<void> {
+    let [failures, pauses, failedAt] = [this.#failures, 0, position()];
     return async error => {
+      if (position() !== failedAt) [pauses, failedAt] = [0, position()];
       const hasLearned = this.#failures > failures && this.unreadable.size < MAX_UNREADABLE;
       failures = this.#failures;
       if (isDamage(error) && hasLearned) return;

@@ -178,7 +178,9 @@ async function* batchesOf(log: DatabaseLog, isCombined: boolean): AsyncGenerator
 async function* readBatches(log: DatabaseLog, isCombined: boolean): AsyncGenerator<Written[]> {
   const { reader, timeline, last } = log;
   const name = encodeUtf8(log.database);
-  for (let [done, retry] = [log.after, reader.retries()]; done < last;) {
+  let done = log.after;
+  const retry = reader.retries(() => done);
+  while (done < last) {
     try {
       const { chain } = await ArchivedLog.after(reader, timeline, done, last);
       const indexes = await reader.chunkIndexes(timeline, chain);
@@ -195,7 +197,7 @@ async function* readBatches(log: DatabaseLog, isCombined: boolean): AsyncGenerat
           yield next.value;
           if (!isCombined) done = next.value.at(-1)!.entry;
         }
-        [done, retry] = [slice.last, reader.retries()];
+        done = slice.last;
       }
     } catch (error) {
       await retry(error);
