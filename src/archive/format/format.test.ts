@@ -138,3 +138,13 @@ test('packed content: each changed byte is found, with and without a key; other 
     /a is encrypted, and none of the supplied secrets can decrypt it/,
   );
 });
+
+test('a long run of a delta continues across a few unchanged bytes, and a short run does not', () => {
+  const isWhole = (run: number): boolean => {
+    const cell = Buffer.concat([Buffer.alloc(run, 1), Buffer.alloc(8), Buffer.alloc(run, 2)]);
+    const writer = new Writer();
+    writeDelta(writer, new Uint8Array(cell.length), cell);
+    return Buffer.from(writer.written()).includes(cell);
+  };
+  assert.deepEqual([isWhole(4), isWhole(20)], [false, true]);
+});
