@@ -119,7 +119,7 @@ export interface PoolOptions {
   readonly maxConnections?: number | undefined;
   /** Whether the connections share one socket, if the leader supports that. Default true. */
   readonly multiplex?: boolean | undefined;
-  /** Idle time after which a connection is closed. Default 60 s. */
+  /** Idle time after which the next check (`checkIntervalMs`) closes a connection. Default 60 s. */
   readonly idleTimeoutMs?: number | undefined;
   /** How long a call waits for a connection across all attempts, including finding the leader. Default 10 s. */
   readonly acquireTimeoutMs?: number | undefined;

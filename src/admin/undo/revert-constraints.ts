@@ -18,10 +18,11 @@ import { hasColumn, type ForeignKey, type KeyColumn, type Table } from './schema
 
 type Skip = readonly [reversal: Reversal, id: RowId, reason: string];
 
-const REKEYED = 'they may be rows whose earlier keys cannot be restored';
-const REKEYED_HINT = 'resolve the other conflicts and run undo again';
+const REKEYED =
+  'the entry may have changed their keys, and not all earlier keys can be restored, so some rows may exist twice ' +
+  '(free the keys that are in use, resolve the other conflicts, and run undo again';
 const rekeyed = (trustKeys: boolean): string =>
-  `${REKEYED} (${REKEYED_HINT}${trustKeys ? '' : ', or use the "trustKeys" option if no key changed'})`;
+  `${REKEYED}${trustKeys ? '' : '; if the entry changed no key, use the "trustKeys" option'})`;
 const movedFrom = (table: string): string =>
   `they may have been moved from ${table}, whose rows are not all restored (if not, use the "trustKeys" option)`;
 

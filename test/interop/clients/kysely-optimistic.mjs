@@ -52,7 +52,9 @@ async function transaction(work) {
     try {
       return await optimistic.transaction().execute(work);
     } catch (error) {
-      if (error.sqliteName !== 'SQLITE_BUSY_SNAPSHOT') throw error;
+      const isConflict = error.sqliteName === 'SQLITE_BUSY_SNAPSHOT';
+      const isFailover = ['CONNECTION', 'LEADERSHIP_LOST'].includes(error.code) && error.committed === false;
+      if (!isConflict && !isFailover) throw error;
       conflicts++;
     }
   }
