@@ -53,7 +53,8 @@ async function transaction(work) {
       return await optimistic.transaction().execute(work);
     } catch (error) {
       const isConflict = error.sqliteName === 'SQLITE_BUSY_SNAPSHOT';
-      const isFailover = ['CONNECTION', 'LEADERSHIP_LOST'].includes(error.code) && error.committed === false;
+      const isFailover =
+        ['CONNECTION', 'NOT_LEADER', 'LEADERSHIP_LOST'].includes(error.code) && error.committed === false;
       if (!isConflict && !isFailover) throw error;
       conflicts++;
     }
