@@ -74,6 +74,20 @@ test('a cluster is healthy only if every member answers and follows, whatever th
   ]);
 });
 
+test('a standby of C dqlite is healthy although it never names the leader', () => {
+  const problemsOf = (role: MemberReport['role'], state: State, answer: Answer): readonly string[] => {
+    const known = members(2, { 2: state }).map(member => (member.id === 2n ? { ...member, role } : member));
+    return statusOf([ours(1, { state: 'leader', members: known }), answer]).problems;
+  };
+  const c = { address: address(2), isLeader: false };
+  assert.deepEqual(problemsOf('standby', 'upToDate', c), []);
+  assert.deepEqual(problemsOf('standby', 'behind', c), ['n2:1 is behind by 7 entries']);
+  assert.deepEqual(problemsOf('voter', 'upToDate', c), ['n2:1 is not following the leader: it reports no leader']);
+  assert.deepEqual(problemsOf('standby', 'upToDate', ours(2, { leader: undefined })), [
+    'n2:1 is not following the leader: it reports no leader in term 1',
+  ]);
+});
+
 test('a member that refuses connections is gone, although the leader has just heard from it', () => {
   const stopped = { ...down(3), isRefused: true };
   const { problems, mayFail } = statusOf([leading(3, { 2: 'upToDate', 3: 'upToDate' }), ours(2, {}), stopped]);

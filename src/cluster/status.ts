@@ -319,12 +319,15 @@ function withoutLeader(answers: readonly Answer[], members: readonly MemberStatu
   return [`no server leads; writes are ${writes}`, ...members.map(({ address, answer }) => `${address}: ${answer}`)];
 }
 
-function problemOf({ address, role, state, lag, answer, hasAnswered, isFollowing }: MemberStatus): string[] {
+function problemOf(member: MemberStatus): string[] {
+  const { address, role, state, lag, answer, hasAnswered, isFollowing, version } = member;
   if (state === 'gone') return [`${address} is gone: ${hasAnswered ? 'the leader gets no response from it' : answer}`];
   if (state === 'behind') return [`${address} is behind${lag === undefined ? '' : ` by ${lag.entries} entries`}`];
   // The leader's report may predate a crash.
   if (!hasAnswered) return [`${address} is not responding: ${answer}`];
-  if (!isFollowing && role !== 'spare') return [`${address} is not following the leader: it ${answer}`];
+  // C dqlite names the leader only if it is a voter.
+  const namesLeader = role === 'voter' || (role === 'standby' && version !== undefined);
+  if (!isFollowing && namesLeader) return [`${address} is not following the leader: it ${answer}`];
   return [];
 }
 
