@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import fs from 'node:fs';
 import net from 'node:net';
 import { test, type TestContext } from 'node:test';
 import { directWriteTo } from './socket-writer.ts';
@@ -48,6 +49,16 @@ test('writes nothing to another socket that has reused the descriptor', options,
   await once(socket.destroy(), 'close');
   await socketPair(t);
   assert.equal(write(BYTE), 0);
+});
+
+test('leaves the bytes to the stream if the kernel is out of buffers', options, async t => {
+  const { socket, write } = await socketPair(t);
+  const writeSync = t.mock.method(fs, 'writeSync', () => {
+    throw Object.assign(new Error('no buffer space available'), { code: 'ENOBUFS' });
+  });
+  const written = write(BYTE);
+  writeSync.mock.restore();
+  assert.deepEqual([written, socket.destroyed], [0, false]);
 });
 
 test('destroys the socket with the error of a failed write', options, async t => {

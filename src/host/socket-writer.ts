@@ -22,7 +22,9 @@ export function directWriteTo(socket: net.Socket): DirectWrite | undefined {
     try {
       return fs.writeSync(descriptor, bytes, 0, bytes.length);
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'EAGAIN') return 0;
+      // macOS reports ENOBUFS when the kernel is temporarily out of buffers. The stream waits in both cases.
+      const { code } = error as NodeJS.ErrnoException;
+      if (code === 'EAGAIN' || code === 'ENOBUFS') return 0;
       socket.destroy(error as Error);
       return bytes.length;
     }
