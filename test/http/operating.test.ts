@@ -48,11 +48,19 @@ test('HEAD returns what GET does, without the body', async t => {
   t.after(() => node.close());
   const address = node.node.httpAddress!;
   await results(address, execute('CREATE TABLE t (a)'));
+  // /status reports durations and disk usage. Stop the clock, and retry if the length still changes around HEAD.
+  node.host.clock.freeze();
   for (const path of ['/health', '/ready', '/status', '/app/file', '/v3']) {
-    const [head, get] = [await ask(address, path, { method: 'HEAD' }), await ask(address, path)];
-    assert.deepEqual([head.status, head.text], [200, ''], path);
-    assert.equal(head.headers['content-length'], get.headers['content-length'], path);
+    await until(async () => {
+      const before = await ask(address, path);
+      const head = await ask(address, path, { method: 'HEAD' });
+      assert.deepEqual([head.status, head.text], [200, ''], path);
+      if ((await ask(address, path)).headers['content-length'] !== before.headers['content-length']) return false;
+      assert.equal(head.headers['content-length'], before.headers['content-length'], path);
+      return true;
+    }, `${path} is stable`);
   }
+  node.host.clock.thaw();
   assert.equal((await ask(address, '/app/nothing', { method: 'HEAD' })).status, 404);
 });
 
