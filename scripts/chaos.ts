@@ -22,18 +22,21 @@ directories, new addresses, partitions. In the end all nodes are lost for good, 
                    the same seed gives a similar run, not the same one
   --nodes N        how many (default 5)
   --mixed          one node runs an earlier release (needs at least 4 nodes)
+  --c-member       an additional machine runs C dqlite (needs at most 5 nodes, and gcc, libdqlite-dev and sqlite3)
   --supervisor     instead runs an application under "dqlite-node run" on three machines, and kills, pauses and partitions
                    its supervisor, the application or both
   --lose-writes    replaces the directories of all nodes by older copies: the run must fail`;
 
 const TEXT = { type: 'string' } as const;
 const FLAG = { type: 'boolean' } as const;
-const options = { seconds: TEXT, seed: TEXT, nodes: TEXT, mixed: FLAG, supervisor: FLAG, 'lose-writes': FLAG } as const;
+const flags = { mixed: FLAG, 'c-member': FLAG, supervisor: FLAG, 'lose-writes': FLAG } as const;
+const options = { seconds: TEXT, seed: TEXT, nodes: TEXT, ...flags } as const;
 const { values } = scriptArguments(options, USAGE);
 const seconds = orUsage(USAGE, () => numberOption('seconds', values.seconds, [1, 1_000_000])) ?? 600;
 const seed = orUsage(USAGE, () => numberOption('seed', values.seed, [0, 2 ** 32])) ?? freshSeed();
 const isMixed = values.mixed === true;
-const nodes = orUsage(USAGE, () => numberOption('nodes', values.nodes, [isMixed ? 4 : 3, 9])) ?? 5;
+const hasCMember = values['c-member'] === true;
+const nodes = orUsage(USAGE, () => numberOption('nodes', values.nodes, [isMixed ? 4 : 3, hasCMember ? 5 : 9])) ?? 5;
 
 /** Names the folder for the program inside. */
 const FOLDER = 'DQLITE_NODE_CHAOS_FOLDER';
@@ -61,7 +64,7 @@ async function inside(): Promise<void> {
   const isSupervised = values.supervisor === true;
   const chaos = isSupervised
     ? new SupervisedChaos(scope, common)
-    : new Chaos(scope, { ...common, nodes, isMixed, losesWrites: values['lose-writes'] === true });
+    : new Chaos(scope, { ...common, nodes, isMixed, hasCMember, losesWrites: values['lose-writes'] === true });
   console.log(`seed ${seed}`);
   let failure: unknown;
   try {
@@ -72,7 +75,8 @@ async function inside(): Promise<void> {
   for (const [what, count] of Object.entries(chaos.counts)) console.log(`${String(count).padStart(8)} ${what}`);
   if (failure !== undefined) {
     console.error(failure);
-    const kind = isSupervised ? '--supervisor' : `--nodes ${nodes}${isMixed ? ' --mixed' : ''}`;
+    const versions = `${isMixed ? ' --mixed' : ''}${hasCMember ? ' --c-member' : ''}`;
+    const kind = isSupervised ? '--supervisor' : `--nodes ${nodes}${versions}`;
     console.error(`a similar run: npm run chaos -- --seed ${seed} --seconds ${seconds} ${kind}`);
   }
   process.exit(failure === undefined ? 0 : 1);

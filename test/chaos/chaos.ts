@@ -20,12 +20,16 @@ import { checkReplica, History, SCHEMA, Violation } from '../simulation/history.
 import { DELTA_MISMATCH } from '../simulation/page-deltas.ts';
 import { SimulatedClient } from '../simulation/simulated-client.ts';
 import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
+import { Failure } from '../support/client/connection.ts';
 import { AnyCluster } from '../support/cluster/cluster.ts';
+import { contentOf } from '../support/cluster/mixed-cluster.ts';
+import { compileCNode } from '../support/cluster/peers.ts';
 import { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import { MAIN } from '../support/paths.ts';
 import type { Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 import { ApplicationMachine } from './application-machine.ts';
+import { CMachine } from './c-machine.ts';
 import { Clients, type ClientsOptions } from './clients.ts';
 import { Faults } from './faults.ts';
 import { Lan } from './lan.ts';
@@ -45,6 +49,11 @@ export interface ChaosOptions {
   readonly losesWrites: boolean;
   /** The second machine runs the last release in `RELEASES`. */
   readonly isMixed: boolean;
+  /**
+   * An additional machine runs C dqlite. A C leader does not confirm its reads, so no checked read may reach it: the
+   * workers connect only to the other machines, and the applications, which would follow any leader, run no statements.
+   */
+  readonly hasCMember: boolean;
 }
 
 /** How long a cluster may take until all is well again. */
@@ -58,6 +67,7 @@ const WRITTEN_MS = 5000;
 const VERIFIED_MS = 30_000;
 const POLL_MS = 100;
 const SNAPSHOT_THRESHOLD = 1000;
+const C_NAME = 'c';
 const WITH_DELTAS = 'members seen with page deltas';
 /** Short times, so that roles change within a round. A short log, so that new members need snapshots. */
 const ARGUMENTS = [
@@ -80,6 +90,8 @@ export class Chaos extends AnyCluster {
   readonly #options: ChaosOptions;
   readonly #random: SeededRandom;
   readonly #machines: Machine[] = [];
+  /** It is not among `members`, whose addresses the clients get. */
+  #cMachine: CMachine | undefined = undefined;
   readonly #histories: History[] = [];
   readonly #startMs = performance.now();
   /** Rejects with what must not be. */
@@ -104,10 +116,10 @@ export class Chaos extends AnyCluster {
     await Promise.race([this.#live(), this.#violation]);
   }
 
-  async #live(): Promise<void> {
-    const { nodes, seconds, seed, losesWrites, isMixed } = this.#options;
+  async #create(): Promise<Lan> {
+    const { nodes, isMixed, hasCMember, folder } = this.#options;
     const names = Array.from({ length: nodes }, (_, number) => `n${number + 1}`);
-    const lan = await Lan.create(names);
+    const lan = await Lan.create(hasCMember ? [...names, C_NAME] : names);
     const paged = pagedMain();
     for (const [i, name] of names.entries()) {
       const unpaged = isMixed && i === 1 ? mainOf(releaseFolder(RELEASES.at(-1)!)) : MAIN;
@@ -118,13 +130,28 @@ export class Chaos extends AnyCluster {
     await this.#each(machine => machine.start());
     await this.admin.found();
     await this.#whole();
+    if (!hasCMember) return lan;
+    const main = await compileCNode(this.scope, folder);
+    this.#cMachine = new CMachine(this.#machineOptions(lan, C_NAME, main, []));
+    await this.#cMachine.start();
+    await this.#whole();
+    return lan;
+  }
+
+  get #allMachines(): readonly Machine[] {
+    return this.#cMachine === undefined ? this.#machines : [...this.#machines, this.#cMachine];
+  }
+
+  async #live(): Promise<void> {
+    const { seconds, seed, losesWrites, hasCMember } = this.#options;
+    const lan = await this.#create();
     // The client has the first addresses only, as long as it lives.
     const db = await this.client('client.db');
     const writer = await SteadyWriter.start(db);
     await writer.more(10);
     await this.#countDeltas();
     const faults = new Faults({
-      ...{ lan, machines: this.#machines, random: this.#random },
+      ...{ lan, machines: this.#allMachines, random: this.#random },
       note: line => this.#note(line),
       count: what => this.#count(what),
       written: () => writer.more(2, WRITTEN_MS),
@@ -135,7 +162,7 @@ export class Chaos extends AnyCluster {
       const clients = new Clients({
         ...{ history, count: CLIENTS, seed: seed + 100 * this.#histories.length },
         addresses: () => this.servers,
-        applications: this.#applications,
+        applications: hasCMember ? new Map() : this.#applications,
         trace: line => this.#note(line),
         counted: what => this.#count(what),
       });
@@ -181,11 +208,7 @@ export class Chaos extends AnyCluster {
   #machine(lan: Lan, name: string, runsApplication: boolean, main: string, isPaged: boolean): Machine {
     const snapshotThreshold = isPaged ? PAGED_SNAPSHOT_THRESHOLD : SNAPSHOT_THRESHOLD;
     const args = [...ARGUMENTS, '--snapshot-threshold', String(snapshotThreshold), '--archive', this.#archive];
-    const options: MachineOptions = {
-      ...{ lan, name, folder: this.#options.folder, main, args },
-      servers: () => this.servers,
-      died: error => this.#violated(error),
-    };
+    const options = this.#machineOptions(lan, name, main, args);
     return runsApplication
       ? new ApplicationMachine(options, {
           ...NODE_OPTIONS,
@@ -194,6 +217,14 @@ export class Chaos extends AnyCluster {
           ...(isPaged && { engine: PAGED_ENGINE }),
         })
       : new Machine(options);
+  }
+
+  #machineOptions(lan: Lan, name: string, main: string, args: readonly string[]): MachineOptions {
+    return {
+      ...{ lan, name, folder: this.#options.folder, main, args },
+      servers: () => this.servers,
+      died: error => this.#violated(error),
+    };
   }
 
   get #applications(): ClientsOptions['applications'] {
@@ -226,8 +257,9 @@ export class Chaos extends AnyCluster {
         async () => {
           status = await clusterStatus(nodeHost(), this.servers);
           await sleep(POLL_MS);
+          if ((await this.#cMachine?.follows(this.admin, status)) === false) return false;
           const voters = status.members.filter(({ role }) => role === 'voter').length;
-          return status.isHealthy && voters === VOTERS && status.members.length === this.#machines.length;
+          return status.isHealthy && voters === VOTERS && status.members.length === this.#allMachines.length;
         },
         'all is well',
         WHOLE_MS,
@@ -261,6 +293,24 @@ export class Chaos extends AnyCluster {
       );
       this.#count('integrity checks');
     }
+    if (this.#cMachine !== undefined) await this.#compareRows(this.#cMachine, history.name);
+  }
+
+  /** Compares rows instead of bytes, because C dqlite keeps part of a database in its WAL. */
+  async #compareRows({ address }: CMachine, database: string): Promise<void> {
+    const content = (at: string): Promise<string> => contentOf(this.scope, at, database, this.#options.folder);
+    const expected = await content(this.servers[0]!);
+    const isSame = async (): Promise<boolean> => {
+      try {
+        return (await content(address)) === expected;
+      } catch (error) {
+        // The member may not have the database yet.
+        if (!(error instanceof Failure)) throw error;
+        return false;
+      }
+    };
+    await until(isSame, `${database} has the same rows on the C member`, VERIFIED_MS);
+    this.#count('comparisons with the C member');
   }
 
   /** The product's own client sees what it has written before. */
@@ -301,6 +351,8 @@ export class Chaos extends AnyCluster {
   async #loseAll(): Promise<void> {
     const { folder, report } = this.#options;
     this.#note('all machines are lost');
+    await this.#cMachine?.kill();
+    this.#cMachine = undefined;
     const result = await loseCluster({
       ...{ folder, archive: this.#archive, machines: this.#machines },
       client: database => this.client(database),

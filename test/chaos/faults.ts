@@ -6,6 +6,7 @@
 import { administer, DqliteError, type Cluster } from '../../src/client/index.ts';
 import type { SeededRandom } from '../../src/lib/random.ts';
 import { ApplicationMachine } from './application-machine.ts';
+import { CMachine } from './c-machine.ts';
 import { CLIENTS, type Lan, type Link } from './lan.ts';
 import type { Machine } from './machine.ts';
 
@@ -240,12 +241,15 @@ export class Faults {
   /** Does something to a machine that costs it data or its vote, if the others can do without. */
   async #lose(what: string, needsCalm: boolean, work: (machine: Machine) => Promise<void>): Promise<void> {
     if (this.#unsettled?.needsCalm === true || !(await this.#areIntact())) return;
-    await this.#with(what, async machine => {
+    const chosen = await this.#someone();
+    if (chosen instanceof CMachine) return;
+    const lose = async (machine: Machine): Promise<void> => {
       // Two of these may have waited for the same answer.
       if (this.#unsettled !== undefined) return;
       this.#unsettled = { machine, needsCalm };
       await work(machine);
-    });
+    };
+    await this.#with(what, lose, chosen);
   }
 
   /**

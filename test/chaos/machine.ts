@@ -57,13 +57,17 @@ export class Machine {
     return notes.some(line => line.startsWith('state ')) ? undefined : BigInt(first.split(' ')[0]!);
   }
 
+  protected command(): string[] {
+    const { main, args, servers } = this.#options;
+    const place = ['--address', this.address, '--dir', this.directory, '--join', servers().join(',')];
+    return [process.execPath, main, 'serve', ...place, ...args];
+  }
+
   /** Resolves when the node accepts connections. */
   async start(): Promise<void> {
-    const { lan, name, main, args, servers, died } = this.#options;
-    const command = [process.execPath, main, 'serve', '--address', this.address, '--dir', this.directory];
-    command.push('--join', servers().join(','), ...args);
+    const { lan, name, died } = this.#options;
     const log = openSync(this.logFile, 'a');
-    const child = spawn('ip', [...lan.place(name), ...command], { stdio: ['ignore', 'pipe', log] });
+    const child = spawn('ip', [...lan.place(name), ...this.command()], { stdio: ['pipe', 'pipe', log] });
     closeSync(log);
     this.#child = child;
     this.#ended = new Promise<void>((resolve, reject) => {

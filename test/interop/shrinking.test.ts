@@ -7,13 +7,11 @@
 
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
-import path from 'node:path';
 import { before, test, type TestContext } from 'node:test';
 import { parseFileName } from '../../src/protocol/disk/index.ts';
-import { Child, run } from '../support/child.ts';
+import { Child } from '../support/child.ts';
 import { Connection } from '../support/client/connection.ts';
-import { ROOT } from '../support/paths.ts';
-import { needPrograms } from '../support/cluster/peers.ts';
+import { compileCNode, needPrograms } from '../support/cluster/peers.ts';
 import { freePort } from '../support/ports.ts';
 import { dqliteNode, serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -62,15 +60,6 @@ function newestSnapshot(directory: string): number {
   return Math.max(0, ...names.map(name => (name?.kind === 'snapshot' ? name.index : 0)));
 }
 
-/** Compiles a C node. Returns its path. */
-async function compiledNode(t: TestContext): Promise<string> {
-  const program = path.join(temporaryDirectory(t), 'c-node');
-  const source = path.join(ROOT, 'test/interop/c-node.c');
-  const compiled = await run(t, 'gcc', ['-Wall', '-Werror', '-o', program, source, '-ldqlite']);
-  assert.equal(compiled.code, 0, `apt-get install libdqlite-dev gcc libc6-dev\n${compiled.stderr}`);
-  return program;
-}
-
 /** Whether `inspect` lets C dqlite have the directory. */
 async function mayReturn(t: TestContext, directory: string): Promise<boolean> {
   const { code, stdout } = await dqliteNode(t, 'inspect', directory);
@@ -79,7 +68,7 @@ async function mayReturn(t: TestContext, directory: string): Promise<boolean> {
 }
 
 test('C dqlite goes on with databases that were made smaller here, through two restarts', async t => {
-  const program = await compiledNode(t);
+  const program = await compileCNode(t, temporaryDirectory(t));
   const directory = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
   const killed = await serve(t, { directory, address });
@@ -102,7 +91,7 @@ test('C dqlite goes on with databases that were made smaller here, through two r
 });
 
 test('C dqlite goes on with a directory after a large transaction, which the log had in parts', async t => {
-  const program = await compiledNode(t);
+  const program = await compileCNode(t, temporaryDirectory(t));
   const directory = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
   const killed = await serve(t, { directory, address });

@@ -24,6 +24,15 @@ test('a cluster mends itself, and keeps what it has acknowledged', { skip }, asy
   assert.match(stdout, /^ *\d+ channels$/m);
 });
 
+test('channels and page deltas work in a cluster with the last release and a C member', { skip }, async t => {
+  const { code, stdout, stderr } = await chaos(t, '--seconds', '8', '--mixed', '--c-member');
+  t.diagnostic(stdout);
+  assert.equal(code, 0, `${stdout}${stderr}`);
+  assert.match(stdout, /^ *\d+ channels$/m);
+  assert.match(stdout, /^ *\d+ members seen with page deltas$/m);
+  assert.match(stdout, /^ *\d+ comparisons with the C member$/m);
+});
+
 test('a supervised application fails over, and its old instances are fenced', { skip }, async t => {
   const { code, stdout, stderr } = await chaos(t, '--seconds', '8', '--supervisor');
   t.diagnostic(stdout);

@@ -1,7 +1,7 @@
 /** A cluster whose members are nodes of ours and C nodes, each a process of its own. */
 
 import assert from 'node:assert/strict';
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { administer, connect, DqliteError, type Client, type Cluster } from '../../../src/client/index.ts';
 import { run } from '../child.ts';
@@ -280,22 +280,25 @@ export class MixedCluster {
     return [...texts.values()][0]!;
   }
 
-  /** A database as SQL, from the files that this very member gives out, whole as `PRAGMA integrity_check` sees it. */
-  async content({ address }: Member, database: string): Promise<string> {
-    const connection = await Connection.connect(address);
-    const answer = await connection.call({ kind: 'dump', name: new TextEncoder().encode(database) });
-    connection.close();
-    assert.ok(answer.kind === 'files', answer.kind);
-    const folder = path.join(temporaryDirectory(this.#scope), 'dump');
-    mkdirSync(folder);
-    for (const { name, content } of answer.files) {
-      writeFileSync(path.join(folder, new TextDecoder().decode(name)), content);
-    }
-    const { code, stdout, stderr } = await run(this.#scope, 'sqlite3', [path.join(folder, database)], {
-      input: 'PRAGMA integrity_check;\n.dump\n',
-    });
-    assert.equal(code, 0, stderr);
-    assert.match(stdout, /^ok\n/, `${database} on ${address}`);
-    return stdout;
+  content({ address }: Member, database: string): Promise<string> {
+    return contentOf(this.#scope, address, database, temporaryDirectory(this.#scope));
   }
+}
+
+/** Returns one member's database as SQL, after `PRAGMA integrity_check`. Writes the member's files below `base`. */
+export async function contentOf(scope: Scope, address: string, database: string, base: string): Promise<string> {
+  const connection = await Connection.connect(address);
+  const request = { kind: 'dump', name: new TextEncoder().encode(database) } as const;
+  const answer = await connection.call(request).finally(() => connection.close());
+  assert.ok(answer.kind === 'files', answer.kind);
+  const folder = mkdtempSync(path.join(base, 'dump-'));
+  for (const { name, content } of answer.files) {
+    writeFileSync(path.join(folder, new TextDecoder().decode(name)), content);
+  }
+  const { code, stdout, stderr } = await run(scope, 'sqlite3', [path.join(folder, database)], {
+    input: 'PRAGMA integrity_check;\n.dump\n',
+  });
+  assert.equal(code, 0, stderr);
+  assert.match(stdout, /^ok\n/, `${database} on ${address}`);
+  return stdout;
 }

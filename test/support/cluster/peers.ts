@@ -1,10 +1,12 @@
 /** The real dqlite, as Debian packages it: a C node, and the shell. */
 
+import assert from 'node:assert/strict';
 import { accessSync, constants, mkdirSync } from 'node:fs';
 import http from 'node:http';
 import path from 'node:path';
 import { Child, run, type Exit, type Finished } from '../child.ts';
 import { until } from '../wait.ts';
+import { ROOT } from '../paths.ts';
 import { freePort } from '../ports.ts';
 import type { Scope } from '../temporary.ts';
 import { Connection } from '../client/connection.ts';
@@ -30,6 +32,15 @@ export function needPrograms(...programs: readonly string[]): void {
   const missing = programs.filter(program => !isInstalled(program));
   if (missing.length === 0) return;
   throw new Error(`${missing.join(', ')} not found: on Debian, see the packages in .ci/run`);
+}
+
+/** Compiles `test/interop/c-node.c` into a directory. Returns the program's path. */
+export async function compileCNode(scope: Scope, directory: string): Promise<string> {
+  const program = path.join(directory, 'c-node');
+  const source = path.join(ROOT, 'test/interop/c-node.c');
+  const compiled = await run(scope, 'gcc', ['-Wall', '-Werror', '-o', program, source, '-ldqlite']);
+  assert.equal(compiled.code, 0, `apt-get install libdqlite-dev gcc libc6-dev\n${compiled.stderr}`);
+  return program;
 }
 
 /** The folder below `base` in which the demo's node of an address keeps its data. */
