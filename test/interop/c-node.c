@@ -6,6 +6,7 @@
  * Prints `ready` once it runs, stops at the end of its standard input, and then ends with code 0.
  */
 #include <dqlite.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -19,6 +20,8 @@ int main(int count, char **arguments) {
 	dqlite_node *node = NULL;
 	char ignored;
 	if (count != 5) return fail("usage: c-node DIRECTORY ID ADDRESS SNAPSHOT-THRESHOLD", NULL);
+	/* Without this, a write to a member that was killed ends the process. */
+	signal(SIGPIPE, SIG_IGN);
 	const char *address = arguments[3];
 	unsigned threshold = (unsigned)strtoul(arguments[4], NULL, 10);
 	if (dqlite_node_create(strtoull(arguments[2], NULL, 10), address, arguments[1], &node) != 0)
