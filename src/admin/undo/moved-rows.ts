@@ -1,7 +1,7 @@
 /**
  * An entry that changes a primary key moves a row: it leaves a deleted or updated row under the old key, and an inserted
  * or updated one under the new key. Reverting only the new key would lose the row. Two versions do not show which rows
- * moved, so the rows that may hold an unrestored row are kept.
+ * moved, so the rows that may hold an unrestored row are kept (design rules, "Moved rows").
  */
 
 import { fold } from '../../lib/sql/quote.ts';
