@@ -74,14 +74,9 @@ export const isFileError = (error: unknown): error is FileError => error instanc
 /** Marks a chunk that is in the spill file, at its own offset. */
 const ON_DISK = Symbol('on disk');
 
-/** A chunk of zeros. Each interactive transaction needs one for its journal, and allocating it would be slow. */
-let spareChunk: Uint8Array | undefined;
-
-function newChunk(): Uint8Array {
-  const chunk = spareChunk ?? new Uint8Array(CHUNK_SIZE);
-  spareChunk = undefined;
-  return chunk;
-}
+/** Chunks of zeros. Each open interactive transaction needs one for its journal, and allocating it would be slow. */
+const spareChunks: Uint8Array[] = [];
+const MAX_SPARE_CHUNKS = 64;
 
 /** Methods throw FileError if disk I/O fails for a chunk that has already been spilled. */
 export class TempFile {
@@ -133,8 +128,8 @@ export class TempFile {
       else if (chunk !== undefined) chunk.set(piece, within);
       else if (!this.#addChunk(index, piece, offset + done)) return false;
       done += piece.length;
+      this.size = Math.max(this.size, offset + done);
     }
-    this.size = Math.max(this.size, offset + size);
     return true;
   }
 
@@ -143,7 +138,7 @@ export class TempFile {
     const afterBytes = this.#spill?.afterBytes ?? Infinity;
     if (offset >= afterBytes && this.#spills(index, piece, offset)) return true;
     if (this.#budget.take(CHUNK_SIZE)) {
-      (this.#chunks[index] = newChunk()).set(piece, offset % CHUNK_SIZE);
+      (this.#chunks[index] = spareChunks.pop() ?? new Uint8Array(CHUNK_SIZE)).set(piece, offset % CHUNK_SIZE);
       return true;
     }
     // Temporary tables can use up the budget, and must not block all writes.
@@ -172,7 +167,10 @@ export class TempFile {
     for (let i = chunks; i < this.#chunks.length; i++) {
       if (this.#chunks[i] instanceof Uint8Array) this.#budget.give(CHUNK_SIZE);
     }
-    if (size === 0 && this.#chunks[0] instanceof Uint8Array) spareChunk = this.#chunks[0].fill(0);
+    const [first] = this.#chunks;
+    if (size === 0 && first instanceof Uint8Array && spareChunks.length < MAX_SPARE_CHUNKS) {
+      spareChunks.push(first.fill(0, 0, this.size));
+    }
     this.#chunks.length = Math.min(this.#chunks.length, chunks);
     const last = this.#chunks[chunks - 1];
     if (size < this.size && last instanceof Uint8Array) last.fill(0, size - (chunks - 1) * CHUNK_SIZE);

@@ -71,7 +71,7 @@ export class RowEncoder implements RowWriter {
   readonly #statement: Statement;
   readonly #sqlite: Sqlite;
   readonly #layout: ValueLayout;
-  readonly #maxRowBytes: number;
+  readonly maxRowBytes: number;
   #generation = -1;
   #columnCount = 0;
   /** Whether the client wants values as SQLite stores them. */
@@ -87,7 +87,7 @@ export class RowEncoder implements RowWriter {
     this.#sqlite = sqlite;
     assert(sqlite.valueLayout !== undefined, 'a connection is open');
     this.#layout = sqlite.valueLayout;
-    this.#maxRowBytes = maxRowBytes;
+    this.maxRowBytes = maxRowBytes;
   }
 
   get columnCount(): number {
@@ -140,8 +140,8 @@ export class RowEncoder implements RowWriter {
         ({ words } = heap);
       }
       setColumnType(writer, header, column, this.#writeValue(writer, column, words, value, kind));
-      if (writer.offset - header > this.#maxRowBytes) {
-        throw new SqliteError(SQLITE_TOOBIG, `a result row is larger than ${this.#maxRowBytes} bytes`);
+      if (writer.offset - header > this.maxRowBytes) {
+        throw new SqliteError(SQLITE_TOOBIG, `a result row is larger than ${this.maxRowBytes} bytes`);
       }
     }
   }
