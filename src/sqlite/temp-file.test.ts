@@ -141,3 +141,14 @@ test('threads share a budget, and one that has ended gives its part back', () =>
   Atomics.store(used, 0, 0);
   assert.ok(files[1]!.write(bytes, 0, bytes.length, 0));
 });
+
+test("a file never shows another one's bytes, not even those of a failed write", () => {
+  const failed = new TempFile(new Budget(CHUNK));
+  assert.equal(failed.write(Buffer.alloc(2 * CHUNK, 1), 0, 2 * CHUNK, 0), false);
+  failed.close();
+  const file = new TempFile(new Budget(CHUNK));
+  file.write(Buffer.alloc(1), 0, 1, CHUNK - 1);
+  const content = Buffer.alloc(CHUNK, 2);
+  file.read(content, 0, CHUNK, 0);
+  assert.ok(content.every(byte => byte === 0));
+});

@@ -87,6 +87,8 @@ export class TempFile {
   /** Why spilling a new chunk failed. All later chunks stay in memory. */
   spillFailure: FileError | undefined = undefined;
   size = 0;
+  /** No write has touched a byte from here on. A failed write can leave bytes beyond `size`. */
+  #zerosFrom = 0;
   readonly isJournal: boolean;
 
   constructor(budget: Budget, spill?: Spill, isJournal = false) {
@@ -119,6 +121,7 @@ export class TempFile {
 
   /** Copies bytes from `source` into the file. Returns false if neither the disk nor the budget has room. */
   write(source: Uint8Array, at: number, size: number, offset: number): boolean {
+    this.#zerosFrom = Math.max(this.#zerosFrom, offset + size);
     for (let done = 0; done < size;) {
       const index = Math.floor((offset + done) / CHUNK_SIZE);
       const within = (offset + done) % CHUNK_SIZE;
@@ -128,8 +131,8 @@ export class TempFile {
       else if (chunk !== undefined) chunk.set(piece, within);
       else if (!this.#addChunk(index, piece, offset + done)) return false;
       done += piece.length;
-      this.size = Math.max(this.size, offset + done);
     }
+    this.size = Math.max(this.size, offset + size);
     return true;
   }
 
@@ -169,8 +172,9 @@ export class TempFile {
     }
     const [first] = this.#chunks;
     if (size === 0 && first instanceof Uint8Array && spareChunks.length < MAX_SPARE_CHUNKS) {
-      spareChunks.push(first.fill(0, 0, this.size));
+      spareChunks.push(first.fill(0, 0, this.#zerosFrom));
     }
+    if (size === 0) this.#zerosFrom = 0;
     this.#chunks.length = Math.min(this.#chunks.length, chunks);
     const last = this.#chunks[chunks - 1];
     if (size < this.size && last instanceof Uint8Array) last.fill(0, size - (chunks - 1) * CHUNK_SIZE);
