@@ -63,6 +63,8 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'transaction that ships pages': path('sync', 'engine/session/shipped-pages', 'shipPages'),
   'synchronous transaction at the leader': path('sync-fallback', 'sync/cluster/cursors', 'withNumbers'),
   'statement of the sqlite3 API': path('sqlite3', 'sync/sqlite3/replicated', '#call'),
+  'request on a channel': path('cluster', 'multiplex/channel', 'receive'),
+  'page delta': path('cluster', 'protocol/peer/deltas', 'readPage'),
 
   'cold read': coldRead('paged-inline', 'write in a group'),
   'cold read on a runner': coldRead('paged-runners', 'read on a runner'),

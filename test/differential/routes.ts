@@ -1,7 +1,8 @@
 /** The routes of the differential test: an API, and thresholds that force its statements onto certain execution paths. */
 
+import assert from 'node:assert/strict';
 import path from 'node:path';
-import { connect } from '../../src/client/index.ts';
+import { administer, connect } from '../../src/client/index.ts';
 import { acceptsFiles, LeaderAccess, sendPiece } from '../../src/client/internal.ts';
 import { nodeHost } from '../../src/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
@@ -12,6 +13,8 @@ import type { Patch } from '../support/builds/patched-build.ts';
 import { freePort } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
 import type { Scope } from '../support/temporary.ts';
+import { Connection } from '../support/client/connection.ts';
+import { until } from '../support/wait.ts';
 import type { Stage } from './play.ts';
 import { clientSubject, httpSubject, liveSubject, sqlite3Subject, syncSubject, type Subject } from './subjects.ts';
 
@@ -95,6 +98,44 @@ function serverRoute(
   return { start, patches: engine.maxFastMs === 1 ? [NO_TIME] : [] };
 }
 
+/** Three nodes, and clients that use channels. The final contents come from a follower, which has received page deltas. */
+const clusterRoute: Route = {
+  patches: [{ file: 'client/pool/pool', find: ' && settings.maxConnections > 1', replace: '' }],
+  async start(scope, directory) {
+    const addresses: string[] = [];
+    for (const name of ['leader', 'second', 'third']) {
+      const address = await freeAddress();
+      const join = addresses.length === 0 ? undefined : addresses.slice(0, 1);
+      // With this latency, a busy machine causes no election.
+      const options = { address, directory: path.join(directory, name), join, engine: INLINE, latencyMs: 500 };
+      const node = await Node.start(options);
+      scope.after(() => node.close());
+      addresses.push(address);
+    }
+    const [leader, follower] = addresses as [string, string];
+    const admin = administer({ servers: [leader] });
+    await until(async () => (await admin.servers()).every(({ role }) => role === 'voter'), 'all nodes are voters');
+    return async database => {
+      const subject = clientSubject(await connect({ servers: [leader], database, ...ONE_CONNECTION }));
+      const options = { transactions: 'locked', hasFunctions: false, hasTime: true } as const;
+      const download = async (): Promise<Uint8Array> => {
+        const content = await localContent(leader, database);
+        const isSame = async (): Promise<boolean> => content.equals(await localContent(follower, database));
+        await until(isSame, "the follower has the leader's pages");
+        return new Uint8Array(content);
+      };
+      return { ...(await stageOf(leader, database, subject, options)), download };
+    };
+  },
+};
+
+async function localContent(address: string, database: string): Promise<Buffer> {
+  const connection = await Connection.connect(address);
+  const answer = await connection.call({ kind: 'dump', name: Buffer.from(database) }).finally(() => connection.close());
+  assert.ok(answer.kind === 'files', answer.kind);
+  return Buffer.from(answer.files[0]!.content);
+}
+
 function syncRoute(
   process: 'primary' | 'secondary' | 'secondary without mirror',
   reads: 'local' | 'leader',
@@ -162,6 +203,7 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'sync-fallback': syncRoute('secondary without mirror', 'leader'),
   live: serverRoute(INLINE, 'locked', 'live'),
   sqlite3: sqlite3Route,
+  cluster: clusterRoute,
   'paged-inline': serverRoute({ ...INLINE, ...PAGED }, 'locked'),
   'paged-runners': serverRoute({ ...RUNNERS, ...PAGED }, 'locked'),
   'paged-local-reads': serverRoute({ ...INLINE, ...PAGED }, 'optimistic', 'local reads'),
