@@ -47,7 +47,7 @@ export interface ChaosOptions {
   readonly report: (line: string) => void;
   /** All nodes get older copies of their directories, instead of faults that can be survived. This must be found. */
   readonly losesWrites: boolean;
-  /** The second machine runs the last release in `RELEASES`. */
+  /** The second machine runs version 0.5.0, which has neither channels nor page deltas. */
   readonly isMixed: boolean;
   /**
    * An additional machine runs C dqlite. A C leader does not confirm its reads, so no checked read may reach it: the
@@ -122,7 +122,7 @@ export class Chaos extends AnyCluster {
     const lan = await Lan.create(hasCMember ? [...names, C_NAME] : names);
     const paged = pagedMain();
     for (const [i, name] of names.entries()) {
-      const unpaged = isMixed && i === 1 ? mainOf(releaseFolder(RELEASES.at(-1)!)) : MAIN;
+      const unpaged = isMixed && i === 1 ? mainOf(releaseFolder(RELEASES[4])) : MAIN;
       const isPaged = i % 2 === 0;
       const runsApplication = i >= nodes - APPLICATION_MACHINES;
       this.#machines.push(this.#machine(lan, name, runsApplication, isPaged ? paged : unpaged, isPaged));

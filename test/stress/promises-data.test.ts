@@ -10,6 +10,7 @@ import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { administer } from '../../src/client/index.ts';
 import { createSecret } from '../../src/host/index.ts';
+import { listHistory } from '../../src/point-in-time/index.ts';
 import { Connection } from '../support/client/connection.ts';
 import { DATABASES, fill, fork, FORKS, readContent, type Content } from '../support/cluster/content.ts';
 import { PAGED_MAIN, rootFileWritten } from '../support/cluster/root-files.ts';
@@ -198,6 +199,26 @@ const STATES: readonly State[] = [
     write: address => stages(address, 1).then(() => fork(address)),
     last: verifyArchive,
     check: verifyArchive,
+  },
+  {
+    name: 'a large commit in an archive, whose chunk has an index',
+    end: 'SIGKILL',
+    since: '0.5.0',
+    args: folder => ['--archive', path.join(folder, 'archive')],
+    databases: ['big.db'],
+    write: address => stages(address, 1).then(() => run(address, 'big.db', BIG, large(2))),
+    last: async (address, directory) => {
+      await verifyArchive(address);
+      const names = readdirSync(path.join(directory, '../archive'), { recursive: true, encoding: 'utf8' });
+      assert.ok(names.some(name => name.includes('log-index/')));
+    },
+    check: async address => {
+      const inserted: number[] = [];
+      for await (const { tables } of listHistory({ servers: [address] }, 'big.db', { tables: ['big'], minRows: 1 })) {
+        inserted.push(tables[0]!.inserted);
+      }
+      assert.deepEqual(inserted, [512]);
+    },
   },
 ];
 

@@ -12,6 +12,7 @@ export const RELEASES = [
   { version: '0.3.0', commit: 'df62f85' },
   { version: '0.4.0', commit: '4270cb84' },
   { version: '0.5.0', commit: 'f79e0fcb' },
+  { version: '0.6.0', commit: '3ede93de' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
