@@ -9,6 +9,8 @@ import type { ByteStream, Connection, ConnectionHandlers, PeerKind } from './typ
 
 /** While a socket holds at most this many unsent bytes, they are copied, so that the sender may continue at once. */
 const MAX_COPIED = 64 * 1024;
+/** Larger writes go through the stream. */
+const MAX_DIRECT = 64 * 1024;
 
 export interface ConnectionOptions extends Pick<Connection, 'peer' | 'kind' | 'client' | 'defect'> {
   readonly outbox: Outbox;
@@ -100,7 +102,8 @@ export class NodeConnection implements Connection, OutboxMember {
 
   writeNow(bytes: Uint8Array): boolean {
     this.#waitingBytes = 0;
-    const written = this.directWrite?.(bytes) ?? 0;
+    // After a partial write, the rest keeps all of the memory alive, but `pendingBytes` would count only that rest.
+    const written = bytes.length <= MAX_DIRECT ? (this.directWrite?.(bytes) ?? 0) : 0;
     if (written === bytes.length) return true;
     return this.#writeToStream(written === 0 ? bytes : bytes.subarray(written));
   }
