@@ -227,6 +227,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
       'coordination',
       'host',
       'lib',
+      'multiplex',
       'protocol',
     ]);
     // That this can fail:
