@@ -44,7 +44,8 @@ export class NodeConnection implements Connection, OutboxMember {
   readonly #written = (error?: Error | null): void => {
     if (error || !this.#isHeld || this.#socket.writableLength > 0 || this.#socket.destroyed) return;
     this.#isHeld = false;
-    this.#handlers?.drained();
+    // Otherwise `turnEnded` reports it.
+    if (this.#waitingBytes === 0) this.#handlers?.drained();
   };
 
   constructor(socket: ByteStream, options: ConnectionOptions) {
@@ -97,11 +98,15 @@ export class NodeConnection implements Connection, OutboxMember {
       return true;
     }
     if (this.#waitingBytes > 0) this.#outbox.flush();
-    return this.writeNow(bytes);
+    return this.#write(bytes);
   }
 
   writeNow(bytes: Uint8Array): boolean {
-    this.#waitingBytes = 0;
+    this.#waitingBytes -= bytes.length;
+    return this.#write(bytes);
+  }
+
+  #write(bytes: Uint8Array): boolean {
     // After a partial write, the rest keeps all of the memory alive, but `pendingBytes` would count only that rest.
     const written = bytes.length <= MAX_DIRECT ? (this.directWrite?.(bytes) ?? 0) : 0;
     if (written === bytes.length) return true;

@@ -117,3 +117,21 @@ test('writes waiting messages before the end of a long turn', () => {
   }
   assert.deepEqual(log, ['a 12', 'a 34']);
 });
+
+test('a flush during a write does not let later bytes overtake earlier ones', () => {
+  const log: string[] = [];
+  const outbox = new Outbox(() => 0);
+  const b = new Member('b', log);
+  const a: OutboxMember = {
+    writeNow(): boolean {
+      outbox.add(b, bytes('2'));
+      outbox.flush();
+      return true;
+    },
+    turnEnded() {},
+  };
+  outbox.add(a, bytes('request'));
+  outbox.add(b, bytes('1'));
+  outbox.flush();
+  assert.deepEqual(log, ['b 1', 'b 2']);
+});

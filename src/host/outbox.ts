@@ -5,9 +5,11 @@
  * closely, while the receiver is still awake.
  */
 
+import { Queue } from '../lib/queue.ts';
+
 /** A connection that uses the outbox. */
 export interface OutboxMember {
-  /** Writes bytes to the socket. Returns false if the socket still needs their memory. */
+  /** Writes bytes that have waited in the outbox to the socket. Returns false if the socket still needs their memory. */
   writeNow(bytes: Uint8Array): boolean;
   /** Called at the end of each turn in which bytes of this connection were written. */
   turnEnded(): void;
@@ -39,6 +41,10 @@ export class Outbox {
   /** When the oldest waiting message was added. */
   #oldestMs = 0;
   #ranges: Range[] = [];
+  /** What the running flush has not written yet. */
+  readonly #writes = new Queue<{ readonly member: OutboxMember; readonly bytes: Uint8Array }>();
+  /** The number of writes after which a socket still needed the memory. */
+  #heldWrites = 0;
   /** The connections whose bytes were written in this turn. */
   #served: OutboxMember[] = [];
   /** Whether `#endTurn` will be called. */
@@ -78,21 +84,26 @@ export class Outbox {
     else this.#ranges.push({ member, start, end: this.#used });
   }
 
-  /** Writes everything that waits. */
+  /**
+   * Writes everything that waits. A stream within this process can bring a request during a write, and its answer can
+   * cause another flush. That one continues with the same queue, so no bytes overtake earlier ones.
+   */
   flush(): void {
-    const ranges = this.#ranges;
-    if (ranges.length === 0) return;
-    const memory = this.#memory!;
-    // A stream within this process can bring a request at once. Its answer must not overwrite what is being written.
-    this.#memory = undefined;
-    this.#ranges = [];
-    this.#used = 0;
-    let isHeld = false;
-    for (const { member, start, end } of ranges) {
-      if (!member.writeNow(memory.subarray(start, end))) isHeld = true;
-      this.#served.push(member);
+    const writes = this.#writes;
+    const memory = this.#ranges.length > 0 ? this.#memory : undefined;
+    if (memory !== undefined) {
+      for (const { member, start, end } of this.#ranges) writes.push({ member, bytes: memory.subarray(start, end) });
+      // Such an answer must not overwrite what is being written.
+      this.#memory = undefined;
+      this.#ranges = [];
+      this.#used = 0;
+    }
+    const heldBefore = this.#heldWrites;
+    for (let write = writes.shift(); write !== undefined; write = writes.shift()) {
+      if (!write.member.writeNow(write.bytes)) this.#heldWrites++;
+      this.#served.push(write.member);
     }
     // If a socket still refers to this memory, the next messages need new memory.
-    if (!isHeld) this.#memory ??= memory;
+    if (this.#heldWrites === heldBefore) this.#memory ??= memory;
   }
 }
