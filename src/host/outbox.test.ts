@@ -29,7 +29,7 @@ const turn = (): Promise<void> => new Promise(resolve => setImmediate(resolve));
 
 test('the messages of a turn are written at its end, in order, and those to one connection together', async () => {
   const log: string[] = [];
-  const outbox = new Outbox(() => 0);
+  const outbox = new Outbox();
   const [a, b] = [new Member('a', log), new Member('b', log)];
   outbox.add(a, bytes('1'));
   outbox.add(a, bytes('2'));
@@ -42,7 +42,7 @@ test('the messages of a turn are written at its end, in order, and those to one 
 
 test('flush writes at once, and the turn ends later', async () => {
   const log: string[] = [];
-  const outbox = new Outbox(() => 0);
+  const outbox = new Outbox();
   const a = new Member('a', log);
   outbox.add(a, bytes('1'));
   outbox.flush();
@@ -54,7 +54,7 @@ test('flush writes at once, and the turn ends later', async () => {
 });
 
 test('memory that a connection still needs is not reused', async () => {
-  const outbox = new Outbox(() => 0);
+  const outbox = new Outbox();
   const slow = new Member('slow', []);
   slow.takes = false;
   outbox.add(slow, bytes('first'));
@@ -71,7 +71,7 @@ test('memory that a connection still needs is not reused', async () => {
 
 test('if the outbox is full, it is written before the end of the turn', () => {
   const log: string[] = [];
-  const outbox = new Outbox(() => 0);
+  const outbox = new Outbox();
   const a = new Member('a', log);
   const size = 64 * 1024;
   assert.ok(outbox.accepts(size, false) && !outbox.accepts(size + 1, false));
@@ -84,7 +84,7 @@ test('if the outbox is full, it is written before the end of the turn', () => {
 
 test('messages that a write causes leave too', async () => {
   const log: string[] = [];
-  const outbox = new Outbox(() => 0);
+  const outbox = new Outbox();
   const b = new Member('b', log);
   let answers = 0;
   const a: OutboxMember = {
@@ -106,21 +106,9 @@ test('messages that a write causes leave too', async () => {
   );
 });
 
-test('writes waiting messages before the end of a long turn', () => {
-  const log: string[] = [];
-  let nowMs = 0;
-  const outbox = new Outbox(() => nowMs);
-  const a = new Member('a', log);
-  for (const text of '123456') {
-    outbox.add(a, bytes(text));
-    nowMs += 0.2;
-  }
-  assert.deepEqual(log, ['a 12', 'a 34']);
-});
-
 test('a flush during a write does not let later bytes overtake earlier ones', () => {
   const log: string[] = [];
-  const outbox = new Outbox(() => 0);
+  const outbox = new Outbox();
   const b = new Member('b', log);
   const a: OutboxMember = {
     writeNow(): boolean {

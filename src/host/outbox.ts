@@ -28,18 +28,10 @@ const MAX_MESSAGE_BYTES = 64 * 1024;
  */
 const MAX_CONTINUATION_BYTES = 256 * 1024;
 const CAPACITY = 512 * 1024;
-/**
- * In a long turn, messages that have waited this long leave when the next one is added. Otherwise a client and its
- * server would take turns with one batch of requests, and never work at the same time.
- */
-const MAX_WAIT_MS = 0.3;
 
 export class Outbox {
   #memory: Uint8Array | undefined = undefined;
   #used = 0;
-  readonly #nowMs: () => number;
-  /** When the oldest waiting message was added. */
-  #oldestMs = 0;
   #ranges: Range[] = [];
   /** What the running flush has not written yet. */
   readonly #writes = new Queue<{ readonly member: OutboxMember; readonly bytes: Uint8Array }>();
@@ -57,10 +49,6 @@ export class Outbox {
     for (const member of served) member.turnEnded();
   };
 
-  constructor(nowMs: () => number = () => performance.now()) {
-    this.#nowMs = nowMs;
-  }
-
   /** Returns whether a message may wait here. `continues`: earlier bytes of the same connection wait already. */
   accepts(size: number, continues: boolean): boolean {
     return size <= (continues ? MAX_CONTINUATION_BYTES : MAX_MESSAGE_BYTES);
@@ -68,9 +56,7 @@ export class Outbox {
 
   /** Copies a message. Call this only if `accepts` has returned true. */
   add(member: OutboxMember, bytes: Uint8Array): void {
-    const nowMs = this.#nowMs();
-    if (this.#used + bytes.length > CAPACITY || nowMs - this.#oldestMs > MAX_WAIT_MS) this.flush();
-    if (this.#used === 0) this.#oldestMs = nowMs;
+    if (this.#used + bytes.length > CAPACITY) this.flush();
     if (!this.#isScheduled) {
       this.#isScheduled = true;
       setImmediate(this.#endTurn);
