@@ -12,13 +12,13 @@ import { ROWS } from './workloads.ts';
 
 export type ApplicationWorkload = 'insert' | 'read' | 'transaction' | 'default' | 'parent';
 
-/** `statements` includes BEGIN and COMMIT. */
-export const APPLICATION_WORKLOADS: Readonly<Record<ApplicationWorkload, { label: string; statements: number }>> = {
-  insert: { label: 'INSERT', statements: 1 },
-  read: { label: 'point read', statements: 1 },
-  transaction: { label: 'transaction with `retries`', statements: 4 },
-  default: { label: 'default transaction', statements: 4 },
-  parent: { label: 'parent and children', statements: 4 },
+/** The label of each workload. */
+export const APPLICATION_WORKLOADS: Readonly<Record<ApplicationWorkload, string>> = {
+  insert: 'INSERT',
+  read: 'point read',
+  transaction: 'transaction with `retries`',
+  default: 'default transaction',
+  parent: 'parent and children',
 };
 
 export interface Application {

@@ -34,7 +34,7 @@ function medianCell<Turn>(turns: readonly Turn[] | undefined, ...fields: readonl
 /** The reads with leases get separate rows, in which that cluster is `ours`. */
 function peerRows(cases: readonly PeerCase[]): (PeerCase & { readonly label: string })[] {
   const labelOf = ({ workload }: PeerCase): string =>
-    workload === 'cold' ? `cold INSERT, first ${COLD_SECONDS} s` : APPLICATION_WORKLOADS[workload].label;
+    workload === 'cold' ? `cold INSERT, first ${COLD_SECONDS} s` : APPLICATION_WORKLOADS[workload];
   return Object.keys({ ...APPLICATION_WORKLOADS, cold: true }).flatMap(name => {
     const own = cases.filter(({ workload }) => workload === name);
     const withLeases = own.flatMap(({ turns: { leases, postgres, c }, ...rest }) => {

@@ -101,8 +101,8 @@ export async function measurePeers(directory: string, plan: Plan, withC: boolean
 
 /**
  * V8 optimizes a function after it has run often enough. Raft and the log run once per commit, and concurrent callers
- * share commits, so a cluster first gets the calls as one caller's INSERTs. The remaining code runs once per statement, so
- * each workload then gets as many statements, from the most callers. That also opens and prepares every connection.
+ * share commits, so a cluster first gets the calls as one caller's INSERTs. Each workload then gets as many calls,
+ * from the most callers. That also opens and prepares every connection.
  */
 async function warmUp(side: Side, workloads: ApplicationWorkload[], plan: Plan, inserted: number): Promise<void> {
   const { warmUpCalls, callers } = plan;
@@ -112,7 +112,7 @@ async function warmUp(side: Side, workloads: ApplicationWorkload[], plan: Plan, 
   for (const workload of workloads) {
     // These have just been made.
     if (side.callersOf(workload, Math.max(...callers)) === 1 && ['insert', 'read'].includes(workload)) continue;
-    await side.run(workload, Math.max(...callers), { calls: warmUpCalls / APPLICATION_WORKLOADS[workload].statements });
+    await side.run(workload, Math.max(...callers), { calls: warmUpCalls });
   }
 }
 
