@@ -15,6 +15,7 @@ import { Writer } from '../lib/bytes.ts';
 import type { InstallSnapshot, Message, Peer } from '../raft/index.ts';
 import { encodeRequest, protocolVersion } from '../protocol/client/index.ts';
 import { Bases, encodeDeltas, encodeMessage, suitsDeltas } from '../protocol/peer/index.ts';
+import { DeltaTrial } from './delta-trial.ts';
 
 type LinkMessage = Exclude<Message, InstallSnapshot>;
 
@@ -55,6 +56,7 @@ export class PeerLink {
   #connection: Connection | undefined = undefined;
   /** The bases of the page deltas that were sent on this connection. */
   #bases = new Bases();
+  readonly #trial = new DeltaTrial();
   /** Whether the peer's last result since this connection was opened has allowed page deltas. */
   acceptsDeltas: boolean = false;
   #connectedMs = 0;
@@ -134,8 +136,14 @@ export class PeerLink {
   }
 
   #encode(message: LinkMessage): readonly Uint8Array[] {
-    const hasDeltas = this.acceptsDeltas && message.kind === 'appendEntries' && suitsDeltas(message.entries);
-    return hasDeltas ? [encodeDeltas(message, this.#bases)] : encodeMessage(message);
+    if (!this.acceptsDeltas || message.kind !== 'appendEntries' || !suitsDeltas(message.entries)) {
+      return encodeMessage(message);
+    }
+    const fullBytes = message.entries.reduce((sum, { data }) => sum + data.length, 0);
+    if (!this.#trial.admits(fullBytes)) return encodeMessage(message);
+    const bytes = encodeDeltas(message, this.#bases);
+    this.#trial.sent(fullBytes, bytes.length);
+    return [bytes];
   }
 
   get #isSilent(): boolean {

@@ -1,0 +1,26 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { DeltaTrial } from './delta-trial.ts';
+
+const MIB = 1024 * 1024;
+
+/** Sends messages of 1 MiB whose deltas have this share of their size. Returns how many were sent as deltas. */
+function deltasAmong(trial: DeltaTrial, messages: number, share: number): number {
+  let count = 0;
+  for (let i = 0; i < messages; i++) {
+    if (!trial.admits(MIB)) continue;
+    trial.sent(MIB, share * MIB);
+    count++;
+  }
+  return count;
+}
+
+test('keeps sending deltas that pay', () => {
+  assert.equal(deltasAmong(new DeltaTrial(), 500, 0.7), 500);
+});
+
+test('pauses deltas that do not pay, and resumes when the workload changes', () => {
+  const trial = new DeltaTrial();
+  assert.equal(deltasAmong(trial, 264, 0.9), 8);
+  assert.equal(deltasAmong(trial, 100, 0.1), 100);
+});
