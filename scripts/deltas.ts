@@ -1,6 +1,6 @@
 /**
  * Measures what page deltas gain: `deltas.js [loopback|tls|distant|large ...]`. The default is the first three, which
- * take less than a minute. Each cluster switches deltas on and off in alternating rounds, so that both results come
+ * take two minutes. Each cluster switches deltas on and off in alternating rounds, so that both results come
  * from the same warm processes. `large` is the worst case: its table is much larger than the bases.
  */
 
@@ -20,9 +20,10 @@ import { SlowLink } from './deltas/slow-link.ts';
 
 const ROWS = 10_000;
 const LARGE_ROWS = 400_000;
-const ROUNDS = 7;
-const ROUND_MS = 200;
-const WARM_UP_MS = 3500;
+const ROUNDS = 15;
+const ROUND_MS = 150;
+/** Half of it warms up each setting. Cold code would make deltas look slower than they are. */
+const WARM_UP_MS = 12_000;
 const DELAY_MS = 10;
 /** 20 Mbit/s. */
 const LIMITED_BYTES_PER_MS = 2500;
