@@ -467,7 +467,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Whether a snapshot would contain a database. */
   get hasContent(): boolean {
-    return this.catalog.count > this.databases.size || [...this.databases.values()].some(({ isWritten }) => isWritten);
+    return this.catalog.sizes().some(({ bytes }) => bytes > 0);
   }
 
   /** Returns a receiver for another node's snapshot, which replaces the databases of this follower. */

@@ -65,11 +65,16 @@ export interface Hold {
   release(): void;
 }
 
+/** A generation and a 32-bit schema cookie must fit into one safe integer. */
+const MAX_GENERATIONS = 2 ** 21;
+
 export class PageStore implements SqlitePages {
   readonly pool: PagePool;
   readonly #images: ImageChains;
   readonly #bases: StoredBases;
   readonly #sizes: Sizes;
+  /** The first version and the number of each schema generation that can still be read, in ascending order. */
+  readonly #generations = [{ from: 0, number: 0 }];
   #newest: number;
   #lastIssued: number;
   #committed: Mark;
@@ -169,6 +174,20 @@ export class PageStore implements SqlitePages {
 
   schemaCookieAt(version: number): number {
     return this.pool.schemaCookieOf(this.#images.at(1, version));
+  }
+
+  schemaGenerationAt(version: number): number {
+    const generations = this.#generations;
+    let i = generations.length - 1;
+    while (i > 0 && generations[i]!.from > version) i--;
+    return generations[i]!.number;
+  }
+
+  /** Must be called if the next version can have the schema cookie of an earlier, different schema. */
+  beginSchemaGeneration(): void {
+    const generations = this.#generations;
+    while (generations.length > 1 && generations[1]!.from <= this.#images.oldestMark) generations.shift();
+    generations.push({ from: this.#lastIssued + 1, number: (generations.at(-1)!.number + 1) % MAX_GENERATIONS });
   }
 
   /** Returns the image of a page, or COLD. Only the `pages` module may use it. */

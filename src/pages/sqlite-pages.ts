@@ -27,6 +27,8 @@ export interface SqlitePages {
   /** Returns a view of page 1, which is always in memory. */
   firstPage(version: number): Uint8Array;
   schemaCookieAt(version: number): number;
+  /** Equal cookies mean equal schemas only within one generation. Without this method, there is only one. */
+  schemaGenerationAt?(version: number): number;
   pin(version: number): Pin;
   unpin(pin: Pin): void;
   /** Returns an empty write set on top of a version. */

@@ -114,6 +114,7 @@ export class Connection implements OpenConnection, StatementOwner {
   #isCompilingEdit = false;
   /** The schema cookie of the schema that SQLite has parsed; -1 if it is unknown. */
   #schemaCookie = -1;
+  #schemaGeneration: number | undefined = undefined;
   #schemaProbe: Statement | undefined = undefined;
   readonly #virtualTables = new VirtualTables();
   #virtualTablesProbe: Statement | undefined = undefined;
@@ -502,6 +503,10 @@ export class Connection implements OpenConnection, StatementOwner {
   readSchema(): void {
     const cookie = this.file.schemaCookie;
     if (cookie === this.#schemaCookie || this.#trusted) return;
+    // SQLite compares only the cookie.
+    const { schemaGeneration } = this.file;
+    if (schemaGeneration !== (this.#schemaGeneration ?? schemaGeneration)) this.forgetSchema();
+    this.#schemaGeneration = schemaGeneration;
     // Outside of a transaction, each read resets `defer_foreign_keys`. The client did not ask for this one.
     const deferred = this.flags & FLAG_DEFER_FOREIGN_KEYS;
     this.#schemaProbe ??= this.prepareOwn('SELECT 1 FROM sqlite_schema LIMIT 0');

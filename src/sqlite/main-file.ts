@@ -53,10 +53,18 @@ export class MainFile {
     return this.view === 'committed' ? this.store.committed : this.store.newest;
   }
 
-  /** The schema cookie of the version that is read, or of the transaction as far as SQLite has written it. */
+  /**
+   * Identifies the schema of the version that is read, or of the transaction as far as SQLite has written it. SQLite's
+   * cookie is in the low 32 bits. The generation is above them, because a recreated database reuses cookies.
+   */
   get schemaCookie(): number {
     const written = this.set?.firstPage;
-    return written === undefined ? this.store.schemaCookieAt(this.version) : schemaCookie(written);
+    const cookie = written === undefined ? this.store.schemaCookieAt(this.version) : schemaCookie(written);
+    return this.schemaGeneration * 2 ** 32 + cookie;
+  }
+
+  get schemaGeneration(): number {
+    return this.store.schemaGenerationAt?.(this.version) ?? 0;
   }
 
   get isUtf16(): boolean {

@@ -222,7 +222,7 @@ export class Vfs {
         file = this.opening;
         this.opening = undefined;
         file.isOpen = true;
-        file.source = this.#environment.sourceOf?.(file.schemaCookie);
+        file.source = this.#environment.sourceOf?.(file.store.schemaCookieAt(file.version));
       } else {
         const { spill } = this.#environment;
         const staysInMemory = spill?.excludesTables === true && (flags & OPEN_TEMP_DB) !== 0;

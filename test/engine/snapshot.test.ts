@@ -40,7 +40,7 @@ test('a snapshot replaces everything: what is not in it was deleted', async () =
   const installer = follower.engine.installer();
   copySnapshot(leader, installer);
   follower.engine.snapshotInstalled(installer);
-  assert.deepEqual(names(follower), ['emptied', 'kept', 'new']);
+  assert.deepEqual(names(follower), ['kept', 'new']);
   for (const name of ['kept', 'new']) assert.deepEqual(pagesOf(follower, name), pagesOf(leader, name), name);
 
   // It may lead next.

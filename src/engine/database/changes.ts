@@ -75,6 +75,7 @@ export class Changes {
 
   /** Must be called when the next version has another schema, perhaps with the same cookie. */
   forgetSchema(): void {
+    this.#store.beginSchemaGeneration();
     for (const listener of this.#listeners) listener.schemaForgotten?.();
   }
 

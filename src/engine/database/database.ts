@@ -170,15 +170,11 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     return !this.hasUncommitted && this.committedBytes === 0;
   }
 
-  /** Version 1 is the template of a database that was only opened. */
-  get isWritten(): boolean {
-    return this.store.committed > 1;
-  }
-
   /** The committed size in bytes; 0 if nothing was ever written, or the database was deleted. */
   get committedBytes(): number {
     const { store } = this;
-    if (!this.isWritten) return 0;
+    // Version 1 is the template of a database that was only opened.
+    if (store.committed === 1) return 0;
     const pages = store.sizeAt(store.committed);
     if (pages !== 1) return pages * PAGE_SIZE;
     return sizeField(store.firstPage(store.committed)) === 0 ? 0 : PAGE_SIZE;
@@ -344,7 +340,8 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     if (bytes !== undefined) {
       // A size field of 0 in a single page 1 deletes the database.
       const isDeletion = sizeField(bytes) === 0 && set.pageCount === 1;
-      if (isDeletion) this.#dropShared();
+      // The author of the command may have dropped the deleted database, and restarted its schema cookie at 0.
+      if (isDeletion || store.size === 1) this.#dropShared();
       set.truncate(isDeletion ? 1 : (statedSize(bytes) ?? set.size));
     }
     const { shrinks } = this.changes.apply(set);
@@ -382,8 +379,8 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   /**
-   * Drops the shared connections, because they cache the schema by its cookie. After a deletion by C dqlite, a new
-   * schema may have the same cookie as the deleted one.
+   * Drops the shared connections, and makes all others parse the next version's schema, even if they know its cookie
+   * (design rules, "Deleted databases").
    */
   #dropShared(): void {
     this.changes.forgetSchema();

@@ -28,7 +28,8 @@ export class EngineSnapshot {
   constructor(pool: PagePool, databases: Databases, flusher: Flusher) {
     this.#pool = pool;
     this.#flusher = flusher;
-    const written = [...databases.active.values()].filter(({ isWritten }) => isWritten);
+    // A deleted database that is still open would come back as an empty one.
+    const written = [...databases.active.values()].filter(({ committedBytes }) => committedBytes > 0);
     this.#images = written.map(database => new DatabaseImage(database));
     this.#dormant = databases.dormant;
     for (const { stored } of this.#dormant) pool.file!.slots.retain(stored);
