@@ -11,6 +11,8 @@ export interface LeaderAnswer {
   readonly leader: string;
   /** Whether the server has not joined a cluster yet. */
   readonly isNew?: boolean;
+  /** The other servers to ask, if this one names no leader. */
+  readonly members?: readonly string[] | undefined;
   readonly connection?: ServerConnection;
 }
 
@@ -23,11 +25,14 @@ const BACKOFF = { firstMs: 10, maxMs: 250, growth: 1.5 };
  * keeps reporting new addresses.
  */
 const MAX_NAMED = 10;
+/** Member lists are followed until the search has this many addresses. */
+const MAX_SERVERS = 50;
 
 /**
- * Asks all servers in parallel and follows their redirects until it finds the leader. The search fails once every
- * server has responded or proved unreachable. Until then it keeps polling the responsive servers, so that a hung server
- * cannot hide a newly elected leader. Rejects with DqliteError NO_LEADER, which lists each server's last response.
+ * Asks all servers in parallel and follows their redirects and member lists until it finds the leader. The search
+ * fails once every server has responded or proved unreachable. Until then it keeps polling the responsive servers, so
+ * that a hung server cannot hide a newly elected leader.
+ * Rejects with DqliteError NO_LEADER, which lists each server's last response.
  */
 export function searchLeader(
   clock: Clock,
@@ -50,13 +55,15 @@ export function searchLeader(
         );
         answers.set(address, answer);
         if (!(answer instanceof Error)) {
-          const { leader, connection } = answer;
+          const { leader, connection, members = [] } = answer;
           if (connection !== undefined) {
             if (isOver) return connection.close();
             isOver = true;
             return resolve(connection);
           }
           if (leader !== '' && !answers.has(leader) && ++named <= MAX_NAMED) void poll(leader);
+          for (const member of members)
+            if (!isOver && !answers.has(member) && answers.size < MAX_SERVERS) void poll(member);
         }
         silent.delete(address);
         if (silent.size === 0 && !isOver) {

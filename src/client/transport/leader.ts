@@ -244,9 +244,10 @@ export class LeaderFinder {
         connection.memberAddress = leader;
         return { leader, connection };
       }
-      const isNew = leader === '' && (await belongsToNone(connection));
+      // Standbys and spares never name a leader, as in C dqlite.
+      const members = leader === '' ? await memberAddresses(connection) : undefined;
       connection.close();
-      return { leader, isNew };
+      return { leader, isNew: members?.length === 0, members };
     } catch (error) {
       connection.close();
       throw error;
@@ -314,12 +315,13 @@ export async function membersOf(connection: ServerConnection): Promise<Server[] 
   return answer.servers.map(({ id, address, role }) => ({ id, address, role: ROLES[role] ?? 'spare' }));
 }
 
-/** Whether a server is still waiting to join a cluster, as indicated by an empty member list. */
-async function belongsToNone(connection: ServerConnection): Promise<boolean> {
+/** Returns the addresses of a server's members, voters first. The list is empty while it waits to join a cluster. */
+async function memberAddresses(connection: ServerConnection): Promise<string[] | undefined> {
   try {
-    return (await membersOf(connection))?.length === 0;
+    const members = await membersOf(connection);
+    return members?.toSorted((a, b) => ROLES.indexOf(a.role) - ROLES.indexOf(b.role)).map(({ address }) => address);
   } catch (error) {
-    if (error instanceof DqliteError && error.sqliteCode !== undefined) return false;
+    if (error instanceof DqliteError && error.sqliteCode !== undefined) return undefined;
     throw error;
   }
 }
