@@ -4,8 +4,9 @@
  *
  * A slot is in use if a *retained* version refers to it, if a writer on this thread has it in its *reservation*, or if
  * an open *claim* may have taken it. A claim lets another thread take slots: from the free list that was current when
- * the claim was opened, and then from the end of the file. Both are atomic counters. A sweep leaves out everything that
- * open claims can reach. It therefore never waits for a writer, and an old free list never overlaps with a newer one.
+ * the claim was opened, and then in batches from the end of the file. Both are atomic counters. A sweep leaves out the
+ * free lists and batches of open claims. It therefore never waits for a writer, and an old free list never overlaps with
+ * a newer one.
  * A reservation protects only its own slots, because a stalled upload can keep it for any length of time.
  */
 
@@ -26,7 +27,16 @@ export interface Claim {
   /** The values of both counters when the claim was opened. */
   readonly firstFree: number;
   readonly firstNew: number;
+  /**
+   * The first slot and the size of each batch that was taken from the end of the file. The first slot is 0 if there is
+   * no such batch, and TAKING until it is known.
+   */
+  readonly batches: Int32Array;
 }
+
+const TAKING = -1;
+/** Each batch adds an eighth to a claim's new slots, so this many are enough for the largest file. */
+const MAX_BATCHES = 256;
 
 /** The slots that a writer has taken: for each group of 32 slots, one bit per slot. */
 export type Reservation = Map<number, number>;
@@ -36,6 +46,8 @@ const sharedWords = (count: number): Int32Array => new Int32Array(new SharedArra
 export class Slots {
   #free: FreeList;
   readonly #end: Int32Array;
+  /** Set on a thread that has a claim. `next` and `end` are the unused rest of the last batch. */
+  readonly #batch: { readonly all: Int32Array; next: number; end: number } | undefined;
   readonly #claims = new Set<Claim>();
   readonly #reservations = new Set<Reservation>();
   /** The versions in use, with their reference counts. */
@@ -52,6 +64,7 @@ export class Slots {
     const isNew = typeof source === 'number';
     this.#free = isNew ? { slots: sharedWords(0), next: sharedWords(1) } : source.free;
     this.#end = isNew ? sharedWords(1).fill(Math.max(1, source)) : source.end;
+    this.#batch = isNew ? undefined : { all: source.batches, next: 0, end: 0 };
   }
 
   /** The size of the file in slots. */
@@ -106,9 +119,26 @@ export class Slots {
   take(reservation: Reservation): number {
     const { slots, next } = this.#free;
     const hasFree = Atomics.load(next, 0) < slots.length;
-    const slot = (hasFree ? slots[Atomics.add(next, 0, 1)] : undefined) ?? Atomics.add(this.#end, 0, 1);
+    const slot = (hasFree ? slots[Atomics.add(next, 0, 1)] : undefined) ?? this.#takeNew();
     reservation.set(slot >>> 5, (reservation.get(slot >>> 5) ?? 0) | (1 << (slot & 31)));
     return slot;
+  }
+
+  #takeNew(): number {
+    const batch = this.#batch;
+    if (batch === undefined) return Atomics.add(this.#end, 0, 1);
+    if (batch.next === batch.end) {
+      const { all } = batch;
+      let [at, taken] = [0, 0];
+      for (; all[at] !== 0; at += 2) taken += all[at + 1]!;
+      const size = Math.max(1, taken >>> 3);
+      Atomics.store(all, at + 1, size);
+      Atomics.store(all, at, TAKING);
+      batch.next = Atomics.add(this.#end, 0, size);
+      batch.end = batch.next + size;
+      Atomics.store(all, at, batch.next);
+    }
+    return batch.next++;
   }
 
   /** The slots become garbage, unless a retained version refers to them. */
@@ -119,7 +149,8 @@ export class Slots {
 
   openClaim(): Claim {
     const free = this.#free;
-    const claim = { free, end: this.#end, firstFree: Atomics.load(free.next, 0), firstNew: this.count };
+    const batches = sharedWords(2 * MAX_BATCHES);
+    const claim = { free, end: this.#end, firstFree: Atomics.load(free.next, 0), firstNew: this.count, batches };
     this.#claims.add(claim);
     return claim;
   }
@@ -162,7 +193,7 @@ export class Slots {
       }
     }
     this.#protectUnreadable(used, unreadable);
-    this.#finishSweep(used, claims);
+    this.#finishSweep(used, claims, own.firstNew);
   }
 
   /** The pages of an unreadable table can be in any slot that existed at the time, and the next read may succeed. */
@@ -176,15 +207,15 @@ export class Slots {
     this.#unreadable = unreadable;
   }
 
-  #finishSweep(used: PageSet, claims: readonly Claim[]): void {
+  #finishSweep(used: PageSet, claims: readonly Claim[], countAtStart: number): void {
     const { count } = this;
     const listsInUse = new Set([...this.#claims].map(({ free }) => free));
-    let firstNew = count;
+    let firstNew = countAtStart;
     for (const claim of claims) {
       const { slots, next } = claim.free;
       const end = listsInUse.has(claim.free) ? slots.length : Atomics.load(next, 0);
       for (const slot of slots.subarray(claim.firstFree, end)) used.add(slot);
-      firstNew = Math.min(firstNew, claim.firstNew);
+      if (!addBatches(claim, used)) firstNew = Math.min(firstNew, claim.firstNew);
     }
     used.deleteAbove(firstNew - 1);
     const slots = sharedWords(firstNew - used.size);
@@ -205,5 +236,15 @@ export class Slots {
     this.#free = { slots: slots.subarray(0, slots.length - trimmed), next };
     Atomics.sub(this.#end, 0, trimmed);
     return trimmed > 0;
+  }
+}
+
+/** Adds the batches of a claim to `used`. Returns false if its thread is taking one right now. */
+function addBatches({ batches }: Claim, used: PageSet): boolean {
+  for (let at = 0; ; at += 2) {
+    const first = Atomics.load(batches, at);
+    if (first <= 0) return first !== TAKING;
+    const end = first + Atomics.load(batches, at + 1);
+    for (let slot = first; slot < end; slot++) used.add(slot);
   }
 }
