@@ -85,7 +85,7 @@ test('replays from a position, and reports pruned messages as a gap', async t =>
 
   await db.exec('UPDATE dqlite_message SET at = at - 301000 WHERE id < 4');
   await db.notify('news', 5);
-  assert.deepEqual(await take(db.listen('news', { after: first.position }), 4), [GAP, 3, 4, 5]);
+  assert.deepEqual(await take(db.listen('news', { after: first.position }), 3), [GAP, 4, 5]);
   assert.deepEqual(await take(db.listen('quiet', { after: before }), 1), [GAP]);
 });
 
@@ -244,4 +244,25 @@ test('a local read on a follower sees the data of a message', async t => {
     assert.deepEqual([await take(news, 1), await local.sql`SELECT n FROM t`], [[n], [{ n }]]);
     await written;
   }
+});
+
+test('one message prunes many expired ones, and large messages have a byte limit', async t => {
+  const db = await start(t);
+  const add = (count: number, message: string): Promise<unknown> =>
+    db.exec(`WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < ${count})
+      INSERT INTO dqlite_message (id, channel, message) SELECT (SELECT max(id) FROM dqlite_message) + i, 'c', ${message} FROM s`);
+  const value = async (sql: string): Promise<number> =>
+    (await db.query<{ n: number }>(`SELECT ${sql} AS n FROM dqlite_message`))[0]!.n;
+  await db.notify('c', 0);
+  await add(1500, '1');
+  await db.exec('UPDATE dqlite_message SET at = at - 301000');
+  for (const message of [1, 2]) await db.notify('c', message);
+  assert.equal(await value('count(*)'), 2);
+  for (let i = 0; i < 17; i++) await db.notify('c', 'x'.repeat(4_000_000));
+  assert.equal(await value('sum(length(message))'), 13 * 4_000_002);
+});
+
+test('rejects an unknown option of listen', async t => {
+  const db = await start(t);
+  assert.throws(() => db.listen('c', { afer: '1.1' } as object), { code: 'USAGE', message: /unknown option "afer"/ });
 });

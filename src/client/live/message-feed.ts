@@ -94,19 +94,20 @@ export class MessageFeed {
     };
   }
 
-  async readNewest(): Promise<MessageMark> {
-    const [newest = START] = await this.#read(NEWEST, []);
+  /** With `isPatient`, waits for a busy connection pool without a time limit. */
+  async readNewest(isPatient = false): Promise<MessageMark> {
+    const [newest = START] = await this.#read(NEWEST, [], isPatient);
     return newest;
   }
 
   /** Reads some messages, starting at `id`. Only those on the channel have their text. */
   async readSince(id: number, channel: string): Promise<StoredMessage[]> {
-    const rows = await this.#read(SINCE, [channel, id]);
+    const rows = await this.#read(SINCE, [channel, id], true);
     await this.#source.seen();
     return rows;
   }
 
-  async #read(sql: string, parameters: readonly Parameter[]): Promise<StoredMessage[]> {
+  async #read(sql: string, parameters: readonly Parameter[], isPatient: boolean): Promise<StoredMessage[]> {
     const { signal } = this.#controller;
     const rows: StoredMessage[] = [];
     let bytes = 0;
@@ -119,7 +120,9 @@ export class MessageFeed {
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       // The client retries a stream only until its first row.
-      if (rows.length > 0 && isTransient(error)) return this.#read(sql, parameters);
+      if (rows.length > 0 && isTransient(error)) return this.#read(sql, parameters, isPatient);
+      // The read itself has no timeout, so the application is using all connections.
+      if (isPatient && error.code === 'TIMEOUT') return this.#read(sql, parameters, isPatient);
       if (!error.message.includes(`no such table: ${MESSAGE_TABLE}`)) throw error;
     }
     return rows;
@@ -165,7 +168,7 @@ export class MessageFeed {
 
   /** Empties the buffer and continues after the table's newest message. */
   async restart(): Promise<void> {
-    const newest = await this.readNewest();
+    const newest = await this.readNewest(this.generation > 0);
     this.#wakeAll();
     this.#buffer.clear();
     this.#bytes = 0;
