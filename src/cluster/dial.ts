@@ -3,6 +3,7 @@
 import type { Server } from '../client/index.ts';
 import { allServersAt, leaderNamedBy, membersOf, ServerConnection, type ClientHost } from '../client/internal.ts';
 import { DqliteError } from '../lib/errors.ts';
+import { EXTENSION_ID, feature } from '../protocol/client/index.ts';
 import type { RoleMember } from './roles.ts';
 
 const CONNECT_MS = 5000;
@@ -41,6 +42,20 @@ export async function haveLeader(host: ClientHost, servers: readonly string[]): 
   const all = await allServersAt(host, servers);
   const leaders = await Promise.all(all.map(server => tryDial(host, server, leaderNamedBy)));
   return leaders.some(leader => leader !== undefined && leader !== '');
+}
+
+/** Resolves with a leader's confirmed commit index, or undefined if it does not respond or no longer leads. */
+export function commitIndexAt(
+  host: ClientHost,
+  { id, address }: Pick<Server, 'id' | 'address'>,
+): Promise<number | 'unsupported' | undefined> {
+  return tryDial(host, address, async connection => {
+    // C dqlite never responds to READINDEX.
+    const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: feature.report });
+    if (welcome.kind !== 'welcome' || (welcome.features ?? 0) === 0) return 'unsupported';
+    const answer = await connection.call({ kind: 'readIndex', id });
+    return answer.kind === 'readIndex' ? answer.index : undefined;
+  });
 }
 
 /** Returns the default `RoleMember` for a member that has not responded. Only the leader can determine `isAway`. */

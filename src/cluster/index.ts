@@ -1,5 +1,5 @@
 export type { BootstrapArchive } from './bootstrap.ts';
-export { haveLeader, membersAt } from './dial.ts';
+export { commitIndexAt, haveLeader, membersAt } from './dial.ts';
 export { runsAt, survey } from './survey.ts';
 export {
   clusterStatus,

@@ -6,6 +6,7 @@ import { feedOptionsDefect } from '../lib/feed-position.ts';
 import { Queue } from '../lib/queue.ts';
 import { SQLITE_CANTOPEN, SQLITE_IOERR_NOT_LEADER, SQLITE_MISUSE } from '../lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../pages/index.ts';
+import { AwaitedEntries } from './awaited-entries.ts';
 import { Comparisons } from './comparison.ts';
 import { RecentVersions, type HistoryOwner } from './history.ts';
 import type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
@@ -21,8 +22,6 @@ const TICK_MS = 1000;
 const STUCK_TICKS = 3;
 /** A listener that has not read for this long may lose its old version. */
 const STALL_MS = 1000;
-/** A position that the leader has not committed after this many election timeouts is not from this cluster's log. */
-const FUTURE_TIMEOUTS = 3;
 const MAX_LISTENERS = 10_000;
 /** Requests to retain further databases are ignored. */
 const MAX_DATABASES = 30_000;
@@ -41,6 +40,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   readonly comparisons: Comparisons;
   readonly largeSteps: LargeSteps;
   readonly terms: KnownTerms;
+  readonly awaited: AwaitedEntries;
   indexBeforeSnapshot = 0;
   readonly #slice: TimeSlice;
   readonly #databases = new Map<string, WatchedDatabase>();
@@ -70,6 +70,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.comparisons = new Comparisons(this.#slice);
     this.largeSteps = new LargeSteps(node.engine);
     this.terms = new KnownTerms(node);
+    this.awaited = new AwaitedEntries(node);
   }
 
   get isInstalling(): boolean {
@@ -88,13 +89,6 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   refusal(): SqliteError | undefined {
     const isFull = this.#subscriptions.size + this.#attended.size >= MAX_LISTENERS;
     return isFull ? elsewhere(`this node already has ${MAX_LISTENERS} listeners`) : this.unavailable();
-  }
-
-  /** Whether an entry that a client has awaited since `sinceMs` will not arrive, because a recovery has lost it. */
-  isOverdue(sinceMs: number): boolean {
-    const { node } = this;
-    const isLate = node.clock.monotonicMs() - sinceMs > FUTURE_TIMEOUTS * node.electionTimeoutMs;
-    return isLate && node.appliedIndex() >= (node.leaderCommit() ?? Infinity);
   }
 
   /** Throws SqliteError if the request is invalid or not permitted, or if this node cannot serve it now. */

@@ -27,6 +27,8 @@ export class RetainedVersion {
   next: RetainedVersion | undefined = undefined;
   /** The pages that may differ in `next`. */
   readonly changed: ChangedPages = new ChangedPages();
+  /** The number of pages that later versions have truncated, as a deletion or VACUUM does. */
+  truncated = 0;
   /** The number of listeners that need this version. */
   users = 0;
   /** When a newer version was committed. */
@@ -43,7 +45,7 @@ export class RetainedVersion {
 
   /** An upper bound on the memory that this version keeps in use. */
   get bytes(): number {
-    return Math.max(1, this.changed.size) * PAGE_SIZE;
+    return Math.max(1, this.changed.size + this.truncated) * PAGE_SIZE;
   }
 
   use(): this {
@@ -165,6 +167,7 @@ export class VersionHistory implements ChangeListener {
       version.previous = previous;
       previous.next = version;
       previous.until = until;
+      previous.truncated = Math.max(0, store.sizeAt(previous.pin.version) - store.sizeAt(store.committed));
       this.#owner.recent.add(previous);
     }
     this.#grown();
@@ -177,6 +180,7 @@ export class VersionHistory implements ChangeListener {
     if (previous !== undefined) {
       previous.next = next;
       previous.changed.addAll(version.changed);
+      previous.truncated += version.truncated;
     }
     // Stale references must not keep the rest of the chain in memory.
     version.previous = version.next = undefined;

@@ -22,6 +22,11 @@ export interface FeedNode {
   whenApplied(listener: () => void): () => void;
   /** The highest commit index that the leader has reported, or undefined if this node has no leader or waits for a snapshot. */
   leaderCommit(): number | undefined;
+  /**
+   * Asks the leader for its commit index, which a quorum confirms. Resolves with `unsupported` if the leader runs C
+   * dqlite, and with undefined if it does not respond.
+   */
+  confirmCommit(): Promise<number | 'unsupported' | undefined>;
   /** Whether this node receives the log: it is a voter or a standby. */
   getsData(): boolean;
   /** Asks the leader to announce each commit immediately, until the returned function is called. */

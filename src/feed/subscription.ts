@@ -5,8 +5,9 @@ import { decodeUtf8 } from '../lib/bytes.ts';
 import { messageOf } from '../lib/errors.ts';
 import { parsePosition, type FeedPosition } from '../lib/feed-position.ts';
 import { isForeign } from '../lib/read-token.ts';
-import { SQLITE_CORRUPT, SQLITE_IOERR } from '../lib/sqlite-codes.ts';
+import { SQLITE_CORRUPT, SQLITE_ERROR, SQLITE_IOERR } from '../lib/sqlite-codes.ts';
 import { MalformedPageError } from '../row-diff/index.ts';
+import type { AwaitedEntries } from './awaited-entries.ts';
 import type { Comparisons } from './comparison.ts';
 import { emptyEvent, type FeedEvent } from './events.ts';
 import type { RetainedVersion } from './history.ts';
@@ -23,7 +24,7 @@ export interface SubscriptionOwner {
   readonly comparisons: Comparisons;
   readonly largeSteps: LargeSteps;
   readonly terms: KnownTerms;
-  isOverdue(sinceMs: number): boolean;
+  readonly awaited: AwaitedEntries;
   /** Calls `advance` in a later turn of the event loop. */
   schedule(subscription: FeedSubscription): void;
   /** Calls `advance` when this node has applied more entries. */
@@ -45,6 +46,7 @@ export class FeedSubscription implements Listener {
   readonly #request: FeedRequest;
   readonly #sink: FeedSink;
   readonly #filter: TableFilter;
+  /** When the listener connected. */
   readonly #sinceMs: number;
   /** The leader's commit index when the listener connected. A node that is catching up must not start before it. */
   readonly #leaderCommit: number;
@@ -103,6 +105,7 @@ export class FeedSubscription implements Listener {
       else if ((this.#version ?? this.#step) === undefined) this.#start();
       else this.#continue();
     } catch (error) {
+      if (error instanceof SqliteError && error.code === SQLITE_ERROR) return this.end(error);
       const code = error instanceof MalformedPageError ? SQLITE_CORRUPT : SQLITE_IOERR;
       this.end(new SqliteError(code, `the changes could not be read: ${messageOf(error)}`));
     }
@@ -141,7 +144,8 @@ export class FeedSubscription implements Listener {
     const applied = node.appliedIndex();
     if (node.engine.isInstalling || this.#database.notice !== 'done' || applied < this.#leaderCommit) return false;
     const seen = given === undefined || isForeign(given, node.clusterId()) ? 0 : lastIndexOf(given);
-    return applied >= Math.max(seen, this.#request.notBefore ?? 0) || this.#owner.isOverdue(this.#sinceMs);
+    const index = Math.max(seen, this.#request.notBefore ?? 0);
+    return applied >= index || this.#owner.awaited.isLost(index, this.#sinceMs);
   }
 
   /** Whether a position belongs to this cluster's log, and to the listener's tables. Undefined if only the archive knows. */

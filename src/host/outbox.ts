@@ -56,7 +56,8 @@ export class Outbox {
 
   /** Copies a message. Call this only if `accepts` has returned true. */
   add(member: OutboxMember, bytes: Uint8Array): void {
-    if (this.#used + bytes.length > CAPACITY) this.flush();
+    // A flush can bring requests, whose responses fill the outbox again.
+    while (this.#used + bytes.length > CAPACITY) this.flush();
     if (!this.#isScheduled) {
       this.#isScheduled = true;
       setImmediate(this.#endTurn);

@@ -9,6 +9,9 @@ import { getsData } from './gateway-node.ts';
 import { archiveOf, timingOf } from './options.ts';
 import { PastThread } from './past-thread.ts';
 
+/** A replay fails if the archive's thread returns nothing for this long. */
+const REPLAY_MS = 30_000;
+
 export function feedNode(parts: Parts, replica: Replica): FeedNode {
   const { options, host, raft, engine, logger } = parts;
   const archive = archiveOf(options);
@@ -27,7 +30,7 @@ export function feedNode(parts: Parts, replica: Replica): FeedNode {
     readArchive:
       past &&
       (task =>
-        past.replay(task).catch((error: unknown) => {
+        past.replay(task, REPLAY_MS).catch((error: unknown) => {
           logger.info(
             { database: task.database, reason: messageOf(error) },
             'a change feed could not resume from the archive, and is reset',
@@ -43,6 +46,14 @@ export function feedNode(parts: Parts, replica: Replica): FeedNode {
       if (raft.role === 'leader') return engine.isLeading ? raft.commitIndex : undefined;
       const { leader, commitIndex, reportedCommit } = raft;
       return leader === undefined || reportedCommit === undefined ? undefined : Math.max(commitIndex, reportedCommit);
+    },
+    confirmCommit: async () => {
+      const { role, leader, commitIndex } = raft;
+      if (role === 'leader')
+        return new Promise(resolve =>
+          engine.whenSendable(error => resolve(error === undefined ? commitIndex : undefined)),
+        );
+      return leader && (await import('../cluster/index.ts')).commitIndexAt(host, leader);
     },
     getsData: () => getsData(raft, raft.id),
     readerCame: () => replica.readerCame(),

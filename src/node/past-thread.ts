@@ -72,9 +72,18 @@ export class PastThread implements PastReader {
     return this.#run(at, task, onProgress) as Promise<string>;
   }
 
-  /** Rejects with DqliteError. */
-  async replay(task: FeedTask): Promise<ReplayBatch> {
-    return this.#run(undefined, task, () => {}) as Promise<ReplayBatch>;
+  /** Stops the thread, and with it all replays, if there is no result within `timeoutMs`. Rejects with DqliteError. */
+  async replay(task: FeedTask, timeoutMs: number): Promise<ReplayBatch> {
+    const { host, logger } = this.#parts;
+    const timer = host.clock.setTimer(timeoutMs, () => {
+      logger.warn({ database: task.database, timeoutMs }, 'the replay of a change feed from the archive has stalled');
+      this.#stop(`the archive returned no changes within ${timeoutMs} ms`);
+    });
+    try {
+      return (await this.#run(undefined, task, () => {})) as ReplayBatch;
+    } finally {
+      timer.cancel();
+    }
   }
 
   #run(at: PastMoment | undefined, task: PastTask | FeedTask, onProgress: Job['onProgress']): Promise<string | object> {

@@ -18,6 +18,8 @@ import { archiveOf, type PastOptions } from './locate.ts';
 
 const BATCH_BYTES = 256 * 1024;
 const BATCH_PARTS = 200;
+/** A slow replay returns what it has after this time, so that the node does not take it for a stalled one. */
+const BATCH_MS = 1000;
 
 export class FeedReplays {
   /** By the id of the task, from the least recently used on. A replay that is missing starts again at its position. */
@@ -28,10 +30,12 @@ export class FeedReplays {
     const replay = this.#open.get(task.id) ?? replayOf(options, task);
     this.#open.delete(task.id);
     const parts: ArchivedPart[] = [];
+    const endMs = performance.now() + BATCH_MS;
     for (let bytes = 0; bytes < BATCH_BYTES && parts.length < BATCH_PARTS; bytes += parts.at(-1)!.bytes) {
       const { done, value } = await replay.next();
       if (done === true) return { parts, end: value };
       parts.push(value);
+      if (performance.now() > endMs) break;
     }
     this.#open.set(task.id, replay);
     for (const [id, oldest] of this.#open) {

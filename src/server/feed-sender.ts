@@ -34,7 +34,12 @@ export class FeedSender implements Successor, FeedSink {
   }
 
   private constructor(node: GatewayNode, user: string, { name, notBefore, json }: Extract<Request, { kind: 'watch' }>) {
-    const { tables, after, initial } = parsed(json) as FeedOptions;
+    const { tables, after, initial, ...others } = parsed(json) as FeedOptions;
+    const [unknown] = Object.keys(others);
+    if (unknown !== undefined) {
+      const name = JSON.stringify(unknown.slice(0, 100));
+      throw new SqliteError(SQLITE_MISUSE, `unknown option ${name} in WATCH: valid options are tables, after, initial`);
+    }
     this.#subscription = feedsOf(node).subscribe(
       { key: bytesKey(name), user, tables, after, initial, notBefore },
       this,

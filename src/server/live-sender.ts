@@ -109,6 +109,7 @@ export class LiveSender implements Successor {
     if (!this.#isPermitted()) return;
     if (digest.length > 100) throw new DecodeError('the digest is too long', 0);
     const token = parseToken(after);
+    if (token === undefined && after !== '') throw new DecodeError('the position is not a read token', 0);
     const query: Query = {
       digest,
       after: token === undefined || isForeign(token, this.#node.clusterId()) ? 0 : token.index,
@@ -188,7 +189,12 @@ export class LiveSender implements Successor {
     const writer = new Writer(16);
     writeEmpty(writer);
     this.#connection.send(writer.written());
-    for (const query of this.#held) if (this.#node.feeds!.isOverdue(query.sinceMs)) query.after = 0;
+    try {
+      for (const query of this.#held) if (this.#node.feeds!.awaited.isLost(query.after, query.sinceMs)) query.after = 0;
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      return this.#end(error);
+    }
     this.#release();
   }
 

@@ -251,7 +251,8 @@ export class NodeStream {
       if (connection !== this.#connection) return false;
       const answer = decodeResponse(type, schema, body);
       if (answer.kind === 'failure') connection.close(failureError(answer, undefined));
-      else if (answer.kind !== 'empty') {
+      else if (answer.kind === 'empty') this.#searchMs = undefined;
+      else {
         this.#queue.push({ answer, bytes: body.length });
         this.#queuedBytes += body.length;
         if (this.#queuedBytes > MAX_QUEUED_BYTES) connection.pause();

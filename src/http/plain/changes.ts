@@ -13,6 +13,8 @@ import { databaseKey } from '../hrana/requests.ts';
 
 /** `x-accel-buffering` stops nginx from collecting the events. */
 const HEADERS = { 'content-type': 'text/event-stream', 'cache-control': 'no-store', 'x-accel-buffering': 'no' };
+/** A reconnect needs a new connection, so that a TCP load balancer can choose another node. */
+const STREAM_HEADERS = { ...HEADERS, connection: 'close' };
 /** How long a browser waits before it reconnects. */
 const RETRY_MS = 500;
 const PARAMETERS = ['tables', 'after', 'initial'];
@@ -24,7 +26,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
   const key = databaseKey(database);
   engine.rights.check(user, key, 'read');
   if (request.method === 'HEAD') return void response.writeHead(200, HEADERS).end();
-  const begin = (): void => void response.writeHead(200, HEADERS).write(`retry: ${RETRY_MS}\n\n`);
+  const begin = (): void => void response.writeHead(200, STREAM_HEADERS).write(`retry: ${RETRY_MS}\n\n`);
   const unread = new UnreadAnswer(engine.unread, () => response.destroy());
   const sink: FeedSink = {
     get isFull() {
@@ -63,13 +65,15 @@ function optionsOf({ request }: Exchange): FeedOptions {
   const unknown = [...query.keys()].find(name => !PARAMETERS.includes(name));
   if (unknown !== undefined)
     throw new Failure('REQUEST_INVALID', `unknown parameter "${unknown}": valid ones are ${PARAMETERS.join(', ')}`);
+  const repeated = ['after', 'initial'].find(name => query.getAll(name).length > 1);
+  if (repeated !== undefined) throw new Failure('REQUEST_INVALID', `the parameter "${repeated}" must occur only once`);
   const initial = query.get('initial') ?? 'false';
   const options = {
     tables: query.has('tables') ? query.getAll('tables').flatMap(list => list.split(',')) : undefined,
     after: request.headers['last-event-id'] || (query.get('after') ?? undefined),
     initial: initial === 'true' || initial === 'false' ? initial === 'true' : initial,
   };
-  const defect = feedOptionsDefect(options);
+  const defect = feedOptionsDefect(options) ?? feedOptionsDefect({ after: query.get('after') ?? undefined });
   if (defect !== undefined) throw new Failure('REQUEST_INVALID', defect);
   return options as FeedOptions;
 }
