@@ -38,6 +38,7 @@ import { LiveQueries } from './live/live-queries.ts';
 import { Maintenance } from './maintenance.ts';
 import { bufferBytesOf, RESIDENT_TRANSACTION_BYTES, type EngineOptions } from './options.ts';
 import { DedicatedConnections } from './upkeep/dedicated-connections.ts';
+import type { HeldSpace } from './old-reads.ts';
 import { Pause } from './database/pause.ts';
 import { Unfinished } from './database/pieces.ts';
 import type { SharedReaders } from './database/shared-readers.ts';
@@ -159,6 +160,11 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Returns the databases that have content, and that a client may read. */
   readableBy(user: string): DatabaseSize[] {
     return this.catalog.sizes().filter(({ key, bytes }) => bytes > 0 && !this.rights.refusal(user, key, 'read'));
+  }
+
+  /** Set while long reads keep much disk space in use. */
+  get heldSpace(): HeldSpace | undefined {
+    return this.#maintenance.oldReads.held;
   }
 
   /** Size of all databases, in bytes. */

@@ -233,6 +233,7 @@ export interface RestingDatabase {
 }
 
 export interface MaintenanceEngine extends HeapEngine {
+  readonly pool: PagePool;
   readonly clock: Clock;
   readonly databases: ReadonlyMap<string, RestingDatabase>;
   /** Makes a database dormant if that is possible. */

@@ -5,9 +5,9 @@
  */
 
 import type { Logger, Timer } from '../host/types.ts';
-import { PAGE_SIZE, type PageStore } from '../pages/index.ts';
-import type { MaintenanceEngine, OldReader, RestingDatabase } from './interfaces.ts';
-import { OLD_READ_MS } from './options.ts';
+import type { PageStore } from '../pages/index.ts';
+import type { MaintenanceEngine, RestingDatabase } from './interfaces.ts';
+import { OldReads } from './old-reads.ts';
 
 const INTERVAL_MS = 1000;
 /** The number of page images examined per event loop turn. */
@@ -21,7 +21,7 @@ const BUDGET_PER_UNUSED_BYTES = 4 * 1024 * 1024;
 
 export class Maintenance {
   readonly #engine: MaintenanceEngine;
-  readonly #logger: Logger;
+  readonly oldReads: OldReads;
   #timer: Timer | undefined = undefined;
   #isStopped = false;
   /** The databases with pages to recycle. They take turns. */
@@ -33,7 +33,7 @@ export class Maintenance {
 
   constructor(engine: MaintenanceEngine, logger: Logger) {
     this.#engine = engine;
-    this.#logger = logger;
+    this.oldReads = new OldReads(engine, logger);
   }
 
   start(): void {
@@ -41,7 +41,7 @@ export class Maintenance {
     this.#timer?.cancel();
     this.#timer = this.#engine.clock.setTimer(INTERVAL_MS, () => {
       this.#endIdleTransactions();
-      this.#endOldReads();
+      this.oldReads.tick();
       this.#reclaimMemory();
       for (const { store } of this.#engine.databases.values()) this.recycle(store);
       this.start();
@@ -93,21 +93,6 @@ export class Maintenance {
     for (const { lock } of databases.values()) lock.endIdleOwner(options.transactionIdleTimeoutMs);
   }
 
-  /** If old versions take too much memory, ends the oldest read. */
-  #endOldReads(): void {
-    const { options, clock, databases, streams, connections } = this.#engine;
-    let retained = 0;
-    for (const { store } of databases.values()) retained += store.retainedImages;
-    if (retained * PAGE_SIZE <= options.maxOldVersionBytes) return;
-    const cause =
-      `a read running for more than ${OLD_READ_MS / 1000} s was canceled: old page versions used more than ` +
-      `${options.maxOldVersionBytes} bytes`;
-    const oldest = oldestOf([...streams, ...connections.holders], clock.monotonicMs() - OLD_READ_MS);
-    if (oldest === undefined) return;
-    this.#logger.warn({ retainedBytes: retained * PAGE_SIZE }, cause);
-    oldest.endRead(cause);
-  }
-
   /**
    * Closes the shared connections of unused databases, and makes them dormant. Replaces an idle SQLite instance whose
    * heap has grown, because a heap never shrinks.
@@ -135,17 +120,4 @@ export class Maintenance {
     for (const database of databases.values()) database.closeShared();
     return sqlite.connections.size === 0;
   }
-}
-
-/** Returns the reader that began first, if it began before `beforeMs`. */
-function oldestOf(readers: readonly OldReader[], beforeMs: number): OldReader | undefined {
-  let oldest: OldReader | undefined;
-  let oldestMs = beforeMs;
-  for (const reader of readers) {
-    const sinceMs = reader.readsSinceMs;
-    if (sinceMs === undefined || sinceMs >= oldestMs) continue;
-    oldest = reader;
-    oldestMs = sinceMs;
-  }
-  return oldest;
 }

@@ -136,6 +136,11 @@ export class PageStore implements SqlitePages {
     return this.#images.retainedCount;
   }
 
+  /** Whether an older version needs slots in the page file that the newest one may not. */
+  get hasOldBases(): boolean {
+    return this.#bases.count > 1;
+  }
+
   /** Whether versions were published since the last seal. */
   get hasOpenBatch(): boolean {
     return this.#newest !== this.#sealedVersion;
