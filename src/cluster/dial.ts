@@ -1,9 +1,15 @@
 /** Requests to a specific server, which need not be the leader. */
 
 import type { Server } from '../client/index.ts';
-import { allServersAt, leaderNamedBy, membersOf, ServerConnection, type ClientHost } from '../client/internal.ts';
+import {
+  allServersAt,
+  hasFeeds,
+  leaderNamedBy,
+  membersOf,
+  ServerConnection,
+  type ClientHost,
+} from '../client/internal.ts';
 import { DqliteError } from '../lib/errors.ts';
-import { EXTENSION_ID, feature } from '../protocol/client/index.ts';
 import type { RoleMember } from './roles.ts';
 
 const CONNECT_MS = 5000;
@@ -50,9 +56,8 @@ export function commitIndexAt(
   { id, address }: Pick<Server, 'id' | 'address'>,
 ): Promise<number | 'unsupported' | undefined> {
   return tryDial(host, address, async connection => {
-    // C dqlite never responds to READINDEX.
-    const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: feature.report });
-    if (welcome.kind !== 'welcome' || (welcome.features ?? 0) === 0) return 'unsupported';
+    // C dqlite never responds to READINDEX, and only versions with feeds are known to do so.
+    if (!(await hasFeeds(connection))) return 'unsupported';
     const answer = await connection.call({ kind: 'readIndex', id });
     return answer.kind === 'readIndex' ? answer.index : undefined;
   });

@@ -32,8 +32,8 @@ export function emptyEvent(position: string, reset: boolean): FeedEvent {
 }
 
 /** Returns a function that encodes each object only once, however many listeners receive it. */
-export function oncePer<Source extends object>(encode: (source: Source) => Uint8Array): (source: Source) => Uint8Array {
-  const encoded = new WeakMap<Source, Uint8Array>();
+export function oncePer<Source extends object, Result>(encode: (source: Source) => Result): (source: Source) => Result {
+  const encoded = new WeakMap<Source, Result>();
   return source => {
     let bytes = encoded.get(source);
     if (bytes === undefined) encoded.set(source, (bytes = encode(source)));

@@ -3,6 +3,7 @@
  * the filter, so a listener can continue in the middle of a step on another node.
  */
 
+import { PAGE_SIZE } from '../pages/index.ts';
 import { byPrimaryKey, changedTables, diffRows, valuesOf } from '../row-diff/index.ts';
 import type { PageHints, PageNumbers, Row, RowChange, Table, Value, Version } from '../row-diff/index.ts';
 import type { TableChanges } from './events.ts';
@@ -46,12 +47,13 @@ export function* partsOf(step: Step): Generator<Part | undefined, void> {
   };
 
   // Rows can be paired by primary key only while all of them are in memory.
-  const whole = before.schema.tables.size === 0 ? undefined : yield* takeAll(diff(filter.has));
-  if (whole !== undefined) return yield partOf(whole, true);
+  const all = diff(filter.has);
+  const taken: RowChange[] = [];
+  if (before.schema.tables.size > 0 && (yield* takeAll(all, taken))) return yield partOf(taken, true);
 
   let rows: RowChange[] = [];
   let bytes = 0;
-  for (const change of deletionsFirst(step, diff)) {
+  for (const change of deletionsFirst(step, diff, { taken, rest: all })) {
     if (change === undefined) {
       yield;
       continue;
@@ -69,16 +71,26 @@ export function* partsOf(step: Step): Generator<Part | undefined, void> {
 const sizeOf = ({ before, after }: RowChange): number =>
   CHANGE_BYTES + (before?.record.length ?? 0) + (after?.record.length ?? 0);
 
-/** Returns undefined if the changes exceed `WHOLE_BYTES`. */
-function* takeAll(changes: Iterable<RowChange | undefined>): Generator<undefined, RowChange[] | undefined> {
-  const all: RowChange[] = [];
-  let bytes = 0;
-  for (const change of changes) {
+/** Moves changes to `taken` until they exceed `WHOLE_BYTES`. Returns whether that was all of them. */
+function* takeAll(changes: Iterator<RowChange | undefined, void>, taken: RowChange[]): Generator<undefined, boolean> {
+  for (let bytes = 0; bytes <= WHOLE_BYTES;) {
+    const { done, value: change } = changes.next();
+    if (done === true) return true;
     if (change === undefined) yield;
-    else if ((bytes += sizeOf(change)) > WHOLE_BYTES) return undefined;
-    else all.push(change);
+    else bytes += sizeOf(taken[taken.push(change) - 1]!);
   }
-  return all;
+  return false;
+}
+
+/** A diff that was interrupted. It is continued instead of repeated, because a single row can be very large. */
+interface BegunDiff {
+  readonly taken: RowChange[];
+  readonly rest: Iterable<RowChange | undefined>;
+}
+
+function* continued({ taken, rest }: BegunDiff): Generator<RowChange | undefined, void> {
+  while (taken.length > 0) yield taken.shift();
+  yield* rest;
 }
 
 /**
@@ -88,6 +100,7 @@ function* takeAll(changes: Iterable<RowChange | undefined>): Generator<undefined
 function* deletionsFirst(
   { before, after, filter }: Step,
   diff: (tables: (table: Table) => boolean) => Iterable<RowChange | undefined>,
+  begun: BegunDiff,
 ): Generator<RowChange | undefined, void> {
   const movable = new Set<string>();
   for (const [name, old] of before.schema.tables) {
@@ -104,7 +117,7 @@ function* deletionsFirst(
       else if (leavesKey(change)) yield { before: change.before, after: undefined };
     }
   }
-  for (const change of diff(filter.has)) {
+  for (const change of continued(begun)) {
     if (change === undefined || !leavesKey(change)) yield change;
     else if (change.after !== undefined) yield { before: undefined, after: change.after };
   }
@@ -135,7 +148,8 @@ function grouped(rows: readonly RowChange[], { before, after }: Step): TableChan
   return [...tables.values()];
 }
 
-/** A blob may be a view of a page, which is reused once its version is released. */
-const owned = (value: Value): Value => (value instanceof Uint8Array ? new Uint8Array(value) : value);
+/** A blob may be a view of a page, which is reused once its version is released. A larger one is in a record's copy. */
+const owned = (value: Value): Value =>
+  value instanceof Uint8Array && value.length <= PAGE_SIZE ? new Uint8Array(value) : value;
 
 const ownedValues = (row: Row | undefined): Value[] | undefined => row && valuesOf(row).map(owned);

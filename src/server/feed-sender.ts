@@ -114,13 +114,15 @@ const eventBytes = oncePer(({ tables, ...event }: FeedEvent) => {
   const header: EventHeader = {
     ...event,
     tables: tables.map(table => {
-      const bytes = tableBytes(table);
-      rows.raw(bytes);
+      if (tables.length > 1) rows.raw(tableBytes(table));
       return { name: table.after.name, kinds: table.changes.map(({ kind }) => kind[0]).join('') };
     }),
   };
-  const writer = new Writer(rows.offset + 512);
-  encodeResponse(writer, { kind: 'event', json: JSON.stringify(header), rows: rows.written() });
+  // Exact sizes, because a buffer that grows by doubling would multiply the memory of a large row.
+  const body = tables.length === 1 ? tableBytes(tables[0]!) : rows.written();
+  const json = JSON.stringify(header);
+  const writer = new Writer(body.length + 3 * json.length + 64);
+  encodeResponse(writer, { kind: 'event', json, rows: body });
   return writer.written();
 });
 
@@ -131,7 +133,8 @@ const keyColumns = ({ key, columns }: Table): Columns =>
 
 /** Four row sets: the keys of deleted rows, the other keys, the old rows and the new rows. */
 const tableBytes = oncePer(({ before, after, changes }: TableChanges) => {
-  const writer = new Writer(1024);
+  const values = changes.flatMap(change => [...(change.before ?? []), ...(change.after ?? [])]);
+  const writer = new Writer(values.reduce((sum: number, value) => sum + sizeOf(value), 4096));
   const add = (columns: Columns, rows: readonly (readonly Value[] | undefined)[]): void => {
     const start = writer.offset;
     writer.safeUint64(0);
@@ -163,6 +166,9 @@ const tableBytes = oncePer(({ before, after, changes }: TableChanges) => {
   );
   return writer.written();
 });
+
+const sizeOf = (value: Value): number =>
+  typeof value === 'string' || value instanceof Uint8Array ? value.length + 24 : 16;
 
 function wireValue(value: Value): WireValue {
   if (value === null) return { type: valueType.null, value };

@@ -1,15 +1,13 @@
 /** Sends a change feed as server-sent events. */
 
 import { SqliteError, UnreadAnswer, type Engine } from '../../engine/index.ts';
-import { oncePer, type FeedEvent, type Feeds, type FeedSink } from '../../feed/index.ts';
-import type { Table, TableChanges, Value } from '../../feed/index.ts';
-import { Writer } from '../../lib/bytes.ts';
+import type { Feeds, FeedSink } from '../../feed/index.ts';
 import { feedOptionsDefect, type FeedOptions } from '../../lib/feed-position.ts';
-import { ascii, json, real } from '../../lib/json-text.ts';
 import { SQLITE_IOERR_NOT_LEADER } from '../../lib/sqlite-codes.ts';
 import type { Exchange } from '../exchange.ts';
 import { Failure, failureOf } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
+import { encoded, expanded } from './event-text.ts';
 
 /** `x-accel-buffering` stops nginx from collecting the events. */
 const HEADERS = { 'content-type': 'text/event-stream', 'cache-control': 'no-store', 'x-accel-buffering': 'no' };
@@ -28,22 +26,43 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
   if (request.method === 'HEAD') return void response.writeHead(200, HEADERS).end();
   const begin = (): void => void response.writeHead(200, STREAM_HEADERS).write(`retry: ${RETRY_MS}\n\n`);
   const unread = new UnreadAnswer(engine.unread, () => response.destroy());
+  /** The rest of the event that is being written. */
+  let rest: Iterator<Uint8Array> | undefined;
+  let restBytes = 0;
+  const pump = (): void => {
+    for (let piece = rest?.next(); piece?.done === false; piece = rest!.next()) {
+      if (!response.write(piece.value)) return unread.set(restBytes + response.writableLength);
+    }
+    rest = undefined;
+  };
   const sink: FeedSink = {
     get isFull() {
-      return response.writableNeedDrain;
+      return rest !== undefined || response.writableNeedDrain;
     },
     send: event => {
-      if (!response.write(eventBytes(event))) unread.set(response.writableLength);
+      const { pieces, largeBytes } = encoded(event);
+      [rest, restBytes] = [expanded(pieces), largeBytes];
+      pump();
     },
     beat: position => void response.write(position === undefined ? ':\n\n' : `id: ${position}\n\n`),
-    end: error => void response.end(`event: failure\ndata: ${JSON.stringify({ error: reportOf(error) })}\n\n`),
+    end: error => {
+      // Nothing can follow half an event.
+      if (rest !== undefined && restBytes > 0) return void response.destroy();
+      rest = undefined;
+      response.end(`event: failure\ndata: ${JSON.stringify({ error: reportOf(error) })}\n\n`);
+    },
   };
   try {
     const subscription = feeds.subscribe({ ...options, key, user }, sink);
     begin();
     response.on('drain', () => {
       unread.set(0);
-      subscription.drained();
+      // A fast reader must not keep the event loop from its other work.
+      setImmediate(() => {
+        if (response.destroyed) return;
+        pump();
+        if (!sink.isFull) subscription.drained();
+      });
     });
     if (!response.destroyed) await new Promise(resolve => response.once('close', resolve));
     unread.set(0);
@@ -76,57 +95,4 @@ function optionsOf({ request }: Exchange): FeedOptions {
   const defect = feedOptionsDefect(options) ?? feedOptionsDefect({ after: query.get('after') ?? undefined });
   if (defect !== undefined) throw new Failure('REQUEST_INVALID', defect);
   return options as FeedOptions;
-}
-
-const eventBytes = oncePer(({ tables, ...event }: FeedEvent) => {
-  const writer = new Writer(1024);
-  ascii(writer, `id: ${event.position}\ndata: `);
-  json(writer, event);
-  writer.offset--; // reopens the object
-  ascii(writer, ',"changes":[');
-  for (const [i, table] of tables.entries()) {
-    if (i > 0) ascii(writer, ',');
-    writer.raw(tableBytes(table));
-  }
-  ascii(writer, ']}\n\n');
-  return writer.written();
-});
-
-const tableBytes = oncePer(({ before, after, changes }: TableChanges) => {
-  const writer = new Writer(1024);
-  for (const [i, change] of changes.entries()) {
-    ascii(writer, i === 0 ? '{"table":' : ',{"table":');
-    json(writer, after.name);
-    ascii(writer, `,"kind":"${change.kind}","key":[`);
-    for (const [column, value] of change.key.entries()) {
-      if (column > 0) ascii(writer, ',');
-      writeValue(writer, value);
-    }
-    ascii(writer, '],"before":');
-    writeRow(writer, before, change.before);
-    ascii(writer, ',"after":');
-    writeRow(writer, after, change.after);
-    ascii(writer, '}');
-  }
-  return writer.written();
-});
-
-function writeRow(writer: Writer, { columns }: Table, values: readonly Value[] | undefined): void {
-  if (values === undefined) return ascii(writer, 'null');
-  for (const [column, value] of values.entries()) {
-    ascii(writer, column === 0 ? '{' : ',');
-    json(writer, columns[column]!.name);
-    ascii(writer, ':');
-    writeValue(writer, value);
-  }
-  return ascii(writer, '}');
-}
-
-/** Writes a value as `/query` does. */
-function writeValue(writer: Writer, value: Value): void {
-  if (typeof value === 'number') real(writer, value);
-  else if (typeof value === 'bigint')
-    ascii(writer, Number.isSafeInteger(Number(value)) ? `${value}` : `{"integer":"${value}"}`);
-  else if (value === null || typeof value === 'string') json(writer, value);
-  else json(writer, { base64: Buffer.from(value.buffer, value.byteOffset, value.length).toString('base64') });
 }
