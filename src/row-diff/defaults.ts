@@ -65,13 +65,22 @@ function numberLiteral(sign: '' | '-', token: string, affinity: Affinity): Value
   return withAffinity(affinity === 'text' && typeof value === 'number' ? sign + text : value, affinity);
 }
 
+/** Returns the number that follows a minus sign. SQLite's parser drops parentheses and plus signs between them. */
+function numberIn([first, ...rest]: readonly Term[]): string | undefined {
+  if (first === undefined) return undefined;
+  if (Array.isArray(first)) return numberIn(first);
+  if (first.text === '+') return numberIn(rest);
+  return first.kind === 'number' ? first.text : undefined;
+}
+
 function evaluate([first, ...rest]: readonly Term[], affinity: Affinity): Value {
   if (first === undefined || isKeyword(first, 'null')) return null;
   if (Array.isArray(first)) return evaluate(first, affinity);
   const [next] = rest;
   if (first.text === '+') return evaluate(rest, affinity);
   if (first.text === '-') {
-    if (!Array.isArray(next) && next?.kind === 'number') return numberLiteral('-', next.text, affinity);
+    const literal = numberIn(rest);
+    if (literal !== undefined) return numberLiteral('-', literal, affinity);
     const value = evaluate(rest, affinity);
     return value === null ? null : withAffinity(-numberOf(value), affinity);
   }

@@ -9,6 +9,7 @@ import { parseToken } from '../../src/lib/read-token.ts';
 import { bulkWrite, FEED_SCHEMA, FeedCopy } from '../support/client/feed-copy.ts';
 import { TestNode, type StartOptions } from '../support/cluster/node.ts';
 import { freePort } from '../support/ports.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
 import { until, within } from '../support/wait.ts';
 
 type Feed = AsyncGenerator<ChangeEvent, void>;
@@ -269,4 +270,24 @@ test('resets for a position from lost entries that the log has dropped, and resu
   }, 'the log has dropped the entry');
   assert.equal((await next(db.changes({ after: position }))).reset, false);
   assert.equal((await next(db.changes({ after: position.replace(/_\d+$/, '_77') }))).reset, true);
+});
+
+test('supplies signed defaults of added columns as SQL does', async t => {
+  const { db } = await start(t);
+  await db.exec('CREATE TABLE t (x); INSERT INTO t VALUES (1)');
+  for (const [i, value] of ['-(1.0)', '-((1.50))', '-+1.0', '-(+(1e2))', '-(-1.0)', '+(-1.0)'].entries())
+    await db.exec(`ALTER TABLE t ADD COLUMN c${i} TEXT DEFAULT (${value})`);
+  const { changes } = await next(db.changes({ initial: true }));
+  assert.deepEqual([changes[0]!.after], await db.query('SELECT * FROM t'));
+});
+
+test('a listener that stops reading does not keep a deleted database', async t => {
+  const cluster = await TestCluster.start(t, 1, { engine: { changeHistoryBytes: 100 * 4096 } });
+  const [{ node }, db] = [await cluster.leader(), await cluster.client('app')];
+  await db.exec('CREATE TABLE t (x)');
+  await db.exec(`WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 200)
+    INSERT INTO t SELECT zeroblob(100000) FROM s`);
+  await next(db.changes());
+  await db.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
+  await until(() => node.metrics().pageBytes < 5_000_000, 'the pages are released');
 });

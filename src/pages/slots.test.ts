@@ -1,0 +1,20 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Slots } from './slots.ts';
+
+test('an open claim protects the new slots of its own thread, and no others', () => {
+  const slots = new Slots(1);
+  const runner = new Slots(slots.openClaim());
+  const [claimed, reserved] = [runner.openReservation(), slots.openReservation()];
+  const [kept, garbage] = [new Set<number>(), [] as number[]];
+  for (let i = 0; i < 1000; i++) {
+    kept.add(runner.take(claimed));
+    garbage.push(slots.take(reserved));
+  }
+  slots.closeReservation(reserved);
+  assert.equal(slots.sweep().next().done, true);
+  assert.deepEqual([...slots.freeSlots], garbage);
+  for (let i = 0; i < 1000; i++) kept.add(runner.take(claimed));
+  assert.equal(kept.size, 2000);
+  assert.ok(!garbage.some(slot => kept.has(slot)));
+});
