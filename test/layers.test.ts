@@ -208,7 +208,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     node: true,
   },
   supervisor: { may: ['lib', 'lease', 'host', 'client'], node: true },
-  register: { may: ['lib', 'host', 'client', 'admin', 'admin/source', 'sync'], node: true },
+  register: { may: ['lib', 'lease:types', 'host', 'client', 'admin', 'admin/source', 'sync'], node: true },
   'admin/source': { may: ['lib', 'host', 'admin:types'], node: true },
   'thread.ts': { may: ['archive', 'engine', 'host', 'node', 'point-in-time', 'sync'] },
   admin: {
@@ -299,6 +299,7 @@ function withoutComments(text: string): string {
 const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'host/types.ts': undefined,
   'host/compile-cache.ts': ['cli'],
+  'host/processes.ts': ['register', 'supervisor'],
   'host/mailbox.ts': ['local', 'node', 'sync'],
   'engine/options.ts': ['node'],
   'engine/local.ts': ['node', 'sync'],

@@ -1,11 +1,19 @@
 /** The files of `dqlite-node run --replicate`: the application's hook, the first import, and the copies at their paths. */
 
-import { nodeHost, sleep, within, type Logger } from '../host/index.ts';
+import { nodeHost, within, type Logger } from '../host/index.ts';
 import { optional } from '../lib/environment.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
+import { messageOf } from '../lib/errors.ts';
 import type { Node } from '../node/index.ts';
-import { fileAgeOf, hookOption, importFiles, publishFiles, ReplicatedFiles } from '../register/index.ts';
-import type { FilePublisher, FilesOptions } from '../register/index.ts';
+import {
+  fileAgeOf,
+  hookOption,
+  InstanceCheck,
+  pathWithShim,
+  ReplicatedFiles,
+  SupervisedFiles,
+} from '../register/index.ts';
+import type { FilesOptions } from '../register/index.ts';
+import { addressText, probe, type Endpoint, type Machine, type Oversight, type Start } from '../supervisor/index.ts';
 import type { RUN_OPTIONS } from './run-options.ts';
 import { durationOption } from './units.ts';
 import { UsageError, type Values } from './usage.ts';
@@ -13,8 +21,22 @@ import { UsageError, type Values } from './usage.ts';
 const WEEK_SECONDS = 7 * 86_400;
 /** A failover waits only this long for current copies. The hook updates a copy when the application inspects it. */
 const REFRESH_MS = 200;
-const RETRY_MS = 100;
-const TRANSIENT: readonly unknown[] = ['CONNECTION', 'NO_LEADER', 'NOT_LEADER', 'LEADERSHIP_LOST', 'TIMEOUT'];
+/** How long a machine keeps its lease to store a suspension. Without a leader, it stores it later. */
+const SUSPEND_MS = 10_000;
+/** An application that has not loaded the hook after this time is reported. */
+const HOOK_MS = 2000;
+
+export interface RunContext {
+  readonly node: Node;
+  readonly nodeOptions: FilesOptions['node'];
+  readonly machine: Machine;
+  readonly application: string;
+  readonly to: Endpoint | undefined;
+  readonly logger: Logger;
+}
+
+const entriesOf = (lists: readonly string[]): string[] =>
+  lists.flatMap(list => list.split(',').map(entry => entry.trim())).filter(Boolean);
 
 export class RunFiles {
   /** The variables that load the hook into the application. */
@@ -22,7 +44,7 @@ export class RunFiles {
   readonly #files: ReplicatedFiles;
   readonly #maxAgeMs: number | undefined;
   readonly #clock = nodeHost().clock;
-  #publisher: FilePublisher | undefined = undefined;
+  #running: { readonly supervised: SupervisedFiles; readonly machine: Machine } | undefined = undefined;
 
   /** Returns undefined if no file is named. Throws UsageError. */
   static of(values: Values<typeof RUN_OPTIONS>): RunFiles | undefined {
@@ -31,10 +53,11 @@ export class RunFiles {
     if (lists.length === 0) return undefined;
     const text = values['file-age-seconds'];
     const age = text === 'off' ? text : durationOption('file-age-seconds', text, [1, WEEK_SECONDS])?.toString();
-    const patterns = lists.flatMap(list => list.split(',').map(pattern => pattern.trim())).filter(Boolean);
+    const patterns = entriesOf(lists);
+    const local = entriesOf(values.local ?? [optional(env, 'DQLITE_LOCAL') ?? '']);
     if (patterns.length === 0) throw new UsageError('--replicate requires the path of a database file');
     try {
-      return new RunFiles(new ReplicatedFiles(patterns), age ?? env['DQLITE_FILE_AGE']);
+      return new RunFiles(new ReplicatedFiles(patterns, process.cwd(), local), age ?? env['DQLITE_FILE_AGE']);
     } catch (error) {
       throw error instanceof TypeError ? new UsageError(error.message) : error;
     }
@@ -45,51 +68,65 @@ export class RunFiles {
     this.env = {
       NODE_OPTIONS: `${process.env['NODE_OPTIONS'] ?? ''} ${hookOption()}`.trim(),
       DQLITE_REPLICATE: String(files),
+      DQLITE_LOCAL: files.local.join(),
       DQLITE_FILE_AGE: age,
     };
     this.#maxAgeMs = fileAgeOf(this.env);
   }
 
-  /**
-   * Imports existing files, and then keeps a copy of each database at its path. Returns early if `signal` aborts.
-   * `onChanged` is called if another program writes to one of the files.
-   */
-  async open(
-    node: Node,
-    nodeOptions: FilesOptions['node'],
-    { logger, signal, onChanged }: { logger: Logger; signal: AbortSignal; onChanged: (error: Error) => void },
-  ): Promise<void> {
-    const options: FilesOptions = {
-      files: this.#files,
-      node: nodeOptions,
-      connect: database => node.connect(database),
-      report: text => logger.warn({}, text),
-    };
-    while (this.#publisher === undefined && !signal.aborted) {
-      try {
-        await importFiles({ ...options, signal });
-        this.#publisher = await publishFiles({ ...options, maxAgeMs: this.#maxAgeMs, onChanged });
-      } catch (error) {
-        const isTransient = error instanceof DqliteError && TRANSIENT.includes(error.code);
-        if (!isTransient && !signal.aborted) throw error;
-        await sleep(this.#clock, RETRY_MS, true);
-      }
-    }
+  /** Whether the first import is still to come. */
+  get isWaiting(): boolean {
+    return this.#running?.supervised.isWaiting ?? true;
   }
 
-  /** Updates the copies before a start. The publisher reports errors itself, at its next check. */
-  async refresh(): Promise<void> {
-    await within(this.#clock, REFRESH_MS, this.#publisher!.refresh()).catch(() => {});
+  /** Imports existing files, and then keeps a copy of each database at its path. Rejects if the first import fails. */
+  run({ node, nodeOptions, machine, application, to, logger }: RunContext): Promise<void> {
+    const changed = (): void => machine.report('files', supervised.concerns);
+    const supervised: SupervisedFiles = new SupervisedFiles({
+      ...{ files: this.#files, node: nodeOptions, application, maxAgeMs: this.#maxAgeMs, changed },
+      hasCopies: this.#maxAgeMs !== undefined,
+      connect: database => node.connect(database),
+      report: text => logger.warn({}, text),
+      isMember: address => node.configuration.servers.some(server => server.address === address),
+      findApplication: async () =>
+        to && (await probe(to)) ? `another process listens on ${addressText(to)}` : undefined,
+    });
+    this.#running = { supervised, machine };
+    changed();
+    return supervised.run();
+  }
+
+  /** Runs before each start of the application. */
+  async prepare(start: Start): Promise<Oversight> {
+    const { supervised, machine } = this.#running!;
+    await supervised.beforeStart();
+    // The publisher reports errors itself, at its next check.
+    await within(this.#clock, REFRESH_MS, Promise.resolve(supervised.publisher?.refresh())).catch(() => {});
+    const check = new InstanceCheck(this.#files, start.directory, () => start.processes());
+    const reportMs = this.#clock.monotonicMs() + HOOK_MS;
+    return {
+      env: { PATH: pathWithShim(start.directory, process.env) ?? process.env['PATH'] },
+      started: () => supervised.started(),
+      mayServe: peer => {
+        const mayServe = peer === undefined || check.mayServe(peer);
+        if (check.hasHook || this.#clock.monotonicMs() > reportMs) machine.report('instance', check.concerns);
+        return mayServe;
+      },
+      ended: async () => {
+        machine.report('instance', []);
+        await within(this.#clock, SUSPEND_MS, supervised.ended()).catch(() => {});
+      },
+    };
   }
 
   /** Updates the copies after the application has stopped, because operators then back them up. Never rejects. */
   async refreshAtExit(limitMs: number, logger: Logger): Promise<void> {
-    const done = this.#publisher?.refreshAtExit().then(() => '', messageOf) ?? Promise.resolve('');
+    const done = this.#running?.supervised.publisher?.refreshAtExit().then(() => '', messageOf) ?? Promise.resolve('');
     const reason = (await within(this.#clock, limitMs, done)) ?? 'copying takes longer than --stop-timeout-seconds';
     if (reason !== '') logger.warn({ reason }, 'the database files on this machine may be missing the latest commits');
   }
 
   async close(): Promise<void> {
-    await this.#publisher?.close();
+    await this.#running?.supervised.close();
   }
 }

@@ -8,6 +8,7 @@ import { numberOption, UsageError, type Values } from './usage.ts';
 
 export const RUN_OPTIONS = {
   replicate: { type: 'string', multiple: true },
+  local: { type: 'string', multiple: true },
   'file-age-seconds': { type: 'string' },
   name: { type: 'string' },
   all: { type: 'boolean' },
@@ -22,6 +23,8 @@ export const RUN_OPTIONS = {
 
 export const RUN_USAGE = `Application:
   --replicate PATH         an SQLite file to replicate, or a glob; can be repeated (or DQLITE_REPLICATE)
+  --local PATH             an SQLite file, or a glob, that stays on its machine on purpose, such as a cache or a backup;
+                           can be repeated (or DQLITE_LOCAL)
   --file-age-seconds DURATION
                            how old the copy of the database at that path may be, or "off" for no copy (default: 60s)
   --name NAME              the application's name in the cluster (default: app)
@@ -41,7 +44,10 @@ Connections:
   --health [HOST]:PORT     serve GET /active, which returns 200 only where the application is running, and GET /live`;
 
 type RunValues = Values<typeof RUN_OPTIONS>;
-type ApplicationOptions = Omit<MachineOptions, 'host' | 'logger' | 'command' | 'env' | 'times'>;
+type ApplicationOptions = Omit<
+  MachineOptions,
+  'host' | 'logger' | 'command' | 'env' | 'times' | 'instancesDirectory' | 'isWaiting'
+>;
 
 const DAY_SECONDS = 86_400;
 

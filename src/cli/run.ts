@@ -9,7 +9,6 @@ import { addressList, decisive, optional } from '../lib/environment.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
 import { timingOf } from '../node/options.ts';
-import { FileChanged } from '../register/index.ts';
 import { Machine } from '../supervisor/index.ts';
 import { protectionOf } from './connection-options.ts';
 import { RunFiles } from './run-files.ts';
@@ -67,7 +66,12 @@ export async function run(args: string[]): Promise<number> {
   const env = { ...environmentOf(options, protection), ...files?.env };
   if (files === undefined)
     logger.warn({}, "without --replicate, only databases of dqlite-node's own drivers are replicated");
-  const machine = new Machine({ ...application, host, logger, command, env, times });
+  const machine = new Machine({
+    ...application,
+    ...{ host, logger, command, env, times },
+    instancesDirectory: path.join(options.directory, 'instances'),
+    isWaiting: () => files?.isWaiting === true,
+  });
   let started: StartedNode | undefined;
   let failure: { readonly error: unknown } | undefined;
   const fail = (error: unknown): void => {
@@ -80,14 +84,12 @@ export async function run(args: string[]): Promise<number> {
     void started.failed.then(fail);
     const { node } = started;
     await joinCluster(node, options, host, logger, machine.stopping);
-    await files?.open(node, { ...options, ...protection }, { logger, signal: machine.stopping, onChanged: fail });
-    const code = await machine.run(leaderOf(node, host), async () => files?.refresh());
+    if (machine.stopping.aborted && failure === undefined) return 0;
+    files?.run({ ...application, node, nodeOptions: { ...options, ...protection }, machine, logger }).catch(fail);
+    const code = await machine.run(leaderOf(node, host), async start => files?.prepare(start));
     if (failure !== undefined) throw failure.error;
     await files?.refreshAtExit(application.stopTimeoutMs, logger);
     return code;
-  } catch (error) {
-    // The message has the command that imports the file.
-    throw error instanceof FileChanged ? new DqliteError('CONFIGURATION', error.message) : error;
   } finally {
     machine.close();
     await files?.close();

@@ -73,6 +73,9 @@ function applicationLines({ name, isEverywhere, epoch, active, movingTo, machine
   return [
     `application ${name}: ${isEverywhere ? 'on every machine' : `${place}, epoch ${epoch}${move}`}`,
     ...aligned([['address', 'state', 'listens on', 'last failure'], ...rows]),
+    ...machines.flatMap(({ address, concerns = [] }) =>
+      concerns.flatMap(({ severity, message }) => (severity === 'warning' ? `warning: on ${address}, ${message}` : [])),
+    ),
   ];
 }
 

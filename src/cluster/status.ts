@@ -153,7 +153,12 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
 
 function applicationProblems({ name, obstacle, machines }: ApplicationStatus): string[] {
   if (obstacle !== undefined) return [`the application "${name}" cannot be started: ${obstacle}`];
-  if (machines.some(({ state }) => state === 'running')) return [];
+  const concerns = machines.flatMap(({ address, concerns: all = [] }) =>
+    all.flatMap(({ severity, message }) =>
+      severity === 'warning' ? [] : `the application "${name}" on ${address}: ${message}`,
+    ),
+  );
+  if (concerns.length > 0 || machines.some(({ state }) => state === 'running')) return concerns;
   const failures = machines.flatMap(({ address, failure }) =>
     failure === undefined ? [] : `; on ${address} it ${failure}`,
   );

@@ -143,7 +143,13 @@ export class Arbiter {
       epoch,
       active: supervisor === '' ? undefined : address,
       movingTo: this.#movingTo,
-      machines: reports.map(({ address, state, listen, failure }) => ({ address, state, listen, failure })),
+      machines: reports.map(({ address, state, listen, failure, concerns }) => ({
+        address,
+        state,
+        listen,
+        failure,
+        ...(concerns && { concerns }),
+      })),
     };
   }
 

@@ -2,7 +2,9 @@ export { Arbiter, type Assignment } from './arbiter.ts';
 export { epochText, isApplicationName, parseEpoch, type Epoch } from '../lib/epoch.ts';
 export {
   readLeaseRequest,
+  withinLimits,
   type ApplicationStatus,
+  type Concern,
   type LeaseAnswer,
   type LeaseRequest,
   type MachineState,

@@ -4,7 +4,8 @@ import { isApplicationName } from '../lib/epoch.ts';
 
 /**
  * What a supervisor is doing. Only a machine in `standby` can get the lease. `running`: the application accepts
- * connections. `backoff`: it has failed on this machine recently. `leaving`: the supervisor is shutting down.
+ * connections. `backoff`: it has failed on this machine recently, or the machine has an obstacle.
+ * `leaving`: the supervisor is shutting down.
  */
 export type MachineState = 'standby' | 'starting' | 'running' | 'stopping' | 'backoff' | 'leaving';
 
@@ -18,6 +19,14 @@ export interface MachineStatus {
   readonly listen?: string | undefined;
   /** Why the application last failed on this machine. */
   readonly failure?: string | undefined;
+  /** What endangers the application's data, or keeps it from running on this machine. Missing if there is nothing. */
+  readonly concerns?: readonly Concern[] | undefined;
+}
+
+export interface Concern {
+  /** An `obstacle` is a problem that also keeps the application from running on the machine. */
+  readonly severity: 'warning' | 'problem' | 'obstacle';
+  readonly message: string;
 }
 
 /** An application that `dqlite-node run` supervises, as the leader sees it. */
@@ -64,9 +73,30 @@ export interface LeaseAnswer extends ApplicationStatus {
 }
 
 const MAX_TEXT_LENGTH = 500;
+const MAX_MESSAGE_LENGTH = 2000;
+const MAX_CONCERNS = 10;
 
-const isText = (value: unknown): boolean =>
-  typeof value === 'string' && value !== '' && value.length <= MAX_TEXT_LENGTH && !/\p{Cc}/u.test(value);
+const oneLine = (text: string, length: number): string => text.replaceAll(/\p{Cc}+/gu, ' ').slice(0, length);
+
+/** Shortens the texts of a report, so that the leader accepts it. */
+export const withinLimits = ({
+  failure,
+  concerns = [],
+}: Pick<MachineStatus, 'failure' | 'concerns'>): Pick<MachineStatus, 'failure' | 'concerns'> => ({
+  failure: failure && oneLine(failure, MAX_TEXT_LENGTH),
+  concerns:
+    concerns.length === 0
+      ? undefined
+      : concerns
+          .slice(0, MAX_CONCERNS)
+          .map(({ severity, message }) => ({ severity, message: oneLine(message, MAX_MESSAGE_LENGTH) })),
+});
+
+const isText = (value: unknown, length = MAX_TEXT_LENGTH): boolean =>
+  typeof value === 'string' && value !== '' && value.length <= length && !/\p{Cc}/u.test(value);
+/** A later version may add severities. They count as problems. */
+const isConcern = (value: Partial<Concern> | null): boolean =>
+  isText(value?.severity) && isText(value?.message, MAX_MESSAGE_LENGTH);
 const isFlag = (value: unknown): boolean => typeof value === 'boolean';
 const isOptionalText = (value: unknown): boolean => value === undefined || isText(value);
 
@@ -79,6 +109,8 @@ const FIELDS: Readonly<Record<LeaseRequest['kind'], Readonly<Record<string, (val
     state: value => STATES.includes(value as MachineState),
     listen: isOptionalText,
     failure: isOptionalText,
+    concerns: value =>
+      value === undefined || (Array.isArray(value) && value.length <= MAX_CONCERNS && value.every(isConcern)),
     isEverywhere: isFlag,
     released: Number.isSafeInteger,
     stays: isFlag,

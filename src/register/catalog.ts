@@ -10,7 +10,7 @@ import { CREATE } from '../sync/cluster/pragmas.ts';
 import { targetOf, type FilesOptions } from './options.ts';
 import type { ReplicatedFile } from './patterns.ts';
 
-const NAME = 'dqlite-node-register';
+export const CATALOG = 'dqlite-node-register';
 const SCHEMA = [
   'CREATE TABLE IF NOT EXISTS report (entries TEXT, address TEXT, files TEXT, has_refused INTEGER, paths TEXT, PRIMARY KEY (entries, address))',
   'CREATE TABLE IF NOT EXISTS import (database TEXT PRIMARY KEY, fingerprint TEXT, source TEXT, is_done INTEGER)',
@@ -43,7 +43,7 @@ export class Catalog {
   readonly #existing = new Set<string>();
 
   static async open(options: FilesOptions): Promise<Catalog> {
-    const client = await options.connect(NAME);
+    const client = await options.connect(CATALOG);
     try {
       const tables = await client.query("SELECT 1 FROM sqlite_schema WHERE name = 'started'");
       if (tables.length === 0) await client.batch(SCHEMA);
@@ -162,6 +162,12 @@ export class Catalog {
     if (objects === 0 && (await this.importOf(database))?.isDone === 0) return false;
     this.#existing.add(database);
     return true;
+  }
+
+  /** Returns the size of a database in bytes. */
+  sizeOf(database: string): Promise<number> {
+    const sql = 'SELECT page_count * page_size AS bytes FROM pragma_page_count, pragma_page_size';
+    return this.#using(database, async client => (await client.query<{ bytes: number }>(sql).first())!.bytes);
   }
 
   /** Creates an empty database, unless it exists. */

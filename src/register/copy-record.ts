@@ -94,6 +94,26 @@ export class CopyRecord {
     fs.chmodSync(`${this.#path}.mode`, mode);
   }
 
+  /** When the application last wrote the file through `node:fs`, as it does for a backup or a template. */
+  get placedMs(): number | undefined {
+    return fs.statSync(`${this.#path}.placed`, { throwIfNoEntry: false })?.mtimeMs;
+  }
+
+  setPlaced(isPlaced: boolean): void {
+    if (!isPlaced) return fs.rmSync(`${this.#path}.placed`, { force: true });
+    fs.mkdirSync(this.directory, { recursive: true, mode: 0o700 });
+    fs.writeFileSync(`${this.#path}.placed`, this.#file);
+  }
+
+  /** Returns a sparse file that stands in for the database in `stat` and `access` if there is no copy. */
+  placeholder(bytes: number): string {
+    const file = `${this.#path}.placeholder`;
+    fs.mkdirSync(this.directory, { recursive: true, mode: 0o700 });
+    fs.closeSync(fs.openSync(file, 'a'));
+    fs.truncateSync(file, bytes);
+    return file;
+  }
+
   /** Must be called under the lock. */
   remove(): void {
     fs.rmSync(this.#path, { force: true });

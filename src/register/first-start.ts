@@ -5,8 +5,10 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { nodeHost } from '../host/index.ts';
+import { findOpenFile } from '../host/processes.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { Catalog, type ReportedFile } from './catalog.ts';
+import { CopyRecord } from './copy-record.ts';
 import { fingerprintOf } from './fingerprint.ts';
 import type { FilesOptions } from './options.ts';
 import type { ReplicatedFile } from './patterns.ts';
@@ -16,9 +18,18 @@ const PAUSE_MS = 100;
 /** How long a wait lasts before it is reported. */
 const QUIET_MS = 1000;
 const TRANSIENT: readonly unknown[] = ['CONNECTION', 'NO_LEADER', 'NOT_LEADER', 'LEADERSHIP_LOST', 'TIMEOUT'];
+/** How long an application waits for another process to close a file that it wants to import. */
+const CLOSE_MS = 10_000;
+const OPEN_PAUSE_MS = 500;
+
+export const isTransient = (error: unknown): error is DqliteError =>
+  error instanceof DqliteError && TRANSIENT.includes(error.code);
 
 export interface ImportFilesOptions extends FilesOptions {
   readonly signal?: AbortSignal;
+  /** Returns a sign that the application is still running without the cluster. It may open its files only briefly. */
+  readonly findApplication?: () => Promise<string | undefined>;
+  readonly onWait?: (what: string) => void;
 }
 
 /** Rejects if the machines have different files, or if a local file differs from the cluster's database. */
@@ -28,6 +39,7 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
   const waitsFor = (what: string): void => {
     if (what === reported || performance.now() - startMs < QUIET_MS) return;
     reported = what;
+    options.onWait?.(what);
     options.report(`dqlite-node is waiting for ${what}`);
   };
   for (;;) {
@@ -37,15 +49,53 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
       await catalog.resetIfMoved();
       const entries = await catalog.newEntries();
       if (entries.length > 0) await startTogether(options, catalog, entries, waitsFor);
-      for (const one of options.files.existing()) await adopt(options, catalog, one);
+      const files: ReplicatedFile[] = [];
+      for (const one of options.files.existing()) {
+        // A file that the application has written but never opened is a backup, not a database.
+        const isPlaced = new CopyRecord(options.node.directory, one).placedMs !== undefined;
+        if (!isPlaced || (await catalog.exists(one.database))) files.push(one);
+      }
+      await waitUntilClosed(options, files, waitsFor);
+      for (const one of files) await adopt(options, catalog, one);
       return;
     } catch (error) {
-      if (!(error instanceof DqliteError) || !TRANSIENT.includes(error.code)) throw error;
+      if (!isTransient(error)) throw error;
       waitsFor(`the cluster: ${error.message}`);
     } finally {
       await catalog?.close();
     }
     await sleep(PAUSE_MS, undefined, { signal: options.signal });
+  }
+}
+
+function openFileIn(files: readonly ReplicatedFile[]): string | undefined {
+  const open = findOpenFile(files.map(({ file }) => file));
+  return open && `${open.file} is still open in another process (${open.pid})`;
+}
+
+/** The import renames the original files. A process that has one open would continue to write to it, unnoticed. */
+async function waitUntilClosed(
+  options: ImportFilesOptions,
+  files: readonly ReplicatedFile[],
+  waitsFor: (what: string) => void,
+): Promise<void> {
+  const originals = files.filter(one => new CopyRecord(options.node.directory, one).read() === undefined);
+  if (originals.length === 0) return;
+  for (;;) {
+    const user = openFileIn(originals) ?? (await options.findApplication?.());
+    if (user === undefined) return;
+    waitsFor(`the old application to stop before the import: ${user}`);
+    await sleep(OPEN_PAUSE_MS, undefined, { signal: options.signal });
+  }
+}
+
+/** Rejects if a file would be imported while another process has it open. That process may be importing it too. */
+export async function requireClosed(catalog: Catalog, one: ReplicatedFile): Promise<void> {
+  for (const endMs = performance.now() + CLOSE_MS; !(await catalog.exists(one.database)); await sleep(PAUSE_MS)) {
+    const user = openFileIn([one]);
+    if (user === undefined || (await catalog.importOf(one.database)) !== undefined) return;
+    if (performance.now() > endMs)
+      throw new DqliteError('CONFIGURATION', user, { hint: 'stop it, so that the file can be imported' });
   }
 }
 
@@ -66,6 +116,7 @@ async function startTogether(
   const { address, join = [address] } = options.node;
   const isNew = ({ file }: ReplicatedFile): boolean => entries.includes(options.files.entryOf(file)!);
   const own: ReportedFile[] = [];
+  await waitUntilClosed(options, options.files.existing().filter(isNew), waitsFor);
   for (const one of options.files.existing().filter(isNew)) {
     // The copies of an existing database can differ in age.
     if (!(await catalog.exists(one.database))) own.push({ ...one, fingerprint: await fingerprintOf(one.file) });
@@ -87,6 +138,7 @@ async function startTogether(
       await catalog.refuse();
       throw difference;
     }
+    await waitUntilClosed(options, own, waitsFor);
     for (const one of own) await catalog.import(one, options.signal);
     for (const [other, files] of reports) {
       for (const { database, file } of files)

@@ -2,7 +2,8 @@
 
 export { fileAgeOf, hookOption } from './environment.ts';
 export { importFiles } from './first-start.ts';
+export { InstanceCheck, pathWithShim } from './instance-check.ts';
 export type { FilesOptions } from './options.ts';
 export { ReplicatedFiles } from './patterns.ts';
-export { FileChanged } from './published-file.ts';
-export { publishFiles, type FilePublisher } from './publisher.ts';
+export { publishFiles } from './publisher.ts';
+export { SupervisedFiles } from './supervised-files.ts';

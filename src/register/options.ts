@@ -12,6 +12,8 @@ export interface FilesOptions {
   readonly node: Pick<ThreadNodeOptions, 'address' | 'directory' | 'join' | 'secret' | 'secretFile' | 'tls'>;
   /** The epoch of a supervised application. It fences the application's imports. */
   readonly epoch?: string | undefined;
+  /** False if the machine keeps no copies at the paths. */
+  readonly hasCopies?: boolean;
   /** Returns a new client, which the caller closes. */
   connect(database: string): Promise<Client>;
   /** Prints progress or a warning. */

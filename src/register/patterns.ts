@@ -60,12 +60,12 @@ const escaped = (text: string): string => text.replaceAll(/[$()*+.?[\\\]^{|}]/g,
 const segmentOf = (glob: string): string =>
   (glob.startsWith('*') ? '(?!\\.)' : '') + glob.split(/\*+/).map(escaped).join('[^/]*');
 
-function patternOf(given: string, cwd: string): Pattern {
+function patternOf(given: string, cwd: string, verb = 'replicate'): Pattern {
   const [, label, written = given] = LABEL.exec(given) ?? [];
   const absolute = path.resolve(cwd, written);
   const segments = absolute.split(path.sep);
   const last = segments.at(-1)!;
-  const invalid = (reason: string): TypeError => new TypeError(`cannot replicate "${given}": ${reason}`);
+  const invalid = (reason: string): TypeError => new TypeError(`cannot ${verb} "${given}": ${reason}`);
   if (absolute.includes(',')) throw invalid(`${absolute} contains a comma`);
   if (/[?[{]/.test(written)) throw invalid('the only wildcards are * and **');
   if (/[/\\]$/.test(written) || ['', '**'].includes(last)) throw invalid('name files, such as data/*.db');
@@ -116,9 +116,11 @@ function* filesBelow(directory: string, depth: number): Generator<string> {
 
 export class ReplicatedFiles {
   readonly #patterns: readonly Pattern[];
+  readonly #local: readonly Pattern[];
 
-  /** Throws TypeError. */
-  constructor(patterns: readonly string[], cwd: string = process.cwd()) {
+  /** `local` names the files that stay on their machine on purpose. It overrides globs, but not plain paths. Throws TypeError. */
+  constructor(patterns: readonly string[], cwd: string = process.cwd(), local: readonly string[] = []) {
+    this.#local = local.map(pattern => patternOf(pattern.replace(/\*\*$/, '**/*'), cwd, 'use --local'));
     if (patterns.length === 0)
       throw new TypeError('no file to replicate: set DQLITE_REPLICATE, for example to data/app.db');
     // Plain paths take precedence, and then the globs with the longest names.
@@ -157,7 +159,25 @@ export class ReplicatedFiles {
   }
 
   #nameOf(file: string): string | undefined {
-    return this.#patterns.map(pattern => databaseIn(pattern, file)).find(name => name !== undefined);
+    const pattern = this.#patterns.find(one => databaseIn(one, file) !== undefined);
+    return pattern === undefined || (pattern.glob !== undefined && this.#isLocal(file))
+      ? undefined
+      : databaseIn(pattern, file);
+  }
+
+  #isLocal(file: string): boolean {
+    return this.#local.some(pattern => databaseIn(pattern, file) !== undefined);
+  }
+
+  /** Whether a file is neither replicated nor declared as local. */
+  isUnlisted(given: string): boolean {
+    const file = canonical(path.resolve(given));
+    return this.#nameOf(file) === undefined && !this.#isLocal(file);
+  }
+
+  /** The entries for DQLITE_LOCAL, which are valid in any working directory. */
+  get local(): string[] {
+    return this.#local.map(({ text }) => text);
   }
 
   databaseOf(file: string): string | undefined {

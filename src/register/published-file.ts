@@ -6,7 +6,8 @@
 import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
 import path from 'node:path';
-import { exportDatabase } from '../admin/index.ts';
+import { exportDatabase, SourceDatabase } from '../admin/index.ts';
+import { openSource } from '../admin/source/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { parseToken } from '../lib/read-token.ts';
 import { importCommandOf } from '../sync/cluster/options.ts';
@@ -26,6 +27,31 @@ const ABANDONED_MS = 600_000;
 /** Something other than dqlite-node has written to a replicated path. */
 export class FileChanged extends Error {
   override readonly name = 'FileChanged';
+  readonly file: string;
+
+  constructor(file: string, message: string) {
+    super(message);
+    this.file = file;
+  }
+}
+
+/** Whether any table has a row. False if the file cannot be read. */
+async function hasRows(file: string): Promise<boolean> {
+  try {
+    const files = openSource(file);
+    const source = await SourceDatabase.open(files).catch(() => undefined);
+    try {
+      const tables = source?.texts("SELECT name FROM sqlite_schema WHERE rootpage > 0 AND type = 'table'") ?? [];
+      return tables
+        .flat()
+        .some(name => source!.texts(`SELECT 'row' FROM "${name.replaceAll('"', '""')}" LIMIT 1`).length > 0);
+    } finally {
+      source?.close();
+      files.close();
+    }
+  } catch {
+    return false;
+  }
 }
 
 function isSameOrLater(token: string, other: string): boolean {
@@ -83,10 +109,12 @@ export class PublishedFile {
     const isKnown =
       fingerprint !== undefined &&
       (isTouched ? headerOf(this.#file)[WRITE_VERSION] === 1 : await isImported(fingerprint));
+    // Where no copy is kept, the file is likely a template, which can have rows too.
+    const mayLoad = !isKnown && this.#options.hasCopies !== false && (await hasRows(this.#file));
     await record.locked(() => {
       // Another process has dealt with the file meanwhile.
       if (record.state !== 'unknown') return;
-      if (!isKnown || statOf(this.#file) !== stat) throw this.#changed();
+      if (!isKnown || statOf(this.#file) !== stat) throw this.#changed(mayLoad);
       if (isTouched) record.write({ ...published, copies: [{ stat: stat!, fingerprint }] });
       else this.#setAside(fingerprint);
     });
@@ -95,6 +123,7 @@ export class PublishedFile {
   #setAside(fingerprint: string): void {
     const file = this.#file;
     const target = asideOf(file, fingerprint);
+    this.record.setPlaced(false);
     this.record.setMode(fs.statSync(file).mode);
     // The journal is not hot, or the file would have no fingerprint.
     for (const suffix of ['-shm', '-journal']) fs.rmSync(file + suffix, { force: true });
@@ -113,17 +142,21 @@ export class PublishedFile {
     });
   }
 
-  #changed(): FileChanged {
+  /** `mayLoad`: the file may be data that the operator wants instead of the database. */
+  #changed(mayLoad: boolean): FileChanged {
     const file = this.#file;
     const cause =
       this.record.read() === undefined
         ? 'It may be an old copy, for example if the data directory is new'
         : 'It was written or replaced outside the cluster';
     return new FileChanged(
+      file,
       `${file} differs from the database ${this.#database}. ${cause}.\n` +
         'To keep the database, move the file and its -wal or -journal file elsewhere, and restart.\n' +
-        'If several machines share this directory, the file is an older copy from one of them: do not import it, and give each machine its own directory for the database.\n' +
-        `To discard the database and load this file instead, first run: ${importCommandOf(this.#options.node, this.#database, file)} --replace`,
+        'If several machines share this directory, the file is an older copy from one of them: do not import it, and give each machine its own directory for the database.' +
+        (mayLoad
+          ? `\nTo discard the database and load this file instead, first run: ${importCommandOf(this.#options.node, this.#database, file)} --replace`
+          : ''),
     );
   }
 
@@ -140,7 +173,7 @@ export class PublishedFile {
     const replace = (temporary: string, copy: Copy): void => {
       // A process that began later may have finished first.
       if (this.includes(token)) return;
-      if (record.state === 'unknown') throw this.#changed();
+      if (record.state === 'unknown') throw this.#changed(false);
       const previous = record.read();
       const mode = fs.statSync(this.#file, { throwIfNoEntry: false })?.mode ?? record.mode;
       if (mode !== undefined) fs.chmodSync(temporary, mode);

@@ -3,8 +3,9 @@
 import { messageOf } from '../lib/errors.ts';
 import { Catalog } from './catalog.ts';
 import { CommitWatch } from './commit-watch.ts';
+import { CopyRecord } from './copy-record.ts';
 import { headerOf } from './fingerprint.ts';
-import { adopt } from './first-start.ts';
+import { adopt, requireClosed } from './first-start.ts';
 import type { FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 import { FileChanged, PublishedFile } from './published-file.ts';
@@ -27,7 +28,7 @@ export interface PublishOptions extends FilesOptions {
   /** Undefined turns publishing off. Writes to the paths are still noticed. */
   readonly maxAgeMs: number | undefined;
   /** Called once, when something else has written to a replicated path. */
-  onChanged(error: Error): void;
+  onChanged(error: FileChanged): void;
 }
 
 interface Entry {
@@ -54,11 +55,14 @@ export async function publishFiles(options: PublishOptions): Promise<FilePublish
 }
 
 export class FilePublisher {
+  /** The files that have no database. The application has put the `unopened` ones there through `node:fs`. */
+  strays: { readonly foreign: readonly string[]; readonly unopened: readonly string[] } = { foreign: [], unopened: [] };
   readonly #options: PublishOptions;
   readonly #catalog: Catalog;
   readonly #entries = new Map<string, Entry>();
   /** The change counters of files that have no database, as of the previous search. */
-  #strays = new Map<string, number>();
+  #counters = new Map<string, number>();
+  #searchMs = Date.now();
   readonly #timers = new Map<unknown, NodeJS.Timeout>();
   #isFailing = false;
   #isStopped = false;
@@ -124,29 +128,60 @@ export class FilePublisher {
     }
   }
 
+  /** Looks for changes from outside at once, and calls `onChanged`. The application must not be running on this machine. */
+  async check(): Promise<void> {
+    try {
+      for (const one of this.#options.files.existing()) {
+        // Only files that are not our copies cost a request.
+        const isOurs = new CopyRecord(this.#options.node.directory, one).state === 'ours';
+        if (!isOurs && (await this.#catalog.exists(one.database))) await this.#entryOf(one).file.verify(this.#catalog);
+        else if (!isOurs) this.#checkStray(one, this.#counters.get(one.file));
+      }
+    } catch (error) {
+      if (!(error instanceof FileChanged)) throw error;
+      this.#failed(error);
+    }
+  }
+
   /** Adds new files to the check. If a file has no database, a driver without the hook may own it. */
   async #search(): Promise<void> {
-    const strays = new Map<string, number>();
+    const counters = new Map<string, number>();
+    const strays = { foreign: [] as string[], unopened: [] as string[] };
+    const startMs = Date.now();
     for (const one of this.#options.files.existing()) {
       const { database, file } = one;
       if (await this.#catalog.exists(database)) this.#entryOf(one);
       // A file that is being imported may have a write-ahead log.
       if (this.#entries.has(database) || (await this.#catalog.importOf(database)) !== undefined) continue;
-      const counter = headerOf(file).readUint32BE(CHANGE_COUNTER);
-      const before = this.#strays.get(file);
-      strays.set(file, counter);
-      if (before === undefined) {
-        this.#options.report(
-          `dqlite-node: ${file} is not replicated yet, because the application has not opened it with a supported driver`,
-        );
-      } else if (counter !== before || hasContent(`${file}-wal`)) {
-        throw new FileChanged(
-          `${file} is being written without replication: the application does not open it with a supported driver, or ` +
-            'that process does not load dqlite-node/register (see docs/guides/register.md)',
-        );
-      }
+      const before = this.#counters.get(file);
+      counters.set(file, this.#checkStray(one, before));
+      strays[new CopyRecord(this.#options.node.directory, one).placedMs === undefined ? 'foreign' : 'unopened'].push(
+        file,
+      );
+      if (before !== undefined) continue;
+      this.#options.report(
+        `dqlite-node: ${file} is not replicated yet, because the application has not opened it with a supported driver`,
+      );
     }
-    this.#strays = strays;
+    this.#counters = counters;
+    this.#searchMs = startMs;
+    this.strays = strays;
+  }
+
+  /** Returns the change counter of a file that has no database. Throws FileChanged if SQLite is writing to it. */
+  #checkStray(one: ReplicatedFile, before: number | undefined): number {
+    const { file } = one;
+    const counter = headerOf(file).readUint32BE(CHANGE_COUNTER);
+    const { placedMs = 0 } = new CopyRecord(this.#options.node.directory, one);
+    // Each new backup has another counter.
+    const isWritten = (counter !== before && placedMs < this.#searchMs - SEARCH_MS) || hasContent(`${file}-wal`);
+    if (before === undefined || !isWritten) return counter;
+    throw new FileChanged(
+      file,
+      `${file} is being written without replication: the application does not open it with a supported driver, or ` +
+        'that process does not load dqlite-node/register (see docs/guides/register.md).\n' +
+        'Correct that and restart, which imports the file, or declare the file as local',
+    );
   }
 
   /** Makes all files current. */
@@ -173,15 +208,22 @@ export class FilePublisher {
     if (failure !== undefined) throw failure.error;
   }
 
-  /** Makes one file current, if the cluster has its database. */
+  /** Makes one file current, if the cluster has its database. If publishing is off, the next round removes the copy. */
   async refreshFile(one: ReplicatedFile): Promise<void> {
-    if (await this.#catalog.exists(one.database)) await this.#refresh(one, 0);
+    if (await this.#catalog.exists(one.database)) await this.#refresh(one, 0, true);
+  }
+
+  /** Returns the size of a file's database in bytes, or undefined if the cluster does not have it. */
+  async sizeOf({ database }: ReplicatedFile): Promise<number | undefined> {
+    return (await this.#catalog.exists(database)) ? this.#catalog.sizeOf(database) : undefined;
   }
 
   /** Must be called before the application opens a file. Imports a file that the application has put there. */
   async prepare(one: ReplicatedFile, mayCreate: boolean): Promise<boolean> {
-    if (hasContent(one.file) || hasContent(`${one.file}-wal`)) await adopt(this.#options, this.#catalog, one);
-    else if (mayCreate) await this.#catalog.create(one.database);
+    if (hasContent(one.file) || hasContent(`${one.file}-wal`)) {
+      await requireClosed(this.#catalog, one);
+      await adopt(this.#options, this.#catalog, one);
+    } else if (mayCreate) await this.#catalog.create(one.database);
     if (!(await this.#catalog.exists(one.database))) return false;
     if (this.#entryOf(one).file.record.state === 'absent') await this.#refresh(one, 0);
     return true;
@@ -200,17 +242,17 @@ export class FilePublisher {
   }
 
   /** A copy that was current at most `allowedMs` ago is kept. */
-  #refresh(one: ReplicatedFile, allowedMs: number): Promise<void> {
+  #refresh(one: ReplicatedFile, allowedMs: number, isWanted = false): Promise<void> {
     const entry = this.#entryOf(one);
-    const done = entry.queue.then(() => this.#update(entry, allowedMs));
+    const done = entry.queue.then(() => this.#update(entry, allowedMs, isWanted));
     entry.queue = done.catch(() => {});
     return done;
   }
 
-  async #update(entry: Entry, allowedMs: number): Promise<void> {
+  async #update(entry: Entry, allowedMs: number, isWanted: boolean): Promise<void> {
     if (this.#isStopped) return;
     const { file, watch } = entry;
-    if (this.#options.maxAgeMs === undefined) return file.withdraw();
+    if (this.#options.maxAgeMs === undefined && !isWanted) return file.withdraw();
     await file.verify(this.#catalog);
     const atMs = Date.now();
     const isPresent = file.record.state === 'ours';

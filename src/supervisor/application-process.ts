@@ -1,14 +1,39 @@
 /** One start of the application, as a process group, so that signals also reach the children of `npm start`. */
 
 import { spawn } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
+import { mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { constants } from 'node:os';
+import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Logger } from '../host/index.ts';
-import { addressText, isListening, type Endpoint } from './endpoint.ts';
+import { addressText, probe, type Endpoint, type Peer } from './endpoint.ts';
 import type { Guard } from './guard.ts';
 import type { Exit, Instance } from './supervisor.ts';
+import { killInstance, processesOf, send } from './survivors.ts';
+
+/** What the supervisor knows about one start. */
+export interface Start {
+  /** An empty directory that is removed after the instance. Its processes find it in DQLITE_INSTANCE. */
+  readonly directory: string;
+  processes(): number[];
+}
+
+/** Decides whether one start of the application may serve users. */
+export interface Oversight {
+  /** More variables for the command. */
+  readonly env: NodeJS.ProcessEnv;
+  /** Called just before the command runs. */
+  started(): void;
+  /** Called periodically. `peer` is undefined without `--to`. Throws if the instance must be killed. */
+  mayServe(peer: Peer | undefined): boolean;
+  /** Called when all processes have ended. The lease is held until it resolves. Must not reject. */
+  ended(): Promise<void>;
+}
 
 export interface ProcessOptions {
+  /** Contains the directory of each instance. */
+  readonly instancesDirectory: string;
   readonly command: readonly string[];
   readonly env: NodeJS.ProcessEnv;
   /** Where the application listens. Undefined if it does not. */
@@ -17,10 +42,12 @@ export interface ProcessOptions {
   readonly guard: Guard;
   readonly logger: Logger;
   /** Runs before the command. If it rejects, the start has failed. */
-  readonly prepare: () => Promise<void>;
+  readonly prepare: (start: Start) => Promise<Oversight | undefined>;
 }
 
 const POLL_MS = 20;
+/** How often a running instance is checked. It may replace the process that listens. */
+const CHECK_MS = 500;
 /** After this time, the log states what the supervisor is waiting for. */
 const SLOW_START_MS = 60_000;
 /** How long to wait for killed processes. Without an init process, they remain in their group as zombies. */
@@ -32,6 +59,9 @@ export class ApplicationProcess implements Instance {
   /** The signal with which `stop` asks the application to exit. */
   stopSignal: NodeJS.Signals = 'SIGTERM';
   readonly #options: ProcessOptions;
+  readonly #directory: string;
+  /** Why the instance was killed, if it failed a check. */
+  #rejection: string | undefined = undefined;
   /** Undefined before the command has started, and after its group has ended. */
   #pid: number | undefined = undefined;
   #deadlineMs = Infinity;
@@ -43,6 +73,7 @@ export class ApplicationProcess implements Instance {
 
   constructor(options: ProcessOptions) {
     this.#options = options;
+    this.#directory = path.join(options.instancesDirectory, randomBytes(8).toString('hex'));
     this.serving = new Promise(resolve => (this.#served = resolve));
     this.ended = this.#run().catch((error: Error) => ({ code: 1, text: `could not be started: ${error.message}` }));
   }
@@ -62,12 +93,12 @@ export class ApplicationProcess implements Instance {
   kill(): void {
     this.#stopEndMs = 0;
     this.#cancel();
-    this.#signalGroup('SIGKILL');
+    if (this.#pid !== undefined) killInstance(this.#directory, this.#pid);
   }
 
   killAfter(ms: number): void {
     this.#deadlineMs = performance.now() + ms;
-    if (this.#pid !== undefined) this.#options.guard.watch(this.#pid, ms);
+    if (this.#pid !== undefined) this.#options.guard.watch({ directory: this.#directory, group: this.#pid }, ms);
   }
 
   /** Sends a signal to the command only. It would end a shell or npm in the same group. */
@@ -76,26 +107,37 @@ export class ApplicationProcess implements Instance {
   }
 
   async #run(): Promise<Exit> {
-    const { to, prepare, guard } = this.#options;
+    const { to, prepare, guard, instancesDirectory } = this.#options;
+    const directory = this.#directory;
+    mkdirSync(instancesDirectory, { recursive: true });
+    // An instance survives if its supervisor and the guard are both killed.
+    for (const name of readdirSync(instancesDirectory)) await discard(path.join(instancesDirectory, name), undefined);
     // The supervisor would otherwise forward connections to a stranger.
-    if (to !== undefined && (await isListening(to))) throw new Error(`another process listens on ${addressText(to)}`);
-    const canceled = new Promise<void>(resolve => (this.#cancel = resolve));
-    if (this.#stopEndMs === undefined) await Promise.race([prepare(), canceled]);
+    if (to !== undefined && (await probe(to))) throw new Error(`another process listens on ${addressText(to)}`);
+    mkdirSync(directory);
+    const canceled = new Promise<undefined>(resolve => (this.#cancel = () => resolve(undefined)));
+    const start: Start = { directory, processes: () => processesOf(directory) };
+    const oversight = this.#stopEndMs === undefined ? await Promise.race([prepare(start), canceled]) : undefined;
     if (this.#stopEndMs !== undefined) return { code: 0, text: 'was not started' };
-    const exit = await this.#spawn();
+    oversight?.started();
+    const exit = await this.#spawn(oversight);
     // npm and shells exit at once on a signal, while the application is still shutting down.
-    await this.#waitForGroup(() => this.#stopEndMs ?? 0);
+    while (performance.now() < (this.#stopEndMs ?? 0) && this.#signalGroup(0)) await sleep(POLL_MS);
+    // The processes outside the group have had no signal yet.
+    if (performance.now() < (this.#stopEndMs ?? 0)) for (const pid of start.processes()) send(pid, this.stopSignal);
+    while (performance.now() < (this.#stopEndMs ?? 0) && start.processes().length > 0) await sleep(POLL_MS);
     clearTimeout(this.#stopTimer);
-    this.kill();
-    const endMs = performance.now() + KILL_MS;
-    await this.#waitForGroup(() => endMs);
+    this.#stopEndMs = 0;
+    await discard(directory, this.#pid);
     this.#pid = undefined;
     guard.forget();
-    return exit;
+    await oversight?.ended();
+    return this.#rejection === undefined ? exit : { code: 1, text: `was stopped: ${this.#rejection}` };
   }
 
-  #spawn(): Promise<Exit> {
-    const { command, env } = this.#options;
+  #spawn(oversight: Oversight | undefined): Promise<Exit> {
+    const { command } = this.#options;
+    const env = { ...this.#options.env, ...oversight?.env, DQLITE_INSTANCE: this.#directory };
     const child = spawn(command[0]!, command.slice(1), {
       env,
       detached: true,
@@ -103,7 +145,10 @@ export class ApplicationProcess implements Instance {
     });
     this.#pid = child.pid;
     this.killAfter(this.#deadlineMs - performance.now());
-    void this.#waitForPort();
+    this.#watch(oversight).catch((error: Error) => {
+      this.#rejection = error.message;
+      this.kill();
+    });
     return new Promise(resolve => {
       child.once('error', (error: NodeJS.ErrnoException) => resolve(spawnFailure(command[0]!, error)));
       child.once('exit', (code, signal) => resolve(this.#exitOf(code, signal)));
@@ -119,21 +164,22 @@ export class ApplicationProcess implements Instance {
     };
   }
 
-  async #waitForPort(): Promise<void> {
+  async #watch(oversight: Oversight | undefined): Promise<void> {
     const { to, logger } = this.#options;
     let warnMs = performance.now() + SLOW_START_MS;
-    while (this.#pid !== undefined && this.#stopEndMs === undefined) {
-      if (to === undefined || (await isListening(to))) return this.#served();
-      if (performance.now() > warnMs) {
+    const isActive = (): boolean => this.#pid !== undefined && this.#stopEndMs === undefined;
+    let peer: Peer | undefined;
+    for (let isServing = false; isActive(); await sleep(isServing ? CHECK_MS : POLL_MS, undefined, { ref: false })) {
+      peer ??= to && (await probe(to));
+      if (to !== undefined && peer === undefined) {
+        if (performance.now() < warnMs) continue;
         logger.warn({ to: addressText(to) }, 'the application does not accept connections yet: check --to');
         warnMs = Infinity;
+      } else if (isActive() && (oversight?.mayServe(peer) ?? true) && !isServing) {
+        isServing = true;
+        this.#served();
       }
-      await sleep(POLL_MS);
     }
-  }
-
-  async #waitForGroup(endMs: () => number): Promise<void> {
-    while (performance.now() < endMs() && this.#signalGroup(0)) await sleep(POLL_MS);
   }
 
   /** Returns whether the group has any process. */
@@ -142,12 +188,11 @@ export class ApplicationProcess implements Instance {
   }
 }
 
-function send(pid: number, signal: NodeJS.Signals | 0): boolean {
-  try {
-    return process.kill(pid, signal);
-  } catch {
-    return false;
-  }
+/** Kills what is left of an instance, and removes its directory. */
+async function discard(directory: string, group: number | undefined): Promise<void> {
+  const endMs = performance.now() + KILL_MS;
+  while (killInstance(directory, group) && performance.now() < endMs) await sleep(POLL_MS);
+  rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
 }
 
 /** The exit codes are those of a shell. */

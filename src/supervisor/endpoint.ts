@@ -25,12 +25,22 @@ export const addressText = ({ host = '', port }: Endpoint): string =>
 export const connectTo = ({ host = 'localhost', port }: Endpoint): net.Socket =>
   net.connect({ host, port, allowHalfOpen: true, noDelay: true });
 
-export function isListening(endpoint: Endpoint): Promise<boolean> {
+/** An IP address and a port. */
+export interface Peer {
+  readonly host: string;
+  readonly port: number;
+}
+
+/** Resolves with the address that has accepted a connection, or with undefined. */
+export function probe(endpoint: Endpoint): Promise<Peer | undefined> {
   const socket = connectTo(endpoint).setTimeout(CONNECT_MS);
-  return new Promise<boolean>(resolve => {
-    socket.on('error', () => resolve(false)).on('timeout', () => resolve(false));
-    // Linux connects a socket to itself if it happens to get the port that it dials.
-    socket.on('connect', () => resolve(socket.localPort !== socket.remotePort));
+  return new Promise<Peer | undefined>(resolve => {
+    socket.on('error', () => resolve(undefined)).on('timeout', () => resolve(undefined));
+    socket.on('connect', () => {
+      const { remoteAddress: host, localPort } = socket;
+      // Linux connects a socket to itself if it happens to get the port that it dials.
+      resolve(host === undefined || localPort === endpoint.port ? undefined : { host, port: endpoint.port });
+    });
   }).finally(() => socket.destroy());
 }
 

@@ -5,25 +5,26 @@
 
 import { spawn } from 'node:child_process';
 import type { Writable } from 'node:stream';
+import { fileURLToPath } from 'node:url';
 
-/** Each line of input is a process group, or 0 for none, and the time in milliseconds after which to kill it. */
+/** Each line of input has an instance's directory and process group, or null, and the milliseconds after which to kill it. */
 const PROGRAM = `
 process.title = 'application guard';
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {});
-let group = 0;
+const { killInstance } = require(${JSON.stringify(fileURLToPath(new URL('./survivors.js', import.meta.url)))});
+let instance = null;
 let timer;
 const kill = () => {
-  try {
-    if (group > 1) process.kill(-group, 'SIGKILL');
-  } catch {}
+  // A process may start another one while it is being killed.
+  if (instance !== null && killInstance(instance.directory, instance.group)) killInstance(instance.directory);
 };
 require('node:readline')
   .createInterface({ input: process.stdin })
   .on('line', line => {
-    const [next, ms] = line.split(' ').map(Number);
-    group = next;
+    const [next, ms] = JSON.parse(line);
+    instance = next;
     clearTimeout(timer);
-    if (ms < Infinity) timer = setTimeout(kill, ms);
+    if (ms !== null) timer = setTimeout(kill, ms);
   })
   .on('close', () => {
     kill();
@@ -32,9 +33,14 @@ require('node:readline')
 
 const RESTART_MS = 1000;
 
+interface Watched {
+  readonly directory: string;
+  readonly group: number;
+}
+
 export class Guard {
   #input: Writable | undefined = undefined;
-  #group = 0;
+  #instance: Watched | null = null;
   #deadlineMs = Infinity;
   #isClosed = false;
 
@@ -55,22 +61,22 @@ export class Guard {
     this.#send();
   }
 
-  /** Makes the guard kill a process group after `ms`, or when this process ends. */
-  watch(group: number, ms: number): void {
-    this.#group = group;
+  /** Makes the guard kill an instance after `ms`, or when this process ends. */
+  watch(instance: Watched | null, ms: number): void {
+    this.#instance = instance;
     this.#deadlineMs = performance.now() + ms;
     this.#send();
   }
 
   /** Must be called when the group has ended, because the system may reuse its id. */
   forget(): void {
-    this.watch(0, Infinity);
+    this.watch(null, Infinity);
   }
 
   #send(): void {
     const input = this.#input;
     if (input?.writable !== true || input.writableNeedDrain) return;
-    input.write(`${this.#group} ${Math.max(0, Math.ceil(this.#deadlineMs - performance.now()))}\n`);
+    input.write(`${JSON.stringify([this.#instance, Math.max(0, Math.ceil(this.#deadlineMs - performance.now()))])}\n`);
   }
 
   close(): void {

@@ -1,3 +1,4 @@
-export { addressText, parseEndpoint, type Endpoint } from './endpoint.ts';
+export type { Oversight, Start } from './application-process.ts';
+export { addressText, parseEndpoint, probe, type Endpoint } from './endpoint.ts';
 export { askLease } from './lease-link.ts';
 export { Machine, type MachineOptions } from './machine.ts';

@@ -1,7 +1,8 @@
 /** Connects a supervisor with this machine: the application's processes, its ports, and signals. */
 
 import { within, type Host, type Logger } from '../host/index.ts';
-import { ApplicationProcess } from './application-process.ts';
+import type { Concern } from '../lease/index.ts';
+import { ApplicationProcess, type ProcessOptions } from './application-process.ts';
 import type { Endpoint } from './endpoint.ts';
 import { Forwarder } from './forwarder.ts';
 import { Guard } from './guard.ts';
@@ -17,6 +18,10 @@ export interface MachineOptions extends Pick<
   readonly logger: Logger;
   readonly command: readonly string[];
   readonly env: NodeJS.ProcessEnv;
+  /** Contains the directory of each instance. */
+  readonly instancesDirectory: string;
+  /** Whether the machine is still waiting for the first import. */
+  readonly isWaiting: () => boolean;
   /** Where this machine accepts connections for the application, and the address at which other machines reach that. */
   readonly listen: { readonly endpoint: Endpoint; readonly advertised: string } | undefined;
   /** Where the application listens. Required with `listen`. */
@@ -34,6 +39,8 @@ export class Machine {
   readonly #forwarder: Forwarder;
   readonly #stopping = new AbortController();
   readonly #cleanUps: (() => void)[] = [];
+  /** By their source. */
+  readonly #concerns = new Map<string, readonly Concern[]>();
   #supervisor: Supervisor | undefined = undefined;
   #process: ApplicationProcess | undefined = undefined;
 
@@ -56,7 +63,7 @@ export class Machine {
     if (health === undefined) return;
     const read = (): Health => {
       const { state = 'waiting', lease } = this.#supervisor ?? {};
-      return { state, active: lease?.active, epoch: lease?.epoch };
+      return { state: this.#options.isWaiting() ? 'waiting' : state, active: lease?.active, epoch: lease?.epoch };
     };
     this.#cleanUps.push(await serveHealth(health, read));
   }
@@ -77,6 +84,22 @@ export class Machine {
     this.stop();
   }
 
+  /** Replaces what `status` shows from one source, and logs what is new. An obstacle kills the application. */
+  report(source: string, concerns: readonly Concern[]): void {
+    const { logger, isWaiting } = this.#options;
+    const before = this.#concerns.get(source) ?? [];
+    if (JSON.stringify(before) === JSON.stringify(concerns)) return;
+    this.#concerns.set(source, concerns);
+    this.#supervisor?.setConcerns([...this.#concerns.values()].flat());
+    // The import logs its own waits.
+    if (isWaiting()) return;
+    for (const { severity, message: reason } of concerns) {
+      if (before.some(({ message }) => message === reason)) continue;
+      if (severity === 'obstacle') logger.error({ reason }, 'the application cannot run on this machine');
+      else logger.warn({ reason }, "the application's data needs attention");
+    }
+  }
+
   /** Makes `run` stop the application and hand it over to another machine. */
   stop(): void {
     this.#stopping.abort();
@@ -87,7 +110,7 @@ export class Machine {
    * Competes for the lease until the machine stops, and resolves with the exit code. `prepare` runs before each start of
    * the application. Rejects with DqliteError if the cluster cannot supervise it.
    */
-  async run(leader: () => string | undefined, prepare: () => Promise<void>): Promise<number> {
+  async run(leader: () => string | undefined, prepare: ProcessOptions['prepare']): Promise<number> {
     if (this.stopping.aborted) return 0;
     const options = this.#options;
     const { host, address, listen, to, env } = options;
@@ -98,6 +121,7 @@ export class Machine {
       ...options,
       listen: listen?.advertised,
       leader,
+      concerns: [...this.#concerns.values()].flat(),
       start: epoch =>
         (this.#process = new ApplicationProcess({ ...options, env: { ...env, DQLITE_EPOCH: epoch }, guard, prepare })),
       changed: () => routes?.update(supervisor.state, supervisor.lease, host.clock.monotonicMs()),

@@ -5,7 +5,8 @@
 
 import type { ClientHost } from '../client/internal.ts';
 import type { Logger, Timer } from '../host/index.ts';
-import { epochText, type LeaseAnswer, type LeaseTimes, type MachineState, type Renewal } from '../lease/index.ts';
+import { epochText, withinLimits } from '../lease/index.ts';
+import type { Concern, LeaseAnswer, LeaseTimes, MachineState, Renewal } from '../lease/index.ts';
 import { delayOf } from '../lib/backoff.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { SQLITE_AUTH, SQLITE_MISUSE, SQLITE_PERM } from '../lib/sqlite-codes.ts';
@@ -50,6 +51,8 @@ export interface SupervisorOptions {
   readonly leader: () => string | undefined;
   /** `epoch` is undefined if the application runs on every machine. */
   readonly start: (epoch: string | undefined) => Instance;
+  /** The concerns at the start. See `setConcerns`. */
+  readonly concerns?: readonly Concern[];
   /** Called whenever `state` or `lease` may have changed. */
   readonly changed: () => void;
 }
@@ -89,6 +92,7 @@ export class Supervisor {
   /** Failures since the last stable run on this machine. */
   #failures = 0;
   #failure: string | undefined = undefined;
+  #concerns: readonly Concern[];
   #backoffEndMs = -Infinity;
   #isLeaving = false;
   /** The exit that ends the supervisor. */
@@ -103,6 +107,7 @@ export class Supervisor {
   constructor(options: SupervisorOptions) {
     const { host, leader, times } = options;
     this.#options = options;
+    this.#concerns = options.concerns ?? [];
     this.#clock = host.clock;
     this.#link = new LeaseLink(host, leader, times.expireMs);
     this.#id = [host.random.uint32(), host.random.uint32()].map(half => half.toString(16).padStart(8, '0')).join('');
@@ -118,7 +123,18 @@ export class Supervisor {
   get state(): MachineState {
     if (this.#running !== undefined) return this.#running.state;
     if (this.#isLeaving) return 'leaving';
-    return this.#clock.monotonicMs() < this.#backoffEndMs ? 'backoff' : 'standby';
+    return this.#obstacle !== undefined || this.#clock.monotonicMs() < this.#backoffEndMs ? 'backoff' : 'standby';
+  }
+
+  get #obstacle(): string | undefined {
+    return this.#concerns.find(({ severity }) => severity === 'obstacle')?.message;
+  }
+
+  /** Replaces what this machine reports. An obstacle kills the application at once, because it may be losing writes. */
+  setConcerns(concerns: readonly Concern[]): void {
+    this.#concerns = concerns;
+    if (this.#obstacle !== undefined) this.#kill();
+    this.#changed();
   }
 
   /** Stops the application and releases the lease. `lease` stays current until `close`. */
@@ -166,9 +182,12 @@ export class Supervisor {
   /** Resolves with whether a leader has answered. */
   async #renew(): Promise<boolean> {
     const { application, address, listen, isEverywhere, times } = this.#options;
+    // A leader of version 0.6.0 shows only the failure.
+    const failure = this.#obstacle === undefined ? this.#failure : `is ${this.#obstacle}`;
     const renewal: Renewal = {
       ...{ kind: 'renew', application, address, listen, isEverywhere, supervisor: this.#id },
-      ...{ state: this.state, failure: this.#failure, released: this.#released, stays: this.#stays },
+      ...{ state: this.state, released: this.#released, stays: this.#stays },
+      ...withinLimits({ failure, concerns: this.#concerns }),
     };
     const sentMs = this.#clock.monotonicMs();
     let lease: LeaseAnswer;

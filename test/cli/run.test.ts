@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { renameSync, writeFileSync } from 'node:fs';
+import { renameSync, rmSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
@@ -167,14 +167,33 @@ test('three machines run one instance of an application through moves, kills, a 
     assert.ok(acknowledged.length >= 7, acknowledged.join());
   });
 
-  await t.test('a machine stops if another program replaces its copy of the database', async () => {
-    const [active, other] = await settled();
-    writeFileSync(path.join(active.directory, 'backup'), existing.exec('DELETE FROM counts').serialize());
-    renameSync(path.join(active.directory, 'backup'), path.join(active.directory, 'app.db'));
-    assert.equal((await active.supervisor.end()).code, 1);
-    assert.match(active.supervisor.stderr, /^dqlite-node: .*app\.db.* import .*--replace/ms);
-    assert.notEqual((await add(other)).n, undefined);
-  });
+  await t.test(
+    'a changed file withdraws a standby, or suspends the application, and every node keeps running',
+    async () => {
+      const [active, other, third] = await settled();
+      const replace = ({ directory }: SupervisedMachine): void => {
+        writeFileSync(path.join(directory, 'backup'), existing.exec('DELETE FROM counts').serialize());
+        renameSync(path.join(directory, 'backup'), path.join(directory, 'app.db'));
+      };
+      const logged = ({ supervisor }: SupervisedMachine, pattern: RegExp): Promise<unknown> =>
+        until(() => pattern.test(supervisor.stderr), String(pattern), START_MS);
+      replace(other);
+      await logged(other, /withdrawn: .*app\.db differs/);
+      const { pid, machine } = await add(other);
+      assert.equal(machine, active.name);
+      const starts = third.starts.length;
+      replace(active);
+      await logged(third, /suspended by .*app\.db differs/);
+      await until(() => !isAlive(pid), 'the application is killed');
+      const { code, stdout } = await command('status');
+      assert.equal(code, 1);
+      assert.match(stdout, /suspended on all machines/);
+      assert.doesNotMatch(stdout, /--replace/, 'the file has no rows');
+      assert.equal(third.starts.length, starts);
+      for (const { directory } of [active, other]) rmSync(path.join(directory, 'app.db'));
+      assert.notEqual((await add((await settled())[1])).n, undefined);
+    },
+  );
 });
 
 /** Starts a cluster of one machine. */
@@ -207,6 +226,40 @@ test('updates the file at the path after the application has stopped', async t =
   child.signal('SIGTERM');
   assert.equal((await child.end()).code, 0, child.stderr);
   assert.deepEqual(valuesIn(file), [1], child.stderr);
+});
+
+test('keeps the hook across a start script, and does not serve a Node.js listener without it', async t => {
+  const port = await freePort();
+  const program = `require('net').createServer().listen(${port}, '127.0.0.1')`;
+  const start = (node: string): Promise<Child> =>
+    single(
+      t,
+      '--replicate',
+      'app.db',
+      '--to',
+      `127.0.0.1:${port}`,
+      '--',
+      'sh',
+      '-c',
+      `NODE_OPTIONS= ${node} -e "${program}"`,
+    );
+  for (const [node, expected] of [
+    ['node', /the application is running/],
+    [process.execPath, /without dqlite-node's hook.*NODE_OPTIONS/],
+  ] as const) {
+    const child = await start(node);
+    await until(() => expected.test(child.stderr), String(expected), START_MS);
+    child.signal('SIGTERM');
+    await child.end();
+    assert.equal(child.stderr.includes('the application is running'), node === 'node');
+  }
+});
+
+test('kills a process that has left the group of the application', async t => {
+  const child = await single(t, '--', 'sh', '-c', `setsid sh -c 'echo $$; exec sleep 100' & wait`);
+  const pid = Number(await child.line(/^\d+$/));
+  child.signal('SIGKILL');
+  await until(() => !isAlive(pid), 'the guard kills the daemon');
 });
 
 test('kills the children of the command if they ignore a stop', async t => {

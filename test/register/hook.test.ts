@@ -71,6 +71,23 @@ test('redirects sqlite3 and its forks, with auto_vacuum, writable_schema and VAC
   assert.deepEqual([valuesIn(machine.at('copy.db')), valuesIn(machine.file)], [[5], [5, 6]]);
 });
 
+test('recognizes a driver by its package, and keeps the hook in a child with other NODE_OPTIONS', async t => {
+  const machine = new Machine(t, await freeAddress());
+  fs.mkdirSync(machine.at('node_modules/alias/lib'), { recursive: true });
+  fs.writeFileSync(machine.at('node_modules/alias/package.json'), '{"name":"better-sqlite3","main":"lib/index.js"}');
+  fs.writeFileSync(machine.at('node_modules/alias/lib/index.js'), 'module.exports = class {};');
+  fs.writeFileSync(machine.at('child.cjs'), `new (require('alias'))('data/app.db').exec('INSERT INTO t VALUES (2)');`);
+  const source = `
+    import Alias from 'alias';
+    new Alias('data/app.db').exec('CREATE TABLE t AS SELECT 1 AS a');
+    await assert.rejects(new Database('other.db').backup('data/app.db'), { code: 'EROFS' });
+    const options = { env: { ...process.env, NODE_OPTIONS: '' } };
+    require('child_process').execFileSync(process.execPath, ['child.cjs'], options);
+    await require('util').promisify(require('child_process').execFile)(process.execPath, ['child.cjs'], options);`;
+  await outputOf(machine.start(source));
+  assert.deepEqual(valuesIn(machine.file), [1, 2, 2]);
+});
+
 test('names the variable that allows writable_schema, once', async t => {
   const application = new Machine(t, await freeAddress()).start(`
     const db = new Database('data/app.db').exec('CREATE TABLE t (a)');

@@ -7,16 +7,12 @@ import type * as Cached from '../../sync/sqlite3/cached.ts';
 import * as constants from '../../sync/sqlite3/constants.ts';
 import type * as Sqlite3 from '../../sync/sqlite3/index.ts';
 import { either, implementationOf, union, type Class } from './either.ts';
-import { pathOf } from './file-guard.ts';
+import { intercept, pathOf } from './file-guard.ts';
 import { load, type Keeper } from './keeper.ts';
-import { print } from './print.ts';
 
 type Exports = Readonly<Record<string, unknown>>;
 /** The real driver's exports, or the error from loading it. */
 export type RealModule = Exports | Error;
-
-const MAX_REPORTED = 100;
-const reported = new Set<string>();
 
 interface Api {
   readonly Ours: Class;
@@ -46,13 +42,16 @@ function redirected(keeper: Keeper, api: Api): Class {
         cause: real,
       });
     }
-    if (!reported.has(absolute) && reported.size < MAX_REPORTED) {
-      reported.add(absolute);
-      print(`dqlite-node: ${absolute} is not in DQLITE_REPLICATE, so it stays on this machine`);
-    }
+    keeper.openedLocally(file);
     return [Real, values];
   };
   return either(Ours, Real, choose, work => keeper.inside(work));
+}
+
+/** A native backup would write to the copy at the path, and report a restore that never reaches the database. */
+function refuseBackup(keeper: Keeper, target: unknown): void {
+  const file = pathOf(target);
+  if (file !== undefined) keeper.inside(() => intercept(keeper, 'backup', 'change', file.trim(), []));
 }
 
 const exportsOf = (real: RealModule): Exports | undefined => (real instanceof Error ? undefined : real);
@@ -78,6 +77,11 @@ export function betterSqlite3(keeper: Keeper, real: RealModule): unknown {
     mayCreate: values => optionsIn(values)['readonly'] !== true && optionsIn(values)['fileMustExist'] !== true,
     valuesFor: withOptions(['readonly', 'fileMustExist', 'timeout', 'verbose', 'readOnly', 'memory']),
   });
+  const { backup } = Database.prototype as { backup: (...values: unknown[]) => unknown };
+  Reflect.set(Database.prototype, 'backup', async function (this: object, ...values: unknown[]) {
+    refuseBackup(keeper, values[0]);
+    return backup.apply(this, values);
+  });
   return Object.assign(Database, {
     SqliteError: union(Ours.SqliteError, exportsOf(real)?.['SqliteError'] as Class | undefined),
   });
@@ -99,9 +103,7 @@ export function nodeSqlite(keeper: Keeper, real: RealModule): unknown {
   const { DatabaseSync: Ours, StatementSync, backup } = syncDriver();
   const native = exportsOf(real);
   const Real = native?.['DatabaseSync'] as Class | undefined;
-  return {
-    constants: {},
-    ...native,
+  const classes = {
     DatabaseSync: redirected(keeper, {
       ...{ Ours, Real, real },
       nameOf: first => (first instanceof URL ? first.href : pathOf(first)),
@@ -109,10 +111,18 @@ export function nodeSqlite(keeper: Keeper, real: RealModule): unknown {
       valuesFor: withOptions(NODE_SQLITE_OPTIONS),
     }),
     StatementSync: union(StatementSync, native?.['StatementSync'] as Class | undefined),
-    backup: (...values: Parameters<typeof backup>) =>
-      (Real !== undefined && implementationOf(values[0]) === Real ? (native!['backup'] as typeof backup) : backup)(
-        ...values,
-      ),
+  };
+  return {
+    constants: {},
+    ...native,
+    ...classes,
+    // Node.js 26.11 renamed the classes. Older versions must not appear to have the new names.
+    ...(native?.['Database'] !== undefined && { Database: classes.DatabaseSync, Statement: classes.StatementSync }),
+    backup: async (...values: Parameters<typeof backup>) => {
+      if (Real === undefined || implementationOf(values[0]) !== Real) return backup(...values);
+      refuseBackup(keeper, values[1]);
+      return (native!['backup'] as typeof backup)(...values);
+    },
   };
 }
 

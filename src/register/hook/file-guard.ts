@@ -4,24 +4,25 @@
  */
 
 import fs from 'node:fs';
-import { syncBuiltinESMExports } from 'node:module';
+import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import type { ReplicatedFile } from '../patterns.ts';
 import type { Keeper } from './keeper.ts';
 
-/** What a function does with a path. `tree` reads a file or a whole directory, and `remove` takes one away. */
-type Use = 'test' | 'read' | 'tree' | 'open' | 'change' | 'remove';
+/** What a function does with a path. `tree` reads a file or a whole directory, `remove` takes one away, and `merge` copies one here. */
+type Use = 'test' | 'stat' | 'read' | 'merge' | 'tree' | 'open' | 'change' | 'remove';
 
 /** The uses of each function's first arguments. Streams call `open`. */
 const USES: Readonly<Record<string, readonly Use[]>> = {
   exists: ['test'],
   access: ['test'],
-  stat: ['read'],
-  lstat: ['read'],
+  stat: ['stat'],
+  lstat: ['stat'],
   readFile: ['read'],
   openAsBlob: ['read'],
   open: ['open'],
   copyFile: ['read', 'change'],
-  cp: ['tree', 'change'],
+  cp: ['tree', 'merge'],
   link: ['read', 'change'],
   rename: ['remove', 'change'],
   unlink: ['change'],
@@ -31,6 +32,8 @@ const USES: Readonly<Record<string, readonly Use[]>> = {
   writeFile: ['change'],
   appendFile: ['change'],
 };
+
+const ON_DIRECTORIES: ReadonlySet<Use> = new Set(['tree', 'remove', 'merge']);
 
 type FileFunction = (...values: unknown[]) => unknown;
 
@@ -44,6 +47,8 @@ export function pathOf(value: unknown): string | undefined {
 const truncates = (flags: unknown): boolean =>
   typeof flags === 'number' ? (flags & fs.constants.O_TRUNC) !== 0 : typeof flags === 'string' && flags.includes('w');
 
+const appends = (flags: unknown): boolean => typeof flags === 'string' && flags.includes('a');
+
 function isDirectory(file: string): boolean {
   try {
     return fs.lstatSync(file).isDirectory();
@@ -53,19 +58,48 @@ function isDirectory(file: string): boolean {
   }
 }
 
-function intercept(keeper: Keeper, name: string, use: Use, given: string): void {
+/** Throws EROFS if one of the files stands for a database. */
+function refuseChange(keeper: Keeper, name: string, given: string, affected: readonly ReplicatedFile[]): void {
+  // Any other file at the path is not ours, and may be moved away.
+  const copy = affected.find(
+    one => keeper.isPublished(one) || (!keeper.hasCopies && !fs.existsSync(one.file) && keeper.hasDatabase(one)),
+  );
+  if (copy === undefined) return;
+  const message = `EROFS: ${copy.file} is a copy of the replicated database ${copy.database}, so ${name} cannot change it. To replace the database, use "dqlite-node import --replace"`;
+  throw Object.assign(new Error(message), { code: 'EROFS', syscall: name, path: given });
+}
+
+/** Returns the replicated files that a call deletes or overwrites. */
+function affectedBy({ files }: Keeper, use: Use, given: string, source: string | undefined): ReplicatedFile[] {
+  if (use === 'change' || !isDirectory(given)) return (files.mayMatch(given) ? [files.find(given) ?? []] : []).flat();
+  if (use === 'remove') return files.below(given);
+  const target = fs.realpathSync(given);
+  return files.below(given).filter(({ file }) => fs.existsSync(path.join(source ?? '', path.relative(target, file))));
+}
+
+/** Returns a path to use instead of `given`, or undefined. */
+export function intercept(
+  keeper: Keeper,
+  name: string,
+  use: Use,
+  given: string,
+  values: readonly unknown[],
+): string | undefined {
   const { files } = keeper;
+  if (use === 'open' && truncates(values[1])) return intercept(keeper, name, 'change', given, values);
   const one = files.mayMatch(given) ? files.find(given) : undefined;
-  if (use === 'change' || use === 'remove') {
-    const affected = use === 'remove' && isDirectory(given) ? files.below(given) : [one ?? []].flat();
-    const copy = affected.find(other => keeper.isPublished(other));
-    if (copy === undefined) return;
-    const message = `EROFS: ${copy.file} is a copy of the replicated database ${copy.database}, so ${name} cannot change it. To replace the database, use "dqlite-node import --replace"`;
-    throw Object.assign(new Error(message), { code: 'EROFS', syscall: name, path: given });
-  }
-  if (one === undefined) {
+  if (use === 'change' || use === 'remove' || use === 'merge') {
+    refuseChange(keeper, name, given, affectedBy(keeper, use, given, pathOf(values[0])));
+    if (one !== undefined && use !== 'remove' && name !== 'unlink') keeper.placed(one);
+  } else if (one === undefined) {
     if (use === 'tree' && files.isAbove(given)) keeper.refresh(undefined);
-  } else if (use !== 'test' || !keeper.isPublished(one)) keeper.refresh(one);
+  } else if (!keeper.hasCopies && (use === 'test' || use === 'stat')) {
+    // An application that misses its file would start from scratch, or put a template there.
+    return keeper.placeholderOf(one);
+  } else if (use === 'test' ? !keeper.isPublished(one) : keeper.hasCopies || !(use === 'open' && appends(values[1]))) {
+    keeper.refresh(one);
+  }
+  return undefined;
 }
 
 /** Returns a function that reports errors like the original: by throwing, by rejecting, or to its callback. */
@@ -82,9 +116,9 @@ function guarded(
       try {
         for (const [i, use] of USES[name]!.entries()) {
           const file = pathOf(values[i]);
-          if (file === undefined || (use !== 'tree' && use !== 'remove' && !keeper.files.mayMatch(file))) continue;
+          if (file === undefined || (!ON_DIRECTORIES.has(use) && !keeper.files.mayMatch(file))) continue;
           isReplicated = true;
-          keeper.inside(() => intercept(keeper, name, use === 'open' && truncates(values[1]) ? 'change' : use, file));
+          values[i] = keeper.inside(() => intercept(keeper, name, use, file, values)) ?? values[i];
         }
       } catch (error) {
         const callback = values.at(-1);
@@ -110,5 +144,4 @@ export function guardFiles(keeper: Keeper): void {
     patch(fs, `${name}Sync`, name, 'sync');
     patch(fs.promises, name, name, 'promise');
   }
-  syncBuiltinESMExports();
 }

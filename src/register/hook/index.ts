@@ -5,13 +5,16 @@
  */
 
 import { realpathSync } from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { isMainThread, parentPort } from 'node:worker_threads';
 import { optional } from '../../lib/environment.ts';
 import { dataDirectoryOf, DEFAULT_DIRECTORY } from '../../sync/cluster/environment.ts';
-import { fileAgeOf, hookOption, listOf } from '../environment.ts';
+import { fileAgeOf, listOf } from '../environment.ts';
+import { Evidence } from '../evidence.ts';
 import { ReplicatedFiles } from '../patterns.ts';
+import { keepHookInChildren, withHook } from './children.ts';
 import { guardFiles } from './file-guard.ts';
 import { Keeper } from './keeper.ts';
 import { redirectDrivers } from './loader.ts';
@@ -26,25 +29,35 @@ function isCommandLine(): boolean {
   }
 }
 
+/** A package manager's hook proves nothing about the script that it starts. */
+const isPackageManager = (): boolean =>
+  /^(?:npm|npx|pnpm|yarn|corepack)(?:-cli|-[\d.]+)?(?:\.[cm]?js)?$/.test(path.basename(process.argv[1] ?? ''));
+
 function install(env: NodeJS.ProcessEnv): void {
-  const files = new ReplicatedFiles(listOf(env, 'DQLITE_REPLICATE'));
+  const files = new ReplicatedFiles(listOf(env, 'DQLITE_REPLICATE'), process.cwd(), listOf(env, 'DQLITE_LOCAL'));
+  const instance = optional(env, 'DQLITE_INSTANCE');
+  const evidence = instance === undefined ? undefined : new Evidence(instance);
   const directory = path.resolve(dataDirectoryOf(env) ?? DEFAULT_DIRECTORY);
   const keeper = new Keeper({
     files,
     directory,
+    evidence,
     maxAgeMs: fileAgeOf(env),
     isSupervised: env['DQLITE_SUPERVISED'] === '1',
   });
   // Child processes need the hook too, and may run in another directory.
   env['DQLITE_REPLICATE'] = String(files);
+  if (files.local.length > 0) env['DQLITE_LOCAL'] = files.local.join();
   env['DQLITE_DIRECTORY'] = directory;
   const secretFile = optional(env, 'DQLITE_SECRET_FILE');
   if (secretFile !== undefined) env['DQLITE_SECRET_FILE'] = path.resolve(secretFile);
-  const { NODE_OPTIONS: options = '' } = env;
-  if (!options.includes(hookOption())) env['NODE_OPTIONS'] = `${options} ${hookOption()}`.trim();
+  env['NODE_OPTIONS'] = withHook(env)['NODE_OPTIONS'];
+  keepHookInChildren();
   redirectDrivers(keeper, listOf(env, 'DQLITE_SQLITE3_PACKAGES'));
   guardAddons(keeper);
   guardFiles(keeper);
+  syncBuiltinESMExports();
+  if (isMainThread && !isPackageManager()) evidence?.recordHook();
 }
 
 // Node.js 20 runs resolve hooks on a thread without a parent port, and loads this module there too.

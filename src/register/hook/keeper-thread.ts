@@ -14,6 +14,7 @@ import { print } from './print.ts';
 
 export interface Start {
   readonly patterns: readonly string[];
+  readonly local: readonly string[];
   readonly node: FilesOptions['node'];
   readonly maxAgeMs: number | undefined;
   readonly isSupervised: boolean;
@@ -26,10 +27,13 @@ export interface Start {
 export type Call =
   | { readonly method: 'prepare'; readonly one: ReplicatedFile; readonly mayCreate: boolean }
   | { readonly method: 'refresh'; readonly one: ReplicatedFile | undefined }
+  | { readonly method: 'size'; readonly one: ReplicatedFile }
   | { readonly method: 'exit' };
 
 export interface Answer {
   readonly exists?: boolean;
+  /** Undefined if the database does not exist. */
+  readonly bytes?: number | undefined;
   readonly error?: string;
   readonly mustStop?: boolean;
 }
@@ -40,11 +44,18 @@ async function open(options: PublishOptions, isSupervised: boolean): Promise<Fil
   return publishFiles(options);
 }
 
-function serve({ patterns, node, maxAgeMs, isSupervised, port, signs }: Start, parent: ThreadPort): void {
+function serve({ patterns, local, node, maxAgeMs, isSupervised, port, signs }: Start, parent: ThreadPort): void {
   const { address, join = [], secret, secretFile, tls } = node;
   const fencing = fencingOptions(process.env);
   const options: PublishOptions = {
-    ...{ files: new ReplicatedFiles(patterns), node, maxAgeMs, report: print, epoch: fencing.epoch },
+    ...{
+      files: new ReplicatedFiles(patterns, process.cwd(), local),
+      node,
+      maxAgeMs,
+      report: print,
+      epoch: fencing.epoch,
+    },
+    hasCopies: maxAgeMs !== undefined,
     connect: database => connect({ servers: [address, ...join], database, secret, secretFile, tls, ...fencing }),
     onChanged: error => parent.post(error.message),
   };
@@ -53,6 +64,7 @@ function serve({ patterns, node, maxAgeMs, isSupervised, port, signs }: Start, p
     try {
       publisher ??= await open(options, isSupervised);
       if (call.method === 'prepare') return { exists: await publisher.prepare(call.one, call.mayCreate) };
+      if (call.method === 'size') return { bytes: await publisher.sizeOf(call.one) };
       if (call.method === 'exit') await publisher.refreshAtExit();
       else await (call.one === undefined ? publisher.refresh() : publisher.refreshFile(call.one));
       return {};

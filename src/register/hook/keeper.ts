@@ -2,11 +2,13 @@
 
 import { statSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import path from 'node:path';
 import { isMainThread, MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
 import type * as Host from '../../host/index.ts';
 import type * as SyncNode from '../../sync/cluster/node.ts';
 import type * as SyncOptions from '../../sync/cluster/options.ts';
 import { CopyRecord } from '../copy-record.ts';
+import type { Evidence } from '../evidence.ts';
 import type { ReplicatedFile, ReplicatedFiles } from '../patterns.ts';
 import type { Answer, Call, Start } from './keeper-thread.ts';
 import { print } from './print.ts';
@@ -18,11 +20,14 @@ const STEP_MS = 1000;
 const THREAD_START_MS = 60_000;
 /** How often a process that has not used a replicated path looks for writes that bypass the hook. */
 const IDLE_CHECK_MS = 10_000;
+const MAX_UNLISTED = 100;
 
 export interface KeeperOptions {
   readonly files: ReplicatedFiles;
   readonly directory: string;
   readonly maxAgeMs: number | undefined;
+  /** Undefined without a supervisor. */
+  readonly evidence: Evidence | undefined;
   /** Whether a supervisor runs the node, the first import and the periodic publishing. */
   readonly isSupervised: boolean;
 }
@@ -33,6 +38,7 @@ export class Keeper {
   #link: { readonly port: MessagePort; readonly signs: Int32Array } | undefined = undefined;
   readonly #prepared = new Set<string>();
   readonly #reported = new Set<string>();
+  readonly #unlisted = new Set<string>();
   /** Whether our own code is running. Its file accesses are not intercepted. */
   isInside = false;
   #isStopping = false;
@@ -65,8 +71,41 @@ export class Keeper {
 
   /** Imports or creates the database, unless it exists. */
   prepare(one: ReplicatedFile, mayCreate: boolean): void {
-    if (!this.#prepared.has(one.database) && this.#call({ method: 'prepare', one, mayCreate }))
-      this.#prepared.add(one.database);
+    if (this.#prepared.has(one.database) || this.#call({ method: 'prepare', one, mayCreate }).exists !== true) return;
+    if (this.#prepared.size === 0) this.inside(() => this.#options.evidence?.recordReplicated());
+    this.#prepared.add(one.database);
+  }
+
+  /** Must be called when a native driver opens a file that is not replicated. */
+  openedLocally(given: string): void {
+    const file = path.resolve(given);
+    if (this.#unlisted.has(file) || this.#unlisted.size >= MAX_UNLISTED) return;
+    this.inside(() => {
+      if (!this.files.isUnlisted(file)) return;
+      this.#unlisted.add(file);
+      this.#options.evidence?.recordUnlisted(file);
+      print(`dqlite-node: ${file} is not in DQLITE_REPLICATE, so it stays on this machine`);
+    });
+  }
+
+  get hasCopies(): boolean {
+    return this.#options.maxAgeMs !== undefined;
+  }
+
+  /** Whether the cluster has the database, even if there is no file at its path. */
+  hasDatabase(one: ReplicatedFile): boolean {
+    return this.#prepared.has(one.database) || this.#call({ method: 'size', one }).bytes !== undefined;
+  }
+
+  /** Returns a file of the database's size, or undefined if the cluster does not have the database. */
+  placeholderOf(one: ReplicatedFile): string | undefined {
+    const { bytes } = this.#call({ method: 'size', one });
+    return bytes === undefined ? undefined : new CopyRecord(this.#options.directory, one).placeholder(bytes);
+  }
+
+  /** Must be called before the application writes a file that has no database. */
+  placed(one: ReplicatedFile): void {
+    new CopyRecord(this.#options.directory, one).setPlaced(true);
   }
 
   /** Makes one file current, or all of them. */
@@ -92,8 +131,8 @@ export class Keeper {
     }
   }
 
-  #call(call: Call): boolean {
-    if (this.#isStopping) return false;
+  #call(call: Call): Answer {
+    if (this.#isStopping) return {};
     const { port, signs } = (this.#link ??= this.inside(() => this.#start()));
     port.postMessage(call);
     for (let waitedMs = 0; ;) {
@@ -101,7 +140,7 @@ export class Keeper {
       const answer = receiveMessageOnPort(port)?.message as Answer | undefined;
       if (answer?.mustStop === true) this.#stop(answer.error!);
       if (answer?.error !== undefined) throw Object.assign(new Error(answer.error), { code: 'EIO' });
-      if (answer !== undefined) return answer.exists === true;
+      if (answer !== undefined) return answer;
       // A blocked thread gets no exit event. The other thread sets the counter to 1 at its start, and to -1 at its end.
       if (seen < 0 || (seen === 0 && waitedMs >= THREAD_START_MS))
         throw new Error("dqlite-node's file thread has exited");
@@ -120,7 +159,15 @@ export class Keeper {
     );
     const { port1, port2 } = new MessageChannel();
     const signs = new Int32Array(new SharedArrayBuffer(4));
-    const start: Start = { patterns: String(files).split(','), node, maxAgeMs, isSupervised, port: port2, signs };
+    const start: Start = {
+      patterns: String(files).split(','),
+      local: files.local,
+      node,
+      maxAgeMs,
+      isSupervised,
+      port: port2,
+      signs,
+    };
     thread.post(start, [port2]);
     // Nothing updates the files after this process. The node stops only after the exit handlers.
     if (!isSupervised && isMainThread) process.once('exit', () => this.#refreshAtExit());

@@ -1,5 +1,6 @@
 /** Makes `require`, `import` and `process.getBuiltinModule` return the stand-ins for the SQLite drivers. */
 
+import { readFileSync } from 'node:fs';
 import Module, { createRequire } from 'node:module';
 import path from 'node:path';
 import { betterSqlite3, nodeSqlite, sqlite3, SQLITE3_EXPORTS, type RealModule } from './drivers.ts';
@@ -37,11 +38,31 @@ function resolverFor(exported: Readonly<Record<string, readonly string[]>>, glob
   };
 }
 
+/** Returns the name of the package whose main module is this file. The drivers keep theirs in `lib`. */
+function packageOf(file: string): string | undefined {
+  const root = /^(.*)[/\\]lib[/\\](?:index|sqlite3)\.js$/s.exec(file)?.[1];
+  if (root === undefined) return undefined;
+  try {
+    const { name, main } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as Record<string, string>;
+    return [file, file.slice(0, -'.js'.length)].includes(path.resolve(root, main!)) ? name : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+function attempt<T>(work: () => T): T | Error {
+  try {
+    return work();
+  } catch (error) {
+    return error as Error;
+  }
+}
+
 export function redirectDrivers(keeper: Keeper, morePackages: readonly string[]): void {
   const exported: Readonly<Record<string, readonly string[]>> = {
     ...Object.fromEntries([...SQLITE3_PACKAGES, ...morePackages].map(name => [name, SQLITE3_EXPORTS])),
     'better-sqlite3': ['SqliteError'],
-    'node:sqlite': ['DatabaseSync', 'StatementSync', 'Session', 'backup', 'constants'],
+    'node:sqlite': ['Database', 'Statement', 'DatabaseSync', 'StatementSync', 'Session', 'backup', 'constants'],
   };
   const loader = Module as unknown as Loader;
   const { _load: load } = loader;
@@ -51,24 +72,33 @@ export function redirectDrivers(keeper: Keeper, morePackages: readonly string[])
   function standIn(name: string, parent: string | null | undefined): unknown {
     const from =
       typeof parent === 'string' && /^file:|^[/\\]|^\w:/.test(parent) ? parent : path.resolve('application.js');
-    const attempt = <T>(work: () => T): T | Error => {
-      try {
-        return work();
-      } catch (error) {
-        return error as Error;
-      }
-    };
     const file = name === 'node:sqlite' ? name : attempt(() => createRequire(from).resolve(name));
     const key = file instanceof Error ? name : file;
     if (!standIns.has(key)) {
       const real = (
         file instanceof Error ? file : attempt(() => load.call(Module, file, undefined, false))
       ) as RealModule;
-      const make = name === 'better-sqlite3' ? betterSqlite3 : name === 'node:sqlite' ? nodeSqlite : sqlite3;
-      standIns.set(key, make(keeper, real));
+      return standInFor(name, key, real);
     }
     return standIns.get(key);
   }
+
+  function standInFor(name: string, key: string, real: RealModule): unknown {
+    const make = name === 'better-sqlite3' ? betterSqlite3 : name === 'node:sqlite' ? nodeSqlite : sqlite3;
+    if (!standIns.has(key)) standIns.set(key, make(keeper, real));
+    return standIns.get(key);
+  }
+
+  // A driver can have any specifier: an alias, a path, or the hashed link that Next.js creates.
+  const prototype = Module.prototype as unknown as { load: (this: Module, file: string) => void };
+  const { load: evaluate } = prototype;
+  prototype.load = function (file) {
+    const name = keeper.inside(() => packageOf(file));
+    if (name === undefined || !Object.hasOwn(exported, name)) return evaluate.call(this, file);
+    const failure = attempt(() => evaluate.call(this, file));
+    this.exports = standInFor(name, file, failure instanceof Error ? failure : (this.exports as RealModule));
+    this.loaded = true;
+  };
 
   Reflect.set(globalThis, Symbol.for(GLOBAL), standIn);
   loader._load = function (this: unknown, name, parent, ...rest) {

@@ -1,0 +1,105 @@
+/** Inspects this machine's processes through /proc. Without it, or without permission, the functions find nothing. */
+
+import { closeSync, openSync, readdirSync, readFileSync, readlinkSync, readSync, statSync } from 'node:fs';
+import { SocketAddress } from 'node:net';
+import { endianness } from 'node:os';
+import path from 'node:path';
+
+/** A process can exit between any two calls. */
+function attempt<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch {
+    return undefined;
+  }
+}
+
+const textOf = (file: string): string => attempt(() => readFileSync(file, 'utf8')) ?? '';
+const namesIn = (directory: string): string[] => attempt(() => readdirSync(directory)) ?? [];
+
+export const otherProcesses = (): number[] =>
+  namesIn('/proc')
+    .map(Number)
+    .filter(pid => pid > 0 && pid !== process.pid);
+
+/** Returns the paths that a process has open. A socket appears as `socket:[inode]`. */
+export const openFilesOf = (pid: number): string[] =>
+  namesIn(`/proc/${pid}/fd`).flatMap(name => attempt(() => readlinkSync(`/proc/${pid}/fd/${name}`)) ?? []);
+
+export function isNodeProcess(pid: number): boolean {
+  const program = attempt(() => readlinkSync(`/proc/${pid}/exe`))?.replace(/ \(deleted\)$/, '') ?? '';
+  return program === process.execPath || /^node(?:js)?-?\d*$/.test(path.basename(program));
+}
+
+/** Returns the processes that were started with this `NAME=value` in their environment, and their descendants. */
+export function processesWith(variable: string): number[] {
+  const all = otherProcesses();
+  const found = new Set(all.filter(pid => `\0${textOf(`/proc/${pid}/environ`)}`.includes(`\0${variable}\0`)));
+  if (found.size === 0) return [];
+  const parents = all.map(pid => [pid, Number(/\) [^Z] (\d+) [^)]*$/.exec(textOf(`/proc/${pid}/stat`))?.[1])] as const);
+  // The loop also visits the processes that it adds.
+  for (const ancestor of found) for (const [pid, parent] of parents) if (parent === ancestor) found.add(pid);
+  return [...found];
+}
+
+/** Returns another process that has one of the files open. The paths must not contain symbolic links. */
+export function findOpenFile(files: readonly string[]): { readonly file: string; readonly pid: number } | undefined {
+  if (files.length === 0) return undefined;
+  const wanted = new Set(files);
+  for (const pid of otherProcesses()) {
+    const file = openFilesOf(pid).find(one => wanted.has(one));
+    if (file !== undefined) return { file, pid };
+  }
+  // Locks also reveal the processes of other users, and those that use another path.
+  const byId = new Map(files.map(file => [attempt(() => lockIdOf(file)), file]));
+  for (const [, pid, id] of textOf('/proc/locks').matchAll(/ (\d+) (\w+:\w+:\d+) /g)) {
+    if (byId.has(id) && Number(pid) !== process.pid) return { file: byId.get(id)!, pid: Number(pid) };
+  }
+  return undefined;
+}
+
+/** Returns a file's device and inode in the notation of /proc/locks. */
+function lockIdOf(file: string): string {
+  const { dev, ino } = statSync(file, { bigint: true });
+  const device = [(dev >> 8n) & 0xfffn, (dev & 0xffn) | ((dev >> 12n) & 0xf_ff00n)];
+  return `${device.map(part => part.toString(16).padStart(2, '0')).join(':')}:${ino}`;
+}
+
+export interface Listener {
+  /** An IP address. */
+  readonly host: string;
+  readonly port: number;
+  /** As in `openFilesOf`. */
+  readonly socket: string;
+}
+
+/** Returns the listening TCP sockets of this network namespace. */
+export const listeners = (): Listener[] => ['tcp', 'tcp6'].flatMap(name => attempt(() => listenersIn(name)) ?? []);
+
+function listenersIn(table: string): Listener[] {
+  const descriptor = openSync(`/proc/self/net/${table}`, 'r');
+  const buffer = Buffer.alloc(4096);
+  let text = '';
+  try {
+    // Listeners come first, and a busy server has thousands of connections after them.
+    for (let length = 1; length > 0 && !/:\w{4} (?!0A)\w\w /.test(text);) {
+      length = readSync(descriptor, buffer);
+      text += buffer.toString('latin1', 0, length);
+    }
+  } finally {
+    closeSync(descriptor);
+  }
+  return Array.from(text.matchAll(/: (\w+):(\w{4}) \S+ 0A(?: +\S+){5} +(\d+) /g), ([, host, port, inode]) => ({
+    host: hostOf(host!),
+    port: parseInt(port!, 16),
+    socket: `socket:[${inode}]`,
+  }));
+}
+
+function hostOf(hex: string): string {
+  const bytes = Buffer.from(hex, 'hex');
+  if (endianness() === 'LE') bytes.swap32();
+  if (bytes.length === 4) return bytes.join('.');
+  const address = bytes.toString('hex').match(/.{4}/g)!.join(':');
+  return new SocketAddress({ address, family: 'ipv6' }).address.replace(/^::ffff:(?=\d+\.)/, '');
+}

@@ -1,0 +1,67 @@
+/**
+ * What the hook shows its supervisor, as files in the directory of the instance (DQLITE_INSTANCE). Files work in blocked
+ * and in short-lived processes, and their number does not grow with the number of processes.
+ */
+
+import { createHash } from 'node:crypto';
+import fs from 'node:fs';
+import path from 'node:path';
+
+const MAX_UNLISTED = 100;
+const UNLISTED = 'unlisted-';
+
+export class Evidence {
+  /** Each process with the hook keeps this file open. Unlike a process id, that ends with the process or its `exec`. */
+  readonly hookFile: string;
+  readonly #directory: string;
+
+  constructor(directory: string) {
+    this.#directory = directory;
+    this.hookFile = path.join(directory, 'hook');
+  }
+
+  /** Must be called once in each process. */
+  recordHook(): void {
+    ignoringErrors(() => fs.openSync(this.hookFile, 'a'));
+  }
+
+  get hasHook(): boolean {
+    return fs.existsSync(this.hookFile);
+  }
+
+  recordReplicated(): void {
+    ignoringErrors(() => fs.writeFileSync(path.join(this.#directory, 'replicated'), ''));
+  }
+
+  /** Whether the instance has opened a replicated database. */
+  get hasReplicated(): boolean {
+    return fs.existsSync(path.join(this.#directory, 'replicated'));
+  }
+
+  recordUnlisted(file: string): void {
+    const name = UNLISTED + createHash('sha256').update(file).digest('hex').slice(0, 16);
+    // A link appears together with its content.
+    ignoringErrors(() => {
+      if (this.#unlistedNames.length < MAX_UNLISTED) fs.symlinkSync(`file ${file}`, path.join(this.#directory, name));
+    });
+  }
+
+  /** The databases that the instance has opened, and that are neither replicated nor declared as local. */
+  get unlisted(): string[] {
+    const fileOf = (name: string): string => fs.readlinkSync(path.join(this.#directory, name)).slice('file '.length);
+    return this.#unlistedNames.map(fileOf).toSorted();
+  }
+
+  get #unlistedNames(): string[] {
+    return fs.readdirSync(this.#directory).filter(name => name.startsWith(UNLISTED));
+  }
+}
+
+/** A sandboxed process may be unable to write here. It then proves nothing, but it can still run. */
+function ignoringErrors(work: () => void): void {
+  try {
+    work();
+  } catch {
+    // See above.
+  }
+}

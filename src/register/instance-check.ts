@@ -1,0 +1,138 @@
+/** Checks that a supervised instance of an application replicates its data (design rules, "Proof of replication"). */
+
+import fs from 'node:fs';
+import path from 'node:path';
+import { isNodeProcess, listeners, openFilesOf, otherProcesses, type Listener } from '../host/processes.ts';
+import type { Concern } from '../lease/index.ts';
+import { hookOption } from './environment.ts';
+import { Evidence } from './evidence.ts';
+import { headerOf } from './fingerprint.ts';
+import type { ReplicatedFiles } from './patterns.ts';
+
+const ADVICE = 'If a start script sets NODE_OPTIONS, keep the inherited value: NODE_OPTIONS="$NODE_OPTIONS --more"';
+const WILDCARDS = ['0.0.0.0', '::'];
+const MAX_NAMED = 3;
+/** How often to look for databases that native code has opened, while no replicated one is in use. */
+const SEARCH_MS = 5000;
+
+const quoted = (text: string): string => `'${text.replaceAll("'", String.raw`'\''`)}'`;
+
+export const named = (files: readonly string[]): string =>
+  files.slice(0, MAX_NAMED).join(', ') + (files.length > MAX_NAMED ? ' and more' : '');
+
+/**
+ * Returns PATH with a `node` command in front that restores the hook, because shell scripts often replace NODE_OPTIONS.
+ * `directory` belongs to the instance.
+ */
+export function pathWithShim(directory: string, { PATH = '' }: NodeJS.ProcessEnv): string | undefined {
+  const bin = path.join(directory, 'bin');
+  if (bin.includes(':') || !PATH.split(':').some(one => fs.existsSync(path.join(one, 'node')))) return undefined;
+  const option = quoted(hookOption());
+  const script = [
+    // Unlike dash, bash passes on variables with names such as "a.b". With -p, it reads no startup file.
+    fs.existsSync('/bin/bash') ? '#!/bin/bash -p' : '#!/bin/sh',
+    `case $NODE_OPTIONS in *${option}*) ;; *) [ -z "$DQLITE_REPLICATE" ] || export NODE_OPTIONS="$NODE_OPTIONS "${option} ;; esac`,
+    'set -f; IFS=:',
+    // A version manager's shim may search PATH again, and would then come back here.
+    'rest=; for one in $PATH; do',
+    `  [ "$one" = ${quoted(bin)} ] || rest=\${rest:+$rest:}$one`,
+    'done',
+    'found=$(PATH=$rest command -v node) || { echo "node: command not found" >&2; exit 127; }',
+    'case $found in */shims/*) PATH=$rest ;; esac',
+    'exec "$found" "$@"',
+  ];
+  fs.mkdirSync(bin);
+  fs.writeFileSync(path.join(bin, 'node'), `${script.join('\n')}\n`, { mode: 0o755 });
+  return `${bin}:${PATH}`;
+}
+
+export class InstanceCheck {
+  readonly #files: ReplicatedFiles;
+  readonly #evidence: Evidence;
+  readonly #processes: () => readonly number[];
+  /** The listening sockets whose processes have passed the check. */
+  #checked = '';
+  #searchMs = 0;
+
+  /** `processes` returns the processes of the instance. */
+  constructor(files: ReplicatedFiles, directory: string, processes: () => readonly number[]) {
+    this.#files = files;
+    this.#evidence = new Evidence(fs.realpathSync(directory));
+    this.#processes = processes;
+  }
+
+  /** Whether connections may go to this IP address and port. Throws if a Node.js process serves them without the hook. */
+  mayServe({ host, port }: Omit<Listener, 'socket'>): boolean {
+    const all = listeners();
+    const key = all.map(({ socket }) => socket).join();
+    if (key !== this.#checked) {
+      const onPort = all.filter(one => one.port === port);
+      const exact = onPort.filter(one => one.host === host);
+      const direct = exact.length > 0 ? exact : onPort.filter(one => WILDCARDS.includes(one.host));
+      this.#requireHook(otherProcesses(), direct);
+      // Behind a proxy, any listener may be the application. Once that has shown itself, the others are sidecars.
+      if (!this.#evidence.hasReplicated && !this.#isServedByNode(direct)) this.#requireHook(this.#processes(), all);
+      this.#checked = key;
+    }
+    return this.hasHook;
+  }
+
+  get hasHook(): boolean {
+    return this.#evidence.hasHook;
+  }
+
+  #isServedByNode(sockets: readonly Listener[]): boolean {
+    return this.#processes().some(pid => isNodeProcess(pid) && listenerOf(openFilesOf(pid), sockets) !== undefined);
+  }
+
+  #requireHook(pids: readonly number[], sockets: readonly Listener[]): void {
+    for (const pid of pids.filter(isNodeProcess)) {
+      const open = openFilesOf(pid);
+      const listener = listenerOf(open, sockets);
+      // A process that is exiting loses its files one by one.
+      if (listener === undefined || open.includes(this.#evidence.hookFile) || !isNodeProcess(pid)) continue;
+      throw new Error(
+        `its Node.js process ${pid} listens on port ${listener.port} without dqlite-node's hook, so its writes would not be replicated. ${ADVICE}`,
+      );
+    }
+  }
+
+  get concerns(): Concern[] {
+    const evidence = this.#evidence;
+    if (!evidence.hasHook) {
+      return [
+        { severity: 'problem', message: `no process of the application has loaded dqlite-node's hook yet. ${ADVICE}` },
+      ];
+    }
+    const { hasReplicated } = evidence;
+    if (!hasReplicated) this.#search();
+    const { unlisted } = evidence;
+    if (unlisted.length === 0) return [];
+    const message = hasReplicated
+      ? `a failover loses the data in ${named(unlisted)}: add it to --replicate, or declare it with --local`
+      : `the application uses ${named(unlisted)}, which is not replicated, and does not use ${named(String(this.#files).split(','))}: correct --replicate, or declare the file with --local`;
+    return [{ severity: hasReplicated ? 'warning' : 'problem', message }];
+  }
+
+  /** Finds the databases of drivers that the hook does not know. */
+  #search(): void {
+    if (performance.now() < this.#searchMs) return;
+    this.#searchMs = performance.now() + SEARCH_MS;
+    for (const file of new Set(this.#processes().flatMap(openFilesOf))) {
+      if (isDatabase(file) && this.#files.isUnlisted(file)) this.#evidence.recordUnlisted(file);
+    }
+  }
+}
+
+const listenerOf = (open: readonly string[], sockets: readonly Listener[]): Listener | undefined =>
+  sockets.find(({ socket }) => open.includes(socket));
+
+function isDatabase(file: string): boolean {
+  try {
+    // Some files of /proc block their reader, and their size is 0.
+    const stats = path.isAbsolute(file) ? fs.statSync(file) : undefined;
+    return stats?.isFile() === true && stats.size >= 512 && headerOf(file).indexOf('SQLite format 3\0') === 0;
+  } catch {
+    return false;
+  }
+}
