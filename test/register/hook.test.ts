@@ -88,6 +88,24 @@ test('recognizes a driver by its package, and keeps the hook in a child with oth
   assert.deepEqual(valuesIn(machine.file), [1, 2, 2]);
 });
 
+test('a worker sees every row that its parent has committed', async t => {
+  const machine = new Machine(t, await freeAddress());
+  const worker = `const { parentPort } = require('worker_threads');
+    const find = new (require('better-sqlite3'))('data/app.db').prepare('SELECT count(*) FROM t').pluck();
+    parentPort.on('message', () => parentPort.postMessage(find.get()));`;
+  fs.writeFileSync(machine.at('worker.cjs'), worker);
+  const source = `
+    const db = new Database('data/app.db').exec('CREATE TABLE t (a)');
+    const worker = new (require('worker_threads').Worker)('./worker.cjs');
+    for (let count = 1; count <= 200; count++) {
+      db.exec('INSERT INTO t VALUES (1)');
+      worker.postMessage(0);
+      assert.deepEqual(await require('events').once(worker, 'message'), [count]);
+    }
+    await worker.terminate();`;
+  await outputOf(machine.start(source));
+});
+
 test('names the variable that allows writable_schema, once', async t => {
   const application = new Machine(t, await freeAddress()).start(`
     const db = new Database('data/app.db').exec('CREATE TABLE t (a)');

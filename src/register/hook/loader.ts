@@ -15,6 +15,7 @@ interface Loader {
     parent: { readonly filename?: string | null } | null | undefined,
     ...rest: unknown[]
   ) => unknown;
+  _extensions: Record<string, (module: Module, file: string, ...rest: unknown[]) => void>;
   registerHooks?: (hooks: { readonly resolve: Resolve }) => void;
 }
 
@@ -90,14 +91,12 @@ export function redirectDrivers(keeper: Keeper, morePackages: readonly string[])
   }
 
   // A driver can have any specifier: an alias, a path, or the hashed link that Next.js creates.
-  const prototype = Module.prototype as unknown as { load: (this: Module, file: string) => void };
-  const { load: evaluate } = prototype;
-  prototype.load = function (file) {
+  const evaluate = loader._extensions['.js']!;
+  loader._extensions['.js'] = function (this: unknown, module, file, ...rest) {
     const name = keeper.inside(() => packageOf(file));
-    if (name === undefined || !Object.hasOwn(exported, name)) return evaluate.call(this, file);
-    const failure = attempt(() => evaluate.call(this, file));
-    this.exports = standInFor(name, file, failure instanceof Error ? failure : (this.exports as RealModule));
-    this.loaded = true;
+    if (name === undefined || !Object.hasOwn(exported, name)) return evaluate.call(this, module, file, ...rest);
+    const failure = attempt(() => evaluate.call(this, module, file, ...rest));
+    module.exports = standInFor(name, file, failure instanceof Error ? failure : (module.exports as RealModule));
   };
 
   Reflect.set(globalThis, Symbol.for(GLOBAL), standIn);

@@ -42,13 +42,18 @@ export class Handle {
     return this.#thread.behind.get(this.#database)!;
   }
 
+  /** Catches up with what other processes and threads of this machine have committed. */
+  awaitSiblings(): void {
+    if (this.#thread.siblings?.hasNewCommits(this.#database) === true) this.call('refresh');
+  }
+
   /** Blocks until the node's thread responds. Throws SqlFailure. */
   call<M extends Method>(method: M, ...values: Arguments<M>): ReturnType<Calls[M]> {
     const answer = this.#thread.exchange(method, [this.#id, ...values]);
-    const { inTransaction, isBehind, isLeaderOld } = answer;
+    const { inTransaction, isLeaderOld } = answer;
     this.isLeaderOld = isLeaderOld;
     if (this.#transaction !== 'local') this.#transaction = inTransaction ? 'leader' : 'none';
-    this.#thread.behind.set(this.#database, isBehind);
+    this.#thread.answered(this.#database, answer);
     return valueOf(answer) as ReturnType<Calls[M]>;
   }
 

@@ -28,6 +28,7 @@ export class LocalReads {
   read<T>(read: () => T | typeof INVALIDATED | undefined, mustBeLocal: boolean): T | undefined {
     if (this.#handle.transaction !== 'none') return undefined;
     if (this.#local.isReading) return unlessInvalidated(read());
+    this.#handle.awaitSiblings();
     if (mustBeLocal && (this.#handle.isBehind || !this.#local.hasReplica)) this.#ensureReplica();
     if (this.#handle.isBehind && !mustBeLocal) return undefined;
     let found = read();

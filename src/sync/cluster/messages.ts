@@ -74,6 +74,8 @@ export interface Calls {
   script(id: number, sql: string): void;
   /** Makes a replica available in this process, so that statements can call user functions. */
   ensureReplica(id: number): void;
+  /** Waits until the replica has everything committed so far. If that fails, the replica counts as behind. */
+  refresh(id: number): void;
   setLockTimeout(id: number, timeoutMs: number): void;
   /**
    * Takes the write lock for a transaction in the application's thread. Returns undefined if the transaction is open
@@ -154,6 +156,8 @@ export interface Answer {
   readonly isBehind: boolean;
   /** The leader runs C dqlite or a version before 0.3.0, so statements cannot run on the application's replica. */
   readonly isLeaderOld: boolean;
+  /** Whether the call may have committed something. */
+  readonly hasCommitted?: boolean;
 }
 
 export type FeedMessage = { readonly event: ChangeEvent } | { readonly failed: Failed };

@@ -15,6 +15,7 @@ import {
   type Response,
 } from './messages.ts';
 import type { ThreadNodeOptions } from './options.ts';
+import { Siblings } from './siblings.ts';
 
 const STEP_MS = 1000;
 /** The node's thread is considered dead after this long without a heartbeat (`PULSE`). */
@@ -44,6 +45,8 @@ export class NodeThread {
    * For each open database, whether the local replica may be missing the application's writes. See `Handle.isBehind`.
    */
   readonly behind: Map<string, boolean> = new Map();
+  /** Undefined unless the application was written for a local SQLite file, whose readers see every commit. */
+  readonly siblings: Siblings | undefined;
 
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
   constructor(options: ThreadNodeOptions) {
@@ -61,6 +64,14 @@ export class NodeThread {
     );
     this.#thread.post({ kind: 'start', options, answers: port2, signs: this.#signs }, [port2]);
     valueOf(this.#wait());
+    const isUnmodified = Boolean(process.env['DQLITE_REPLICATE']) || process.env['DQLITE_SUPERVISED'] === '1';
+    this.siblings = isUnmodified ? new Siblings(options.directory) : undefined;
+  }
+
+  /** Must be called with the response to each call of a handle. */
+  answered(database: string, { isBehind, hasCommitted }: Answer): void {
+    this.behind.set(database, isBehind);
+    if (hasCommitted === true) this.siblings?.committed(database);
   }
 
   exchange(method: keyof Calls, values: readonly unknown[]): Answer {

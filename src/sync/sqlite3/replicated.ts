@@ -55,7 +55,7 @@ export class ReplicatedConnection implements AsyncConnection {
     this.#isClosed = method === 'close';
     const answer = await this.#thread.request(method, [this.#id, ...values]);
     this.#inTransaction = answer.inTransaction;
-    this.#thread.behind.set(this.#database, answer.isBehind);
+    this.#thread.answered(this.#database, answer);
     return valueOf(answer) as ReturnType<Calls[M]>;
   }
 

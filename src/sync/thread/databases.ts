@@ -105,6 +105,7 @@ export class Databases {
       if (method === 'commit') return session.commit(rest[0]!, opened.held!.index);
       if (method === 'watch') return this.#watch(opened, rest[0]!, rest[1]!);
       if (method === 'ensureReplica') return this.#ensureReplica(opened);
+      if (method === 'refresh') return this.#refresh(database);
       if (method === 'export') return this.#access.export!(database, rest[0]!);
       if (method === 'setLockTimeout') return this.#setLockTimeout(opened, rest[0]!);
       if (method === 'lock') return session.lock(rest[0]!, rest[1]!).then(() => this.#copies.refresh(CATCH_UP_MS));
@@ -132,11 +133,19 @@ export class Databases {
     }
     if (opened === undefined) return { value, failed, inTransaction: false, isBehind: true, isLeaderOld: false };
     const { inTransaction, isLeaderOld } = opened.session;
+    const hasCommitted = opened.session.hasWritten && !inTransaction;
     if (!inTransaction) this.#unpin(opened);
     const copy = this.#copyOf(opened.database);
     if (copy !== undefined && !inTransaction) await this.#catchUp(opened.session, copy, startMs);
     opened.session.index = undefined;
-    return { value, failed, inTransaction, isBehind: copy?.isBehind ?? true, isLeaderOld };
+    return { value, failed, inTransaction, isBehind: copy?.isBehind ?? true, isLeaderOld, hasCommitted };
+  }
+
+  async #refresh(database: string): Promise<void> {
+    const copy = this.#copyOf(database);
+    const caughtUp = copy?.catchUp(this.#clock.monotonicMs() + CATCH_UP_MS, undefined);
+    // The leader serves reads while the replica is being transferred or is stalled.
+    if (copy?.member !== undefined && !(await copy.isStalled())) await caughtUp;
   }
 
   /** Waits for the replica to apply the writes of the call that began at `startMs`. */
