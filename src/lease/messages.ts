@@ -125,7 +125,7 @@ export function readLeaseRequest(value: unknown): LeaseRequest {
   const request: Record<string, unknown> = { kind };
   for (const [name, isValid] of Object.entries(FIELDS[kind])) {
     if (!isValid(given[name])) throw new Error(`"${name}" is missing or invalid`);
-    request[name] = given[name];
+    if (name !== 'concerns' || given[name] !== undefined) request[name] = given[name];
   }
   return request as unknown as LeaseRequest;
 }
