@@ -313,6 +313,7 @@ const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'point-in-time/query-program.ts': ['thread.ts'],
   'point-in-time/query-runner-program.ts': ['thread.ts'],
   'sync/thread/sync-thread.ts': ['thread.ts'],
+  'sync/libsql/index.ts': ['register'],
   'sync/location.ts': ['register'],
   'sync/sqlite3/cached.ts': ['register'],
   'sync/sqlite3/constants.ts': ['register'],

@@ -2,6 +2,7 @@
 
 import path from 'node:path';
 import type * as Sync from '../../sync/index.ts';
+import type * as Libsql from '../../sync/libsql/index.ts';
 import { locationOf } from '../../sync/location.ts';
 import type * as Cached from '../../sync/sqlite3/cached.ts';
 import * as constants from '../../sync/sqlite3/constants.ts';
@@ -85,6 +86,18 @@ export function betterSqlite3(keeper: Keeper, real: RealModule): unknown {
   return Object.assign(Database, {
     SqliteError: union(Ours.SqliteError, exportsOf(real)?.['SqliteError'] as Class | undefined),
   });
+}
+
+export function libsql(keeper: Keeper, real: RealModule): unknown {
+  if (real instanceof Error) throw real;
+  const { Database: Ours } = load('../../sync/libsql/index.js') as typeof Libsql;
+  const Database = redirected(keeper, {
+    ...{ Ours, Real: real as unknown as Class, real },
+    nameOf: first => (typeof first === 'string' && !/^(?:libsql|https?|wss?):/.test(first) ? first : undefined),
+    mayCreate: () => true,
+    valuesFor: (values, database) => [values[0], { ...optionsIn(values), database, SqliteError: real['SqliteError'] }],
+  });
+  return Object.assign(Database, real);
 }
 
 const NODE_SQLITE_OPTIONS = [

@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs';
 import Module, { createRequire } from 'node:module';
 import path from 'node:path';
-import { betterSqlite3, nodeSqlite, sqlite3, SQLITE3_EXPORTS, type RealModule } from './drivers.ts';
+import { betterSqlite3, libsql, nodeSqlite, sqlite3, SQLITE3_EXPORTS, type RealModule } from './drivers.ts';
 import type { Keeper } from './keeper.ts';
 
 const SQLITE3_PACKAGES = ['sqlite3', '@louislam/sqlite3', '@vscode/sqlite3'];
@@ -39,13 +39,16 @@ function resolverFor(exported: Readonly<Record<string, readonly string[]>>, glob
   };
 }
 
-/** Returns the name of the package whose main module is this file. The drivers keep theirs in `lib`. */
+/** Returns the name of the package whose main module is this file. */
 function packageOf(file: string): string | undefined {
-  const root = /^(.*)[/\\]lib[/\\](?:index|sqlite3)\.js$/s.exec(file)?.[1];
+  const root = /^(.*?)(?:[/\\]lib)?[/\\](?:index|sqlite3)\.js$/s.exec(file)?.[1];
   if (root === undefined) return undefined;
   try {
-    const { name, main } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as Record<string, string>;
-    return [file, file.slice(0, -'.js'.length)].includes(path.resolve(root, main!)) ? name : undefined;
+    const { name, main = 'index.js' } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as Record<
+      string,
+      string
+    >;
+    return [file, file.slice(0, -'.js'.length)].includes(path.resolve(root, main)) ? name : undefined;
   } catch {
     return undefined;
   }
@@ -85,7 +88,7 @@ export function redirectDrivers(keeper: Keeper, morePackages: readonly string[])
   }
 
   function standInFor(name: string, key: string, real: RealModule): unknown {
-    const make = name === 'better-sqlite3' ? betterSqlite3 : name === 'node:sqlite' ? nodeSqlite : sqlite3;
+    const make = { 'better-sqlite3': betterSqlite3, 'node:sqlite': nodeSqlite, libsql }[name] ?? sqlite3;
     if (!standIns.has(key)) standIns.set(key, make(keeper, real));
     return standIns.get(key);
   }
@@ -94,7 +97,8 @@ export function redirectDrivers(keeper: Keeper, morePackages: readonly string[])
   const evaluate = loader._extensions['.js']!;
   loader._extensions['.js'] = function (this: unknown, module, file, ...rest) {
     const name = keeper.inside(() => packageOf(file));
-    if (name === undefined || !Object.hasOwn(exported, name)) return evaluate.call(this, module, file, ...rest);
+    if (name !== 'libsql' && (name === undefined || !Object.hasOwn(exported, name)))
+      return evaluate.call(this, module, file, ...rest);
     const failure = attempt(() => evaluate.call(this, module, file, ...rest));
     module.exports = standInFor(name, file, failure instanceof Error ? failure : (module.exports as RealModule));
   };

@@ -16,7 +16,7 @@ function refuse(keeper: Keeper, name: unknown): void {
   if (keeper.inside(() => keeper.files.find(file)) === undefined) return keeper.openedLocally(file);
   const message =
     `${file} would not be replicated, because the application opens it with a native driver that dqlite-node/register ` +
-    'cannot redirect, such as libSQL. If better-sqlite3 or sqlite3 is bundled, mark it as external. If it is a fork of sqlite3, add its package name ' +
+    'cannot redirect, such as libsql/promise. If better-sqlite3 or sqlite3 is bundled, mark it as external. If it is a fork of sqlite3, add its package name ' +
     'to DQLITE_SQLITE3_PACKAGES';
   // The application may swallow the exception.
   print(`dqlite-node: ${message}`);
