@@ -131,7 +131,7 @@ async function startTogether(
     // Counting also works if the join list spells the addresses differently.
     if (reports.size < machines.length) {
       const silent = machines.filter(other => !reports.has(other));
-      return `${silent.join(', ')} to report their database files. If the application is not starting there already, start it with the same list of files`;
+      return `${silent.join(', ')} to report their database files. If the application is not starting there already, start it with the same list of files. Leave a machine that only votes out of the join list`;
     }
     const difference = differenceIn(reports);
     if (difference !== undefined) {

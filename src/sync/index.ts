@@ -18,15 +18,22 @@ import { StatementSync } from './node-sqlite/statement-sync.ts';
 const SqliteError: typeof OwnError = callable(OwnError);
 type SqliteError = OwnError;
 
-const Database: typeof OwnDatabase = callable(OwnDatabase);
-type Database = OwnDatabase;
+const Driver: typeof OwnDatabase = callable(OwnDatabase);
+type Driver = OwnDatabase;
 // As with better-sqlite3, `require()` returns the class itself, so the other exports are its properties.
-Object.assign(Database, { SqliteError, DatabaseSync, StatementSync, backup });
+Object.assign(Driver, {
+  SqliteError,
+  DatabaseSync,
+  StatementSync,
+  backup,
+  Database: DatabaseSync,
+  Statement: StatementSync,
+});
 
 type Work = (...values: never[]) => unknown;
 
 /** The same types as in `@types/better-sqlite3`. */
-declare namespace Database {
+declare namespace Driver {
   export type Database = OwnDatabase;
   export type Statement<Parameters extends unknown[] | {} = unknown[], Result = unknown> = StatementOf<
     Parameters,
@@ -41,16 +48,20 @@ declare namespace Database {
   export type PragmaOptions = OwnPragmaOptions;
 }
 
-export type Statement<Parameters extends unknown[] | {} = unknown[], Result = unknown> = Database.Statement<
+export type Statement<Parameters extends unknown[] | {} = unknown[], Result = unknown> = Driver.Statement<
   Parameters,
   Result
 >;
-export type Transaction<F extends Work = Work> = Database.Transaction<F>;
-export type Options = Database.Options;
-export type RunResult = Database.RunResult;
+export type Transaction<F extends Work = Work> = Driver.Transaction<F>;
+export type Options = Driver.Options;
+export type RunResult = Driver.RunResult;
 export type { LockSignal } from './lock-signal.ts';
 export type { ChangeWatcher, WatchOptions } from './watch-types.ts';
-export type { Database };
-export { backup, DatabaseSync, SqliteError, StatementSync, Database as 'module.exports' };
+/** node:sqlite's name for `DatabaseSync` since Node.js 26.11. The type of this name is that of the default export. */
+export const Database: typeof DatabaseSync = DatabaseSync;
+export type Database = OwnDatabase;
+/** node:sqlite's name for `StatementSync` since Node.js 26.11. */
+export const Statement: typeof StatementSync = StatementSync;
+export { backup, DatabaseSync, SqliteError, StatementSync, Driver as 'module.exports' };
 // oxlint-disable-next-line import/no-default-export -- better-sqlite3 has a default export
-export default Database;
+export default Driver;

@@ -4,7 +4,7 @@
  */
 
 import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
+import { rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect } from '../../src/client/index.ts';
@@ -150,6 +150,18 @@ export class SupervisedChaos {
       };
     },
     'supervisor paused': async ({ supervisor }) => pause(supervisor),
+    'file written without the hook': async ({ machine, application }) => {
+      const file = path.join(machine.directory, 'app.db');
+      writeFileSync(file, 'a write that bypassed the cluster');
+      await until(() => !isAlive(application), 'the application is suspended', RECOVERY_MS);
+      const host = hostOfClient(nodeHost(), { secretFile: this.#secretFile });
+      const isShown = async (): Promise<boolean> => {
+        const { problems, mayFail } = await clusterStatus(host, this.#servers);
+        return mayFail === 1 && problems.some(problem => problem.includes('suspended on all machines'));
+      };
+      await until(isShown, 'status shows the suspension, and all voters', RECOVERY_MS);
+      rmSync(file);
+    },
     'supervisor stopped': async ({ machine: { supervisor } }) => {
       supervisor.signal('SIGTERM');
       assert.equal((await supervisor.end()).code, 0);

@@ -14,7 +14,7 @@ import { connect } from '../../src/client/index.ts';
 import { createSecret, nodeHost } from '../../src/host/index.ts';
 import type { ClusterStatus } from '../../src/node/index.ts';
 import Database from '../../src/sync/index.ts';
-import { valuesIn } from '../register/machine.ts';
+import { fileWith, valuesIn } from '../register/machine.ts';
 import { Child, run } from '../support/child.ts';
 import { serve } from '../support/cluster/serve.ts';
 import { MAIN } from '../support/paths.ts';
@@ -253,6 +253,21 @@ test('keeps the hook across a start script, and does not serve a Node.js listene
     await child.end();
     assert.equal(child.stderr.includes('the application is running'), node === 'node');
   }
+});
+
+test('status names a database that the application uses instead of the listed one', async t => {
+  const [address, directory] = [`127.0.0.1:${await freePort()}`, temporaryDirectory(t)];
+  writeFileSync(path.join(directory, 'real.db'), fileWith('row'));
+  // The hook does not know this driver.
+  const program = `require('fs').openSync('real.db', 'r+'); setInterval(() => {}, 1000);`;
+  const args = [MAIN, 'run', '--address', address, '--replicate', '~/real.db', '--', process.execPath, '-e', program];
+  const child = new Child(t, process.execPath, args, { cwd: directory });
+  await until(() => child.stderr.includes('which is not replicated'), 'the file is found', START_MS);
+  const isNamed = async (): Promise<boolean> => {
+    const { code, stdout } = await run(t, process.execPath, [MAIN, 'status', '-s', address]);
+    return code === 1 && /uses \S+real\.db, which is not replicated/.test(stdout);
+  };
+  await until(isNamed, 'status names the file', START_MS);
 });
 
 test('kills a process that has left the group of the application', async t => {

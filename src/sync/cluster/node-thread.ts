@@ -65,7 +65,7 @@ export class NodeThread {
     this.#thread.post({ kind: 'start', options, answers: port2, signs: this.#signs }, [port2]);
     valueOf(this.#wait());
     const isUnmodified = Boolean(process.env['DQLITE_REPLICATE']) || process.env['DQLITE_SUPERVISED'] === '1';
-    this.siblings = isUnmodified ? new Siblings(options.directory) : undefined;
+    this.siblings = isUnmodified ? Siblings.join(options.directory) : undefined;
   }
 
   /** Must be called with the response to each call of a handle. */

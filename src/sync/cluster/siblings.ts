@@ -36,7 +36,19 @@ export class Siblings {
   #checkedMs = -Infinity;
   #wasAlone = false;
 
-  constructor(nodeDirectory: string) {
+  /** Returns undefined if this process may not write to the node's directory, for example as another user. */
+  static join(nodeDirectory: string): Siblings | undefined {
+    try {
+      return new Siblings(nodeDirectory);
+    } catch (error) {
+      console.error(
+        `dqlite-node: this process may miss recent commits of others unless DQLITE_READS=leader: ${String(error)}`,
+      );
+      return undefined;
+    }
+  }
+
+  private constructor(nodeDirectory: string) {
     this.#directory = path.resolve(nodeDirectory, 'processes');
     fs.mkdirSync(this.#directory, { recursive: true });
     fs.writeFileSync(path.join(this.#directory, this.#name), '');
