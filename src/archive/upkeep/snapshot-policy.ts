@@ -14,8 +14,8 @@ const DAILY_SHARE = 1 / 8;
 
 /**
  * A snapshot is due when the log since the last snapshot is larger than that snapshot, as stored in the archive. This
- * bounds restore time and at most doubles storage. Retention can remove only objects that precede a snapshot, so one is
- * also due daily if that is cheap, and otherwise once per retention period.
+ * bounds restore time. Retention can remove only objects that precede a snapshot, so one is also due daily if that is
+ * cheap, and otherwise once per retention period. Daily snapshots can take eight times the space of the log.
  */
 export function isSnapshotDue({ snapshot, chain }: Basis, nowMs: number, days: number): boolean {
   if (chain.length === 0) return false;

@@ -22,7 +22,14 @@ const origin = { kind: 'restored', cluster: own.cluster, entry: 9, timeline: 0 }
 const CASES: readonly (readonly [string, ArchivedCluster[], string, string])[] = [
   ['an empty location', [], 'bootstrap', 'bootstrap'],
   ['one shared address, in any case', [own], 'refuse', 'a'],
-  ['two clusters at these addresses', [own, older], 'refuse', 'a'],
+  ['two clusters at these addresses', [own, older], 'refuse', 'refuse'],
+  ['a restored cluster', [archived('e', ['n1:1'], { origin }), own], 'refuse', 'e'],
+  [
+    'a copy of a running cluster',
+    [archived('e', ['n1:1'], { origin: { ...origin, entry: 5 } }), own],
+    'refuse',
+    'refuse',
+  ],
   ['a newer cluster at other addresses', [foreign, own], 'refuse', 'a'],
   ['only other addresses', [foreign], 'bootstrap', 'refuse'],
   ['unknown addresses', [unknown], 'refuse', 'd'],

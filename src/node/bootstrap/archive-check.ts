@@ -86,9 +86,29 @@ export function chooseCluster(
       cluster.origin.cluster === newest.cluster &&
       (candidates.includes(cluster) || cluster.beganMs! > newest.extent!.toMs),
   );
-  const rival = successor ?? (newest.addresses === undefined ? candidates[1] : undefined);
+  const replaced = replacedBy(newest, clusters);
+  const unrelated = candidates.find(cluster => cluster !== newest && !replaced.has(cluster));
+  const rival = successor ?? unrelated;
   if (rival === undefined) return newest;
-  throw refusal(`has two clusters that could be restored: ${describe(newest)}; ${describe(rival)}`, [newest]);
+  throw refusal(
+    `has two clusters that could be restored: ${describe(newest)}; ${describe(rival)}. ` +
+      'To choose one, pass the ID of the other to --archive-ignore',
+    [newest],
+  );
+}
+
+/** Returns the chain of origins of `cluster`, up to the first one that kept writing after it was copied. */
+function replacedBy(cluster: ArchivedCluster, clusters: readonly ArchivedCluster[]): Set<ArchivedCluster> {
+  const replaced = new Set<ArchivedCluster>();
+  for (let copy = cluster; copy.origin?.kind === 'restored';) {
+    const { cluster: id, entry } = copy.origin;
+    const origin = clusters.find(other => other.cluster === id);
+    if (origin === undefined || replaced.has(origin)) break;
+    if (origin.extent!.last > entry && origin.extent!.toMs >= copy.beganMs!) break;
+    replaced.add(origin);
+    copy = origin;
+  }
+  return replaced;
 }
 
 const shortId = ({ cluster }: ArchivedCluster): string => cluster.slice(0, 8);
