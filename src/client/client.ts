@@ -41,7 +41,7 @@ import { Retries } from './pool/retries.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
 import { StatementRunner } from './query/statement-runner.ts';
 import type { LeaderSession } from './transport/session.ts';
-import { rejection } from './pool/connection-state.ts';
+import { leavesTransactionOpen, rejection } from './pool/connection-state.ts';
 import { SoleCaller } from './pool/sole-caller.ts';
 import { TemporaryObjects } from './pool/temporary-objects.ts';
 import { isTransactionControl } from '../lib/sql/statements.ts';
@@ -274,6 +274,9 @@ export class Client extends Executor implements AsyncDisposable {
     const sql = ['BEGIN IMMEDIATE', ...all.map(({ plan }) => plan.sql), 'COMMIT'].join('\n;\n');
     const parameters: Parameter[] = all.flatMap(bound => bound.parameters);
     const bound: Bound = { plan: new Plan(sql, { isAtomic: true }), parameters };
+    if (leavesTransactionOpen(bound.plan)) {
+      throw new DqliteError('USAGE', 'a statement of the batch ends inside a comment, a string or a trigger', { sql });
+    }
     this.#checkSharing(bound.plan);
     if (parameters.length === 0 || (await this.#statements.askLeader(session => session.isModern(), options))) {
       const run = (traced: Bound): Promise<Collected> => this.#statements.collect(traced, options);
@@ -425,13 +428,8 @@ export class Client extends Executor implements AsyncDisposable {
   protected override checkPlan(plan: Plan, isPart = false): void {
     if (!isPart) this.#checkSharing(plan);
     if (!plan.statements.some(isTransactionControl)) return;
-    let depth = 0;
-    for (const { verb } of plan.statements) {
-      if (verb === 'BEGIN') depth++;
-      else if (verb === 'COMMIT' || verb === 'END' || verb === 'ROLLBACK') depth--;
-    }
     const { verb } = plan.first;
-    if (depth === 0 && verb === 'BEGIN') return;
+    if (verb === 'BEGIN' && !leavesTransactionOpen(plan)) return;
     throw new DqliteError(
       'USAGE',
       `${verb}: a transaction needs a single connection, but calls share a connection pool`,

@@ -10,6 +10,8 @@
  */
 
 import { SQLITE_OK } from '../lib/sqlite-codes.ts';
+import { isOn } from '../lib/sql/pragma.ts';
+import { fold } from '../lib/sql/quote.ts';
 import {
   ACTION_ATTACH,
   ACTION_CREATE_TEMP_INDEX,
@@ -228,7 +230,7 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
 /** Returns the new setting if the action is the pragma that allows schema edits. */
 export function schemaEditsSetting(heap: Heap, action: number, name: Pointer, value: Pointer): boolean | undefined {
   if (action !== ACTION_PRAGMA || value === 0 || lowercase(heap, name) !== SCHEMA_EDITS) return undefined;
-  return ['1', 'on', 'yes', 'true'].includes(lowercase(heap, value));
+  return isOn(lowercase(heap, value));
 }
 
 /** Replaces `authorize` for changes while the schema is unprotected. Only the text of definitions may change. */
@@ -305,5 +307,5 @@ function isTemp(heap: Heap, schema: Pointer): boolean {
 }
 
 function lowercase(heap: Heap, pointer: Pointer): string {
-  return (heap.string(pointer) ?? '').toLowerCase();
+  return fold(heap.string(pointer) ?? '');
 }

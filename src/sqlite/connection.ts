@@ -20,6 +20,7 @@ import {
   SQLITE_ROW,
   SQLITE_TOOBIG,
 } from '../lib/sqlite-codes.ts';
+import { fold } from '../lib/sql/quote.ts';
 import type { SqlitePages } from '../pages/index.ts';
 import {
   authorize,
@@ -453,8 +454,8 @@ export class Connection implements OpenConnection, StatementOwner {
   }
 
   #noteFullText(table: Pointer): void {
-    const name = this.sqlite.heap.string(table)?.toLowerCase();
-    if (name !== undefined && this.#virtualTables.fullText.has(name)) this.#findings.addFact(FACT_LONG);
+    const name = this.sqlite.heap.string(table);
+    if (name !== undefined && this.#virtualTables.fullText.has(fold(name))) this.#findings.addFact(FACT_LONG);
   }
 
   /** Returns the error of the last call. If a callback has recorded the cause, that replaces SQLite's message. */

@@ -1,6 +1,6 @@
 /** The virtual tables that a connection has found in its schema. */
 
-import { quoteName } from '../lib/sql/quote.ts';
+import { fold, quoteName } from '../lib/sql/quote.ts';
 
 /** How the names of tables end in which SQLite's modules keep the content of a virtual table. */
 const SHADOW = /^(.+)_(?:config|content|data|docsize|idx|node|parent|rowid|segdir|segments|stat)$/;
@@ -10,7 +10,7 @@ export const VIRTUAL_TABLES = `SELECT lower(name), sql LIKE '%USING%fts%' FROM s
   WHERE sql BETWEEN 'CREATE VIRTUAL' AND 'CREATE VIRTUAM'`;
 
 export class VirtualTables {
-  /** Names in lower case. */
+  /** Folded names. SQL's `lower()` folds like `fold`. */
   readonly #names = new Set<string>();
   readonly fullText: Set<string> = new Set();
 
@@ -26,7 +26,7 @@ export class VirtualTables {
 
   /** Whether the content of a virtual table is in this table. Only SQLite changes it. */
   isShadow(table: string): boolean {
-    const name = SHADOW.exec(table.toLowerCase())?.[1];
+    const name = SHADOW.exec(fold(table))?.[1];
     return name !== undefined && this.#names.has(name);
   }
 

@@ -3,7 +3,7 @@
 import { randomUUID } from 'node:crypto';
 import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { tokensOf } from '../lib/sql/tokens.ts';
+import { firstWords } from '../lib/sql/words.ts';
 import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../lib/sqlite-codes.ts';
 import { SqlFailure, sqliteFailure } from './connection.ts';
 import { locationOf } from './location.ts';
@@ -15,13 +15,9 @@ const MAX_COMPACTED_BYTES = 64 * 2 ** 20;
 /** Returns a query for the file name of `VACUUM [main] INTO`, with the same parameters. Undefined for other SQL. */
 export function targetQueryOf(sql: string): string | undefined {
   if (!/\bvacuum\b/i.test(sql)) return undefined;
-  let words = '';
-  for (const { start, end } of tokensOf(sql)) {
-    words += `${sql.slice(start, end).toLowerCase()} `;
-    if (/^vacuum (?:["'`[]?main["'`\]]? )?into $/.test(words)) return `SELECT ${sql.slice(end)}`;
-    if (words.length > 32) break;
-  }
-  return undefined;
+  const [verb, second, third] = firstWords(sql, 3);
+  const into = second?.name === 'main' ? third : second;
+  return verb?.keyword === 'vacuum' && into?.keyword === 'into' ? `SELECT ${sql.slice(into.end)}` : undefined;
 }
 
 export class VacuumTarget {

@@ -1,6 +1,7 @@
 /** Locates an error in a statement and underlines it. */
 
 import { tokensOf } from '../../lib/sql/tokens.ts';
+import { fold, unquoted } from '../../lib/sql/quote.ts';
 import { displayWidth, onOneLine } from './width.ts';
 
 export interface Place {
@@ -23,10 +24,7 @@ const NAMED = [
 
 const NEAR = /^near "(.*)": syntax error$/s;
 
-function plain(text: string): string {
-  const inside = /^["'`[](.*)["'`\]]$/s.exec(text);
-  return (inside?.[1] ?? text).toLowerCase();
-}
+const plain = (text: string): string => fold(unquoted(text));
 
 /** Returns all occurrences of `name`, which may be qualified with dots. */
 function placesOf(sql: string, name: string): Place[] {

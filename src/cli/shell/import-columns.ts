@@ -2,6 +2,7 @@
 
 import { DqliteError } from '../../lib/errors.ts';
 import { counted } from '../../lib/counted.ts';
+import { fold } from '../../lib/sql/quote.ts';
 import type { CsvOptions, CsvRecord } from './csv.ts';
 import { isForeignNumber, isSqliteNumber, numberText, type DecimalSign } from './import-numbers.ts';
 
@@ -144,7 +145,7 @@ export function existingColumns(
   skipped: CsvRecord | undefined,
   options: HeaderOptions,
 ): ImportColumns {
-  if (options.header) return new ImportColumns(table, columnsNamed(table, columns, first), options, false);
+  if (options.header) return new ImportColumns(table, columnsNamed(table, columns, first, options), options, false);
   const names = columns.map(({ name }) => plain(name));
   for (const record of [skipped, first]) {
     const given = record?.fields.map(plain) ?? [];
@@ -160,12 +161,19 @@ export function existingColumns(
   return new ImportColumns(table, columns, options, false, 'use --header if the first line contains column names');
 }
 
-function columnsNamed(table: string, columns: readonly Column[], { fields, line }: CsvRecord): Column[] {
+function columnsNamed(
+  table: string,
+  columns: readonly Column[],
+  { fields, line }: CsvRecord,
+  options: HeaderOptions,
+): Column[] {
   const named = fields.map(field => {
-    const column = columns.find(({ name }) => plain(name) === plain(field));
+    const column =
+      columns.find(({ name }) => fold(name) === fold(field)) ??
+      columns.find(({ name }) => plain(name) === plain(field));
     if (column !== undefined) return column;
     throw new DqliteError('USAGE', `line ${line}: ${table} has no column "${field}"`, {
-      hint: `its columns are ${columns.map(({ name }) => name).join(', ')}`,
+      hint: separatorHint(fields, options) ?? `its columns are ${columns.map(({ name }) => name).join(', ')}`,
     });
   });
   const twice = named.find((column, i) => named.indexOf(column) < i);
@@ -173,15 +181,14 @@ function columnsNamed(table: string, columns: readonly Column[], { fields, line 
   return named;
 }
 
-/** Normalizes a column name for comparison. */
+/** Normalizes a header for a lenient comparison. Columns such as `Ä` and `ä` are distinct, but compare equal. */
 const plain = (name: string): string => name.trim().toLowerCase();
 
 /** Makes duplicate names unique by appending their positions, as sqlite3's `.import` does. */
 function uniqueNames(names: readonly string[], say: (text: string) => void): readonly string[] {
-  const isUnique = (all: readonly string[]): boolean =>
-    new Set(all.map(name => name.toLowerCase())).size === all.length;
+  const isUnique = (all: readonly string[]): boolean => new Set(all.map(fold)).size === all.length;
   if (isUnique(names)) return names;
-  const isTwice = names.map(name => names.filter(other => other.toLowerCase() === name.toLowerCase()).length > 1);
+  const isTwice = names.map(name => names.filter(other => fold(other) === fold(name)).length > 1);
   let renamed = names;
   for (let digits = 1; !isUnique(renamed); digits++) {
     renamed = names.map((name, i) => (isTwice[i] === true ? `${name}_${String(i + 1).padStart(digits, '0')}` : name));

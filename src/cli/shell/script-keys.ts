@@ -13,9 +13,10 @@ import { DqliteError } from '../../lib/errors.ts';
 import { isTransactionControl, scanSql } from '../../lib/sql/statements.ts';
 import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { quoteName } from '../../lib/sql/quote.ts';
+import { foreignKeysSetting } from '../../lib/sql/pragma.ts';
 import { childAtRisk, isAboutKeys, isSet, newViolations, violationsIn, type Violations } from './key-violations.ts';
 import { lastRowid, PostponedCheck, settingRowid, type SqlRunner } from './postponed-check.ts';
-import { foreignKeysSetting, tableDefinition, type TableDefinition } from './statement.ts';
+import { tableDefinition, type TableDefinition } from './statement.ts';
 
 interface Runner extends SqlRunner {
   readonly options: { readonly foreignKeys: boolean | undefined };

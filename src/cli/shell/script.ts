@@ -1,6 +1,8 @@
 /** Runs input line by line: interactive input, a command-line argument or a file. */
 
 import { scanSql } from '../../lib/sql/statements.ts';
+import { pragmaOf } from '../../lib/sql/pragma.ts';
+import { calledCounter, firstWords } from '../../lib/sql/words.ts';
 import { linesOf } from './io.ts';
 import { StatementSplitter, type Statement } from './splitter.ts';
 import type { Shell } from './shell.ts';
@@ -19,14 +21,23 @@ const MAX_TOGETHER = 64 * 1024;
  * Statements that can be batched. OR ROLLBACK is excluded because it would end the batch's transaction. UPDATE and
  * DELETE can be slow, so outside a transaction they run individually, to let other clients write in between.
  */
-const INSERT = /^(?:INSERT|REPLACE)\b(?!\s+OR\s+ROLLBACK\b)/i;
-const CHANGE = /^(?:INSERT|REPLACE|UPDATE|DELETE)\b(?!\s+OR\s+ROLLBACK\b)/i;
-/** These functions depend on the previous statement, which would run twice if its batch failed. */
-const COUNTERS = /\b(?:last_insert_rowid|changes|total_changes)\s*\(/i;
+function isBatchable(sql: string, inTransaction: boolean): boolean {
+  const [verb, or, action] = firstWords(sql, 3).map(({ keyword }) => keyword);
+  const verbs = inTransaction ? ['insert', 'replace', 'update', 'delete'] : ['insert', 'replace'];
+  // A counter depends on the previous statement, which would run twice if its batch failed.
+  return verbs.includes(verb ?? '') && !(or === 'or' && action === 'rollback') && calledCounter(sql) === undefined;
+}
 
 /** File settings that other programs put at the start of a dump. They are skipped, because the server controls them. */
-const FILE_SETTING =
-  /^PRAGMA\s+(?:\w+\s*\.\s*)?(?:journal_mode|synchronous|page_size|cache_size|default_cache_size|cache_spill|locking_mode|temp_store|mmap_size|busy_timeout|wal_autocheckpoint|read_uncommitted)\s*[=(]/i;
+const FILE_SETTINGS: ReadonlySet<string> = new Set(
+  `journal_mode synchronous page_size cache_size default_cache_size cache_spill locking_mode temp_store mmap_size
+  busy_timeout wal_autocheckpoint read_uncommitted`.split(/\s+/),
+);
+
+function isFileSetting(sql: string): boolean {
+  const pragma = pragmaOf(sql);
+  return pragma?.value !== undefined && FILE_SETTINGS.has(pragma.name);
+}
 
 export class Script {
   readonly #shell: Shell;
@@ -149,7 +160,7 @@ export class Script {
     const { isTimed, scriptKeys, options } = this.#shell;
     const isReported = this.#name === undefined && options.reportsChanges;
     if (isReported || isTimed || sql.length > MAX_TOGETHER) return false;
-    if (!(scriptKeys.inTransaction ? CHANGE : INSERT).test(sql) || COUNTERS.test(sql)) return false;
+    if (!isBatchable(sql, scriptKeys.inTransaction)) return false;
     return !/\bRETURNING\b/i.test(sql) || scanSql(sql).statements[0]?.returning === false;
   }
 
@@ -176,7 +187,7 @@ export class Script {
   #run({ sql, line }: Statement): Promise<boolean> {
     const where = this.#where(line);
     const work = async (): Promise<void> => {
-      if (this.#name === undefined || !FILE_SETTING.test(sql)) await this.#shell.scriptKeys.run(sql, where);
+      if (this.#name === undefined || !isFileSetting(sql)) await this.#shell.scriptKeys.run(sql, where);
     };
     return this.#attempt(work, { sql, where });
   }

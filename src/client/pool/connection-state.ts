@@ -4,8 +4,10 @@
  */
 
 import { DqliteError } from '../../lib/errors.ts';
-import { isTransactionControl, stageAfter, type Stage, type StatementText } from '../../lib/sql/statements.ts';
-import { tokensOf } from '../../lib/sql/tokens.ts';
+import { appliedPragma, isOn } from '../../lib/sql/pragma.ts';
+import { SavepointStack } from '../../lib/sql/savepoints.ts';
+import { isTransactionControl, type StatementText } from '../../lib/sql/statements.ts';
+import { calledCounter, splitStatements } from '../../lib/sql/words.ts';
 import { objectUses, type SchemaObject } from './object-use.ts';
 
 /** Why a SQL string would produce wrong results on a pooled connection. */
@@ -22,23 +24,26 @@ export interface ConnectionUse {
   readonly created: readonly SchemaObject[];
 }
 
-/**
- * A per-connection PRAGMA that affects which rows a statement reads or may write. Enabling foreign keys is allowed,
- * because servers already enable them.
- */
-const SETTING =
-  /\bPRAGMA\s+(?:\w+\s*\.\s*)?(?!foreign_keys\s*[=(]\s*(?:1|on|yes|true)\b)(foreign_keys|ignore_check_constraints|recursive_triggers|case_sensitive_like|query_only)\s*[=(]/i;
+/** The per-connection PRAGMAs that affect which rows a statement reads or may write. */
+const SETTINGS: ReadonlySet<string> = new Set([
+  'foreign_keys',
+  'ignore_check_constraints',
+  'recursive_triggers',
+  'case_sensitive_like',
+  'query_only',
+]);
 
 /** A quick filter: most SQL contains none of these words and needs no further analysis. */
 const SUSPICIOUS = /\b(?:last_insert_rowid|changes|total_changes|temp|temporary)\b/i;
-const COUNTER = /\b(last_insert_rowid|changes|total_changes) \( \)/i;
 
 const NONE: ConnectionUse = { defect: undefined, created: [] };
 const RESERVE = 'reserve() for a dedicated connection';
 export const TEMPORARY_HINT: string = `use ${RESERVE}, or transaction()`;
 
 export function connectionUse(sql: string, statements: readonly StatementText[]): ConnectionUse {
-  const setting = statements.some(({ kind }) => kind === 'pragma') ? SETTING.exec(sql)?.[1] : undefined;
+  const setting = statements.some(({ verb }) => verb === 'PRAGMA' || verb === 'EXPLAIN')
+    ? changedSetting(sql)
+    : undefined;
   if (setting === undefined && !SUSPICIOUS.test(sql)) return NONE;
   const uses = objectUses(sql);
   const created = uses.flatMap(use => use.created ?? []);
@@ -47,12 +52,12 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
   let hasInserted = false;
   let hasChanged = false;
   let isUnused = false;
-  for (const [i, text] of plainStatements(sql).entries()) {
+  for (const [i, { text }] of [...splitStatements(sql)].entries()) {
     const statement = statements[i]!;
     if (isTransactionControl(statement)) continue;
     isUnused = uses[i]!.created !== undefined;
     if (statement.verb === 'CREATE') continue; // inside a trigger, these functions do not depend on the connection's earlier writes
-    const counter = COUNTER.exec(text)?.[1]!.toLowerCase();
+    const counter = calledCounter(text);
     if (counter !== undefined && !(counter === 'last_insert_rowid' ? hasInserted : hasChanged)) {
       const result = counter === 'last_insert_rowid' ? 'lastInsertId' : 'rowsAffected';
       const hint = `use the result's ${result}, RETURNING, transaction(), or ${RESERVE}`;
@@ -65,6 +70,21 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
   return { created, defect: defect('temporary', 'temporary objects belong to', TEMPORARY_HINT) };
 }
 
+/** Whether a script that succeeds ends inside a transaction, which would swallow the writes of later calls. */
+export function leavesTransactionOpen({
+  sql,
+  statements,
+}: {
+  sql: string;
+  statements: readonly StatementText[];
+}): boolean {
+  const stack = new SavepointStack();
+  const hasSavepoint = statements.some(({ kind }) => kind === 'savepoint');
+  const pieces = hasSavepoint ? [...splitStatements(sql)] : [];
+  for (const [i, statement] of statements.entries()) stack.ran(pieces[i]?.text ?? '', statement);
+  return stack.isOpen;
+}
+
 export const rejection = ({ message, hint }: Pick<Defect, 'message' | 'hint'>, sql: string): DqliteError =>
   new DqliteError('USAGE', message, { hint, sql });
 
@@ -72,17 +92,11 @@ function defect(state: Defect['state'], what: string, hint: string): Defect {
   return { state, message: `${what} a single connection, but calls share a connection pool`, hint };
 }
 
-/** Splits SQL into normalized statements: single spaces between tokens, no comments, and empty string literals. */
-function plainStatements(sql: string): string[] {
-  const all: string[] = [];
-  const words: string[] = [];
-  let stage: Stage = 'none';
-  for (const token of tokensOf(sql)) {
-    const next = stageAfter(stage, sql, token);
-    stage = next === 'end' ? 'none' : next;
-    if (next === 'end') all.push(words.splice(0).join(' '));
-    else if (next !== 'none') words.push(token.kind === 'string' ? "''" : sql.slice(token.start, token.end));
+/** Returns the first of `SETTINGS` that the SQL changes. Servers enable foreign keys, so enabling them is no change. */
+function changedSetting(sql: string): string | undefined {
+  for (const { text } of splitStatements(sql)) {
+    const { name = '', value } = appliedPragma(text) ?? {};
+    if (SETTINGS.has(name) && value !== undefined && !(name === 'foreign_keys' && isOn(value))) return name;
   }
-  if (words.length > 0) all.push(words.join(' '));
-  return all;
+  return undefined;
 }

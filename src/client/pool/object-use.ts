@@ -3,11 +3,9 @@
  * object matter.
  */
 
-import { unquoted } from '../../lib/sql/quote.ts';
-import { stageAfter, type Stage } from '../../lib/sql/statements.ts';
-import { tokensOf } from '../../lib/sql/tokens.ts';
+import { splitStatements, statementWords, type Word } from '../../lib/sql/words.ts';
 
-/** All names in this file are in lower case. */
+/** All names in this file are folded. */
 export interface SchemaObject {
   /** `table`, `view`, `index` or `trigger`. */
   readonly type: string;
@@ -31,36 +29,13 @@ export interface ObjectUse {
   readonly lastName: string;
 }
 
-interface Word {
-  /** Empty if the token is quoted. */
-  readonly keyword: string;
-  /** The token without quotes. Strings are included, because SQLite accepts a string where it expects a name. */
-  readonly name: string;
-  readonly start: number;
-  readonly end: number;
-}
-
 const TYPES: ReadonlySet<string> = new Set(['table', 'view', 'index', 'trigger']);
 /** Keywords that end a FROM clause. After one of them, a comma no longer separates tables. */
 const ENDS_FROM: ReadonlySet<string> = new Set('select values set where group order limit returning ;'.split(' '));
 
 /** Returns one entry for each statement. */
 export function objectUses(sql: string): ObjectUse[] {
-  const uses: ObjectUse[] = [];
-  const words: Word[] = [];
-  let stage: Stage = 'none';
-  for (const token of tokensOf(sql)) {
-    const next = stageAfter(stage, sql, token);
-    stage = next === 'end' ? 'none' : next;
-    if (next === 'end') uses.push(useOf(words.splice(0)));
-    else if (next !== 'none') {
-      const { kind, start, end } = token;
-      const text = sql.slice(start, end).toLowerCase();
-      words.push({ keyword: kind === 'name' || kind === 'string' ? '' : text, name: unquoted(text), start, end });
-    }
-  }
-  if (words.length > 0) uses.push(useOf(words));
-  return uses;
+  return Array.from(splitStatements(sql), ({ text, start }) => useOf(statementWords(text), start));
 }
 
 /** Reads `name` or `schema.name`. `last` is the position of the name. */
@@ -70,7 +45,8 @@ function nameAt(words: readonly Word[], position: number): { schema: string | un
   return { schema: isQualified ? words[position]!.name : undefined, name: words[last]!.name, last };
 }
 
-function useOf(words: readonly Word[]): ObjectUse {
+/** `offset` is the position of the statement in the SQL. */
+function useOf(words: readonly Word[], offset: number): ObjectUse {
   const keyword = (position: number): string => words[position]?.keyword ?? '';
   const verb = keyword(0);
   const positions = tablePositions(words);
@@ -92,7 +68,8 @@ function useOf(words: readonly Word[]): ObjectUse {
       if (schema === 'temp' || keyword(1) === 'temp' || keyword(1) === 'temporary') created = { type, name, table };
     } else if ((schema ?? 'temp') === 'temp') {
       if (type !== 'trigger') positions.unshift(position);
-      if (verb === 'drop') dropped = { type, name, start: words[typeAt + 1]!.start, end: words[last]!.end };
+      if (verb === 'drop')
+        dropped = { type, name, start: offset + words[typeAt + 1]!.start, end: offset + words[last]!.end };
       else if (keyword(last + 1) === 'rename' && keyword(last + 2) === 'to') renamedTo = words[last + 3]?.name;
     }
   }

@@ -5,6 +5,7 @@
  */
 
 import { DqliteError } from '../../lib/errors.ts';
+import { fold } from '../../lib/sql/quote.ts';
 import { rejection } from './connection-state.ts';
 import type { Connection, TemporaryObjects } from './temporary-objects.ts';
 import type { Plan } from '../query/plan.ts';
@@ -37,7 +38,7 @@ export class SoleCaller {
    */
   claims(leftover: Connection, error: unknown): boolean {
     if (!(error instanceof DqliteError) || this.#isOverlapping || this.#temporary.home !== undefined) return false;
-    const missing = /^no such table: (?:temp\.)?(.*)$/i.exec(error.message)?.[1]!.toLowerCase();
+    const missing = /^no such table: (?:temp\.)?(.*)$/s.exec(fold(error.message))?.[1];
     if (!leftover.temporary.some(({ name }) => name === missing)) return false;
     this.#temporary.adopt(leftover, leftover.temporary);
     return true;

@@ -4,7 +4,7 @@ import { quoteText } from '../../lib/sql/quote.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CONSTRAINT_FOREIGNKEY } from '../../lib/sqlite-codes.ts';
 import { scanSql } from '../../lib/sql/statements.ts';
-import { tokensOf } from '../../lib/sql/tokens.ts';
+import { wordsOf } from '../../lib/sql/words.ts';
 import { sleep, type CallOptions, type Statements, type World } from '../database.ts';
 import { RECORDS } from './history.ts';
 import { type Format, type Migration } from './migration.ts';
@@ -133,9 +133,7 @@ function transactionOf(recorder: Recorder, migration: Migration, { statements }:
 function withoutRows(text: string, own: string): string {
   const { verb, isRead, returning } = scanSql(text).statements[0]!;
   if (returning) {
-    const clause = [...tokensOf(text)].findLast(
-      ({ start, end }) => text.slice(start, end).toUpperCase() === 'RETURNING',
-    );
+    const clause = wordsOf(text).findLast(({ keyword }) => keyword === 'returning');
     return `${text.slice(0, clause!.start)};`;
   }
   if (!isRead) return text;

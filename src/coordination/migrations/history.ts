@@ -1,6 +1,6 @@
 /** Reads the applied migrations from dqlite-node's records and from the history tables of other tools. */
 
-import { quoteText } from '../../lib/sql/quote.ts';
+import { fold, quoteText } from '../../lib/sql/quote.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { CallOptions, Statements } from '../database.ts';
 import { MAY_BE_HISTORY, OTHER_HISTORY, TOOLS, type Table, type Tool } from './tools.ts';
@@ -36,7 +36,7 @@ type Read = (sql: string) => PromiseLike<readonly (readonly unknown[])[]>;
 /** Read-only. `ignored` lists the tables to skip, and may include `user_version`. */
 export async function readHistory(db: Statements, ignored: readonly string[], call: CallOptions): Promise<History> {
   const read: Read = sql => db.query(sql, [], { ...call, rows: 'array' });
-  const isIgnored = (name: string): boolean => ignored.some(other => other.toLowerCase() === name.toLowerCase());
+  const isIgnored = (name: string): boolean => ignored.some(other => fold(other) === fold(name));
   let records = await readRecords(read);
   for (;;) {
     const tables = (await read("SELECT name FROM sqlite_master WHERE type = 'table'")).map(([name]) => String(name));

@@ -1,5 +1,7 @@
 /** Turns the SQL of a migration into statements that can run in one transaction, together with its record. */
 
+import { foreignKeysSetting, pragmaOf, type Pragma } from '../../lib/sql/pragma.ts';
+import { foldUpper } from '../../lib/sql/quote.ts';
 import { stageAfter, type Stage } from '../../lib/sql/statements.ts';
 import { tokenAt } from '../../lib/sql/tokens.ts';
 import type { Refusal } from './migration.ts';
@@ -32,27 +34,39 @@ const SEPARATOR = /--> statement-breakpoint|--\s*\+(?:goose|migrate)\s+Statement
 const BEGIN = /^BEGIN\b/;
 const COMMIT = /^(?:COMMIT|END)\b/;
 const VACUUM = /^VACUUM(?: MAIN)?$/;
-const FOREIGN_KEYS = /^PRAGMA (?:MAIN \. )?FOREIGN_KEYS [=(] ['"]?(\w+)/;
-/** PRAGMAs that only return rows. */
-const REPORT = /^PRAGMA (?:MAIN \. )?(?:\w+_(?:CHECK|X?INFO|LIST)\b|(?!OPTIMIZE)\w+$)/;
+/** PRAGMAs that only return rows, even with an argument. */
+const REPORT = /_(?:check|x?info|list)$/;
 /** File-level settings, which the server rejects in a script. They affect neither the schema nor the data. */
 const FILE_SETTING =
-  /^PRAGMA (?:MAIN \. )?(JOURNAL_\w+|SECURE_DELETE|INCREMENTAL_VACUUM|ANALYSIS_LIMIT|SYNCHRONOUS|BUSY_TIMEOUT|LOCKING_MODE|PAGE_SIZE|CACHE_SIZE|MMAP_SIZE|TEMP_STORE|WAL_\w+)\b/;
+  /^(?:journal_\w+|secure_delete|incremental_vacuum|analysis_limit|synchronous|busy_timeout|locking_mode|page_size|cache_size|mmap_size|temp_store|wal_\w+)$/;
+
+const isOfMain = ({ schema = 'main' }: Pragma): boolean => schema === 'main';
+
+/** Whether a statement is left out of the transaction, because it has no effect there or `apply` does its work. */
+function isHandled({ text, head }: Statement): boolean {
+  if (BEGIN.test(head) || COMMIT.test(head) || VACUUM.test(head)) return true;
+  const pragma = pragmaOf(text);
+  if (pragma === undefined) return false;
+  const { name, value } = pragma;
+  if (name === 'foreign_keys') return true;
+  return (
+    isOfMain(pragma) && (REPORT.test(name) || FILE_SETTING.test(name) || (value === undefined && name !== 'optimize'))
+  );
+}
 
 export function scriptOf(sql: string): Script {
   const { all, isComplete, mayDelete } = split(sql);
-  const settings = all.flatMap(({ head }) => FOREIGN_KEYS.exec(head)?.[1] ?? []);
-  const isOff = settings.some(value => /^(?:OFF|0|FALSE|NO)$/.test(value));
-  const handled = [BEGIN, COMMIT, VACUUM, FOREIGN_KEYS, REPORT, FILE_SETTING];
+  const settings = all.flatMap(({ text }) => foreignKeysSetting(text) ?? []);
+  const pragmas = all.flatMap(({ text }) => pragmaOf(text) ?? []).filter(isOfMain);
   const runs = (verb: RegExp): boolean => all.some(({ text, head }) => !head.startsWith('CREATE') && verb.test(text));
   return {
-    statements: all.filter(({ head }) => !handled.some(pattern => pattern.test(head))),
-    foreignKeys: isOff ? 'off' : settings.length > 0 ? 'on' : undefined,
+    statements: all.filter(statement => !isHandled(statement)),
+    foreignKeys: settings.includes(false) ? 'off' : settings.length > 0 ? 'on' : undefined,
     mayDelete,
     mayUpdate: runs(/\bUPDATE\b/i),
     mayInsert: runs(/\bINSERT\b/i),
     vacuums: all.some(({ head }) => VACUUM.test(head)),
-    omitted: all.flatMap(({ head }) => FILE_SETTING.exec(head)?.[1]!.toLowerCase() ?? []),
+    omitted: pragmas.map(({ name }) => name).filter(name => FILE_SETTING.test(name)),
     refusal: textRefusal(sql, isComplete) ?? controlRefusal(all),
   };
 }
@@ -86,7 +100,7 @@ function split(sql: string): { all: Statement[]; isComplete: boolean; mayDelete:
       stage = next === 'end' ? 'none' : next;
       if (next === 'end') finish(sql.slice(start, end));
       if (stage === 'none') continue;
-      if (head.length < HEAD_TOKENS) head.push(sql.slice(token.start, end).toUpperCase());
+      if (head.length < HEAD_TOKENS) head.push(foldUpper(sql.slice(token.start, end)));
       if (token.kind === 'word' && head[0] !== 'CREATE') {
         mayDelete ||= /^(?:DELETE|REPLACE)$/i.test(sql.slice(token.start, end)) || head.join(' ') === 'DROP TABLE';
       }

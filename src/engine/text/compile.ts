@@ -1,6 +1,7 @@
 /** Compiles client statements. Each client decides whether a name in double quotes may be a string. */
 
 import { encodeUtf8 } from '../../lib/bytes.ts';
+import { fold } from '../../lib/sql/quote.ts';
 import { tokenAt, tokensOf } from '../../lib/sql/tokens.ts';
 import { SqliteError, type Connection, type Statement } from '../../sqlite/index.ts';
 import { bytesKey, concurrentBegin, keyBytes, type SqlText } from './sql-text.ts';
@@ -83,7 +84,7 @@ function compileOwnTable(
   for (const token of tokensOf(text)) {
     end = token.end;
     if (token.kind === 'semicolon') break;
-    words.push(text.slice(token.start, token.end).toLowerCase());
+    words.push(fold(text.slice(token.start, token.end)));
   }
   const [, table] = /^create table (?:if not exists )?(.*)$/.exec(words.join(' ')) ?? [];
   if (table === undefined || !OWN_TABLES.has(table)) return undefined;

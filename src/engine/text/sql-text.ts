@@ -4,6 +4,7 @@
  */
 
 import { kindOfVerb, type StatementKind } from '../../lib/sql/statements.ts';
+import { firstWords } from '../../lib/sql/words.ts';
 
 /** A text that a client has sent. */
 export interface SqlText {
@@ -80,10 +81,13 @@ export function statementKind(sql: Uint8Array, offset = 0): StatementKind {
   if (first.text === 'WITH') return 'change';
   const kind = kindOfVerb(first.text);
   if (kind !== 'rollback') return kind;
-  // ROLLBACK [TRANSACTION] [TO [SAVEPOINT] name]
-  let next = word(sql, skipBlank(sql, first.end));
-  if (next.text === 'TRANSACTION') next = word(sql, skipBlank(sql, next.end));
-  return next.text === 'TO' ? 'rollbackTo' : 'rollback';
+  // ROLLBACK [TRANSACTION [name]] [TO [SAVEPOINT] name]
+  const next = word(sql, skipBlank(sql, first.end));
+  if (next.text !== 'TRANSACTION') return next.text === 'TO' ? 'rollbackTo' : 'rollback';
+  const rest = skipBlank(sql, next.end);
+  if (rest === sql.length || sql[rest] === SEMICOLON) return 'rollback';
+  const isPartial = firstWords(new TextDecoder().decode(sql.subarray(rest)), 2).some(({ keyword }) => keyword === 'to');
+  return isPartial ? 'rollbackTo' : 'rollback';
 }
 
 /** Whether the statement at `offset` is a PRAGMA or an EXPLAIN, which may explain one. SQLite runs many pragmas while it compiles them. */

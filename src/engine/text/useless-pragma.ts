@@ -5,16 +5,14 @@
  * (design rules, "Foreign keys that stay on").
  */
 
-import { bytesKey } from './sql-text.ts';
+import { foreignKeysSetting } from '../../lib/sql/pragma.ts';
 
-const SETTING = /\bforeign_keys\s*[=(]\s*['"]?(\w+)/i;
-const OFF: ReadonlySet<string> = new Set(['0', 'off', 'no', 'false']);
+const decoder = new TextDecoder();
 
 /**
  * Returns whether the client thinks that foreign keys are off, after a PRAGMA in its transaction. `before`: what it thought
  * before.
  */
 export function wantsKeysOff(sql: Uint8Array, offset: number, tail: number, before: boolean): boolean {
-  const value = SETTING.exec(bytesKey(sql.subarray(offset, tail)))?.[1];
-  return value === undefined ? before : OFF.has(value.toLowerCase());
+  return !(foreignKeysSetting(decoder.decode(sql.subarray(offset, tail))) ?? !before);
 }

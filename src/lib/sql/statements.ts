@@ -4,6 +4,7 @@
  * old servers ignore the statement or crash (wire spec sections 3.5 and 3.6).
  */
 
+import { foldUpper } from './quote.ts';
 import { tokenAt, type Token } from './tokens.ts';
 
 /**
@@ -23,7 +24,7 @@ export function stageAfter(stage: Stage, text: string, token: Token): Stage | 'e
     return stage === 'trigger' || stage === 'trigger;' ? 'trigger;' : 'end';
   }
   if (stage === 'other' || stage === 'trigger') return stage;
-  return afterWord(stage, token.kind === 'word' ? text.slice(token.start, token.end).toUpperCase() : '');
+  return afterWord(stage, token.kind === 'word' ? foldUpper(text.slice(token.start, token.end)) : '');
 }
 
 function afterWord(stage: Exclude<Stage, 'other' | 'trigger'>, word: string): Stage {
@@ -139,7 +140,7 @@ class Scan {
   take({ kind, start, end }: Token): void {
     const isBehindClose = this.#isBehindClose;
     this.#isBehindClose = false;
-    if (this.#verb === '') this.#setVerb(this.#sql.slice(start, end).toUpperCase());
+    if (this.#verb === '') this.#setVerb(foldUpper(this.#sql.slice(start, end)));
     else if (kind === 'word' && this.#depth === 0) this.#word(start, end, isBehindClose);
     if (kind === 'variable') {
       this.#parameter(this.#sql.slice(start, end));
@@ -162,13 +163,13 @@ class Scan {
       // Each common table expression ends with a parenthesis. The word after the last one begins the statement itself.
       // NOT, MATERIALIZED and AS come before that.
       if (isBehindClose) {
-        const word = this.#sql.slice(start, end).toUpperCase();
+        const word = foldUpper(this.#sql.slice(start, end));
         if (READS.has(word) || kindOfVerb(word) === 'change') this.#setVerb(word);
       }
     } else if (this.#kind === 'change') {
-      this.#returning ||= end - start === 9 && this.#sql.slice(start, end).toUpperCase() === 'RETURNING';
+      this.#returning ||= end - start === 9 && foldUpper(this.#sql.slice(start, end)) === 'RETURNING';
     } else if (this.#kind === 'rollback') {
-      if (this.#sql.slice(start, end).toUpperCase() === 'TO') this.#kind = 'rollbackTo';
+      if (foldUpper(this.#sql.slice(start, end)) === 'TO') this.#kind = 'rollbackTo';
     }
   }
 

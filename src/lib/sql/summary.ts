@@ -1,5 +1,6 @@
 /** Describes SQL texts for traces: without personal data, and with equal names for equal statements. */
 
+import { foldUpper } from './quote.ts';
 import { kindOfVerb } from './statements.ts';
 import { tokensOf } from './tokens.ts';
 
@@ -26,7 +27,7 @@ export function summaryOf(sql: string): string {
   let awaitsName = false;
   for (const { kind, start, end } of tokensOf(sql)) {
     const text = sql.slice(start, end);
-    const word = kind === 'name' ? '' : text.toUpperCase();
+    const word = kind === 'name' ? '' : foldUpper(text);
     if (awaitsName && (BETWEEN.test(word) || sql[end] === '.' || word === '.')) continue;
     const verb = isVerb(word, previous);
     const isName: boolean = awaitsName && !verb && (kind === 'name' || kind === 'word');

@@ -1,11 +1,11 @@
 /** A prepared statement for a replicated database. */
 
 import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
+import { pragmaOf, type Pragma } from '../../lib/sql/pragma.ts';
 import { NO_STATEMENT, SEVERAL_STATEMENTS, type ColumnOrigin, type Compiled, type SqlValue } from '../connection.ts';
 import { parametersOf, withValues } from '../parameter-text.ts';
 import type { SchemaCopy } from './schema-copy.ts';
 import { answeredColumns, changesConnection } from './settings.ts';
-import { pragmaOf, type Pragma } from './words.ts';
 
 export class ClusterStatement implements Compiled {
   readonly sql: string;

@@ -7,6 +7,8 @@ import path from 'node:path';
 import { MessageChannel } from 'node:worker_threads';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
+import { isOn } from '../../lib/sql/pragma.ts';
+import { beginMode, calledCounter } from '../../lib/sql/words.ts';
 import {
   isPromise,
   SqlFailure,
@@ -41,7 +43,7 @@ import { CREATE, NO_ROWS, Pragmas, type Execution } from './pragmas.ts';
 import { afterCommit, afterEnd, behind, busy, explained, onlyLocal, readOnly, tooManyRows } from './refusals.ts';
 import { route, type ReplicaRead, type Route, type Step } from './route.ts';
 import { joined, statementsOf, type Piece } from './script.ts';
-import { isOn, Settings } from './settings.ts';
+import { Settings } from './settings.ts';
 import { withSchemaEdits } from './writable-schema.ts';
 
 export interface ClusterOpening extends ClusterOptions {
@@ -206,9 +208,10 @@ export class ClusterConnection implements SyncConnection {
     const isOutlived = this.#transaction.isOutlived();
     const begins = (kind === 'begin' || kind === 'savepoint') && !this.inTransaction;
     // The leader receives a rewritten BEGIN, so check the syntax of the original here.
-    if (kind === 'begin' && !PLAIN_BEGIN.test(sql)) this.#schema.compileAlone(sql);
+    const isConcurrent = kind === 'begin' && beginMode(sql) === 'concurrent';
+    if (kind === 'begin' && !isConcurrent && !PLAIN_BEGIN.test(sql)) this.#schema.compileAlone(sql);
     if (begins) this.#beganBehind = false;
-    if (begins && !this.#settings.isReadOnly && !/\bCONCURRENT\b/i.test(sql)) {
+    if (begins && !this.#settings.isReadOnly && !isConcurrent) {
       if (this.#placement.home !== 'leader' && !isOutlived && !this.#begin()) {
         // The transaction is now open on the leader. If the statement is a SAVEPOINT, roll back and let the SAVEPOINT
         // open the transaction, so that its RELEASE commits.
@@ -318,7 +321,7 @@ export class ClusterConnection implements SyncConnection {
   }
 
   #query({ sql, text }: ClusterStatement, values: readonly SqlValue[], bigints: boolean, limit: number): PartialRows {
-    const { read, steps } = this.#route(sql, text, !COUNTERS.test(sql));
+    const { read, steps } = this.#route(sql, text, !needsCounters(sql));
     const found = read && this.#readReplica(read, sql, values, bigints, limit);
     if (found !== undefined) return found;
     const execution = this.#forRows(sql, values, bigints, limit);
@@ -342,7 +345,7 @@ export class ClusterConnection implements SyncConnection {
     if (!statement.text.isRead) return cursorOf(this.rows(compiled, values, bigints, Infinity));
     const { sql, text } = statement;
     if (this.#handle.transaction === 'local') return this.#transaction.cursor(sql, values, bigints);
-    const { read } = this.#route(sql, text, !COUNTERS.test(sql));
+    const { read } = this.#route(sql, text, !needsCounters(sql));
     const few = read && this.#readReplica(read, sql, values, bigints, LOCAL_ROWS);
     if (few !== undefined && few.rows.length < LOCAL_ROWS) return cursorOf(few);
     const place = this.#placement.placeOf(sql, text);
@@ -500,7 +503,7 @@ const LOCAL_ROWS = 10_000;
 const MANY_ROWS = 1_000_000;
 
 /** Outside a transaction, these functions return current values only on the leader connection. */
-const COUNTERS = /\b(?:(?:total_)?changes|last_insert_rowid)\s*\(/i;
-const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$|\bCONCURRENT\b/i;
+const needsCounters = (sql: string): boolean => calledCounter(sql) !== undefined;
+const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$/i;
 
 const mayChangeSchema = ({ kind, isRead }: StatementText): boolean => kind === 'other' && !isRead;

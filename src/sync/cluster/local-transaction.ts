@@ -6,16 +6,16 @@
 
 import type { StatementText } from '../../lib/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import { SavepointStack } from '../../lib/sql/savepoints.ts';
 import { sqliteFailure, type Changes, type Cursor, type Rows, type SqlFailure, type SqlValue } from '../connection.ts';
 import type { LocalConnection } from './local-connection.ts';
 import type { Handle } from './handle.ts';
 import { afterEnd, leftOpen, outdated } from './refusals.ts';
-import { Savepoints } from './savepoints.ts';
 
 export class LocalTransaction {
   readonly #handle: Handle;
   readonly #local: LocalConnection;
-  readonly #savepoints = new Savepoints();
+  readonly #savepoints = new SavepointStack();
   #hasWritten = false;
   #isAutocommit = false;
   /** Whether open cursors are reading their remaining rows, which may call user functions. */

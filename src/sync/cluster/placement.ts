@@ -6,8 +6,9 @@
 
 import type { StatementText } from '../../lib/sql/statements.ts';
 import { COPYABLE_MODULES } from '../../lib/virtual-table.ts';
+import { fold } from '../../lib/sql/quote.ts';
+import { wordsOf } from '../../lib/sql/words.ts';
 import { SqlFailure } from '../connection.ts';
-import { wordsOf } from './words.ts';
 
 /**
  * Where a statement can run. `local` and `leader` are requirements: the other connection could silently return a wrong
@@ -38,6 +39,8 @@ interface Creation {
   readonly isTemporary: boolean;
 }
 
+const namesOf = (sql: string): string[] => wordsOf(sql).map(({ name }) => name);
+
 /** Returns the object that a CREATE statement creates. */
 function creationOf(words: readonly string[]): Creation | undefined {
   if (words[0] !== 'create') return undefined;
@@ -57,7 +60,7 @@ const mayCreateTemporary = (sql: string): boolean => /temp/i.test(sql) && /creat
 
 /** Whether a statement creates a temporary table, view or trigger. */
 export const createsTemporary = (sql: string): boolean =>
-  mayCreateTemporary(sql) && creationOf(wordsOf(sql))?.isTemporary === true;
+  mayCreateTemporary(sql) && creationOf(namesOf(sql))?.isTemporary === true;
 
 /** Caches the tokens, so that a prepared statement is tokenized only once. */
 const wordsByStatement = new WeakMap<StatementText, readonly string[]>();
@@ -91,8 +94,8 @@ export class Placement {
 
   /** Records a user-defined function or virtual table module. */
   define(name: string, isBuiltIn: boolean): void {
-    for (const one of [name.toLowerCase(), ...DEFINED_CATALOG]) this.#defined.add(one);
-    if (isBuiltIn) this.#overridden.add(name.toLowerCase());
+    for (const one of [fold(name), ...DEFINED_CATALOG]) this.#defined.add(one);
+    if (isBuiltIn) this.#overridden.add(fold(name));
     this.#searched = undefined;
   }
 
@@ -100,7 +103,7 @@ export class Placement {
   lacksDefinition(error: unknown): error is SqlFailure {
     if (!(error instanceof SqlFailure) || !this.hasDefinitions) return false;
     const table = /no such table: (?:main\.)?(.*)$/.exec(error.message)?.[1];
-    return table === undefined ? NOT_DEFINED.test(error.message) : this.#defined.has(table.toLowerCase());
+    return table === undefined ? NOT_DEFINED.test(error.message) : this.#defined.has(fold(table));
   }
 
   /** Whether the leader can run these statements as one request, without routing each of them. */
@@ -110,7 +113,7 @@ export class Placement {
 
   placeOf(sql: string, text: StatementText): Place {
     if (this.allowsBatch(sql)) return 'any';
-    const words = wordsByStatement.get(text) ?? wordsOf(sql);
+    const words = wordsByStatement.get(text) ?? namesOf(sql);
     wordsByStatement.set(text, words);
     if (this.home !== undefined && this.#usesTemporary(words, text)) return this.home;
     if (this.#overridden.size > 0) {
@@ -130,7 +133,7 @@ export class Placement {
   #isOverriddenInSchema(): boolean {
     const definitions = this.#schema();
     if (this.#searched?.definitions !== definitions) {
-      this.#searched = { definitions, isFound: definitions.some(sql => this.#callsOverridden(wordsOf(sql))) };
+      this.#searched = { definitions, isFound: definitions.some(sql => this.#callsOverridden(namesOf(sql))) };
     }
     return this.#searched.isFound;
   }
@@ -148,7 +151,7 @@ export class Placement {
   /** Must be called after each successful CREATE or ALTER. */
   ran(sql: string, where: 'local' | 'leader'): void {
     if (this.home === undefined && !mayCreateTemporary(sql)) return;
-    const words = wordsOf(sql);
+    const words = namesOf(sql);
     const created = creationOf(words);
     if (created === undefined) {
       const isRename = words[0] === 'alter' && words.some(word => this.#temporary.has(word));

@@ -1,6 +1,7 @@
 /** Runs PRAGMA statements. The driver emulates some, and applies others to both SQLite connections. */
 
 import { SQLITE_IOERR_WRITE } from '../../lib/sqlite-codes.ts';
+import { isOn, type Pragma } from '../../lib/sql/pragma.ts';
 import { SqlFailure, type Rows } from '../connection.ts';
 import type { ClusterStatement } from './cluster-statement.ts';
 import type { LocalConnection } from './local-connection.ts';
@@ -8,8 +9,7 @@ import type { LocalTransaction } from './local-transaction.ts';
 import type { Handle } from './handle.ts';
 import { readOnly } from './refusals.ts';
 import type { SchemaCopy } from './schema-copy.ts';
-import { changesConnection, isOn, withLatest, type Settings } from './settings.ts';
-import type { Pragma } from './words.ts';
+import { changesConnection, withLatest, type Settings } from './settings.ts';
 
 /** Callbacks that produce the result of a statement, one for each place where it can run. */
 export interface Execution<T> {

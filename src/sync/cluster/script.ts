@@ -1,7 +1,7 @@
 /** Splits a script into statements. */
 
-import { isTransactionControl, scanSql, stageAfter, type Stage, type StatementText } from '../../lib/sql/statements.ts';
-import { tokensOf } from '../../lib/sql/tokens.ts';
+import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
+import { splitStatements } from '../../lib/sql/words.ts';
 
 export interface Piece {
   readonly text: string;
@@ -12,21 +12,9 @@ export const pieceOf = (text: string): Piece => ({ text, statements: scanSql(tex
 
 /** Returns each statement with the comments before it. */
 export function statementsOf(sql: string): Piece[] {
-  const pieces: Piece[] = [];
-  let start = 0;
-  let stage: Stage = 'none';
-  const cut = (end: number): void => {
-    const piece = pieceOf(sql.slice(start, end).trim());
-    if (piece.statements.length > 0) pieces.push(piece);
-    start = end;
-  };
-  for (const token of tokensOf(sql)) {
-    const next = stageAfter(stage, sql, token);
-    stage = next === 'end' ? 'none' : next;
-    if (next === 'end') cut(token.end);
-  }
-  cut(sql.length);
-  return pieces;
+  return Array.from(splitStatements(sql), ({ text }) => pieceOf(text.trim())).filter(
+    ({ statements }) => statements.length > 0,
+  );
 }
 
 /** Whether a statement can be batched with others: it returns no rows, and the driver has nothing to do for it. */

@@ -3,7 +3,7 @@
  * rejects those, because a replicated database has no such file.
  */
 
-import { pragmaOf, type Pragma } from './words.ts';
+import { isOn, pragmaOf, type Pragma } from '../../lib/sql/pragma.ts';
 
 interface Setting {
   /** The default value, or undefined if the PRAGMA returns no row. */
@@ -83,9 +83,6 @@ export function withLatest(settings: readonly string[], sql: string): string[] {
   const isReplaced = (earlier: Pragma): boolean => earlier.name === name && earlier.schema === schema;
   return [...settings.filter(earlier => !isReplaced(pragmaOf(earlier)!)), sql];
 }
-
-/** Returns the value of a boolean PRAGMA. */
-export const isOn = (value: string): boolean => numberOf(value) !== 0;
 
 function numberOf(value: string): number {
   const number = Math.trunc(Number(value));

@@ -6,13 +6,13 @@
 
 import { SQLITE_ABORT_ROLLBACK, SQLITE_BUSY } from '../../lib/sqlite-codes.ts';
 import { isTransactionControl } from '../../lib/sql/statements.ts';
+import { pragmaOf } from '../../lib/sql/pragma.ts';
 import type { Arguments, Method } from '../cluster/handle.ts';
 import type { Calls, Opening } from '../cluster/messages.ts';
 import { valueOf, type NodeThread } from '../cluster/node-thread.ts';
 import { enablesAutoVacuum, ignoreRefusedShrink, IS_NEW } from '../cluster/pragmas.ts';
 import { joined, statementsOf, type Piece } from '../cluster/script.ts';
 import { answeredColumns, Settings } from '../cluster/settings.ts';
-import { pragmaOf } from '../cluster/words.ts';
 import { withSchemaEdits } from '../cluster/writable-schema.ts';
 import { SqlFailure, type Changes, type Rows, type SqlValue } from '../connection.ts';
 import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';

@@ -30,6 +30,8 @@ import { delayOf } from '../../lib/backoff.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import type { StatementText } from '../../lib/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import { pragmaOf } from '../../lib/sql/pragma.ts';
+import { beginMode } from '../../lib/sql/words.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import type { Changes, Rows, SqlValue } from '../connection.ts';
 import { SCHEMA, type Batch, type FirstBatch, type SchemaObject } from '../cluster/messages.ts';
@@ -37,7 +39,6 @@ import { setExpiry, type Expiry } from '../lock-signal.ts';
 import { changesConnection, withLatest } from '../cluster/settings.ts';
 import { createsTemporary } from '../cluster/placement.ts';
 import { pieceOf, type Piece } from '../cluster/script.ts';
-import { pragmaOf } from '../cluster/words.ts';
 import { isLoss, LeaderLink, type LinkHost } from './leader-link.ts';
 import { hasRun, isLocked, mayRepeat, withoutEffect } from './repeats.ts';
 import { TransactionState } from './transaction-state.ts';
@@ -415,7 +416,7 @@ export class DriverSession {
    */
   #withLock(sql: string, { kind }: StatementText): string {
     if (kind !== 'begin' || this.#keepsBegin) return sql;
-    return /\b(?:IMMEDIATE|EXCLUSIVE|CONCURRENT)\b/i.test(sql) ? sql : BEGIN.text;
+    return ['immediate', 'exclusive', 'concurrent'].includes(beginMode(sql)) ? sql : BEGIN.text;
   }
 
   /** A lost transaction has nothing left to undo, but it stays open until the application sends ROLLBACK. */

@@ -1,7 +1,7 @@
 /** The transaction state of the leader connection. */
 
 import type { StatementText } from '../../lib/sql/statements.ts';
-import { Savepoints } from '../cluster/savepoints.ts';
+import { SavepointStack } from '../../lib/sql/savepoints.ts';
 
 /**
  * `lost`: the cluster has rolled the transaction back, but the application has not ended it yet. Further statements
@@ -12,7 +12,7 @@ type Phase = 'none' | 'open' | 'lost' | 'failed';
 
 export class TransactionState {
   #phase: Phase = 'none';
-  readonly #savepoints = new Savepoints();
+  readonly #savepoints = new SavepointStack();
   /** Why the transaction was lost. */
   cause = '';
 

@@ -1,0 +1,40 @@
+/** Tracks the savepoints of a transaction, to recognize the statement that commits it before that statement is sent. */
+
+import type { StatementText } from './statements.ts';
+import { statementWords } from './words.ts';
+
+export class SavepointStack {
+  #hasBegin = false;
+  /** Outermost first. */
+  #names: string[] = [];
+
+  /** Whether the statements so far have left a transaction open. An error may have ended it since. */
+  get isOpen(): boolean {
+    return this.#hasBegin || this.#names.length > 0;
+  }
+
+  /** Must be called after each successful statement. */
+  ran(sql: string, { kind }: Pick<StatementText, 'kind'>): void {
+    if (kind === 'begin') this.#hasBegin = true;
+    else if (kind === 'commit' || kind === 'rollback') this.clear();
+    else if (kind === 'savepoint') this.#names.push(savepointName(sql));
+    else if (kind === 'release' || kind === 'rollbackTo') {
+      const position = this.#names.lastIndexOf(savepointName(sql));
+      if (position !== -1) this.#names.length = kind === 'release' ? position : position + 1;
+    }
+  }
+
+  /** Whether a statement commits: COMMIT, or RELEASE of the savepoint that began the transaction. */
+  isEnd(sql: string, { kind }: Pick<StatementText, 'kind'>): boolean {
+    if (kind !== 'release') return kind === 'commit';
+    return !this.#hasBegin && this.#names.lastIndexOf(savepointName(sql)) === 0;
+  }
+
+  clear(): void {
+    this.#hasBegin = false;
+    this.#names = [];
+  }
+}
+
+/** Returns the name in a SAVEPOINT, RELEASE or ROLLBACK TO statement. */
+const savepointName = (statement: string): string => statementWords(statement).at(-1)?.name ?? '';

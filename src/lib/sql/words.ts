@@ -1,0 +1,80 @@
+/**
+ * Reads SQL as statements and words, normalized the way SQLite compares them. Code that needs to know what a statement
+ * says starts here instead of matching the text, which comments, quotes and letter case can disguise.
+ */
+
+import { fold, unquoted } from './quote.ts';
+import { stageAfter, type Stage } from './statements.ts';
+import { tokensOf, type Token } from './tokens.ts';
+
+/** A token that is neither a space nor a comment. */
+export interface Word extends Pick<Token, 'kind' | 'start' | 'end'> {
+  /** As written. */
+  readonly text: string;
+  /** Without quotes, and folded. Strings count too, because SQLite accepts a string where it expects a name. */
+  readonly name: string;
+  /** `name` if the token is not quoted, and otherwise empty. Operators and punctuation count as keywords. */
+  readonly keyword: string;
+}
+
+export function wordOf(sql: string, { kind, start, end }: Token): Word {
+  const text = sql.slice(start, end);
+  const isQuoted = kind === 'name' || kind === 'string';
+  const name = fold(isQuoted ? unquoted(text) : text);
+  return { kind, start, end, text, name, keyword: isQuoted ? '' : name };
+}
+
+export function wordsOf(sql: string): Word[] {
+  return Array.from(tokensOf(sql), token => wordOf(sql, token));
+}
+
+/** Returns up to `count` words of the first statement, without reading the rest of the SQL. */
+export function firstWords(sql: string, count: number): Word[] {
+  const words: Word[] = [];
+  for (const token of tokensOf(sql)) {
+    if (token.kind !== 'semicolon') words.push(wordOf(sql, token));
+    else if (words.length > 0) break;
+    if (words.length === count) break;
+  }
+  return words;
+}
+
+/**
+ * Yields each statement with its semicolon, and with the comments and empty statements before it. The statements
+ * correspond to those of `scanSql`. `start` is the offset of `text` in the SQL.
+ */
+export function* splitStatements(sql: string): Generator<{ readonly text: string; readonly start: number }> {
+  let start = 0;
+  let stage: Stage = 'none';
+  for (const token of tokensOf(sql)) {
+    const next = stageAfter(stage, sql, token);
+    stage = next === 'end' ? 'none' : next;
+    if (next !== 'end') continue;
+    yield { text: sql.slice(start, token.end), start };
+    start = token.end;
+  }
+  if (stage !== 'none') yield { text: sql.slice(start), start };
+}
+
+/** Returns the words of a single statement, without the semicolons around it. */
+export function statementWords(statement: string): Word[] {
+  const words = wordsOf(statement);
+  const isContent = ({ kind }: Word): boolean => kind !== 'semicolon';
+  return words.slice(words.findIndex(isContent), words.findLastIndex(isContent) + 1);
+}
+
+/** Returns the keyword after BEGIN that selects the locking mode, or an empty string if there is none. */
+export function beginMode(statement: string): string {
+  const mode = firstWords(statement, 2)[1]?.keyword ?? '';
+  return mode === 'transaction' ? '' : mode;
+}
+
+const COUNTERS: ReadonlySet<string> = new Set(['last_insert_rowid', 'changes', 'total_changes']);
+
+/** Returns the first function that the SQL calls whose result depends on the connection's earlier writes. */
+export function calledCounter(sql: string): string | undefined {
+  if (!/changes|last_insert_rowid/i.test(sql)) return undefined;
+  const words = wordsOf(sql);
+  const isCall = (i: number): boolean => words[i + 1]?.keyword === '(' && words[i + 2]?.keyword === ')';
+  return words.find(({ name }, i) => COUNTERS.has(name) && isCall(i))?.name;
+}
