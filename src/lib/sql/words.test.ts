@@ -108,7 +108,7 @@ test('two names are equal exactly if SQLite finds the same table', t => {
 
 test("fold agrees with SQLite's lower()", t => {
   const { value } = open(t);
-  const text = fc.string({ unit: fc.constantFrom(...'aZÜüİıſ\u212aΣ😀_') });
+  const text = fc.string({ unit: fc.constantFrom(...Array.from('aZÜüİıſ\u212aΣ😀_')) });
   fc.assert(fc.property(text, one => assert.equal(fold(one), value(`SELECT lower(${quoteText(one)})`))));
 });
 
