@@ -12,6 +12,7 @@ function status(members: readonly Partial<MemberStatus>[], forMs = 0): ClusterSt
     isHealthy: true,
     problems: [],
     restartBlockers: [],
+    warnings: [],
     canWrite: true,
     mayFail: 0,
     writes: '',

@@ -33,8 +33,13 @@ const reworded = (value: string): string => PHRASES.reduce((text, [from, to]) =>
 const BEHIND_MS = 5000;
 
 export function statusText(status: ClusterStatus): string {
-  const { isHealthy, problems, writes, leader, term, cluster, members } = status;
-  const lines = [isHealthy ? 'healthy' : 'not healthy:', ...problems.map(problem => `- ${reworded(problem)}`), ''];
+  const { isHealthy, problems, warnings, writes, leader, term, cluster, members } = status;
+  const lines = [
+    isHealthy ? 'healthy' : 'not healthy:',
+    ...problems.map(problem => `- ${reworded(problem)}`),
+    ...warnings.map(warning => `warning: ${warning}`),
+    '',
+  ];
   if (members.length === 0) return ended(lines.slice(0, -1));
   const forMs = leader?.forMs;
   // A leader that reports no version also does not report how long it has been the leader. `forMs` is then a lower

@@ -6,6 +6,7 @@
 import type { ArchiveProof, Server } from '../client/index.ts';
 import type { ApplicationStatus } from '../lease/index.ts';
 import { DqliteError } from '../lib/errors.ts';
+import type { Finding } from '../lib/finding.ts';
 import type { RoleOptions } from './role-keeper.ts';
 
 export interface NodeReport {
@@ -37,6 +38,8 @@ export interface NodeReport {
   readonly pageDamage?: string | undefined;
   /** The applications that `dqlite-node run` supervises. Only the leader reports them, and only if there are any. */
   readonly applications?: readonly ApplicationStatus[] | undefined;
+  /** What the node has found to be wrong. Undefined for versions before 0.7.0, which do not check. */
+  readonly findings?: readonly Finding[] | undefined;
   readonly metrics: NodeMetrics;
 }
 

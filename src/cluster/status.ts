@@ -3,6 +3,7 @@
 import type { ClientHost } from '../client/internal.ts';
 import type { ServerRole } from '../client/index.ts';
 import type { ApplicationStatus } from '../lease/index.ts';
+import type { Finding } from '../lib/finding.ts';
 import type { ArchiveReport, EncryptionReport, Following, Lag, NodeReport, StorageMetrics } from './report.ts';
 import type { RoleOptions } from './role-keeper.ts';
 import { nextRoleChange } from './roles.ts';
@@ -18,6 +19,8 @@ export interface ClusterStatus {
    * make a restart less safe.
    */
   readonly restartBlockers: readonly string[];
+  /** One sentence for each finding that endangers no data. Warnings do not make the cluster unhealthy. */
+  readonly warnings: readonly string[];
   /** Whether there is a leader that a majority of the voters follows. */
   readonly canWrite: boolean;
   /** How many more nodes may fail before writes stop. */
@@ -120,10 +123,18 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
     const { pageDamage } = answers.find(({ report }) => report?.id === id)?.report ?? {};
     return pageDamage === undefined ? [] : [`${address} has a damaged page file: ${pageDamage}`];
   });
+  const found = (...severities: Finding['severity'][]): string[] =>
+    members.flatMap(({ id, address }) => {
+      const { findings = [] } = answers.find(({ report }) => report?.id === id)?.report ?? {};
+      return findings
+        .filter(({ severity }) => severities.includes(severity))
+        .map(({ message }) => `${address}: ${message}`);
+    });
   const applications = leading?.report?.applications;
   const problems = [
     ...ofMembers,
     ...damage,
+    ...found('unsafe-restart', 'problem'),
     ...(rights.isOn
       ? rights.obstacles.map(obstacle => `client permissions do not protect the databases: ${obstacle}`)
       : []),
@@ -135,7 +146,8 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
   return {
     isHealthy: problems.length === 0,
     problems,
-    restartBlockers: [...ofMembers, ...damage, ...ofOthers],
+    restartBlockers: [...ofMembers, ...damage, ...found('unsafe-restart'), ...ofOthers],
+    warnings: found('warning'),
     canWrite: writes.canWrite,
     mayFail: writes.mayFail,
     writes: writes.words,

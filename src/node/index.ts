@@ -26,6 +26,7 @@ export type {
   RoleOptions,
   ServerStatus,
 } from '../cluster/index.ts';
+export type { Finding } from '../lib/finding.ts';
 export type { ApplicationStatus, MachineState, MachineStatus } from '../lease/index.ts';
 export { Node, type NodeEvent } from './node.ts';
 export type { OwnClientOptions } from './own-clients.ts';

@@ -8,6 +8,7 @@ import type { Followers, Replica, ReplicaEvent } from '../../replica/index.ts';
 import type { Leases } from '../../server/index.ts';
 import type { Parts } from '../directory/open-directory.ts';
 import { rolesOf } from '../options.ts';
+import { findingsOf } from './findings.ts';
 import type { StorageMeter } from './storage.ts';
 
 interface Reported extends Parts {
@@ -54,6 +55,7 @@ export class Reporter {
       archiveFormat: ARCHIVE_FORMAT,
       pageDamage: replica.pageDamage,
       applications: this.#of.leases.status(),
+      findings: findingsOf(this.#of),
       metrics: this.metrics(),
     };
   }

@@ -1,0 +1,17 @@
+/** Collects what the parts of a node have found to be wrong. */
+
+import type { Archiver } from '../../archive/index.ts';
+import type { Finding } from '../../lib/finding.ts';
+import type { Replica } from '../../replica/index.ts';
+import type { Parts } from '../directory/open-directory.ts';
+
+interface Inspected extends Parts {
+  readonly replica: Replica;
+  readonly archiver: Archiver | undefined;
+}
+
+/** Runs for every status request, so it reads only what the parts already know. */
+export function findingsOf(_node: Inspected): Finding[] {
+  const findings: Finding[] = [];
+  return findings;
+}
