@@ -116,6 +116,18 @@ class NodeFile implements File {
     return stats.size;
   }
 
+  async isInPlace(): Promise<boolean> {
+    const options = { bigint: true } as const;
+    const open = await call<fs.BigIntStats>(this.path, done => fs.fstat(this.#descriptor, options, done));
+    try {
+      const named = await call<fs.BigIntStats>(this.path, done => fs.stat(this.path, options, done));
+      return named.ino === open.ino && named.dev === open.dev;
+    } catch (error) {
+      if (error instanceof FileError && error.code === 'ENOENT') return false;
+      throw error;
+    }
+  }
+
   blocking(): NodeBlockingFile {
     return (this.#blocking ??= new NodeBlockingFile({ descriptor: this.#descriptor, path: this.path }));
   }

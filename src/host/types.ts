@@ -64,6 +64,8 @@ export interface File {
   /** Sets the size. Durable only after `sync`, even if the file was opened as durable. */
   truncate(size: number): Promise<void>;
   size(): Promise<number>;
+  /** Returns whether `path` still names this file, which has then not been removed, moved or replaced. */
+  isInPlace(): Promise<boolean>;
   /** Returns blocking access until `close`. It may be used while other operations are in progress. */
   blocking(): BlockingFile;
   close(): Promise<void>;

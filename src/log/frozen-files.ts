@@ -127,6 +127,10 @@ class SharedFile implements File {
     return this.#file.size();
   }
 
+  isInPlace(): Promise<boolean> {
+    return this.#file.isInPlace();
+  }
+
   close(): Promise<void> {
     return Promise.resolve();
   }

@@ -5,9 +5,10 @@ import { DqliteError } from '../lib/errors.ts';
 import { damaged } from './damage.ts';
 import { SegmentLoader } from './load-segments.ts';
 import { MetadataStore } from './metadata-store.ts';
+import { PAGES } from './own-files.ts';
 import type { PageStorageOptions } from './page-storage.ts';
 import type { DamagedSnapshot } from './snapshot-inventory.ts';
-import { SnapshotStore, type Latest, type Restore, type Snapshot } from './snapshot-store.ts';
+import { checkOnly, SnapshotStore, type Latest, type Restore, type Snapshot } from './snapshot-store.ts';
 
 export interface LoadedDirectory extends Latest {
   /** All file names in the directory. */
@@ -26,6 +27,8 @@ export interface LoadOptions {
   readonly restore?: Restore | undefined;
   /** Opens the page file for writing. A large whole snapshot is then restored into it. */
   readonly pages?: PageStorageOptions | undefined;
+  /** Rejects a page file without a snapshot or log. Otherwise it counts as the remains of an interrupted transfer. */
+  readonly mustHaveData?: boolean | undefined;
 }
 
 /** Rejects with DqliteError DAMAGED or IO, or with `FileError`. */
@@ -34,13 +37,38 @@ export async function loadDirectory(options: LoadOptions): Promise<LoadedDirecto
   const names = await files.list(directory);
   const metadata = await MetadataStore.load(files, directory);
   const snapshots = new SnapshotStore(files, directory, clock, logger);
+  if (pages !== undefined && names.includes(PAGES) && !(await snapshots.mayNeedPages(names))) {
+    await checkWithoutPages(options, { names, metadata, snapshots });
+  }
   const isPageFileUsed = pages !== undefined && (await snapshots.openPages(names, pages));
   try {
     return await loadContent(options, { names, metadata, snapshots });
   } catch (error) {
-    await snapshots.closePages(isPageFileUsed).catch(() => {});
+    await snapshots.closePages(isPageFileUsed || names.includes(PAGES)).catch(() => {});
     throw error;
   }
+}
+
+/**
+ * A page file without a root file is about to be emptied. Its root file may only have been moved away, so the directory
+ * must first prove to be complete without it.
+ */
+async function checkWithoutPages(
+  options: LoadOptions,
+  found: Pick<LoadedDirectory, 'names' | 'metadata' | 'snapshots'>,
+): Promise<void> {
+  const { files, directory, mustHaveData = false } = options;
+  const file = await files.open(files.join(directory, PAGES), { mode: 'read' });
+  const size = await file.size().finally(() => file.close());
+  if (size === 0) return;
+  const { snapshot, segments } = await loadContent({ ...options, restore: checkOnly }, found);
+  if (!mustHaveData || snapshot !== undefined || segments.segments.length > 0) return;
+  throw damaged({
+    directory,
+    file: PAGES,
+    what: `it has ${size} bytes, but the directory has no snapshot and no log`,
+    lost: 'all databases are affected unless the files "snapshot-*" are put back',
+  });
 }
 
 async function loadContent(

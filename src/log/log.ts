@@ -68,6 +68,8 @@ export interface LogOptions {
   readonly restore?: Restore | undefined;
   /** Opens the page file. Without this option, all new snapshots are in C dqlite's format. */
   readonly pages?: PageStorageOptions | undefined;
+  /** See `LoadOptions`. */
+  readonly mustHaveData?: boolean | undefined;
 }
 
 /**

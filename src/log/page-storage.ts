@@ -23,6 +23,8 @@ export class PageStorage {
   #isClosed = false;
   /** Whether the databases have a damaged page. */
   isDamaged = false;
+  /** Whether the file was removed, moved or replaced at the last `checkPlace`. It stays usable until the node stops. */
+  isDetached = false;
   /** Set after a failed sync. The system may have dropped pages that are no longer in memory, so the node must stop. */
   failure: DqliteError | undefined = undefined;
 
@@ -66,6 +68,12 @@ export class PageStorage {
       }),
     );
     return this.#synced;
+  }
+
+  /** Returns whether the next start would find this file. Rejects with `FileError`. */
+  async checkPlace(): Promise<boolean> {
+    this.isDetached = !(await this.#file.isInPlace());
+    return !this.isDetached;
   }
 
   retain(databases: readonly StoredDatabase[]): void {

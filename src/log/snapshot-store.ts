@@ -105,13 +105,19 @@ export class SnapshotStore {
     return this.#roots?.get(dataFileOf(snapshot));
   }
 
+  /** Returns whether one of these files is a root file, or a snapshot of an unknown format. */
+  async mayNeedPages(names: readonly string[]): Promise<boolean> {
+    for (const name of names) {
+      if (parseFileName(name)?.kind !== 'snapshot') continue;
+      if (!(await isWholeSnapshot(this.#files, this.#path(name)))) return true;
+    }
+    return false;
+  }
+
   /** Opens the page file, and protects the slots of all root files. Returns whether a snapshot may depend on it. */
   async openPages(names: readonly string[], options: PageStorageOptions): Promise<boolean> {
     const exists = names.includes(PAGES);
-    let isUsed = false;
-    for (const name of exists ? names : []) {
-      isUsed ||= parseFileName(name)?.kind === 'snapshot' && !(await isWholeSnapshot(this.#files, this.#path(name)));
-    }
+    const isUsed = exists && (await this.mayNeedPages(names));
     const content = isUsed ? 'used' : exists ? 'unused' : 'missing';
     this.#roots = new SnapshotRoots(await PageStorage.open(this.#files, this.#directory, content, options));
     for (const snapshot of isUsed ? inventoryOf(this.#directory, names).complete : []) {
@@ -132,8 +138,9 @@ export class SnapshotStore {
   /** Closes the page file. Unless it `isUsed`, removes it, which leaves a directory in C dqlite's format. */
   async closePages(isUsed: boolean = this.#roots?.names.length !== 0): Promise<void> {
     if (this.#roots === undefined) return;
+    const isOurs = await this.#roots.pages.checkPlace().catch(() => false);
     await this.#roots.pages.close();
-    if (!isUsed) await removeIfThere(this.#files, this.#path(PAGES)).catch(() => {});
+    if (!isUsed && isOurs) await removeIfThere(this.#files, this.#path(PAGES)).catch(() => {});
   }
 
   /**
@@ -274,8 +281,8 @@ export class SnapshotStore {
     const snapshot = this.#named(meta);
     try {
       // A whole snapshot would need the damaged pages.
-      const stored =
-        this.#isLarge(content.size) || this.pages?.isDamaged === true ? await content.store?.() : undefined;
+      const wantsRoots = this.#isLarge(content.size) || this.pages?.isDamaged === true;
+      const stored = wantsRoots && (await this.pages!.checkPlace()) ? await content.store?.() : undefined;
       if (stored !== undefined) await this.#writeRoots(snapshot, stored);
       else await this.#writeWhole(snapshot, content.size, content.pieces());
       await this.#publish(snapshot);
@@ -305,6 +312,7 @@ export class SnapshotStore {
   /** Writes a root file under its temporary name. The caller must protect the slots until this resolves. */
   async #writeRoots(snapshot: Snapshot, databases: readonly StoredDatabase[]): Promise<void> {
     await this.pages!.sync();
+    if (!(await this.pages!.checkPlace())) throw new DqliteError('IO', `${this.#path(PAGES)} was removed or replaced`);
     await this.#writeTemporary(dataFileOf(snapshot), encodeRootFile(databases));
     this.#roots!.add(dataFileOf(snapshot), databases);
     this.#roots!.unpublished.add(dataFileOf(snapshot));
@@ -324,7 +332,7 @@ export class SnapshotStore {
   async receive(meta: Omit<Snapshot, 'timestampMs'>, size: number): Promise<ReceivedSnapshot> {
     const snapshot = this.#named(meta);
     if (this.pages?.isDamaged === true) checkRepairSpace(this.pages, size);
-    if (this.#isLarge(size)) return this.#receivePages(snapshot, this.pages!);
+    if (this.#isLarge(size) && (await this.pages!.checkPlace())) return this.#receivePages(snapshot, this.pages!);
     const file = await this.#createTemporary(snapshot, size);
     const reader = new SnapshotContentReader(checkOnly());
     return {

@@ -37,6 +37,8 @@ const RESTORE =
   'restore the database from the archive with "dqlite-node restore", or from a backup. Statements that do not need ' +
   'this page still work';
 
+const DETACHED = 'the node writes whole snapshots instead of root files. Restart it after the next "snapshot taken"';
+
 type Table = readonly [version: StoredVersion, number: number];
 
 export interface PageUpkeepEvents {
@@ -56,6 +58,7 @@ export class PageUpkeep {
   damage: string | undefined = undefined;
   /** How often a snapshot from another node has replaced the databases. */
   #replacements = 0;
+  #isDetachmentLogged = false;
   #pausedUntilMs = 0;
   #nextSweepMs = 0;
   #nextHandoverMs = 0;
@@ -102,6 +105,7 @@ export class PageUpkeep {
   async stop(hasFailed: boolean): Promise<void> {
     await this.#running;
     try {
+      await this.#checkPlace();
       await this.#verifySuspect();
       if (hasFailed && this.damage !== undefined && !this.#isIndispensable) await this.#loop.log.markPagesSuspect();
     } catch (error) {
@@ -142,8 +146,15 @@ export class PageUpkeep {
     if (this.damage !== undefined) await this.giveUpTable(suspect);
   }
 
+  async #checkPlace(): Promise<void> {
+    if ((await this.#pages.checkPlace()) || this.#isDetachmentLogged) return;
+    this.#isDetachmentLogged = true;
+    this.#loop.logger.warn({ hint: DETACHED }, 'the page file was removed or replaced');
+  }
+
   async #work(): Promise<void> {
     const { slots } = this.#pages.file;
+    await this.#checkPlace();
     // Large transactions write without syncing. Left to the next snapshot, that would be one long sync.
     if (slots.takenCount !== this.#syncedCount) {
       this.#syncedCount = slots.takenCount;

@@ -203,7 +203,8 @@ export class Replica implements Replicator, CoreLoop {
 
   /** What is wrong with this node's page file, and what to do about it. */
   get pageDamage(): string | undefined {
-    return this.#pageUpkeep?.damage;
+    if (!this.#snapshots.isPageFileMissing) return this.#pageUpkeep?.damage;
+    return 'the file "pages" was removed or replaced: do not stop this node until it has written a whole snapshot';
   }
 
   get deltaMetrics(): Peers['deltaMetrics'] {

@@ -103,7 +103,13 @@ export class Snapshots {
 
   /** Whether a snapshot may become due without any new entry. */
   get hasChore(): boolean {
-    return this.hasObstacle || this.#replacements > 0;
+    return this.hasObstacle || this.#replacements > 0 || this.isPageFileMissing;
+  }
+
+  /** Whether the newest snapshot needs a page file that the next start would not find. A whole snapshot repairs that. */
+  get isPageFileMissing(): boolean {
+    const { log } = this.#loop;
+    return log.pages?.isDetached === true && log.storedDatabases !== undefined;
   }
 
   /** Whether the databases are so large that a new snapshot would be a root file. */
@@ -121,12 +127,16 @@ export class Snapshots {
       this.#writer.snapshotTaken = this.#removeEntries();
       return;
     }
-    const isReplacing = this.#replacements > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#obstaclePausedUntilMs;
+    const isReplacing =
+      this.isPageFileMissing ||
+      (this.#replacements > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#obstaclePausedUntilMs);
     if ((lastIndex === this.#lastIndex && !isReplacing) || engine.unfinished.size > 0 || this.#applier.isPaused) return;
     const { snapshotThreshold } = this.#options;
     const isDueByEntries = snapshotThreshold > 0 && lastIndex - this.#lastIndex >= snapshotThreshold;
     const isWanted = this.#lastIndex < this.#wantedIndex && lastIndex >= this.#wantedIndex;
-    if (!isDueByEntries && !isWanted && this.#logBytes < LOG_BYTES && !this.#isObstacleDue && !isReplacing) return;
+    // Without the page file, each snapshot copies all databases.
+    const dueBytes = log.pages?.isDetached === true ? Math.max(LOG_BYTES, engine.databaseBytes) : LOG_BYTES;
+    if (!isDueByEntries && !isWanted && this.#logBytes < dueBytes && !this.#isObstacleDue && !isReplacing) return;
     if (this.#isPaused) return;
     // The newest committed configuration must be part of the snapshot.
     if (raft.committedConfigurationIndex > lastIndex) return;
@@ -259,7 +269,7 @@ export class Snapshots {
     const { lastIndex } = this.#applier;
     const isPossible = engine.unfinished.size === 0 && raft.committedConfigurationIndex <= lastIndex;
     const isWorthIt = this.#isPaged && lastIndex > this.#lastIndex && this.#logBytes >= STOP_LOG_BYTES;
-    if (isPossible && isWorthIt) await this.#take();
+    if (isPossible && (isWorthIt || this.isPageFileMissing)) await this.#take();
     await this.#removeObstacles();
   }
 

@@ -3,6 +3,7 @@
 import { assert } from '../lib/assert.ts';
 import type { BlockingFile } from '../lib/blocking-file.ts';
 import type { File } from '../host/types.ts';
+import { resolvePath, splitPath } from './disk.ts';
 import type { OperationKind } from './faults.ts';
 import { SECTOR_SIZE, type FileContent } from './file-content.ts';
 import { simulatedError, type Operation, type Performer } from './operation.ts';
@@ -94,6 +95,11 @@ export class SimulatedFile implements File {
       path: this.path,
       begin: place => place.content(this.#content).size,
     });
+  }
+
+  isInPlace(): Promise<boolean> {
+    const { folder, name } = splitPath(resolvePath(this.path));
+    return Promise.resolve(this.#process.disk.folder(folder)?.get(name) === this.#content);
   }
 
   blocking(): BlockingFile {

@@ -7,13 +7,13 @@ import { FileError, type Connection, type ConnectionHandlers, type Host, type Lo
 import { uint32At } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { bufferBytesOf, Engine, isFork, isPart, warmUp, type EngineOptions } from '../../engine/index.ts';
-import { Log, type PageStorage, type Restore, UNFINISHED } from '../../log/index.ts';
+import { Log, PAGES, type PageStorage, type Restore, UNFINISHED } from '../../log/index.ts';
 import { Raft } from '../../raft/index.ts';
 import { newClusterId } from '../../replica/index.ts';
 import { restoreAlone } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
 import { RESTORING, IdFile } from './id-file.ts';
-import { beginningOf, knownSelf, newId, warnOfSecondCluster, type Beginning } from './identity.ts';
+import { beginningOf, FOUNDER_IDS, knownSelf, newId, warnOfSecondCluster, type Beginning } from './identity.ts';
 import { readInfo, type Info } from './info-file.ts';
 import { formerOf, MOVING, moveIfNeeded } from './moved-directory.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
@@ -62,7 +62,8 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
       hint: 'delete the directory, and run the restore again',
     });
   }
-  const log = await Log.open({ files, clock, directory, logger, restore, pages: limits });
+  const mustHaveData = names.includes(PAGES) && !(await mayAwaitSnapshot(options, host));
+  const log = await Log.open({ files, clock, directory, logger, restore, pages: limits, mustHaveData });
   return closeAfterError(log, directory, async () => {
     const info = await readInfo(files, options);
     const idFile = await IdFile.open(files, directory);
@@ -83,6 +84,15 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
     const isNew = beginning === 'join' || formerOf(idFile) !== undefined;
     return { options, host, logger, log, raft, engine, encryption, idFile, isNew };
   });
+}
+
+/** Whether the node may have stopped while it received its first snapshot, from a member or from the archive. */
+async function mayAwaitSnapshot({ directory, join }: NodeOptions, { files }: Host): Promise<boolean> {
+  if (join !== undefined) return true;
+  // An unreadable file is reported once the directory is locked.
+  const idFile = await IdFile.open(files, directory).catch(() => undefined);
+  if (idFile?.self === undefined) return false;
+  return idFile.note('state') !== undefined || !FOUNDER_IDS.includes(idFile.self.id);
 }
 
 /**
