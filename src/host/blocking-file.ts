@@ -1,6 +1,7 @@
 /** `BlockingFile` on the operating system's file system. */
 
 import fs from 'node:fs';
+import path from 'node:path';
 import type { BlockingFile, FileHandle } from '../lib/blocking-file.ts';
 import { spaceSync } from './disk-space.ts';
 import { fileError } from './file-error.ts';
@@ -33,7 +34,8 @@ export class NodeBlockingFile implements BlockingFile {
   }
 
   freeBytes(): number {
-    return this.call(() => spaceSync(this.handle.path)).freeBytes;
+    // The file itself may have been unlinked.
+    return this.call(() => spaceSync(path.dirname(this.handle.path))).freeBytes;
   }
 
   /** Makes all further calls fail. Must be called before the descriptor is closed, because its number is reused. */
