@@ -18,4 +18,4 @@ export { PageReader } from './read/page-reader.ts';
 export type { SpoolOptions } from './read/page-spool.ts';
 export { openLastRewrite, type Rewrite } from './read/rewrites.ts';
 export type { Span } from './read/spans.ts';
-export { effectOf, type VersionStep } from './read/versions.ts';
+export { commandsOf, effectOf, type VersionStep } from './read/versions.ts';

@@ -2,6 +2,7 @@
 
 import { openArchive, type UndoTarget } from '../admin/index.ts';
 import {
+  commandsOf,
   effectOf,
   openLastRewrite,
   type Archive,
@@ -126,12 +127,14 @@ export function undoTarget(
   database: string,
 ): UndoTarget {
   const { host, servers, cluster } = runningCluster(access);
-  const laterLog: UndoTarget['laterLog'] = async () => {
+  const laterLog: UndoTarget['laterLog'] = async everyCommit => {
     const log = cluster === archive.cluster ? await archive.laterLog(point, database) : undefined;
     if (log === undefined) return undefined;
+    const end = { cluster: archive.cluster, index: log.last, term: log.term };
+    if (everyCommit) return { commands: commandsOf(log), end };
     const rewrite = await openLastRewrite(archive, log, spool);
     const commands = effectOf({ ...log, after: rewrite?.entry ?? log.after });
-    return { rewrite, commands, end: { cluster: archive.cluster, index: log.last, term: log.term } };
+    return { rewrite, commands, end };
   };
   return { host, servers, database, spool, laterLog };
 }

@@ -174,6 +174,10 @@ async function run(cluster: TestCluster, seed: number): Promise<'refused' | 'res
     assert.equal(preview?.refusal, undefined);
     if (options.tables === undefined) assert.deepEqual(after, then);
     else assertTablesRestored(schema, options, [then, before, after], notes);
+    if (options.missing === true) {
+      await scene.undo(options).catch((error: DqliteError) => assert.equal(error.code, 'CONFIGURATION'));
+      assert.deepEqual(await stateOf(scene, schema), after, 'a second undo changes nothing');
+    }
     const isNothing = preview!.differences.length === 0;
     if (isNothing) assert.deepEqual(after, before, 'the preview has announced no change');
     return isNothing ? 'nothing' : 'restored';
@@ -290,6 +294,9 @@ async function runMoves(cluster: TestCluster, seed: number): Promise<boolean> {
     notes = await scene.revert(options);
     assert.deepEqual(without(survivors, await tags()), [], 'no row is lost');
     if (later.length === 0) assert.deepEqual([await rows(), notes], [rowsBefore, []]);
+    const first = [await rows(), await tags()];
+    await scene.revert(options);
+    assert.deepEqual([await rows(), await tags()], first, 'a second revert changes nothing');
     await scene.assertSound();
     return notes.some(note => /earlier keys|moved from/.test(note));
   } catch (error) {
@@ -394,6 +401,59 @@ async function runWithOwners(cluster: TestCluster, seed: number): Promise<[numbe
     await scene.close();
   }
 }
+
+/** Returns whether the first run both restored and skipped rows. */
+async function runTwice(cluster: TestCluster, seed: number): Promise<boolean> {
+  const random = new SeededRandom(seed);
+  const schema = new RandomOwners(random);
+  const scene = await UndoScene.play(cluster, `BEGIN; ${schema.setup.join(';\n')}; COMMIT`);
+  if (seed % 8 === 0) scene.laterLog = undefined;
+  const tables = schema.tables.map(({ name }) => name);
+  const accidents = schema.accidents();
+  const hasCounters = schema.setup.some(sql => sql.includes('AUTOINCREMENT'));
+  if (hasCounters && random.chance(0.5)) accidents.splice(tables.length, 0, 'DELETE FROM sqlite_sequence');
+  // The entry has the deletes, and sometimes the writes that reuse their keys.
+  const entry = accidents.splice(0, random.chance(0.5) ? tables.length : 1 + random.below(accidents.length));
+  const later = random.chance(0.5) ? accidents : [`BEGIN; ${accidents.join(';\n')}; COMMIT`];
+  const options = { tables, merge: random.chance(0.3), missing: random.chance(0.5) };
+  const undo = (): Promise<string[]> =>
+    options.missing ? scene.undo(options) : scene.revert({ merge: options.merge });
+  try {
+    await scene.db.exec(`BEGIN; ${entry.join(';\n')}; COMMIT`);
+    await scene.endEntry();
+    for (const sql of later) await scene.db.exec(sql);
+    const live = await ownedRows(scene, schema);
+    const notes = await undo();
+    const first = await ownedRows(scene, schema);
+    await undo();
+    assert.deepEqual(await ownedRows(scene, schema), first, notes.join('\n'));
+    await scene.assertSound();
+    return first.size > live.size && notes.some(note => note.includes('reused keys'));
+  } catch (error) {
+    const story = [
+      `seed ${seed}`,
+      ...schema.setup,
+      '-- entry',
+      ...entry,
+      '-- later',
+      ...later,
+      JSON.stringify(options),
+    ];
+    throw new Error(`${messageOf(error)}\n${story.join('\n')}`, { cause: error });
+  } finally {
+    await scene.close();
+  }
+}
+
+test('a second undo changes nothing, although later writes have reused keys', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  let partial = 0;
+  const first = freshSeed();
+  for (let seed = first; seed < first + (partial > 0 ? 1 : 20) * RUNS; seed++)
+    partial += Number(await runTwice(cluster, seed));
+  t.diagnostic(JSON.stringify({ partial }));
+  assert.ok(partial > 0, 'no run has both restored and skipped rows');
+});
 
 test('undo gives no row to a new owner whose rows have reused keys and look like the deleted ones', async t => {
   const cluster = await TestCluster.start(t, 1);

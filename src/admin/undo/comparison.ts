@@ -5,16 +5,12 @@ import { fold } from '../../lib/sql/quote.ts';
 import { hasSameValues, valuesOf, type Table as StoredTable } from '../../row-diff/index.ts';
 import { StepDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
 import { affectedIds, ownerOf, rowIdOf } from './changed-rows.ts';
+import type { KeyEvidence, KeyHistory } from './key-history.ts';
 import type { LivePages } from './live-pages.ts';
 import type { Reader } from './reader.ts';
 import { addTo, RowIds, type RowId } from './row-ids.ts';
 import { allIds, batches, isSameRow, rowsById } from './rows.ts';
-import { hasColumn, hasRows, readSchema, type Schema, type Table } from './schema.ts';
-
-export interface Side {
-  readonly reader: Reader;
-  readonly schema: Schema;
-}
+import { hasColumn, hasRows, readSchema, type Schema, type Side, type Table } from './schema.ts';
 
 /** How the rows of a table have changed since the restore point. */
 export interface RowChanges {
@@ -34,19 +30,27 @@ export class Comparison {
   /** The live database. */
   readonly present: Side;
   readonly #live: LivePages;
+  readonly #history: KeyHistory;
+  #evidence: Promise<KeyEvidence | undefined> | undefined = undefined;
   readonly #changes = new Map<string, RowChanges>();
   readonly #commits = new StepDiffer();
   #diff: VersionDiff | undefined = undefined;
 
-  private constructor(past: Side, present: Side, live: LivePages) {
+  private constructor(past: Side, present: Side, live: LivePages, history: KeyHistory) {
     this.past = past;
     this.present = present;
     this.#live = live;
+    this.#history = history;
   }
 
-  static async of(past: Reader, present: Reader, live: LivePages): Promise<Comparison> {
+  static async of(past: Reader, present: Reader, live: LivePages, history: KeyHistory): Promise<Comparison> {
     const side = async (reader: Reader): Promise<Side> => ({ reader, schema: await readSchema(reader) });
-    return new Comparison(await side(past), await side(present), live);
+    return new Comparison(await side(past), await side(present), live, history);
+  }
+
+  /** Resolves with undefined if the commits since the restore point are unavailable. */
+  keyEvidence(): Promise<KeyEvidence | undefined> {
+    return (this.#evidence ??= this.#history.read(this.past, this.present));
   }
 
   /** `name` must be case-folded. A table that is missing on one side counts as empty. Results are cached. */
@@ -69,6 +73,7 @@ export class Comparison {
    * comparison `obsolete`. `tables` must include all that were passed to `changes`. Undefined stands for all tables.
    */
   async catchUp(tables: ReadonlySet<string> | undefined): Promise<'nothing' | 'rows' | 'obsolete'> {
+    this.#evidence = undefined;
     const touched = new Map<string, RowIds>();
     let [isObsolete, hasWrites] = [false, false];
     const isFollowed = await this.#live.update(async step => {

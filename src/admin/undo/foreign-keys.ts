@@ -2,11 +2,11 @@
 
 import { DqliteError } from '../../lib/errors.ts';
 import { counted } from '../../lib/counted.ts';
-import { isUnchanged, type Comparison, type Side } from './comparison.ts';
+import { isUnchanged, type Comparison } from './comparison.ts';
 import { References, unprovenParents, type BrokenReference } from './references.ts';
 import { RowIds } from './row-ids.ts';
 import { allIds, batches, idOf, lookUp, nameRows } from './rows.ts';
-import type { ForeignKey, Table } from './schema.ts';
+import type { ForeignKey, Table, Side } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
 export interface Findings {

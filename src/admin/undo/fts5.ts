@@ -3,10 +3,9 @@
 import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal } from '../transfer/insert.ts';
 import type { Server } from '../transfer/server.ts';
-import type { Side } from './comparison.ts';
 import type { Reader, Row } from './reader.ts';
 import { isSameRow } from './rows.ts';
-import type { Table } from './schema.ts';
+import type { Table, Side } from './schema.ts';
 import { optionOf } from './sql-text.ts';
 
 const VOCABULARY = 'temp."dqlite-node undo terms"';

@@ -27,8 +27,11 @@ interface LaterLog {
 }
 
 export interface UndoTarget extends DatabaseAddress {
-  /** Resolves with undefined if the restore point is not part of the running cluster's history. */
-  readonly laterLog?: (() => Promise<LaterLog | undefined>) | undefined;
+  /**
+   * Resolves with undefined if the restore point is not part of the running cluster's history. With `everyCommit`, the
+   * result has no `rewrite`, and combines no commands.
+   */
+  readonly laterLog?: ((everyCommit: boolean) => Promise<LaterLog | undefined>) | undefined;
   /** Default: pages stay in memory. */
   readonly spool?: SpoolOptions | undefined;
 }
@@ -47,8 +50,9 @@ export class LivePages {
   readonly #target: UndoTarget;
   /** Undefined if the log is unavailable, so that only a dump shows the live pages. */
   #position: LogPosition | undefined = undefined;
+  #hasWalked = false;
 
-  /** The caller must call `start`, and finally `close`. */
+  /** The caller must call `start` or only `walk`, and finally `close`. */
   constructor(source: SourceDatabase, server: Server, target: UndoTarget) {
     this.#source = pagesOf(source);
     this.#overlay = new PageOverlay(this.#source, target.spool ?? IN_MEMORY);
@@ -89,6 +93,21 @@ export class LivePages {
     return false;
   }
 
+  /** Passes each commit since the restore point or the last call to `onCommit`. Returns false if the log has a gap. */
+  async walk(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
+    try {
+      if (!this.#hasWalked) {
+        this.#hasWalked = true;
+        this.#position = await this.#replay(onCommit);
+      }
+      if (this.#position !== undefined && (await this.#follow(onCommit))) return true;
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+    }
+    this.#position = undefined;
+    return false;
+  }
+
   /**
    * The pages of a rewrite are read on demand, so damage to them appears late. Returns true if `error` may be such
    * damage. The next `update` then uses a dump.
@@ -111,12 +130,14 @@ export class LivePages {
   }
 
   /** Applies the archived log. Returns the entry after which the leader's log continues it, if there is one. */
-  async #replay(): Promise<LogPosition | undefined> {
-    const later = this.#server.hasLog ? await this.#target.laterLog?.() : undefined;
+  async #replay(onCommit?: (step: VersionPair) => Promise<void>): Promise<LogPosition | undefined> {
+    const later = this.#server.hasLog ? await this.#target.laterLog?.(onCommit !== undefined) : undefined;
     if (later?.rewrite !== undefined) this.#rebase(later.rewrite);
     for await (const command of later?.commands ?? []) {
       if (!this.#overlay.accepts(command)) return undefined;
-      if (this.#overlay.add(command)) this.#overlay.commit();
+      if (!this.#overlay.add(command)) continue;
+      await onCommit?.(this.#overlay.step);
+      this.#overlay.commit();
     }
     return later?.end;
   }

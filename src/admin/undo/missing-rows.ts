@@ -2,6 +2,7 @@
 
 import type { Comparison } from './comparison.ts';
 import { References, unprovenParents } from './references.ts';
+import { TAKEN } from './reversal.ts';
 import { addTo, RowIds, type RowId } from './row-ids.ts';
 import { idOf, lookUp, nameRows, readRows } from './rows.ts';
 import type { Table } from './schema.ts';
@@ -18,7 +19,6 @@ interface TableRows {
   readonly children: Map<RowId, [TableRows, RowId][]>;
 }
 
-export const TAKEN = 'their keys or UNIQUE values are already in use';
 export const withoutParent = (parent: string): string => `their parent rows in ${parent} are missing`;
 export const withOtherParent = (parent: string): string =>
   `their parent rows in ${parent} have changed and may be different rows with reused keys (if not, use the "trustKeys" option)`;

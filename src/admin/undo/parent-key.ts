@@ -2,22 +2,25 @@
 
 import { fold, quoteName } from '../../lib/sql/quote.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
-import type { Comparison, Side } from './comparison.ts';
+import type { Comparison } from './comparison.ts';
 import { readCounters } from './counters.ts';
-import { countOf, type Row } from './reader.ts';
-import { RowIds, type RowId } from './row-ids.ts';
+import { hasRowid, type TableHistory } from './key-history.ts';
+import type { Row } from './reader.ts';
+import type { Reversal } from './reversal.ts';
+import type { RowId, RowIds } from './row-ids.ts';
 import { idOf, isSameValue, lookUp, type StoredRow } from './rows.ts';
-import { hasColumn, type ForeignKey, type KeyColumn, type Table } from './schema.ts';
+import { hasColumn, type ForeignKey, type KeyColumn, type Table, type Side } from './schema.ts';
 
 /**
  * - `same`: a UUID or another unique value identifies the row, or neither state has one with this key.
  * - `absent`: the other state has no row with this key.
  * - `similar`: all values match, or a unique foreign key does.
  * - `changed`: the values differ, and nothing shows that the row was only edited.
+ * - `replaced`: the values differ, and the history shows that another row has taken over the key.
  * - `edited`: the key comes from AUTOINCREMENT, and at least half of the values match.
  * - `rewritten`: the key comes from AUTOINCREMENT, but most values differ or a counter is known to have been lowered.
  */
-export type Likeness = 'same' | 'absent' | 'similar' | 'changed' | 'edited' | 'rewritten';
+export type Likeness = 'same' | 'absent' | 'similar' | 'changed' | 'replaced' | 'edited' | 'rewritten';
 
 export interface RowComparison {
   readonly id: RowId | undefined;
@@ -42,39 +45,47 @@ const NEWEST_ROWS = 1000;
 export class ParentKey {
   /** The case-folded name of the parent table. */
   readonly #table: string;
-  readonly counter: Counter;
+  /** Valid after `readHistory`. */
+  counter: Counter = 'none';
   readonly #comparison: Comparison;
   readonly #own: Parent | undefined;
   readonly #other: Parent | undefined;
+  readonly #reversal: Reversal | undefined;
   /** The columns that exist in both states, with their names in the own and the other state. */
   readonly #columns: readonly (readonly [string, string])[];
-  #hasUnchangedRow: Promise<boolean> | undefined = undefined;
+  #history: Promise<TableHistory | undefined> | undefined = undefined;
+  #hasUntouchedRow: boolean | undefined = undefined;
 
-  private constructor(comparison: Comparison, table: string, counter: Counter, own?: Parent, other?: Parent) {
-    this.#table = table;
-    this.counter = counter;
+  /** `state` is the state that defines the foreign key. The rows that `reversal` updates count as reverted. */
+  constructor(comparison: Comparison, state: 'past' | 'present', foreignKey: ForeignKey, reversal?: Reversal) {
+    const own = parentIn(comparison[state], foreignKey);
+    const other = parentIn(comparison[state === 'past' ? 'present' : 'past'], foreignKey);
+    this.#table = foreignKey.parent;
     this.#comparison = comparison;
     this.#own = own;
     this.#other = other;
+    this.#reversal = reversal;
     this.#columns = own === undefined || other === undefined ? [] : commonColumns(own.table, other.table);
-  }
-
-  /** `state` is the state that defines the foreign key. */
-  static async of(comparison: Comparison, state: 'past' | 'present', foreignKey: ForeignKey): Promise<ParentKey> {
-    const own = parentIn(comparison[state], foreignKey);
-    const other = parentIn(comparison[state === 'past' ? 'present' : 'past'], foreignKey);
-    const isRowid = own?.table.hasHiddenKey === false && own.key.every(({ name }) => isIn(own.table.primaryKey, name));
-    const counter = isRowid ? await counterOf(comparison, foreignKey.parent) : 'none';
-    return new ParentKey(comparison, foreignKey.parent, counter, own, other);
   }
 
   get foreignKeys(): readonly ForeignKey[] {
     return this.#own?.table.foreignKeys ?? [];
   }
 
-  get hasRowid(): boolean {
-    const key = this.#own?.table.key[0];
-    return key !== undefined && key.collation === undefined;
+  /** Resolves with undefined if the table has no rowids or its history is unavailable. Any key may then be reused. */
+  readHistory(): Promise<TableHistory | undefined> {
+    return (this.#history ??= this.#readHistory());
+  }
+
+  async #readHistory(): Promise<TableHistory | undefined> {
+    const own = this.#own;
+    const evidence = own && hasRowid(own.table) ? await this.#comparison.keyEvidence() : undefined;
+    if (own === undefined || evidence === undefined) return undefined;
+    const { sequences } = await readCounters(this.#comparison.past.reader);
+    const isRowid = !own.table.hasHiddenKey && own.key.every(({ name }) => isIn(own.table.primaryKey, name));
+    if (isRowid && sequences.has(this.#table) && !evidence.lowered.has(this.#table))
+      this.counter = evidence.lowered.size > 0 ? 'suspect' : 'intact';
+    return evidence.tables.get(this.#table);
   }
 
   /** For each key in a batch, returns the values of one foreign key of its row. Undefined if it refers to nothing. */
@@ -88,6 +99,7 @@ export class ParentKey {
     const columns = this.#columns.map(([name]) => name);
     const otherColumns = this.#columns.map(([, name]) => name);
     const [owns, others] = [await rowsIn(this.#own, tuples, columns), await rowsIn(this.#other, tuples, otherColumns)];
+    const reverted = await this.#revertedIds(tuples);
     const found: RowComparison[] = [];
     for (const [position, tuple] of tuples.entries()) {
       const [own, other] = [owns[position], others[position]];
@@ -97,11 +109,13 @@ export class ParentKey {
         found.push({ id: own?.id, likeness, isMoved: false, changedKeys: [] });
         continue;
       }
-      const changed = columns.filter((_name, i) => !isSameValue(own.values[i]!, other.values[i]!)).map(fold);
+      const id = reverted[position];
+      const values = id === undefined ? other.values : this.#reversal!.revertedValues(id, columns, own.values);
+      const changed = columns.filter((_name, i) => !isSameValue(own.values[i]!, values[i]!)).map(fold);
       const kept = columns.filter((name, i) => own.values[i] !== null && !changed.includes(fold(name))).map(fold);
       found.push({
         id: own.id,
-        likeness: await this.#likeness(tuple, kept, changed),
+        likeness: await this.#likeness(own.id, tuple, kept, changed),
         isMoved: own.id !== other.id,
         changedKeys: this.foreignKeys.filter(key => key.columns.some(name => changed.includes(fold(name)))),
       });
@@ -109,20 +123,30 @@ export class ParentKey {
     return found;
   }
 
-  /** Returns the keys of the unchanged rows with the highest rowids, in descending order. Requires `hasRowid`. */
-  async newestUnchanged(): Promise<Row[]> {
+  async #revertedIds(tuples: readonly Row[]): Promise<(RowId | undefined)[]> {
+    const reversal = this.#reversal;
+    if (reversal === undefined || reversal.updated.length === 0 || this.#own === undefined) return [];
+    const holders = await lookUp(this.#own.side.reader, reversal.table, this.#own.key, tuples, []);
+    return holders.map(rows => rows.find(({ id }) => reversal.updated.has(id))?.id);
+  }
+
+  /** Returns the keys of the rows with the highest rowids that have existed all along, in descending order. */
+  async newestKept(): Promise<Row[]> {
+    const history = await this.readHistory();
+    return history === undefined ? [] : this.#newestExcept(history.vacated);
+  }
+
+  async #newestExcept(excluded: RowIds): Promise<Row[]> {
     const { side, table, key } = this.#own!;
-    const { inserted, deleted, updated } = await this.#comparison.changes(this.#table);
-    const changed = RowIds.of(side === this.#comparison.past ? deleted : inserted, updated);
     const rowid = quoteName(table.key[0]!.name);
-    const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${changed.length + NEWEST_ROWS}`;
+    const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${excluded.length + NEWEST_ROWS}`;
     const rows = await side.reader.select([rowid, ...key.map(({ name }) => quoteName(name))], from);
-    const unchanged = rows.filter(row => !changed.has(idOf(row.slice(0, 1))) && !row.includes(null));
-    return unchanged.slice(0, NEWEST_ROWS).map(row => row.slice(1));
+    const others = rows.filter(row => !excluded.has(idOf(row.slice(0, 1))) && !row.includes(null));
+    return others.slice(0, NEWEST_ROWS).map(row => row.slice(1));
   }
 
   /** `kept` and `changed` are case-folded column names. A column that is NULL in both states is in neither. */
-  async #likeness(tuple: Row, kept: readonly string[], changed: readonly string[]): Promise<Likeness> {
+  async #likeness(id: RowId, tuple: Row, kept: readonly string[], changed: readonly string[]): Promise<Likeness> {
     const { table, key } = this.#own!;
     const isReference = ({ name }: KeyColumn): boolean =>
       table.foreignKeys.some(({ columns }) => columns.some(column => fold(column) === fold(name)));
@@ -132,16 +156,12 @@ export class ParentKey {
     const uniques = table.uniqueKeys.filter(unique => unique.every(({ name }) => values.includes(fold(name))));
     if (uniques.some(unique => !unique.some(isReference))) return 'same';
     if (uniques.length > 0 || changed.length === 0) return 'similar';
-    // A table without any unchanged row may have been emptied, and that is when counters are usually reset.
-    if (this.counter === 'none' || !(await (this.#hasUnchangedRow ??= this.#findUnchangedRow()))) return 'changed';
+    const history = await this.readHistory();
+    if (history?.reused.has(id) === true) return 'replaced';
+    if (history === undefined || this.counter === 'none') return 'changed';
+    // One commit can empty a table, reset its counter and raise it again.
+    if (!(this.#hasUntouchedRow ??= (await this.#newestExcept(history.touched)).length > 0)) return 'changed';
     return this.counter === 'intact' && values.length >= changed.length ? 'edited' : 'rewritten';
-  }
-
-  async #findUnchangedRow(): Promise<boolean> {
-    const { deleted, updated } = await this.#comparison.changes(this.#table);
-    const changed = deleted.length + updated.length;
-    const rows = `(SELECT 1 FROM ${quoteName(this.#table)} LIMIT ${changed + 1})`;
-    return changed < (await countOf(this.#comparison.past.reader, rows));
   }
 }
 
@@ -170,14 +190,6 @@ async function rowsIn(
 ): Promise<(StoredRow | undefined)[]> {
   if (parent === undefined) return [];
   return (await lookUp(parent.side.reader, parent.table, parent.key, tuples, columns)).map(([row]) => row);
-}
-
-async function counterOf({ past, present }: Comparison, table: string): Promise<Counter> {
-  const [then, now] = [(await readCounters(past.reader)).sequences, (await readCounters(present.reader)).sequences];
-  const isLowered = (name: string): boolean => !now.has(name) || now.get(name)! < then.get(name)!;
-  if (!then.has(table) || isLowered(table)) return 'none';
-  const isAnyLowered = [...then.keys()].some(name => present.schema.table(name) !== undefined && isLowered(name));
-  return isAnyLowered ? 'suspect' : 'intact';
 }
 
 const isIn = (key: readonly KeyColumn[], name: string): boolean => key.some(part => fold(part.name) === fold(name));

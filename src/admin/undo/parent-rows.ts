@@ -3,6 +3,7 @@
 import type { Comparison } from './comparison.ts';
 import { ParentKey, type Likeness } from './parent-key.ts';
 import type { Row } from './reader.ts';
+import type { Reversal } from './reversal.ts';
 import type { RowId } from './row-ids.ts';
 import { batches, idOf } from './rows.ts';
 import type { ForeignKey } from './schema.ts';
@@ -35,19 +36,23 @@ interface ParentRow {
 export class ParentRows {
   readonly #comparison: Comparison;
   readonly #state: 'past' | 'present';
+  readonly #reversals: ReadonlyMap<string, Reversal> | undefined;
   readonly #keys = new Map<string, ParentKey>();
   readonly #rows = new Map<ParentKey, Map<string, ParentRow>>();
-  /** For each key, the unchanged rows with the highest rowids, in descending order. */
+  /** For each key, the rows with the highest rowids that have existed all along, in descending order. */
   readonly #newest = new Map<ParentKey, ParentRow[]>();
+  #hasChangedRow = false;
 
-  constructor(comparison: Comparison, state: 'past' | 'present') {
+  /** The rows that `reversals` update count as reverted. */
+  constructor(comparison: Comparison, state: 'past' | 'present', reversals?: ReadonlyMap<string, Reversal>) {
+    this.#reversals = reversals;
     this.#comparison = comparison;
     this.#state = state;
   }
 
   /** Returns a verdict for each value of the foreign key, or undefined if it refers to the same row in both states. */
   async judge(foreignKey: ForeignKey, tuples: readonly Row[]): Promise<(Verdict | undefined)[]> {
-    const rows = await this.#load(await this.#keyOf(foreignKey), tuples);
+    const rows = await this.#load(this.#keyOf(foreignKey), tuples);
     const replaced = await this.#replaced(false);
     const unproven = await this.#replaced(true);
     return rows.map(row => {
@@ -58,10 +63,10 @@ export class ParentRows {
     });
   }
 
-  async #keyOf(reference: ForeignKey): Promise<ParentKey> {
+  #keyOf(reference: ForeignKey): ParentKey {
     const name = JSON.stringify([reference.parent, reference.parentColumns, reference.columns.length]);
     if (!this.#keys.has(name)) {
-      const key = await ParentKey.of(this.#comparison, this.#state, reference);
+      const key = new ParentKey(this.#comparison, this.#state, reference, this.#reversals?.get(reference.parent));
       this.#keys.set(name, key);
       this.#rows.set(key, new Map());
     }
@@ -85,7 +90,7 @@ export class ParentRows {
     for (const [key, rows] of this.#state === 'past' ? unread : []) {
       unread.delete(key);
       for (const foreignKey of key.foreignKeys) {
-        const parentKey = await this.#keyOf(foreignKey);
+        const parentKey = this.#keyOf(foreignKey);
         for (const batch of batches(rows)) {
           for (const [position, tuple] of (await key.references(foreignKey, tuplesOf(batch))).entries()) {
             if (tuple !== undefined) batch[position]!.parents.push([foreignKey, rowOf(parentKey, tuple)]);
@@ -97,6 +102,7 @@ export class ParentRows {
       for (const batch of batches(rows)) {
         for (const [position, { changedKeys, ...found }] of (await key.compare(tuplesOf(batch))).entries()) {
           const row = Object.assign(batch[position]!, found);
+          this.#hasChangedRow ||= !['same', 'absent', 'similar'].includes(row.likeness);
           row.parents = row.parents.filter(([foreignKey]) => !changedKeys.includes(foreignKey));
         }
       }
@@ -109,20 +115,22 @@ export class ParentRows {
    * so a row that has existed all along clears the rows below it. That in turn can clear their descendants.
    */
   async #replaced(distrustsCounters: boolean): Promise<Set<ParentRow>> {
+    if (!this.#hasChangedRow) return new Set();
     const highestKept = new Map<ParentKey, bigint>();
     const isAboveKept = ({ key, id }: ParentRow): boolean =>
       !highestKept.has(key) || rowidOf(id!) > highestKept.get(key)!;
     for (;;) {
       const asked = new Set<ParentKey>();
+      for (const key of this.#rows.keys()) await key.readHistory();
       const suspects = this.#suspects(distrustsCounters, row => {
-        if (!row.key.hasRowid || row.isMoved) return true;
+        if (row.isMoved || row.likeness === 'replaced') return true;
         asked.add(row.key);
         return isAboveKept(row);
       });
       let isFinal = true;
       for (const key of asked) {
         if (!this.#newest.has(key)) {
-          this.#newest.set(key, await this.#load(key, await key.newestUnchanged()));
+          this.#newest.set(key, await this.#load(key, await key.newestKept()));
           isFinal = false;
           continue;
         }

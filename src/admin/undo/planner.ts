@@ -3,6 +3,7 @@
 import type { Server } from '../transfer/server.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { Comparison } from './comparison.ts';
+import { KeyHistory } from './key-history.ts';
 import { LivePages, type UndoTarget } from './live-pages.ts';
 import type { Plan } from './plan.ts';
 import { serverReader, sourceReader } from './reader.ts';
@@ -17,6 +18,7 @@ export class Planner {
   readonly #source: SourceDatabase;
   readonly #server: Server;
   readonly #live: LivePages;
+  readonly #history: KeyHistory;
   readonly #make: MakePlan;
   #isStarted = false;
   /** Whether the plan's comparison has taken in commits that the plan does not reflect. */
@@ -27,6 +29,7 @@ export class Planner {
     this.#source = source;
     this.#server = server;
     this.#live = new LivePages(source, server, target);
+    this.#history = new KeyHistory(new LivePages(source, server, target));
     this.#make = make;
   }
 
@@ -53,7 +56,7 @@ export class Planner {
     const comparison =
       last !== undefined && change !== 'obsolete'
         ? last.comparison
-        : await Comparison.of(sourceReader(this.#source), serverReader(this.#server), this.#live);
+        : await Comparison.of(sourceReader(this.#source), serverReader(this.#server), this.#live, this.#history);
     return (this.#plan = await this.#make(comparison));
   }
 
@@ -78,6 +81,7 @@ export class Planner {
 
   close(): void {
     this.#live.close();
+    this.#history.close();
   }
 }
 

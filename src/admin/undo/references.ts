@@ -1,11 +1,11 @@
 /** Checks whether foreign keys refer to the same parent rows at the restore point and in the live database. */
 
-import type { Comparison, Side } from './comparison.ts';
+import type { Comparison } from './comparison.ts';
 import { ParentRows, type Verdict } from './parent-rows.ts';
 import type { Row } from './reader.ts';
 import type { RowId } from './row-ids.ts';
 import { batches, isSameRow, readRows, rowsById, type StoredRow } from './rows.ts';
-import { hasColumn, type ForeignKey, type Table } from './schema.ts';
+import { hasColumn, type ForeignKey, type Table, type Side } from './schema.ts';
 
 export interface BrokenReference extends Verdict {
   readonly row: RowId;

@@ -2,7 +2,6 @@
 
 import { fold, quoteName } from '../../lib/sql/quote.ts';
 import type { Comparison } from './comparison.ts';
-import { TAKEN } from './missing-rows.ts';
 import type { Reader, Row } from './reader.ts';
 import { addTo, RowIds, type RowId } from './row-ids.ts';
 import { batches, idOf, isSameRow, isSameValue, nameRows, readRows, rowsById } from './rows.ts';
@@ -15,6 +14,7 @@ export interface Move {
   readonly to: Row | undefined;
 }
 
+export const TAKEN = 'their keys or UNIQUE values are already in use';
 const CHANGED = 'later writes changed them';
 const CHANGED_ELSEWHERE = 'later writes changed other columns of them (to revert them too, use the "merge" option)';
 const DELETED = 'later writes deleted them';
@@ -122,19 +122,26 @@ export class Reversal {
     return this.deleted.has(id) || this.updated.has(id);
   }
 
+  /** Returns the values that a row gets, given those that it had in these columns before the entry. */
+  revertedValues(id: RowId, columns: readonly string[], before: Row): Row {
+    const override = this.#overrides.get(id);
+    if (override === undefined) return before;
+    return columns.map((name, i) => {
+      const position = this.columns.findIndex(other => fold(other) === fold(name));
+      return position === -1 ? before[i]! : override[position]!;
+    });
+  }
+
   /** Yields batches of the reverted rows whose values in these columns change. */
   async *moves(columns: readonly string[]): AsyncGenerator<Move[]> {
     const { past, present } = this.#comparison;
-    const positions = columns.map(name => this.columns.findIndex(other => fold(other) === fold(name)));
-    const mayDiffer = positions.includes(-1) || columns.some(name => this.#updatedColumns.has(fold(name)));
+    const isGenerated = (name: string): boolean => !this.columns.some(other => fold(other) === fold(name));
+    const mayDiffer = columns.some(name => isGenerated(name) || this.#updatedColumns.has(fold(name)));
     for (const batch of batches(RowIds.of(this.inserted, this.deleted, mayDiffer ? this.updated : []))) {
       const then = await rowsById(past.reader, this.table, columns, batch);
       const now = await rowsById(present.reader, this.table, columns, batch);
       const moves = batch.map((id): Move => {
-        const override = this.#overrides.get(id);
-        const to = then
-          .get(id)
-          ?.map((value, i) => (override === undefined || positions[i] === -1 ? value : override[positions[i]!]!));
+        const to = then.has(id) ? this.revertedValues(id, columns, then.get(id)!) : undefined;
         const from = this.deleted.has(id) ? undefined : now.get(id);
         return { id, from: from?.includes(null) ? undefined : from, to: to?.includes(null) ? undefined : to };
       });

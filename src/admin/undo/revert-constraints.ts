@@ -4,17 +4,17 @@
  */
 
 import { quoteName } from '../../lib/sql/quote.ts';
-import type { Comparison, Side } from './comparison.ts';
+import type { Comparison } from './comparison.ts';
 import { LostValues } from './lost-values.ts';
-import { TAKEN, withOtherParent, withoutParent } from './missing-rows.ts';
+import { withOtherParent, withoutParent } from './missing-rows.ts';
 import { MovedRows } from './moved-rows.ts';
 import { ParentRows } from './parent-rows.ts';
 import type { Reader, Row } from './reader.ts';
 import { unprovenParents } from './references.ts';
-import type { Move, Reversal } from './reversal.ts';
+import { TAKEN, type Move, type Reversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { idOf, isSameRow, lookUp, nameRows, readRows, rowsById, rowsWith } from './rows.ts';
-import { hasColumn, type ForeignKey, type KeyColumn, type Table } from './schema.ts';
+import { hasColumn, type ForeignKey, type KeyColumn, type Table, type Side } from './schema.ts';
 
 type Skip = readonly [reversal: Reversal, id: RowId, reason: string];
 
@@ -41,7 +41,8 @@ interface ConstraintOptions {
 }
 
 export class RevertConstraints {
-  readonly #notes: string[] = [];
+  /** For each foreign key, the note about its unproven parents. */
+  readonly #notes = new Map<ForeignKey, string>();
   readonly #comparison: Comparison;
   readonly #reversals: ReadonlyMap<string, Reversal>;
   readonly #skips: Skip[] = [];
@@ -72,7 +73,7 @@ export class RevertConstraints {
       }
     }
     await constraints.#applySkips(options);
-    return constraints.#notes;
+    return [...constraints.#notes.values()];
   }
 
   async #applySkips({ after, trustKeys, leftOut }: ConstraintOptions): Promise<void> {
@@ -85,6 +86,7 @@ export class RevertConstraints {
     };
     for (const lost of leftOut.overwritten) await keepHolders(lost, reversals);
     const rekeyedReason = rekeyed(trustKeys);
+    let updates = this.#parentUpdates();
     do {
       for (const [reversal, id, reason] of this.#skips) {
         if (!reversal.skip(id, reason)) continue;
@@ -107,7 +109,19 @@ export class RevertConstraints {
         const reason = movedFrom(source);
         for (const id of reversal.inserted) this.#skips.push([reversal, id, reason]);
       }
+      if (trustKeys || this.#skips.length > 0 || updates === this.#parentUpdates()) continue;
+      // An ancestor that counted as reverted stays as it is.
+      updates = this.#parentUpdates();
+      for (const child of this.#comparison.present.schema.tables) {
+        for (const foreignKey of child.foreignKeys) await this.#checkParents(child, foreignKey, trustKeys);
+      }
     } while (this.#skips.length > 0);
+  }
+
+  /** Returns the number of updates that are reverted in tables that a foreign key refers to. */
+  #parentUpdates(): number {
+    const keys = this.#comparison.present.schema.tables.flatMap(({ foreignKeys }) => foreignKeys);
+    return keys.reduce((sum, { parent }) => sum + (this.#reversals.get(parent)?.updated.length ?? 0), 0);
   }
 
   #require(skip: Skip, reversal: Reversal, id: RowId): void {
@@ -145,7 +159,8 @@ export class RevertConstraints {
       const moves = batch.filter(({ to }) => to !== undefined);
       if (moves.length === 0) continue;
       const earlier = parents && (await this.#earlierHolders(parents, foreignKey, targetsOf(moves)));
-      const verdicts = await new ParentRows(this.#comparison, 'past').judge(foreignKey, targetsOf(moves));
+      const ancestors = new ParentRows(this.#comparison, 'past', this.#reversals);
+      const verdicts = await ancestors.judge(foreignKey, targetsOf(moves));
       for (const [position, { id }] of moves.entries()) {
         const [parent, parentIs] = [earlier?.[position], verdicts[position]?.parentIs];
         const orphan: Skip = [reversal, id, withoutParent(foreignKey.parent)];
@@ -156,9 +171,13 @@ export class RevertConstraints {
         else unproven.add(id);
       }
     }
+    this.#notes.delete(foreignKey);
     if (unproven.length === 0) return;
     const names = await nameRows(this.#comparison.past.reader, reversal.table, unproven);
-    this.#notes.push(`${child.name}: some reverted rows refer to ${unprovenParents(foreignKey.parent)}: ${names}`);
+    this.#notes.set(
+      foreignKey,
+      `${child.name}: some reverted rows refer to ${unprovenParents(foreignKey.parent)}: ${names}`,
+    );
   }
 
   /** A row can give up a referenced key only if its children do too, or if the earlier row with that key returns. */

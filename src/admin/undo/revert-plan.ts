@@ -8,7 +8,7 @@ import { fold } from '../../lib/sql/quote.ts';
 import { tableFilter } from '../history/history.ts';
 import { StepDiffer, tableOf } from '../history/step-differ.ts';
 import { affectedIds, keyValues, ownerOf } from './changed-rows.ts';
-import type { Comparison, Side } from './comparison.ts';
+import type { Comparison } from './comparison.ts';
 import type { Findings } from './foreign-keys.ts';
 import { LostValues } from './lost-values.ts';
 import { MissingRows } from './missing-rows.ts';
@@ -18,7 +18,7 @@ import { Reversal, type ReversalOptions } from './reversal.ts';
 import { RevertConstraints, type LeftOut } from './revert-constraints.ts';
 import { RowIds } from './row-ids.ts';
 import { idOf } from './rows.ts';
-import { hasRows, isSameDefinition, type Schema, type SchemaObject } from './schema.ts';
+import { hasRows, isSameDefinition, type Schema, type SchemaObject, type Side } from './schema.ts';
 import { isSameSql } from './sql-text.ts';
 import { planIndexes } from './virtual-tables.ts';
 

@@ -176,6 +176,12 @@ export class Schema {
   }
 }
 
+/** One version of the database. */
+export interface Side {
+  readonly reader: Reader;
+  readonly schema: Schema;
+}
+
 /** Rejects with DqliteError. */
 export async function readSchema(reader: Reader): Promise<Schema> {
   const rows = await selectTexts(

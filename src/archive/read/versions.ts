@@ -157,6 +157,11 @@ export async function* effectOf(log: DatabaseLog): AsyncGenerator<FramesCommand>
   for await (const batch of batchesOf(log, true)) for (const { command } of batch) yield command;
 }
 
+/** Yields every command of the log. */
+export async function* commandsOf(log: DatabaseLog): AsyncGenerator<FramesCommand> {
+  for await (const batch of batchesOf(log, false)) for (const { command } of batch) yield command;
+}
+
 const pageNumbersOf = (command: FramesCommand): number[] =>
   Array.from({ length: command.count }, (_, i) => command.pageNumber(i));
 

@@ -1,0 +1,129 @@
+/**
+ * What the commits since the restore point have done to the keys of parent tables (design rules, "Undo"). The two states
+ * alone cannot show that: a row that was deleted and restored looks like one that has existed all along.
+ */
+
+import type { VersionPair } from '../../archive/index.ts';
+import { fold } from '../../lib/sql/quote.ts';
+import { valuesOf, type Row, type RowChange } from '../../row-diff/index.ts';
+import { StepDiffer, tableOf } from '../history/step-differ.ts';
+import { keyValues } from './changed-rows.ts';
+import { readCounters } from './counters.ts';
+import type { LivePages } from './live-pages.ts';
+import { RowIds } from './row-ids.ts';
+import { idOf, isSameRow, rowsById } from './rows.ts';
+import type { KeyColumn, Table, Side } from './schema.ts';
+
+export interface TableHistory {
+  /** The rowids that a commit has inserted, updated or deleted. */
+  readonly touched: RowIds;
+  /** The rowids that may have been free while a commit reused a lower one. */
+  readonly vacated: RowIds;
+  /** The rowids that were deleted, and then given to a row with other values than at the restore point. */
+  readonly reused: RowIds;
+}
+
+export interface KeyEvidence {
+  /** The parent tables that have rowids, by case-folded name. */
+  readonly tables: ReadonlyMap<string, TableHistory>;
+  /** The tables whose AUTOINCREMENT counter has been lower than at the restore point. */
+  readonly lowered: ReadonlySet<string>;
+}
+
+/** Compares every commit, so it reads nothing until a plan needs it. The caller must call `close`. */
+export class KeyHistory {
+  readonly #pages: LivePages;
+  readonly #differ = new StepDiffer();
+  readonly #tables = new Map<string, TableHistory>();
+  readonly #lowered = new Set<string>();
+  #counters: ReadonlyMap<string, bigint> | undefined = undefined;
+
+  constructor(pages: LivePages) {
+    this.#pages = pages;
+  }
+
+  /** Covers all commits so far. Resolves with undefined if one of them is unavailable. Rejects with DqliteError. */
+  async read(past: Side, present: Side): Promise<KeyEvidence | undefined> {
+    if (this.#counters === undefined) {
+      this.#counters = (await readCounters(past.reader)).sequences;
+      const parents = [past, present].flatMap(({ schema }) => schema.tables.flatMap(table => table.foreignKeys));
+      for (const { owner } of past.schema.tables.filter(hasRowid)) {
+        if (parents.some(({ parent }) => parent === owner))
+          this.#tables.set(owner, { touched: new RowIds(), vacated: new RowIds(), reused: new RowIds() });
+      }
+    }
+    const isComplete = await this.#pages.walk(step => this.#add(step, past));
+    return isComplete ? { tables: this.#tables, lowered: this.#lowered } : undefined;
+  }
+
+  close(): void {
+    this.#pages.close();
+  }
+
+  async #add(step: VersionPair, past: Side): Promise<void> {
+    const diff = await this.#differ.of(step);
+    const lowestUpdated = new Map<TableHistory, bigint>();
+    for await (const batch of diff.rows(({ name }) => name === 'sqlite_sequence' || this.#tables.has(fold(name)))) {
+      const name = fold(tableOf(batch[0]!).name);
+      const history = this.#tables.get(name);
+      if (history === undefined) {
+        for (const change of batch) this.#addCounter(change, table => diff.after.schema.tables.has(table));
+        continue;
+      }
+      const returned: Row[] = [];
+      for (const { before, after } of batch) {
+        const rowid = before?.rowid ?? after?.rowid;
+        if (rowid === undefined || (before && after && hasSameColumns(before, after))) continue;
+        const id = idOf([rowid]);
+        if (before === undefined && history.vacated.has(id)) returned.push(after!);
+        history.touched.add(id);
+        if (before === undefined || after === undefined) {
+          history.vacated.add(id);
+          continue;
+        }
+        // Within one commit, a delete and an insert look like an update. Only the lowest such row has none below it.
+        const lowest = lowestUpdated.get(history);
+        if (lowest !== undefined) history.vacated.add(idOf([rowid > lowest ? rowid : lowest]));
+        if (lowest === undefined || rowid < lowest) lowestUpdated.set(history, rowid);
+      }
+      if (returned.length > 0) await findReused(past, past.schema.table(name)!, returned, history.reused);
+    }
+  }
+
+  #addCounter({ before, after }: RowChange, exists: (table: string) => boolean): void {
+    const table = String(valuesOf((before ?? after)!)[0]);
+    const original = this.#counters!.get(fold(table));
+    const value = after && valuesOf(after)[1];
+    // DROP TABLE removes the counter too. A new table with that name then starts with a low one.
+    const isLowered = after === undefined ? exists(table) : typeof value !== 'bigint' || value < (original ?? value);
+    if (isLowered && original !== undefined) this.#lowered.add(fold(table));
+  }
+}
+
+export const hasRowid = ({ key }: Table): boolean => key[0] !== undefined && key[0].collation === undefined;
+
+const storedColumns = (row: Row, columns: readonly KeyColumn[]): KeyColumn[] =>
+  columns.filter(({ name }) => row.table.columns.some(column => fold(column.name) === fold(name)));
+
+/** A commit that changes the definition of a table can rewrite its rows without changing them. */
+function hasSameColumns(before: Row, after: Row): boolean {
+  if (before.table.sql === after.table.sql) return false;
+  const columns = storedColumns(after, before.table.columns);
+  return isSameRow(keyValues(before, columns), keyValues(after, columns));
+}
+
+/** An undo inserts the row of the restore point again. Any other row has taken over its key. */
+async function findReused({ reader }: Side, table: Table, rows: readonly Row[], reused: RowIds): Promise<void> {
+  const columns = storedColumns(
+    rows[0]!,
+    table.columns.map(name => ({ name })),
+  );
+  const names = columns.map(({ name }) => name);
+  const ids = rows.map(({ rowid }) => idOf([rowid!]));
+  const originals = await rowsById(reader, table, names, ids);
+  for (const [position, id] of ids.entries()) {
+    const original = originals.get(id);
+    if (original === undefined || isSameRow(original, keyValues(rows[position]!, columns))) reused.delete(id);
+    else reused.add(id);
+  }
+}
