@@ -236,3 +236,50 @@ test('applies a late arrival, unless its tool refuses that', async () => {
     await assert.rejects(db.migrate(directory({ ...files, [late]: `-- +goose Up\n${ONE}` })), /out of order/);
   }
 });
+
+test('warns when a comment that may be prose ends a file, and never runs the rest', async () => {
+  for (const sql of [
+    `-- Up migration\n${ONE}\n-- Down votes are counted separately\n${TWO}`,
+    `-- Up\n${ONE}\n-- Down: the votes against a post\n${TWO}`,
+    `-- Up\n${ONE}\n-- down with the log\n${DROP}`,
+    `${ONE}\n-- Round all prices\n-- down\n${TWO}`,
+  ]) {
+    const [db, folder, warnings] = [await database(), directory({ '1.sql': sql }), [] as string[]];
+    await db.migrate(folder, { warning: text => warnings.push(text), dryRun: true });
+    await db.migrate(folder, { warning: text => warnings.push(text) });
+    assert.deepEqual(await logOf(db), [1]);
+    assert.equal(warnings.length, 2);
+    assert.match(warnings[1]!, /^the migration 1.sql ends at "-- down.*" \(line 3\), and the SQL after it is skipped/i);
+    await db.migrate(folder, { warning: assert.fail });
+    assert.match((await db.migrationStatus(folder))[0]!.reason!, /^ends at/);
+  }
+});
+
+test('warns about a comment, name or subdirectory that only resembles a down or foreign migration', async () => {
+  const revert = '\n-- Revert: the doubled numbers\nUPDATE log SET n = n / 2;';
+  for (const [files, warning] of [
+    [{ '1.sql': log(2), '2.sql': `CREATE TABLE audit (note);${revert}` }, /2.sql continues after "-- Revert/],
+    [{ '1.sql': log(2), '2.sql': `ALTER TABLE log ADD note;${revert}` }, /2.sql continues after "-- Revert/],
+    [{ '7_item.sql': 'CREATE TABLE item (n);', '7_undo_log.sql': ONE }, /7_undo_log.sql is named like a down/],
+    [{ '1.sql': ONE, '2-retired/1_old.sql': DROP }, /^skipped 2-retired/],
+    [{ '1.sql': ONE, '2025-retired/old.sql': DROP }, /^skipped 2025-retired/],
+  ] as const) {
+    const [db, warnings] = [await database(), [] as string[]];
+    await db.migrate(directory(files), { warning: text => warnings.push(text) });
+    assert.deepEqual(await logOf(db), [1]);
+    assert.match(warnings.join(), warning);
+  }
+});
+
+test('rejects a labeled section that reverses the rest of the file, until the file is renamed', async () => {
+  const db = await database();
+  for (const [up, down] of [
+    ['UPDATE log SET n = n * 2', 'UPDATE OR IGNORE main."LOG" SET n = n / 2'],
+    ['ALTER TABLE log RENAME TO journal', 'ALTER TABLE journal RENAME TO log'],
+    ['CREATE UNIQUE INDEX IF NOT EXISTS i ON log (n)', 'DROP INDEX IF EXISTS i'],
+  ]) {
+    const sql = `${up};\n-- Revert: as follows\n${down};`;
+    await assert.rejects(db.migrate(directory({ '1.sql': sql })), { message: /down section/, hint: /\.up\.sql/ });
+    assert.deepEqual(await (await database()).migrate(directory({ '1.up.sql': sql })), ['1.up.sql']);
+  }
+});

@@ -179,3 +179,49 @@ test('PRAGMA ignore_check_constraints does not disable the check for orphans', a
   const sql = 'PRAGMA foreign_keys=OFF; PRAGMA ignore_check_constraints=ON; DELETE FROM user';
   await assert.rejects(db.migrate(directory({ '1.sql': sql })), /rows have lost the rows/);
 });
+
+const ROLES = `CREATE TABLE role (id INTEGER PRIMARY KEY, name, level, at DEFAULT (random()));
+  CREATE TABLE member (role TEXT REFERENCES "ROLE" ON DELETE CASCADE);
+  INSERT INTO role (name, level) VALUES ('guest', 0), ('unused', 0); INSERT INTO member VALUES (1)`;
+const reseed = (values: string): string => `DELETE FROM role; INSERT INTO role (name, level) VALUES ${values};`;
+const rolesOf = async (db: Client): Promise<unknown[]> =>
+  (await db.query('SELECT name FROM member LEFT JOIN role ON id = role')).map(({ name }) => name);
+
+test('child rows never move silently to a new row that reuses the key of their parent', async () => {
+  const [cascaded, kept] = [/foreign keys on, .* new rows of role$/, /foreign keys off and reused keys of role/];
+  for (const [sql, roles, warning] of [
+    [reseed("('admin', 9)"), [], cascaded],
+    [`ALTER TABLE member ADD x; CREATE TABLE t (a); DROP TABLE t; ${reseed("('admin', 9)")}`, [], cascaded],
+    ["ALTER TABLE role DROP level; DELETE FROM role; REPLACE INTO role (name) SELECT 'admin'", [], cascaded],
+    [reseed("('guest', 0), ('admin', 9)"), ['guest'], /^$/],
+    [`PRAGMA foreign_keys=OFF; ${reseed("('admin', 9)")}`, ['admin'], /^$/],
+    ["DELETE FROM role; INSERT INTO role (id, name) VALUES (1, 'visitor')", ['visitor'], kept],
+    ["DELETE FROM role WHERE id = 1; UPDATE role SET id = 1 WHERE name = 'unused'", ['unused'], kept],
+    [`${reseed("('admin', 9), ('guest', 0)")} UPDATE member SET role = 2`, ['guest'], kept],
+    [
+      `CREATE TABLE next (id INTEGER PRIMARY KEY, name); INSERT INTO next SELECT id, name FROM role;
+       DROP TABLE role; ALTER TABLE next RENAME TO role`,
+      ['guest'],
+      /^$/,
+    ],
+  ] as const) {
+    for (const files of [{ '1_a.up.sql': sql }, { '1_a.sql': `-- migrate:up\n${sql}` }]) {
+      const db = await database(ROLES);
+      const warnings: string[] = [];
+      await db.migrate(directory(files), { warning: text => warnings.push(text) });
+      assert.deepEqual(await rolesOf(db), roles, sql);
+      assert.match(warnings.join(), warning, sql);
+      assert.deepEqual(await db.query("SELECT name FROM sqlite_master WHERE name LIKE 'dqlite_reused%'"), []);
+      await db.close();
+    }
+  }
+});
+
+test('rejects a reused id if the new row may be an edited copy, or if the tool never cascades', async () => {
+  const db = await database(ROLES);
+  for (const files of [{ '1_a.up.sql': reseed("('admin', 0)") }, { '1_a/up.sql': reseed("('admin', 9)") }]) {
+    const message = /failed: new rows of role would get the ids and the children of deleted rows/;
+    await assert.rejects(db.migrate(directory(files)), { message, hint: /foreign_keys=ON/, committed: false });
+  }
+  assert.deepEqual(await rolesOf(db), ['guest']);
+});

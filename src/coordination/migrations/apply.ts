@@ -9,6 +9,7 @@ import { sleep, type CallOptions, type Statements, type World } from '../databas
 import { RECORDS } from './history.ts';
 import { type Format, type Migration } from './migration.ts';
 import { ORPHANS, type Recorder } from './records.ts';
+import { ReusedKeyCheck } from './reused-keys.ts';
 import { scriptOf, type Script } from './script.ts';
 
 /** A dedicated connection. */
@@ -45,18 +46,8 @@ export async function apply(context: Context, recorder: Recorder, migration: Mig
   const { db, call, warn } = context;
   const { name } = migration;
   const script = scriptOf(migration.sql);
-  const [first, second] = await foreignKeysFor(context, migration, script);
-  const run = (keys: ForeignKeys): Promise<boolean> =>
-    runWithQuotes(context, migration, keys, transactionOf(recorder, migration, script, keys));
   try {
-    const isApplied = await run(first).catch(async (error: unknown) => {
-      if (second === undefined || !isAboutForeignKeys(error)) throw error;
-      const isApplied = await run(second);
-      if (isApplied && second === 'on')
-        warn(`the migration ${name} ran with foreign keys on, because turning them off would leave orphaned rows`);
-      return isApplied;
-    });
-    if (!isApplied) return false;
+    if (!(await runWithForeignKeys(context, recorder, migration, script))) return false;
   } catch (error) {
     throw error instanceof DqliteError ? explained(error, migration) : error;
   }
@@ -70,6 +61,47 @@ export async function apply(context: Context, recorder: Recorder, migration: Mig
       );
   }
   return true;
+}
+
+/** Each attempt is a transaction that is rolled back if the setting of `foreign_keys` turns out to be wrong. */
+async function runWithForeignKeys(
+  context: Context,
+  recorder: Recorder,
+  migration: Migration,
+  script: Script,
+): Promise<boolean> {
+  const [first, second] = await foreignKeysFor(context, migration, script);
+  const mayReuseKeys = first === 'off' && script.foreignKeys === undefined && (script.mayInsert || script.mayUpdate);
+  const check = mayReuseKeys ? await ReusedKeyCheck.of(context.db, migration.sql, context.call) : undefined;
+  const run = async (keys: ForeignKeys, warning?: string): Promise<boolean> => {
+    const checked = keys === 'off' && warning === undefined ? check : undefined;
+    const sql = transactionOf(recorder, migration, script, keys, checked);
+    const isApplied = await runWithQuotes(context, migration, keys, sql);
+    if (isApplied && warning !== undefined) context.warn(`the migration ${migration.name} ${warning}`);
+    return isApplied;
+  };
+  const because = 'ran with foreign keys on, because turning them off would';
+  try {
+    return await run(first);
+  } catch (error) {
+    const found = check?.findingOf(error);
+    if (found === undefined) {
+      if (second === undefined || !isAboutForeignKeys(error)) throw error;
+      return run(second, second === 'on' ? `${because} leave orphaned rows` : undefined);
+    }
+    const { reuse, table } = found;
+    if (reuse === 'chosen')
+      return run(
+        'off',
+        `ran with foreign keys off and reused keys of ${table}: any child rows now refer to the new rows`,
+      );
+    if (reuse === 'unrelated' && second === 'on')
+      return run('on', `${because} attach the children of deleted rows to new rows of ${table}`);
+    throw new DqliteError('CONFIGURATION', `new rows of ${table} would get the ids and the children of deleted rows`, {
+      hint: 'add PRAGMA foreign_keys=ON to the file to run the ON DELETE actions, or PRAGMA foreign_keys=OFF to keep the child rows',
+      committed: false,
+    });
+  }
 }
 
 /** Returns the `foreign_keys` setting to try first, and a fallback in case that fails with a foreign key error. */
@@ -102,7 +134,13 @@ function isAboutForeignKeys(error: unknown): boolean {
 }
 
 /** Builds a single SQL string, so that the server can move a slow statement to another thread. */
-function transactionOf(recorder: Recorder, migration: Migration, { statements }: Script, keys: ForeignKeys): string {
+function transactionOf(
+  recorder: Recorder,
+  migration: Migration,
+  { statements }: Script,
+  keys: ForeignKeys,
+  check: ReusedKeyCheck | undefined,
+): string {
   const own = `name = ${quoteText(migration.name)}`;
   const count = (sign: string): string =>
     keys === 'on' ? '' : `UPDATE ${RECORDS} SET orphans = orphans ${sign} ${VIOLATIONS} WHERE ${own};`;
@@ -117,10 +155,12 @@ function transactionOf(recorder: Recorder, migration: Migration, { statements }:
     'BEGIN IMMEDIATE;',
     recorder.claim(migration),
     count('-'),
+    check?.before ?? '',
     ...body,
     // Orphaned rows are detected by a CHECK constraint, so re-enable those constraints.
     statements.some(({ head }) => head.includes('IGNORE_CHECK')) ? 'PRAGMA ignore_check_constraints=OFF;' : '',
     count('+'),
+    check?.after ?? '',
     recorder.finish(migration),
     'COMMIT',
   ].join('\n');

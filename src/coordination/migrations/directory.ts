@@ -2,6 +2,7 @@
 
 import path from 'node:path';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
+import { mayReverse } from './effects.ts';
 import { entriesOf, foreignMigration, readMigration, readText, type Entry } from './files.ts';
 import {
   compare,
@@ -218,7 +219,9 @@ async function readNumbered(root: string, entries: readonly Entry[]): Promise<Fo
     // Assume that a script named after an SQL file is just a loader for that file.
     const isTwin = stems.has(entry.name.split('.', 1).join());
     found.push(
-      isTwin && CODE.test(entry.name) ? ignore(entry, 'is not an SQL file', true) : unrecognized(entry, isWrangler),
+      isTwin && CODE.test(entry.name)
+        ? ignore(entry, 'is not an SQL file', true)
+        : unrecognized(entry, isWrangler, migrations),
     );
   }
   return [...migrations.map(migration => checkedForDown(checkedForYoyo(migration, migrations), migrations)), ...found];
@@ -237,15 +240,20 @@ function isDown(name: string, names: ReadonlySet<string>): boolean {
 /** Returns all matches, because the description can contain a down keyword too, as in `3_undo_history_down.sql`. */
 const downWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WORD)];
 
-/** Rejects ambiguous names: `1_rollback.sql` could undo `1_create.sql` or be an independent migration. */
+/** `1_rollback.sql` could undo `1_create.sql` or be an independent migration. It runs only if its SQL is unrelated. */
 function checkedForDown(migration: Migration, all: readonly Migration[]): Migration {
   const countOf = ({ name }: Migration): number => downWords(name).length + Number(DOUBTFUL_DOWN.test(name));
   const length = countOf(migration);
   if (migration.format !== 'plain' || length === 0) return migration;
   // In `1_2fa.sql`, the 2 belongs to the description.
   const prefixOf = ({ name }: Migration): string | undefined => /^0*(\d+(?:[._-]\d+(?![\da-z]))*)/i.exec(name)?.[1];
-  const up = all.find(other => prefixOf(other) === prefixOf(migration) && countOf(other) < length);
-  if (up === undefined) return migration;
+  const siblings = all.filter(other => prefixOf(other) === prefixOf(migration) && countOf(other) < length);
+  if (siblings.length === 0) return migration;
+  const up = siblings.find(({ sql }) => mayReverse(migration.sql, sql));
+  if (up === undefined) {
+    const warning = `is named like a down migration of ${siblings[0]!.name}, but is treated as an ordinary migration`;
+    return { ...migration, warning: migration.warning ?? warning };
+  }
   const hint = 'if it is a down migration, rename it to NUMBER.down.sql; otherwise give it a unique number';
   return { ...migration, refusal: { reason: `may be the down migration of ${up.name}`, hint } };
 }
@@ -275,7 +283,7 @@ async function readSubdirectory(
   return children!.includes('up.sql') ? readMigration(root, `${name}/up.sql`, name, 'Diesel') : undefined;
 }
 
-function unrecognized(entry: Entry, isWrangler: boolean): Found {
+function unrecognized(entry: Entry, isWrangler: boolean, migrations: readonly Migration[]): Found {
   const { name, children } = entry;
   if (numberOf(name) === undefined) {
     if (isWrangler && SQL.test(name)) {
@@ -289,8 +297,18 @@ function unrecognized(entry: Entry, isWrangler: boolean): Found {
       ? codeMigration(entry, 'plain')
       : ignore(entry, 'is not an SQL file', !/_test\.go$|\.map$/.test(name));
   if (!children.some(child => SQL.test(child) || CODE.test(child))) return ignore(entry, 'has no SQL file', true);
+  if (!mayBeMigration(entry, migrations))
+    return ignore(entry, 'is a subdirectory without migration.sql or up.sql', true);
   const reason = 'is a directory without migration.sql or up.sql';
   return foreignMigration(entry, 'plain', { reason, hint: 'rename its SQL file, or move it out of the directory' });
+}
+
+/** A directory such as `2025-retired` is not a migration: it has numbered files, or its number is out of sequence. */
+function mayBeMigration({ name, children }: Entry, migrations: readonly Migration[]): boolean {
+  if (children!.some(child => SQL.test(child) && numberOf(child) !== undefined)) return false;
+  const number = numberOf(name)!;
+  const isNear = (other = 0n): boolean => number <= other + 1n || String(number).length === String(other).length;
+  return migrations.length === 0 || migrations.some(migration => isNear(numberOf(migration.name)));
 }
 
 /** yoyo orders migrations by their dependencies, so reject any dependency that contradicts the numeric order. */

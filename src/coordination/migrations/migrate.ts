@@ -33,7 +33,7 @@ export async function migrationStatus(
   { ignoreHistory = [], signal, timeoutMs }: MigrationStatusOptions = {},
 ): Promise<MigrationStatus[]> {
   const { steps } = planOf(await readDirectory(folder), await readHistory(db, ignoreHistory, { signal, timeoutMs }));
-  return steps.map(({ name, state, reason, hint }) => ({
+  return steps.map(({ name, state, migration, reason = migration?.warning, hint }) => ({
     name,
     state,
     ...(reason && { reason }),
@@ -64,6 +64,8 @@ export async function migrate(
     const skipped = isFirst ? plan.steps.filter(({ state }) => state === 'skipped') : [];
     for (const { name, reason } of skipped) warn(`skipped ${name}, which ${reason}`);
     const steps = baseline === false ? pendingOf(plan.steps, done) : baselineOf(plan.steps, baseline);
+    for (const { name, migration } of isFirst && baseline === false ? steps : [])
+      if (migration!.warning !== undefined) warn(`the migration ${name} ${migration!.warning}`);
     const names = steps.map(({ name }) => name);
     if (dryRun || steps.length === 0) return [...applied, ...names];
     await withTable(db, RECORDS, DEFINITION, async () =>

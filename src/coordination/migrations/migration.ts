@@ -39,6 +39,8 @@ export interface Migration {
   readonly when?: number | undefined;
   /** Why the migration cannot run. Relevant only while it is pending. */
   readonly refusal?: Refusal | undefined;
+  /** Why the migration may not run as its author intended. Continues the sentence "the migration NAME ...". */
+  readonly warning?: string | undefined;
   /** Whether this is a non-SQL migration. Releases up to 0.3.0 skipped these. */
   readonly isForeign?: boolean;
 }

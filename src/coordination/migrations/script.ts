@@ -64,7 +64,7 @@ export function scriptOf(sql: string): Script {
     foreignKeys: settings.includes(false) ? 'off' : settings.length > 0 ? 'on' : undefined,
     mayDelete,
     mayUpdate: runs(/\bUPDATE\b/i),
-    mayInsert: runs(/\bINSERT\b/i),
+    mayInsert: runs(/\b(?:INSERT|REPLACE)\b/i),
     vacuums: all.some(({ head }) => VACUUM.test(head)),
     omitted: pragmas.map(({ name }) => name).filter(name => FILE_SETTING.test(name)),
     refusal: textRefusal(sql, isComplete) ?? controlRefusal(all),

@@ -2,6 +2,7 @@
 
 import { scanSql } from '../../lib/sql/statements.ts';
 import { tokenAt, tokensOf } from '../../lib/sql/tokens.ts';
+import { mayReverse } from './effects.ts';
 import type { Format, Refusal } from './migration.ts';
 
 export interface Sections {
@@ -9,6 +10,7 @@ export interface Sections {
   readonly format: Format | undefined;
   readonly sql: string;
   readonly refusal?: Refusal | undefined;
+  readonly warning?: string | undefined;
 }
 
 /** A comment that is alone on its line. */
@@ -40,6 +42,9 @@ const OTHER_DOWN =
   /^(?:(?:migrat(?:e|ion) )?(?:downs?|downgrade|undo|rollback|revert)(?: (?:migration|script|section))?|create above drop below)$/i;
 const LABEL = /^--\W*(?:down\s*[:(]|(?:undo|rollback|revert)\s*:)/i;
 const UNDOES = /^(?:DROP|DELETE|ALTER|UPDATE)$/i;
+
+/** A file keeps its checksum when it is renamed, so this also works for a file that some databases have applied. */
+const RUN_WHOLE_FILE = 'rename the file to end in .up.sql, which runs all of it';
 
 /** Unsupported directives that would change which statements run. */
 const UNSUPPORTED: readonly (readonly [directive: RegExp, what: string])[] = [
@@ -89,18 +94,39 @@ function unmarked(text: string, comments: readonly Comment[]): Sections {
   const sql = text.slice(0, cut?.start);
   const format = hasUp || cut !== undefined ? 'sqlite' : undefined;
   const isUpBehindCut = cut !== undefined && comments.some(({ text, start }) => start > cut.start && UP.test(text));
-  const doubtful = isUpBehindCut || (certain !== undefined && cut !== certain) ? cut : otherMarker(sql, comments);
-  if (doubtful === undefined) return { format, sql };
-  const reason = `may have a down section at ${quoted(text, doubtful)}`;
-  const hint = 'put the down section last, after a "-- Down" line; if this is an ordinary comment, reword it';
-  return { format, sql, refusal: { reason, hint } };
+  const others = otherMarkers(sql, comments);
+  const isDownSection = ({ text, start }: Comment): boolean =>
+    OTHER_DOWN.test(withoutPunctuation(text)) || mayReverse(sql.slice(start), sql.slice(0, start));
+  const doubtful = isUpBehindCut || (certain !== undefined && cut !== certain) ? cut : others.find(isDownSection);
+  if (doubtful !== undefined) {
+    const reason = `may have a down section at ${quoted(text, doubtful)}`;
+    const remedy = certain === undefined ? RUN_WHOLE_FILE : 'reword it';
+    const hint = `put the down section last, after a "-- Down" line; if this is an ordinary comment, ${remedy}`;
+    return { format, sql, refusal: { reason, hint } };
+  }
+  if (cut !== undefined && isCutDoubtful(text, cut, hasUp)) {
+    const warning = `ends at ${quoted(text, cut)}, and the SQL after it is skipped as a down section. If this is an ordinary comment, put that SQL in a new migration`;
+    return { format, sql, warning };
+  }
+  const warning = others[0] && `continues after ${quoted(text, others[0])}, which is treated as an ordinary comment`;
+  return { format, sql, warning };
 }
 
-/** Returns a comment that reads like the start of a down section and is followed by statements that undo something. */
-function otherMarker(sql: string, comments: readonly Comment[]): Comment | undefined {
+/** Returns whether SQL follows the cut, and the comment there may be prose instead of a marker. */
+function isCutDoubtful(text: string, cut: Comment, hasUp: boolean): boolean {
+  const isMarker = DOWN.test(cut.text);
+  if (isMarker && hasUp) return false;
+  const { statements } = scanSql(text.slice(cut.end));
+  return statements.some(({ verb }) => verb !== 'DROP' || !(isMarker || LABEL.test(cut.text)));
+}
+
+const withoutPunctuation = (text: string): string => text.replaceAll(/\W+/g, ' ').trim();
+
+/** Returns the comments that read like the start of a down section and are followed by statements that undo something. */
+function otherMarkers(sql: string, comments: readonly Comment[]): Comment[] {
   const hasLooseUp = comments.some(({ text }) => /^--\W*(?:\w+\W+)?up\b/i.test(text));
-  return comments.find(({ text, start }) => {
-    const words = text.replaceAll(/\W+/g, ' ').trim();
+  return comments.filter(({ text, start }) => {
+    const words = withoutPunctuation(text);
     const isMarker = OTHER_DOWN.test(words) || LABEL.test(text) || (hasLooseUp && /^(?:\w+ )?down\b/i.test(words));
     if (!isMarker || !hasSql(sql.slice(0, start))) return false;
     const rest = sql.slice(start);
