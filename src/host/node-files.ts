@@ -7,7 +7,7 @@ import { NodeBlockingFile } from './blocking-file.ts';
 import { space } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 import { lockDirectory } from './node-lock.ts';
-import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from './types.ts';
+import { FileError, type DirectoryLock, type File, type Files, type FileStamp, type OpenOptions } from './types.ts';
 
 /** Limit of buffers in one vectored write. Operating systems accept 1024. */
 const MAX_PIECES = 512;
@@ -219,6 +219,21 @@ export class NodeFiles implements Files {
       if (error instanceof FileError && error.code === 'ENOENT') return undefined;
       throw error;
     }
+  }
+
+  async stamps(directory: string, names?: readonly string[]): Promise<Map<string, FileStamp>> {
+    const stamps = new Map<string, FileStamp>();
+    // One at a time, so that the log's writes find a free thread.
+    for (const name of names ?? (await this.list(directory))) {
+      const target = path.join(directory, name);
+      try {
+        const stats = await call<fs.BigIntStats>(target, done => fs.stat(target, { bigint: true }, done));
+        stamps.set(name, { identity: `${stats.dev}:${stats.ino}`, version: `${stats.size}:${stats.mtimeNs}` });
+      } catch (error) {
+        if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
+      }
+    }
+    return stamps;
   }
 
   remove(target: string): Promise<void> {

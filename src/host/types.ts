@@ -88,6 +88,14 @@ export interface OpenOptions {
   readonly durable?: boolean;
 }
 
+/** Tells a file from any other, and its content from an earlier or later one, without reading it. */
+export interface FileStamp {
+  /** Stays the same when the file is renamed or written. */
+  readonly identity: string;
+  /** Changes when the file is written or truncated. */
+  readonly version: string;
+}
+
 export interface Files {
   open(path: string, options: OpenOptions): Promise<File>;
   /** Returns the names in a folder, in any order. */
@@ -100,6 +108,8 @@ export interface Files {
   renameToNew?(from: string, to: string): Promise<void>;
   /** Returns the file type without following symbolic links, or undefined if the path does not exist. */
   kindOf?(path: string): Promise<'file' | 'directory' | 'other' | undefined>;
+  /** Returns the stamps of all files in a directory, or of those among `names` that exist. */
+  stamps?(directory: string, names?: readonly string[]): Promise<Map<string, FileStamp>>;
   /** Durable after `syncDirectory`. */
   remove(path: string): Promise<void>;
   /** Makes the files that were created, renamed or removed in a folder durable. */

@@ -14,7 +14,7 @@
 
 import { assert } from '../lib/assert.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
-import { encodeBatchHeader, OPEN_SEGMENT_SIZE, parseFileName } from '../protocol/disk/index.ts';
+import { encodeBatchHeader, OPEN_SEGMENT_SIZE, parseFileName, type SnapshotName } from '../protocol/disk/index.ts';
 import {
   FileError,
   isOutOfResources,
@@ -41,21 +41,23 @@ import { loadState } from './load-state.ts';
 import type { MetadataStore } from './metadata-store.ts';
 import { NextSegment } from './next-segment.ts';
 import { LockedFiles } from './locked-files.ts';
-import { PAGES_SUSPECT } from './own-files.ts';
+import { METADATA, PAGES, PAGES_SUSPECT } from './own-files.ts';
 import type { PageStorage, PageStorageOptions } from './page-storage.ts';
 import { firstKept, type Retention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
 import { SegmentIndex } from './segment-index.ts';
 import { SegmentReader, type WantedEntry } from './segment-reader.ts';
-import { dataFileOf } from './snapshot-inventory.ts';
+import { dataFileOf, metaFileOf } from './snapshot-inventory.ts';
 import { checkOnly, type ReceivedSnapshot, type Restore, type Snapshot } from './snapshot-store.ts';
 import type { SnapshotContent, SnapshotStore, StoredSink } from './snapshot-store.ts';
 import type { SnapshotStream } from './snapshot-data.ts';
 import { removeFromEnd, writeClosedSegment } from './truncation.ts';
 import { UselessSegments } from './useless-segments.ts';
+import { WatchedFiles } from './watched-files.ts';
 
 /** The next segment is prepared when this part of the current one is full. */
 const PREPARE_AT = 0.25;
+const UNEXPECTED_PREFIX = 'unexpected-';
 
 export interface LogOptions {
   readonly files: Files;
@@ -87,6 +89,10 @@ const OPEN_HINTS: Readonly<Partial<Record<FileErrorCode, string>>> = {
 export class Log {
   readonly #options: LogOptions;
   readonly #files: LockedFiles;
+  readonly #watched: WatchedFiles;
+  /** How to write each file again that a snapshot cannot replace. */
+  readonly #restorers = new Map<string, () => Promise<void>>();
+  #loggedFiles = '';
   readonly #segmentSize: number;
   readonly #next: NextSegment;
   readonly #lock: DirectoryLock;
@@ -113,8 +119,7 @@ export class Log {
 
   private constructor(
     options: LogOptions,
-    files: LockedFiles,
-    lock: DirectoryLock,
+    { files, watched, lock }: { files: LockedFiles; watched: WatchedFiles; lock: DirectoryLock },
     metadata: MetadataStore,
     snapshots: SnapshotStore,
     snapshot: Snapshot | undefined,
@@ -122,6 +127,9 @@ export class Log {
   ) {
     this.#options = options;
     this.#files = files;
+    this.#watched = watched;
+    for (const name of METADATA) this.#restorers.set(name, () => metadata.restore());
+    snapshots.isIntact = name => this.#isIntact(name);
     this.#segmentSize = options.segmentSize ?? OPEN_SEGMENT_SIZE;
     const nextIndex = (): Index => this.#lastIndex + 1;
     this.#next = new NextSegment({ ...options, files, segmentSize: this.#segmentSize, nextIndex });
@@ -167,7 +175,8 @@ export class Log {
   static async #load(options: LogOptions, lock: DirectoryLock): Promise<Log> {
     const { clock, directory, logger } = options;
     if (lock.weakness !== undefined) logger.warn({ directory }, lock.weakness);
-    const files = new LockedFiles(options.files, clock, lock);
+    const watched = await WatchedFiles.of(options.files, directory);
+    const files = new LockedFiles(watched, clock, lock);
     const loaded = await loadDirectory({ ...options, files });
     const { names, metadata, snapshots, snapshot, damaged: unusable, leftovers, unfinishedIndex, segments } = loaded;
     try {
@@ -190,7 +199,7 @@ export class Log {
       if (names.includes(PAGES_SUSPECT) && options.restore !== undefined) {
         await files.remove(files.join(directory, PAGES_SUSPECT));
       }
-      return new Log(options, files, lock, metadata, snapshots, snapshot, segments);
+      return new Log(options, { files, watched, lock }, metadata, snapshots, snapshot, segments);
     } catch (error) {
       await metadata.close();
       await snapshots.closePages(true);
@@ -328,6 +337,79 @@ export class Log {
     if (this.#files.isCheckDue) await this.#files.check();
   }
 
+  /** The files of the directory. Whatever `protect` covers must be written through this. */
+  get files(): Files {
+    return this.#files;
+  }
+
+  /** Makes `checkFiles` call `restore` when another program has removed or changed this file. */
+  protect(name: string, restore: () => Promise<void>): void {
+    this.#watched.watch(name);
+    this.#restorers.set(name, restore);
+  }
+
+  /**
+   * Looks for files that another program has removed, replaced or added, and repairs what needs no new snapshot. Only one
+   * call may run at a time. Rejects with `FileError`, or like `checkDirectory`.
+   */
+  async checkFiles(): Promise<void> {
+    const { directory, logger } = this.#options;
+    await this.pages?.checkPlace();
+    await this.#watched.inspect();
+    const { lost, unexpected } = this.#watched;
+    const files = [...lost, ...unexpected];
+    if (files.length > 0 && files.join() !== this.#loggedFiles) {
+      logger.warn({ lost, unexpected }, 'another program changed files in the data directory: the node repairs it');
+    }
+    this.#loggedFiles = files.join();
+    for (const name of unexpected) await this.#files.rename(this.#path(name), this.#path(UNEXPECTED_PREFIX + name));
+    if (unexpected.length > 0) await this.#files.syncDirectory(directory);
+    await this.#next.discardIfAmong(lost);
+    if (this.#snapshot !== undefined) await this.#snapshots.removeBroken(this.#snapshot, lost);
+    if (lost.length === 0) return;
+    // Closing a segment copies it back from its descriptor.
+    if (this.#active === undefined || !this.#watched.isLost(this.#active.writer.name)) this.#closer.tryAgain();
+    else if (this.#state === 'idle') this.#retire();
+    else this.#retireWanted = true;
+    await this.#closer.idle;
+    await this.#useless.remove();
+    for (const [name, restore] of this.#restorers) if (this.#watched.isLost(name)) await restore();
+  }
+
+  /** The files because of which a restart may fail or miss data, as of the last `checkFiles`. */
+  get misplacedFiles(): string[] {
+    const { lost, unexpected } = this.#watched;
+    return [...(this.#arePagesLost ? [PAGES] : []), ...lost, ...unexpected];
+  }
+
+  /** Whether a start could not read the newest snapshot. A new snapshot repairs that. */
+  get isSnapshotLost(): boolean {
+    const snapshot = this.#snapshot;
+    if (snapshot === undefined) return false;
+    return (
+      this.#arePagesLost || this.#watched.isLost(dataFileOf(snapshot)) || this.#watched.isLost(metaFileOf(snapshot))
+    );
+  }
+
+  get #arePagesLost(): boolean {
+    return this.pages?.isDetached === true && this.storedDatabases !== undefined;
+  }
+
+  /** The last entry of the newest closed segment that is lost, or 0. Removing the log up to there repairs that. */
+  get lostIndex(): Index {
+    const { lost } = this.#watched;
+    const closed = lost.map(parseFileName).filter(name => name?.kind === 'closed');
+    return Math.max(
+      0,
+      ...closed.map(({ last }) => last).filter(last => last >= this.#firstIndex && last <= this.#lastIndex),
+    );
+  }
+
+  async #isIntact(snapshot: SnapshotName): Promise<boolean> {
+    if (this.#snapshots.storedIn(snapshot) !== undefined && !(await this.pages!.checkPlace())) return false;
+    return this.#watched.areIntact([dataFileOf(snapshot), metaFileOf(snapshot)]);
+  }
+
   /**
    * Appends entries as one batch; durable when it resolves. If it rejects, none of the entries is in the log, and
    * nothing can be appended until `recover` has resolved. Unless `isRepaired` is true then, the next start may find the
@@ -443,11 +525,14 @@ export class Log {
 
   /** Removes the entries before the newest snapshot that `retention` does not keep. Appends can go on meanwhile. */
   async removeEntries({ after = 0, ...retention }: Retention): Promise<void> {
+    if (this.#snapshot !== undefined && !(await this.#isIntact(this.#snapshot))) return;
     const sizeOf = (index: Index): number => this.#segmentOf(index).locate(index).size;
     // Entries go in whole segments.
     const end = after < this.#firstIndex ? after : this.#segmentOf(after).lastIndex;
     const kept = { ...retention, after: end };
-    await this.#removeSegmentsBefore(firstKept(this.#snapshot?.index ?? 0, kept, this.#firstIndex, sizeOf));
+    const snapshotIndex = this.#snapshot?.index ?? 0;
+    const first = firstKept(snapshotIndex, kept, this.#firstIndex, sizeOf);
+    await this.#removeSegmentsBefore(Math.max(first, Math.min(this.lostIndex, snapshotIndex) + 1));
   }
 
   /** Whether an entry can be removed without another snapshot. */

@@ -11,9 +11,10 @@ import {
   type Metadata,
   type MetadataFile,
 } from '../protocol/disk/index.ts';
-import { isOutOfResources, readSmallFile, type File, type Files } from '../host/index.ts';
+import { FileError, isOutOfResources, readSmallFile, type File, type Files } from '../host/index.ts';
 import type { ServerId, Term } from '../raft/index.ts';
 import { damaged } from './damage.ts';
+import { replaceFile } from './replace.ts';
 
 const NAMES: readonly MetadataFile[] = ['metadata1', 'metadata2'];
 
@@ -86,15 +87,44 @@ export class MetadataStore {
 
   /** Stores term and vote; durable when it resolves. Calls run one after the other, alternating between the files. */
   store(term: Term, vote: ServerId | undefined): Promise<void> {
-    const stored = this.#storing.then(() => this.#store(term, vote));
+    return this.#inTurn(() => this.#store(term, vote));
+  }
+
+  /** Writes both files anew, after another program has removed or changed one. */
+  restore(): Promise<void> {
+    return this.#inTurn(() => this.#restore());
+  }
+
+  #inTurn(work: () => Promise<void>): Promise<void> {
+    const stored = this.#storing.then(work);
     // A failed call must not make the next one fail.
     this.#storing = stored.catch(() => {});
     return stored;
   }
 
   async #store(term: Term, vote: ServerId | undefined): Promise<void> {
-    await this.#write({ version: this.#current.version + 1, term, vote: vote ?? 0n });
-    await this.#complete();
+    const next = { version: this.#current.version + 1, term, vote: vote ?? 0n };
+    try {
+      await this.#write(next);
+    } catch (error) {
+      if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
+      return this.#restore(next);
+    }
+    // A vote in a file that the next start does not read could be cast twice.
+    if (await this.#open.get(metadataFile(next.version))!.isInPlace()) await this.#complete();
+    else await this.#restore();
+  }
+
+  async #restore(first: Metadata = this.#current): Promise<void> {
+    for (const next of [first, { ...first, version: first.version + 1 }]) {
+      const name = metadataFile(next.version);
+      const file = this.#open.get(name);
+      this.#open.delete(name);
+      await file?.close();
+      await replaceFile(this.#files, this.#directory, name, copy => copy.write([encodeMetadata(next)], 0));
+      this.#present.add(name);
+      this.#current = next;
+    }
   }
 
   /** Creates the second file if it is missing. C dqlite creates it at the second change. */

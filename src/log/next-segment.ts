@@ -32,6 +32,8 @@ export class NextSegment {
   readonly #options: NextSegmentOptions;
   #prepared: Promise<SegmentWriter> | undefined = undefined;
   #counter = 0;
+  #name: string | undefined = undefined;
+  #isAwaited = false;
 
   constructor(options: NextSegmentOptions) {
     this.#options = options;
@@ -43,10 +45,12 @@ export class NextSegment {
     this.#counter = (this.#counter + 1) % COUNTER_RANGE;
     const counter = this.#options.nextIndex() * COUNTER_RANGE + this.#counter;
     const name = formatFileName({ kind: 'open', counter });
-    this.#prepared = this.#create(name, isAhead);
+    const prepared = this.#create(name, isAhead);
+    this.#prepared = prepared;
+    this.#name = name;
     // If this fails, the append that needs the segment reports the error.
-    this.#prepared.catch(() => {
-      this.#prepared = undefined;
+    prepared.catch(() => {
+      if (this.#prepared === prepared) this.#prepared = undefined;
     });
   }
 
@@ -73,10 +77,24 @@ export class NextSegment {
   /** Returns the segment, ready for entries. Creates it if `prepare` was not called. */
   async take(): Promise<SegmentWriter> {
     this.prepare();
-    const writer = await this.#prepared!;
-    this.#prepared = undefined;
-    await writer.begin();
-    return writer;
+    this.#isAwaited = true;
+    try {
+      const writer = await this.#prepared!;
+      if (await writer.isInPlace()) {
+        this.#prepared = undefined;
+        await writer.begin();
+        return writer;
+      }
+    } finally {
+      this.#isAwaited = false;
+    }
+    await this.discard();
+    return this.take();
+  }
+
+  /** Removes the prepared segment if it is one of these files. `take` checks for itself. */
+  async discardIfAmong(names: readonly string[]): Promise<void> {
+    if (!this.#isAwaited && names.some(name => name === this.#name)) await this.discard();
   }
 
   /** Removes the segment, if one was prepared. */

@@ -2,7 +2,7 @@
 
 import { parseFileName } from '../protocol/disk/index.ts';
 
-const METADATA: ReadonlySet<string> = new Set(['metadata1', 'metadata2']);
+export const METADATA: ReadonlySet<string> = new Set(['metadata1', 'metadata2']);
 
 /** The page file (raft and disk spec section 5.11). */
 export const PAGES = 'pages';
@@ -12,6 +12,11 @@ export const PAGES_SUSPECT = 'pages-suspect';
 /** Whether a start reads the file. `info.yaml`, locks and other files do not belong to the log. */
 export function isDirectoryFile(name: string): boolean {
   return METADATA.has(name) || name === PAGES || name === PAGES_SUSPECT || parseFileName(name) !== undefined;
+}
+
+/** Whether the file is a segment, a part of a snapshot, or holds the term and vote. */
+export function isLogFile(name: string): boolean {
+  return METADATA.has(name) || (parseFileName(name)?.kind ?? 'temporary') !== 'temporary';
 }
 
 /** A file that is there while a directory is being restored. What is written so far looks like an empty cluster. */

@@ -6,9 +6,10 @@
  */
 
 import { formatFileName } from '../protocol/disk/index.ts';
-import { isOutOfResources, type Files, type Logger } from '../host/types.ts';
+import { FileError, isOutOfResources, type Files, type Logger } from '../host/types.ts';
 import { messageOf } from '../lib/errors.ts';
 import { removeIfThere } from './remove.ts';
+import { replaceFile } from './replace.ts';
 import type { SegmentIndex } from './segment-index.ts';
 import type { SegmentWriter } from './segment-writer.ts';
 
@@ -99,7 +100,13 @@ export class SegmentCloser {
     } else {
       await writer.finish();
       const name = formatFileName({ kind: 'closed', first: index.firstIndex, last: index.lastIndex });
-      if (index.name !== name) await this.#rename(index, name);
+      while (index.name !== name) {
+        if (!(await writer.isInPlace())) await replaceFile(files, directory, writer.name, copy => writer.copyTo(copy));
+        await this.#rename(index, name).catch((error: unknown) => {
+          if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
+        });
+      }
+      await writer.abandon();
     }
     await files.syncDirectory(directory);
   }

@@ -6,7 +6,7 @@
  */
 
 import { encodeSegmentHeader, OPEN_SEGMENT_SIZE, SEGMENT_HEADER_SIZE } from '../protocol/disk/index.ts';
-import type { File } from '../host/types.ts';
+import { readExactly, type File } from '../host/index.ts';
 
 /** When a batch exceeds the allocated part, zeros are added up to a multiple of this size. */
 const PREALLOCATION_STEP = 256 * 1024;
@@ -108,19 +108,28 @@ export class SegmentWriter {
     this.#allocated = this.used;
   }
 
-  /** Cuts the file at the end of the last batch and closes it. Can be called again after a failure. */
+  /** Cuts the file at the end of the last batch. Can be called again after a failure. */
   async finish(): Promise<void> {
-    if (!this.#finished) {
-      await this.#file.truncate(this.used);
-      try {
-        await this.#file.sync();
-      } catch (error) {
-        this.syncFailed = true;
-        throw error;
-      }
-      this.#finished = true;
+    if (this.#finished) return;
+    await this.#file.truncate(this.used);
+    try {
+      await this.#file.sync();
+    } catch (error) {
+      this.syncFailed = true;
+      throw error;
     }
-    await this.abandon();
+    this.#finished = true;
+  }
+
+  isInPlace(): Promise<boolean> {
+    return this.#file.isInPlace();
+  }
+
+  /** Copies all batches. The file stays readable after another program has removed or replaced it. */
+  async copyTo(target: File): Promise<void> {
+    for (let offset = 0; offset < this.used; offset += FILL_STEP) {
+      await target.write([await readExactly(this.#file, offset, Math.min(FILL_STEP, this.used - offset))], offset);
+    }
   }
 
   /** Closes the file without writing to it. Can be called repeatedly. */

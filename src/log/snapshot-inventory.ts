@@ -71,7 +71,7 @@ export function inventoryOf(directory: string, names: readonly string[]): Invent
   return { complete, damaged: damagedOnes, leftovers, unfinishedIndex };
 }
 
-function compareAge(a: SnapshotName, b: SnapshotName): number {
+export function compareAge(a: SnapshotName, b: SnapshotName): number {
   return a.term - b.term || a.index - b.index || a.timestampMs - b.timestampMs;
 }
 

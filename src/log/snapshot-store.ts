@@ -27,7 +27,7 @@ import { ReceivedPages } from './received-pages.ts';
 import { removeIfThere } from './remove.ts';
 import { isWholeSnapshot, missingPages, openSnapshotData, openStored, type SnapshotStream } from './snapshot-data.ts';
 import { SnapshotFile } from './snapshot-file.ts';
-import { dataFileOf, inventoryOf, lostOf, metaFileOf } from './snapshot-inventory.ts';
+import { compareAge, dataFileOf, inventoryOf, lostOf, metaFileOf } from './snapshot-inventory.ts';
 import type { DamagedSnapshot, Leftovers } from './snapshot-inventory.ts';
 import { SnapshotRoots } from './snapshot-roots.ts';
 
@@ -88,6 +88,9 @@ export class SnapshotStore {
   #lastTimestampMs = 0;
   /** Undefined unless the page file is open for writing. All new snapshots are whole then. */
   #roots: SnapshotRoots | undefined = undefined;
+
+  /** Returns whether a start would find the files of a snapshot. Older ones are removed only then. */
+  isIntact: (snapshot: SnapshotName) => Promise<boolean> = () => Promise.resolve(true);
 
   constructor(files: Files, directory: string, clock: Clock, logger: Logger) {
     this.#files = files;
@@ -458,16 +461,30 @@ export class SnapshotStore {
   async #removeOld(): Promise<void> {
     try {
       const names = await this.#files.list(this.#directory);
-      for (const snapshot of inventoryOf(this.#directory, names).complete.slice(0, -KEPT_SNAPSHOTS)) {
-        // Without its `.meta` file, no later call would try the data file again, and it would keep its slots.
-        const isRemoved = await this.#removeQuietly(this.#path(dataFileOf(snapshot)));
-        if (isRemoved) await this.#removeQuietly(this.#path(metaFileOf(snapshot)));
-      }
-      await this.#releaseRemoved();
+      const { complete } = inventoryOf(this.#directory, names);
+      const old = complete.slice(0, -KEPT_SNAPSHOTS);
+      if (old.length === 0 || (await this.isIntact(complete.at(-1)!))) await this.#remove(old);
     } catch (error) {
       // The new snapshot is complete, so this is only a warning.
       this.#logger.warn({ error: messageOf(error) }, 'older snapshots could not be removed');
     }
+  }
+
+  /** Removes the snapshots before `newest` that have lost one of these files, or their page file. */
+  async removeBroken(newest: SnapshotName, lost: readonly string[]): Promise<void> {
+    const names = [...lost, ...(this.pages?.isDetached === true ? this.#roots!.names : [])];
+    const broken = names.map(parseFileName).filter(name => name?.kind === 'snapshot' || name?.kind === 'snapshotMeta');
+    const older = broken.filter(snapshot => compareAge(snapshot, newest) < 0);
+    if (older.length > 0 && (await this.isIntact(newest))) await this.#remove(older);
+  }
+
+  async #remove(snapshots: readonly SnapshotName[]): Promise<void> {
+    for (const snapshot of snapshots) {
+      // Without its `.meta` file, no later call would try the data file again, and it would keep its slots.
+      const isRemoved = await this.#removeQuietly(this.#path(dataFileOf(snapshot)));
+      if (isRemoved) await this.#removeQuietly(this.#path(metaFileOf(snapshot)));
+    }
+    await this.#releaseRemoved();
   }
 
   /** Lets a sweep free the slots of the root files that are gone. */

@@ -14,6 +14,7 @@ import { encodeBatchHeader, encodeSegmentHeader, formatFileName, crc32 } from '.
 import type { Files } from '../host/types.ts';
 import type { Entry, Index } from '../raft/index.ts';
 import { removeIfThere } from './remove.ts';
+import { replaceFile } from './replace.ts';
 import { SegmentIndex } from './segment-index.ts';
 
 /** Writes entries, the first at `firstIndex`, as a closed segment of one batch. Durable when it resolves. */
@@ -36,17 +37,9 @@ export async function writeClosedSegment(
     offset += data.length;
   }
   index.end = offset;
-  const temporary = files.join(directory, formatFileName({ kind: 'temporary', of: name }));
-  await removeIfThere(files, temporary); // an earlier attempt may have left it
-  const file = await files.open(temporary, { mode: 'create', durable: true });
-  try {
-    await file.write([prefix, header, ...entries.map(({ data }) => data)], 0);
-    await file.sync();
-  } finally {
-    await file.close();
-  }
-  await files.rename(temporary, files.join(directory, name));
-  await files.syncDirectory(directory);
+  await replaceFile(files, directory, name, file =>
+    file.write([prefix, header, ...entries.map(({ data }) => data)], 0),
+  );
   return index;
 }
 

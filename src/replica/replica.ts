@@ -31,6 +31,7 @@ import type {
   ServerId,
   Term,
 } from '../raft/index.ts';
+import type { Finding } from '../lib/finding.ts';
 import { Queue } from '../lib/queue.ts';
 import { Announcements } from './announcements.ts';
 import { Applier } from './applier.ts';
@@ -39,6 +40,7 @@ import type { ClusterIdentity } from './cluster-identity.ts';
 import type { CoreLoop } from './core-loop.ts';
 import { CoreRequests, type Finished } from './core-requests.ts';
 import type { Followers } from './followers.ts';
+import { FileWatch } from './file-watch.ts';
 import { IncomingSnapshots } from './incoming-snapshots.ts';
 import { Inquiries, type ReadMembers } from './inquiries.ts';
 import { LeaderWatch } from './leader-watch.ts';
@@ -100,6 +102,7 @@ export class Replica implements Replicator, CoreLoop {
   readonly #snapshots: Snapshots;
   readonly #recovery: WriteRecovery;
   readonly #pageUpkeep: PageUpkeep | undefined;
+  readonly #fileWatch: FileWatch;
   /** Outputs of the core that are not carried out yet. Each one is carried out completely before the next. */
   readonly #outputs = new Queue<Output>();
   #isCarrying = false;
@@ -167,6 +170,7 @@ export class Replica implements Replicator, CoreLoop {
         snapshotsWanted: () => this.#snapshots.replaceAll(),
         handoverWanted: () => this.transfer(0n, () => {}),
       });
+    this.#fileWatch = new FileWatch(this);
     this.#incoming = new IncomingSnapshots(this, this.#complaints);
     this.#catchUp = new CatchUp(this, this.#peers);
     this.#inquiries = new Inquiries(this, options.readMembers);
@@ -203,8 +207,12 @@ export class Replica implements Replicator, CoreLoop {
 
   /** What is wrong with this node's page file, and what to do about it. */
   get pageDamage(): string | undefined {
-    if (!this.#snapshots.isPageFileMissing) return this.#pageUpkeep?.damage;
-    return 'the file "pages" was removed or replaced: do not stop this node until it has written a whole snapshot';
+    return this.#pageUpkeep?.damage;
+  }
+
+  /** What is wrong with the data directory. */
+  get storageFindings(): Finding[] {
+    return this.#fileWatch.findings;
   }
 
   get deltaMetrics(): Peers['deltaMetrics'] {
@@ -350,6 +358,7 @@ export class Replica implements Replicator, CoreLoop {
     await this.#writer.idle();
     await this.#recovery.idle();
     await this.#writer.snapshotTaken;
+    await this.#fileWatch.stop();
     await this.#pageUpkeep?.stop(this.#hasFailed);
     if (!this.#hasFailed && !this.#applier.isPaused) await this.#snapshots.prepareForStop();
     await this.#options.identity.saved;
@@ -393,6 +402,7 @@ export class Replica implements Replicator, CoreLoop {
       this.log.checkDirectory().catch((error: unknown) => this.fail(error));
       if (this.#snapshots.hasChore) this.#snapshots.consider();
       this.#pageUpkeep?.tick();
+      this.#fileWatch.tick();
       this.#tick();
     };
     // Node.js runs timers before it reads sockets. Let it read them first, so that messages that have arrived count

@@ -103,13 +103,13 @@ export class Snapshots {
 
   /** Whether a snapshot may become due without any new entry. */
   get hasChore(): boolean {
-    return this.hasObstacle || this.#replacements > 0 || this.isPageFileMissing;
+    return this.hasObstacle || this.#replacements > 0 || this.#isRepairDue;
   }
 
-  /** Whether the newest snapshot needs a page file that the next start would not find. A whole snapshot repairs that. */
-  get isPageFileMissing(): boolean {
-    const { log } = this.#loop;
-    return log.pages?.isDetached === true && log.storedDatabases !== undefined;
+  /** Whether a snapshot taken now would replace a file that another program has removed or changed. */
+  get #isRepairDue(): boolean {
+    const { isSnapshotLost, lostIndex } = this.#loop.log;
+    return isSnapshotLost || (lostIndex > 0 && lostIndex <= this.#applier.lastIndex);
   }
 
   /** Whether the databases are so large that a new snapshot would be a root file. */
@@ -128,7 +128,7 @@ export class Snapshots {
       return;
     }
     const isReplacing =
-      this.isPageFileMissing ||
+      this.#isRepairDue ||
       (this.#replacements > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#obstaclePausedUntilMs);
     if ((lastIndex === this.#lastIndex && !isReplacing) || engine.unfinished.size > 0 || this.#applier.isPaused) return;
     const { snapshotThreshold } = this.#options;
@@ -269,7 +269,7 @@ export class Snapshots {
     const { lastIndex } = this.#applier;
     const isPossible = engine.unfinished.size === 0 && raft.committedConfigurationIndex <= lastIndex;
     const isWorthIt = this.#isPaged && lastIndex > this.#lastIndex && this.#logBytes >= STOP_LOG_BYTES;
-    if (isPossible && (isWorthIt || this.isPageFileMissing)) await this.#take();
+    if (isPossible && (isWorthIt || this.#isRepairDue)) await this.#take();
     await this.#removeObstacles();
   }
 

@@ -47,7 +47,11 @@ interface SizeChange {
 type Survival = 'none' | 'all' | 'prefix' | 'any';
 const SURVIVALS: readonly Survival[] = ['none', 'all', 'prefix', 'any', 'any'];
 
+let createdCount = 0;
+
 export class FileContent {
+  /** Like an inode number. A copy has another one. */
+  readonly identity: string = String(++createdCount);
   /** All bytes from `#size` on are 0. */
   #bytes = new Uint8Array(0);
   #size = 0;

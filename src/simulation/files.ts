@@ -19,7 +19,14 @@ import { assert } from '../lib/assert.ts';
 import type { BlockingFile, FileHandle } from '../lib/blocking-file.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { SeededRandom } from '../lib/random.ts';
-import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from '../host/types.ts';
+import {
+  FileError,
+  type DirectoryLock,
+  type File,
+  type Files,
+  type FileStamp,
+  type OpenOptions,
+} from '../host/types.ts';
 import { Disk, resolvePath, splitPath } from './disk.ts';
 import { FaultPlan, type Fault, type OperationKind } from './faults.ts';
 import { FileContent } from './file-content.ts';
@@ -178,6 +185,17 @@ export class SimulatedFiles implements Files, Performer {
         return this.#shuffled([...folder.names, ...disk.subfolders(resolved).map(other => splitPath(other).name)]);
       },
     });
+  }
+
+  /** Takes no time and never fails, like `File.isInPlace`. */
+  stamps(directory: string, names?: readonly string[]): Promise<Map<string, FileStamp>> {
+    const folder = this.disk.folder(resolvePath(directory));
+    const stamps = new Map<string, FileStamp>();
+    for (const name of names ?? folder?.names ?? []) {
+      const content = folder?.get(name);
+      if (content !== undefined) stamps.set(name, { identity: content.identity, version: String(content.lastChange) });
+    }
+    return Promise.resolve(stamps);
   }
 
   makeDirectory(path: string): Promise<void> {

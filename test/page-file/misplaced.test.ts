@@ -4,16 +4,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PAGES } from '../../src/log/index.ts';
 import { FileContent } from '../../src/simulation/file-content.ts';
-import { DIRECTORY } from '../simulation/node-world.ts';
 import { PagedWorld, type PagedNode } from './paged-world.ts';
 
 const ROWS = 40;
-
-function put(node: PagedNode, name: string, content: FileContent | undefined): void {
-  const folder = node.host.files.disk.folder(DIRECTORY)!;
-  folder.change([[name, content]]);
-  folder.synced(folder.lastChange);
-}
 
 async function fill(world: PagedWorld): Promise<void> {
   await world.fill('a', ROWS);
@@ -29,7 +22,7 @@ async function restartsWithAllRows(world: PagedWorld, node: PagedNode): Promise<
 
 test('keeps all data if the page file is removed while it is empty', () =>
   PagedWorld.run(1, async (world, node) => {
-    put(node, PAGES, undefined);
+    node.put(PAGES, undefined);
     await fill(world);
     await restartsWithAllRows(world, node);
   }));
@@ -41,9 +34,9 @@ for (const how of ['removed', 'replaced']) {
         (await world.answered(node.node!.status(), 'the status')).problems.join();
       await fill(world);
       node.host.files.inject({ code: 'ENOSPC', at: 1, repeat: true, kinds: ['create'] });
-      put(node, PAGES, how === 'removed' ? undefined : new FileContent());
-      await world.sleep(2000);
-      assert.match(await problems(), /"pages" was removed or replaced/);
+      node.put(PAGES, how === 'removed' ? undefined : new FileContent());
+      await world.sleep(2600);
+      assert.match(await problems(), /removed, replaced or added pages/);
       node.host.files.heal();
       await world.until(async () => (await problems()) === '', 'the node is healthy');
       await restartsWithAllRows(world, node);
@@ -60,11 +53,11 @@ for (const [what, pattern] of [
       await world.exec('filler', 'INSERT INTO t VALUES (2)');
       await node.stop();
       const aside = node.names.filter(name => pattern.test(name)).map(name => [name, node.file(name)] as const);
-      for (const [name] of aside) put(node, name, undefined);
+      for (const [name] of aside) node.put(name, undefined);
       const before = node.directory;
       await assert.rejects(node.start(), { code: 'DAMAGED' });
       assert.deepEqual(node.directory, before);
-      for (const [name, content] of aside) put(node, name, content);
+      for (const [name, content] of aside) node.put(name, content);
       await restartsWithAllRows(world, node);
     }));
 }

@@ -100,6 +100,13 @@ export class PagedNode {
     return this.host.files.disk.folder(DIRECTORY)!.get(name)!;
   }
 
+  /** Durably replaces or removes a file, as another program would. */
+  put(name: string, content: FileContent | undefined): void {
+    const folder = this.host.files.disk.folder(DIRECTORY)!;
+    folder.change([[name, content]]);
+    folder.synced(folder.lastChange);
+  }
+
   bytesOf(name: string): Buffer {
     const bytes = Buffer.alloc(this.file(name).size);
     this.file(name).read(bytes, 0);

@@ -21,7 +21,7 @@ export interface Identity {
   readonly address: string;
 }
 
-const NAME = 'dqlite-node-id';
+export const ID_FILE = 'dqlite-node-id';
 const FIRST_LINE = /^(\d+) (.+)$/;
 const FURTHER_LINE = /^(\S+) (.+)$/;
 const CLUSTER = /^[0-9a-f]{32}$/;
@@ -43,7 +43,7 @@ export class IdFile {
 
   /** Reads the file, which may be missing. Rejects with DqliteError CONFIGURATION if it is damaged. */
   static async open(files: Files, directory: string): Promise<IdFile> {
-    const path = files.join(directory, NAME);
+    const path = files.join(directory, ID_FILE);
     const bytes = await readSmallFile(files, path);
     if (bytes === undefined) return new IdFile(files, directory, undefined, new Map());
     const [first = '', ...further] = decodeAscii(bytes)
@@ -94,12 +94,17 @@ export class IdFile {
     return written;
   }
 
+  /** Writes the file again, after another program has removed or changed it. */
+  restore(): Promise<void> {
+    return this.#self === undefined ? Promise.resolve() : this.write(this.#self);
+  }
+
   /** After a crash the file has the old or the new text. */
   async #replace(text: string): Promise<void> {
     const files = this.#files;
-    const path = files.join(this.#directory, NAME);
+    const path = files.join(this.#directory, ID_FILE);
     const temporary = `${path}.new`;
-    if ((await files.list(this.#directory)).includes(`${NAME}.new`)) await files.remove(temporary);
+    if ((await files.list(this.#directory)).includes(`${ID_FILE}.new`)) await files.remove(temporary);
     const file = await files.open(temporary, { mode: 'create' });
     try {
       await file.write([encodeUtf8(text)], 0);

@@ -12,7 +12,7 @@ import { Raft } from '../../raft/index.ts';
 import { newClusterId } from '../../replica/index.ts';
 import { restoreAlone } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
-import { RESTORING, IdFile } from './id-file.ts';
+import { ID_FILE, IdFile, RESTORING } from './id-file.ts';
 import { beginningOf, FOUNDER_IDS, knownSelf, newId, warnOfSecondCluster, type Beginning } from './identity.ts';
 import { readInfo, type Info } from './info-file.ts';
 import { formerOf, MOVING, moveIfNeeded } from './moved-directory.ts';
@@ -66,7 +66,8 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
   const log = await Log.open({ files, clock, directory, logger, restore, pages: limits, mustHaveData });
   return closeAfterError(log, directory, async () => {
     const info = await readInfo(files, options);
-    const idFile = await IdFile.open(files, directory);
+    const idFile = await IdFile.open(log.files, directory);
+    log.protect(ID_FILE, () => idFile.restore());
     const opened = { options, host, logger, log, idFile, info, encryption };
     encryption.checkForgotten(options, idFile);
     const beginning = beginningOf(options, log.isNew, idFile, info);

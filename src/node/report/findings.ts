@@ -11,7 +11,8 @@ interface Inspected extends Parts {
 }
 
 /** Runs for every status request, so it reads only what the parts already know. */
-export function findingsOf(_node: Inspected): Finding[] {
+export function findingsOf(node: Inspected): Finding[] {
   const findings: Finding[] = [];
+  findings.push(...node.replica.storageFindings);
   return findings;
 }
